@@ -68,7 +68,7 @@ trap 'exit 143' TERM HUP
 if [ -n "$test" ] && [ -n "$install" ]; then
     begin 'install'
     ./deploy/install-deps.sh
-    ./deploy/mysql-root.sh
+    ./deploy/server-root.sh
     ./deploy/schemathesis.sh
     end
 fi
@@ -91,7 +91,7 @@ if [ -n "$lint" ]; then
 fi
 if [ -n "$test" ]; then
     begin 'build'
-    # End-to-end tests start the programs of every room, whichever packages are tested.
+    # End-to-end tests start the programs of every crate, whichever packages are tested.
     cargo build --locked --bins --workspace "${switches[@]}"
     # Links: building the tests of some packages may put a plain worker in the place of this one.
     export DM_BIN_DIR=$CARGO_TARGET_DIR/test-bins

@@ -3,6 +3,6 @@
 pub mod attack;
 pub mod bench;
 pub mod demo;
+pub mod deployment;
 pub mod probe;
-pub mod rig;
 pub mod run;

@@ -102,6 +102,12 @@ enum Command {
         #[arg(long, default_value = "mariadb", value_parser = flavor)]
         target: Flavor,
     },
+    /// Bytes of the target's binlog for one DDL, and for one checkpoint, by the number of tables.
+    BenchDdl {
+        /// Numbers of tables, each at least 2.
+        #[arg(long, value_delimiter = ',', default_value = "10,1000,10000", value_parser = clap::value_parser!(u32).range(2..))]
+        tables: Vec<u32>,
+    },
     /// Backlogs of several shapes and the lag at a steady rate, beside MariaDB's own replica with 1 and 4 threads; with the
     /// worker's CPU time and memory.
     BenchSync {
@@ -170,6 +176,7 @@ async fn main() -> ExitCode {
         Command::BenchLoad { rows, source, target } => {
             dm_chaos::bench::load::run(rows, source, target).await.map(|()| true)
         }
+        Command::BenchDdl { tables } => dm_chaos::bench::ddl::run(&tables).await.map(|()| true),
         Command::BenchSync { rows, only } => {
             dm_chaos::bench::sync::run(rows, only.as_deref()).await.map(|()| true)
         }

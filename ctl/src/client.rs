@@ -3,6 +3,7 @@
 use crate::failure::Failure;
 use dm_net::Security;
 use dm_proto::error::Code as ErrorCode;
+use dm_proto::metadata::{ADOPT_META, REPEATED, REQUEST_ID, WITH_PASSWORDS};
 use dm_proto::pb::master_client::MasterClient;
 use std::error::Error as _;
 use std::time::Duration;
@@ -12,32 +13,28 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
-/// An address that has not answered after this is given company: the next one is dialled as well.
+/// When an address has not answered after this time, the next one is dialled as well.
 const NEXT_AFTER: Duration = Duration::from_millis(250);
 /// How long one address may take to connect and to answer the probe; as in DM.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
-/// While a call waits, the connection is tested this often, so that a frozen master does not hold dmctl for ever.
+/// Time between two pings while a call waits, so that dmctl does not wait for a frozen master for ever.
 const PING_EVERY: Duration = Duration::from_secs(1);
-/// How long a ping may stay without an answer.
+/// Deadline of a ping.
 const PING_WITHIN: Duration = Duration::from_secs(3);
-/// Greatest answer. Large from the start: DM's dmctl learns it by sending the request twice.
+/// Largest answer.
 const ANSWER_MAX_BYTES: usize = 256 << 20;
-/// A method that no master has. It is refused at once and never forwarded, which shows that the master is awake.
+/// A method that no master has. It is refused at once and not forwarded, which shows that the master works.
 const PROBE: &str = "/raftdm.Probe/Answer";
-/// Asks `start-task` to take over another cluster's progress tables; DM's message has no field for it.
-const ADOPT_META: &str = "raftdm-adopt-meta";
-/// Says that the request may have been carried out before, so that stopping what is gone already is no error.
-const REPEATED: &str = "raftdm-repeated";
-/// Names the request, also when it is sent again: what it changes, it changes once.
-const REQUEST: &str = "raftdm-request";
 
-/// What goes with a request besides its message.
+/// What is sent with a request besides its message.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CallOptions {
     /// Deadline told to the server.
     pub timeout: Option<Duration>,
     /// `start-task --adopt-meta`.
     pub adopt_meta: bool,
+    /// `config export --with-passwords`.
+    pub with_passwords: bool,
 }
 
 /// A cluster's masters, and the connection to the first that answered.
@@ -50,14 +47,14 @@ pub struct Masters {
     client: MasterClient<Channel>,
 }
 
-/// A master that is connected, or why not.
-enum Tried {
+/// A connected master, or why it does not answer.
+enum Dialled {
     Connected(Channel),
     Silent(String),
 }
 
 impl Masters {
-    /// Connects to the first address that answers; none has to be given up before the next is tried.
+    /// Connects to the first address that answers. They are dialled one after another without waiting for each other's deadline.
     pub async fn connect(security: Security, addresses: Vec<String>) -> Result<Self, Failure> {
         let (address, client) = first_that_answers(&security, &addresses).await?;
         Ok(Self { security, addresses, address, client })
@@ -79,13 +76,13 @@ impl Masters {
     ) -> Result<R, Failure> {
         let name = format!("{:032x}", rand::random::<u128>());
         let mut answer = send(self.client.clone(), request(message.clone(), options, &name)).await;
-        if answer.as_ref().is_err_and(again) {
+        if answer.as_ref().is_err_and(is_worth_repeating) {
             (self.address, self.client) = first_that_answers(&self.security, &self.addresses).await?;
             answer = send(self.client.clone(), repeated(message.clone(), options, &name)).await;
         }
-        // A master that does not hear the leader is no reason not to ask one that does.
+        // Another master may reach the leader, and another address may be a master's.
         let mut not_asked = self.addresses.clone();
-        while answer.as_ref().is_err_and(leaderless) {
+        while answer.as_ref().is_err_and(another_may_answer) {
             not_asked.retain(|address| *address != self.address);
             if not_asked.is_empty() {
                 break;
@@ -107,27 +104,31 @@ fn repeated<Q>(message: Q, options: CallOptions, name: &str) -> Request<Q> {
 fn request<Q>(message: Q, options: CallOptions, name: &str) -> Request<Q> {
     let mut request = Request::new(message);
     if let Ok(name) = name.parse() {
-        request.metadata_mut().insert(REQUEST, name);
+        request.metadata_mut().insert(REQUEST_ID, name);
     }
     if let Some(timeout) = options.timeout {
         request.set_timeout(timeout);
     }
-    if options.adopt_meta {
-        request.metadata_mut().insert(ADOPT_META, MetadataValue::from_static("true"));
+    for (key, _) in [(ADOPT_META, options.adopt_meta), (WITH_PASSWORDS, options.with_passwords)]
+        .into_iter()
+        .filter(|(_, is_set)| *is_set)
+    {
+        request.metadata_mut().insert(key, MetadataValue::from_static("true"));
     }
     request
 }
 
-/// Unavailable and ResourceExhausted as in DM; a connection that broke under the call has a local cause.
-fn again(status: &Status) -> bool {
+/// Whether to send the request again: after Unavailable and ResourceExhausted, as in DM, and when the connection broke. That status has a source.
+fn is_worth_repeating(status: &Status) -> bool {
     let lost = matches!(status.code(), Code::Unknown | Code::Internal | Code::Cancelled);
     matches!(status.code(), Code::Unavailable | Code::ResourceExhausted)
         || (lost && status.source().is_some())
 }
 
-/// What a master answers that can't reach a leader.
-fn leaderless(status: &Status) -> bool {
-    status.message().contains(&format!("code={}", ErrorCode::NotLeader.number()))
+/// Whether the master could not reach a leader, or this is no master.
+fn another_may_answer(status: &Status) -> bool {
+    status.code() == Code::Unimplemented
+        || status.message().contains(&format!("code={}", ErrorCode::NotLeader.number()))
 }
 
 async fn first_that_answers(
@@ -162,38 +163,38 @@ async fn first_that_answers(
 
 async fn dial_within(security: Security, address: String) -> Result<(String, Channel), String> {
     match tokio::time::timeout(ANSWER_WITHIN, dial(&security, &address)).await {
-        Ok(Tried::Connected(channel)) => Ok((address, channel)),
-        Ok(Tried::Silent(cause)) => Err(format!("{address}: {cause}")),
+        Ok(Dialled::Connected(channel)) => Ok((address, channel)),
+        Ok(Dialled::Silent(cause)) => Err(format!("{address}: {cause}")),
         Err(_) => Err(format!("{address}: no answer")),
     }
 }
 
-async fn dial(security: &Security, address: &str) -> Tried {
+async fn dial(security: &Security, address: &str) -> Dialled {
     let bare = address.trim_start_matches("http://").trim_start_matches("https://");
     let host = if bare.starts_with(':') { "127.0.0.1" } else { "" };
     let endpoint = match Endpoint::from_shared(format!("http://{host}{bare}")) {
         Ok(endpoint) => endpoint,
-        Err(error) => return Tried::Silent(error.to_string()),
+        Err(error) => return Dialled::Silent(error.to_string()),
     };
     let endpoint = endpoint.http2_keep_alive_interval(PING_EVERY).keep_alive_timeout(PING_WITHIN);
     let channel = match security.connect(endpoint).await {
         Ok(channel) => channel,
-        Err(error) => return Tried::Silent(innermost(&error)),
+        Err(error) => return Dialled::Silent(innermost(&error)),
     };
-    // A frozen process still accepts connections: only an answer shows that somebody is there.
+    // The system accepts connections for a frozen process too: only an answer shows that it works.
     let mut probe = tonic::client::Grpc::new(channel.clone());
     if let Err(error) = probe.ready().await {
-        return Tried::Silent(innermost(&error));
+        return Dialled::Silent(innermost(&error));
     }
     let codec = tonic_prost::ProstCodec::<(), ()>::default();
     match probe.unary(Request::new(()), PathAndQuery::from_static(PROBE), codec).await {
-        // What is lost under the call, for example because the master does not like our certificate, has the reason beneath.
-        Err(status) if status.source().is_some() => Tried::Silent(innermost(&status)),
-        // It lives, and does not let us in.
+        // The connection broke, for example because the master refuses the certificate. The innermost error says why.
+        Err(status) if status.source().is_some() => Dialled::Silent(innermost(&status)),
+        // The master works and refuses this client.
         Err(status) if matches!(status.code(), Code::Unavailable | Code::Unauthenticated) => {
-            Tried::Silent(status.message().to_owned())
+            Dialled::Silent(status.message().to_owned())
         }
-        Ok(_) | Err(_) => Tried::Connected(channel),
+        Ok(_) | Err(_) => Dialled::Connected(channel),
     }
 }
 

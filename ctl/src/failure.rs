@@ -1,4 +1,4 @@
-//! Why a command failed, and how dmctl says it.
+//! Why a command failed, and what dmctl prints then.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use dm_proto::error::Error;
@@ -17,16 +17,16 @@ pub enum Failure {
     Help(String),
 }
 
-/// What is printed when help was printed already.
+/// Printed after the help of a command.
 const SEE_OUTPUT: &str = "please check output to see error";
 
 impl Failure {
-    /// For an error of any kind.
+    /// A failure with the text of any error.
     pub fn message(text: impl ToString) -> Self {
         Self::Message(text.to_string())
     }
 
-    /// What goes to standard output, and what goes to where errors go.
+    /// The texts for standard output and for standard error.
     pub fn texts(&self) -> (String, String) {
         match self {
             Self::Message(text) => (String::new(), format!("Error: {text}\n")),
@@ -43,17 +43,22 @@ impl Failure {
         u8::from(!matches!(self, Self::Help(_)))
     }
 
-    /// What clap refused, in cobra's words; `root` gives the help texts.
+    /// An error of clap, in the words of DM's dmctl. `root` gives the help texts.
     pub fn from_clap(error: &clap::Error, mut root: clap::Command, words: &[String]) -> Self {
         let context = |kind| match error.get(kind) {
             Some(ContextValue::String(text)) => text.clone(),
             _ => String::new(),
         };
+        root.build();
+        let command =
+            words.iter().fold(&root, |command, word| command.find_subcommand(word).unwrap_or(command));
+        let usage = || Self::Usage(command.clone().render_help().to_string());
+        let flag = context(ContextKind::InvalidArg);
         match error.kind() {
             ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
                 Self::Help(error.render().to_string())
             }
-            ErrorKind::InvalidSubcommand => {
+            ErrorKind::InvalidSubcommand if command.get_name() == root.get_name() => {
                 let name = context(ContextKind::InvalidSubcommand);
                 let mut text = format!("unknown command \"{name}\" for \"dmctl\"");
                 if let Some(ContextValue::Strings(near)) = error.get(ContextKind::SuggestedSubcommand) {
@@ -62,21 +67,27 @@ impl Failure {
                 }
                 Self::UnknownCommand(text)
             }
-            ErrorKind::UnknownArgument if context(ContextKind::InvalidArg).starts_with('-') => {
-                let flag = context(ContextKind::InvalidArg);
+            ErrorKind::UnknownArgument if flag.starts_with('-') => {
                 let kind = if flag.starts_with("--") { "flag" } else { "shorthand flag" };
                 Self::Message(format!("unknown {kind}: {flag}"))
             }
-            ErrorKind::MissingRequiredArgument | ErrorKind::UnknownArgument | ErrorKind::TooManyValues => {
-                let name = words.iter().find(|w| root.find_subcommand(w).is_some()).cloned();
-                root.build();
-                let command = name.and_then(|n| root.find_subcommand_mut(n).cloned());
-                Self::Usage(command.unwrap_or(root).render_help().to_string())
+            ErrorKind::TooManyValues if flag.starts_with('-') => {
+                let value = context(ContextKind::InvalidValue);
+                Self::Message(format!(
+                    "invalid argument \"{value}\" for \"{flag}\" flag: true or false is possible"
+                ))
             }
+            ErrorKind::InvalidSubcommand
+            | ErrorKind::MissingSubcommand
+            | ErrorKind::MissingRequiredArgument
+            | ErrorKind::UnknownArgument
+            | ErrorKind::TooManyValues => usage(),
             _ => {
+                // The error, and what would be right.
                 let text = error.render().to_string();
-                let first = text.lines().next().unwrap_or_default();
-                Self::Message(first.trim_start_matches("error: ").to_owned())
+                let lines: Vec<&str> =
+                    text.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
+                Self::Message(lines.join(" ").trim_start_matches("error: ").to_owned())
             }
         }
     }
@@ -95,6 +106,12 @@ impl From<Status> for Failure {
             Code::Cancelled => "Canceled".to_owned(),
             code => format!("{code:?}"),
         };
-        Self::Message(format!("rpc error: code = {code} desc = {}", status.message()))
+        let message = match status.message() {
+            "" if status.code() == Code::Unimplemented => {
+                "this address does not serve the command: it takes the `master-addr` of a dm-master, whose port is 8261 by default"
+            }
+            message => message,
+        };
+        Self::Message(format!("rpc error: code = {code} desc = {message}"))
     }
 }

@@ -1,9 +1,11 @@
 //! Commands line by line, from a terminal or a pipe, until the input ends.
 
-use crate::args::Line;
-use crate::commands::Context;
+use crate::args::{Line, plain_flags};
+use crate::commands;
+use crate::context::Context;
 use crate::failure::Failure;
-use crate::{say, words};
+use crate::output::say;
+use crate::shell_words;
 use clap::{CommandFactory, Parser};
 use std::io::IsTerminal;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -25,7 +27,7 @@ pub async fn run(context: &mut Context) -> Result<(), Failure> {
             return Ok(());
         }
         let line = String::from_utf8_lossy(&bytes);
-        let words = match words::split(&line) {
+        let words = match shell_words::split(&line) {
             Ok(words) => words,
             Err(why) => {
                 say(&format!("fail to split: {why}\n"));
@@ -53,6 +55,7 @@ pub async fn run(context: &mut Context) -> Result<(), Failure> {
 }
 
 async fn execute(context: &mut Context, words: &[String]) -> Result<String, Failure> {
-    let line = Line::try_parse_from(words).map_err(|e| Failure::from_clap(&e, Line::command(), words))?;
-    context.execute(line.command, line.source).await
+    let words = plain_flags(words.to_vec(), &Line::command());
+    let line = Line::try_parse_from(&words).map_err(|e| Failure::from_clap(&e, Line::command(), &words))?;
+    commands::execute(context, line.command, line.source).await
 }

@@ -157,9 +157,9 @@ pub fn quote(out: &mut String, text: &str) {
     out.push('"');
 }
 
-/// Characters that Go escapes so that JSON may stand in HTML and JavaScript.
+/// Characters that Go escapes so that JSON may stand in HTML and JavaScript, and those that a terminal obeys.
 fn html(c: char) -> bool {
-    matches!(c, '<' | '>' | '&' | '\u{2028}' | '\u{2029}')
+    matches!(c, '<' | '>' | '&' | '\u{2028}' | '\u{2029}' | '\u{7f}'..='\u{9f}')
 }
 
 /// Objects that dmctl makes itself: encoding/json's form, where empty lists are `[]`.

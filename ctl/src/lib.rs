@@ -3,27 +3,32 @@
 pub mod args;
 pub mod client;
 pub mod commands;
+pub mod context;
 pub mod failure;
+mod files;
 mod interactive;
 pub mod jsonpb;
 mod manual;
+mod output;
+mod shell_words;
 mod table;
-mod words;
 
-use args::{Connection, ONE_DASH, Output, Root};
+use args::{Connection, ONE_DASH, Output, Root, plain_flags};
 use clap::{CommandFactory, Parser};
 use client::Masters;
-use commands::Context;
+use context::Context;
 use dm_net::Security;
+use dm_process::Signals;
 use dm_proto::config::{TlsConfig, TlsKeys, parse_duration, two_dashes};
 use dm_proto::error::Code;
 use failure::Failure;
+use output::say;
 use std::io::Write;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 
 /// Runs dmctl with the words after the program's name; gives the exit code.
 pub async fn run(words: Vec<String>) -> u8 {
-    let words = two_dashes(words, |flag| ONE_DASH.contains(&flag));
+    let words = plain_flags(two_dashes(words, |flag| ONE_DASH.contains(&flag)), &Root::command());
     let root = std::iter::once("dmctl".to_owned()).chain(words.iter().cloned());
     let root = match Root::try_parse_from(root) {
         Ok(root) => root,
@@ -33,20 +38,20 @@ pub async fn run(words: Vec<String>) -> u8 {
         eprintln!("Release Version: v{}", env!("CARGO_PKG_VERSION"));
         return 0;
     }
-    if let Some(done) = root.command.as_ref().and_then(commands::locally) {
+    if let Some(done) = root.command.as_ref().and_then(commands::run_locally) {
         return finish(done);
     }
     let interactive = root.command.is_none();
     tokio::select! {
-        result = work(root) => finish(result),
+        result = run_command(root) => finish(result),
         code = ended_by_signal(interactive) => code,
     }
 }
 
-async fn work(root: Root) -> Result<String, Failure> {
+async fn run_command(root: Root) -> Result<String, Failure> {
     let mut context = connect(&root.connection, root.output).await?;
     match root.command {
-        Some(command) => context.execute(command, root.source).await,
+        Some(command) => commands::execute(&mut context, command, root.source).await,
         None => interactive::run(&mut context).await.map(|()| String::new()),
     }
 }
@@ -74,7 +79,7 @@ async fn connect(flags: &Connection, output: Output) -> Result<Context, Failure>
     Ok(Context { masters: Masters::connect(security, addresses).await?, rpc_timeout, output })
 }
 
-/// Prints what came out of it.
+/// Prints the result; gives the exit code.
 fn finish(result: Result<String, Failure>) -> u8 {
     let (out, error, code) = match result {
         Ok(out) => (out, String::new(), 0),
@@ -84,29 +89,18 @@ fn finish(result: Result<String, Failure>) -> u8 {
         }
     };
     say(&out);
-    // Where nobody reads errors there is nobody to tell.
+    // A closed standard error is no failure of the command.
     let _ = std::io::stderr().write_all(error.as_bytes());
     code
 }
 
-/// Prints at once; false when nobody reads any more (`| head -1`), which is no failure of the command.
-fn say(text: &str) -> bool {
-    let mut out = std::io::stdout();
-    out.write_all(text.as_bytes()).and_then(|()| out.flush()).is_ok()
-}
-
-/// Exit code of the signal that came: TERM is a wish, and so is Ctrl-C at the prompt; the others are failures.
+/// Waits for a signal that ends the process and gives the exit code: 0 for SIGTERM and for Ctrl-C at the prompt, else 1.
 async fn ended_by_signal(interactive: bool) -> u8 {
-    let one = async |kind: SignalKind| match signal(kind) {
-        Ok(mut stream) => {
-            stream.recv().await;
-        }
-        Err(_) => std::future::pending().await,
+    let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()];
+    let Ok(signals) = Signals::listen(&[terminate, interrupt, SignalKind::hangup(), SignalKind::quit()])
+    else {
+        return std::future::pending().await;
     };
-    tokio::select! {
-        () = one(SignalKind::terminate()) => 0,
-        () = one(SignalKind::interrupt()) => u8::from(!interactive),
-        () = one(SignalKind::hangup()) => 1,
-        () = one(SignalKind::quit()) => 1,
-    }
+    let signal = signals.first().await;
+    u8::from(signal != terminate && !(interactive && signal == interrupt))
 }

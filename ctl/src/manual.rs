@@ -1,4 +1,4 @@
-//! What shells and `man` need to know of the commands.
+//! Shell completion and manual pages.
 
 use crate::args::Root;
 use crate::failure::Failure;

@@ -40,14 +40,17 @@ pub use generated::raftdm::raft::v1 as raft;
 pub use generated::raftdm::worker::v1 as worker;
 
 pub mod config;
+mod ddl_text;
 pub mod error;
 mod kept;
+pub mod metadata;
 pub mod status;
 pub mod validated;
 
 /// The generator leaves it out where a message holds a list of others.
 impl Eq for worker::Validation {}
 
+pub use ddl_text::normal_ddl;
 pub use kept::KeptConfigs;
 
 /// All wire files as an encoded `FileDescriptorSet`, for printing messages by reflection.

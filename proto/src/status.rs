@@ -1,29 +1,46 @@
 //! From a worker's report to DM's status messages.
+use std::time::Duration;
+
 use crate::{
-    error::Error,
+    ddl_text::normal_ddl,
     pb::{
-        self, DumpStatus, LoadStatus, ProcessResult, RelayStatus, Stage as PbStage, SubTaskStatus,
-        SyncStatus, TableLoadStatus, UnitType, sub_task_status::Status as Detail,
+        DumpStatus, LoadStatus, ProcessResult, RelayStatus, Stage as PbStage, SubTaskStatus, SyncStatus,
+        TableLoadStatus, UnitType, sub_task_status::Status as Detail,
     },
     validated::validation_status,
     worker::{
-        LoadProgress, ProcessError, RelayReport, ShardDdl, Stage, SubtaskReport, SyncProgress, TableProgress,
+        LoadProgress, ProcessError, RelayReport, ShardDdl, SourceEnd, Stage, SubtaskReport, SyncProgress,
+        TableProgress,
     },
 };
 
-/// DM's form of an error of a worker.
-pub fn process_error(error: &ProcessError) -> pb::ProcessError {
-    pb::ProcessError::from(&Error::from(error.clone()))
+/// Why it is not known whether the tasks of a source are synced: it did not say in time where its binlog ends now. `since`: the age
+/// of the report.
+pub fn end_not_known(source: &str, end: Option<&SourceEnd>, since: Duration) -> String {
+    let end = end.cloned().unwrap_or_default();
+    let why = match end.error.is_empty() {
+        true => format!("source {source} has not said in time where its binlog ends now"),
+        false => format!("source {source} does not say where its binlog ends now: {}", end.error),
+    };
+    let age = match end.known {
+        true => {
+            let seconds = (Duration::from_millis(end.age_ms) + since).as_secs_f64();
+            format!("; masterBinlog is from {seconds:.1} s ago")
+        }
+        false => String::new(),
+    };
+    format!("whether it is synced is not known, and `synced` is false: {why}{age}")
 }
 
-/// One subtask as its worker reported it.
-pub fn reported(source: &str, report: &SubtaskReport) -> SubTaskStatus {
+/// One subtask as its worker reported it. `current`: its source was asked where its binlog ends after the status was asked for.
+pub fn reported(source: &str, report: &SubtaskReport, current: bool) -> SubTaskStatus {
     let unit = unit(&report.unit);
     let detail = match unit {
         UnitType::Sync => report.sync.as_ref().map(|sync| {
             let mut status = sync_status(sync);
+            status.synced = current && sync.reached_end;
             if let Some(ddl) = report.shards.as_ref().and_then(|shards| shards.ddl.as_ref()) {
-                status.blocking_dd_ls = vec![ddl.ddl.clone()];
+                status.blocking_dd_ls = vec![normal_ddl(&ddl.ddl)];
                 if ddl.waits {
                     status.conflict_msg.clone_from(&ddl.reason);
                 }
@@ -88,7 +105,7 @@ fn outcome(stage: Stage, errors: &[ProcessError]) -> Option<ProcessResult> {
     }
     Some(ProcessResult {
         is_canceled: errors.is_empty(),
-        errors: errors.iter().map(process_error).collect(),
+        errors: errors.iter().cloned().map(Into::into).collect(),
         ..Default::default()
     })
 }
@@ -98,7 +115,7 @@ fn signed(n: u64) -> i64 {
 }
 
 fn sync_status(sync: &SyncProgress) -> SyncStatus {
-    let blocking = (!sync.blocking_ddl.is_empty()).then(|| sync.blocking_ddl.clone());
+    let blocking = (!sync.blocking_ddl.is_empty()).then(|| normal_ddl(&sync.blocking_ddl));
     SyncStatus {
         total_events: signed(sync.total_events),
         total_tps: signed(sync.total_tps),
@@ -108,7 +125,6 @@ fn sync_status(sync: &SyncProgress) -> SyncStatus {
         syncer_binlog: sync.applied_binlog.clone(),
         syncer_binlog_gtid: sync.applied_binlog_gtid.clone(),
         blocking_dd_ls: blocking.into_iter().collect(),
-        synced: sync.synced,
         conflict_msg: sync.undecided_xa.clone(),
         binlog_type: if sync.from_relay { "local" } else { "remote" }.into(),
         seconds_behind_master: signed(sync.seconds_behind),
@@ -184,24 +200,39 @@ mod tests {
             task: "t".into(),
             unit: "Sync".into(),
             stage: Stage::Running.into(),
-            sync: Some(SyncProgress { synced: true, ..Default::default() }),
+            sync: Some(SyncProgress { reached_end: true, ..Default::default() }),
             ..Default::default()
         };
-        let status = reported("s", &report);
+        let status = reported("s", &report, true);
         assert_eq!(
             (status.stage(), status.unit(), &status.result),
             (PbStage::Running, UnitType::Sync, &None)
         );
         assert!(matches!(status.status, Some(Detail::Sync(ref s)) if s.synced && s.binlog_type == "remote"));
+        let status = reported("s", &report, false).status;
+        assert!(matches!(status, Some(Detail::Sync(ref s)) if !s.synced), "nobody has asked the source");
         report.sync = Some(SyncProgress { from_relay: true, ..Default::default() });
-        let status = reported("s", &report).status;
+        let status = reported("s", &report, true).status;
         assert!(matches!(status, Some(Detail::Sync(ref s)) if s.binlog_type == "local"));
         report.stage = Stage::Paused.into();
-        assert!(reported("s", &report).result.unwrap().is_canceled);
+        assert!(reported("s", &report, true).result.unwrap().is_canceled);
         report.errors = vec![ProcessError { code: 10006, ..Default::default() }];
-        let result = reported("s", &report).result.unwrap();
+        let result = reported("s", &report, true).result.unwrap();
         assert!(!result.is_canceled);
         assert_eq!(result.errors[0].err_code, 10006);
+    }
+
+    #[test]
+    fn an_answer_that_does_not_know_says_why_and_how_old_its_place_is() {
+        let since = Duration::from_millis(500);
+        let text = end_not_known("s", None, since);
+        assert!(text.ends_with("source s has not said in time where its binlog ends now"), "{text}");
+        let end = SourceEnd { known: true, age_ms: 2000, error: "refused".into(), ..Default::default() };
+        let text = end_not_known("s", Some(&end), since);
+        assert!(
+            text.ends_with("where its binlog ends now: refused; masterBinlog is from 2.5 s ago"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! From a worker's report on validation to DM's messages.
 use crate::{
     pb::{self, ProcessResult, ValidateErrorState, ValidationError, ValidationStatus, ValidationTableStatus},
-    status::process_error,
     worker::{
         RowCounts, RowError, RowErrorKind, RowErrorState, RowVerdict, RowVerdictKind, Stage, ValidationReport,
     },
@@ -27,7 +26,7 @@ pub fn validation_status(task: &str, source: &str, report: &ValidationReport) ->
         result: report
             .error
             .as_ref()
-            .map(|error| ProcessResult { errors: vec![process_error(error)], ..ProcessResult::default() }),
+            .map(|error| ProcessResult { errors: vec![error.clone().into()], ..ProcessResult::default() }),
         processed_rows_status: counts(&report.processed),
         pending_rows_status: counts(&report.pending),
         error_rows_status: format!(

@@ -1,8 +1,10 @@
-//! Replicated master of the migration cluster: one replica of the cluster's state, and, while it leads, the one that
-//! acts on it. `api` answers tools and workers, `leader` holds sessions with workers, `http` serves browsers and
-//! Prometheus on the same port.
+//! A master of the migration cluster. It keeps a replica of the cluster's state, and while it leads, it has workers do what the state says.
 
 pub mod api;
+pub mod audit;
+pub mod call;
+pub mod context;
+pub mod duties;
 pub mod http;
 pub mod leader;
 pub mod machine;
@@ -13,7 +15,6 @@ pub mod problem;
 pub mod recover;
 pub mod server;
 pub mod settings;
-pub mod signals;
 #[cfg(feature = "test-switches")]
 pub mod test_switches;
 pub mod vault;

@@ -11,7 +11,7 @@ pub struct ClusterMachine {
 }
 
 impl ClusterMachine {
-    /// One that begins with this state.
+    /// A machine with this state.
     pub fn of(state: State) -> Self {
         Self { state }
     }

@@ -7,7 +7,6 @@ use dm_master::{
     recover::{RecoverError, recover},
     server::Server,
     settings::Settings,
-    signals,
 };
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -49,7 +48,7 @@ fn main() -> ExitCode {
             Err(error) => failed(&error),
         };
     }
-    if let Err(error) = dm_logging::start(&config.log, &log_filter(&config.log.level)) {
+    if let Err(error) = dm_process::start_log(&config.log, &log_filter(&config.log.level)) {
         eprintln!("the log can't be written: {error}");
         return ExitCode::from(EXIT_USAGE);
     }
@@ -70,7 +69,7 @@ fn main() -> ExitCode {
         Ok(settings) => settings,
         Err(error) => return failed(error.as_ref()),
     };
-    let stop = match signals::watch(LAST_RESORT, || std::process::exit(EXIT_FATAL.into())) {
+    let stop = match dm_process::stop_on_signal(LAST_RESORT, || std::process::exit(EXIT_FATAL.into())) {
         Ok(stop) => stop,
         Err(error) => return failed(&error),
     };

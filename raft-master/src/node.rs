@@ -1,4 +1,4 @@
-//! One master as its parts see it.
+//! One master: what its parts share.
 use std::{
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
@@ -13,8 +13,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use crate::{
-    api::{asked, said},
-    leader::Tenure,
+    audit,
+    leader::LeaderState,
     machine::ClusterMachine,
     metrics::Metrics,
     problem::{Problem, refusal},
@@ -29,8 +29,8 @@ pub struct Node {
     pub consensus: Consensus<ClusterMachine>,
     /// What `/metrics` shows.
     pub metrics: Metrics,
-    /// Set while this member leads and its duties run.
-    pub tenure: watch::Sender<Option<Arc<Tenure>>>,
+    /// Its state as the leader; `None` while it does not lead.
+    pub leader: watch::Sender<Option<Arc<LeaderState>>>,
     /// The process is about to stop.
     pub stopping: CancellationToken,
 }
@@ -38,7 +38,7 @@ pub struct Node {
 /// A command that is committed and applied here.
 #[derive(Clone, Copy, Debug)]
 pub struct Committed {
-    /// Its place in the log.
+    /// Its index in the log.
     pub index: u64,
     /// Whether it changed anything.
     pub changed: bool,
@@ -46,7 +46,7 @@ pub struct Committed {
     pub epoch: u64,
 }
 
-/// Milliseconds since 1970. Goes into commands and answers; no decision of correctness rests on it.
+/// Milliseconds since 1970, for commands and answers. Correctness does not depend on it.
 pub fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
@@ -58,36 +58,36 @@ impl Node {
         self.commit(dm_state::command(now_ms(), body)).await
     }
 
-    /// The same for a call of `who`, which may come again: what it changes, it changes once.
+    /// The same for a call of `who`, which may be repeated: what it changes, it changes once.
     pub async fn propose_for(&self, call: &str, who: &str, body: Body) -> Result<Committed, Problem> {
-        let asked = asked(who, &body);
+        let audited = audit::of_command(who, &body);
         let mut command = dm_state::command(now_ms(), body);
-        // One call may change several things.
+        // One call may give several commands, so the id has a checksum of the command.
         let change = raft::Command { proposed_at_ms: 0, ..command.clone() }.encode_to_vec();
         command.request = format!("{call} {:08x}", crc32fast::hash(&change)).into_bytes();
-        command.asked = asked.filter(|_| self.audits());
+        command.audited = audited.filter(|_| self.audits());
         self.commit(command).await
     }
 
-    /// The same for a step that must be carried out again when the call is.
+    /// The same for a command that has to be carried out again when the call is repeated.
     pub async fn propose_step(&self, who: &str, body: Body) -> Result<Committed, Problem> {
-        let asked = asked(who, &body).filter(|_| self.audits());
-        self.commit(raft::Command { asked, ..dm_state::command(now_ms(), body) }).await
+        let audited = audit::of_command(who, &body).filter(|_| self.audits());
+        self.commit(raft::Command { audited, ..dm_state::command(now_ms(), body) }).await
     }
 
-    /// Tells the audit log of something that `who` has done without a command.
+    /// Writes to the audit log what `who` has changed without a replicated command.
     pub async fn note(&self, who: &str, what: &str) {
         if !self.audits() {
             return;
         }
-        let asked = Some(said(who, what));
-        let note = raft::Command { asked, ..dm_state::command(now_ms(), Body::Note(raft::Note {})) };
+        let audited = Some(audit::of_text(who, what));
+        let note = raft::Command { audited, ..dm_state::command(now_ms(), Body::Note(raft::Note {})) };
         if let Err(problem) = self.commit(note).await {
-            warn!(who, what, ?problem, "the audit log lacks what was done");
+            warn!(who, what, ?problem, "the audit log lacks a change that was made");
         }
     }
 
-    /// Whether every master knows the audit log.
+    /// Whether every master has a version with the audit log.
     fn audits(&self) -> bool {
         self.state(|state, _| state.cluster_version) >= dm_state::AUDIT_SINCE
     }
@@ -110,20 +110,20 @@ impl Node {
         self.consensus.with_state(|machine, index| read(machine.state(), index))
     }
 
-    /// Whether this member leads, does the work of a leader, and a majority has confirmed it of late. What is cut off
-    /// keeps its office until it hears of another leader, and must not pass for one.
+    /// Whether this master leads, its duties run, and a majority has confirmed it recently. A leader that is cut off from the others does not
+    /// count.
     pub fn leads(&self) -> bool {
-        self.tenure().is_some() && self.consensus.quorum_fresh()
+        self.leader().is_some() && self.consensus.quorum_fresh()
     }
 
-    /// The leader, as far as it is known here; not this member itself while no majority confirms it.
-    pub fn leader(&self) -> Option<Member> {
+    /// The leader, as far as this master knows; not itself while no majority confirms it.
+    pub fn known_leader(&self) -> Option<Member> {
         let leadership = self.consensus.leadership().borrow().clone();
         leadership.leader.filter(|_| !leadership.is_leader || self.consensus.quorum_fresh())
     }
 
-    /// The running tenure, if this member leads.
-    pub fn tenure(&self) -> Option<Arc<Tenure>> {
-        self.tenure.borrow().clone()
+    /// This master's state as the leader, if it leads.
+    pub fn leader(&self) -> Option<Arc<LeaderState>> {
+        self.leader.borrow().clone()
     }
 }

@@ -7,7 +7,7 @@ use dm_proto::{
     error::{Code, Error},
 };
 
-/// Replicated master of the migration cluster
+/// Keeps the cluster's state together with the other masters, and gives the sources to workers
 #[derive(Parser, Debug)]
 #[command(
     name = "dm-master",
@@ -20,13 +20,13 @@ pub struct Options {
     /// What the configuration is made of.
     #[command(flatten)]
     pub flags: Flags,
-    /// Print the configuration that results, and end
+    /// Print the configuration that results from file and flags, and exit
     #[arg(long)]
     pub print_config: bool,
     /// Something else than to run.
     #[command(subcommand)]
     pub action: Option<Action>,
-    /// Print version
+    /// Print the version and exit
     #[arg(short = 'V', long = "version", action = clap::ArgAction::Version)]
     version: Option<bool>,
 }
@@ -43,15 +43,15 @@ impl Options {
 /// What dm-master does besides running.
 #[derive(Subcommand, Debug)]
 pub enum Action {
-    /// Show what a lost cluster has left in a data directory, or begin a new cluster with it
+    /// Show what the data directory of a lost master holds, or begin a new cluster with it
     ///
     /// For a cluster that has lost the majority of its masters for good. Look into every data directory that is left, and take the one
-    /// with the greatest term, or among equals the greatest index. The other flags are those of the new master.
+    /// with the greatest term, or among equals the greatest index. All flags of `dm-master` can be given: they are those of the new master.
     Recover {
-        /// Data directory of a master that has ended; stays as it is
+        /// Data directory of a master that has ended; it is only read
         #[arg(long, value_name = "DIR")]
         from: PathBuf,
-        /// Make the new master's data directory from it
+        /// Make the data directory of the new master from it
         #[arg(long)]
         force_new_cluster: bool,
         /// Of the new master.
@@ -60,74 +60,15 @@ pub enum Action {
     },
 }
 
-/// Flags of a master's configuration.
+/// What the configuration is made of.
 #[derive(Args, Debug, Default)]
 pub struct Flags {
-    /// Member name
-    #[arg(long)]
-    pub name: Option<String>,
-    /// host:port to listen on for dmctl, workers and HTTP
-    #[arg(long, value_name = "ADDR")]
-    pub master_addr: Option<String>,
-    /// The same as others reach it (default: master-addr)
-    #[arg(long, value_name = "ADDR")]
-    pub advertise_addr: Option<String>,
-    /// http://host:port to listen on for other masters
-    #[arg(long, value_name = "URL")]
-    pub peer_urls: Option<String>,
-    /// The same as other masters reach it (default: peer-urls)
-    #[arg(long, value_name = "URL")]
-    pub advertise_peer_urls: Option<String>,
-    /// First members: name=http://host:port, comma separated, the same on each
-    #[arg(long, value_name = "LIST")]
-    pub initial_cluster: Option<String>,
-    /// Client addresses of a running cluster to join, comma separated
-    #[arg(long, value_name = "ADDRS")]
-    pub join: Option<String>,
-    /// Folder of log and state
-    #[arg(long, value_name = "DIR")]
-    pub data_dir: Option<String>,
-    /// Log file (default: standard error)
-    #[arg(long, value_name = "FILE")]
-    pub log_file: Option<String>,
-    /// text or json
-    #[arg(long, value_name = "FORMAT")]
-    pub log_format: Option<String>,
-    /// debug, info, warn, error, fatal
-    #[arg(short = 'L', long = "log-level", value_name = "LEVEL")]
-    pub log_level: Option<String>,
-    /// File with the key (64 hexadecimal digits, the same for every master) that hides passwords in the log and in snapshots
-    #[arg(long, value_name = "FILE")]
-    pub secret_key_path: Option<String>,
-    /// File with the certificates of the CAs that sign those of masters, workers and people; turns TLS on
-    #[arg(long, value_name = "FILE")]
-    pub ssl_ca: Option<String>,
-    /// File with this master's certificate
-    #[arg(long, value_name = "FILE")]
-    pub ssl_cert: Option<String>,
-    /// File with its key
-    #[arg(long, value_name = "FILE")]
-    pub ssl_key: Option<String>,
-    /// Common names of masters and workers, comma separated
-    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
-    pub cert_allowed_cn: Option<Vec<String>>,
-    /// Serve the HTTP API under /api/v1
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub openapi: Option<bool>,
-    /// TOML file; flags win over it
+    /// Keys of the file that are flags as well.
+    #[command(flatten)]
+    pub keys: MasterFile,
+    /// Configuration file (TOML); flags win over it
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Of DM's etcd: changes nothing here, and so do the following
-    #[arg(long, hide = true)]
-    pub max_txn_ops: Option<u64>,
-    #[arg(long, hide = true)]
-    pub max_request_bytes: Option<u64>,
-    #[arg(long, hide = true)]
-    pub auto_compaction_mode: Option<String>,
-    #[arg(long, hide = true)]
-    pub auto_compaction_retention: Option<String>,
-    #[arg(long, hide = true)]
-    pub quota_backend_bytes: Option<i64>,
 }
 
 impl Flags {
@@ -143,31 +84,7 @@ impl Flags {
                 MasterFile::parse(&text)?
             }
         };
-        file.overlay(&MasterFile {
-            name: self.name,
-            master_addr: self.master_addr,
-            advertise_addr: self.advertise_addr,
-            peer_urls: self.peer_urls,
-            advertise_peer_urls: self.advertise_peer_urls,
-            initial_cluster: self.initial_cluster,
-            join: self.join,
-            data_dir: self.data_dir,
-            log_file: self.log_file,
-            log_format: self.log_format,
-            log_level: self.log_level,
-            secret_key_path: self.secret_key_path,
-            ssl_ca: self.ssl_ca,
-            ssl_cert: self.ssl_cert,
-            ssl_key: self.ssl_key,
-            cert_allowed_cn: self.cert_allowed_cn,
-            openapi: self.openapi,
-            max_txn_ops: self.max_txn_ops,
-            max_request_bytes: self.max_request_bytes,
-            auto_compaction_mode: self.auto_compaction_mode,
-            auto_compaction_retention: self.auto_compaction_retention,
-            quota_backend_bytes: self.quota_backend_bytes,
-            ..MasterFile::default()
-        })?;
+        file.overlay(&self.keys)?;
         file.validate()
     }
 }

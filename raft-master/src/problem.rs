@@ -1,17 +1,17 @@
-//! Why a handler could not do what was asked.
+//! Why a handler could not carry out a call.
 use dm_consensus::{ProposeError, ReadError};
 use dm_proto::error::{Code, Error};
 
-/// Outcome of an operation that is not an answer for the caller yet.
+/// Why a handler has no answer.
 #[derive(Debug)]
 pub enum Problem {
-    /// This member does not lead, or can't prove it: ask the leader. Nothing is known to have been done.
+    /// This master does not lead, or can't prove it. The call is forwarded to the leader.
     NotLeader,
-    /// Perhaps done, perhaps not. Every operation may be repeated.
+    /// The outcome is unknown. The call is repeated.
     Unknown(String),
-    /// The answer is an error, and repeating changes nothing.
+    /// The request was refused, which is the answer.
     Refused(Error),
-    /// This process stops.
+    /// This process is stopping.
     Stopping(String),
 }
 

@@ -1,7 +1,7 @@
-//! `dm-master recover`: looks into what a lost cluster has left, and begins a new one with it.
+//! `dm-master recover`: shows what the data directory of a lost cluster holds, and makes a new cluster from it.
 use std::{fmt::Write, path::Path};
 
-use dm_consensus::{Remains, StartError, begin_again};
+use dm_consensus::{StartError, SurvivingState, create_recovered};
 use dm_proto::config::MasterConfig;
 use dm_state::{State, recovered};
 
@@ -16,19 +16,19 @@ pub enum RecoverError {
     /// The configuration or its key does not fit.
     #[error(transparent)]
     Config(#[from] dm_proto::error::Error),
-    /// No room for a copy of the log.
+    /// There is no folder for a copy of the log.
     #[error("a folder for a copy of the log (TMPDIR): {0}")]
     Scratch(std::io::Error),
-    /// The beginning is damaged, and with it everything.
-    #[error("nothing of the state can be read, take the data directory of another master:\n{0}")]
+    /// Nothing could be read.
+    #[error("nothing of the state can be read from this data directory; use that of another master:\n{0}")]
     Nothing(String),
 }
 
-/// Tells a person what is in the data directory `from`; with a configuration, makes its data directory from that.
+/// Describes what the data directory `from` holds. With the configuration of a new master, makes its data directory from that.
 pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, RecoverError> {
     let scratch = tempfile::tempdir().map_err(RecoverError::Scratch)?;
-    let remains = Remains::read(from, scratch.path(), ClusterMachine::default())?;
-    let mut text = told(&remains);
+    let surviving = SurvivingState::read(from, scratch.path(), ClusterMachine::default())?;
+    let mut text = describe(&surviving);
     let Some(config) = new else {
         text.push_str(
             "\nLook into the data directory of every master that is left. Take the one with the greatest term, or among equals the \
@@ -36,19 +36,19 @@ pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, Recove
         );
         return Ok(text);
     };
-    if remains.index == 0 {
+    if surviving.index == 0 {
         return Err(RecoverError::Nothing(text));
     }
     let settings = Settings::from_config(config)?;
-    let mut state = remains.machine.state().clone();
-    settings.vault.opens(&state)?;
+    let mut state = surviving.machine.state().clone();
+    settings.vault.check_key(&state)?;
     if state.cluster_id.is_empty() {
-        // Its workers know it all the same.
-        state.cluster_id.clone_from(&remains.cluster_id);
+        // The workers may know the cluster id although the state lacks it.
+        state.cluster_id.clone_from(&surviving.cluster_id);
     }
     let cluster_id = format!("{:032x}", rand::random::<u128>());
     let machine = ClusterMachine::of(recovered(state, &cluster_id));
-    begin_again(&settings.consensus, &cluster_id, remains.index, &machine)?;
+    create_recovered(&settings.consensus, &cluster_id, surviving.index, &machine)?;
     write!(
         text,
         "\n{} has a new data directory, {}, and is cluster {cluster_id}, alone. Start it; its workers come to it by themselves when their \
@@ -61,18 +61,18 @@ pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, Recove
     Ok(text)
 }
 
-fn told(remains: &Remains<ClusterMachine>) -> String {
-    let state = remains.machine.state();
+fn describe(surviving: &SurvivingState<ClusterMachine>) -> String {
+    let state = surviving.machine.state();
     let mut text = format!(
         "master {} of cluster {}: term {}, index {}\n{}",
-        remains.member,
-        remains.cluster_id,
-        remains.term,
-        remains.index,
+        surviving.member,
+        surviving.cluster_id,
+        surviving.term,
+        surviving.index,
         contents(state)
     );
-    for complaint in &remains.complaints {
-        text.push_str(&format!("damaged: {complaint}\n"));
+    for problem in &surviving.problems {
+        text.push_str(&format!("damaged: {problem}\n"));
     }
     text
 }

@@ -1,9 +1,9 @@
-//! One running master: consensus, duties, and the client port.
+//! Starts and stops a master: consensus, the duties of the leader, the client port.
 use std::{future::Future, io, sync::Arc, time::Duration};
 
 use axum::middleware::from_fn_with_state;
 use dm_consensus::{Consensus, ConsensusConfig, FatalError, StartError};
-use dm_net::{Door, Listener, Named, Peer, Security};
+use dm_net::{Authentication, Listener, Peer, Security, WithPeer, unknown_path};
 use dm_proto::{
     config::{MasterConfig, Role, SecretKey},
     error::Error,
@@ -16,12 +16,11 @@ use tracing::{error, info, warn};
 
 use crate::{
     api::{MasterService, RelayWorkers},
-    http,
-    leader::{self, Pace},
+    duties, http,
     machine::ClusterMachine,
     metrics::{Metrics, MetricsError},
     node::Node,
-    settings::{Settings, Timing},
+    settings::{LivenessTimeouts, Settings, Timing},
     vault::Vault,
 };
 
@@ -33,7 +32,7 @@ const STEP: Duration = Duration::from_secs(4);
 /// Why a master does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    /// The client port can't be had.
+    /// The client port can't be opened.
     #[error("cannot listen on {address}: {source}")]
     Listen {
         /// Address asked for.
@@ -44,7 +43,7 @@ pub enum ServerError {
     /// Consensus does not start.
     #[error(transparent)]
     Consensus(#[from] StartError),
-    /// A metric is defined wrongly.
+    /// A metric is invalid.
     #[error("metrics: {0}")]
     Metrics(#[from] MetricsError),
 }
@@ -76,7 +75,7 @@ impl Settings {
         consensus.advertise_peer.clone_from(&config.advertise_peer_addr);
         consensus.advertise_client.clone_from(&config.advertise_addr);
         consensus.security = security.clone();
-        consensus.pace(config.heartbeat_interval);
+        consensus.set_heartbeat(config.heartbeat_interval);
         consensus.last_resort = Some(|code| std::process::exit(code.into()));
         if config.join.is_empty() {
             consensus.initial_cluster.clone_from(&config.initial_cluster);
@@ -91,26 +90,28 @@ impl Settings {
             data_dir: config.data_dir.clone(),
             consensus,
             timing: Timing {
-                pace: Pace { lease: config.lease_ttl, ..default.pace },
+                liveness: LivenessTimeouts { lease: config.lease_ttl, ..default.liveness },
                 rpc: config.rpc_timeout,
                 master_loss_grace: config.master_loss_grace,
+                balance_after: config.balance_after,
                 ..default
             },
             security,
             openapi: config.openapi,
+            allowed_origins: config.allowed_origins.clone(),
             vault: Vault::new(config.secret_key_path.as_deref().map(SecretKey::read).transpose()?),
             file: config.to_toml()?,
         })
     }
 }
 
-/// Listening on `:8261` means on every address.
+/// `:8261` means the port on every address.
 fn with_host(address: &str) -> String {
     if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() }
 }
 
 impl Server {
-    /// Takes the port, starts consensus, then everything else.
+    /// Opens the client port, starts consensus, then the rest.
     pub async fn start(settings: Settings) -> Result<Self, ServerError> {
         let listener = TcpListener::bind(&settings.listen)
             .await
@@ -120,7 +121,7 @@ impl Server {
         Self::start_on(settings, consensus, listener)
     }
 
-    /// Everything else, on a member that runs and a port that is open.
+    /// Starts the rest, with a consensus that runs and a port that is open.
     pub fn start_on<L>(
         settings: Settings,
         consensus: Consensus<ClusterMachine>,
@@ -134,7 +135,7 @@ impl Server {
             metrics: Metrics::new(settings.security.clone())?,
             settings,
             consensus,
-            tenure: watch::Sender::new(None),
+            leader: watch::Sender::new(None),
             stopping: CancellationToken::new(),
         });
         let close_port = CancellationToken::new();
@@ -144,21 +145,23 @@ impl Server {
             .max_encoding_message_size(usize::MAX);
         let grpc = tonic::service::Routes::new(grpc).add_service(KvServer::new(RelayWorkers));
         let app = http::routes(node.clone(), service).merge(grpc.into_axum_router());
-        // What a command needs beyond being let in is in `api::roles`.
-        let door = Door { security: node.settings.security.clone(), needs: |_| Role::Viewer };
-        let app =
-            app.layer(from_fn_with_state(door, Door::pass)).into_make_service_with_connect_info::<Peer>();
+        // This is the least role; what each command needs is in `api::service`.
+        let authentication =
+            Authentication { security: node.settings.security.clone(), needs: |_| Role::Viewer };
+        let app = app
+            .fallback(unknown_path)
+            .layer(from_fn_with_state(authentication, Authentication::check))
+            .into_make_service_with_connect_info::<Peer>();
         let closing = close_port.clone().cancelled_owned();
-        let port =
-            tokio::spawn(
-                async move { axum::serve(Named(listener), app).with_graceful_shutdown(closing).await },
-            );
-        let duties = tokio::spawn(leader::run(node.clone()));
+        let port = tokio::spawn(async move {
+            axum::serve(WithPeer(listener), app).with_graceful_shutdown(closing).await
+        });
+        let duties = tokio::spawn(duties::run(node.clone()));
         info!(name = %node.settings.name, listen = %node.settings.listen, "dm-master is serving");
         Ok(Self { node, duties, port, close_port })
     }
 
-    /// The master as its parts see it.
+    /// What the parts of the master share.
     pub fn node(&self) -> &Arc<Node> {
         &self.node
     }
@@ -167,7 +170,7 @@ impl Server {
     pub async fn run(mut self, stop: impl Future<Output = ()>) -> Result<(), FatalError> {
         let fatal = self.node.consensus.fatal();
         let outcome = tokio::select! {
-            // The cause before its consequences: the duties end as soon as consensus does, and would hide why.
+            // The duties end when consensus does. The error of consensus, checked first, is the cause.
             biased;
             fatal = fatal => Err(fatal),
             () = stop => Ok(()),
@@ -178,7 +181,7 @@ impl Server {
             ended = &mut self.duties => Err(FatalError::Engine(format!("the duties ended: {ended:?}"))),
         };
         if let Err(fatal) = &outcome {
-            // The disk can't be trusted: nothing is handed over, nothing is waited for.
+            // The disk may hang, so leadership is not transferred and nothing is waited for.
             error!(%fatal, "the process ends");
             self.node.stopping.cancel();
             self.close_port.cancel();
@@ -212,7 +215,7 @@ impl Server {
         self.close_port.cancel();
         let abort = self.port.abort_handle();
         if timeout(STEP, self.port).await.is_err() {
-            warn!("clients kept the port open; it is closed under them");
+            warn!("clients kept their connections open; they are closed");
             abort.abort();
         }
         if timeout(STEP, node.consensus.shutdown()).await.is_err() {

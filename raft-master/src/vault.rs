@@ -1,4 +1,4 @@
-//! Configurations as the replicated state holds them.
+//! Encrypts the configurations in the replicated state.
 use std::borrow::Cow;
 
 use dm_proto::{
@@ -7,30 +7,30 @@ use dm_proto::{
 };
 use dm_state::State;
 
-/// Before what only the key opens.
+/// Begins an encrypted configuration.
 const SEALED: &str = "sealed:";
-/// Cluster version from which on every master opens them.
+/// Cluster version from which on every master can read encrypted configurations.
 const SEALED_SINCE: u64 = 4;
 
-/// Seals configurations with the key of `secret-key-path`, where there is one: neither the log nor a snapshot tells a password then.
-/// The same file always gives the same, so that the state can tell a command that comes again.
+/// Encrypts configurations with the key of `secret-key-path`, if there is one, so that the log and snapshots have no readable passwords. The
+/// same file always gives the same text, so that the state recognizes a repeated command.
 #[derive(Clone, Debug, Default)]
 pub struct Vault {
     key: Option<SecretKey>,
 }
 
 impl Vault {
-    /// Without a key files are kept as they are.
+    /// Without a key configurations are stored as they are.
     pub fn new(key: Option<SecretKey>) -> Self {
         Self { key }
     }
 
-    /// The file with its secrets as they are meant, as a person gave it, and with certificates that dmctl has left to be read here.
+    /// A file as a person gave it, with its passwords decrypted, and with the certificate files that dmctl could not read.
     pub fn read(&self, file: &str) -> Result<String, Error> {
         self.read_text(&with_tls_files(file)?)
     }
 
-    /// The file with its secrets as they are meant.
+    /// A file with its passwords decrypted.
     pub fn read_text(&self, file: &str) -> Result<String, Error> {
         match &self.key {
             Some(key) => decrypted(file, key),
@@ -38,7 +38,7 @@ impl Vault {
         }
     }
 
-    /// For the state, as its version allows.
+    /// A configuration as the state holds it.
     pub fn seal(&self, state: &State, file: &str) -> String {
         match &self.key {
             Some(key) if state.cluster_version >= SEALED_SINCE => format!("{SEALED}{}", key.encrypt(file)),
@@ -46,20 +46,20 @@ impl Vault {
         }
     }
 
-    /// What the state holds, as the file that it was.
+    /// The inverse of [`Self::seal`].
     pub fn open<'a>(&self, config: &'a str) -> Result<Cow<'a, str>, Error> {
         let Some(sealed) = config.strip_prefix(SEALED) else { return Ok(Cow::Borrowed(config)) };
         let missing = |message: &str| Code::SecretKeyMissing.error(message);
         let key = self.key.as_ref().ok_or_else(|| {
-            missing("configurations are sealed, and this master was started without `secret-key-path`")
+            missing("the configurations are encrypted, and this master was started without `secret-key-path`")
         })?;
         key.decrypt_own(sealed)
             .map(Cow::Owned)
-            .ok_or_else(|| missing("configurations are sealed with another key than this master's"))
+            .ok_or_else(|| missing("the configurations are encrypted with another key than this master's"))
     }
 
-    /// Whether what the state holds can be opened. One key seals all: who has another one never leads.
-    pub fn opens(&self, state: &State) -> Result<(), Error> {
+    /// Checks that this master has the key of the configurations in the state. A master with another key must not lead.
+    pub fn check_key(&self, state: &State) -> Result<(), Error> {
         let subtasks = state.tasks.values().flat_map(|t| t.subtasks.values()).map(|s| &s.config);
         let mut configs = state.sources.values().map(|s| &s.config).chain(subtasks);
         match configs.find(|config| config.starts_with(SEALED)) {
@@ -68,16 +68,18 @@ impl Vault {
         }
     }
 
-    /// For a person who keeps it: passwords are encrypted, or hidden where there is no key.
-    pub fn exported(&self, config: &str) -> Result<String, Error> {
+    /// A configuration for a person: its passwords are encrypted. Where there is no key they are hidden, or stay as they are for
+    /// whoever has asked for them.
+    pub fn exported(&self, config: &str, with_passwords: bool) -> Result<String, Error> {
         let file = self.open(config)?;
         match &self.key {
             Some(key) => encrypted(&file, key),
+            None if with_passwords => Ok(file.into_owned()),
             None => shown(&file),
         }
     }
 
-    /// A text as files may hold it.
+    /// A password in the form in which files may have it.
     pub fn encrypt(&self, text: &str) -> Result<String, Error> {
         let missing = "secret key not initialized, so nothing can be encrypted";
         self.key.as_ref().map(|key| key.encrypt(text)).ok_or_else(|| Code::SecretKeyMissing.error(missing))
@@ -111,11 +113,12 @@ mod tests {
 
     #[test]
     fn exports_can_be_given_to_the_same_masters() {
-        let exported = vault("1").exported(FILE).unwrap();
+        let exported = vault("1").exported(FILE, true).unwrap();
         assert!(!exported.contains("hunter2"), "{exported}");
         assert!(vault("1").read(&exported).unwrap().contains("hunter2"));
         assert!(!vault("2").read(&exported).unwrap().contains("hunter2"));
-        let hidden = Vault::default().exported(FILE).unwrap();
+        let hidden = Vault::default().exported(FILE, false).unwrap();
         assert!(hidden.contains("******") && !hidden.contains("hunter2"), "{hidden}");
+        assert_eq!(Vault::default().exported(FILE, true).unwrap(), FILE);
     }
 }

@@ -21,7 +21,7 @@ pub use api::{call_api, call_http, send_http};
 pub use certificates::{Authority, Certificate, replace};
 pub use cluster::{Cluster, ClusterOptions, DmctlOutput, Member, SourceFile, TaskFile, clocks_can_move};
 pub use compare::{Diff, TableDiff, compare, compare_databases};
-pub use database::{DataCopy, Database, DatabaseOptions, Flavor, Flush};
+pub use database::{DataCopy, Database, DatabaseOptions, Flavor, Flush, Release};
 pub use disk::Disk;
 pub use network::{HOST, Link, Network};
 pub use ports::free_port;

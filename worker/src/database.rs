@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use dm_proto::config::{DatabaseTls, Endpoint};
-use mysql_async::{Conn, OptsBuilder};
+use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 
 /// What every reading session needs, whatever the server's own defaults are: definitions in back quotes above all.
 const SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = '', sql_quote_show_create = 1";
@@ -21,14 +21,27 @@ pub async fn open(server: &Endpoint) -> mysql_async::Result<Conn> {
     dm_dial::connect(opts, server.tls.as_ref().map(DatabaseTls::client)).await
 }
 
-/// Root at a test's server.
-#[cfg(test)]
-pub fn root_of(server: &dm_tests::Database) -> Endpoint {
-    Endpoint {
-        host: "127.0.0.1".to_owned(),
-        port: server.port(),
-        user: "root".to_owned(),
-        password: dm_proto::config::Secret::new(server.root_password()),
-        tls: None,
+/// Numbers and names of all collations that a server knows.
+pub async fn collations(conn: &mut Conn) -> mysql_async::Result<Vec<(u16, String)>> {
+    const UNKNOWN_COLUMN: u16 = 1054;
+    // Those of MariaDB since 10.10 go with several character sets, and only here stand with their full names.
+    let full = "SELECT ID, FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY";
+    match conn.query(full).await {
+        Err(mysql_async::Error::Server(e)) if e.code == UNKNOWN_COLUMN => {
+            conn.query("SELECT ID, COLLATION_NAME FROM information_schema.COLLATIONS WHERE COLLATION_NAME IS NOT NULL").await
+        }
+        listed => listed,
     }
+}
+
+/// A test's server as a source, read as root.
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+pub fn source_of(server: &dm_tests::Database) -> dm_proto::config::SourceConfig {
+    dm_proto::config::SourceConfig::parse(&format!(
+        "source-id: s\nfrom: {{host: 127.0.0.1, port: {}, user: root, password: '{}'}}\n",
+        server.port(),
+        server.root_password()
+    ))
+    .unwrap()
 }

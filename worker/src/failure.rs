@@ -1,6 +1,7 @@
 //! Why a unit stopped: DM's error plus what the runtime does about it.
 use std::fmt;
 
+use dm_dial::{Outcome, outcome};
 use dm_proto::{
     error::{Code, Error, Scope, Verdict},
     worker::StopPoint,
@@ -29,6 +30,8 @@ pub struct Failure {
     pub next: Next,
     /// The transaction that it is about, where there is one.
     pub at: Option<StopPoint>,
+    /// The cluster that the target belongs to, where it is another one.
+    pub owner: Option<String>,
 }
 
 impl Failure {
@@ -78,6 +81,18 @@ impl Failure {
         self
     }
 
+    /// Says that nobody has to resume: it is tried again and again.
+    #[must_use]
+    pub fn waits(mut self) -> Self {
+        let advice = self.error.workaround.trim_end();
+        let blank = if advice.is_empty() { "" } else { " " };
+        let text = format!(
+            "{advice}{blank}The task tries again every few seconds, and goes on by itself once this has passed."
+        );
+        self.error = self.error.with_workaround(text);
+        self
+    }
+
     /// Puts what was being done before the message.
     #[must_use]
     pub fn context(mut self, context: impl fmt::Display) -> Self {
@@ -101,7 +116,7 @@ impl From<Error> for Failure {
             Verdict::Retryable => Next::Retry,
             Verdict::NeedsPerson | Verdict::Fatal => Next::Person,
         };
-        Self { error, next, at: None }
+        Self { error, next, at: None, owner: None }
     }
 }
 
@@ -145,10 +160,7 @@ pub fn from_mysql(error: &mysql_async::Error, scope: Scope, doing: impl Into<Str
             1044 | 1045 | NO_CLEAR_TEXT => (Code::DatabaseOpen, Next::Person),
             // Unknown database or table, syntax, privilege, variable: the same again will fail the same way.
             1049 | 1064 | 1142 | 1146 | 1193 | 1227 | 1231 => (Code::DatabaseQuery, Next::Person),
-            // Too many connections, out of its cluster, shutting down, host blocked, read-only, killed, offline: it comes back.
-            1040 | 1047 | 1053 | 1077 | 1129 | 1203 | 1290 | 1317 | 1836 | 1927 | 3032 | 3168 => {
-                (Code::DatabaseQuery, Next::Unreachable)
-            }
+            code if outcome(code) != Outcome::Final => (Code::DatabaseQuery, Next::Unreachable),
             _ => (Code::DatabaseQuery, Next::Retry),
         },
         mysql_async::Error::Io(_) | mysql_async::Error::Driver(_) => (Code::DatabaseOpen, Next::Unreachable),

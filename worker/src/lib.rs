@@ -1,7 +1,9 @@
 //! Worker of the migration cluster: runs the subtasks of the sources that a leader binds to it.
 
 pub mod check;
+pub mod context;
 pub mod database;
+pub mod desired;
 pub mod downstream;
 pub mod failure;
 pub mod metrics;
@@ -10,6 +12,7 @@ pub mod server;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 pub mod source;
+pub mod status;
 pub mod subtask;
 #[cfg(feature = "test-switches")]
 pub mod test_switches;

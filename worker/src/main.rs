@@ -2,7 +2,7 @@
 use std::process::ExitCode;
 
 use anyhow::Context;
-use dm_worker::runtime::{Args, LAST_RESORT, bound_driver_memory, run, watch_signals};
+use dm_worker::runtime::{Args, LAST_RESORT, bound_driver_memory, run};
 
 fn main() -> ExitCode {
     let args = Args::of(std::env::args_os());
@@ -28,7 +28,7 @@ fn start(args: &Args) -> anyhow::Result<()> {
     }
     let bounded = bound_driver_memory();
     let quiet = "h2=warn,hyper=warn,tower=warn,mysql_async=warn";
-    dm_logging::start(&settings.log, &format!("{},{quiet}", settings.log.level))
+    dm_process::start_log(&settings.log, &format!("{},{quiet}", settings.log.level))
         .context("the log can't be written")?;
     if !settings.without_effect.is_empty() {
         let text = "these settings of DM change nothing here: `lease-ttl` of the masters decides";
@@ -39,7 +39,7 @@ fn start(args: &Args) -> anyhow::Result<()> {
     }
     #[cfg(feature = "test-switches")]
     dm_worker::test_switches::install(&settings.name)?;
-    let stop = watch_signals(LAST_RESORT, || std::process::exit(1))?;
+    let stop = dm_process::stop_on_signal(LAST_RESORT, || std::process::exit(1))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let result = runtime.block_on(run(settings, stop));
     // A thread that hangs, on a disk or on a name server, must not keep the process: what has to be waited for has been.

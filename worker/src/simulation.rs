@@ -1,11 +1,8 @@
 //! A simulation's place for the two things that only a real database can do: to say who the source is, and to stream
 //! its binlog. Everything around them (sessions, assignments, subtasks, the target protocol) is the product's own.
-use std::sync::{
-    OnceLock,
-    atomic::{AtomicBool, Ordering},
-};
+use std::sync::{OnceLock, atomic::Ordering};
 
-use crate::{unit::Unit, upstream::SourceIdentity};
+use crate::{context::OBEY_STALE_LEADERS, unit::Unit, upstream::SourceIdentity};
 
 /// What a simulation provides.
 #[derive(Clone, Copy)]
@@ -24,15 +21,9 @@ pub fn install(upstream: Upstream) {
     let _ = UPSTREAM.set(upstream);
 }
 
-static STALE_OBEYED: AtomicBool = AtomicBool::new(false);
-
 /// Breaks a promise, to prove that the simulation notices: a leader of an earlier term is obeyed.
 pub fn obey_stale_leaders() {
-    STALE_OBEYED.store(true, Ordering::Relaxed);
-}
-
-pub(crate) fn stale_obeyed() -> bool {
-    STALE_OBEYED.load(Ordering::Relaxed)
+    OBEY_STALE_LEADERS.store(true, Ordering::Relaxed);
 }
 
 pub(crate) fn upstream() -> Option<Upstream> {

@@ -19,10 +19,12 @@ use crate::{
     probe::{Probe, create_table},
     run::{
         checks::{self, Summary},
-        members,
+        masters, members,
         nemesis::Injected,
+        page::page,
         report::{Report, Title},
-        timeline::{self, Timeline},
+        samples,
+        timeline::Timeline,
     },
 };
 
@@ -103,7 +105,7 @@ pub async fn run(options: Options) -> Result<bool> {
     }));
     let gauges = ledgers.iter().map(|ledger| ledger.probe.gauge()).collect();
     let watched = stop.child_token();
-    let samples = timeline::samples(gauges, timeline.clone(), watched.clone());
+    let samples = samples::samples(gauges, timeline.clone(), watched.clone());
     let samples = AbortOnDropHandle::new(tokio::spawn(samples));
     let members = members::watch(plan.security()?, plan.masters.clone(), timeline.clone(), watched.clone());
     let members = AbortOnDropHandle::new(tokio::spawn(members));
@@ -131,7 +133,7 @@ pub async fn run(options: Options) -> Result<bool> {
     let title = Title { command, scenario: "attack".to_owned(), seed: options.seed };
     let report = Report::new(title, &timeline, injected, samples, summary, findings);
     report.print();
-    println!("==> {}", report.write(&options.out)?.display());
+    println!("==> {}", report.write(&options.out, &page(&report))?.display());
     println!("==> the ledger stays; to remove it, drop its schema at each source");
     Ok(report.findings.is_empty())
 }
@@ -158,7 +160,7 @@ async fn only_ours(source: &Source) -> Result<()> {
 
 /// Waits until every subtask runs in sync, as any master says it.
 async fn running(plan: &Plan, patience: Duration) -> Result<()> {
-    let masters = members::clients(&plan.security()?, &plan.masters, Duration::from_secs(10))?;
+    let masters = masters::clients(&plan.security()?, &plan.masters, Duration::from_secs(10))?;
     wait_until(patience, &format!("task {} to run on every source", plan.task), async || {
         let mut last = anyhow::anyhow!("no master is named");
         for mut master in masters.clone() {

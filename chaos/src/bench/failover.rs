@@ -9,8 +9,8 @@ use mysql_async::prelude::Queryable as _;
 
 use super::percentile;
 use crate::{
+    deployment::{Deployment, LANES, TASK},
     probe::{self, Probe},
-    rig::{LANES, Rig, TASK},
 };
 
 const SCHEMA: &str = "work";
@@ -67,15 +67,15 @@ pub async fn run(times: u32, tps: u32) -> Result<()> {
         let mut bench = Bench::start(proxies).await?;
         let result = bench.measure(faults, times, tps).await;
         if result.is_err() {
-            bench.rig.cluster.keep();
+            bench.deployment.cluster.keep();
         }
-        result.with_context(|| bench.rig.cluster.last_words())?;
+        result.with_context(|| bench.deployment.cluster.last_words())?;
     }
     Ok(())
 }
 
 struct Bench {
-    rig: Rig,
+    deployment: Deployment,
     /// The masters' way to each worker: w1, w2, ...; none where they dial them directly.
     ways: Vec<Proxy>,
 }
@@ -93,13 +93,14 @@ impl Bench {
             worker_ports: ports.into_iter().zip(ways.iter().map(Proxy::port)).collect(),
             ..ClusterOptions::default()
         };
-        let rig = Rig::start_cluster((Flavor::MariaDb, Flavor::MariaDb), cluster, super::database()).await?;
-        Ok(Self { rig, ways })
+        let deployment =
+            Deployment::start_cluster((Flavor::MariaDb, Flavor::MariaDb), cluster, super::database()).await?;
+        Ok(Self { deployment, ways })
     }
 
     async fn measure(&mut self, faults: &[Fault], times: u32, tps: u32) -> Result<()> {
-        let rig = &self.rig;
-        let mut conn = rig.source.conn().await?;
+        let deployment = &self.deployment;
+        let mut conn = deployment.source.conn().await?;
         let create = conn.query_drop(format!("CREATE DATABASE {SCHEMA}"));
         within(DEADLINE, "create the schema", create).await?;
         probe::create_table(&mut conn, SCHEMA).await?;
@@ -107,11 +108,11 @@ impl Bench {
         // As in the chaos scenes: changes of the table without a key are rare enough that all lanes are at work.
         let options =
             WorkloadOptions { schema: SCHEMA.to_owned(), tps, heap_in: 20, ..WorkloadOptions::default() };
-        let workload = Workload::start(rig.source.opts(), options).await?;
-        rig.start_task_on_lanes(&[SCHEMA]).await?;
-        rig.wait_syncing(DEADLINE).await?;
-        rig.wait_lanes(DEADLINE).await?;
-        let probe = Probe::start(rig.source.opts(), rig.target.opts(), SCHEMA).await?;
+        let workload = Workload::start(deployment.source.opts(), options).await?;
+        deployment.start_task_on_lanes(&[SCHEMA]).await?;
+        deployment.wait_syncing(DEADLINE).await?;
+        deployment.wait_lanes(DEADLINE).await?;
+        let probe = Probe::start(deployment.source.opts(), deployment.target.opts(), SCHEMA).await?;
         probe.failover(Instant::now(), DEADLINE).await.context("before any fault")?;
         let began = (Instant::now(), workload.committed());
 
@@ -127,7 +128,7 @@ impl Bench {
         let rate = (workload.committed() - began.1) as f64 / began.0.elapsed().as_secs_f64();
         probe.stop().await?;
         workload.stop().await?;
-        let diff = self.rig.wait_equal(&[SCHEMA]).await?;
+        let diff = self.deployment.wait_equal(&[SCHEMA]).await?;
 
         lines.iter().for_each(Line::print);
         print!("{rate:.0} transactions/s; after all faults: {diff}");
@@ -152,7 +153,7 @@ impl Bench {
                 Line::new("leader frozen: longest gap between commits at the target", "200"),
             ],
         };
-        let cluster = &mut self.rig.cluster;
+        let cluster = &mut self.deployment.cluster;
         for n in 0..times {
             let leader = cluster.leader().await?;
             let begun = Instant::now();
@@ -161,7 +162,7 @@ impl Bench {
                 _ => cluster.freeze(&leader)?,
             }
             // A new source is a change that a leader has to commit; its check runs on a worker.
-            let file = SourceFile::new(&format!("after-{n}"), &self.rig.source);
+            let file = SourceFile::new(&format!("after-{n}"), &self.deployment.source);
             wait_until(DEADLINE, "a change to be accepted", || async {
                 Ok(cluster.create_source(&file).await.is_ok())
             })
@@ -187,12 +188,12 @@ impl Bench {
             _ => Line::new("worker apart from the masters: first row of the next one", "4000"),
         };
         for _ in 0..times {
-            let worker = self.rig.worker().await?;
-            let names = self.rig.cluster.names(false);
+            let worker = self.deployment.worker().await?;
+            let names = self.deployment.cluster.names(false);
             let way = names.iter().position(|name| *name == worker).and_then(|n| self.ways.get(n));
             let way = || way.with_context(|| format!("no proxy before {worker}"));
-            let before = epoch(&self.rig).await?;
-            let cluster = &mut self.rig.cluster;
+            let before = epoch(&self.deployment).await?;
+            let cluster = &mut self.deployment.cluster;
             let begun = Instant::now();
             match fault {
                 Fault::WorkerKilled => cluster.kill9(&worker)?,
@@ -203,7 +204,7 @@ impl Bench {
             if matches!(fault, Fault::WorkerApart) {
                 // It goes on until its lease ends: what counts is the next owner, from its take-over of the target on.
                 wait_until(DEADLINE, "another worker to take the target over", || async {
-                    Ok(epoch(&self.rig).await? != before)
+                    Ok(epoch(&self.deployment).await? != before)
                 })
                 .await?;
                 let taken = Instant::now();
@@ -211,7 +212,7 @@ impl Bench {
             } else {
                 line.times.push(probe.failover(begun, DEADLINE).await?);
             }
-            let cluster = &mut self.rig.cluster;
+            let cluster = &mut self.deployment.cluster;
             match fault {
                 Fault::WorkerKilled => cluster.restart(&worker)?,
                 Fault::WorkerFrozen => cluster.thaw(&worker)?,
@@ -224,6 +225,6 @@ impl Bench {
 }
 
 /// The epoch that owns the target.
-async fn epoch(rig: &Rig) -> Result<Option<u64>> {
-    rig.at_target(&format!("SELECT epoch FROM dm_meta.{TASK}_lane WHERE stream=0 AND lane=-1")).await
+async fn epoch(deployment: &Deployment) -> Result<Option<u64>> {
+    deployment.at_target(&format!("SELECT epoch FROM dm_meta.{TASK}_lane WHERE stream=0 AND lane=-1")).await
 }

@@ -14,7 +14,7 @@ use mysql_async::{Conn, prelude::Queryable};
 use tokio::process::Command;
 
 use super::{speed::dump, usage::Usage};
-use crate::rig::{Rig, SOURCE, TASK};
+use crate::deployment::{Deployment, SOURCE, TASK};
 
 const SCHEMA: &str = "sbtest";
 const DEADLINE: Duration = Duration::from_secs(1800);
@@ -42,17 +42,17 @@ struct Figure {
 /// Copies eight tables of `rows` rows each, and a wide one of a quarter of that.
 pub async fn run(rows: u32, source: Flavor, target: Flavor) -> Result<()> {
     let cluster = ClusterOptions { masters: 3, workers: 1, ..ClusterOptions::default() };
-    let rig = Rig {
+    let deployment = Deployment {
         cluster: Cluster::start_with(cluster).await?,
         source: Database::start(source, options(source)).await?,
         target: Database::start(target, options(target)).await?,
     };
     let rival = Database::start(target, options(target)).await?;
-    let result = measure(&rig, &rival, rows).await;
+    let result = measure(&deployment, &rival, rows).await;
     if result.is_err() {
-        rig.cluster.keep();
+        deployment.cluster.keep();
     }
-    let (figures, bytes) = result.with_context(|| rig.cluster.last_words())?;
+    let (figures, bytes) = result.with_context(|| deployment.cluster.last_words())?;
     let total = u64::from(rows) * u64::from(TABLES) + u64::from(rows / 4);
     let floor = figures.iter().find(|f| f.what == FLOOR).map_or(0.0, |f| f.time.as_secs_f64());
     println!("{} to {}, {total} rows, {} MB as text", source.name(), target.name(), bytes / 1_000_000);
@@ -89,21 +89,21 @@ fn options(flavor: Flavor) -> DatabaseOptions {
 
 const FLOOR: &str = "LOAD DATA of prepared files";
 
-async fn measure(rig: &Rig, rival: &Database, rows: u32) -> Result<(Vec<Figure>, u64)> {
-    within(DEADLINE, "fill the source", fill(&rig.source, rows)).await?;
+async fn measure(deployment: &Deployment, rival: &Database, rows: u32) -> Result<(Vec<Figure>, u64)> {
+    within(DEADLINE, "fill the source", fill(&deployment.source, rows)).await?;
     let scratch = Scratch::new("bench-load")?;
-    let files = within(DEADLINE, "prepare files", prepare(&rig.source, rows, scratch.path())).await?;
+    let files = within(DEADLINE, "prepare files", prepare(&deployment.source, rows, scratch.path())).await?;
     let bytes = files.iter().map(|(_, file)| Ok(file.metadata()?.len())).sum::<Result<u64>>()?;
     let mut figures = Vec::new();
 
-    rig.cluster.create_source(&SourceFile::new(SOURCE, &rig.source)).await?;
-    let worker = Usage::of(rig.cluster.member(&rig.worker().await?)?.pid()?);
-    let target = Usage::of(rig.target.pid()?);
+    deployment.cluster.create_source(&SourceFile::new(SOURCE, &deployment.source)).await?;
+    let worker = Usage::of(deployment.cluster.member(&deployment.worker().await?)?.pid()?);
+    let target = Usage::of(deployment.target.pid()?);
     worker.forget_peak()?;
     let (before, target_before) = (worker.cpu()?, target.cpu()?);
     let began = Instant::now();
-    start_task(rig).await?;
-    rig.wait_syncing(DEADLINE).await?;
+    start_task(deployment).await?;
+    deployment.wait_syncing(DEADLINE).await?;
     let time = began.elapsed();
     figures.push(Figure {
         what: "ours, start-task to sync",
@@ -112,7 +112,7 @@ async fn measure(rig: &Rig, rival: &Database, rows: u32) -> Result<(Vec<Figure>,
         worker: Some((worker.cpu()?.saturating_sub(before), worker.peak_mib()?)),
     });
     // Nothing of it may stand in the rivals' way.
-    rig.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
+    deployment.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
 
     let rival_cpu = Usage::of(rival.pid()?);
     for what in ["mydumper, then myloader", "mariadb-dump | mariadb", FLOOR] {
@@ -124,8 +124,8 @@ async fn measure(rig: &Rig, rival: &Database, rows: u32) -> Result<(Vec<Figure>,
                 create(rival).await?;
                 load_files(rival, &files).await
             }
-            "mariadb-dump | mariadb" => dump(&rig.source, rival, SCHEMA).await,
-            _ => mydumper(&rig.source, rival, scratch.path()).await,
+            "mariadb-dump | mariadb" => dump(&deployment.source, rival, SCHEMA).await,
+            _ => mydumper(&deployment.source, rival, scratch.path()).await,
         };
         let time = began.elapsed();
         match copied {
@@ -137,16 +137,16 @@ async fn measure(rig: &Rig, rival: &Database, rows: u32) -> Result<(Vec<Figure>,
             Err(error) => println!("{what} can't copy this: {error:#}"),
         }
     }
-    let compared = compare_databases(&rig.source, &rig.target, &[SCHEMA]);
+    let compared = compare_databases(&deployment.source, &deployment.target, &[SCHEMA]);
     let diff = within(DEADLINE, "compare the databases", compared).await?;
     ensure!(diff.is_equal(), "not equal after the benchmark: {diff}");
     Ok((figures, bytes))
 }
 
-async fn start_task(rig: &Rig) -> Result<()> {
-    let mut task = TaskFile::new(TASK, SOURCE, &rig.target, &[SCHEMA]);
+async fn start_task(deployment: &Deployment) -> Result<()> {
+    let mut task = TaskFile::new(TASK, SOURCE, &deployment.target, &[SCHEMA]);
     task.instance = vec![format!("mydumper-thread: {CONNECTIONS}"), format!("loader-thread: {CONNECTIONS}")];
-    rig.cluster.start_task(&task).await
+    deployment.cluster.start_task(&task).await
 }
 
 async fn create(database: &Database) -> Result<()> {

@@ -1,4 +1,5 @@
 //! Benchmarks that print a table, each figure beside its rival where there is one.
+pub mod ddl;
 pub mod failover;
 mod lag;
 pub mod load;

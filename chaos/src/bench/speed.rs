@@ -10,7 +10,7 @@ use mysql_async::{Conn, prelude::Queryable};
 use tokio::process::Command;
 
 use super::replica::{follow, position, replicate};
-use crate::rig::{Rig, SOURCE, TASK};
+use crate::deployment::{Deployment, SOURCE, TASK};
 
 const SCHEMA: &str = "bench";
 const DEADLINE: Duration = Duration::from_secs(1200);
@@ -29,14 +29,15 @@ struct Figure {
 /// Loads `rows` rows and follows as many row changes, ours and each rival one after another.
 pub async fn run(rows: u32) -> Result<()> {
     // The same settings everywhere: relaxed flush, binlog on at every target.
-    let rig = Rig::start_with((Flavor::MariaDb, Flavor::MariaDb), 3, 2, super::database()).await?;
+    let deployment =
+        Deployment::start_with((Flavor::MariaDb, Flavor::MariaDb), 3, 2, super::database()).await?;
     let logging = super::database().line("log-slave-updates=ON");
     let dump_target = Database::start(Flavor::MariaDb, logging).await?;
-    let result = measure(&rig, &dump_target, rows).await;
+    let result = measure(&deployment, &dump_target, rows).await;
     if result.is_err() {
-        rig.cluster.keep();
+        deployment.cluster.keep();
     }
-    let figures = result.with_context(|| rig.cluster.last_words())?;
+    let figures = result.with_context(|| deployment.cluster.last_words())?;
     println!("{:<62} {:>10} {:>9} {:>12}", "", "rows", "seconds", "rows/s");
     for f in figures {
         let seconds = f.time.as_secs_f64();
@@ -45,13 +46,13 @@ pub async fn run(rows: u32) -> Result<()> {
     Ok(())
 }
 
-async fn measure(rig: &Rig, replica: &Database, rows: u32) -> Result<Vec<Figure>> {
-    let mut conn = rig.source.conn().await?;
+async fn measure(deployment: &Deployment, replica: &Database, rows: u32) -> Result<Vec<Figure>> {
+    let mut conn = deployment.source.conn().await?;
     within(DEADLINE, "fill the source", fill(&mut conn, rows)).await?;
     let mut figures = Vec::new();
 
     let began = Instant::now();
-    dump(&rig.source, replica, SCHEMA).await?;
+    dump(&deployment.source, replica, SCHEMA).await?;
     figures.push(Figure {
         what: "load: mariadb-dump | mariadb".into(),
         rows: rows.into(),
@@ -61,26 +62,26 @@ async fn measure(rig: &Rig, replica: &Database, rows: u32) -> Result<Vec<Figure>
     let at = position(&mut conn, DEADLINE).await?;
 
     let began = Instant::now();
-    rig.start_task(&[SCHEMA]).await?;
-    rig.wait_syncing(DEADLINE).await?;
+    deployment.start_task(&[SCHEMA]).await?;
+    deployment.wait_syncing(DEADLINE).await?;
     figures.push(Figure {
         what: "load: ours, start-task to sync".into(),
         rows: rows.into(),
         time: began.elapsed(),
     });
 
-    within(DEADLINE, "start MariaDB's replica", replicate(&rig.source, replica, &at)).await?;
+    within(DEADLINE, "start MariaDB's replica", replicate(&deployment.source, replica, &at)).await?;
     // Each backlog once with us and once with the rival.
     for (name, per_transaction, threads) in [("1 row", 1, 4), ("100 rows", 100, 1), ("100 rows", 100, 4)] {
-        rig.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
+        deployment.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
         let mut replica_conn = replica.conn().await?;
         within(DEADLINE, "stop MariaDB's replica", replica_conn.query_drop("STOP SLAVE")).await?;
-        within(DEADLINE, "write the backlog", backlog(&rig.source, rows, per_transaction)).await?;
+        within(DEADLINE, "write the backlog", backlog(&deployment.source, rows, per_transaction)).await?;
         let end = position(&mut conn, DEADLINE).await?;
 
         let began = Instant::now();
-        rig.cluster.dmctl(&["resume-task", TASK]).await?.success()?;
-        applied(&rig.cluster, &end).await?;
+        deployment.cluster.dmctl(&["resume-task", TASK]).await?.success()?;
+        applied(&deployment.cluster, &end).await?;
         figures.push(Figure {
             what: format!("sync, transactions of {name}: ours, 4 lanes"),
             rows: rows.into(),
@@ -95,8 +96,8 @@ async fn measure(rig: &Rig, replica: &Database, rows: u32) -> Result<Vec<Figure>
             time,
         });
     }
-    for target in [&rig.target, replica] {
-        let compared = compare_databases(&rig.source, target, &[SCHEMA]);
+    for target in [&deployment.target, replica] {
+        let compared = compare_databases(&deployment.source, target, &[SCHEMA]);
         let diff = within(DEADLINE, "compare the databases", compared).await?;
         ensure!(diff.is_equal(), "not equal after the benchmark: {diff}");
     }

@@ -11,7 +11,7 @@ use super::{
     usage::Usage,
     workload::{self, SCHEMA, Workload},
 };
-use crate::rig::{Rig, TASK};
+use crate::deployment::{Deployment, TASK};
 
 const DEADLINE: Duration = Duration::from_secs(1800);
 /// Rate and time of the lag's measurement.
@@ -40,27 +40,27 @@ const THREADS: [u32; 2] = [1, 4];
 pub async fn run(rows: u32, only: Option<&str>) -> Result<()> {
     // A target that others may follow in turn, as ours.
     let logging = || database().line("log-slave-updates=ON");
-    let rig = Rig::start_with((Flavor::MariaDb, Flavor::MariaDb), 3, 1, database()).await?;
+    let deployment = Deployment::start_with((Flavor::MariaDb, Flavor::MariaDb), 3, 1, database()).await?;
     let replicas: Replicas = [
         Database::start(Flavor::MariaDb, logging()).await?,
         Database::start(Flavor::MariaDb, logging()).await?,
     ];
-    let result = measure(&rig, &replicas, rows, only).await;
+    let result = measure(&deployment, &replicas, rows, only).await;
     if result.is_err() {
-        rig.cluster.keep();
+        deployment.cluster.keep();
     }
-    result.with_context(|| rig.cluster.last_words())
+    result.with_context(|| deployment.cluster.last_words())
 }
 
-async fn measure(rig: &Rig, replicas: &Replicas, rows: u32, only: Option<&str>) -> Result<()> {
-    let mut conn = rig.source.conn().await?;
+async fn measure(deployment: &Deployment, replicas: &Replicas, rows: u32, only: Option<&str>) -> Result<()> {
+    let mut conn = deployment.source.conn().await?;
     let at = position(&mut conn, DEADLINE).await?;
-    within(DEADLINE, "fill the source", workload::create(&rig.source)).await?;
-    rig.start_task_on_lanes(&[SCHEMA]).await?;
-    rig.wait_syncing(DEADLINE).await?;
+    within(DEADLINE, "fill the source", workload::create(&deployment.source)).await?;
+    deployment.start_task_on_lanes(&[SCHEMA]).await?;
+    deployment.wait_syncing(DEADLINE).await?;
     let mut conns = Vec::new();
     for replica in replicas {
-        within(DEADLINE, "start a replica", replicate(&rig.source, replica, &at)).await?;
+        within(DEADLINE, "start a replica", replicate(&deployment.source, replica, &at)).await?;
         conns.push(replica.conn().await?);
     }
     let end = position(&mut conn, DEADLINE).await?;
@@ -68,7 +68,7 @@ async fn measure(rig: &Rig, replicas: &Replicas, rows: u32, only: Option<&str>) 
         within(DEADLINE, "a replica's copy", reached(conn, &end, DEADLINE)).await?;
         conn.query_drop("STOP SLAVE").await?;
     }
-    let worker = Usage::of(rig.cluster.member(&rig.worker().await?)?.pid()?);
+    let worker = Usage::of(deployment.cluster.member(&deployment.worker().await?)?.pid()?);
     println!(
         "{:<8} {:<32} {:>9} {:>9} {:>9} {:>9} {:>11} {:>11} {:>11} {:>8}",
         "flush",
@@ -84,7 +84,7 @@ async fn measure(rig: &Rig, replicas: &Replicas, rows: u32, only: Option<&str>) 
     );
     println!("{:<8} {:<32} {:>9} {:>29} {:>35}", "", "", "", "thousand rows/s", "microseconds of CPU a row");
     for (flush, settings, rows) in [("relaxed", [2, 0], rows), ("durable", [1, 1], rows / 10)] {
-        for database in [&rig.target, &replicas[0], &replicas[1]] {
+        for database in [&deployment.target, &replicas[0], &replicas[1]] {
             let [log, binlog] = settings;
             let set =
                 format!("SET GLOBAL innodb_flush_log_at_trx_commit = {log}, GLOBAL sync_binlog = {binlog}");
@@ -92,43 +92,46 @@ async fn measure(rig: &Rig, replicas: &Replicas, rows: u32, only: Option<&str>) 
         }
         for workload in Workload::ALL.into_iter().filter(|w| only.is_none_or(|name| w.name().contains(name)))
         {
-            let figures = backlog(rig, (replicas, &mut conns), &worker, (flush, workload, rows)).await?;
+            let figures =
+                backlog(deployment, (replicas, &mut conns), &worker, (flush, workload, rows)).await?;
             figures.print();
         }
     }
     if only.is_none() {
-        lags(rig, replicas, &mut conns).await?;
+        lags(deployment, replicas, &mut conns).await?;
     }
-    for target in [&rig.target, &replicas[0], &replicas[1]] {
-        let diff = within(DEADLINE, "compare", compare_databases(&rig.source, target, &[SCHEMA])).await?;
+    for target in [&deployment.target, &replicas[0], &replicas[1]] {
+        let diff =
+            within(DEADLINE, "compare", compare_databases(&deployment.source, target, &[SCHEMA])).await?;
         ensure!(diff.is_equal(), "not equal after the benchmark: {diff}");
     }
     Ok(())
 }
 
 async fn backlog(
-    rig: &Rig,
+    deployment: &Deployment,
     (replicas, conns): (&Replicas, &mut [Conn]),
     worker: &Usage,
     (flush, workload, rows): (&'static str, Workload, u32),
 ) -> Result<Figures> {
     // What goes on, for whoever waits or profiles; the figures have standard output for themselves.
     let doing = |what: &str| eprintln!("{flush}, {}: {what}", workload.name());
-    rig.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
+    deployment.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
     doing("the backlog is written");
-    let rows = within(DEADLINE, "write the backlog", workload::write(&rig.source, workload, rows)).await?;
-    let mut conn = rig.source.conn().await?;
+    let rows =
+        within(DEADLINE, "write the backlog", workload::write(&deployment.source, workload, rows)).await?;
+    let mut conn = deployment.source.conn().await?;
     let end = position(&mut conn, DEADLINE).await?;
     let binlog_end = binlog_end(&mut conn).await?;
     conn.disconnect().await?;
 
-    let target = Usage::of(rig.target.pid()?);
+    let target = Usage::of(deployment.target.pid()?);
     worker.forget_peak()?;
     let (worker_before, target_before) = (worker.cpu()?, target.cpu()?);
     doing("ours applies it");
     let began = Instant::now();
-    rig.cluster.dmctl(&["resume-task", TASK]).await?.success()?;
-    applied(rig, binlog_end).await?;
+    deployment.cluster.dmctl(&["resume-task", TASK]).await?.success()?;
+    applied(deployment, binlog_end).await?;
     let ours = began.elapsed();
     let (worker_cpu, target_cpu) = (worker.cpu()? - worker_before, target.cpu()? - target_before);
     let peak_mib = worker.peak_mib()?;
@@ -168,7 +171,7 @@ impl Figures {
 }
 
 /// Ours with the replicas stopped, then each replica with us paused.
-async fn lags(rig: &Rig, replicas: &Replicas, conns: &mut [Conn]) -> Result<()> {
+async fn lags(deployment: &Deployment, replicas: &Replicas, conns: &mut [Conn]) -> Result<()> {
     println!(
         "\nlag at {TPS} transactions/s, {} s, milliseconds (a reader every millisecond)",
         LAG_TIME.as_secs()
@@ -179,38 +182,38 @@ async fn lags(rig: &Rig, replicas: &Replicas, conns: &mut [Conn]) -> Result<()> 
         println!("{what:<36} {:>8.2} {:>8.2}", ms(50), ms(99));
     };
     for (flush, settings) in [("durable", [1, 1]), ("relaxed", [2, 0])] {
-        for database in [&rig.target, &replicas[0], &replicas[1]] {
+        for database in [&deployment.target, &replicas[0], &replicas[1]] {
             let [log, binlog] = settings;
             let set =
                 format!("SET GLOBAL innodb_flush_log_at_trx_commit = {log}, GLOBAL sync_binlog = {binlog}");
             database.run(&[&set]).await?;
         }
-        let measured = lag::measure(&rig.source, &rig.target, TPS, LAG_TIME);
+        let measured = lag::measure(&deployment.source, &deployment.target, TPS, LAG_TIME);
         print(&format!("{flush}: ours, 4 lanes"), &within(DEADLINE, "measure our lag", measured).await?);
-        rig.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
+        deployment.cluster.dmctl(&["pause-task", TASK]).await?.success()?;
         for (n, conn) in conns.iter_mut().enumerate() {
-            let mut source = rig.source.conn().await?;
+            let mut source = deployment.source.conn().await?;
             let end = position(&mut source, DEADLINE).await?;
             source.disconnect().await?;
             within(2 * DEADLINE, "MariaDB's replica", follow(conn, THREADS[n], &end, DEADLINE)).await?;
-            let measured = lag::measure(&rig.source, &replicas[n], TPS, LAG_TIME);
+            let measured = lag::measure(&deployment.source, &replicas[n], TPS, LAG_TIME);
             let lags = within(DEADLINE, "measure a replica's lag", measured).await?;
             print(&format!("{flush}: replica, threads: {}", THREADS[n]), &lags);
         }
         for conn in conns.iter_mut() {
-            let mut source = rig.source.conn().await?;
+            let mut source = deployment.source.conn().await?;
             let end = position(&mut source, DEADLINE).await?;
             source.disconnect().await?;
             within(DEADLINE, "MariaDB's replica", reached(conn, &end, DEADLINE)).await?;
             conn.query_drop("STOP SLAVE").await?;
         }
-        rig.cluster.dmctl(&["resume-task", TASK]).await?.success()?;
-        let mut source = rig.source.conn().await?;
-        applied(rig, binlog_end(&mut source).await?).await?;
+        deployment.cluster.dmctl(&["resume-task", TASK]).await?.success()?;
+        let mut source = deployment.source.conn().await?;
+        applied(deployment, binlog_end(&mut source).await?).await?;
         source.disconnect().await?;
     }
     // All of them have everything before they are compared.
-    let mut source = rig.source.conn().await?;
+    let mut source = deployment.source.conn().await?;
     let end = position(&mut source, DEADLINE).await?;
     source.disconnect().await?;
     for (n, conn) in conns.iter_mut().enumerate() {
@@ -232,9 +235,9 @@ async fn binlog_end(conn: &mut Conn) -> Result<(f64, f64)> {
 
 /// Waits until the worker says that everything up to there is applied. Its own page, not `dmctl`, which would start many
 /// processes beside what is measured.
-async fn applied(rig: &Rig, end: (f64, f64)) -> Result<()> {
-    let name = rig.worker().await?;
-    let worker = rig.cluster.member(&name)?;
+async fn applied(deployment: &Deployment, end: (f64, f64)) -> Result<()> {
+    let name = deployment.worker().await?;
+    let worker = deployment.cluster.member(&name)?;
     let label = "node=\"syncer\"";
     wait_until(DEADLINE, "the backlog to be applied", || async {
         let file = worker.metric("dm_syncer_binlog_file", label).await?;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::rig::{Rig, TASK};
+use crate::deployment::{Deployment, TASK};
 
 /// SIGINT and SIGTERM: the demo ends what it started itself, and removes what it does not leave on purpose.
 pub struct Signals {
@@ -29,9 +29,9 @@ impl Signals {
 }
 
 /// Says how long everything runs and how to look around.
-pub fn explain(rig: &Rig) -> Result<()> {
+pub fn explain(deployment: &Deployment) -> Result<()> {
     let path = dmctl()?.display().to_string();
-    let dmctl = format!("{} --master-addr={}", as_typed(&path), rig.cluster.master_addrs());
+    let dmctl = format!("{} --master-addr={}", as_typed(&path), deployment.cluster.master_addrs());
     println!(
         "==> everything goes on running until you press Ctrl-C here (or: kill {}); then this program ends all that it",
         std::process::id()
@@ -39,7 +39,7 @@ pub fn explain(rig: &Rig) -> Result<()> {
     println!("    started and removes the databases. To look around, from another terminal:");
     println!("    {dmctl} list-member");
     println!("    {dmctl} query-status {TASK}");
-    for (what, database) in [("source", &rig.source), ("target", &rig.target)] {
+    for (what, database) in [("source", &deployment.source), ("target", &deployment.target)] {
         println!(
             "    mariadb -h 127.0.0.1 -P {} -u root -p'{}'    # the {what}",
             database.port(),
@@ -50,11 +50,11 @@ pub fn explain(rig: &Rig) -> Result<()> {
 }
 
 /// Ends everything. What a user may want to read stays: configuration files and logs; after a failure all of it.
-pub fn close(rig: Rig, failed: bool) -> Result<()> {
-    let dir = rig.cluster.dir().to_owned();
-    let members = [rig.cluster.names(true), rig.cluster.names(false)].concat();
-    rig.cluster.keep();
-    drop(rig);
+pub fn close(deployment: Deployment, failed: bool) -> Result<()> {
+    let dir = deployment.cluster.dir().to_owned();
+    let members = [deployment.cluster.names(true), deployment.cluster.names(false)].concat();
+    deployment.cluster.keep();
+    drop(deployment);
     let data = members.iter().map(|name| dir.join(name)).filter(|data| data.is_dir());
     for data in data.filter(|_| !failed) {
         std::fs::remove_dir_all(&data).with_context(|| format!("remove {}", data.display()))?;

@@ -13,8 +13,8 @@ use serde_json::Value;
 
 use self::{ending::Signals, screen::Screen, writer::Writers};
 use crate::{
+    deployment::{Deployment, SOURCE, TASK},
     probe::{self, Probe},
-    rig::{Rig, SOURCE, TASK},
 };
 
 const WRITES_PER_SECOND: u32 = 200;
@@ -34,18 +34,18 @@ const LOAD_REFRESH: Duration = Duration::from_millis(50);
 pub async fn run(keep: bool) -> Result<bool> {
     let mut signals = Signals::listen()?;
     say("starting two MariaDB servers, three masters and two workers");
-    let mut rig = tokio::select! {
-        started = Rig::start((Flavor::MariaDb, Flavor::MariaDb), 3, 2) => started?,
+    let mut deployment = tokio::select! {
+        started = Deployment::start((Flavor::MariaDb, Flavor::MariaDb), 3, 2) => started?,
         signal = signals.next() => bail!("ended by {signal}"),
     };
     let (outcome, ended) = tokio::select! {
-        outcome = play(&mut rig) => (outcome, false),
+        outcome = play(&mut deployment) => (outcome, false),
         signal = signals.next() => (Err(anyhow!("ended by {signal}")), true),
     };
     let failed = !ended && !outcome.as_ref().is_ok_and(|equal| *equal);
     let outcome = outcome.map_err(|e| match ended {
         true => e,
-        false => anyhow!("{e:#}\nlast log lines:\n{}", rig.cluster.last_words()),
+        false => anyhow!("{e:#}\nlast log lines:\n{}", deployment.cluster.last_words()),
     });
     if keep && !ended {
         match &outcome {
@@ -53,17 +53,17 @@ pub async fn run(keep: bool) -> Result<bool> {
             Ok(false) => say("FAILED: source and target differ"),
             Err(error) => say(&format!("FAILED: {error:#}")),
         }
-        ending::explain(&rig)?;
+        ending::explain(&deployment)?;
         let signal = signals.next().await;
         say(&format!("{signal}: ending everything"));
     }
-    ending::close(rig, failed)?;
+    ending::close(deployment, failed)?;
     outcome
 }
 
-async fn play(rig: &mut Rig) -> Result<bool> {
+async fn play(deployment: &mut Deployment) -> Result<bool> {
     say("creating the sample databases shop and audit, about 200,000 rows");
-    let mut conn = rig.source.conn().await?;
+    let mut conn = deployment.source.conn().await?;
     within(FILL_DEADLINE, "fill the sample databases", async {
         data::create(&mut conn).await?;
         probe::create_table(&mut conn, "audit").await?;
@@ -71,16 +71,16 @@ async fn play(rig: &mut Rig) -> Result<bool> {
     })
     .await?;
 
-    let writers = Writers::start(&rig.source.opts(), WRITES_PER_SECOND).await?;
+    let writers = Writers::start(&deployment.source.opts(), WRITES_PER_SECOND).await?;
     say("creating the source and starting the task; the files are yours to read, also afterwards:");
-    let mut task = TaskFile::new(TASK, SOURCE, &rig.target, &data::SCHEMAS);
+    let mut task = TaskFile::new(TASK, SOURCE, &deployment.target, &data::SCHEMAS);
     task.instance.push("loader-config-name: \"shown\"".to_owned());
     task.extra.push(format!(
         "# Without this bound the load takes a second, and there is nothing to see.\nloaders:\n  shown:\n    \
          max-rows-per-second: {SHOWN_RATE}"
     ));
-    rig.run_task(&task).await?;
-    for entry in std::fs::read_dir(rig.cluster.dir())? {
+    deployment.run_task(&task).await?;
+    for entry in std::fs::read_dir(deployment.cluster.dir())? {
         let path = entry?.path();
         if path.extension().is_some_and(|e| e == "yaml") {
             println!("    {}", path.display());
@@ -88,51 +88,51 @@ async fn play(rig: &mut Rig) -> Result<bool> {
     }
 
     let mut screen = Screen::new();
-    watch_load(rig, &mut screen, &writers).await?;
-    watch(rig, &mut screen, &writers, WATCH).await?;
+    watch_load(deployment, &mut screen, &writers).await?;
+    watch(deployment, &mut screen, &writers, WATCH).await?;
 
-    let probe = Probe::start(rig.source.opts(), rig.target.opts(), "audit").await?;
-    let leader = rig.cluster.leader().await?;
+    let probe = Probe::start(deployment.source.opts(), deployment.target.opts(), "audit").await?;
+    let leader = deployment.cluster.leader().await?;
     screen.leave();
     say(&format!("killing the leader {leader} with SIGKILL"));
     let fault = Instant::now();
-    rig.cluster.kill9(&leader)?;
+    deployment.cluster.kill9(&leader)?;
     let flowed = probe.failover(fault, FAILOVER_DEADLINE).await?;
-    let next = rig.cluster.leader().await?;
+    let next = deployment.cluster.leader().await?;
     say(&format!(
         "{next} leads and answers after {}; a row written after the kill was at the target after {}",
         ms(fault.elapsed()),
         ms(flowed)
     ));
-    watch(rig, &mut screen, &writers, WATCH).await?;
+    watch(deployment, &mut screen, &writers, WATCH).await?;
 
-    let worker = rig.worker().await?;
+    let worker = deployment.worker().await?;
     screen.leave();
     say(&format!("killing {worker}, which runs the task, with SIGKILL"));
     let fault = Instant::now();
-    rig.cluster.kill9(&worker)?;
+    deployment.cluster.kill9(&worker)?;
     let flowed = probe.failover(fault, FAILOVER_DEADLINE).await?;
-    let next = rig.worker().await?;
+    let next = deployment.worker().await?;
     say(&format!(
         "{next} has taken over; a row written after the kill was at the target after {}",
         ms(flowed)
     ));
-    watch(rig, &mut screen, &writers, WATCH).await?;
+    watch(deployment, &mut screen, &writers, WATCH).await?;
 
     screen.leave();
     probe.stop().await?;
     let written = writers.stop().await?;
     say(&format!("writers stopped after {written} transactions; comparing every table row by row"));
-    let diff = rig.wait_equal(&data::SCHEMAS).await?;
+    let diff = deployment.wait_equal(&data::SCHEMAS).await?;
     println!("{diff}");
     Ok(diff.is_equal())
 }
 
 /// Shows the load until the binlog is followed.
-async fn watch_load(rig: &Rig, screen: &mut Screen, writers: &Writers) -> Result<()> {
+async fn watch_load(deployment: &Deployment, screen: &mut Screen, writers: &Writers) -> Result<()> {
     let began = Instant::now();
     loop {
-        let status = refresh(rig, screen, writers).await?;
+        let status = refresh(deployment, screen, writers).await?;
         if status["sources"][0]["subTaskStatus"][0]["unit"] == "Sync" {
             return Ok(());
         }
@@ -144,18 +144,23 @@ async fn watch_load(rig: &Rig, screen: &mut Screen, writers: &Writers) -> Result
     }
 }
 
-async fn watch(rig: &Rig, screen: &mut Screen, writers: &Writers, time: Duration) -> Result<()> {
+async fn watch(
+    deployment: &Deployment,
+    screen: &mut Screen,
+    writers: &Writers,
+    time: Duration,
+) -> Result<()> {
     let began = Instant::now();
     while began.elapsed() < time {
-        refresh(rig, screen, writers).await?;
+        refresh(deployment, screen, writers).await?;
         tokio::time::sleep(REFRESH).await;
     }
     Ok(())
 }
 
-async fn refresh(rig: &Rig, screen: &mut Screen, writers: &Writers) -> Result<Value> {
-    let members = rig.cluster.list_member().await?;
-    let status = rig.cluster.dmctl(&["query-status", TASK]).await?.json()?;
+async fn refresh(deployment: &Deployment, screen: &mut Screen, writers: &Writers) -> Result<Value> {
+    let members = deployment.cluster.list_member().await?;
+    let status = deployment.cluster.dmctl(&["query-status", TASK]).await?.json()?;
     screen.show(&members, &status, writers.committed());
     Ok(status)
 }

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{Database, within};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-use super::house::TASK;
+use super::system::TASK;
 
 /// Bound on reading all of it.
 const READ: Duration = Duration::from_secs(600);

@@ -9,8 +9,10 @@ use serde::Serialize;
 use super::{
     audit,
     history::{ASIDE, Operators, Tasks},
-    house::{CALM, House, Load, TASK},
-    leaks, shards,
+    leaks,
+    patience::CALM,
+    shards,
+    system::{Load, System, TASK},
     timeline::Timeline,
 };
 
@@ -39,7 +41,7 @@ pub struct Summary {
 pub struct Checks<'a> {
     /// How long everything may take to run again, and then to be equal.
     pub patience: Duration,
-    pub house: &'a mut House,
+    pub system: &'a mut System,
     pub timeline: &'a Timeline,
 }
 
@@ -69,7 +71,7 @@ impl Checks<'_> {
         (summary.silences, summary.transfers) = (told.silences, told.transfers);
         summary.findings.extend(told.findings);
         let stopped = Instant::now();
-        if let Err(error) = self.house.whole(self.patience).await {
+        if let Err(error) = self.system.whole(self.patience).await {
             summary.findings.push(format!("stuck: {error:#}"));
             return Ok(());
         }
@@ -79,7 +81,7 @@ impl Checks<'_> {
         let history = operators.stop().await?;
         summary.operations = history.counts();
         summary.findings.extend(history.findings());
-        let audit = audit::read(&self.house.target).await?;
+        let audit = audit::read(&self.system.target).await?;
         summary.lane_writes = audit.writes;
         if audit.writes == 0 {
             summary
@@ -95,8 +97,8 @@ impl Checks<'_> {
     async fn equal(&self, summary: &mut Summary) -> Result<()> {
         let end = Instant::now() + self.patience;
         let left = || end.saturating_duration_since(Instant::now());
-        let sources = || self.house.origins.iter().map(|origin| origin.database.opts()).collect();
-        let differences = || shards::differences(sources(), self.house.target.opts());
+        let sources = || self.system.origins.iter().map(|origin| origin.database.opts()).collect();
+        let differences = || shards::differences(sources(), self.system.target.opts());
         let merged = wait_until(left(), "the merged table to be equal", || async {
             Ok(differences().await?.is_empty())
         })
@@ -104,12 +106,12 @@ impl Checks<'_> {
         if merged.is_err() {
             summary.findings.extend(differences().await?);
         }
-        for origin in &self.house.origins {
-            let schemas: &[&str] = match origin.id == self.house.origins[0].id {
+        for origin in &self.system.origins {
+            let schemas: &[&str] = match origin.id == self.system.origins[0].id {
                 true => &[&origin.schema, ASIDE],
                 false => &[&origin.schema],
             };
-            let ends = (origin.database.opts(), self.house.target.opts());
+            let ends = (origin.database.opts(), self.system.target.opts());
             ledger(&origin.id, ends, schemas, left(), summary).await?;
         }
         Ok(())
@@ -118,9 +120,9 @@ impl Checks<'_> {
     /// After stop-task nothing is left that only a task needs.
     async fn nothing_left(&mut self, summary: &mut Summary) -> Result<()> {
         for task in [TASK, ASIDE] {
-            self.house.cluster.dmctl(&["stop-task", task]).await?.success().context("stop-task")?;
+            self.system.cluster.dmctl(&["stop-task", task]).await?.success().context("stop-task")?;
         }
-        summary.findings.extend(leaks::after_the_tasks(self.house).await?);
+        summary.findings.extend(leaks::after_the_tasks(self.system).await?);
         Ok(())
     }
 }

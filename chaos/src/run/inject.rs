@@ -6,11 +6,7 @@ use dm_tests::{DataCopy, Link, Network, within};
 use mysql_async::prelude::Queryable;
 use rand::{Rng, rngs::StdRng};
 
-use super::{
-    fault::Fault,
-    house::{CALM, House},
-    switch,
-};
+use super::{fault::Fault, patience::CALM, switch, system::System};
 
 /// How long a worker that slept does not hear the masters yet.
 const UNAWARE: Duration = Duration::from_secs(1);
@@ -64,12 +60,12 @@ pub enum Victim {
 
 impl Victim {
     /// For messages.
-    pub fn name(&self, house: &House) -> String {
+    pub fn name(&self, system: &System) -> String {
         match self {
             Self::Member(name) => name.clone(),
-            Self::Session(n) => house.sessions[*n].0.clone(),
+            Self::Session(n) => system.sessions[*n].0.clone(),
             Self::Target => "the target".to_owned(),
-            Self::Source(n) | Self::Binlogs(n, _) => house.origins[*n].id.clone(),
+            Self::Source(n) | Self::Binlogs(n, _) => system.origins[*n].id.clone(),
             Self::Links(masters) => masters.join(", "),
             Self::EveryMember => "every member".to_owned(),
         }
@@ -77,20 +73,20 @@ impl Victim {
 }
 
 /// Injects a fault; gives what heals it.
-pub async fn inject(house: &mut House, fault: Fault, victim: Victim, random: &mut StdRng) -> Result<Cure> {
+pub async fn inject(system: &mut System, fault: Fault, victim: Victim, random: &mut StdRng) -> Result<Cure> {
     match victim {
         Victim::Member(name) if matches!(fault, Fault::ClockMaster | Fault::ClockWorker) => {
             let jump = random.random_range(JUMP);
-            house.cluster.move_clock(&name, if random.random() { jump } else { -jump })?;
+            system.cluster.move_clock(&name, if random.random() { jump } else { -jump })?;
             Ok(Cure::SetClock(name))
         }
-        Victim::Member(name) => member(house, name, fault).await,
+        Victim::Member(name) => member(system, name, fault).await,
         Victim::Session(n) => {
-            let way = &house.sessions[n].1;
+            let way = &system.sessions[n].1;
             match fault {
                 Fault::WorkerAsleep => {
                     way.black_hole();
-                    house.cluster.freeze(&house.sessions[n].0)?;
+                    system.cluster.freeze(&system.sessions[n].0)?;
                     return Ok(Cure::Wake(n));
                 }
                 Fault::WorkerMute => way.black_hole_to_client(),
@@ -100,7 +96,7 @@ pub async fn inject(house: &mut House, fault: Fault, victim: Victim, random: &mu
             Ok(Cure::HealSession(n))
         }
         Victim::Source(n) => {
-            let origin = &mut house.origins[n];
+            let origin = &mut system.origins[n];
             match fault {
                 Fault::SourceKill => {
                     origin.database.kill9()?;
@@ -125,32 +121,32 @@ pub async fn inject(house: &mut House, fault: Fault, victim: Victim, random: &mu
             Ok(Cure::HealSource(n))
         }
         Victim::Binlogs(n, first) => {
-            let origin = &house.origins[n];
+            let origin = &system.origins[n];
             origin.database.run(&[&format!("PURGE BINARY LOGS TO '{first}'")]).await?;
             origin.way.reset_connections();
             Ok(Cure::Nothing)
         }
         Victim::Target => {
-            let way = &house.to_target;
+            let way = &system.to_target;
             match fault {
                 Fault::TargetKill => {
-                    house.target.kill9()?;
+                    system.target.kill9()?;
                     return Ok(Cure::StartTarget);
                 }
                 Fault::TargetStop => {
-                    house.target.stop().await?;
+                    system.target.stop().await?;
                     return Ok(Cure::StartTarget);
                 }
                 Fault::TargetPutBack => {
-                    let copy = tokio::task::block_in_place(|| house.target.copy_datadir())?;
+                    let copy = tokio::task::block_in_place(|| system.target.copy_datadir())?;
                     return Ok(Cure::PutBack(copy));
                 }
                 Fault::TargetFreeze => {
-                    house.target.freeze()?;
+                    system.target.freeze()?;
                     return Ok(Cure::ThawTarget);
                 }
                 Fault::ConnectionsKilled => {
-                    kill_connections(house).await?;
+                    kill_connections(system).await?;
                     return Ok(Cure::Nothing);
                 }
                 Fault::TargetCut => way.cut(),
@@ -161,14 +157,14 @@ pub async fn inject(house: &mut House, fault: Fault, victim: Victim, random: &mu
             Ok(Cure::HealTarget)
         }
         Victim::Links(masters) => {
-            links(house.cluster.network()?, fault, &masters, random)?;
+            links(system.cluster.network()?, fault, &masters, random)?;
             Ok(Cure::HealNetwork)
         }
         Victim::EveryMember => {
-            for name in [house.cluster.names(true), house.cluster.names(false)].concat() {
-                house.cluster.stop(&name).await?;
-                house.cluster.restart(&name)?;
-                within(CALM, "the cluster to be ready", house.cluster.wait_ready()).await?;
+            for name in [system.cluster.names(true), system.cluster.names(false)].concat() {
+                system.cluster.stop(&name).await?;
+                system.cluster.restart(&name)?;
+                within(CALM, "the cluster to be ready", system.cluster.wait_ready()).await?;
             }
             Ok(Cure::Nothing)
         }
@@ -204,85 +200,85 @@ fn links(network: &Network, fault: Fault, masters: &[String], random: &mut StdRn
 }
 
 /// Kills, stops or freezes a process of ours.
-async fn member(house: &mut House, name: String, fault: Fault) -> Result<Cure> {
+async fn member(system: &mut System, name: String, fault: Fault) -> Result<Cure> {
     use Fault::{
         DiskFullMaster, DiskFullWorker, DiskHungMaster, DiskHungWorker, FollowerFreeze, FollowerKill,
         FollowerReplaced, LeaderFreeze, LeaderKill, WorkerFreeze, WorkerKill,
     };
     match fault {
         DiskFullMaster | DiskFullWorker => {
-            house.may_end.insert(name.clone());
-            house.cluster.disk(&name)?.fill()?;
+            system.may_end.insert(name.clone());
+            system.cluster.disk(&name)?.fill()?;
             return Ok(Cure::FreeDisk(name));
         }
         DiskHungMaster | DiskHungWorker => {
-            house.may_end.insert(name.clone());
-            house.cluster.disk(&name)?.freeze()?;
+            system.may_end.insert(name.clone());
+            system.cluster.disk(&name)?.freeze()?;
             return Ok(Cure::ThawDisk(name));
         }
         FollowerReplaced => {
-            house.cluster.lose_disk(&name)?;
+            system.cluster.lose_disk(&name)?;
             return Ok(Cure::Replace(name));
         }
-        LeaderKill | FollowerKill | WorkerKill => house.cluster.kill9(&name)?,
+        LeaderKill | FollowerKill | WorkerKill => system.cluster.kill9(&name)?,
         LeaderFreeze | FollowerFreeze | WorkerFreeze => {
-            house.cluster.freeze(&name)?;
+            system.cluster.freeze(&name)?;
             return Ok(Cure::Thaw(name));
         }
-        _ => house.cluster.stop(&name).await?,
+        _ => system.cluster.stop(&name).await?,
     }
     Ok(Cure::Restart(name))
 }
 
 /// Ends a fault.
-pub async fn heal(house: &mut House, cure: Cure) -> Result<()> {
+pub async fn heal(system: &mut System, cure: Cure) -> Result<()> {
     match cure {
-        Cure::Restart(name) => house.cluster.restart(&name),
-        Cure::Replace(name) => house.cluster.replace_master(&name).await,
-        Cure::Thaw(name) => house.cluster.thaw(&name),
-        Cure::StartTarget => house.target.restart().await,
+        Cure::Restart(name) => system.cluster.restart(&name),
+        Cure::Replace(name) => system.cluster.replace_master(&name).await,
+        Cure::Thaw(name) => system.cluster.thaw(&name),
+        Cure::StartTarget => system.target.restart().await,
         Cure::PutBack(copy) => {
-            house.target.kill9()?;
-            tokio::task::block_in_place(|| house.target.restore_datadir(&copy))?;
-            house.target.restart().await
+            system.target.kill9()?;
+            tokio::task::block_in_place(|| system.target.restore_datadir(&copy))?;
+            system.target.restart().await
         }
-        Cure::ThawTarget => house.target.thaw(),
+        Cure::ThawTarget => system.target.thaw(),
         Cure::HealTarget => {
-            house.to_target.heal();
+            system.to_target.heal();
             Ok(())
         }
-        Cure::StartSource(n) => house.origins[n].database.restart().await,
-        Cure::ThawSource(n) => house.origins[n].database.thaw(),
+        Cure::StartSource(n) => system.origins[n].database.restart().await,
+        Cure::ThawSource(n) => system.origins[n].database.thaw(),
         Cure::HealSource(n) => {
-            house.origins[n].way.heal();
+            system.origins[n].way.heal();
             Ok(())
         }
         Cure::HealSession(n) => {
-            house.sessions[n].1.heal();
+            system.sessions[n].1.heal();
             Ok(())
         }
         Cure::HealNetwork => {
-            house.cluster.network()?.heal();
+            system.cluster.network()?.heal();
             Ok(())
         }
         Cure::Wake(n) => {
-            let (name, way) = &house.sessions[n];
-            house.cluster.thaw(name)?;
+            let (name, way) = &system.sessions[n];
+            system.cluster.thaw(name)?;
             // A part of the fault: the time in which it knows nothing.
             tokio::time::sleep(UNAWARE).await;
             way.heal();
             Ok(())
         }
-        Cure::SetClock(name) => house.cluster.move_clock(&name, 0),
-        Cure::FreeDisk(name) => house.cluster.disk(&name)?.free(),
-        Cure::ThawDisk(name) => house.cluster.disk(&name)?.thaw(),
+        Cure::SetClock(name) => system.cluster.move_clock(&name, 0),
+        Cure::FreeDisk(name) => system.cluster.disk(&name)?.free(),
+        Cure::ThawDisk(name) => system.cluster.disk(&name)?.thaw(),
         Cure::Nothing => Ok(()),
     }
 }
 
 /// Ends every connection of the workers at the target: those that hold a lock of ours.
-async fn kill_connections(house: &House) -> Result<()> {
-    let mut conn = house.target.conn().await?;
+async fn kill_connections(system: &System) -> Result<()> {
+    let mut conn = system.target.conn().await?;
     let ours: Option<u64> = within(CALM, "my connection", conn.query_first("SELECT CONNECTION_ID()")).await?;
     let all: Vec<(u64, String)> = within(
         CALM,

@@ -12,9 +12,9 @@ use super::timeline::Timeline;
 
 /// Pause between two looks at the logs.
 const LOOK: Duration = Duration::from_millis(20);
-/// What a master logs when its office begins and ends.
-const BEGINS: &str = "taking up the duties of the leader";
-const ENDS: &str = "laid down the duties of the leader";
+/// What a master logs when it begins and ends to lead.
+const BEGINS: &str = "the duties of the leader begin";
+const ENDS: &str = "the duties of the leader have ended";
 
 /// A master's log, read up to some line.
 struct Log {
@@ -25,7 +25,7 @@ struct Log {
 
 /// A master that has begun to lead.
 #[derive(Debug, Clone)]
-pub struct Office {
+pub struct NewLeader {
     /// Seconds from the run's beginning.
     pub at: f64,
     pub master: String,
@@ -36,7 +36,7 @@ pub fn watch(
     cluster: &Cluster,
     timeline: Timeline,
     stop: CancellationToken,
-) -> impl Future<Output = Vec<Office>> + use<> {
+) -> impl Future<Output = Vec<NewLeader>> + use<> {
     let logs = cluster.names(true).into_iter().filter_map(|master| {
         let path = cluster.member(&master).ok()?.log();
         let read = std::fs::metadata(&path).map_or(0, |m| m.len());
@@ -44,7 +44,7 @@ pub fn watch(
     });
     let mut logs: Vec<Log> = logs.collect();
     async move {
-        let mut offices = Vec::new();
+        let mut leaders = Vec::new();
         while stop.run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
             for log in &mut logs {
                 // Not there yet, or being turned over: looked at again.
@@ -53,14 +53,14 @@ pub fn watch(
                     if line.contains(BEGINS) {
                         timeline.note(format!("{} leads", log.master));
                         let at = timeline.seconds(Instant::now());
-                        offices.push(Office { at, master: log.master.clone() });
+                        leaders.push(NewLeader { at, master: log.master.clone() });
                     } else if line.contains(ENDS) {
                         timeline.note(format!("{} has stopped leading", log.master));
                     }
                 }
             }
         }
-        offices
+        leaders
     }
 }
 

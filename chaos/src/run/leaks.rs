@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{Database, wait_until, within};
 use mysql_async::prelude::Queryable;
 
-use super::house::{CALM, House};
+use super::{patience::CALM, system::System};
 
 /// Descriptors, and threads, that a member may have above one that has just been started: one leads or serves a source,
 /// another doesn't.
@@ -38,32 +38,32 @@ impl Held {
 }
 
 /// Looks for what is left after all tasks were stopped.
-pub async fn after_the_tasks(house: &mut House) -> Result<Vec<String>> {
+pub async fn after_the_tasks(system: &mut System) -> Result<Vec<String>> {
     let mut found = Vec::new();
     // A relay log follows its source with or without tasks.
-    for origin in &house.origins {
-        house.cluster.dmctl(&["stop-relay", "-s", &origin.id]).await?.success()?;
+    for origin in &system.origins {
+        system.cluster.dmctl(&["stop-relay", "-s", &origin.id]).await?.success()?;
     }
-    let sources = house.origins.iter().map(|origin| (origin.id.as_str(), &origin.database));
-    for (name, database) in sources.chain([("the target", &house.target)]) {
+    let sources = system.origins.iter().map(|origin| (origin.id.as_str(), &origin.database));
+    for (name, database) in sources.chain([("the target", &system.target)]) {
         if let Err(error) = unused(name, database).await {
             found.push(format!("{error:#}"));
         }
     }
     for masters in [true, false] {
-        let names = house.cluster.names(masters);
+        let names = system.cluster.names(masters);
         let (new, others) = names.split_last().context("no members")?;
         // It is started anew to be the measure of the others, and would hide what it held itself.
-        let pid = house.cluster.member(new)?.pid()?;
+        let pid = system.cluster.member(new)?.pid()?;
         let other = others.first().context("no other member")?;
-        let held = Held::by(house.cluster.member(other)?.pid()?)?;
+        let held = Held::by(system.cluster.member(other)?.pid()?)?;
         found.extend(settled(new, pid, (other, held)).await.err().map(|error| format!("{error:#}")));
-        house.cluster.stop(new).await?;
-        house.cluster.restart(new)?;
-        within(CALM, "every member to take part", house.cluster.wait_ready()).await?;
-        let fresh = Held::by(house.cluster.member(new)?.pid()?)?;
+        system.cluster.stop(new).await?;
+        system.cluster.restart(new)?;
+        within(CALM, "every member to take part", system.cluster.wait_ready()).await?;
+        let fresh = Held::by(system.cluster.member(new)?.pid()?)?;
         for name in others {
-            let pid = house.cluster.member(name)?.pid()?;
+            let pid = system.cluster.member(name)?.pid()?;
             found.extend(settled(name, pid, (new, fresh)).await.err().map(|error| format!("{error:#}")));
         }
     }

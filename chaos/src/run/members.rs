@@ -6,12 +6,12 @@ use std::{
 
 use anyhow::Result;
 use dm_net::Security;
-use dm_proto::pb::{ListMemberRequest, ListMemberResponse, master_client::MasterClient, members::Member};
+use dm_proto::pb::{ListMemberRequest, ListMemberResponse, members::Member};
 use tokio_util::sync::CancellationToken;
-use tonic::transport::{Channel, Endpoint};
 
 use super::{
     history::is_operators,
+    masters::clients,
     timeline::{Kind, Timeline},
 };
 
@@ -19,21 +19,6 @@ use super::{
 const LOOK: Duration = Duration::from_millis(50);
 /// How long a master may take to answer one.
 const ANSWER: Duration = Duration::from_secs(1);
-
-/// Clients of all masters, by their addresses, comma-separated; they connect when they are used.
-pub fn clients(
-    security: &Security,
-    addresses: &str,
-    patience: Duration,
-) -> Result<Vec<MasterClient<Channel>>> {
-    let client = |address: &str| {
-        let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
-        let endpoint = endpoint.connect_timeout(Duration::from_secs(1)).timeout(patience);
-        let channel = security.connect_lazy(endpoint);
-        anyhow::Ok(MasterClient::new(channel))
-    };
-    addresses.split(',').map(client).collect()
-}
 
 /// Notes when another master leads, when a worker is missed or is back, and when a source is given to another worker.
 pub async fn watch(

@@ -4,34 +4,42 @@ pub(crate) mod checks;
 mod definer;
 mod fault;
 mod history;
-mod house;
 mod inject;
 mod leaders;
 mod leaks;
+pub(crate) mod masters;
 pub(crate) mod members;
 pub(crate) mod nemesis;
-mod page;
+mod options;
+pub(crate) mod page;
+mod patience;
 pub(crate) mod report;
+pub(crate) mod samples;
 mod shards;
 mod switch;
+mod system;
 pub(crate) mod timeline;
+mod watch;
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
-use dm_tests::{Flavor, within};
+use dm_tests::within;
 use rand::{SeedableRng, rngs::StdRng};
 
 use self::{
     checks::Checks,
     history::Operators,
-    house::{CALM, House},
     nemesis::Nemesis,
+    patience::CALM,
     report::{Report, Title},
-    timeline::{Timeline, Watch},
+    system::System,
+    timeline::Timeline,
+    watch::Watch,
 };
 
 pub use fault::{Fault, Scenario};
+pub use options::Options;
 
 /// Bound on starting everything, and on all checks together.
 const SETUP: Duration = Duration::from_secs(300);
@@ -39,25 +47,12 @@ const CHECKS: Duration = Duration::from_secs(900);
 /// How long is waited for what did not come back after a fault: that has been waited for already.
 const STUCK: Duration = Duration::from_secs(10);
 
-/// What to do.
-#[derive(Debug, Clone)]
-pub struct Options {
-    pub scenario: Scenario,
-    pub seed: u64,
-    /// The target's server.
-    pub target: Flavor,
-    /// Time in which faults are injected.
-    pub time: Duration,
-    /// Where the report goes.
-    pub out: PathBuf,
-}
-
 /// Runs it; true when nothing was found.
 pub async fn run(mut options: Options) -> Result<bool> {
-    println!("==> {}", report::again(&options));
+    println!("==> {}", options.command());
     let (mut network, mut left_out) = (None, None);
     if options.scenario.needs_network() {
-        match within(SETUP, "start a network", House::network(options.seed)).await {
+        match within(SETUP, "start a network", System::network(options.seed)).await {
             Ok(made) => network = Some(made),
             Err(error) => {
                 options.scenario =
@@ -67,14 +62,14 @@ pub async fn run(mut options: Options) -> Result<bool> {
             }
         }
     }
-    let mut house = within(SETUP, "start everything", House::start(network, options.target)).await?;
-    let outcome = Box::pin(chaos(&options, &mut house, left_out)).await;
+    let mut system = within(SETUP, "start everything", System::start(network, options.target)).await?;
+    let outcome = Box::pin(chaos(&options, &mut system, left_out)).await;
     if !matches!(outcome, Ok(true)) {
-        house.cluster.keep();
-        println!("==> logs stay in {}", house.cluster.dir().display());
+        system.cluster.keep();
+        println!("==> logs stay in {}", system.cluster.dir().display());
     }
-    let folder = house.cluster.dir().to_owned();
-    drop(house);
+    let folder = system.cluster.dir().to_owned();
+    drop(system);
     let left = leaks::after_the_end(&folder).await;
     for left in &left {
         println!("FOUND: {left}");
@@ -82,24 +77,24 @@ pub async fn run(mut options: Options) -> Result<bool> {
     outcome.map(|fine| fine && left.is_empty())
 }
 
-async fn chaos(options: &Options, house: &mut House, left_out: Option<String>) -> Result<bool> {
+async fn chaos(options: &Options, system: &mut System, left_out: Option<String>) -> Result<bool> {
     let timeline = Timeline::start();
     if let Some(left_out) = left_out {
         timeline.note(left_out);
     }
-    let load = within(SETUP, "start the writers", house.write()).await?;
-    let watch = Watch::start(house, &load, timeline.clone());
+    let load = within(SETUP, "start the writers", system.write()).await?;
+    let watch = Watch::start(system, &load, timeline.clone());
     let mut nemesis = Nemesis {
         random: StdRng::seed_from_u64(options.seed),
         timeline: timeline.clone(),
         injected: Vec::new(),
     };
-    let operators = Operators::start(house, &mut nemesis.random)?;
-    let tasks = house.operate(&mut nemesis.random)?;
+    let operators = Operators::start(system, &mut nemesis.random)?;
+    let tasks = system.operate(&mut nemesis.random)?;
     let faults = options.scenario.faults.iter().copied();
     let possible = |fault: &Fault| match fault.part().as_str() {
-        "disk" => house.disks,
-        "clock" => house.clocks,
+        "disk" => system.disks,
+        "clock" => system.clocks,
         _ => true,
     };
     let faults: Vec<Fault> = faults.filter(possible).collect();
@@ -107,30 +102,28 @@ async fn chaos(options: &Options, house: &mut House, left_out: Option<String>) -
     let (mut findings, mut patience) = (Vec::new(), CALM);
     while tokio::time::Instant::now() < end {
         // What does not come back is found here; more faults would hide it.
-        if let Err(error) = nemesis.strike(house, &load, &faults).await {
+        if let Err(error) = nemesis.strike(system, &load, &faults).await {
             findings.push(format!("after {}: {error:#}", nemesis.last()));
             patience = STUCK;
             break;
         }
     }
-    let (series, offices) = watch.stop().await?;
-    nemesis.successors(&offices);
-    let checks = Checks { house, timeline: &timeline, patience };
+    let (series, leaders) = watch.stop().await?;
+    nemesis.successors(&leaders);
+    let checks = Checks { system, timeline: &timeline, patience };
     let mut summary = checks::Summary::default();
     let checking = checks.run(load, operators, tasks, &mut summary);
     if let Err(error) = Box::pin(within(CHECKS, "the checks", checking)).await {
         findings.push(format!("the checks themselves: {error:#}"));
     }
     findings.append(&mut summary.findings);
-    let title = Title {
-        command: report::again(options),
-        scenario: options.scenario.name.clone(),
-        seed: options.seed,
-    };
+    let title =
+        Title { command: options.command(), scenario: options.scenario.name.clone(), seed: options.seed };
     let report = Report::new(title, &timeline, nemesis.injected, series, summary, findings);
     report.print();
-    let written =
-        report.write(&options.out).with_context(|| format!("write into {}", options.out.display()))?;
+    let written = report
+        .write(&options.out, &page::page(&report))
+        .with_context(|| format!("write into {}", options.out.display()))?;
     println!("==> {}", written.display());
     Ok(report.findings.is_empty())
 }

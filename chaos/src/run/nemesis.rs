@@ -10,9 +10,10 @@ use serde::Serialize;
 use super::{
     fault::Fault,
     history::ASIDE,
-    house::{CALM, House, Load, TASK},
     inject::{Victim, heal, inject},
-    leaders::Office,
+    leaders::NewLeader,
+    patience::CALM,
+    system::{Load, System, TASK},
     timeline::{Kind, Timeline},
 };
 
@@ -85,17 +86,17 @@ impl Nemesis {
     }
 
     /// Says of each fault that met the leader when another master led, before the next fault.
-    pub fn successors(&mut self, offices: &[Office]) {
+    pub fn successors(&mut self, leaders: &[NewLeader]) {
         let begun: Vec<f64> = self.injected.iter().map(|i| i.injected).collect();
         for entry in self.injected.iter_mut().filter(|i| i.meets_leader) {
             let end = begun.iter().copied().find(|at| *at > entry.healed).unwrap_or(f64::INFINITY);
-            let next = offices.iter().find(|o| o.at > entry.injected && o.at < end && o.master != entry.whom);
+            let next = leaders.iter().find(|o| o.at > entry.injected && o.at < end && o.master != entry.whom);
             entry.successor = next.map(|office| office.at - entry.injected);
         }
     }
 
     /// One fault, or two at once of different parts; returns when everything is whole again.
-    pub async fn strike(&mut self, house: &mut House, load: &Load, faults: &[Fault]) -> Result<()> {
+    pub async fn strike(&mut self, system: &mut System, load: &Load, faults: &[Fault]) -> Result<()> {
         let first = *faults.choose(&mut self.random).context("none of the faults can be had here")?;
         let second = faults.choose(&mut self.random).copied();
         let two = self.random.random_ratio(1, 4);
@@ -105,16 +106,16 @@ impl Nemesis {
         let hold = if first == Fault::WorkerAsleep { hold.max(ASLEEP) } else { hold };
         let second = second.filter(|s| two && first.goes_with(*s));
         // Both are chosen first: who leads and who serves is not known while the masters are apart.
-        let mut chosen = vec![(first, self.choose(house, first).await?)];
+        let mut chosen = vec![(first, self.choose(system, first).await?)];
         if let Some(second) = second {
-            chosen.push((second, self.choose(house, second).await?));
+            chosen.push((second, self.choose(system, second).await?));
         }
         let mut open = Vec::new();
         for (fault, victim) in chosen {
-            let whom = victim.name(house);
+            let whom = victim.name(system);
             self.timeline.note(format!("{} of {whom}", fault.name()));
             let at = Instant::now();
-            let cure = inject(house, fault, victim, &mut self.random).await?;
+            let cure = inject(system, fault, victim, &mut self.random).await?;
             self.injected.push(Injected {
                 fault: fault.name(),
                 meets_leader: fault.meets_leader(),
@@ -138,7 +139,7 @@ impl Nemesis {
         let healing = async {
             tokio::time::sleep(hold).await;
             for (n, _, cure) in open {
-                heal(house, cure).await?;
+                heal(system, cure).await?;
                 if let Some(entry) = injected.get_mut(n) {
                     entry.healed = timeline.seconds(Instant::now());
                     timeline.note(format!("healed: {} of {}", entry.fault, entry.whom));
@@ -158,7 +159,7 @@ impl Nemesis {
         for entry in self.injected.iter_mut().rev().take(fresh) {
             entry.first_row = Some(first_row.as_secs_f64());
         }
-        house.whole(CALM).await?;
+        system.whole(CALM).await?;
         let events = self.timeline.events();
         for entry in self.injected.iter_mut().rev().take(fresh) {
             let first = |kind| {
@@ -174,7 +175,7 @@ impl Nemesis {
     }
 
     /// Whom a fault meets.
-    async fn choose(&mut self, house: &House, fault: Fault) -> Result<Victim> {
+    async fn choose(&mut self, system: &System, fault: Fault) -> Result<Victim> {
         use Fault::{
             ClockMaster, ClockWorker, DiskFullMaster, DiskFullWorker, DiskHungMaster, DiskHungWorker,
             FollowerFreeze, FollowerKill, FollowerReplaced, FollowerStop, LeaderFreeze, LeaderKill,
@@ -185,70 +186,70 @@ impl Nemesis {
             WorkerMute, WorkerStop,
         };
         Ok(match fault {
-            LeaderKill | LeaderStop | LeaderFreeze => Victim::Member(house.cluster.leader().await?),
+            LeaderKill | LeaderStop | LeaderFreeze => Victim::Member(system.cluster.leader().await?),
             FollowerKill | FollowerStop | FollowerFreeze | FollowerReplaced => {
-                Victim::Member(self.follower(house).await?)
+                Victim::Member(self.follower(system).await?)
             }
             MastersLeaderAlone | MastersLeaderMute | MastersLeaderDeaf => {
-                Victim::Links(vec![house.cluster.leader().await?])
+                Victim::Links(vec![system.cluster.leader().await?])
             }
-            MastersFollowerAlone => Victim::Links(vec![self.follower(house).await?]),
+            MastersFollowerAlone => Victim::Links(vec![self.follower(system).await?]),
             MastersPairApart => {
-                let mut masters = house.cluster.names(true);
+                let mut masters = system.cluster.names(true);
                 masters.remove(self.random.random_range(0..masters.len()));
                 Victim::Links(masters)
             }
             MastersApart | MastersSlow | MastersLossy | MastersHalfOpen => {
-                Victim::Links(house.cluster.names(true))
+                Victim::Links(system.cluster.names(true))
             }
-            WorkerKill | WorkerStop | WorkerFreeze => Victim::Member(self.serving(house).await?),
+            WorkerKill | WorkerStop | WorkerFreeze => Victim::Member(self.serving(system).await?),
             WorkerAlone | WorkerAsleep | WorkerMute | WorkerDeaf => {
-                let name = self.serving(house).await?;
-                let n = house.sessions.iter().position(|(worker, _)| *worker == name);
+                let name = self.serving(system).await?;
+                let n = system.sessions.iter().position(|(worker, _)| *worker == name);
                 Victim::Session(n.context("no such worker")?)
             }
             SourceKill | SourceStop | SourceFreeze | SourceSlow | SourceSwitched | SourceCut
-            | SourceSilent => Victim::Source(self.random.random_range(0..house.origins.len())),
+            | SourceSilent => Victim::Source(self.random.random_range(0..system.origins.len())),
             SourcePurged => {
-                let n = self.random.random_range(0..house.origins.len());
+                let n = self.random.random_range(0..system.origins.len());
                 // Names of files sort as they were written, and a place that is applied never goes back.
-                let mut applied = applied_binlog(house, TASK, n).await?;
+                let mut applied = applied_binlog(system, TASK, n).await?;
                 if n == 0 {
-                    applied = applied.min(applied_binlog(house, ASIDE, n).await?);
+                    applied = applied.min(applied_binlog(system, ASIDE, n).await?);
                 }
                 Victim::Binlogs(n, applied)
             }
             DiskFullMaster | DiskHungMaster | ClockMaster => {
-                let masters = house.cluster.names(true);
+                let masters = system.cluster.names(true);
                 Victim::Member(masters.choose(&mut self.random).context("no master")?.clone())
             }
-            DiskFullWorker | DiskHungWorker | ClockWorker => Victim::Member(self.serving(house).await?),
+            DiskFullWorker | DiskHungWorker | ClockWorker => Victim::Member(self.serving(system).await?),
             RollingRestart => Victim::EveryMember,
             _ => Victim::Target,
         })
     }
 
     /// A master that does not lead.
-    async fn follower(&mut self, house: &House) -> Result<String> {
-        let leader = house.cluster.leader().await?;
+    async fn follower(&mut self, system: &System) -> Result<String> {
+        let leader = system.cluster.leader().await?;
         let followers: Vec<String> =
-            house.cluster.names(true).into_iter().filter(|name| *name != leader).collect();
+            system.cluster.names(true).into_iter().filter(|name| *name != leader).collect();
         followers.choose(&mut self.random).context("no follower").cloned()
     }
 
     /// A worker that serves a source.
-    async fn serving(&mut self, house: &House) -> Result<String> {
-        let n = self.random.random_range(0..house.origins.len());
-        let source = &house.origins[n].id;
-        wait_until_value(CALM, format!("{source} to be bound"), || house.cluster.bound_worker(source)).await
+    async fn serving(&mut self, system: &System) -> Result<String> {
+        let n = self.random.random_range(0..system.origins.len());
+        let source = &system.origins[n].id;
+        wait_until_value(CALM, format!("{source} to be bound"), || system.cluster.bound_worker(source)).await
     }
 }
 
 /// The binlog file up to which a task has applied everything of a source, as the cluster says it.
-async fn applied_binlog(house: &House, task: &str, source: usize) -> Result<String> {
-    let id = &house.origins[source].id;
+async fn applied_binlog(system: &System, task: &str, source: usize) -> Result<String> {
+    let id = &system.origins[source].id;
     wait_until_value(CALM, format!("the applied position of {id}"), async || {
-        let status = house.cluster.subtask(task, id).await?.context("nobody runs it")?;
+        let status = system.cluster.subtask(task, id).await?.context("nobody runs it")?;
         let position = status["sync"]["syncerBinlog"].as_str().unwrap_or_default();
         let file = position.trim_start_matches('(').split_once(',').map(|(file, _)| file.to_owned());
         file.filter(|f| !f.is_empty()).with_context(|| format!("it is: {status}")).map(Some)

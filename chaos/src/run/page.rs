@@ -3,7 +3,7 @@ use std::fmt::Write as _;
 
 use super::{
     report::{Figures, Report},
-    timeline::Sample,
+    samples::Sample,
 };
 
 const WIDTH: f64 = 1100.0;

@@ -5,15 +5,13 @@ use std::{
 };
 
 use anyhow::Result;
-use dm_tests::Flavor;
 use serde::Serialize;
 
 use super::{
-    Options,
     checks::Summary,
     nemesis::Injected,
-    page,
-    timeline::{Event, Sample, Timeline},
+    samples::Sample,
+    timeline::{Event, Timeline},
 };
 
 /// Failover of one kind of fault, alone, in milliseconds.
@@ -53,19 +51,6 @@ pub struct Report {
     pub events: Vec<Event>,
     /// Per source.
     pub samples: Vec<Vec<Sample>>,
-}
-
-/// The command that repeats a run.
-pub fn again(options: &Options) -> String {
-    let minutes = options.time.as_secs_f64() / 60.0;
-    let target = match options.target {
-        Flavor::MariaDb => String::new(),
-        other => format!(" --target {}", other.name()),
-    };
-    format!(
-        "dm-chaos run --scenario {} --seed {} --minutes {minutes}{target}",
-        options.scenario.name, options.seed
-    )
 }
 
 impl Report {
@@ -124,13 +109,13 @@ impl Report {
         }
     }
 
-    /// Writes `report.json` and `report.html` into a folder; gives the page's path.
-    pub fn write(&self, out: &Path) -> Result<PathBuf> {
+    /// Writes `report.json`, and the page as `report.html`, into a folder; returns the page's path.
+    pub fn write(&self, out: &Path, page: &str) -> Result<PathBuf> {
         std::fs::create_dir_all(out)?;
         std::fs::write(out.join("report.json"), serde_json::to_vec_pretty(self)?)?;
-        let page = out.join("report.html");
-        std::fs::write(&page, page::page(self))?;
-        Ok(page)
+        let path = out.join("report.html");
+        std::fs::write(&path, page)?;
+        Ok(path)
     }
 }
 

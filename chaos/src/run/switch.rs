@@ -3,7 +3,7 @@ use anyhow::{Context, Result, ensure};
 use dm_tests::{Database, Flavor, within};
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::house::CALM;
+use super::patience::CALM;
 
 /// Makes a replica of the source, lets it catch up, and puts it in the place of the source, which ends.
 pub async fn to_replica(source: &mut Database) -> Result<()> {

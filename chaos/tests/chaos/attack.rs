@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use dm_chaos::{
+    deployment::{Deployment, SOURCE, TASK},
     probe::create_table,
-    rig::{Rig, SOURCE, TASK},
 };
 use dm_tests::{Authority, ClusterOptions, DatabaseOptions, Flavor, Program, Scratch, replace};
 
@@ -14,19 +14,25 @@ const SCHEMA: &str = "dm_chaos";
 const FAULTS: Duration = Duration::from_secs(20);
 
 /// Runs it with these commands; gives the exit code and what was printed.
-async fn attack(rig: &Rig, name: &str, commands: &str, patience: &str) -> Result<(Option<i32>, String)> {
-    let keys: String = (rig.cluster.certificate("ada").iter())
+async fn attack(
+    deployment: &Deployment,
+    name: &str,
+    commands: &str,
+    patience: &str,
+) -> Result<(Option<i32>, String)> {
+    let keys: String = (deployment.cluster.certificate("ada").iter())
         .filter_map(|word| word.strip_prefix("--")?.split_once('='))
         .map(|(key, file)| format!("{key} = '{file}'\n"))
         .collect();
     let plan = format!(
         "{keys}masters = '{}'\ntask = '{TASK}'\ntarget = '{}'\n[[sources]]\nid = '{SOURCE}'\nurl = '{}'\nschema = '{SCHEMA}'\n{commands}",
-        rig.cluster.master_addrs(),
-        rig.target.url(),
-        rig.source.url()
+        deployment.cluster.master_addrs(),
+        deployment.target.url(),
+        deployment.source.url()
     );
-    let plan = rig.cluster.write(&format!("{name}.toml"), &plan)?;
-    let (printed, out) = (rig.cluster.dir().join(name), rig.cluster.dir().join(format!("{name}-report")));
+    let plan = deployment.cluster.write(&format!("{name}.toml"), &plan)?;
+    let (printed, out) =
+        (deployment.cluster.dir().join(name), deployment.cluster.dir().join(format!("{name}-report")));
     let minutes = (FAULTS.as_secs_f64() / 60.0).to_string();
     let mut process = Program::new(dm_chaos())
         .arg("attack")
@@ -39,7 +45,7 @@ async fn attack(rig: &Rig, name: &str, commands: &str, patience: &str) -> Result
     let text = std::fs::read_to_string(&printed)?;
     println!("{text}");
     let ended = ended.with_context(|| text.clone())?;
-    ensure!(!text.contains(rig.source.root_password()), "a password is printed");
+    ensure!(!text.contains(deployment.source.root_password()), "a password is printed");
     Ok((ended.code(), text))
 }
 
@@ -52,34 +58,37 @@ async fn a_users_own_cluster_is_attacked() -> Result<()> {
     authority.person(certificates.path(), "ada")?;
     let certificates = Some(certificates.path().to_owned());
     let cluster = ClusterOptions { masters: 3, workers: 2, certificates, ..ClusterOptions::default() };
-    let rig =
-        Rig::start_cluster((Flavor::MariaDb, Flavor::MariaDb), cluster, DatabaseOptions::default()).await?;
+    let deployment =
+        Deployment::start_cluster((Flavor::MariaDb, Flavor::MariaDb), cluster, DatabaseOptions::default())
+            .await?;
     // A pattern that matches no table yet is a warning.
-    rig.source.run(&[&format!("CREATE DATABASE {SCHEMA}")]).await?;
-    let mut conn = rig.source.conn().await?;
+    deployment.source.run(&[&format!("CREATE DATABASE {SCHEMA}")]).await?;
+    let mut conn = deployment.source.conn().await?;
     create_table(&mut conn, SCHEMA).await?;
     conn.disconnect().await?;
-    rig.start_task(&[SCHEMA]).await?;
-    rig.wait_syncing(LONG).await?;
+    deployment.start_task(&[SCHEMA]).await?;
+    deployment.wait_syncing(LONG).await?;
     let (mut faults, mut heal) = ("[faults]\n".to_owned(), "[heal]\n".to_owned());
-    for (name, member) in [("leader", rig.cluster.leader().await?), ("worker", rig.worker().await?)] {
-        let pid = rig.cluster.member(&member)?.pid()?;
+    for (name, member) in
+        [("leader", deployment.cluster.leader().await?), ("worker", deployment.worker().await?)]
+    {
+        let pid = deployment.cluster.member(&member)?.pid()?;
         faults += &format!("freeze-{name} = 'kill -STOP {pid}; sleep 5'\n");
         heal += &format!("freeze-{name} = 'kill -CONT {pid}'\n");
     }
-    let (code, text) = attack(&rig, "healthy", &format!("{faults}{heal}"), "120").await?;
+    let (code, text) = attack(&deployment, "healthy", &format!("{faults}{heal}"), "120").await?;
     ensure!(code == Some(0) && text.contains("freeze-"), "{text}");
-    let report = std::fs::read_to_string(rig.cluster.dir().join("healthy-report/report.json"))?;
+    let report = std::fs::read_to_string(deployment.cluster.dir().join("healthy-report/report.json"))?;
     ensure!(report.contains("is said to lead") || report.contains("is missed"), "the masters told nothing");
 
     // A command that takes a row away from the target: what a ledger is for.
     let lose = format!(
         "[faults]\nlose-a-row = '''mariadb --no-defaults --protocol=tcp -h127.0.0.1 -P{} -uroot -p{} -e 'DELETE FROM \
          {SCHEMA}.ledger ORDER BY writer, serial LIMIT 1' '''\n",
-        rig.target.port(),
-        rig.target.root_password()
+        deployment.target.port(),
+        deployment.target.root_password()
     );
-    let (code, text) = attack(&rig, "broken", &lose, "10").await?;
+    let (code, text) = attack(&deployment, "broken", &lose, "10").await?;
     ensure!(code == Some(1) && text.contains("at the target: writer"), "{text}");
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, Result, ensure};
-use dm_chaos::rig::TASK;
+use dm_chaos::deployment::TASK;
 use dm_failpoints::Failpoint;
 use dm_tests::wait_until_value;
 
@@ -20,11 +20,11 @@ impl Killed {
     }
 
     /// Nothing of the list may be left out.
-    pub fn are_all(&self, rooms: &[&str]) -> Result<()> {
-        let all = Failpoint::ALL.iter().filter(|f| rooms.contains(&f.room()));
+    pub fn are_all(&self, components: &[&str]) -> Result<()> {
+        let all = Failpoint::ALL.iter().filter(|f| components.contains(&f.component()));
         let left: Vec<_> = all.filter(|f| !self.0.contains(f)).collect();
         ensure!(left.is_empty(), "nobody was killed at {left:?}");
-        println!("killed at {} failpoints of {rooms:?}", self.0.len());
+        println!("killed at {} failpoints of {components:?}", self.0.len());
         Ok(())
     }
 }
@@ -60,7 +60,7 @@ impl Scene {
         for (member, next) in members.iter().flat_map(|m| next.map(|next| (m, next))) {
             self.arm(member, next.place())?;
         }
-        self.rig.cluster.kill9(&dead)?;
+        self.deployment.cluster.kill9(&dead)?;
         for member in members {
             self.disarm(member, at.place())?;
         }
@@ -94,6 +94,6 @@ impl Scene {
     /// masters' state, and nothing else. Whether it was refused is told.
     pub async fn far_operator(&self, verb: &str, pos: u64) -> Result<bool> {
         let place = format!("--binlog-pos=mysql-bin.999990:{pos}");
-        Ok(self.rig.cluster.dmctl(&["binlog", verb, TASK, &place]).await?.success().is_ok())
+        Ok(self.deployment.cluster.dmctl(&["binlog", verb, TASK, &place]).await?.success().is_ok())
     }
 }

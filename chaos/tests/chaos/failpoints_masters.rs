@@ -1,7 +1,7 @@
 //! A master killed at each failpoint, under write load and while its state changes.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_chaos::rig::TASK;
+use dm_chaos::deployment::TASK;
 use dm_failpoints::Failpoint::{self, *};
 use dm_tests::wait_until;
 
@@ -32,7 +32,7 @@ impl Masters {
 
     async fn restart(&mut self, masters: &[&str]) -> Result<()> {
         for master in masters {
-            self.scene.rig.cluster.restart(master)?;
+            self.scene.deployment.cluster.restart(master)?;
         }
         self.whole().await
     }
@@ -40,15 +40,15 @@ impl Masters {
     /// All masters serve, a leader is there, what was acknowledged is known, the next change is acknowledged, and the
     /// target has what is committed now.
     async fn whole(&mut self) -> Result<()> {
-        self.scene.rig.cluster.wait_ready().await?;
-        for master in self.scene.rig.cluster.names(true) {
-            let member = self.scene.rig.cluster.member(&master)?;
+        self.scene.deployment.cluster.wait_ready().await?;
+        for master in self.scene.deployment.cluster.names(true) {
+            let member = self.scene.deployment.cluster.member(&master)?;
             wait_until(LONG, &format!("{master} to serve"), async || {
                 member.metric("dm_master_is_leader", "").await.map(|_| true)
             })
             .await?;
         }
-        self.scene.rig.cluster.wait_ready().await?;
+        self.scene.deployment.cluster.wait_ready().await?;
         let (before, next) = (self.acknowledged, self.acknowledged + 1);
         ensure!(before == 0 || self.lists(before).await?, "the acknowledged change {before} is gone");
         wait_until(LONG, "a change to be acknowledged", async || self.scene.far_operator("skip", next).await)
@@ -66,7 +66,7 @@ impl Masters {
     }
 
     async fn lists(&self, change: u64) -> Result<bool> {
-        let listed = self.scene.rig.cluster.dmctl(&["binlog", "list", TASK]).await?.success()?;
+        let listed = self.scene.deployment.cluster.dmctl(&["binlog", "list", TASK]).await?.success()?;
         Ok(listed.to_string().contains(&format!("(mysql-bin.999990, {change})")))
     }
 
@@ -99,10 +99,10 @@ impl Masters {
             AfterPurge,
         ];
         for at in steps {
-            let leader = self.scene.rig.cluster.leader().await?;
+            let leader = self.scene.deployment.cluster.leader().await?;
             let dead = self.kill(&[leader.as_str()], at, changes).await?;
             self.restart(&[&dead]).await?;
-            let leader = self.scene.rig.cluster.leader().await?;
+            let leader = self.scene.deployment.cluster.leader().await?;
             let dead = self.kill(&others(&leader), at, changes).await?;
             self.restart(&[&dead]).await?;
         }
@@ -113,9 +113,9 @@ impl Masters {
     async fn votes(&mut self) -> Result<()> {
         for at in [BeforeVote, HalfVote, AfterVote] {
             for voter in 0..2 {
-                let leader = self.scene.rig.cluster.leader().await?;
+                let leader = self.scene.deployment.cluster.leader().await?;
                 let voter = others(&leader)[voter];
-                self.scene.rig.cluster.kill9(&leader)?;
+                self.scene.deployment.cluster.kill9(&leader)?;
                 self.kill(&[voter], at, nothing).await?;
                 self.restart(&[&leader, voter]).await?;
             }
@@ -125,9 +125,9 @@ impl Masters {
 
     /// A follower comes back when the others' logs begin later.
     async fn installs(&mut self) -> Result<()> {
-        let leader = self.scene.rig.cluster.leader().await?;
+        let leader = self.scene.deployment.cluster.leader().await?;
         let late = others(&leader)[0];
-        self.scene.rig.cluster.kill9(late)?;
+        self.scene.deployment.cluster.kill9(late)?;
         // More than a snapshot's worth, and what is kept of the log.
         for _ in 0..12 {
             change(&self.scene).await?;
@@ -135,7 +135,7 @@ impl Masters {
         for at in [BeforeInstall, HalfInstall, AfterInstall] {
             // Armed before it starts.
             self.scene.arm(late, at.place())?;
-            self.scene.rig.cluster.restart(late)?;
+            self.scene.deployment.cluster.restart(late)?;
             self.kill(&[late], at, nothing).await?;
         }
         self.restart(&[late]).await
@@ -143,7 +143,7 @@ impl Masters {
 
     /// A leader has entries that nobody else has got; the others go on with other ones.
     async fn truncates(&mut self) -> Result<()> {
-        let leader = self.scene.rig.cluster.leader().await?;
+        let leader = self.scene.deployment.cluster.leader().await?;
         let others = others(&leader);
         for master in others.iter().copied() {
             self.scene.arm(master, BeforeAppend.place())?;
@@ -164,17 +164,17 @@ impl Masters {
             }
         }
         for master in MASTERS {
-            self.scene.rig.cluster.kill9(master)?;
+            self.scene.deployment.cluster.kill9(master)?;
             self.scene.disarm(master, BeforeAppend.place())?;
             self.scene.disarm(master, AfterAppend.place())?;
         }
         for master in others.iter().copied() {
-            self.scene.rig.cluster.restart(master)?;
+            self.scene.deployment.cluster.restart(master)?;
         }
-        self.scene.rig.cluster.leader().await?;
+        self.scene.deployment.cluster.leader().await?;
         for at in [BeforeTruncate, HalfTruncate, AfterTruncate] {
             self.scene.arm(&leader, at.place())?;
-            self.scene.rig.cluster.restart(&leader)?;
+            self.scene.deployment.cluster.restart(&leader)?;
             self.kill(&[leader.as_str()], at, nothing).await?;
         }
         self.restart(&[&leader]).await
@@ -183,32 +183,36 @@ impl Masters {
     /// A new member, killed at every step of making its folder and of becoming a voter.
     async fn joins(&mut self) -> Result<()> {
         let new = "m4";
-        self.scene.arm(new, BeforeStamp.place())?;
-        self.scene.rig.cluster.add_master(new)?;
-        self.kill(&[new], BeforeStamp, nothing).await?;
-        for at in [AfterStamp, BeforeRename, HalfMade] {
+        self.scene.arm(new, BeforeMemberFile.place())?;
+        self.scene.deployment.cluster.add_master(new)?;
+        self.kill(&[new], BeforeMemberFile, nothing).await?;
+        for at in [AfterMemberFile, BeforeRename, HalfMade] {
             self.scene.arm(new, at.place())?;
-            self.scene.rig.cluster.restart(new)?;
+            self.scene.deployment.cluster.restart(new)?;
             self.kill(&[new], at, nothing).await?;
         }
         // The folder gets ready, and then: the cluster is about to be noted; it is noted in one file of two; the member is
         // a voter and does not know it.
         self.scene.arm(new, HalfMade.place())?;
-        self.scene.rig.cluster.restart(new)?;
+        self.scene.deployment.cluster.restart(new)?;
         self.scene.held(new, HalfMade.place()).await?;
-        for (from, to) in [(HalfMade, BeforeStamp), (BeforeStamp, AfterStamp), (AfterStamp, BeforeStamp)] {
+        for (from, to) in [
+            (HalfMade, BeforeMemberFile),
+            (BeforeMemberFile, AfterMemberFile),
+            (AfterMemberFile, BeforeMemberFile),
+        ] {
             self.scene.arm(new, to.place())?;
             self.scene.release(new, from.place())?;
             self.scene.held(new, to.place()).await?;
         }
-        self.kill(&[new], BeforeStamp, nothing).await?;
-        for at in [AfterStamp, BeforeStamp] {
+        self.kill(&[new], BeforeMemberFile, nothing).await?;
+        for at in [AfterMemberFile, BeforeMemberFile] {
             self.scene.arm(new, at.place())?;
-            self.scene.rig.cluster.restart(new)?;
+            self.scene.deployment.cluster.restart(new)?;
             self.kill(&[new], at, nothing).await?;
         }
         self.restart(&[new]).await?;
-        let members = self.scene.rig.cluster.list_member().await?.to_string();
+        let members = self.scene.deployment.cluster.list_member().await?.to_string();
         ensure!(members.contains("\"m4\""), "{members}");
         Ok(())
     }

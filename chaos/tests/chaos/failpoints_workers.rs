@@ -1,7 +1,7 @@
 //! A worker killed at each failpoint, under write load.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_chaos::rig::{SOURCE, TASK};
+use dm_chaos::deployment::{SOURCE, TASK};
 use dm_failpoints::Failpoint::{self, *};
 use dm_tests::{TaskFile, wait_until};
 
@@ -56,12 +56,12 @@ impl Workers {
         if self.other {
             self.scene.bound_elsewhere(&dead).await?;
         }
-        self.scene.rig.cluster.restart(&dead)
+        self.scene.deployment.cluster.restart(&dead)
     }
 
     /// Both workers are there, and the target has what is committed now.
     async fn whole(&mut self) -> Result<()> {
-        self.scene.rig.cluster.wait_ready().await?;
+        self.scene.deployment.cluster.wait_ready().await?;
         self.scene.flow(50).await
     }
 
@@ -103,7 +103,7 @@ impl Workers {
 
     /// Whoever has the source keeps a relay log of it from now on.
     async fn relay(&mut self) -> Result<()> {
-        self.scene.rig.cluster.dmctl(&["start-relay", "-s", SOURCE]).await?.success()?;
+        self.scene.deployment.cluster.dmctl(&["start-relay", "-s", SOURCE]).await?.success()?;
         for at in [BeforeRelay, HalfRelay, AfterRelay] {
             self.kill(at, nothing).await?;
             self.whole().await?;
@@ -123,7 +123,8 @@ impl Workers {
         ] {
             let alter = format!("ALTER TABLE work.proof ADD COLUMN more{n} INT");
             let insert = format!("INSERT INTO work.proof (a, more{n}) VALUES ({n}, {n})");
-            self.kill_along(steps, async |scene| scene.rig.source.run(&[&alter, &insert]).await).await?;
+            self.kill_along(steps, async |scene| scene.deployment.source.run(&[&alter, &insert]).await)
+                .await?;
             self.whole().await?;
         }
         Ok(())
@@ -132,7 +133,7 @@ impl Workers {
     async fn parts(&mut self) -> Result<()> {
         let table = "CREATE TABLE work.large (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(9000) CHARACTER SET latin1)";
         let write = async |scene: &Scene| {
-            scene.rig.source.run(&[table, "BEGIN", LARGE, LARGE, LARGE, LARGE, LARGE, "COMMIT"]).await
+            scene.deployment.source.run(&[table, "BEGIN", LARGE, LARGE, LARGE, LARGE, LARGE, "COMMIT"]).await
         };
         self.kill_along(&[BeforePart, AfterPart], write).await?;
         self.whole().await
@@ -140,36 +141,37 @@ impl Workers {
 
     /// A change in statement format stops the task; a person skips it, and makes it at the target.
     async fn skips(&mut self) -> Result<()> {
-        self.scene.rig.source.run(&["CREATE TABLE work.skipped (id INT PRIMARY KEY)"]).await?;
+        self.scene.deployment.source.run(&["CREATE TABLE work.skipped (id INT PRIMARY KEY)"]).await?;
         self.scene.flow(0).await?;
         for (n, at) in [(1, BeforeSkip), (2, AfterSkip)] {
             let insert = format!("INSERT INTO work.skipped VALUES ({n})");
-            self.scene.rig.source.run(&["SET SESSION binlog_format = STATEMENT", &insert]).await?;
-            let cluster = &self.scene.rig.cluster;
+            self.scene.deployment.source.run(&["SET SESSION binlog_format = STATEMENT", &insert]).await?;
+            let cluster = &self.scene.deployment.cluster;
             wait_until(LONG, "the task to stand still", async || {
                 let status = cluster.subtask(TASK, SOURCE).await?.context("nobody runs it")?;
                 Ok(status["stage"] == "Paused" && status["result"]["errors"][0].is_object())
             })
             .await?;
-            let skip =
-                async |scene: &Scene| scene.rig.cluster.dmctl(&["binlog", "skip", TASK]).await.map(drop);
+            let skip = async |scene: &Scene| {
+                scene.deployment.cluster.dmctl(&["binlog", "skip", TASK]).await.map(drop)
+            };
             self.kill(at, skip).await?;
             self.whole().await?;
-            self.scene.rig.target.run(&[&insert]).await?;
+            self.scene.deployment.target.run(&[&insert]).await?;
         }
         Ok(())
     }
 
     async fn start_copy(scene: &Scene, more: &[&str]) -> Result<()> {
-        let file = TaskFile::new(COPY, SOURCE, &scene.rig.target, &["more"]);
-        let file = scene.rig.cluster.write("copy.yaml", &file.yaml())?.display().to_string();
+        let file = TaskFile::new(COPY, SOURCE, &scene.deployment.target, &["more"]);
+        let file = scene.deployment.cluster.write("copy.yaml", &file.yaml())?.display().to_string();
         let command = [&["start-task", &file], more].concat();
-        scene.rig.cluster.dmctl(&command).await?.success().map(drop)
+        scene.deployment.cluster.dmctl(&command).await?.success().map(drop)
     }
 
     async fn copied(&mut self) -> Result<()> {
-        self.scene.rig.cluster.wait_subtask(LONG, (COPY, SOURCE), ("Running", "Sync")).await?;
-        let diff = self.scene.rig.wait_equal(&["more"]).await?;
+        self.scene.deployment.cluster.wait_subtask(LONG, (COPY, SOURCE), ("Running", "Sync")).await?;
+        let diff = self.scene.deployment.wait_equal(&["more"]).await?;
         ensure!(diff.is_equal(), "{diff}");
         self.whole().await
     }
@@ -177,7 +179,7 @@ impl Workers {
     /// One task is killed at every step of its load, which goes on each time.
     async fn load(&mut self) -> Result<()> {
         let rows = "INSERT INTO more.t SELECT seq, SHA2(seq, 256) FROM more.seq_1_to_5000";
-        let source = &self.scene.rig.source;
+        let source = &self.scene.deployment.source;
         source
             .run(&["CREATE DATABASE more", "CREATE TABLE more.t (id INT PRIMARY KEY, v VARCHAR(64))", rows])
             .await?;
@@ -199,8 +201,8 @@ impl Workers {
     }
 
     async fn removed(&mut self) -> Result<()> {
-        self.scene.rig.cluster.dmctl(&["stop-task", COPY]).await?.success()?;
-        self.scene.rig.target.run(&["DROP DATABASE more"]).await?;
+        self.scene.deployment.cluster.dmctl(&["stop-task", COPY]).await?.success()?;
+        self.scene.deployment.target.run(&["DROP DATABASE more"]).await?;
         let start = async |scene: &Scene| Self::start_copy(scene, &["--remove-meta"]).await;
         self.kill_along(&[BeforeRemove, AfterRemove], start).await?;
         self.copied().await

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use dm_chaos::rig::TASK;
+use dm_chaos::deployment::TASK;
 use dm_tests::{Database, Flavor, compare_databases};
 
 use crate::pause::{FENCED, REFUSED};
@@ -58,14 +58,14 @@ impl Scene {
         // The writers rest for a moment, so that this very packet is the one that is held.
         self.rest().await?;
         self.flow(0).await?;
-        let (worker, owner) = (self.rig.worker().await?, self.owner().await?);
+        let (worker, owner) = (self.deployment.worker().await?, self.owner().await?);
         self.arm(&worker, "before_send")?;
         self.prove(3).await?;
         self.held(&worker, "before_send").await?;
         let since = Instant::now();
         self.freeze_unaware(&worker)?;
         ensure!(self.proofs().await? == 0, "the held packet has been sent");
-        self.rig.target.run(&["SET GLOBAL log_output='TABLE'", "SET GLOBAL general_log=ON"]).await?;
+        self.deployment.target.run(&["SET GLOBAL log_output='TABLE'", "SET GLOBAL general_log=ON"]).await?;
         self.write().await?;
         self.bound_elsewhere(&worker).await?;
         self.taken_over(owner).await?;
@@ -77,7 +77,7 @@ impl Scene {
     pub fn thawed(&self, worker: String, attempt: u64, failpoint: &str, since: Instant) -> Result<Thawed> {
         let log_from = self.log_length(&worker)?;
         self.release(&worker, failpoint)?;
-        self.rig.cluster.thaw(&worker)?;
+        self.deployment.cluster.thaw(&worker)?;
         Ok(Thawed { worker, log_from, attempt, held: since.elapsed() })
     }
 
@@ -88,7 +88,7 @@ impl Scene {
              AND argument NOT LIKE '%`lane` = -1 %' AND argument NOT LIKE '%general_log%'{}",
             thawed.attempt,
             // MySQL logs each statement of a packet, MariaDB the packet.
-            if self.rig.target.flavor() == Flavor::MariaDb {
+            if self.deployment.target.flavor() == Flavor::MariaDb {
                 " AND argument LIKE '%INSERT%`proof`%'"
             } else {
                 ""
@@ -100,7 +100,7 @@ impl Scene {
     /// Stops the writers and compares: the checker has to find `work.proof`.
     pub async fn must_differ(mut self, what: &str) -> Result<()> {
         self.rest().await?;
-        let comparing = compare_databases(&self.rig.source, &self.rig.target, &[SCHEMA]);
+        let comparing = compare_databases(&self.deployment.source, &self.deployment.target, &[SCHEMA]);
         let compared = bounded(self.left(), comparing).await;
         // A lost connection here is no verdict; the servers' own logs tell why.
         let diff = compared.with_context(|| {
@@ -109,8 +109,8 @@ impl Scene {
                 |text: String| text.lines().rev().take(30).map(|l| format!("{l}\n")).collect::<String>();
             format!(
                 "source log, newest first:\n{}target log, newest first:\n{}",
-                tail(log(&self.rig.source)),
-                tail(log(&self.rig.target))
+                tail(log(&self.deployment.source)),
+                tail(log(&self.deployment.target))
             )
         })?;
         let found = !diff.is_equal() && diff.to_string().contains("proof");

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
-use dm_chaos::rig::TASK;
+use dm_chaos::deployment::TASK;
 use dm_tests::wait_until;
 
 use crate::late::{FENCE_ALONE, NOTHING, Thawed, in_time, setup};
@@ -17,9 +17,9 @@ impl Scene {
         self.rest().await?;
         self.flow(0).await?;
         self.proofs_are(3).await?;
-        let (worker, owner) = (self.rig.worker().await?, self.owner().await?);
+        let (worker, owner) = (self.deployment.worker().await?, self.owner().await?);
         self.arm(&worker, failpoint)?;
-        self.rig.source.run(&["TRUNCATE TABLE work.proof"]).await?;
+        self.deployment.source.run(&["TRUNCATE TABLE work.proof"]).await?;
         self.held(&worker, failpoint).await?;
         let since = Instant::now();
         self.freeze_unaware(&worker)?;

@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use dm_chaos::rig::{Rig, SOURCE, TASK};
+use dm_chaos::deployment::{Deployment, SOURCE, TASK};
 use dm_tests::{Flavor, SourceFile, TaskFile, Workload, WorkloadOptions, wait_until};
 
 const LONG: Duration = Duration::from_secs(120);
@@ -11,7 +11,7 @@ const BOUND: &str = "loaders: {slow: {max-rows-per-second: 4000}}";
 /// Each doubles the tables.
 const DOUBLINGS: u32 = 16;
 
-async fn fill(rig: &Rig) -> Result<()> {
+async fn fill(deployment: &Deployment) -> Result<()> {
     let mut statements = vec![
         "CREATE DATABASE shop".to_owned(),
         "CREATE TABLE shop.k (id INT PRIMARY KEY AUTO_INCREMENT, v VARCHAR(99) NOT NULL)".to_owned(),
@@ -23,13 +23,13 @@ async fn fill(rig: &Rig) -> Result<()> {
         statements.push("INSERT INTO shop.k (v) SELECT v FROM shop.k".to_owned());
         statements.push(format!("INSERT INTO shop.n SELECT a + {n} DIV 3, v FROM shop.n"));
     }
-    rig.source.run(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await
+    deployment.source.run(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await
 }
 
 /// Waits until more is copied than so many bytes; gives how much.
-async fn copied(rig: &Rig, more_than: u64) -> Result<u64> {
+async fn copied(deployment: &Deployment, more_than: u64) -> Result<u64> {
     dm_tests::wait_until_value(LONG, "rows to be copied", || async {
-        let Some(status) = rig.cluster.subtask(TASK, SOURCE).await? else { return Ok(None) };
+        let Some(status) = deployment.cluster.subtask(TASK, SOURCE).await? else { return Ok(None) };
         ensure!(status["unit"] != "Sync", "the load was over before everybody had died");
         let done = status["load"]["finishedBytes"].as_str().and_then(|bytes| bytes.parse::<u64>().ok());
         Ok(done.filter(|done| *done > more_than))
@@ -37,43 +37,43 @@ async fn copied(rig: &Rig, more_than: u64) -> Result<u64> {
     .await
 }
 
-async fn everybody_dies_once(rig: &mut Rig) -> Result<()> {
-    fill(rig).await?;
+async fn everybody_dies_once(deployment: &mut Deployment) -> Result<()> {
+    fill(deployment).await?;
     let options = WorkloadOptions { schema: "work".to_owned(), ..WorkloadOptions::default() };
-    let writers = Workload::start(rig.source.opts(), options).await?;
-    rig.cluster.create_source(&SourceFile::new(SOURCE, &rig.source)).await?;
-    let mut task = TaskFile::new(TASK, SOURCE, &rig.target, &["shop", "work"]);
+    let writers = Workload::start(deployment.source.opts(), options).await?;
+    deployment.cluster.create_source(&SourceFile::new(SOURCE, &deployment.source)).await?;
+    let mut task = TaskFile::new(TASK, SOURCE, &deployment.target, &["shop", "work"]);
     task.extra.push(BOUND.to_owned());
     task.instance.push("loader-config-name: slow".to_owned());
-    rig.cluster.start_task(&task).await?;
+    deployment.cluster.start_task(&task).await?;
 
-    let first = copied(rig, 0).await?;
-    let leader = rig.cluster.leader().await?;
-    rig.cluster.kill9(&leader)?;
-    copied(rig, first).await?;
-    let worker = rig.worker().await?;
-    rig.cluster.kill9(&worker)?;
+    let first = copied(deployment, 0).await?;
+    let leader = deployment.cluster.leader().await?;
+    deployment.cluster.kill9(&leader)?;
+    copied(deployment, first).await?;
+    let worker = deployment.worker().await?;
+    deployment.cluster.kill9(&worker)?;
     wait_until(LONG, "another worker to copy", || async {
-        let bound = rig.cluster.bound_worker(SOURCE).await?;
+        let bound = deployment.cluster.bound_worker(SOURCE).await?;
         Ok(bound.is_some_and(|bound| bound != worker))
     })
     .await?;
-    copied(rig, 0).await?;
+    copied(deployment, 0).await?;
     // At the bound it would take minutes.
-    rig.cluster.dmctl(&["limit-load", TASK]).await?.success()?;
-    rig.wait_syncing(LONG).await?;
+    deployment.cluster.dmctl(&["limit-load", TASK]).await?.success()?;
+    deployment.wait_syncing(LONG).await?;
     writers.stop().await?;
-    let diff = rig.wait_equal(&["shop", "work"]).await?;
+    let diff = deployment.wait_equal(&["shop", "work"]).await?;
     ensure!(diff.is_equal(), "{diff}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_and_worker_die_while_tables_are_copied() -> Result<()> {
-    let mut rig = Rig::start((Flavor::MariaDb, Flavor::MariaDb), 3, 2).await?;
-    let ended = everybody_dies_once(&mut rig).await;
+    let mut deployment = Deployment::start((Flavor::MariaDb, Flavor::MariaDb), 3, 2).await?;
+    let ended = everybody_dies_once(&mut deployment).await;
     if ended.is_err() {
-        rig.cluster.keep();
+        deployment.cluster.keep();
     }
-    ended.with_context(|| rig.cluster.last_words())
+    ended.with_context(|| deployment.cluster.last_words())
 }

@@ -37,18 +37,18 @@ async fn worker_restarted_while_its_packet_waits() -> Result<()> {
     let outcome = bounded(scene.left(), async {
         let mut waited = 0;
         for _ in 0..3 {
-            let (worker, owner) = (scene.rig.worker().await?, scene.owner().await?);
+            let (worker, owner) = (scene.deployment.worker().await?, scene.owner().await?);
             let lock = scene.lock_rows().await?;
-            scene.rig.cluster.kill9(&worker)?;
+            scene.deployment.cluster.kill9(&worker)?;
             let waiting = scene.waiting().await?;
             println!("{waiting} packets of the dead worker wait");
             waited += waiting;
-            scene.rig.cluster.restart(&worker)?;
+            scene.deployment.cluster.restart(&worker)?;
             let (epoch, _) = scene.taken_over(owner).await?;
             ensure!(epoch > owner.0, "a new incarnation has the epoch {epoch} of the old one");
             lock.release().await?;
             scene.flow(600).await?;
-            scene.rig.cluster.wait_ready().await?;
+            scene.deployment.cluster.wait_ready().await?;
         }
         // The server itself ends a wait after two seconds, so that a slow machine may miss one or two of them.
         ensure!(waited > 0, "no packet of a dead worker was ever seen waiting");

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use dm_chaos::rig::TASK;
+use dm_chaos::deployment::TASK;
 use dm_tests::{Link, wait_until_value};
 
 use crate::scene::{LONG, Scene, Setup, bounded};
@@ -17,37 +17,37 @@ const LEASE: Duration = Duration::from_secs(3);
 async fn leader_alone() -> Result<()> {
     let mut scene = Scene::start(Setup { masters: 3, network: true, ..Setup::default() }).await?;
     let outcome = bounded(scene.left(), async {
-        let (old, owner) = (scene.rig.cluster.leader().await?, scene.owner().await?);
-        let network = scene.rig.cluster.network()?;
+        let (old, owner) = (scene.deployment.cluster.leader().await?, scene.owner().await?);
+        let network = scene.deployment.cluster.network()?;
         let began = Instant::now();
         for other in network.others(&old) {
             network.set_both(&old, other, Link::CUT)?;
         }
         let new = wait_until_value(LONG, "another leader", async || {
-            Ok(Some(scene.rig.cluster.leader().await?).filter(|name| *name != old))
+            Ok(Some(scene.deployment.cluster.leader().await?).filter(|name| *name != old))
         })
         .await?;
         let took = began.elapsed();
         println!("{old} alone: {new} leads after {} ms", took.as_millis());
         ensure!(took < LEASE, "{new} leads only after {took:?}");
         // Asked where it is: no client outside hears it.
-        let read = scene.rig.cluster.dmctl_at(&old, &["list-member"]).await?;
+        let read = scene.deployment.cluster.dmctl_at(&old, &["list-member"]).await?;
         ensure!(read.success().is_err(), "{old} answers as if it still led: {}", read.stdout);
-        let order = scene.rig.cluster.dmctl_at(&old, &["pause-task", TASK]).await?;
+        let order = scene.deployment.cluster.dmctl_at(&old, &["pause-task", TASK]).await?;
         ensure!(order.success().is_err(), "{old} obeys as if it still led: {}", order.stdout);
         scene.flow(600).await?;
         ensure!(scene.owner().await? == owner, "the worker was disturbed by the leader's partition");
         network.heal();
-        scene.rig.cluster.wait_ready().await?;
+        scene.deployment.cluster.wait_ready().await?;
         let known = wait_until_value(LONG, format!("{old} to follow"), async || {
-            let members = scene.rig.cluster.dmctl_at(&old, &["list-member"]).await?.success()?;
+            let members = scene.deployment.cluster.dmctl_at(&old, &["list-member"]).await?.success()?;
             let leader = members["members"][0]["leader"]["name"].as_str().context("no leader")?.to_owned();
             Ok(Some(leader).filter(|leader| *leader != old))
         })
         .await?;
         println!("healed: {old} follows {known}");
         // What it was ordered meanwhile was never done, and is not done now.
-        scene.rig.wait_syncing(LONG).await?;
+        scene.deployment.wait_syncing(LONG).await?;
         scene.flow(600).await?;
         ensure!(scene.owner().await? == owner, "the worker was disturbed by the healing");
         anyhow::Ok(())
@@ -63,8 +63,8 @@ async fn every_master_alone() -> Result<()> {
     let mut scene = Scene::start(Setup { masters: 3, network: true, ..Setup::default() }).await?;
     let outcome = bounded(scene.left(), async {
         let owner = scene.owner().await?;
-        let network = scene.rig.cluster.network()?;
-        let masters = scene.rig.cluster.names(true);
+        let network = scene.deployment.cluster.network()?;
+        let masters = scene.deployment.cluster.names(true);
         let began = Instant::now();
         for (n, one) in masters.iter().enumerate() {
             for other in &masters[n + 1..] {
@@ -75,12 +75,12 @@ async fn every_master_alone() -> Result<()> {
             scene.flow(600).await?;
         }
         for master in &masters {
-            let read = scene.rig.cluster.dmctl_at(master, &["list-member"]).await?;
+            let read = scene.deployment.cluster.dmctl_at(master, &["list-member"]).await?;
             ensure!(read.success().is_err(), "{master} answers without a majority: {}", read.stdout);
         }
         network.heal();
-        scene.rig.cluster.wait_ready().await?;
-        scene.rig.wait_syncing(LONG).await?;
+        scene.deployment.cluster.wait_ready().await?;
+        scene.deployment.wait_syncing(LONG).await?;
         scene.flow(600).await?;
         ensure!(scene.owner().await? == owner, "the worker was disturbed by a time without a leader");
         anyhow::Ok(())
@@ -96,9 +96,9 @@ async fn every_master_alone() -> Result<()> {
 async fn two_masters_apart() -> Result<()> {
     let mut scene = Scene::start(Setup { masters: 3, network: true, ..Setup::default() }).await?;
     let outcome = bounded(scene.left(), async {
-        let (leader, owner) = (scene.rig.cluster.leader().await?, scene.owner().await?);
-        let network = scene.rig.cluster.network()?;
-        let mut others = scene.rig.cluster.names(true);
+        let (leader, owner) = (scene.deployment.cluster.leader().await?, scene.owner().await?);
+        let network = scene.deployment.cluster.network()?;
+        let mut others = scene.deployment.cluster.names(true);
         others.retain(|name| *name != leader);
         let [apart, third] = &others[..] else { anyhow::bail!("three masters, not {others:?}") };
         network.set_both(&leader, apart, Link::CUT)?;
@@ -106,7 +106,8 @@ async fn two_masters_apart() -> Result<()> {
         let mut asked = 0;
         while began.elapsed() < 2 * LEASE {
             let by = [apart.as_str(), third, &leader];
-            let members = scene.rig.cluster.dmctl_by(&by, &["list-member", "--leader"]).await?.success();
+            let members =
+                scene.deployment.cluster.dmctl_by(&by, &["list-member", "--leader"]).await?.success();
             let members = members.with_context(|| format!("{apart} asked first, after {asked} answers"))?;
             let leads = members["members"][0]["leader"]["name"].as_str();
             ensure!(leads == Some(&leader), "{leads:?} instead of {leader} leads");
@@ -115,7 +116,7 @@ async fn two_masters_apart() -> Result<()> {
         }
         println!("{leader} and {apart} apart: {asked} answers");
         network.heal();
-        scene.rig.cluster.wait_ready().await?;
+        scene.deployment.cluster.wait_ready().await?;
         scene.flow(600).await?;
         ensure!(scene.owner().await? == owner, "the worker was disturbed by a partition of two masters");
         anyhow::Ok(())

@@ -20,7 +20,7 @@ impl Scene {
     /// source, and only the target can tell it otherwise.
     pub fn freeze_unaware(&self, worker: &str) -> Result<()> {
         self.session(worker).black_hole();
-        self.rig.cluster.freeze(worker)
+        self.deployment.cluster.freeze(worker)
     }
 
     /// Waits until somebody stays at the failpoint.
@@ -40,7 +40,8 @@ impl Scene {
         let line = self.logged(worker, from, words).await?;
         println!("the thawed worker: {line}");
         wait_until(LONG, "the refusal in the metric", async || {
-            Ok(self.rig.cluster.member(worker)?.metric("dm_target_refused_packets_total", "").await? >= 1.0)
+            Ok(self.deployment.cluster.member(worker)?.metric("dm_target_refused_packets_total", "").await?
+                >= 1.0)
         })
         .await?;
         self.session(worker).heal();

@@ -15,8 +15,8 @@ fn plain_programs_have_no_switches() -> Result<()> {
         .output()?;
     let tree = String::from_utf8(output.stdout)?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    for room in ["dm-target v", "dm-consensus v", "dm-failpoints v"] {
-        ensure!(tree.contains(room), "no {room} in the tree:\n{tree}");
+    for component in ["dm-target v", "dm-consensus v", "dm-failpoints v"] {
+        ensure!(tree.contains(component), "no {component} in the tree:\n{tree}");
     }
     let switches = [
         "feature \"broken\"",

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use dm_chaos::rig::{Rig, SOURCE, TASK};
+use dm_chaos::deployment::{Deployment, SOURCE, TASK};
 use dm_tests::{
     Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Flush, Network, Proxy, Scratch, SourceFile,
     TaskFile, Workload, WorkloadOptions, check_workload, free_port, wait_until, wait_until_value, within,
@@ -72,7 +72,7 @@ pub async fn bounded<T>(left: Duration, happens: impl Future<Output = Result<T>>
 /// Everything that runs. Two workers, `w1` and `w2`; one of them serves the source. The worker talks to the target
 /// through a proxy, everybody else directly.
 pub struct Scene {
-    pub rig: Rig,
+    pub deployment: Deployment,
     pub proxy: Proxy,
     /// The way from the masters to `w1` and to `w2`.
     sessions: [Proxy; 2],
@@ -128,9 +128,9 @@ impl Scene {
         let (source, target, cluster) = within(SCENE, "servers and cluster to start", starting).await?;
         source.run(&["CREATE DATABASE work", "CREATE TABLE work.proof (a INT, b VARCHAR(32))"]).await?;
         let proxy = Proxy::start(target.port()).await?;
-        let rig = Rig { cluster, source, target };
+        let deployment = Deployment { cluster, source, target };
         let mut scene = Self {
-            rig,
+            deployment,
             proxy,
             sessions,
             load: None,
@@ -146,7 +146,7 @@ impl Scene {
 
     async fn begin(&mut self) -> Result<()> {
         for member in ["w1", "w2", "m1"] {
-            let log = self.rig.cluster.member(member)?.log_text()?;
+            let log = self.deployment.cluster.member(member)?.log_text()?;
             ensure!(
                 log.contains("this build has test switches"),
                 "{member} is built without its test switches: \
@@ -154,14 +154,14 @@ impl Scene {
             );
         }
         self.write().await?;
-        let cluster = &self.rig.cluster;
-        cluster.create_source(&SourceFile::new(SOURCE, &self.rig.source)).await?;
-        let mut task = TaskFile::new(TASK, SOURCE, &self.rig.target, &[SCHEMA]);
+        let cluster = &self.deployment.cluster;
+        cluster.create_source(&SourceFile::new(SOURCE, &self.deployment.source)).await?;
+        let mut task = TaskFile::new(TASK, SOURCE, &self.deployment.target, &[SCHEMA]);
         task.target_port = self.proxy.port();
-        self.rig.start_on_lanes(&task).await?;
-        self.rig.wait_syncing(LONG).await?;
+        self.deployment.start_on_lanes(&task).await?;
+        self.deployment.wait_syncing(LONG).await?;
         self.flow(500).await?;
-        self.rig.wait_lanes(LONG).await
+        self.deployment.wait_lanes(LONG).await
     }
 
     /// How long the scene may still take.
@@ -185,7 +185,7 @@ impl Scene {
             heap_in: 20,
             ..WorkloadOptions::default()
         };
-        self.load = Some(Workload::start(self.rig.source.opts(), options).await?);
+        self.load = Some(Workload::start(self.deployment.source.opts(), options).await?);
         self.writing_since = Instant::now();
         Ok(())
     }
@@ -206,9 +206,9 @@ impl Scene {
             let until = load.committed() + transactions;
             wait_until(LONG, "the writers to go on", async || Ok(load.committed() >= until)).await?;
         }
-        let mut source = self.rig.source.conn().await?;
+        let mut source = self.deployment.source.conn().await?;
         let now: Vec<(u32, u64)> = within(LONG, "the source's serials", source.query(SERIALS)).await?;
-        let target = tokio::sync::Mutex::new(self.rig.target.conn().await?);
+        let target = tokio::sync::Mutex::new(self.deployment.target.conn().await?);
         wait_until(LONG, "the target to follow", async || {
             let there: Vec<(u32, u64)> = target.lock().await.query(SERIALS).await?;
             ensure!(
@@ -225,7 +225,7 @@ impl Scene {
     where
         T: mysql_async::prelude::FromRow + Send + 'static,
     {
-        self.rig.at_target(sql).await
+        self.deployment.at_target(sql).await
     }
 
     /// (epoch, attempt) of lane -1 at the target: who owns it.
@@ -243,7 +243,7 @@ impl Scene {
     /// Waits until the source is bound to another worker than this one.
     pub async fn bound_elsewhere(&self, from: &str) -> Result<String> {
         wait_until_value(LONG, "the source to be bound elsewhere", async || {
-            Ok(self.rig.cluster.bound_worker(SOURCE).await?.filter(|w| w != from))
+            Ok(self.deployment.cluster.bound_worker(SOURCE).await?.filter(|w| w != from))
         })
         .await
     }
@@ -251,7 +251,7 @@ impl Scene {
     /// Waits for a text in a worker's log, behind byte `from`.
     pub async fn logged(&self, worker: &str, from: usize, texts: &[&str]) -> Result<String> {
         wait_until_value(LONG, format!("{texts:?} in the log of {worker}"), async || {
-            let log = self.rig.cluster.member(worker)?.log_text()?;
+            let log = self.deployment.cluster.member(worker)?.log_text()?;
             let new = log.get(from..).unwrap_or_default();
             let found = new.lines().find(|line| texts.iter().all(|t| line.contains(t)));
             Ok(found.map(str::to_owned))
@@ -261,7 +261,7 @@ impl Scene {
 
     /// Length of a worker's log.
     pub fn log_length(&self, worker: &str) -> Result<usize> {
-        Ok(self.rig.cluster.member(worker)?.log_text()?.len())
+        Ok(self.deployment.cluster.member(worker)?.log_text()?.len())
     }
 
     /// Files that arm a failpoint of a worker or a master and tell that it holds.
@@ -280,10 +280,10 @@ impl Scene {
         self.rest().await?;
         let began = Instant::now();
         self.flow(0).await?;
-        let diff = self.rig.wait_equal(&[SCHEMA]).await?;
+        let diff = self.deployment.wait_equal(&[SCHEMA]).await?;
         ensure!(diff.is_equal(), "{diff}");
         let caught_up = began.elapsed();
-        let wrong = check_workload(self.rig.target.opts(), SCHEMA).await?;
+        let wrong = check_workload(self.deployment.target.opts(), SCHEMA).await?;
         ensure!(wrong.is_empty(), "{wrong:?}");
         let heap: Option<u64> = self.at_target("SELECT COUNT(*) FROM work.heap").await?;
         let (transactions, time) = self.written;
@@ -299,9 +299,9 @@ impl Scene {
     /// Keeps the folders and adds the last log lines to an error.
     pub fn explained<T>(&self, outcome: Result<T>) -> Result<T> {
         if outcome.is_err() {
-            self.rig.cluster.keep();
+            self.deployment.cluster.keep();
         }
-        let cluster = &self.rig.cluster;
+        let cluster = &self.deployment.cluster;
         outcome.with_context(|| format!("logs in {}\n{}", cluster.dir().display(), cluster.last_words()))
     }
 }

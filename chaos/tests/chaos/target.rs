@@ -1,7 +1,7 @@
 //! Targets that forget.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_chaos::rig::TASK;
+use dm_chaos::deployment::TASK;
 use dm_tests::Flush;
 
 use crate::scene::{Scene, Setup, bounded};
@@ -25,10 +25,10 @@ async fn target_killed_with_relaxed_flush() -> Result<()> {
             ensure!(round <= 8, "the target lost nothing in 8 kills");
             scene.flow(600).await?;
             let before = scene.packets().await?;
-            scene.rig.target.kill9()?;
+            scene.deployment.target.kill9()?;
             // The worker comes back only when the loss has been seen.
             scene.proxy.cut();
-            scene.rig.target.restart().await?;
+            scene.deployment.target.restart().await?;
             let after = scene.packets().await?;
             lost = before.saturating_sub(after);
             scene.proxy.heal();
@@ -49,13 +49,13 @@ async fn target_killed_with_relaxed_flush() -> Result<()> {
 async fn target_put_back_to_a_copy() -> Result<()> {
     let mut scene = Scene::start(Setup::default()).await?;
     let outcome = bounded(scene.left(), async {
-        let copy = scene.rig.target.copy_datadir()?;
+        let copy = scene.deployment.target.copy_datadir()?;
         scene.flow(100).await?;
         let before = scene.packets().await?;
-        scene.rig.target.kill9()?;
+        scene.deployment.target.kill9()?;
         scene.proxy.cut();
-        scene.rig.target.restore_datadir(&copy)?;
-        scene.rig.target.restart().await?;
+        scene.deployment.target.restore_datadir(&copy)?;
+        scene.deployment.target.restart().await?;
         let after = scene.packets().await?;
         ensure!(after < before, "the copy is not older: {after} packets, before {before}");
         println!("the copy is {} packets old", before - after);

@@ -23,7 +23,7 @@ impl RowLock {
 impl Scene {
     /// Locks all rows of `accounts` at the target, and waits until a packet waits for one of them.
     pub async fn lock_rows(&self) -> Result<RowLock> {
-        let mut conn = self.rig.target.conn().await?;
+        let mut conn = self.deployment.target.conn().await?;
         for _ in 0..50 {
             conn.query_drop("BEGIN").await?;
             match conn.query_drop("SELECT COUNT(*) FROM work.accounts FOR UPDATE").await {
@@ -65,6 +65,6 @@ impl Scene {
     /// One transaction with so many equal rows in `work.proof`, which has no key.
     pub async fn prove(&self, count: usize) -> Result<()> {
         let rows = vec!["(1, 'proof')"; count].join(", ");
-        self.rig.source.run(&[&format!("INSERT INTO work.proof VALUES {rows}")]).await
+        self.deployment.source.run(&[&format!("INSERT INTO work.proof VALUES {rows}")]).await
     }
 }

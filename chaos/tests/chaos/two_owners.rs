@@ -12,15 +12,15 @@ async fn two_take_overs_at_once() -> Result<()> {
         for (failpoint, kill) in
             [("before_kill", false), ("before_take_over", false), ("before_take_over", true)]
         {
-            let (old, owner) = (scene.rig.worker().await?, scene.owner().await?);
+            let (old, owner) = (scene.deployment.worker().await?, scene.owner().await?);
             let other = if old == "w1" { "w2" } else { "w1" };
             scene.arm(other, failpoint)?;
             scene.freeze_unaware(&old)?;
             scene.held(other, failpoint).await?;
-            scene.rig.cluster.thaw(&old)?;
+            scene.deployment.cluster.thaw(&old)?;
             if kill {
-                scene.rig.cluster.kill9(other)?;
-                scene.rig.cluster.restart(other)?;
+                scene.deployment.cluster.kill9(other)?;
+                scene.deployment.cluster.restart(other)?;
                 scene.release(other, failpoint)?;
             } else {
                 scene.release(other, failpoint)?;
@@ -29,7 +29,7 @@ async fn two_take_overs_at_once() -> Result<()> {
             ensure!(epoch >= owner.0, "epoch {epoch} after {}", owner.0);
             scene.flow(600).await?;
             scene.session(&old).heal();
-            scene.rig.cluster.wait_ready().await?;
+            scene.deployment.cluster.wait_ready().await?;
         }
         anyhow::Ok(())
     })

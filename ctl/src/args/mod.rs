@@ -1,5 +1,6 @@
 //! The command line as typed.
 
+mod booleans;
 mod older;
 mod relay;
 mod validation;
@@ -10,6 +11,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
 
+pub use booleans::plain_flags;
 pub use older::*;
 pub use relay::*;
 pub use validation::*;
@@ -25,13 +27,13 @@ pub const ONE_DASH: [&str; 7] =
 pub struct Root {
     #[command(flatten)]
     pub connection: Connection,
-    /// MySQL source ids; may be repeated or comma separated
+    /// Sources that the command is about (`source-id`), separated by commas
     #[arg(short, long, global = true, value_delimiter = ',')]
     pub source: Vec<String>,
     /// Print the version and exit
     #[arg(short = 'V', long)]
     pub version: bool,
-    /// How answers are printed
+    /// Form of the answers
     #[arg(long, global = true, value_enum, default_value_t, env = "DMCTL_OUTPUT", hide_env = true)]
     pub output: Output,
     #[command(subcommand)]
@@ -41,32 +43,32 @@ pub struct Root {
 /// How answers are printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// As DM prints them, for scripts
+    /// as DM prints them, for scripts
     #[default]
     Json,
-    /// For people
+    /// for people
     Table,
 }
 
 /// How to reach the masters.
 #[derive(Debug, Args)]
 pub struct Connection {
-    /// Addresses of masters, comma separated (or environment variable DM_MASTER_ADDR)
+    /// Addresses of masters, separated by commas. Default: the environment variable `DM_MASTER_ADDR`.
     #[arg(long, global = true, value_name = "ADDRESSES")]
     pub master_addr: Option<String>,
-    /// Longest wait for an answer to query-status
+    /// How long to wait for the answer to `query-status`
     #[arg(long, global = true, default_value = "10m", value_name = "DURATION")]
     pub rpc_timeout: String,
-    /// TOML file; as in DM, only flags and environment count for the addresses
+    /// No effect: the file has to exist, and its addresses do not count
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<String>,
-    /// File with the certificates of the CAs that sign those of the masters; turns TLS on
+    /// File with the certificates of the CAs that sign those of the masters. Switches TLS on.
     #[arg(long, global = true, value_name = "FILE")]
     pub ssl_ca: Option<String>,
-    /// File with your certificate, by which the masters know you
+    /// File with your certificate
     #[arg(long, global = true, value_name = "FILE")]
     pub ssl_cert: Option<String>,
-    /// File with its key
+    /// File with the private key of that certificate
     #[arg(long, global = true, value_name = "FILE")]
     pub ssl_key: Option<String>,
 }
@@ -75,7 +77,7 @@ pub struct Connection {
 #[derive(Debug, Parser)]
 #[command(name = "dmctl", no_binary_name = true, disable_version_flag = true)]
 pub struct Line {
-    /// MySQL source ids; may be repeated or comma separated
+    /// Sources that the command is about (`source-id`), separated by commas
     #[arg(short, long, global = true, value_delimiter = ',')]
     pub source: Vec<String>,
     #[command(subcommand)]
@@ -85,33 +87,33 @@ pub struct Line {
 /// What dmctl can do.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Create, update, stop or show upstream sources
+    /// Create, change, remove or show sources
     OperateSource(OperateSource),
-    /// Start a task described by a configuration file
+    /// Start a task
     StartTask(StartTask),
-    /// Check a task's configuration file and show which table goes where; nothing is changed
+    /// Check a task file, and show which table goes where; nothing is changed
     CheckTask(CheckTask),
-    /// Stop a task, or all tasks of one source
+    /// Stop and remove a task, or all tasks of a source; what it has copied and its progress stay at the target
     StopTask(TaskArgs),
-    /// Pause a running task, or all tasks of one source
+    /// Pause a task, or all tasks of a source
     PauseTask(TaskArgs),
-    /// Resume a paused task, or all tasks of one source
+    /// Resume a paused task, or all tasks of a source
     ResumeTask(TaskArgs),
-    /// Bound how fast full loads may write, also those that run
+    /// Limit how fast a task copies its tables, also while it does so
     LimitLoad(LimitLoad),
-    /// Query the status of tasks
+    /// Show the state of tasks
     QueryStatus(QueryStatus),
-    /// Show who has changed what
+    /// Show who has changed what in the cluster
     Audit(Audit),
-    /// List the members of the cluster
+    /// List masters and workers
     ListMember(ListMember),
-    /// Skip, replace, or put statements before, one event of the binlog; list or revert what is pending
+    /// Skip or replace an event of the binlog, or execute statements before it
     #[command(arg_required_else_help = true)]
     Binlog(Binlog),
-    /// Show, set or delete the table definitions by which a paused task reads the binlog
+    /// Show, set or delete the table definitions with which a paused task reads the binlog
     #[command(arg_required_else_help = true)]
     BinlogSchema(BinlogSchema),
-    /// Compare rows at the target with the source's while a task syncs
+    /// Compare changed rows at source and target while a task follows the binlog
     #[command(arg_required_else_help = true)]
     Validation(ValidationArgs),
     /// Older name of `binlog`
@@ -120,42 +122,42 @@ pub enum Command {
     /// Older name of `binlog-schema`
     #[command(hide = true)]
     OperateSchema(OperateSchema),
-    /// Remove a master for good, or a worker that is offline
+    /// Remove a master, or a worker that is offline, from the cluster
     OfflineMember(OfflineMember),
-    /// Take leadership away from the master that is asked, or let it lead again
+    /// Make another master lead than the one of `--master-addr`, or let that one lead again
     OperateLeader {
         #[arg(value_enum)]
         op: LeaderOperation,
     },
-    /// Show a configuration that is in force, without passwords; write all into files, or create all from files
+    /// Show a configuration without its passwords, write all into files, or create all from files
     #[command(arg_required_else_help = true)]
     Config(Config),
     /// Older name of `config`
     #[command(hide = true, alias = "get-task-config")]
     GetConfig(GetConfig),
-    /// Encrypt a password for configuration files
+    /// Encrypt a password for task and source files
     Encrypt(SecretText),
     /// Decrypt what `encrypt` gave
     Decrypt(SecretText),
-    /// Hand a source over to another worker
+    /// Move a source to another worker
     TransferSource(TransferSource),
-    /// Hand sources over until every worker has as many, give or take one
+    /// Move sources until all workers have equally many
     BalanceSources {
         /// Only show what would move
         #[arg(long)]
         dry_run: bool,
     },
-    /// Keep a relay log of a source: its binlog on the worker's disk, from which all its tasks read
+    /// Keep a relay log of a source: its binlog on the disk of its worker, from which its tasks read
     StartRelay(RelayWorkers),
-    /// Keep no relay log of a source any more; its tasks read from the source
+    /// Keep no relay log of a source; its tasks read from the source
     StopRelay(RelayWorkers),
-    /// Pause relay logs; tasks read from the source meanwhile
+    /// Pause the relay log of a source; its tasks read from the source meanwhile
     PauseRelay,
-    /// Resume relay logs
+    /// Resume the relay log of a source
     ResumeRelay,
-    /// Remove relay log files that no task needs
+    /// Remove files of a relay log that no task needs
     PurgeRelay(PurgeRelay),
-    /// Show merged tables whose shards have not had the same DDL, or end their wait
+    /// Show the merged tables whose shards have not had the same DDL statements, or end a wait for them
     ShardDdlLock(ShardDdlLock),
     /// Older name of `shard-ddl-lock`
     #[command(hide = true)]
@@ -163,14 +165,14 @@ pub enum Command {
     /// Older name of `shard-ddl-lock unlock`
     #[command(hide = true)]
     UnlockDdlLock(UnlockLock),
-    /// Print a script that completes commands in a shell: `source <(dmctl completion bash)`
+    /// Print a script with which a shell completes commands: `source <(dmctl completion bash)`
     Completion {
-        /// bash, zsh, fish, elvish or powershell
+        /// The shell
         shell: Shell,
     },
-    /// Write manual pages into a folder
+    /// Write manual pages
     Man {
-        /// The folder; made if it is not there
+        /// Folder of the pages; it is created if necessary
         #[arg(default_value = "man1")]
         dir: PathBuf,
     },
@@ -186,13 +188,13 @@ pub enum Command {
     /// DM 1.0: `query-status`
     #[command(hide = true)]
     QueryError(OldTask),
-    /// DM 1.0: nothing to do any more
+    /// DM 1.0: not needed
     #[command(hide = true)]
     RefreshWorkerTasks(Gone),
     /// DM 1.0: stop, edit and start the task
     #[command(hide = true)]
     UpdateTask(Gone),
-    /// DM 1.0: workers hold no locks any more
+    /// DM 1.0: workers hold no locks
     #[command(hide = true)]
     BreakDdlLock(Gone),
     /// DM 1.0: the worker notices another server by itself

@@ -1,4 +1,4 @@
-//! The same of commands' older names.
+//! Commands under the names that they had in earlier versions of DM.
 
 use std::path::PathBuf;
 
@@ -7,23 +7,23 @@ use clap::Args;
 /// `query-error` of DM 1.0.
 #[derive(Debug, Args)]
 pub struct OldTask {
-    /// Addresses of workers, which no longer choose anything
+    /// No effect: the task is found without it
     #[arg(short, long)]
     pub worker: Vec<String>,
-    /// The task's name or its file
+    /// Name of the task, or its file
     pub task: Option<String>,
 }
 
 /// `sql-skip`, `sql-replace`, `sql-inject` of DM 1.0.
 #[derive(Debug, Args)]
 pub struct OldOperator {
-    /// Addresses of workers, which no longer choose anything
+    /// No effect: the task is found without it
     #[arg(short, long)]
     pub worker: Vec<String>,
-    /// Where the event begins, FILE:POS
+    /// Position at which the event begins, `FILE:POS`
     #[arg(short, long, default_value = "", hide_default_value = true)]
     pub binlog_pos: String,
-    /// The task's name or its file
+    /// Name of the task, or its file
     pub task: String,
     /// Statements, `;` between them
     pub sql: Vec<String>,
@@ -39,10 +39,10 @@ pub struct Gone {
 /// `get-config`.
 #[derive(Debug, Args)]
 pub struct GetConfig {
-    /// task or source, then its name
+    /// `task` or `source`, then its name
     #[arg(required = true, num_args = 1..=2)]
     pub words: Vec<String>,
-    /// Write it into this file
+    /// File to write the configuration into. Default: standard output.
     #[arg(short, long)]
     pub file: Option<PathBuf>,
 }
@@ -50,25 +50,25 @@ pub struct GetConfig {
 /// `handle-error`.
 #[derive(Debug, Args)]
 pub struct HandleError {
-    /// Where the event begins, FILE:POS; without it, where the task stands still
+    /// Position at which the event begins, `FILE:POS`. Default: where the task has stopped.
     #[arg(short, long, default_value = "", hide_default_value = true)]
     pub binlog_pos: String,
-    /// The task's name or its file
+    /// Name of the task, or its file
     pub task: String,
-    /// skip, replace or revert
+    /// `skip`, `replace` or `revert`
     pub operation: String,
-    /// For replace
+    /// With `replace`: the statements
     pub sql: Vec<String>,
 }
 
 /// `operate-schema`.
 #[derive(Debug, Args)]
 pub struct OperateSchema {
-    /// get, set or remove
+    /// `get`, `set` or `remove`
     pub operation: String,
-    /// The task's name or its file
+    /// Name of the task, or its file
     pub task: String,
-    /// For set: file with one CREATE TABLE statement
+    /// With `set`: file with one CREATE TABLE statement
     pub schema_file: Option<String>,
     /// Database at the source
     #[arg(short, long, default_value = "", hide_default_value = true)]
@@ -76,10 +76,10 @@ pub struct OperateSchema {
     /// Table at the source
     #[arg(short, long, default_value = "", hide_default_value = true)]
     pub table: String,
-    /// Store it at once (always done)
+    /// No effect: a definition is always stored at once
     #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub flush: bool,
-    /// Also for the other shards (nothing to do)
+    /// No effect: other shards need no change
     #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub sync: bool,
 }

@@ -1,10 +1,10 @@
-//! Words of the commands on relay logs.
+//! Arguments of the commands about relay logs.
 use clap::Args;
 
 /// `start-relay` and `stop-relay`.
 #[derive(Debug, Args)]
 pub struct RelayWorkers {
-    /// The source's worker; there is no need to name it
+    /// No effect: only the worker that has the source keeps its relay log
     #[arg(hide = true)]
     pub worker: Vec<String>,
 }
@@ -12,10 +12,10 @@ pub struct RelayWorkers {
 /// `purge-relay`.
 #[derive(Debug, Args)]
 pub struct PurgeRelay {
-    /// The first file that stays, for example mysql-bin.000006
+    /// First file that stays, such as `mysql-bin.000006`. Required.
     #[arg(short, long, default_value = "", hide_default_value = true)]
     pub filename: String,
-    /// Its folder, as `query-status` shows it; without it, the newest one that has the file
+    /// Folder of the file, as `query-status` shows it. Default: the newest one that has the file.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub sub_dir: String,
 }

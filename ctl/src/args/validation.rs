@@ -1,4 +1,4 @@
-//! The words and flags of `validation`.
+//! Arguments of `validation`.
 
 use clap::{Args, Subcommand, ValueEnum};
 
@@ -12,64 +12,64 @@ pub struct ValidationArgs {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub enum ValidationVerb {
-    /// Compare every row that changes from now on, or from a time on
+    /// Start to compare every row that changes
     Start {
         #[command(flatten)]
         tasks: Tasks,
-        /// full: all columns; fast: whether rows are there
+        /// What is compared. Default: as the task file says, else all columns.
         #[arg(long, value_enum)]
         mode: Option<ModeWord>,
-        /// Begin with what the source changed then: "2021-10-21 00:01:00"
+        /// Compare also what the source has changed since then, such as `"2021-10-21 00:01:00"`. Default: now.
         #[arg(long, value_name = "TIME")]
         start_time: Option<String>,
     },
-    /// Stop comparing; a later start goes on where it stood
+    /// Stop comparing rows; the next `start` goes on from there
     Stop {
         #[command(flatten)]
         tasks: Tasks,
     },
-    /// Show how far it is, and which tables are compared
+    /// Show how far the validation is, and which tables it compares
     Status {
-        /// The task's name or its file
+        /// Name of the task, or its file
         task: String,
-        /// Only tables in this stage
+        /// Only show tables in this state
         #[arg(long, value_enum)]
         table_stage: Option<TableStage>,
     },
-    /// Show rows that differ
+    /// Show the rows that differ
     ShowError {
-        /// The task's name or its file
+        /// Name of the task, or its file
         task: String,
-        /// Which of them
+        /// Which rows
         #[arg(long, value_enum, default_value_t)]
         error: ErrorWord,
     },
-    /// Leave the difference as it is
+    /// Mark a row as one that may differ
     IgnoreError(ErrorArgs),
-    /// The difference is mended
+    /// Mark a row as corrected
     ResolveError(ErrorArgs),
-    /// Forget the difference
+    /// Remove a row from the list
     ClearError(ErrorArgs),
-    /// Show a position until everything before it is compared, before you change a schema
+    /// Set a position of the binlog that `status` shows until all changes before it are compared
     Update {
-        /// The task's name or its file
+        /// Name of the task, or its file
         task: String,
-        /// "(mysql-bin.000001, 2345)"
+        /// Position, such as `"(mysql-bin.000001, 2345)"`
         #[arg(long, default_value = "", hide_default_value = true)]
         cutover_binlog_pos: String,
-        /// A GTID set of the source
+        /// Position as a GTID set of the source
         #[arg(long, default_value = "", hide_default_value = true)]
         cutover_binlog_gtid: String,
     },
 }
 
-/// One task, or all.
+/// One task, or all of them.
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("which").required(true).args(["task", "all_task"]))]
 pub struct Tasks {
-    /// The task's name or its file
+    /// Name of the task, or its file
     pub task: Option<String>,
-    /// All tasks
+    /// All tasks that there are
     #[arg(long)]
     pub all_task: bool,
 }
@@ -78,11 +78,11 @@ pub struct Tasks {
 #[derive(Debug, Args)]
 #[command(group = clap::ArgGroup::new("rows").required(true).args(["error_id", "all"]))]
 pub struct ErrorArgs {
-    /// The task's name or its file
+    /// Name of the task, or its file
     pub task: String,
-    /// Its id, as `show-error` shows it
+    /// Id of the row, as `show-error` shows it
     pub error_id: Option<u64>,
-    /// All errors that there are now
+    /// All rows that differ now
     #[arg(long)]
     pub all: bool,
 }

@@ -1,4 +1,4 @@
-//! The words and flags of each command.
+//! Arguments of the commands.
 
 use std::path::PathBuf;
 
@@ -7,16 +7,16 @@ use clap::{Args, Subcommand, ValueEnum};
 /// `operate-leader`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum LeaderOperation {
-    /// Another master leads, and this one does not stand for election until the eviction is cancelled or it starts anew
+    /// another master leads, until `cancel-evict` or until this one is started again
     Evict,
-    /// It may lead again
+    /// this master may lead again
     CancelEvict,
 }
 
 /// `config`.
 #[derive(Debug, Args)]
 pub struct Config {
-    /// Write it into this file; of an export or import the folder (default: configs)
+    /// File to write the configuration into; with `export` and `import` a folder. Default: standard output, and the folder `configs`.
     #[arg(short, long, global = true, value_name = "FILE")]
     pub path: Option<PathBuf>,
     /// Older name of --path
@@ -29,48 +29,52 @@ pub struct Config {
 /// Whose configuration.
 #[derive(Debug, Subcommand)]
 pub enum ConfigOf {
-    /// Of a task
+    /// Show the configuration of a task
     Task {
-        /// The task's name or its file
+        /// Name of the task, or its file
         name: String,
     },
-    /// Of a source
+    /// Show the configuration of a source
     Source {
-        /// The source's id
+        /// Id of the source
         name: String,
     },
     #[command(hide = true)]
     TaskTemplate { name: String },
-    /// Of a master
+    /// Show the configuration of a master
     Master {
-        /// The master's name
+        /// Name of the master
         name: String,
     },
-    /// Of a worker
+    /// Show the configuration of a worker
     Worker {
-        /// The worker's name
+        /// Name of the worker
         name: String,
     },
-    /// Write the files of all sources and tasks into a folder; passwords are encrypted with the masters' key, or hidden
-    Export,
-    /// Create the sources and start the tasks of such a folder; what is there already stays as it is
+    /// Write all sources and tasks into the files of a folder. Passwords are encrypted with the key of the masters; without one they are `******`.
+    Export {
+        /// Write the passwords in clear where the masters have no key (`secret-key-path`)
+        #[arg(long)]
+        with_passwords: bool,
+    },
+    /// Create the sources and start the tasks of such a folder. Those that exist already stay as they are.
     Import,
 }
 
 /// `encrypt` and `decrypt`.
 #[derive(Debug, Args)]
 pub struct SecretText {
-    /// The text
+    /// Text to encrypt or decrypt
     pub text: String,
-    /// File with the key of the masters; `encrypt` asks a master where it is not given
+    /// File with the secret key of the masters. `decrypt` needs it; without it `encrypt` asks a master.
     #[arg(long, value_name = "FILE")]
     pub secret_key_path: Option<PathBuf>,
 }
 
-/// A task, or all.
+/// A task, or all of them.
 #[derive(Debug, Args)]
 pub struct TaskOnly {
-    /// The task's name or its file
+    /// Name of the task, or its file
     pub task: Option<String>,
 }
 
@@ -87,22 +91,22 @@ pub struct ShardDdlLock {
 /// What to do with a lock.
 #[derive(Debug, Subcommand)]
 pub enum LockVerb {
-    /// Say what becomes of the DDL at which shards wait
+    /// End a wait: say what becomes of the DDL statement at the target
     Unlock(UnlockLock),
 }
 
 /// `shard-ddl-lock unlock`.
 #[derive(Debug, Args)]
 pub struct UnlockLock {
-    /// The lock, as `shard-ddl-lock` shows it
+    /// Id of the lock, as `shard-ddl-lock` shows it
     pub lock_id: String,
-    /// Source whose DDL is executed, in place of the one that came first (pessimistic mode)
+    /// With `shard-mode: pessimistic`: the source whose statement is executed. Default: the one that came first.
     #[arg(short, long, default_value = "", hide_default_value = true)]
     pub owner: String,
-    /// Only take the turn from whoever holds up the others and does not answer
+    /// Only let the others go on without a shard that holds them up and does not answer
     #[arg(short, long)]
     pub force_remove: bool,
-    /// What becomes of the DDL at the target, where shards are named (-s, -d, -t) or in optimistic mode
+    /// What becomes of the statement, where shards are named (`-s`, `-d`, `-t`) or with `shard-mode: optimistic`
     #[arg(short, long, value_enum, default_value_t)]
     pub action: LockAction,
     /// Database of the shard
@@ -116,23 +120,23 @@ pub struct UnlockLock {
 /// What becomes of a waiting DDL at the target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LockAction {
-    /// It is not executed
+    /// it is not executed
     #[default]
     Skip,
-    /// It is executed as it stands
+    /// it is executed as it is
     Exec,
 }
 
 /// `operate-source`.
 #[derive(Debug, Args)]
 pub struct OperateSource {
-    /// create, update, stop or show, then configuration files (stop: files or source ids)
+    /// `create`, `update`, `stop` or `show`, then source files; with `stop` and `show` also ids of sources
     #[arg(required_unless_present = "print_sample_config", value_name = "OPERATION [FILE]...")]
     pub words: Vec<String>,
-    /// Print a sample configuration of a source
+    /// Print a sample of a source file
     #[arg(short, long)]
     pub print_sample_config: bool,
-    /// Bind the sources to this worker (create only)
+    /// With `create`: the worker that gets the sources
     #[arg(short, long)]
     pub worker: Option<String>,
 }
@@ -140,15 +144,15 @@ pub struct OperateSource {
 /// `start-task`.
 #[derive(Debug, Args)]
 pub struct StartTask {
-    /// The task's configuration file
+    /// The task file
     pub config_file: String,
-    /// Drop the task's own tables at the target and begin anew
+    /// Forget the progress that the target holds for the task, and begin anew
     #[arg(long)]
     pub remove_meta: bool,
-    /// Take over progress tables that another cluster wrote
+    /// No effect: the progress that another cluster has written is always taken over
     #[arg(long)]
     pub adopt_meta: bool,
-    /// Where the binlog begins: "2021-01-01 00:00:00"
+    /// Follow the binlog from this time on, such as `"2021-01-01 00:00:00"`; needs `task-mode: incremental`
     #[arg(long, default_value = "", hide_default_value = true)]
     pub start_time: String,
 }
@@ -156,15 +160,15 @@ pub struct StartTask {
 /// `check-task`.
 #[derive(Debug, Args)]
 pub struct CheckTask {
-    /// The task's configuration file
+    /// The task file
     pub config_file: String,
-    /// Most errors that are shown; 0: none, negative: all
+    /// Most errors that are shown; `0`: none, `-1`: all
     #[arg(short, long, default_value_t = 10, value_name = "COUNT", allow_negative_numbers = true)]
     pub error: i64,
-    /// Most warnings that are shown; 0: none, negative: all
+    /// Most warnings that are shown; `0`: none, `-1`: all
     #[arg(short, long, default_value_t = 10, value_name = "COUNT", allow_negative_numbers = true)]
     pub warn: i64,
-    /// Where the binlog begins: "2021-01-01 00:00:00"
+    /// Follow the binlog from this time on, such as `"2021-01-01 00:00:00"`; needs `task-mode: incremental`
     #[arg(long, default_value = "", hide_default_value = true)]
     pub start_time: String,
 }
@@ -172,9 +176,9 @@ pub struct CheckTask {
 /// `stop-task`, `pause-task`, `resume-task`.
 #[derive(Debug, Args)]
 pub struct TaskArgs {
-    /// The task's name or its file; without it all tasks of one source (-s)
+    /// Name of the task, or its file. Default: all tasks of the source that `-s` names.
     pub task: Option<String>,
-    /// How many tasks at once when a whole source is operated
+    /// With all tasks of a source: how many at once
     #[arg(long, default_value_t = 5)]
     pub batch_size: usize,
 }
@@ -182,12 +186,12 @@ pub struct TaskArgs {
 /// `limit-load`.
 #[derive(Debug, Args)]
 pub struct LimitLoad {
-    /// The task's name or its file
+    /// Name of the task, or its file
     pub task: String,
-    /// Most rows in a second; 0: no bound
+    /// Most rows in a second; `0`: no limit
     #[arg(long, default_value_t = 0, value_name = "COUNT")]
     pub rows: u64,
-    /// Most bytes in a second, such as 10MiB; 0: no bound
+    /// Most bytes in a second, such as `10MiB`; `0`: no limit
     #[arg(long, default_value = "0", value_name = "SIZE")]
     pub bytes: String,
 }
@@ -195,7 +199,7 @@ pub struct LimitLoad {
 /// `audit`.
 #[derive(Debug, Args)]
 pub struct Audit {
-    /// Only the newest; 0: all that are kept
+    /// How many entries are shown, the newest; `0`: all that are kept
     #[arg(long, default_value_t = 50, value_name = "COUNT")]
     pub limit: u32,
 }
@@ -203,12 +207,12 @@ pub struct Audit {
 /// `query-status`.
 #[derive(Debug, Args)]
 pub struct QueryStatus {
-    /// The task's name or its file
+    /// Name of the task, or its file
     pub task: Option<String>,
-    /// Details even without a task
+    /// Show details also of all tasks
     #[arg(long)]
     pub more: bool,
-    /// Show it again and again as a table, with so many seconds in between
+    /// Show the state as a table, again and again after so many seconds
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "1")]
     pub watch: Option<u64>,
 }
@@ -225,7 +229,7 @@ pub struct ListMember {
     /// Only workers
     #[arg(short, long)]
     pub worker: bool,
-    /// Only members of these names
+    /// Only members with these names, separated by commas
     #[arg(short, long, value_delimiter = ',')]
     pub name: Vec<String>,
 }
@@ -240,7 +244,7 @@ pub struct OfflineMember {
     /// The member is a worker
     #[arg(short, long)]
     pub worker: bool,
-    /// Its name
+    /// Name of the member
     #[arg(short, long)]
     pub name: String,
 }
@@ -248,16 +252,16 @@ pub struct OfflineMember {
 /// `transfer-source`.
 #[derive(Debug, Args)]
 pub struct TransferSource {
-    /// The source's id
+    /// Id of the source
     pub source_id: String,
-    /// Name of the worker that shall have it
+    /// Name of the worker that gets the source
     pub worker_id: String,
 }
 
 /// `binlog`.
 #[derive(Debug, Args)]
 pub struct Binlog {
-    /// Where the event begins, FILE:POS; without it, where the task stands still
+    /// Position at which the event begins, `FILE:POS`. Default: where the task has stopped.
     #[arg(short, long, global = true, default_value = "", hide_default_value = true)]
     pub binlog_pos: String,
     #[command(subcommand)]
@@ -267,37 +271,37 @@ pub struct Binlog {
 /// What to do with the event.
 #[derive(Debug, Subcommand)]
 pub enum BinlogVerb {
-    /// Leave the event, or the whole transaction, out
+    /// Skip a DDL statement, or the whole transaction of a row event
     Skip {
-        /// The task's name or its file
+        /// Name of the task, or its file
         task: String,
     },
-    /// Run other DDL statements in its place
+    /// Execute other DDL statements in place of the event
     Replace {
-        /// The task's name or its file
+        /// Name of the task, or its file
         task: String,
-        /// Statements with the names of databases in them, `;` between them
+        /// DDL statements, `;` between them; tables are named with their database
         #[arg(required = true)]
         sql: Vec<String>,
     },
-    /// Run DDL statements before it
+    /// Execute DDL statements before the event
     Inject {
-        /// The task's name or its file
+        /// Name of the task, or its file
         task: String,
-        /// Statements with the names of databases in them, `;` between them
+        /// DDL statements, `;` between them; tables are named with their database
         #[arg(required = true)]
         sql: Vec<String>,
     },
-    /// Withdraw what is pending
+    /// Withdraw commands that have not taken effect yet
     Revert {
-        /// The task's name or its file
+        /// Name of the task, or its file
         task: String,
         #[arg(hide = true)]
         more: Vec<String>,
     },
-    /// Show what is pending
+    /// Show commands that have not taken effect yet
     List {
-        /// The task's name or its file
+        /// Name of the task, or its file
         task: String,
     },
 }
@@ -312,7 +316,7 @@ pub struct BinlogSchema {
 /// Which table.
 #[derive(Debug, Args)]
 pub struct TableArgs {
-    /// The task's name or its file
+    /// Name of the task, or its file
     pub task: String,
     /// Database at the source
     pub database: String,
@@ -323,27 +327,27 @@ pub struct TableArgs {
 /// What to do with the definition.
 #[derive(Debug, Subcommand)]
 pub enum SchemaVerb {
-    /// Show it
+    /// Show the definition of a table
     List(TableArgs),
-    /// Set it, from a file or from one of the servers
+    /// Set the definition of a table, from a file or from one of the servers
     Update {
         #[command(flatten)]
         table: TableArgs,
         /// File with one CREATE TABLE statement
         schema_file: Option<String>,
-        /// Store it at once (always done)
+        /// No effect: a definition is always stored at once
         #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
         flush: bool,
-        /// Also for the other shards (nothing to do)
+        /// No effect: other shards need no change
         #[arg(long, default_value_t = true, num_args = 0..=1, require_equals = true, default_missing_value = "true", action = clap::ArgAction::Set)]
         sync: bool,
-        /// As the source has it now
+        /// Take the definition that the source has now
         #[arg(long)]
         from_source: bool,
-        /// As the target has it now
+        /// Take the definition that the target has now
         #[arg(long)]
         from_target: bool,
     },
-    /// Delete it: it is read at the source when rows come
+    /// Delete the definition of a table: it is read from the source at the next row
     Delete(TableArgs),
 }

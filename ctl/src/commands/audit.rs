@@ -1,8 +1,8 @@
 //! `audit`.
 
-use super::Context;
 use crate::args::Audit;
 use crate::client::CallOptions;
+use crate::context::Context;
 use crate::failure::Failure;
 use crate::jsonpb;
 use dm_proto::pb::ShowAuditRequest;

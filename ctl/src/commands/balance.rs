@@ -1,9 +1,9 @@
-//! `balance-sources`: as many sources on each worker, give or take one.
+//! `balance-sources`: distributes the sources evenly among the workers.
 
 use std::collections::BTreeMap;
 
-use super::Context;
 use crate::client::CallOptions;
+use crate::context::Context;
 use crate::failure::Failure;
 use crate::jsonpb;
 use dm_proto::pb::{ListMemberRequest, TransferSourceRequest, WorkerInfo, members::Member};
@@ -17,17 +17,17 @@ struct Outcome {
     moves: Vec<Move>,
 }
 
-/// One hand-over.
+/// The move of one source.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 struct Move {
     source: String,
     from: String,
     to: String,
-    /// What a person should know.
+    /// Remark for a person.
     msg: String,
 }
 
-/// Hands sources over one after another, each as by `transfer-source`; what fails ends it.
+/// Moves sources one after another, as `transfer-source` does, until one fails.
 pub(super) async fn balance(context: &mut Context, dry_run: bool) -> Result<String, Failure> {
     let request = ListMemberRequest { worker: true, ..Default::default() };
     let options = CallOptions::default();
@@ -57,11 +57,14 @@ pub(super) async fn balance(context: &mut Context, dry_run: bool) -> Result<Stri
     jsonpb::plain(&outcome)
 }
 
-/// From the fullest worker to the emptiest, as long as that makes a difference. Those that are offline neither give nor take.
+/// Moves from the worker with the most sources to the one with the fewest, until they differ by one at most. Offline workers are left out.
 fn moves(workers: &[WorkerInfo]) -> Vec<Move> {
-    let online = workers.iter().filter(|w| w.stage != "offline");
-    let mut sources: BTreeMap<&str, Vec<&str>> =
-        online.map(|w| (w.name.as_str(), w.source.split(", ").filter(|s| !s.is_empty()).collect())).collect();
+    let mut sources: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for worker in workers.iter().filter(|w| w.stage != "offline") {
+        // There is an entry for each source; masters of earlier versions have all of them in one.
+        let of_worker = worker.source.split(", ").filter(|source| !source.is_empty());
+        sources.entry(&worker.name).or_default().extend(of_worker);
+    }
     let mut moves = Vec::new();
     loop {
         let count = |of: &(&&str, &Vec<&str>)| of.1.len();
@@ -97,7 +100,9 @@ mod tests {
             ..Default::default()
         };
         let all = [
-            worker("a", "bound", "1, 2, 3, 4, 5"),
+            worker("a", "bound", "1"),
+            worker("a", "bound", "2, 3, 4"),
+            worker("a", "bound", "5"),
             worker("b", "free", ""),
             worker("c", "offline", ""),
             worker("d", "bound", "6"),
@@ -105,6 +110,6 @@ mod tests {
         let moves = moves(&all);
         let told: Vec<_> = moves.iter().map(|m| format!("{} {}{}", m.source, m.from, m.to)).collect();
         assert_eq!(told, ["5 ab", "4 ab", "3 ad"]);
-        assert!(super::moves(&all[1..]).is_empty() && super::moves(&[]).is_empty());
+        assert!(super::moves(&all[3..]).is_empty() && super::moves(&[]).is_empty());
     }
 }

@@ -1,9 +1,11 @@
 //! `binlog skip, replace, inject, revert, list`, and `handle-error`.
 
-use super::{Context, split::statements, task_name};
+use super::split::statements;
 use crate::args::{Binlog, BinlogVerb, HandleError};
 use crate::client::CallOptions;
+use crate::context::Context;
 use crate::failure::Failure;
+use crate::files::task_name;
 use crate::jsonpb;
 use dm_proto::pb::{ErrorOp, HandleErrorRequest};
 
@@ -69,7 +71,7 @@ async fn send(
     jsonpb::print(&answer, "HandleErrorResponse")
 }
 
-/// `FILE:NUMBER`, quotes around it taken off.
+/// `FILE:POSITION` without quotes around it.
 fn position(text: &str) -> Result<String, Failure> {
     let bare = text.trim().trim_matches(['"', '\'']);
     if bare.is_empty() {

@@ -1,9 +1,10 @@
 //! `binlog-schema list, update, delete`, and `operate-schema`.
 
-use super::{Context, read_file, task_name};
 use crate::args::{BinlogSchema, OperateSchema, SchemaVerb, TableArgs};
 use crate::client::CallOptions;
+use crate::context::Context;
 use crate::failure::Failure;
+use crate::files::{read_file, task_name};
 use crate::jsonpb;
 use dm_proto::pb::{OperateSchemaRequest, SchemaOp};
 

@@ -1,5 +1,6 @@
 //! The short form of `query-status`: one line per task.
 
+use dm_proto::error::shell_word;
 use dm_proto::pb::{QueryStatusListResponse, Stage, SubTaskStatus, UnitType};
 use serde::Serialize;
 
@@ -22,7 +23,7 @@ struct Task {
     sources: Vec<String>,
 }
 
-/// Folds the subtasks of each task, in the answer's order.
+/// Combines the subtasks of each task, in the answer's order.
 pub(super) fn of(answer: &QueryStatusListResponse) -> Compact {
     let mut tasks: Vec<Task> = Vec::new();
     for source in &answer.sources {
@@ -43,13 +44,14 @@ pub(super) fn of(answer: &QueryStatusListResponse) -> Compact {
         }
     }
     for task in tasks.iter_mut().filter(|t| t.task_status.starts_with("Error")) {
-        let hint = format!(". Please run `query-status {}` to get more details.", task.task_name);
+        let hint =
+            format!(". Please run `query-status {}` to get more details.", shell_word(&task.task_name));
         task.task_status.push_str(&hint);
     }
     Compact { result: answer.result, msg: answer.msg.clone(), tasks }
 }
 
-/// The task's state after one more subtask; the first case that fits counts.
+/// The task's state after one more subtask. The first case that applies counts.
 fn fold(so_far: &str, subtask: &SubTaskStatus, relay: Option<(Stage, bool)>) -> String {
     let stage = subtask.stage();
     let failed = subtask.result.as_ref().is_some_and(|r| !r.errors.is_empty());

@@ -1,9 +1,11 @@
 //! `config` and `get-config`.
 
-use super::{Context, copies, task_name};
+use super::export;
 use crate::args::{Config, ConfigOf, GetConfig};
 use crate::client::CallOptions;
+use crate::context::Context;
 use crate::failure::Failure;
+use crate::files::task_name;
 use crate::jsonpb;
 use dm_proto::pb::{CfgType, GetCfgRequest};
 use std::path::PathBuf;
@@ -15,8 +17,10 @@ pub(super) async fn show(context: &mut Context, args: Config) -> Result<String, 
     let path = args.path.or(args.dir);
     let folder = || path.clone().unwrap_or_else(|| FOLDER.into());
     let (kind, name) = match args.of {
-        ConfigOf::Export => return copies::export(context, &folder()).await,
-        ConfigOf::Import => return copies::import(context, &folder()).await,
+        ConfigOf::Export { with_passwords } => {
+            return export::export(context, &folder(), with_passwords).await;
+        }
+        ConfigOf::Import => return export::import(context, &folder()).await,
         ConfigOf::Task { name } => (CfgType::TaskType, task_name(name)),
         ConfigOf::TaskTemplate { name } => (CfgType::TaskTemplateType, name),
         ConfigOf::Source { name } => (CfgType::SourceType, name),
@@ -57,7 +61,7 @@ async fn get(
     let request = GetCfgRequest { r#type: kind.into(), name };
     let mut answer = context.masters.call(request, options, async |mut c, r| c.get_cfg(r).await).await?;
     if let Some(file) = file.filter(|_| answer.result) {
-        copies::write(&file, &answer.cfg).map_err(|error| {
+        export::write(&file, &answer.cfg).map_err(|error| {
             Failure::message(format!("can't write config to file {}: {error}", file.display()))
         })?;
         answer.msg = format!("write config to file {} succeed", file.display());

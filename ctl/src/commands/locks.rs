@@ -1,9 +1,10 @@
 //! `shard-ddl-lock`.
 
-use super::{Context, task_name};
 use crate::args::{LockAction, TaskOnly, UnlockLock};
 use crate::client::CallOptions;
+use crate::context::Context;
 use crate::failure::Failure;
+use crate::files::task_name;
 use crate::jsonpb;
 use dm_proto::pb::{ShowDdlLocksRequest, UnlockDdlLockOp, UnlockDdlLockRequest};
 

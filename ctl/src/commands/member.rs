@@ -1,8 +1,8 @@
 //! `list-member`, `offline-member` and `operate-leader`.
 
-use super::Context;
 use crate::args::{LeaderOperation, ListMember, OfflineMember};
 use crate::client::CallOptions;
+use crate::context::Context;
 use crate::failure::Failure;
 use crate::jsonpb;
 use dm_proto::pb::{LeaderOp, ListMemberRequest, OfflineMemberRequest, OperateLeaderRequest};
@@ -17,7 +17,7 @@ pub(super) async fn list(context: &mut Context, args: ListMember) -> Result<Stri
     jsonpb::print(&answer, "ListMemberResponse")
 }
 
-/// Unlike other commands it fails, with exit code 1, when the masters refuse.
+/// Unlike other commands, it has exit code 1 when the masters refuse it.
 pub(super) async fn offline(context: &mut Context, args: OfflineMember) -> Result<String, Failure> {
     let kind = if args.master { "master" } else { "worker" };
     let request = OfflineMemberRequest { r#type: kind.to_owned(), name: args.name };
@@ -31,7 +31,7 @@ pub(super) async fn offline(context: &mut Context, args: OfflineMember) -> Resul
     jsonpb::print(&answer, "OfflineMemberResponse")
 }
 
-/// Of the master that is asked, so it has to be named.
+/// The command is about the master that is called, so exactly one has to be named.
 pub(super) async fn operate_leader(context: &mut Context, op: LeaderOperation) -> Result<String, Failure> {
     if context.masters.are_several() {
         let why = "operate-leader is about one master: name it alone with --master-addr";

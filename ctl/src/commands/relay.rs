@@ -1,8 +1,8 @@
 //! `start-relay`, `stop-relay`, `pause-relay`, `resume-relay`, `purge-relay`.
 
-use super::Context;
 use crate::args::{PurgeRelay, RelayWorkers};
 use crate::client::CallOptions;
+use crate::context::Context;
 use crate::failure::Failure;
 use crate::jsonpb;
 use dm_proto::pb::{

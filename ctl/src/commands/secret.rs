@@ -1,13 +1,13 @@
 //! `encrypt` and `decrypt`.
 
-use super::Context;
 use crate::args::{Command, SecretText};
 use crate::client::CallOptions;
+use crate::context::Context;
 use crate::failure::Failure;
 use dm_proto::config::SecretKey;
 use dm_proto::pb::EncryptRequest;
 
-/// With the masters' key.
+/// Encrypts a password with the masters' key.
 pub(super) async fn encrypt(context: &mut Context, text: SecretText) -> Result<String, Failure> {
     let request = EncryptRequest { plaintext: text.text };
     let options = CallOptions::default();
@@ -15,8 +15,8 @@ pub(super) async fn encrypt(context: &mut Context, text: SecretText) -> Result<S
     if answer.result { Ok(answer.ciphertext) } else { Err(Failure::message(answer.msg)) }
 }
 
-/// With the key in a file, without a master; `None` for every other command.
-pub(super) fn locally(command: &Command) -> Option<Result<String, Failure>> {
+/// Encrypts or decrypts with a key file, without a master; `None` for every other command.
+pub(super) fn run_locally(command: &Command) -> Option<Result<String, Failure>> {
     let with = |text: &SecretText, change: fn(&SecretKey, &str) -> Option<String>| {
         let key = SecretKey::read(text.secret_key_path.as_deref()?);
         let changed = key.map_err(Failure::from).map(|key| change(&key, &text.text));
@@ -27,7 +27,7 @@ pub(super) fn locally(command: &Command) -> Option<Result<String, Failure>> {
     match command {
         Command::Encrypt(text) => with(text, |key, text| Some(key.encrypt(text))),
         Command::Decrypt(text) => with(text, |key, text| key.decrypt(text)).or_else(|| {
-            let why = "decrypt needs --secret-key-path: masters give no password away";
+            let why = "decrypt needs --secret-key-path: masters don't decrypt passwords";
             Some(Err(Failure::message(why)))
         }),
         _ => None,

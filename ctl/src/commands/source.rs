@@ -1,9 +1,10 @@
 //! `operate-source` and `transfer-source`.
 
-use super::{Context, read_config};
 use crate::args::{OperateSource, TransferSource};
 use crate::client::CallOptions;
+use crate::context::Context;
 use crate::failure::Failure;
+use crate::files::read_config;
 use crate::jsonpb;
 use dm_proto::config::SourceConfig;
 use dm_proto::pb::{OperateSourceRequest, SourceOp, TransferSourceRequest};

@@ -1,7 +1,6 @@
-//! Cutting words into SQL statements: at semicolons outside quotes and comments.
+//! Splits arguments into SQL statements, at semicolons outside of quotes and comments.
 
-/// The statements of the words that followed a command, joined by blanks; one pair of double quotes around all of them is
-/// taken off. Every statement stays as it was typed.
+/// The statements in the arguments of a command, which are joined by blanks. One pair of double quotes around all of them is removed.
 pub fn statements(words: &[String]) -> Result<Vec<String>, &'static str> {
     let text = words.join(" ");
     let text = text.trim();

@@ -1,15 +1,18 @@
 //! `query-status`.
 
-use super::{Context, compact, task_name};
+use super::compact;
 use crate::args::{Output, QueryStatus};
 use crate::client::CallOptions;
+use crate::context::Context;
 use crate::failure::Failure;
-use crate::{jsonpb, say, table};
+use crate::files::task_name;
+use crate::output::say;
+use crate::{jsonpb, table};
 use dm_proto::pb::{QueryStatusListRequest, QueryStatusListResponse};
 use std::io::IsTerminal;
 use std::time::Duration;
 
-/// Asks for the status of a task (all if empty) at sources (all if empty).
+/// The status of a task on these sources; an empty name or list means all.
 pub(super) async fn ask(
     context: &mut Context,
     name: String,
@@ -20,7 +23,7 @@ pub(super) async fn ask(
     context.masters.call(request, options, async |mut c, r| c.query_status(r).await).await
 }
 
-/// Until it is interrupted or nobody reads it; a master that is away for a moment does not end it.
+/// Prints the status again and again until it is interrupted or nobody reads the output. It goes on when a call fails.
 async fn watch(
     context: &mut Context,
     name: &str,
@@ -33,7 +36,7 @@ async fn watch(
             Ok(answer) => table::status(&answer),
             Err(failure) => failure.texts().1,
         };
-        // From the first line on, with what was there before removed.
+        // Clears the screen.
         let head = if terminal { "\u{1b}[H\u{1b}[2J" } else { "" };
         if !say(&format!("{head}{text}\n")) {
             return Ok(String::new());

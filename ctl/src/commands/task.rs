@@ -1,16 +1,19 @@
 //! `start-task`, `check-task`, `stop-task`, `pause-task`, `resume-task`.
 
-use super::{Context, read_config, task_name, whole_source};
-use crate::args::{CheckTask, LimitLoad, StartTask, TaskArgs};
+use super::whole_source;
+use crate::args::{CheckTask, LimitLoad, Output, StartTask, TaskArgs};
 use crate::client::CallOptions;
+use crate::context::Context;
 use crate::failure::Failure;
-use crate::jsonpb;
-use crate::say;
+use crate::files::{read_config, task_name};
+use crate::output::say;
+use crate::{jsonpb, table};
 use dm_proto::config::{TaskConfig, parse_size};
 use dm_proto::pb::{
-    CheckTaskRequest, CheckTaskResponse, LimitLoadRequest, OperateTaskRequest, OperateTaskResponse,
-    StartTaskRequest, StartTaskResponse, TaskOp,
+    CheckTaskRequest, CheckTaskResponse, LimitLoadRequest, StartTaskRequest, StartTaskResponse, TaskOp,
 };
+
+use std::io::IsTerminal;
 
 /// A pre-check text with this sentence is printed raw, as DM's dmctl does.
 const RAW_IF: &str = "fail to check synchronization configuration with type";
@@ -27,7 +30,7 @@ pub(super) async fn start(
     let request = StartTaskRequest { task, sources, remove_meta, start_time, ..Default::default() };
     let options = CallOptions { adopt_meta: args.adopt_meta, ..Default::default() };
     let answer = context.masters.call(request, options, async |mut c, r| c.start_task(r).await).await?;
-    print_started(answer)
+    print_started(context, answer)
 }
 
 /// The master says what is wrong with the file.
@@ -38,29 +41,43 @@ pub(super) async fn check(context: &mut Context, args: CheckTask) -> Result<Stri
         CheckTaskRequest { task, err_cnt: args.error, warn_cnt: args.warn, start_time: args.start_time };
     let options = CallOptions::default();
     let answer = context.masters.call(request, options, async |mut c, r| c.check_task(r).await).await?;
-    print_checked(answer)
+    print_checked(context, answer)
 }
 
-/// As [`print_started`].
-fn print_checked(mut answer: CheckTaskResponse) -> Result<String, Failure> {
-    if !answer.msg.contains(RAW_IF) {
+/// Whether a pre-check's text keeps its lines, so that people can read it; the answer is no JSON then. DM's dmctl does so for a failed check.
+/// Anything else is shown like this only at a terminal.
+fn is_raw(text: &str) -> bool {
+    text.contains(RAW_IF) || (text.contains('\n') && std::io::stdout().is_terminal())
+}
+
+fn print_checked(context: &Context, mut answer: CheckTaskResponse) -> Result<String, Failure> {
+    if context.output == Output::Table {
+        return Ok(table::checked(&answer.msg));
+    }
+    if !is_raw(&answer.msg) {
         return jsonpb::print(&answer, "CheckTaskResponse");
     }
     let text = std::mem::take(&mut answer.msg);
-    let json = jsonpb::print(&answer, "CheckTaskResponse")?;
-    let raw = json.replacen("\"msg\": \"\"", &format!("\"msg\": \"{text}\""), 1);
-    Ok(raw.replacen("detail: {", "   \tdetail: {", 1))
+    Ok(with_raw(&jsonpb::print(&answer, "CheckTaskResponse")?, "msg", &text))
 }
 
-/// The answer; a pre-check's list keeps its lines, so that people can read it (it is no longer JSON then).
-fn print_started(mut answer: StartTaskResponse) -> Result<String, Failure> {
-    if !answer.check_result.contains(RAW_IF) {
+fn print_started(context: &Context, mut answer: StartTaskResponse) -> Result<String, Failure> {
+    if context.output == Output::Table {
+        let text = std::mem::take(&mut answer.check_result);
+        let rows = jsonpb::print(&answer, "StartTaskResponse")?;
+        return Ok(format!("{}\n{}", table::checked(&text), table::of(&rows)));
+    }
+    if !is_raw(&answer.check_result) {
         return jsonpb::print(&answer, "StartTaskResponse");
     }
     let text = std::mem::take(&mut answer.check_result);
-    let json = jsonpb::print(&answer, "StartTaskResponse")?;
-    let raw = json.replacen("\"checkResult\": \"\"", &format!("\"checkResult\": \"{text}\""), 1);
-    Ok(raw.replacen("detail: {", "   \tdetail: {", 1))
+    Ok(with_raw(&jsonpb::print(&answer, "StartTaskResponse")?, "checkResult", &text))
+}
+
+/// Puts the text into an empty field of the answer as it is.
+fn with_raw(json: &str, field: &str, text: &str) -> String {
+    let raw = json.replacen(&format!("\"{field}\": \"\""), &format!("\"{field}\": \"{text}\""), 1);
+    raw.replacen("detail: {", "   \tdetail: {", 1)
 }
 
 /// `is-sharding` and `shard-mode` written at the beginning of a line must not contradict each other.
@@ -96,7 +113,7 @@ pub(super) async fn operate(
         };
     };
     let name = task_name(word);
-    match send(context, op, name.clone(), sources).await {
+    match context.operate_task(op, name.clone(), sources).await {
         Ok(answer) => jsonpb::print(&answer, "OperateTaskResponse"),
         Err(failure) => {
             say(&format!("can not {} task {name}\n", op.as_str_name().to_lowercase()));
@@ -123,31 +140,21 @@ pub(super) async fn limit_load(
     jsonpb::print(&answer, "LimitLoadResponse")
 }
 
-/// One request for one task.
-pub(super) async fn send(
-    context: &mut Context,
-    op: TaskOp,
-    name: String,
-    sources: Vec<String>,
-) -> Result<OperateTaskResponse, Failure> {
-    let request = OperateTaskRequest { op: op.into(), name, sources };
-    context.masters.call(request, CallOptions::default(), async |mut c, r| c.operate_task(r).await).await
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_pre_checks_list_is_printed_raw() {
-        let check_result =
-            format!("{RAW_IF}: no errors but some warnings\n detail: {{\n\t\t\"results\": []\n\t}}");
+    fn a_failed_pre_checks_list_is_printed_raw() {
         let text =
-            print_started(StartTaskResponse { result: true, check_result, ..Default::default() }).unwrap();
+            format!("{RAW_IF}: check was failed, please see detail\n detail: {{\n\t\t\"results\": []\n\t}}");
+        assert!(is_raw(&text));
+        let answer = StartTaskResponse { result: true, ..Default::default() };
+        let json = jsonpb::print(&answer, "StartTaskResponse").unwrap();
         let want = format!(
-            "\"{RAW_IF}: no errors but some warnings\n    \tdetail: {{\n\t\t\"results\": []\n\t}}\"\n}}"
+            "\"{RAW_IF}: check was failed, please see detail\n    \tdetail: {{\n\t\t\"results\": []\n\t}}\"\n}}"
         );
-        assert!(text.ends_with(&want), "{text}");
+        assert!(with_raw(&json, "checkResult", &text).ends_with(&want), "{json}");
     }
 
     #[test]

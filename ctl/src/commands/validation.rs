@@ -1,9 +1,10 @@
 //! `validation`.
 
-use super::{Context, task_name};
 use crate::args::{ErrorArgs, ErrorWord, ModeWord, TableStage, Tasks, ValidationArgs, ValidationVerb};
 use crate::client::CallOptions;
+use crate::context::Context;
 use crate::failure::Failure;
+use crate::files::task_name;
 use crate::jsonpb;
 use dm_proto::pb::{
     GetValidationErrorRequest, GetValidationStatusRequest, OperateValidationErrorRequest, Stage,
@@ -83,7 +84,7 @@ pub(super) async fn operate(
     }
 }
 
-/// On the wire an empty name means all tasks. A script whose variable is empty does not mean them.
+/// The task's name. In the request an empty name means all tasks, which a script with an empty variable does not want.
 fn chosen(tasks: Tasks) -> Result<String, Failure> {
     match tasks.task.map(task_name) {
         Some(name) if name.is_empty() => {
@@ -106,7 +107,7 @@ async fn judge(context: &mut Context, op: ValidationErrOp, rows: ErrorArgs) -> R
     jsonpb::print(&call.await?, "OperateValidationErrorResponse")
 }
 
-/// `(file, number)`, brackets optional, as DM wants it.
+/// `(FILE, POSITION)`, with or without the brackets, as in DM.
 fn place(text: &str) -> Result<String, Failure> {
     let bare = text.trim().trim_start_matches('(').trim_end_matches(')');
     if bare.is_empty() {

@@ -1,6 +1,7 @@
 //! `stop-task`, `pause-task` and `resume-task` for all tasks of one source.
 
-use super::{Context, status, task};
+use super::status;
+use crate::context::Context;
 use crate::failure::Failure;
 use crate::jsonpb;
 use dm_proto::pb::{CommonWorkerResponse, TaskOp};
@@ -57,10 +58,11 @@ pub(super) async fn operate(
         outcome.result = false;
         return jsonpb::plain(&outcome);
     }
-    // One after another, which keeps to any --batch-size.
+    // The tasks are operated one after another, which fits any --batch-size.
     for subtask in answer.sources.swap_remove(0).sub_task_status {
         let name = subtask.name;
-        let (result, msg, sources) = match task::send(context, op, name.clone(), vec![source.clone()]).await {
+        let (result, msg, sources) = match context.operate_task(op, name.clone(), vec![source.clone()]).await
+        {
             Ok(answer) => (answer.result, answer.msg, answer.sources),
             Err(Failure::Message(text)) => (false, text, Vec::new()),
             Err(other) => return Err(other),

@@ -25,6 +25,20 @@ async fn configurations_are_exported_and_imported() {
     let run = dmctl_with(&["config", "export", "-p", path], Some(&address), "").await;
     assert_eq!((run.code, run.out), (0, format!("export configs to directory `{path}` succeed\n")));
     assert_eq!(std::fs::read_to_string(folder.join("tasks/t1.yaml")).unwrap(), "name: t1\n");
+    // The name is no folder's.
+    assert!(folder.join("tasks/shop%2Feu.yaml").exists());
+    *master.without_key.lock().unwrap() = true;
+    let run = dmctl_with(&["config", "export", "-p", path], Some(&address), "").await;
+    assert!(
+        run.code == 0
+            && run.out.contains("[warn] 1 files have ******")
+            && run.out.contains("--with-passwords"),
+        "{}",
+        run.out
+    );
+    let run = dmctl_with(&["config", "export", "-p", path, "--with-passwords"], Some(&address), "").await;
+    assert_eq!((run.code, run.out), (0, format!("export configs to directory `{path}` succeed\n")));
+    *master.without_key.lock().unwrap() = false;
     let file = folder.join("sources/s1.yaml");
     let mode = |path: &std::path::Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!((mode(&file), mode(&folder.join("sources"))), (0o600, 0o700));
@@ -37,7 +51,8 @@ async fn configurations_are_exported_and_imported() {
     master.calls.lock().unwrap().clear();
     let run = dmctl_with(&["config", "import", "-p", path], Some(&address), "").await;
     assert!(run.code == 0 && run.out.ends_with("succeed\n"), "{} {}", run.out, run.err);
-    assert_eq!(master.calls(), ["StartSource 1 [] ", "start [] remove=false adopt=false "]);
+    let start = "start [] remove=false adopt=false ";
+    assert_eq!(master.calls(), ["StartSource 1 [] ", start, start]);
     // Refused at one source, though the answer as a whole is good.
     std::fs::write(folder.join("tasks/a-broken.yaml"), "name: broken\n").unwrap();
     let run = dmctl_with(&["config", "import", "-p", path], Some(&address), "").await;

@@ -17,6 +17,8 @@ pub struct FakeMaster {
     pub leaderless: Arc<Mutex<bool>>,
     /// Answer no call at all from now on; told to whoever watches.
     pub never: Arc<Mutex<Option<tokio::sync::watch::Sender<bool>>>>,
+    /// It can't encrypt what is exported.
+    pub without_key: Arc<Mutex<bool>>,
     /// What the last operation was called.
     pub request: Arc<Mutex<String>>,
 }
@@ -201,16 +203,19 @@ master! {
 
         async fn list_task_configs(&self, _: Request<()>) -> Result<Response<pb::ListTaskConfigsResponse>, Status> {
             self.note("tasks".to_owned()).await?;
-            let task_configs = [("t1".to_owned(), "name: t1\n".to_owned())].into();
+            let named = |name: &str| (name.to_owned(), format!("name: {name}\n"));
+            let task_configs = [named("t1"), named("shop/eu")].into();
             Ok(Response::new(pb::ListTaskConfigsResponse { result: true, msg: String::new(), task_configs }))
         }
 
         async fn list_source_configs(
             &self,
-            _: Request<()>,
+            request: Request<()>,
         ) -> Result<Response<pb::ListSourceConfigsResponse>, Status> {
             self.note("sources".to_owned()).await?;
-            let source_configs = [("s1".to_owned(), "source-id: s1\n".to_owned())].into();
+            let hides = *self.without_key.lock().unwrap() && !request.metadata().contains_key("raftdm-with-passwords");
+            let password = if hides { "from: {password: '******'}\n" } else { "" };
+            let source_configs = [("s1".to_owned(), format!("source-id: s1\n{password}"))].into();
             Ok(Response::new(pb::ListSourceConfigsResponse { result: true, msg: String::new(), source_configs }))
         }
 

@@ -1,6 +1,7 @@
 //! The real dmctl program against scripted masters on the wire: addresses, exit codes, messages, requests.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod advice;
 mod binlog;
 mod config;
 mod fake;

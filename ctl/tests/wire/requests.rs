@@ -14,6 +14,8 @@ async fn requests_carry_what_was_asked() {
             &["start-task", "-s", "a,b", &task, "--remove-meta", "--start-time", "2026-01-01 00:00:00"],
             "start [\"a\", \"b\"] remove=true adopt=false 2026-01-01 00:00:00",
         ),
+        (&["start-task", &task, "--remove-meta=true"], "start [] remove=true adopt=false "),
+        (&["start-task", &task, "--remove-meta=0"], "start [] remove=false adopt=false "),
         (&["start-task", &task, "--adopt-meta"], "start [] remove=false adopt=true "),
         (&["stop-task", &task, "-s", "a"], "Delete task1 [\"a\"]"),
         (&["pause-task", "task1"], "Pause task1 []"),
@@ -97,6 +99,16 @@ async fn wrong_words_end_with_one_and_send_nothing() {
         (&["pause-task", "-s", "a,b"], "Error: can only operate one source at a time"),
         (&["list-member", "--colour"], "Error: unknown flag: --colour"),
         (
+            &["start-task", &bad, "--remove-meta=maybe"],
+            "Error: invalid argument \"maybe\" for \"--remove-meta",
+        ),
+        (
+            &["operate-leader", "evct"],
+            "Error: invalid value 'evct' for '<OP>' [possible values: evict, cancel-evict]",
+        ),
+        (&["shard-ddl-lock", "unlock"], see),
+        (&["binlog", "skp", "t1"], see),
+        (
             &["start-tsk"],
             "Error: unknown command \"start-tsk\" for \"dmctl\"\n\nDid you mean this?\n\tstart-task",
         ),
@@ -107,6 +119,11 @@ async fn wrong_words_end_with_one_and_send_nothing() {
         assert_eq!(run.code, 1, "{words:?}");
         assert!(run.err.starts_with(want), "{words:?}: {}", run.err);
         assert_eq!(run.out.contains("Usage: "), *want == see, "{words:?}: {}", run.out);
+        assert!(
+            *want != see || run.out.contains(&format!("Usage: dmctl {}", words.first().unwrap_or(&""))),
+            "{}",
+            run.out
+        );
     }
     // Which of the two would give up leadership?
     let run = dmctl(&["--master-addr", &format!("{address},{address}"), "operate-leader", "evict"]).await;
@@ -175,5 +192,5 @@ async fn commands_of_dm_1_do_what_they_became_and_say_so() {
     );
     let run = dmctl_with(&["switch-relay-master", "-w", "a:1"], Some(&address), "").await;
     assert_eq!(run.code, 1);
-    assert!(run.err.contains("gone. Now: a worker notices by itself"), "{}", run.err);
+    assert!(run.err.contains("does not exist any more. Instead: a worker notices by itself"), "{}", run.err);
 }

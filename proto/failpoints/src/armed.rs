@@ -6,11 +6,11 @@ use std::{
 
 use crate::Failpoint;
 
-/// What a file says that holds everybody, not only who comes first.
+/// Content of a file that holds every thread, not only the first.
 const EVERYBODY: &str = "everybody";
 
-/// From now on whoever comes first to a failpoint while the file `DIR/PLACE` exists renames it to `PLACE.held` and goes on
-/// when that file is gone. So does everybody who comes later, where the file says "everybody". The error names the failpoint.
+/// From now on the first thread that comes to a failpoint while the file `DIR/PLACE` exists renames the file to `PLACE.held`, and goes on when
+/// that file is removed. If the file's content is "everybody", later threads wait too. The error names the failpoint.
 pub fn hold_in(dir: &Path) -> Result<(), String> {
     for &failpoint in Failpoint::ALL {
         let place = failpoint.place();
@@ -23,7 +23,7 @@ pub fn hold_in(dir: &Path) -> Result<(), String> {
 
 /// Blocks the thread, as a process that gets no time does.
 fn hold(armed: &Path, held: &Path) {
-    // Of several threads only one succeeds.
+    // Only one of several threads can rename the file.
     let first = armed.exists() && std::fs::rename(armed, held).is_ok();
     if first || std::fs::read_to_string(held).is_ok_and(|whom| whom == EVERYBODY) {
         tracing::warn!(at = %held.display(), "held by a test");

@@ -4,8 +4,8 @@
 //! This is the whole list: `tests/used.rs` compares it with the code, and `chaos/tests/chaos/failpoints*.rs` kill a process
 //! at each.
 //!
-//! A shard's DDL makes nothing durable of its own: its turn is in the
-//! masters' log, and what is left to do is decided anew after a crash.
+//! The DDL of a merged shard has no failpoints of its own: its turn is in the masters' log, and after a crash the worker decides again what is left
+//! to do.
 
 #[cfg(feature = "failpoints")]
 mod armed;
@@ -24,7 +24,7 @@ macro_rules! failpoints {
             /// All of them.
             pub const ALL: &'static [Self] = &[$(Self::$variant),*];
 
-            /// `ROOM::PLACE`.
+            /// `COMPONENT::PLACE`.
             pub const fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name),* }
             }
@@ -33,10 +33,10 @@ macro_rules! failpoints {
 }
 
 failpoints! {
-    // A worker's own file.
+    // A worker's file with the authority of its leader.
     /// A newer authority (term, revision) is about to be written.
     BeforeAuthority = "worker::before_authority",
-    /// It is on disk, and not obeyed yet.
+    /// It is on disk, and the worker does not act on it yet.
     AfterAuthority = "worker::after_authority",
 
     // A relay log.
@@ -44,17 +44,17 @@ failpoints! {
     BeforeRelay = "worker::before_relay",
     /// They are written and not flushed.
     HalfRelay = "worker::half_relay",
-    /// They are durable, and no reader knows.
+    /// They are durable, and readers don't know yet.
     AfterRelay = "worker::after_relay",
 
     // The meta tables of a task at the target.
     /// None of them is created.
     BeforeMeta = "target::before_meta",
-    /// All are there, and the leader does not know.
+    /// All are created, and the leader does not know yet.
     AfterMeta = "target::after_meta",
     /// `--remove-meta`: everything is about to be removed in one transaction.
     BeforeRemove = "target::before_remove",
-    /// It is committed, and the leader does not know.
+    /// It is committed, and the leader does not know yet.
     AfterRemove = "target::after_remove",
 
     // Take-over.
@@ -72,7 +72,7 @@ failpoints! {
     // Load.
     /// The plan of a load is about to be stored.
     BeforePlan = "target::before_plan",
-    /// An earlier plan is removed, and it does not say yet that it is whole.
+    /// An earlier plan is removed, and the new one is not marked as complete.
     HalfPlan = "target::half_plan",
     /// It is stored.
     AfterPlan = "target::after_plan",
@@ -80,7 +80,7 @@ failpoints! {
     BeforeChunk = "target::before_chunk",
     /// They are committed, together with the chunk's record.
     AfterChunk = "target::after_chunk",
-    /// "The main stream starts here" is about to be sent (and that the load has finished).
+    /// The start position of the main stream is about to be sent, with the end of the load.
     BeforeBegin = "target::before_begin",
     /// It is committed.
     AfterBegin = "target::after_begin",
@@ -88,11 +88,11 @@ failpoints! {
     // Lanes.
     /// A packet is built and not sent.
     BeforeSend = "target::before_send",
-    /// It is acknowledged, and nobody knows yet.
+    /// It is acknowledged, and the sync unit does not know yet.
     AfterSend = "target::after_send",
-    /// The same of one part of a large transaction.
+    /// One part of a large transaction is built and not sent.
     BeforePart = "target::before_part",
-    /// And of this.
+    /// It is acknowledged.
     AfterPart = "target::after_part",
     /// The executed set is about to be merged into the checkpoint (with table definitions, proof and DM's form of it).
     BeforeCheckpoint = "target::before_checkpoint",
@@ -114,7 +114,7 @@ failpoints! {
     BeforeSkip = "target::before_skip",
     /// It has.
     AfterSkip = "target::after_skip",
-    /// The intent of an undecided statement is about to be removed: it is met again, or a person has others run in its place.
+    /// The intent of a statement whose outcome is unknown is about to be removed: the statement is read again, or a person has replaced it.
     BeforeForget = "target::before_forget",
     /// It is.
     AfterForget = "target::after_forget",
@@ -124,23 +124,23 @@ failpoints! {
     BeforeAppend = "master::before_append",
     /// They are written and not flushed.
     BeforeFlush = "master::before_flush",
-    /// They are durable, and the sentinel does not know.
+    /// They are durable, and the sentinel file does not have them.
     AfterFlush = "master::after_flush",
-    /// The sentinel knows, and the engine does not.
+    /// The sentinel file has them, and the engine does not know yet.
     AfterAppend = "master::after_append",
     /// The commit index is about to be written.
     BeforeCommitted = "master::before_committed",
     /// It is written (it is never flushed by itself).
     AfterCommitted = "master::after_committed",
-    /// Entries that another leader has not got are about to be removed.
+    /// Entries that a new leader does not have are about to be removed.
     BeforeTruncate = "master::before_truncate",
-    /// The sentinel no longer counts them, and they are there.
+    /// The sentinel file no longer counts them, and they still exist.
     HalfTruncate = "master::half_truncate",
-    /// They are gone for good.
+    /// They are removed durably.
     AfterTruncate = "master::after_truncate",
     /// Entries that a snapshot has are about to be removed.
     BeforePurge = "master::before_purge",
-    /// The log begins later, and they are there.
+    /// The log begins after them, and they still exist.
     HalfPurge = "master::half_purge",
     /// They are removed.
     AfterPurge = "master::after_purge",
@@ -150,13 +150,13 @@ failpoints! {
     BeforeVote = "master::before_vote",
     /// The log store has it durably, and the sentinel has not.
     HalfVote = "master::half_vote",
-    /// Both have it, and nobody was told.
+    /// Both have it, and the candidate has no answer yet.
     AfterVote = "master::after_vote",
 
     // A master's state.
     /// A committed entry is about to be applied (in memory).
     BeforeApply = "master::before_apply",
-    /// It is applied, and whoever proposed it was not told.
+    /// It is applied, and the proposer has no answer yet.
     AfterApply = "master::after_apply",
     /// A snapshot is about to be written, the member's own or the leader's.
     BeforeSnapshot = "master::before_snapshot",
@@ -173,20 +173,20 @@ failpoints! {
     /// A small file (`member.json`, a snapshot) is written beside the old one.
     BeforeRename = "master::before_rename",
     /// `member.json` is about to be written.
-    BeforeStamp = "master::before_stamp",
+    BeforeMemberFile = "master::before_member_file",
     /// It is written.
-    AfterStamp = "master::after_stamp",
-    /// A new folder has all its parts, and is not said to be ready.
+    AfterMemberFile = "master::after_member_file",
+    /// A new folder has all its parts, and is not marked as ready.
     HalfMade = "master::half_made",
 }
 
 impl Failpoint {
-    /// The room it is in: `worker`, `target` (both in a worker's process) or `master`.
-    pub fn room(self) -> &'static str {
-        self.name().split_once("::").map_or("", |(room, _)| room)
+    /// The component it is in: `worker`, `target` (both in a worker's process) or `master`.
+    pub fn component(self) -> &'static str {
+        self.name().split_once("::").map_or("", |(component, _)| component)
     }
 
-    /// Its name without the room, which is the name of the file that arms it.
+    /// Its name without the component, which is the name of the file that arms it.
     pub fn place(self) -> &'static str {
         self.name().split_once("::").map_or(self.name(), |(_, place)| place)
     }

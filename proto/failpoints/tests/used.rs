@@ -24,11 +24,11 @@ fn count(folder: &Path, found: &mut BTreeMap<String, usize>) {
 
 #[test]
 fn every_failpoint_of_the_list_is_in_the_code() {
-    let room = std::env::var("CARGO_MANIFEST_DIR").unwrap();
-    let house = Path::new(&room).ancestors().nth(2).unwrap();
+    let here = std::env::var("CARGO_MANIFEST_DIR").unwrap();
+    let root = Path::new(&here).ancestors().nth(2).unwrap();
     let mut found = BTreeMap::new();
-    count(&house.join("worker"), &mut found);
-    count(&house.join("raft-master"), &mut found);
+    count(&root.join("worker"), &mut found);
+    count(&root.join("raft-master"), &mut found);
     // The other way round the compiler sees to it.
     let missing: Vec<&Failpoint> =
         Failpoint::ALL.iter().filter(|f| !found.contains_key(&format!("{f:?}"))).collect();
@@ -39,8 +39,8 @@ fn every_failpoint_of_the_list_is_in_the_code() {
 fn names_are_unique_within_a_process_and_say_where_they_are() {
     let mut places = BTreeMap::new();
     for failpoint in Failpoint::ALL {
-        assert!(["worker", "target", "master"].contains(&failpoint.room()), "{failpoint:?}");
-        let process = if failpoint.room() == "master" { "master" } else { "worker" };
+        assert!(["worker", "target", "master"].contains(&failpoint.component()), "{failpoint:?}");
+        let process = if failpoint.component() == "master" { "master" } else { "worker" };
         let before = places.insert((process, failpoint.place()), failpoint);
         assert_eq!(before, None, "two failpoints of one name");
         // BeforeTakeOver = before_take_over: one spelling for both.

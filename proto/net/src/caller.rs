@@ -1,37 +1,33 @@
-//! Who is at the other end.
+//! Who is at the other end of a connection, and what it may do.
 use std::net::SocketAddr;
 
 use dm_proto::{
     config::{Role, TlsConfig},
     error::{Code, Error},
+    metadata::{CALLER, CALLER_ROLE},
 };
 use http::HeaderMap;
 
-/// Header with the name of the caller for whom a master passes a call on.
-const FOR: &str = "raftdm-caller";
-/// Header with that caller's role.
-const ROLE: &str = "raftdm-role";
-
-/// What a connection that came in has shown of itself.
+/// How the other end of an incoming connection has identified itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shown {
-    /// It was not asked: this program has no certificates.
-    NotAsked,
-    /// It does not speak TLS.
+pub enum PeerIdentity {
+    /// Not at all, because this program has no certificates.
+    TlsOff,
+    /// The connection is not encrypted.
     Unencrypted,
-    /// TLS, and no certificate.
+    /// Over TLS, without a certificate.
     NoCertificate,
-    /// The common name of a certificate that the CA has signed.
+    /// With a certificate that the CA has signed; this is its common name.
     Name(String),
 }
 
-/// The other end of a connection that came in.
+/// The other end of an incoming connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// Where it comes from.
+    /// `host:port`.
     pub address: String,
-    /// Its proof.
-    pub shown: Shown,
+    /// Who it is.
+    pub identity: PeerIdentity,
 }
 
 impl From<SocketAddr> for Peer {
@@ -42,16 +38,16 @@ impl From<SocketAddr> for Peer {
 
 impl From<String> for Peer {
     fn from(address: String) -> Self {
-        Self { address, shown: Shown::NotAsked }
+        Self { address, identity: PeerIdentity::TlsOff }
     }
 }
 
-/// Who asks, and what it may do.
+/// Who makes a request, and what it may do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
     /// Common name of its certificate; without TLS its address.
     pub name: String,
-    /// Greatest thing that it may do.
+    /// Its role.
     pub role: Role,
 }
 
@@ -63,26 +59,26 @@ impl Default for Caller {
 }
 
 impl Caller {
-    /// Who the other end is for a program with these settings; the error says why it is nobody.
+    /// The caller behind a connection, for a program with these settings. The error says why it is not accepted.
     pub fn of(peer: &Peer, tls: Option<&TlsConfig>) -> Result<Self, Error> {
         let address = &peer.address;
         let refused = |why: String| Err(Code::CallerNotLetIn.error(why));
-        match (&peer.shown, tls) {
-            (Shown::NotAsked, None) => Ok(Self { name: address.clone(), role: Role::Node }),
-            (Shown::Name(name), Some(tls)) => match tls.role(name) {
+        match (&peer.identity, tls) {
+            (PeerIdentity::TlsOff, None) => Ok(Self { name: address.clone(), role: Role::Node }),
+            (PeerIdentity::Name(name), Some(tls)) => match tls.role(name) {
                 Some(role) => Ok(Self { name: name.escape_default().to_string(), role }),
                 None => refused(format!(
                     "the certificate's common name `{name}` is not in `cert-allowed-cn`, and holds no role"
                 )),
             },
-            (Shown::NoCertificate, _) => refused(format!("{address} shows no client certificate")),
-            (Shown::Unencrypted | Shown::NotAsked | Shown::Name(_), _) => {
+            (PeerIdentity::NoCertificate, _) => refused(format!("{address} shows no client certificate")),
+            (PeerIdentity::Unencrypted | PeerIdentity::TlsOff | PeerIdentity::Name(_), _) => {
                 refused(format!("this port speaks TLS, and {address} does not"))
             }
         }
     }
 
-    /// Refuses what needs a greater role. `what` is the command as a person knows it.
+    /// Refuses a command that needs a higher role. `what` is its name.
     pub fn must_be(&self, needed: Role, what: &str) -> Result<(), Error> {
         if self.role >= needed {
             return Ok(());
@@ -91,19 +87,19 @@ impl Caller {
         Err(Code::RoleTooLow.error(format!("`{}` has the role {has}, and {what} needs {needs}", self.name)))
     }
 
-    /// The caller whom a node speaks for; anybody else speaks for itself.
+    /// The caller for whom a master forwards the request. Only nodes may name another caller.
     #[must_use]
-    pub fn speaking_for(self, headers: &HeaderMap) -> Self {
+    pub fn on_behalf_of(self, headers: &HeaderMap) -> Self {
         let text = |key: &str| headers.get(key).and_then(|value| value.to_str().ok());
-        match (self.role, text(FOR), text(ROLE).and_then(Role::parse)) {
+        match (self.role, text(CALLER), text(CALLER_ROLE).and_then(Role::parse)) {
             (Role::Node, Some(name), Some(role)) => Self { name: name.to_owned(), role },
             _ => self,
         }
     }
 
-    /// What a master says of the caller when it passes its call on.
+    /// Headers that name the caller when a master forwards its request.
     pub fn headers(&self) -> [(&'static str, String); 2] {
-        [(FOR, self.name.clone()), (ROLE, self.role.as_str().to_owned())]
+        [(CALLER, self.name.clone()), (CALLER_ROLE, self.role.as_str().to_owned())]
     }
 }
 
@@ -116,12 +112,12 @@ mod tests {
     }
 
     #[test]
-    fn only_a_node_speaks_for_others() {
+    fn only_a_node_names_another_caller() {
         let eve = Caller { name: "eve".into(), role: Role::Viewer };
         let ada = Caller { name: "ada".into(), role: Role::Admin };
-        assert_eq!(Caller::default().speaking_for(&headers(&eve)), eve);
-        assert_eq!(eve.clone().speaking_for(&headers(&ada)), eve);
-        assert_eq!(Caller::default().speaking_for(&HeaderMap::new()), Caller::default());
+        assert_eq!(Caller::default().on_behalf_of(&headers(&eve)), eve);
+        assert_eq!(eve.clone().on_behalf_of(&headers(&ada)), eve);
+        assert_eq!(Caller::default().on_behalf_of(&HeaderMap::new()), Caller::default());
         let refused = eve.must_be(Role::Operator, "start-task").unwrap_err();
         assert!(
             refused.message.contains("`eve` has the role viewer, and start-task needs operator"),

@@ -14,13 +14,13 @@ use tokio::{
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
-use crate::{Peer, explained::explained};
+use crate::{Peer, tls_error::readable};
 
 /// A connection, and who is at its other end.
 pub struct Connection {
     io: Either<TcpStream, Box<TlsStream<TcpStream>>>,
     peer: Peer,
-    /// Its end, whatever is under way.
+    /// When it is closed, even if it is in use.
     end: Option<Pin<Box<Sleep>>>,
 }
 
@@ -30,20 +30,20 @@ impl Connection {
         Self { io: Either::Left(stream), peer, end: None }
     }
 
-    /// After the handshake.
+    /// Encrypted, after the handshake.
     pub(crate) fn encrypted(stream: impl Into<TlsStream<TcpStream>>, peer: Peer) -> Self {
         Self { io: Either::Right(Box::new(stream.into())), peer, end: None }
     }
 
-    /// The same, and no longer than that from now on.
-    pub(crate) fn living(self, time: Duration) -> Self {
+    /// The same; it is closed after this time.
+    pub(crate) fn closing_after(self, time: Duration) -> Self {
         Self { end: Some(Box::pin(sleep(time))), ..self }
     }
 
     fn check_end(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         match self.end.as_mut().map(|end| end.as_mut().poll(cx)) {
             Some(Poll::Ready(())) => {
-                Err(io::Error::new(io::ErrorKind::TimedOut, "the connection's time is over"))
+                Err(io::Error::new(io::ErrorKind::TimedOut, "the connection was closed after its time limit"))
             }
             Some(Poll::Pending) | None => Ok(()),
         }
@@ -70,8 +70,8 @@ impl AsyncRead for Connection {
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.check_end(cx)?;
-        // A server looks at the client's certificate after the client's last word of the handshake: what is wrong with it is read here.
-        Pin::new(&mut self.io).poll_read(cx, buf).map_err(explained)
+        // A server checks the client's certificate after the client has finished its handshake, so its error is read here.
+        Pin::new(&mut self.io).poll_read(cx, buf).map_err(readable)
     }
 }
 

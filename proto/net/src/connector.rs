@@ -1,4 +1,4 @@
-//! Encrypted connections to our own programs.
+//! Encrypted connections to masters and workers.
 use std::{
     future::Future,
     io,
@@ -14,10 +14,10 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::codegen::Service;
 
-use crate::{Connection, Security, explained::explained};
+use crate::{Connection, credentials::Credentials, tls_error::readable};
 
-/// Makes connections with the certificates of the moment.
-pub struct Connector(pub Security);
+/// Makes connections with the present certificates.
+pub struct Connector(pub Arc<Credentials>);
 
 impl Service<Uri> for Connector {
     type Response = TokioIo<Connection>;
@@ -31,17 +31,16 @@ impl Service<Uri> for Connector {
     fn call(&mut self, uri: Uri) -> Self::Future {
         let material = self.0.material();
         Box::pin(async move {
-            let material = material.ok_or_else(|| io::Error::other("there are no certificates"))?;
             let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
             let stream = TcpStream::connect((host.as_str(), uri.port_u16().unwrap_or(443))).await?;
             stream.set_nodelay(true)?;
             let address = stream.peer_addr()?;
-            // Only told to the server: see `NodeVerifier`.
+            // The name is only sent to the server; `NodeVerifier` does not compare it.
             let name = ServerName::try_from(host)
                 .or_else(|_| ServerName::try_from("node"))
                 .map_err(io::Error::other)?;
             let connecting = TlsConnector::from(Arc::clone(&material.client)).connect(name, stream);
-            let stream = connecting.await.map_err(explained)?;
+            let stream = connecting.await.map_err(readable)?;
             Ok(TokioIo::new(Connection::encrypted(stream, address.into())))
         })
     }

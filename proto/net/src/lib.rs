@@ -1,25 +1,29 @@
-//! How our programs connect to each other, and whom they let in.
+//! Connections between masters, workers and tools, and who may make them.
 //!
-//! [`Security`] holds a program's certificates, or says that there are none. Everything goes through it: [`Security::connect`]
-//! for what goes out, [`Listener`] for what comes in, [`Door`] for what a caller may ask.
+//! [`Security`] holds a program's certificates, or says that there are none. Every outgoing connection is made by [`Security::connect`], every
+//! incoming one comes from a [`Listener`], and [`Authentication`] finds out who makes a request.
 
+mod authentication;
 mod caller;
+mod certificate;
 mod connection;
 mod connector;
-mod door;
-mod explained;
+mod credentials;
 mod listener;
 mod material;
-mod named;
 mod security;
 #[cfg(feature = "simulation")]
 pub mod simulation;
+mod tls_error;
+mod unknown_path;
 mod verifier;
+mod with_peer;
 
-pub use caller::{Caller, Peer, Shown};
+pub use authentication::Authentication;
+pub use caller::{Caller, Peer, PeerIdentity};
 pub use connection::Connection;
-pub use door::Door;
-pub use explained::chain;
 pub use listener::Listener;
-pub use named::Named;
 pub use security::{Health, Security};
+pub use tls_error::chain;
+pub use unknown_path::unknown_path;
+pub use with_peer::WithPeer;

@@ -1,4 +1,4 @@
-//! A port that greets every connection before it hands it on.
+//! A port that makes the TLS handshakes of its connections.
 use std::{collections::VecDeque, io, net::SocketAddr, time::Duration};
 
 use futures::Stream;
@@ -10,31 +10,31 @@ use tokio::{
 use tokio_rustls::TlsAcceptor;
 use tracing::{debug, info};
 
-use crate::{Connection, Peer, Security, Shown, explained::explained, material::common_name};
+use crate::{Connection, Peer, PeerIdentity, Security, certificate::common_name, tls_error::readable};
 
-/// A handshake takes no longer than this.
-const HANDSHAKE: Duration = Duration::from_secs(5);
-/// So many at a time; the next one takes the place of the oldest, so that nobody is kept out by connections that say nothing.
-const AT_ONCE: usize = 256;
-/// Whoever has not shown who it is has this long to be told so.
-const LIFE_OF_NOBODY: Duration = Duration::from_secs(10);
+/// Deadline of a handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Handshakes at a time. A further one ends the oldest, so that silent connections don't block the port.
+const MAX_HANDSHAKES: usize = 256;
+/// A connection without a client certificate is closed after this time, in which the client gets the error message.
+const UNIDENTIFIED_TIMEOUT: Duration = Duration::from_secs(10);
 /// First byte of every TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// An open port. A connection that is not as it should be is handed on with what is wrong ([`Shown`]), so that the one who made it
-/// can be told.
+/// An open port. Connections without TLS or without a certificate are accepted too, with that [`PeerIdentity`], so that the client can be told
+/// what is wrong.
 pub struct Listener {
     tcp: TcpListener,
     security: Security,
-    greeted: JoinSet<io::Result<Connection>>,
-    /// The same, oldest first.
-    greeting: VecDeque<AbortHandle>,
+    tasks: JoinSet<io::Result<Connection>>,
+    /// The handshakes that go on, the oldest first.
+    handshakes: VecDeque<AbortHandle>,
 }
 
 impl Listener {
     /// On a port that is open.
     pub fn new(tcp: TcpListener, security: Security) -> Self {
-        Self { tcp, security, greeted: JoinSet::new(), greeting: VecDeque::new() }
+        Self { tcp, security, tasks: JoinSet::new(), handshakes: VecDeque::new() }
     }
 
     /// The next connection.
@@ -48,23 +48,23 @@ impl Listener {
                     if self.security.config().is_none() {
                         return Connection::plain(stream, from.into());
                     }
-                    self.greeting.retain(|handshake| !handshake.is_finished());
-                    if self.greeting.len() >= AT_ONCE && let Some(oldest) = self.greeting.pop_front() {
+                    self.handshakes.retain(|handshake| !handshake.is_finished());
+                    if self.handshakes.len() >= MAX_HANDSHAKES && let Some(oldest) = self.handshakes.pop_front() {
                         oldest.abort();
                     }
-                    self.greeting.push_back(self.greeted.spawn(greet(self.security.clone(), stream, from)));
+                    self.handshakes.push_back(self.tasks.spawn(accept(self.security.clone(), stream, from)));
                 }
-                Some(greeted) = self.greeted.join_next() => match greeted {
+                Some(accepted) = self.tasks.join_next() => match accepted {
                     Ok(Ok(connection)) => return connection,
                     Ok(Err(error)) => info!(%error, "a connection was refused"),
-                    Err(error) if error.is_cancelled() => info!("more than {AT_ONCE} handshakes at a time: the oldest was dropped"),
+                    Err(error) if error.is_cancelled() => info!("more than {MAX_HANDSHAKES} handshakes at a time: the oldest was dropped"),
                     Err(error) => info!(%error, "a handshake broke"),
                 },
             }
         }
     }
 
-    /// As gRPC's own server takes them.
+    /// The connections as a stream, for tonic's server.
     pub fn incoming(self) -> impl Stream<Item = io::Result<Connection>> + Send + 'static {
         futures::stream::unfold(
             self,
@@ -88,24 +88,27 @@ impl axum::serve::Listener for Listener {
     }
 }
 
-async fn greet(security: Security, stream: TcpStream, from: SocketAddr) -> io::Result<Connection> {
+async fn accept(security: Security, stream: TcpStream, from: SocketAddr) -> io::Result<Connection> {
     let refused = |error: io::Error| io::Error::new(error.kind(), format!("{from}: {error}"));
-    match timeout(HANDSHAKE, handshake(security, stream, from)).await {
-        Ok(greeted) => greeted.map_err(refused),
+    match timeout(HANDSHAKE_TIMEOUT, handshake(security, stream, from)).await {
+        Ok(accepted) => accepted.map_err(refused),
         Err(_) => Err(refused(io::Error::new(io::ErrorKind::TimedOut, "no handshake in time"))),
     }
 }
 
 async fn handshake(security: Security, stream: TcpStream, from: SocketAddr) -> io::Result<Connection> {
-    let peer = |shown| Peer { address: from.to_string(), shown };
+    let peer = |identity| Peer { address: from.to_string(), identity };
     let mut first = [0];
     if stream.peek(&mut first).await? == 1 && first[0] != TLS_HANDSHAKE {
-        return Ok(Connection::plain(stream, peer(Shown::Unencrypted)).living(LIFE_OF_NOBODY));
+        return Ok(
+            Connection::plain(stream, peer(PeerIdentity::Unencrypted)).closing_after(UNIDENTIFIED_TIMEOUT)
+        );
     }
     let material = security.material().ok_or_else(|| io::Error::other("there are no certificates"))?;
-    let stream = TlsAcceptor::from(material.server.clone()).accept(stream).await.map_err(explained)?;
+    let stream = TlsAcceptor::from(material.server.clone()).accept(stream).await.map_err(readable)?;
     Ok(match stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()).map(common_name) {
-        Some(name) => Connection::encrypted(stream, peer(Shown::Name(name))),
-        None => Connection::encrypted(stream, peer(Shown::NoCertificate)).living(LIFE_OF_NOBODY),
+        Some(name) => Connection::encrypted(stream, peer(PeerIdentity::Name(name))),
+        None => Connection::encrypted(stream, peer(PeerIdentity::NoCertificate))
+            .closing_after(UNIDENTIFIED_TIMEOUT),
     })
 }

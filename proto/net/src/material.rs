@@ -1,4 +1,4 @@
-//! Certificate files, and what TLS needs of them.
+//! TLS settings made from the certificate files.
 use std::{io, path::Path, sync::Arc, time::Duration};
 
 use dm_proto::{
@@ -12,11 +12,14 @@ use rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject},
     server::{NoServerSessionStorage, WebPkiClientVerifier},
 };
-use x509_parser::{certificate::X509Certificate, prelude::FromDer};
 
-use crate::{explained::words, verifier::NodeVerifier};
+use crate::{
+    certificate::{certificates, expires},
+    tls_error::describe,
+    verifier::NodeVerifier,
+};
 
-/// What the files hold.
+/// The content of the files.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Files {
     ca: Vec<u8>,
@@ -39,28 +42,28 @@ impl Files {
     }
 }
 
-/// Names the key of the configuration and the file.
+/// An error that names the configuration key and the file.
 fn about(key: &str, path: &Path, what: &str) -> Error {
     Code::TlsInvalid.error(format!("`{key}` {}: {what}", path.display()))
 }
 
-/// What connections are made with.
+/// The TLS settings of connections.
 pub struct Material {
     pub server: Arc<ServerConfig>,
     pub client: Arc<ClientConfig>,
-    /// End of the certificate's life since 1970.
+    /// When the certificate expires, since 1970.
     pub expires: Duration,
 }
 
 impl Material {
-    /// Checks the certificate as the other end will. `serves`: it must also do for a server.
+    /// Checks the certificate as the other end will. `serves`: it must also be valid for a server.
     pub fn new(config: &TlsConfig, files: &Files, serves: bool) -> Result<Self, Error> {
         let cert = |what: &str| about("ssl-cert", &config.cert, what);
         let provider = provider();
         let mut roots = RootCertStore::empty();
         for ca in certificates(&files.ca, || about("ssl-ca", &config.ca, "has no certificate (PEM)"))? {
             roots.add(ca).map_err(|e| {
-                about("ssl-ca", &config.ca, "has a certificate that is none of a CA").with_cause(e)
+                about("ssl-ca", &config.ca, "has a certificate that is not that of a CA").with_cause(e)
             })?;
         }
         let roots = Arc::new(roots);
@@ -70,7 +73,7 @@ impl Material {
         })?;
 
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
-            // Whoever has none is told so by the door, in words.
+            // A client without a certificate is refused by `Authentication`, with a message.
             .allow_unauthenticated()
             .build()
             .map_err(|e| about("ssl-ca", &config.ca, "can't be used").with_cause(e))?;
@@ -84,7 +87,7 @@ impl Material {
             sound =
                 sound.and_then(|()| servers.verify_server_cert(own, between, &nobody, &[], now).map(drop));
         }
-        sound.map_err(|error| cert(&format!("can't be used: {}", words(&error))))?;
+        sound.map_err(|error| cert(&format!("can't be used: {}", describe(&error))))?;
 
         let unpaired = |e: rustls::Error| {
             about(
@@ -102,16 +105,9 @@ impl Material {
     }
 }
 
-#[allow(deprecated, reason = "one implementation for everything: the databases' connections have ring, too")]
+#[allow(deprecated, reason = "the connections to databases use ring too")]
 fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
-}
-
-fn certificates(pem: &[u8], none: impl Fn() -> Error) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    found
-        .map_err(|e| none().with_cause(e))
-        .and_then(|found| if found.is_empty() { Err(none()) } else { Ok(found) })
 }
 
 fn server(
@@ -124,7 +120,7 @@ fn server(
         ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
     let mut config = builder.with_client_cert_verifier(clients).with_single_cert(chain, key)?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    // A resumed session would not look at the client's certificate again.
+    // The client's certificate is not checked again when a session is resumed.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)
@@ -143,17 +139,4 @@ fn client(
     config.alpn_protocols = vec![b"h2".to_vec()];
     config.resumption = Resumption::disabled();
     Ok(config)
-}
-
-/// The first common name of a certificate; empty when it has none.
-pub fn common_name(certificate: &CertificateDer<'_>) -> String {
-    let Ok((_, certificate)) = X509Certificate::from_der(certificate) else { return String::new() };
-    let name = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
-    name.unwrap_or_default().to_owned()
-}
-
-fn expires(certificate: &CertificateDer<'_>) -> Duration {
-    let parsed = X509Certificate::from_der(certificate);
-    let seconds = parsed.map_or(0, |(_, certificate)| certificate.validity().not_after.timestamp());
-    Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
 }

@@ -23,7 +23,7 @@ static DIAL: OnceLock<fn(String) -> Connecting> = OnceLock::new();
 
 /// From now on every connection of this process is made by `dial`, which gets `host:port`.
 pub fn install(dial: fn(String) -> Connecting) {
-    // A process simulates one world: the first stays.
+    // A process has one simulated network: the first one stays.
     let _ = DIAL.set(dial);
 }
 

@@ -1,4 +1,4 @@
-//! What a program believes of a server that it connects to.
+//! Checks the certificate of a server to which a program connects.
 use std::sync::Arc;
 
 use rustls::{
@@ -12,15 +12,15 @@ use rustls::{
     server::ParsedCertificate,
 };
 
-use crate::material::common_name;
+use crate::certificate::common_name;
 
-/// Believes every certificate of a node that a CA of ours has signed, whatever the host name: nodes move, and one is as good as
-/// another. Certificates of people are kept out by their purpose (`extendedKeyUsage = clientAuth`), and by `cert-allowed-cn`.
+/// Accepts every master or worker whose certificate is signed by a CA in `ssl-ca`. Host names are not compared, because any node may move to
+/// another host. A certificate of a person is refused by its purpose (`extendedKeyUsage = clientAuth`) or by `cert-allowed-cn`.
 #[derive(Debug)]
 pub struct NodeVerifier {
     pub roots: Arc<RootCertStore>,
     pub algorithms: WebPkiSupportedAlgorithms,
-    /// Common names of nodes; empty = any.
+    /// Common names that masters and workers may have; empty = any.
     pub nodes: Vec<String>,
 }
 

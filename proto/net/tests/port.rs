@@ -8,7 +8,7 @@ use std::{
 };
 
 use axum::{Extension, Router, middleware::from_fn_with_state, routing::get};
-use dm_net::{Caller, Door, Listener, Named, Peer, Security, chain};
+use dm_net::{Authentication, Caller, Listener, Peer, Security, WithPeer, chain};
 use dm_proto::{
     config::{Role, Roles, TlsConfig, TlsKeys},
     error::Code,
@@ -52,13 +52,13 @@ async fn serve(security: Security) -> String {
         format!("{} {}", caller.name, caller.role.as_str())
     };
     let needs = |path: &str| if path == "/secret" { Role::Node } else { Role::Viewer };
-    let door = Door { security: security.clone(), needs };
+    let door = Authentication { security: security.clone(), needs };
     let app = Router::new()
         .route("/", get(who))
         .route("/secret", get(who))
-        .layer(from_fn_with_state(door, Door::pass));
+        .layer(from_fn_with_state(door, Authentication::check));
     let app = app.into_make_service_with_connect_info::<Peer>();
-    tokio::spawn(async move { axum::serve(Named(Listener::new(tcp, security)), app).await });
+    tokio::spawn(async move { axum::serve(WithPeer(Listener::new(tcp, security)), app).await });
     address
 }
 

@@ -2,6 +2,7 @@
 
 use super::{DatabaseTls, Secret, filled, secret::HIDDEN, security::SecurityYaml};
 use crate::error::{Code, Error};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -21,6 +22,11 @@ pub struct Endpoint {
     pub tls: Option<DatabaseTls>,
 }
 
+/// Whether an error is about a password that its file does not show.
+pub fn is_hidden(error: &Error) -> bool {
+    error.is(Code::ConfigYaml) && error.message.contains(HIDDEN)
+}
+
 impl fmt::Display for Endpoint {
     /// `user@host:port`, for messages.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -29,15 +35,22 @@ impl fmt::Display for Endpoint {
 }
 
 /// The block as written.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct DatabaseYaml {
+    /// Name or address of the server. Required.
     host: Option<String>,
+    /// TCP port. Required.
     port: Option<u16>,
+    /// Name of the account. Required.
     user: Option<String>,
+    /// Password of the account, in clear or as `dmctl encrypt` gives it.
     password: Option<Secret>,
+    /// No effect: the server is asked for its own.
     max_allowed_packet: Option<i64>,
+    /// Variables that the sessions of the task set at the target. Without effect for a source.
     session: Option<BTreeMap<String, Option<String>>>,
+    /// TLS for the connections to the server. Default: the connections are not encrypted.
     security: Option<SecurityYaml>,
 }
 

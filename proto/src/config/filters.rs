@@ -2,6 +2,7 @@
 
 use super::filled;
 use crate::error::{Code, Error};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 /// What a binlog event filter does with the events that it covers.
@@ -52,25 +53,37 @@ pub struct ExpressionFilterConfig {
 }
 
 /// A binlog event filter, of a task or of a source.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct FilterYaml {
+    /// Pattern for the name of the database at the source. Required.
     schema_pattern: Option<String>,
+    /// Pattern for the name of the table. Default: the database and all its tables.
     table_pattern: Option<String>,
+    /// Kinds of events that the filter covers.
     events: Option<Vec<String>>,
+    /// Regular expressions: DDL statements in which one of them is found are covered.
     sql_pattern: Option<Vec<String>>,
+    /// What happens to events that are covered. `Ignore`: they are skipped. `Do`: all others of these tables are skipped. `Error`: they stop the task.
+    /// Required.
     action: Option<String>,
 }
 
 /// A row filter by expression.
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct ExpressionFilterYaml {
+    /// Database at the source, no pattern. Required.
     schema: Option<String>,
+    /// Table at the source, no pattern. Required.
     table: Option<String>,
+    /// Skip inserted rows for which this SQL expression is true.
     insert_value_expr: Option<String>,
+    /// Skip updates for whose row before the change this expression is true. With `update-new-value-expr` both have to be true.
     update_old_value_expr: Option<String>,
+    /// Skip updates for whose row after the change this expression is true.
     update_new_value_expr: Option<String>,
+    /// Skip deleted rows for which this expression is true.
     delete_value_expr: Option<String>,
 }
 
@@ -85,18 +98,19 @@ impl FilterYaml {
                 return Err(fail(why));
             }
         }
-        let action = match self.action.as_deref().unwrap_or_default() {
-            "Do" | "do" => FilterAction::Do,
-            "Ignore" | "ignore" => FilterAction::Ignore,
-            "Error" | "error" => FilterAction::Error,
+        let given = self.action.unwrap_or_default();
+        let action = match given.trim().to_lowercase().as_str() {
+            "do" => FilterAction::Do,
+            "ignore" => FilterAction::Ignore,
+            "error" => FilterAction::Error,
             "" => return Err(fail("`action` is missing".to_owned())),
-            other => return Err(fail(format!("action `{other}` is neither Do, Ignore nor Error"))),
+            _ => return Err(fail(format!("action `{given}` is neither Do, Ignore nor Error"))),
         };
         let sql_patterns = self.sql_pattern.unwrap_or_default();
         if let Some(bad) = sql_patterns.iter().find(|p| regex::Regex::new(p).is_err()) {
             return Err(fail(format!("sql-pattern `{bad}` is not a regular expression")));
         }
-        let events = self.events.unwrap_or_default().iter().map(|e| e.trim().to_lowercase()).collect();
+        let events = self.events.unwrap_or_default().iter().map(|e| event_name(e)).collect();
         Ok(FilterConfig {
             name: name.to_owned(),
             schema_pattern,
@@ -106,6 +120,12 @@ impl FilterYaml {
             action,
         })
     }
+}
+
+/// In lower case, with single blanks between its words, also where a file has `_` there.
+fn event_name(text: &str) -> String {
+    let words = text.split(|c: char| c.is_whitespace() || c == '_').filter(|word| !word.is_empty());
+    words.map(str::to_lowercase).collect::<Vec<_>>().join(" ")
 }
 
 impl FilterConfig {

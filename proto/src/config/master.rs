@@ -1,8 +1,10 @@
 //! dm-master's own settings: TOML file and flags as written, then as meant.
 
-use super::toml_text::{address, advertised, decode, hostname, list};
+use super::toml_text::{address, advertised, decode, hostname, list, origins};
 use super::{LogConfig, Roles, TlsConfig, TlsKeys, filled, given, log_config, not_yet, parse_duration};
 use crate::error::{Code, Error};
+use clap::Args;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -13,85 +15,130 @@ const HEARTBEAT: Duration = Duration::from_millis(50);
 /// A failover takes many of them, and `list-member` takes a master for dead after a second.
 const HEARTBEATS: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_millis(300);
 
-/// What a file or the flags say; every key may be absent.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+/// The keys of `dm-master.toml`. Those that are flags as well take their help from here; a flag wins over the file.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct MasterFile {
-    /// Member name.
+    /// Name of this master, unique among the masters. Default: `dm-master-` and the name of the host.
+    #[arg(long)]
     pub name: Option<String>,
-    /// `debug` … `fatal`.
-    pub log_level: Option<String>,
-    /// Log file.
-    pub log_file: Option<String>,
-    /// `text` or `json`.
-    pub log_format: Option<String>,
-    /// Read and ignored, as in DM.
-    pub log_rotate: Option<String>,
-    /// Longest call to a worker.
-    pub rpc_timeout: Option<String>,
-    /// Read and ignored: sessions need no limit.
-    pub rpc_rate_limit: Option<f64>,
-    /// Read and ignored.
-    pub rpc_rate_burst: Option<i64>,
-    /// Where clients are served.
+    /// Address, `host:port`, at which this master serves dmctl, workers and HTTP. Required.
+    #[arg(long, value_name = "ADDR")]
     pub master_addr: Option<String>,
-    /// The same as others reach it.
+    /// The same address as others reach it. Default: the value of `master-addr`.
+    #[arg(long, value_name = "ADDR")]
     pub advertise_addr: Option<String>,
-    /// Where the other members are served.
+    /// Address at which this master serves the other masters. Default: `http://127.0.0.1:8291`.
+    #[arg(long, value_name = "URL")]
     pub peer_urls: Option<String>,
-    /// The same as others reach it.
+    /// The same address as the other masters reach it. Default: the value of `peer-urls`.
+    #[arg(long, value_name = "URL")]
     pub advertise_peer_urls: Option<String>,
-    /// `name=http://host:port` of the first members, comma separated.
+    /// The masters of a new cluster, the same list on each of them: `name=http://host:port`, separated by commas. Default: this master
+    /// alone.
+    #[arg(long, value_name = "LIST")]
     pub initial_cluster: Option<String>,
-    /// `new` or `existing`; joining says it all, so it is only checked.
-    pub initial_cluster_state: Option<String>,
-    /// Client addresses of the cluster to join, comma separated.
+    /// Addresses (`master-addr`) of a running cluster that this master joins, separated by commas.
+    #[arg(long, value_name = "ADDRS")]
     pub join: Option<String>,
-    /// Where the replicated log and state are kept.
+    /// Folder of the replicated log and state. Default: `default.` and the name of this master.
+    #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Settings of DM's etcd; read and ignored.
-    pub max_txn_ops: Option<u64>,
-    /// As above.
-    pub max_request_bytes: Option<u64>,
-    /// As above.
-    pub auto_compaction_mode: Option<String>,
-    /// As above.
-    pub auto_compaction_retention: Option<String>,
-    /// As above.
-    pub quota_backend_bytes: Option<i64>,
-    /// Serves `/api/v1`.
-    pub openapi: Option<bool>,
-    /// As above.
-    pub experimental: Option<Experimental>,
-    /// Certificates of the CAs that sign those of our programs and of people.
-    pub ssl_ca: Option<String>,
-    /// This program's certificate.
-    pub ssl_cert: Option<String>,
-    /// Its key.
-    pub ssl_key: Option<String>,
-    /// Common names of masters and workers.
-    pub cert_allowed_cn: Option<Vec<String>>,
-    /// File with the key that hides configurations in the log, and opens encrypted passwords.
+    /// Log file. Default: standard error.
+    #[arg(long, value_name = "FILE")]
+    pub log_file: Option<String>,
+    /// Form of the log: `text`, or `json` with one object a line. Default: `text`.
+    #[arg(long, value_name = "FORMAT")]
+    pub log_format: Option<String>,
+    /// Least level that is logged: `debug`, `info`, `warn`, `error` or `fatal`. Default: `info`.
+    #[arg(short = 'L', long, value_name = "LEVEL")]
+    pub log_level: Option<String>,
+    /// File with the cluster's secret key, 64 hexadecimal digits, the same for every master. Stored configurations are encrypted with it,
+    /// and passwords that `dmctl encrypt` gave are decrypted.
+    #[arg(long, value_name = "FILE")]
     pub secret_key_path: Option<String>,
-    /// Import from DM 1.0; refused.
-    pub v1_sources_path: Option<String>,
-    /// Known to DM's decoder, without use.
-    pub config_file: Option<String>,
-    /// Ours: silence of a worker after which its sources move.
-    pub lease_ttl: Option<String>,
-    /// Ours: time between heartbeats of the leading master, longer than any way to another master and back.
-    pub heartbeat_interval: Option<String>,
-    /// Ours: silence of all masters after which a worker stops; `0` = never.
-    pub master_loss_grace: Option<String>,
-    /// Ours: what people may do, by the common names of their certificates.
+    /// File with the certificates of the CAs that sign those of masters, workers and users. Switches TLS on.
+    #[arg(long, value_name = "FILE")]
+    pub ssl_ca: Option<String>,
+    /// File with the certificate of this master.
+    #[arg(long, value_name = "FILE")]
+    pub ssl_cert: Option<String>,
+    /// File with the private key of that certificate.
+    #[arg(long, value_name = "FILE")]
+    pub ssl_key: Option<String>,
+    /// Common names of the certificates of masters and workers. Default: every certificate of the CA, each with all rights.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub cert_allowed_cn: Option<Vec<String>>,
+    /// What users may do, by the common names of their certificates. Default: everything.
+    #[arg(skip)]
     pub roles: Option<Roles>,
+    /// Serve the HTTP API under `/api/v1`. Default: `false`.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub openapi: Option<bool>,
+    /// Pages that may change something through the HTTP API beside those under the masters' own addresses, as a browser names them:
+    /// `https://dm.example`. For a proxy in front of the masters.
+    #[arg(long, value_name = "ORIGINS", value_delimiter = ',')]
+    pub allowed_origins: Option<Vec<String>>,
+    /// Older place of `openapi`.
+    #[arg(skip)]
+    pub experimental: Option<Experimental>,
+    /// How long a worker may be silent before its sources move to other workers, at least `500ms`. Default: `3s`.
+    #[arg(skip)]
+    pub lease_ttl: Option<String>,
+    /// Time between heartbeats of the leading master, `20ms` to `300ms`. A message has to reach the other masters and come back within
+    /// it. The same on every master. Default: `50ms`.
+    #[arg(skip)]
+    pub heartbeat_interval: Option<String>,
+    /// How long workers go on with their tasks while they hear from no master; `0`: for ever. Default: `10m`.
+    #[arg(skip)]
+    pub master_loss_grace: Option<String>,
+    /// How long everything has to run undisturbed before a source moves by itself to a worker that has fewer; `0`: never. The same on
+    /// every master. Default: `1m`.
+    #[arg(long, value_name = "DURATION")]
+    pub balance_after: Option<String>,
+    /// How long a master waits for the answer of a worker. Default: `30s`.
+    #[arg(skip)]
+    pub rpc_timeout: Option<String>,
+    /// Refused: sources of DM 1.0 are not imported.
+    #[arg(skip)]
+    pub v1_sources_path: Option<String>,
+    /// No effect: `new` or `existing`. A master joins a cluster where `join` is set.
+    #[arg(skip)]
+    pub initial_cluster_state: Option<String>,
+    /// No effect: a log file ends at 512 MiB, and seven former ones are kept.
+    #[arg(skip)]
+    pub log_rotate: Option<String>,
+    /// No effect: calls to workers need no limit.
+    #[arg(skip)]
+    pub rpc_rate_limit: Option<f64>,
+    /// No effect: calls to workers need no limit.
+    #[arg(skip)]
+    pub rpc_rate_burst: Option<i64>,
+    /// No effect: a setting of DM's etcd.
+    #[arg(long, hide = true)]
+    pub max_txn_ops: Option<u64>,
+    /// No effect: a setting of DM's etcd.
+    #[arg(long, hide = true)]
+    pub max_request_bytes: Option<u64>,
+    /// No effect: a setting of DM's etcd.
+    #[arg(long, hide = true)]
+    pub auto_compaction_mode: Option<String>,
+    /// No effect: a setting of DM's etcd.
+    #[arg(long, hide = true)]
+    pub auto_compaction_retention: Option<String>,
+    /// No effect: a setting of DM's etcd.
+    #[arg(long, hide = true)]
+    pub quota_backend_bytes: Option<i64>,
+    /// No effect: the file is named by the flag `--config`.
+    #[arg(skip)]
+    pub config_file: Option<String>,
 }
 
 /// DM's table of settings that were experiments.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Experimental {
-    /// The same; the other one wins.
+    /// As `openapi` beside it, which wins.
     pub openapi: Option<bool>,
 }
 
@@ -124,8 +171,12 @@ pub struct MasterConfig {
     pub heartbeat_interval: Duration,
     /// Silence of all masters after which a worker stops; zero = never.
     pub master_loss_grace: Duration,
+    /// Quiet time after which a source moves to a worker that has fewer; zero = never.
+    pub balance_after: Duration,
     /// `/api/v1` is served.
     pub openapi: bool,
+    /// Origins of pages that may change something, in lower case.
+    pub allowed_origins: Vec<String>,
     /// File with the cluster's [`SecretKey`](super::SecretKey).
     pub secret_key_path: Option<PathBuf>,
     /// Certificates, and who is let in; `None`: no connection is encrypted.
@@ -158,6 +209,7 @@ impl MasterConfig {
             lease_ttl: millis(self.lease_ttl),
             heartbeat_interval: millis(self.heartbeat_interval),
             master_loss_grace: millis(self.master_loss_grace),
+            balance_after: millis(self.balance_after),
             secret_key_path: self.secret_key_path.as_ref().map(|f| f.display().to_string()),
             ssl_ca: tls.ca,
             ssl_cert: tls.cert,
@@ -165,6 +217,7 @@ impl MasterConfig {
             cert_allowed_cn: tls.nodes,
             roles: tls.roles,
             openapi: Some(self.openapi),
+            allowed_origins: Some(self.allowed_origins.clone()).filter(|origins| !origins.is_empty()),
             ..MasterFile::default()
         };
         toml::to_string(&file).map_err(|e| Code::MasterConfigToml.error(e.to_string()))
@@ -249,8 +302,10 @@ impl MasterFile {
                 self.master_loss_grace,
                 Duration::from_secs(600),
             )?,
+            balance_after: duration("balance-after", self.balance_after, Duration::from_secs(60))?,
             secret_key_path: filled(self.secret_key_path).map(PathBuf::from),
             tls,
+            allowed_origins: origins(self.allowed_origins)?,
             openapi: self.openapi.or(self.experimental.and_then(|e| e.openapi)).unwrap_or(false),
             name,
             master_addr,
@@ -318,6 +373,13 @@ mod tests {
             ("master-addr = \":8261\"", 38042, "no host"),
             ("master-addr = \"a:1\"\nrpc-timeout = \"5\"", 38014, "rpc-timeout"),
             ("master-addr = \"a:1\"\nheartbeat-interval = \"1s\"", 38014, "between 20ms and 300ms"),
+            ("master-addr = \"a:1\"\nbalance-after = \"soon\"", 38014, "balance-after"),
+            (
+                "master-addr = \"a:1\"\nallowed-origins = [\"dm.example\"]",
+                38011,
+                "`dm.example` is not an origin",
+            ),
+            ("master-addr = \"a:1\"\nallowed-origins = [\"http://*\"]", 38011, "allowed-origins"),
             ("master-addr = \"a:1\"\nssl-ca = \"x\"", 11112, "ssl-cert"),
             ("master-addr = \"a:1\"\n[roles]\nvewer = [\"x\"]", 38011, "vewer"),
             ("master-addr = \"a:1\"\ninitial-cluster = \"b\"", 38035, "name=url"),

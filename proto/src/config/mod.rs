@@ -3,12 +3,14 @@
 //! Every key that DM knows is accepted with its type; unknown keys are refused by name and line. A setting that
 //! this version can't honour is refused when ignoring it would change what is replicated, else it is a warning.
 
+mod consistency;
+mod dump_arguments;
+mod effective;
 mod endpoint;
 mod filters;
 pub mod master;
 mod node;
 mod quantity;
-mod relay_key;
 mod rules;
 mod secret;
 mod secret_key;
@@ -17,6 +19,7 @@ mod security;
 mod security_tests;
 mod server_check;
 mod shown;
+mod single_keys;
 pub mod source;
 pub mod task;
 mod tls;
@@ -28,23 +31,26 @@ mod validator;
 pub mod worker;
 mod yaml;
 
-pub use endpoint::Endpoint;
+pub use consistency::Consistency;
+pub use dump_arguments::{CopiedTables, CopyRule};
+pub use effective::effective;
+pub use endpoint::{Endpoint, is_hidden};
 pub use filters::{ExpressionFilterConfig, FilterAction, FilterConfig};
 pub use master::{MasterConfig, MasterFile};
 pub use quantity::{parse_duration, parse_size};
-pub use relay_key::with_relay;
 pub use rules::{BlockAllowConfig, ExtractConfig, ExtractFrom, RouteConfig, TablePattern};
 pub use secret::Secret;
 pub use secret_key::SecretKey;
 pub use security::DatabaseTls;
-pub use shown::{decrypted, encrypted, kept, shown, tree, without_secrets};
+pub use shown::{decrypted, encrypted, kept, same, shown, tree, with_stored_tls, without_secrets};
+pub use single_keys::{with_flavor, with_relay};
 pub use source::{CheckerConfig, Flavor, RelayConfig, SourceConfig};
 pub use task::{
     MODES_LEFT_OUT, OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskConfig, TaskMode,
     foreign_key_checks,
 };
 pub use tls::{Role, Roles, TlsConfig, TlsKeys};
-pub use tls_files::{with_security_of, with_tls_files};
+pub use tls_files::with_tls_files;
 pub use two_dashes::two_dashes;
 pub use units::{LoaderConfig, MydumperConfig, OnDuplicate, SyncerConfig};
 pub use validator::{ValidationMode, ValidatorConfig};

@@ -8,7 +8,7 @@ use serde_saphyr::Spanned;
 use super::{secret::HIDDEN, yaml};
 use crate::error::{Code, Error};
 
-/// Keys whose values nobody else may see.
+/// Keys whose values are never shown.
 const SECRETS: [&str; 2] = ["password", "ssl-key-base64"];
 
 /// Any YAML value.
@@ -56,8 +56,10 @@ impl Node {
     /// As a file.
     pub(super) fn text(&self) -> Result<String, Error> {
         // The cause could name a value.
-        serde_saphyr::to_string(self)
-            .map_err(|_| Code::ConfigYaml.error("the configuration can't be written as YAML"))
+        let text = serde_saphyr::to_string(self)
+            .map_err(|_| Code::ConfigYaml.error("the configuration can't be written as YAML"))?;
+        // In DM's quotes: scripts put the password in with `sed`.
+        Ok(text.replace(&format!(": \"{HIDDEN}\"\n"), &format!(": '{HIDDEN}'\n")))
     }
 
     /// The entries of a map, in their order.

@@ -2,6 +2,7 @@
 
 use super::filled;
 use crate::error::{Code, Error};
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 /// A pattern for a schema and one for a table.
@@ -83,52 +84,74 @@ impl ExtractFrom {
     }
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+/// Tables of a list.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct TableYaml {
+    /// Pattern for the name of the database. Required.
     db_name: Option<String>,
+    /// Pattern for the name of the table. Required.
     tbl_name: Option<String>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+/// One list of `block-allow-list`.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct BlockAllowYaml {
+    /// Patterns of databases that are replicated. Default: all that `ignore-dbs` does not name.
     do_dbs: Option<Vec<String>>,
+    /// Patterns of databases that are not replicated. Only counts without `do-dbs`.
     ignore_dbs: Option<Vec<String>>,
+    /// Patterns of tables that are replicated, in the databases that are. Default: all that `ignore-tables` does not name.
     do_tables: Option<Vec<TableYaml>>,
+    /// Patterns of tables that are not replicated. `do-tables` wins over it.
     ignore_tables: Option<Vec<TableYaml>>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+/// One route.
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct RouteYaml {
+    /// Pattern for the name of the database at the source. Required.
     schema_pattern: Option<String>,
+    /// Pattern for the name of the table at the source. A route with it wins over one without. Default: all tables of the database.
     table_pattern: Option<String>,
+    /// Name of the database at the target. Required.
     target_schema: Option<String>,
+    /// Name of the table at the target. Default: the name that it has at the source.
     target_table: Option<String>,
+    /// Fill a column that only the target has from the name of the table at the source.
     extract_table: Option<ExtractTable>,
+    /// Fill a column that only the target has from the name of the database at the source.
     extract_schema: Option<ExtractSchema>,
+    /// Fill a column that only the target has from the `source-id`.
     extract_source: Option<ExtractSource>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct ExtractTable {
+    /// Regular expression for the name of the table. What its groups match, one after the other, is the value. Required.
     table_regexp: Option<String>,
+    /// Name of the column at the target. Required.
     target_column: Option<String>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct ExtractSchema {
+    /// Regular expression for the name of the database. What its groups match, one after the other, is the value. Required.
     schema_regexp: Option<String>,
+    /// Name of the column at the target. Required.
     target_column: Option<String>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct ExtractSource {
+    /// Regular expression for the name of the source. What its groups match, one after the other, is the value. Required.
     source_regexp: Option<String>,
+    /// Name of the column at the target. Required.
     target_column: Option<String>,
 }
 

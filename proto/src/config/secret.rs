@@ -1,10 +1,11 @@
 //! Text that must never be shown.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 
 /// A password or key. `Debug`, `Display` and `Serialize` give `******`; only [`Secret::expose`] gives the text.
-#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Secret(String);
 

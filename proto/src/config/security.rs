@@ -8,6 +8,7 @@ use rustls::{
     crypto::ring,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{Secret, secret::HIDDEN, server_check::ServerCheck};
@@ -24,6 +25,21 @@ impl DatabaseTls {
     /// For whoever opens a connection.
     pub fn client(&self) -> &Arc<ClientConfig> {
         &self.client
+    }
+
+    /// PEM texts under the keys of DM's files. The last one is a secret.
+    pub fn pem(&self) -> [(&'static str, Option<&[u8]>); 3] {
+        let Material { ca, cert, key, names: _ } = &self.material;
+        [
+            ("ssl-ca-bytes", ca.as_deref()),
+            ("ssl-cert-bytes", cert.as_deref()),
+            ("ssl-key-bytes", key.as_deref()),
+        ]
+    }
+
+    /// Common names of which the server's certificate must have one; none = any.
+    pub fn allowed_names(&self) -> &[String] {
+        &self.material.names
     }
 }
 
@@ -51,18 +67,29 @@ struct Material {
 }
 
 /// The block as written; DM's dmctl fills the byte lists in.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct SecurityYaml {
+    /// File with the certificates of the CAs to one of which the server's certificate has to lead. dmctl reads it and sends its content
+    /// along. Default: any server is trusted.
     ssl_ca: Option<Secret>,
+    /// File with the certificate that the task shows to the server. dmctl reads it and sends its content along.
     ssl_cert: Option<Secret>,
+    /// File with the private key of that certificate. dmctl reads it and sends its content along.
     ssl_key: Option<Secret>,
+    /// Content of `ssl-ca` as a list of bytes, as DM's dmctl writes it.
     ssl_ca_bytes: Option<Vec<u8>>,
+    /// Content of `ssl-cert` as a list of bytes, as DM's dmctl writes it.
     ssl_cert_bytes: Option<Vec<u8>>,
+    /// Content of `ssl-key` as a list of bytes, as DM's dmctl writes it.
     ssl_key_bytes: Option<Vec<u8>>,
+    /// Content of `ssl-ca` in base64.
     ssl_ca_base64: Option<Secret>,
+    /// Content of `ssl-cert` in base64.
     ssl_cert_base64: Option<Secret>,
+    /// Content of `ssl-key` in base64.
     ssl_key_base64: Option<Secret>,
+    /// Common names of which the server's certificate must have one. Needs `ssl-ca`. Default: any name.
     cert_allowed_cn: Option<Vec<String>>,
 }
 
@@ -82,7 +109,7 @@ impl SecurityYaml {
         let provider = Arc::new(ring::default_provider());
         let roots = ca.as_ref().map(Given::roots).transpose()?;
         if roots.is_none() && !names.is_empty() {
-            return Err(invalid("`cert-allowed-cn` proves nothing without `ssl-ca`"));
+            return Err(invalid("`cert-allowed-cn` needs `ssl-ca`: without it any certificate is accepted"));
         }
         if roots.is_none() {
             warnings.push("`security` without `ssl-ca`: connections are encrypted, but any server is taken for the right one".into());
@@ -147,7 +174,11 @@ impl Given {
             (None, Some(text)) => STANDARD
                 .decode(text.expose())
                 .map_err(|_| invalid(format!("`{key}-base64` is no base64 text")))?,
-            (None, None) if path.is_some() => return Err(invalid(format!("{name} was not read"))),
+            (None, None) if path.is_some() => {
+                return Err(invalid(format!("{name} came without the content of the file")).with_workaround(
+                    "Please use `dmctl`, which sends the content along, or put it into the `-base64` key beside this one.",
+                ));
+            }
             (None, None) => return Ok(None),
         };
         Ok(Some(Self { name, pem }))

@@ -37,7 +37,7 @@ fn files_are_read_once_and_travel() {
     fs::write(path("key"), &key).unwrap();
     let written =
         source(&format!("    ssl-ca: {0}\n    ssl-cert: {0}\n    ssl-key: {1}\n", path("cert"), path("key")));
-    assert!(refused(&written[written.find("    ssl").unwrap()..]).message.contains("was not read"));
+    assert!(refused(&written[written.find("    ssl").unwrap()..]).message.contains("without the content"));
     let read = with_tls_files(&written).unwrap();
     fs::remove_dir_all(&dir).unwrap();
     let config = SourceConfig::parse(&read).unwrap();
@@ -108,7 +108,7 @@ fn unfit_material_is_refused_by_name() {
             "`ssl-cert` and `ssl-key` can't be used together",
         ),
         ("    ssl-ca-base64: '?'\n".to_owned(), "`ssl-ca-base64` is no base64"),
-        ("    cert-allowed-cn: [db]\n".to_owned(), "`cert-allowed-cn` proves nothing"),
+        ("    cert-allowed-cn: [db]\n".to_owned(), "`cert-allowed-cn` needs `ssl-ca`"),
     ] {
         let error = refused(&security);
         assert!(error.message.contains(says) && !error.to_string().contains("hunter2"), "{says}: {error}");

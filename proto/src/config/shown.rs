@@ -11,6 +11,21 @@ pub fn shown(file: &str) -> Result<String, Error> {
     rewrite(file, |_| HIDDEN.to_owned())
 }
 
+/// The same as a tree, for whoever adds to it. Certificates and keys are left out where the file says in which files they are.
+pub(super) fn hidden(file: &str) -> Result<Node, Error> {
+    let mut node = gathered(file)?;
+    node.name_tls_files();
+    node.change(&|_| HIDDEN.to_owned());
+    Ok(node)
+}
+
+/// The file with the certificates and keys of `stored` that both name by the same path, for where the path leads nowhere.
+pub fn with_stored_tls(file: &str, stored: &str) -> Result<String, Error> {
+    let mut node = gathered(file)?;
+    node.keep_tls(&gathered(stored)?);
+    node.text()
+}
+
 /// The same, with secrets that only the key opens.
 pub fn encrypted(file: &str, key: &SecretKey) -> Result<String, Error> {
     rewrite(file, |secret| match secret {
@@ -37,6 +52,11 @@ pub fn kept(file: &str, stored: &str) -> Result<String, Error> {
     let mut node = gathered(file)?;
     node.keep(&gathered(stored)?);
     node.text()
+}
+
+/// Whether two files say the same, however they are written.
+pub fn same(one: &str, other: &str) -> Result<bool, Error> {
+    Ok(gathered(one)? == gathered(other)?)
 }
 
 /// The file as if nobody had given a password or a certificate: it can be read as any other.

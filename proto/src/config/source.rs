@@ -4,6 +4,7 @@ use super::endpoint::DatabaseYaml;
 use super::filters::FilterYaml;
 use super::{Endpoint, FilterConfig, filled, parse_duration};
 use crate::error::{Code, Error};
+use schemars::{JsonSchema, Schema};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,12 +19,22 @@ pub enum Flavor {
     MariaDb,
 }
 
+impl Flavor {
+    /// As the file spells it.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::MySql => "mysql",
+            Self::MariaDb => "mariadb",
+        }
+    }
+}
+
 /// A source as meant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceConfig {
     /// Its name in the cluster.
     pub source_id: String,
-    /// False: it is kept but bound to no worker.
+    /// False: no task starts on it.
     pub enable: bool,
     /// Positions are GTID sets; else file and offset.
     pub enable_gtid: bool,
@@ -79,46 +90,76 @@ pub struct CheckerConfig {
     pub backoff_rollback: Duration,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct SourceYaml {
+    /// `false`: no task starts on the source, and none is resumed. Default: `true`.
     enable: Option<bool>,
+    /// Name of the source, unique in the cluster, at most 32 characters. Required.
     source_id: Option<String>,
+    /// Follow the binlog by GTID, and not by file and position. Default: `false`.
     enable_gtid: Option<bool>,
+    /// No effect: a task finds its place by what is applied at the target.
     auto_fix_gtid: Option<bool>,
+    /// Keep a relay log of the source: its binlog on the disk of its worker, from which all tasks read. Default: `false`.
     enable_relay: Option<bool>,
+    /// Folder of relay logs on the worker; `relay-dir` of the worker wins. Default: `relay` in the worker's `data-dir`.
     relay_dir: Option<String>,
+    /// Binlog file with which the relay log begins, unless a task needs an earlier one. Default: the newest file.
     relay_binlog_name: Option<String>,
+    /// GTID set before the place where the relay log begins, unless a task needs an earlier one.
     relay_binlog_gtid: Option<String>,
+    /// No effect: a setting of older versions of DM.
     meta_dir: Option<String>,
+    /// No effect: texts travel in the character set of their column.
     charset: Option<String>,
+    /// No effect: a setting of older versions of DM.
+    #[schemars(with = "Option<BTreeMap<String, String>>")]
     tracer: Option<BTreeMap<String, serde::de::IgnoredAny>>,
+    /// `mysql` or `mariadb`. Default: as the server says.
     flavor: Option<String>,
+    /// No effect: each connection to the source has a server id of its own.
     server_id: Option<u32>,
+    /// The database server. Required.
     from: Option<DatabaseYaml>,
+    /// When files of the relay log are removed. Files that a task needs always stay.
     purge: Option<PurgeYaml>,
+    /// What happens after an error.
     checker: Option<CheckerYaml>,
+    /// Compare the names in the rules of every task with their letter case. Default: `false`.
     case_sensitive: Option<bool>,
+    /// Binlog event filters for every task. They come after those of the task.
     filters: Option<Vec<FilterYaml>>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct PurgeYaml {
+    /// Seconds between two looks for files that are older than `expires`; `0`: no file is removed. Default: `3600`.
     interval: Option<i64>,
+    /// Age in hours at which a file is removed; `0`: at no age. Default: `0`.
     expires: Option<i64>,
+    /// Disk space in GiB that should be free: the oldest files are removed while there is less. Default: `15`.
     remain_space: Option<i64>,
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct CheckerYaml {
+    /// Try again after an error that may pass, for as long as it takes. `false`: after five tries the task waits for `dmctl resume-task`.
+    /// Default: `true`.
     check_enable: Option<bool>,
+    /// No effect: the pauses between tries are fixed.
     backoff_rollback: Option<String>,
+    /// No effect: the pauses between tries are fixed.
     backoff_max: Option<String>,
+    /// No effect: the pauses between tries are fixed.
     check_interval: Option<String>,
+    /// No effect: the pauses between tries are fixed.
     backoff_min: Option<String>,
+    /// No effect: the pauses between tries are fixed.
     backoff_jitter: Option<bool>,
+    /// No effect: the pauses between tries are fixed.
     backoff_factor: Option<f64>,
 }
 
@@ -131,6 +172,11 @@ impl SourceConfig {
     /// Only what dmctl checks before it sends the file: known keys of the right types. Gives the source's id.
     pub fn check_yaml(yaml: &str) -> Result<Option<String>, Error> {
         Self::decode(yaml).map(|source| filled(source.source_id))
+    }
+
+    /// Every key that a source file may have, with its meaning.
+    pub fn schema() -> Schema {
+        schemars::schema_for!(SourceYaml)
     }
 
     fn decode(yaml: &str) -> Result<SourceYaml, Error> {
@@ -203,7 +249,7 @@ impl SourceYaml {
             enable: self.enable_relay.unwrap_or(false),
             dir: filled(self.relay_dir).map(PathBuf::from),
             file: relay_file,
-            gtids: filled(self.relay_binlog_gtid),
+            gtids: filled(self.relay_binlog_gtid).map(|set| without_zeros(&set)),
             purge_interval: Duration::from_secs(at_least_0("interval", purge.interval, 3600)?),
             purge_expires: (expires > 0).then(|| Duration::from_secs(expires.saturating_mul(3600))),
             purge_remain_bytes: at_least_0("remain-space", purge.remain_space, 15)?.saturating_mul(1 << 30),
@@ -251,6 +297,14 @@ impl CheckerYaml {
             backoff_rollback,
         })
     }
+}
+
+/// DM writes `UUID:0` for a server of which nothing is meant, which no server takes for a part of a set.
+pub(crate) fn without_zeros(set: &str) -> String {
+    let parts = set.split(',').map(str::trim);
+    let nothing =
+        |part: &&str| part.split_once(':').is_some_and(|(_, rest)| matches!(rest.trim(), "0" | "0-0"));
+    parts.filter(|part| !nothing(part)).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

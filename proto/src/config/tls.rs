@@ -2,6 +2,7 @@
 
 use super::filled;
 use crate::error::{Code, Error};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
@@ -35,15 +36,15 @@ impl Role {
     }
 }
 
-/// `[roles]`: common names of people's and tools' certificates.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
+/// `[roles]`: common names of the certificates of users and tools.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Roles {
-    /// May ask.
+    /// May query.
     pub viewer: Vec<String>,
-    /// May also operate tasks.
+    /// May also start, stop and change tasks, and move sources.
     pub operator: Vec<String>,
-    /// May do everything that a person can.
+    /// May also change sources and members, and export configurations.
     pub admin: Vec<String>,
 }
 
@@ -82,7 +83,7 @@ pub struct TlsConfig {
     pub cert: PathBuf,
     /// File with the key of that certificate.
     pub key: PathBuf,
-    /// `cert-allowed-cn`: common names of masters and workers; empty = every certificate of the CA is a node's.
+    /// `cert-allowed-cn`: common names of masters and workers; empty = all certificates of the CA.
     pub nodes: Vec<String>,
     /// What people may do; with it `nodes` is not empty.
     pub roles: Option<Roles>,
@@ -94,7 +95,7 @@ impl TlsConfig {
         let bad = |message: String| Err(Code::TlsInvalid.error(message));
         let given = keys.nodes.unwrap_or_default();
         let names = given.iter().map(|name| name.trim().to_owned());
-        // Certificates without a common name show an empty one, and are no node's.
+        // Certificates without a common name show an empty one, and are not those of a master or worker.
         let nodes: Vec<String> = names.filter(|name| !name.is_empty()).collect();
         let roles = keys.roles.filter(|roles| roles.all().next().is_some());
         let files =
@@ -113,15 +114,15 @@ impl TlsConfig {
             };
         };
         if nodes.is_empty() && !given.is_empty() {
-            return bad("`cert-allowed-cn` holds no name: give the common names of the masters and workers, or leave it out, and \
-                        every certificate of the CA is a node's"
+            return bad("`cert-allowed-cn` holds no name: give the common names of the masters and workers, or remove it, and \
+                        every certificate of the CA has all rights"
                 .into());
         }
         if let Some(roles) = &roles {
             if nodes.is_empty() {
                 return bad(
                     "`[roles]` needs `cert-allowed-cn` with the common names of the masters and workers: \
-                            without it every certificate of the CA is a node's, and may do everything"
+                            without it every certificate of the CA has all rights"
                         .into(),
                 );
             }
@@ -130,7 +131,7 @@ impl TlsConfig {
                 if known.contains(&name) {
                     let role = role.as_str();
                     return bad(format!(
-                        "`{name}` in `[roles]`, `{role}`, has a role already or is in `cert-allowed-cn`"
+                        "`{name}` in `[roles]` (`{role}`) has another role already, or is in `cert-allowed-cn`"
                     ));
                 }
                 known.push(name);

@@ -28,24 +28,6 @@ pub fn with_tls_files(file: &str) -> Result<String, Error> {
     }
 }
 
-/// The file with the `security` blocks of `stored` where it has none: for those who can't say them.
-pub fn with_security_of(file: &str, stored: &str) -> Result<String, Error> {
-    let (mut node, mut stored) = (Node::parse(file)?, Node::parse(stored)?);
-    for block in BLOCKS {
-        let blocks = |node: &mut Node| node.entries()?.iter().position(|(key, _)| key == block);
-        let (Some(to), Some(from)) = (blocks(&mut node), blocks(&mut stored)) else { continue };
-        let from =
-            stored.entries().and_then(|all| find(all.get_mut(from)?.1.entries()?, "security").cloned());
-        let to = node.entries().and_then(|all| all.get_mut(to)?.1.entries());
-        if let (Some(security), Some(to)) = (from, to)
-            && find(to, "security").is_none()
-        {
-            to.push(("security".to_owned(), security));
-        }
-    }
-    node.text()
-}
-
 type Read<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<u8>>;
 
 /// Far above any chain of certificates.
@@ -100,6 +82,48 @@ impl Node {
             }
         }
         Ok(changed)
+    }
+}
+
+impl Node {
+    /// Leaves out what stands in files that are named.
+    pub(super) fn name_tls_files(&mut self) {
+        for entries in self.security_blocks() {
+            for key in KEYS.into_iter().filter(|key| path(entries, key).is_some()).collect::<Vec<_>>() {
+                entries.retain(|(other, _)| *other != format!("{key}-base64"));
+            }
+        }
+    }
+
+    /// Takes from the other what stood in the files that both name, where this one has nothing else.
+    pub(super) fn keep_tls(&mut self, other: &Self) {
+        let mut other = other.clone();
+        for (entries, stored) in self.security_blocks().into_iter().zip(other.security_blocks()) {
+            for key in KEYS {
+                let text_key = format!("{key}-base64");
+                let same = path(entries, key).is_some() && path(entries, key) == path(stored, key);
+                if let Some(value) =
+                    find(stored, &text_key).filter(|_| same && find(entries, &text_key).is_none())
+                {
+                    entries.push((text_key, value.clone()));
+                }
+            }
+        }
+    }
+
+    fn security_blocks(&mut self) -> Vec<&mut Vec<(String, Node)>> {
+        let databases =
+            self.entries().into_iter().flatten().filter(|(key, _)| BLOCKS.contains(&key.as_str()));
+        let entries = databases.filter_map(|(_, node)| node.entries()).flatten();
+        entries.filter(|(key, _)| key == "security").filter_map(|(_, node)| node.entries()).collect()
+    }
+}
+
+/// The file that a key of a `security` block names.
+fn path<'a>(entries: &'a [(String, Node)], key: &str) -> Option<&'a str> {
+    match find(entries, key) {
+        Some(Node::Text(path)) if !path.is_empty() => Some(path),
+        _ => None,
     }
 }
 

@@ -50,3 +50,18 @@ pub(crate) fn hostname() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     if name.trim().is_empty() { "localhost".to_owned() } else { name.trim().to_owned() }
 }
+
+/// Origins of pages, in lower case: as a browser writes them, without a path.
+pub(crate) fn origins(given: Option<Vec<String>>) -> Result<Vec<String>, Error> {
+    let read = |text: String| {
+        let origin = text.trim().trim_end_matches('/').to_lowercase();
+        let host = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
+        match host.is_some_and(|host| !host.is_empty() && !host.contains(['/', '*', '@', ' ', '?', '#'])) {
+            true => Ok(origin),
+            false => Err(Code::MasterConfigToml.error(format!(
+                "`allowed-origins`: `{text}` is not an origin such as `https://dm.example` or `http://10.0.0.1:8080`"
+            ))),
+        }
+    };
+    given.unwrap_or_default().into_iter().map(read).collect()
+}

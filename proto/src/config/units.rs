@@ -1,7 +1,9 @@
 //! Settings of the units: dump (`mydumpers`), load (`loaders`), sync (`syncers`).
 
-use super::{filled, not_yet, parse_duration, parse_size};
+use super::dump_arguments::DumpArguments;
+use super::{Consistency, CopiedTables, filled, not_yet, parse_duration, parse_size};
 use crate::error::{Code, Error};
+use schemars::JsonSchema;
 use serde::Deserialize;
 use std::time::Duration;
 
@@ -22,6 +24,11 @@ pub struct MydumperConfig {
     pub statement_size_bytes: u64,
     /// Length in bytes at which a dumped file gets no more statements.
     pub file_bytes: u64,
+    pub consistency: Consistency,
+    /// SQL that holds for the rows that are copied, of every table.
+    pub condition: Option<String>,
+    /// Which tables are copied.
+    pub tables: CopiedTables,
 }
 
 /// How loaded rows are written.
@@ -39,7 +46,7 @@ pub struct LoaderConfig {
     pub max_target_latency: Option<Duration>,
     /// The load takes a new snapshot when the source keeps more old versions of rows (InnoDB's history list); 0 = no bound.
     pub max_history_length: u64,
-    /// Folder of dumped files, without the task's name that is added to it; relative to the worker's working directory.
+    /// Folder of dumped files; relative to the worker's working directory.
     pub dir: String,
 }
 
@@ -76,60 +83,106 @@ pub struct SyncerConfig {
     pub strict: bool,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct MydumperYaml {
+    /// No effect: no other program is needed.
     mydumper_path: Option<String>,
+    /// Connections that read the source's tables at once. Default: `4`.
     threads: Option<u32>,
+    /// With `task-mode: dump`, the size at which a file ends, in MiB or with a unit; `0`: each table is one file. Default: `64`.
     chunk_filesize: Option<String>,
+    /// With `task-mode: dump`, the length in bytes at which an INSERT statement ends. Default: `1000000`.
     statement_size: Option<u64>,
+    /// No effect: the size of chunks follows from the tables.
     rows: Option<u64>,
+    /// SQL condition: only rows for which it is true are copied, of every table. Changes that the binlog brings are not looked at.
     #[serde(rename = "where")]
     condition: Option<String>,
+    /// No effect: TIMESTAMP values always travel in UTC.
     skip_tz_utc: Option<bool>,
+    /// Arguments of mydumper and dumpling. `--consistency` (`auto`, `flush`, `lock` or `none`) and `--no-locks` say how the source is locked
+    /// for the moment in which the copy begins. `--where` is as `where`. `-B` names the databases that are copied, `-T` the tables; `-f` has
+    /// rules for them, such as `*.*,!shop.tmp_*`. The binlog is followed for all tables of the block-allow-list.
     extra_args: Option<String>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct LoaderYaml {
+    /// Connections that write to the target at once. Default: `16`.
     pool_size: Option<u32>,
+    /// With `task-mode` `dump`, `load` or `load&sync`, the folder of the files on the worker; where the task has several sources `.` and the
+    /// `source-id` are added to it. Default: `./dumped_data`.
     dir: Option<String>,
+    /// No effect: it belongs to the import mode `physical`.
     sorting_dir_physical: Option<String>,
+    /// `logical`. `physical` and `import-into` are refused. Default: `logical`.
     import_mode: Option<String>,
+    /// No effect: use `on-duplicate-logical`.
     on_duplicate: Option<String>,
+    /// What happens to a copied row whose key the target has already. `error`: the task stops. `replace`: the copied row takes the place of
+    /// the other one. `ignore` does as `error`. Default: `error`.
     on_duplicate_logical: Option<String>,
+    /// No effect: it belongs to the import mode `physical`.
     on_duplicate_physical: Option<String>,
+    /// No effect: it belongs to the import mode `physical`.
     checksum_physical: Option<String>,
+    /// No effect: it belongs to the import mode `physical`.
     analyze: Option<String>,
+    /// No effect: it belongs to the import mode `physical`.
     disk_quota_physical: Option<String>,
+    /// No effect: it belongs to the import mode `physical`.
     range_concurrency: Option<i64>,
+    /// No effect: it belongs to the import mode `physical`.
     compress_kv_pairs: Option<String>,
+    /// No effect: it belongs to the import mode `physical`.
     pd_addr: Option<String>,
+    /// Most rows that the copy writes in a second; `0`: no limit. `dmctl limit-load` changes it while the copy runs. Default: `0`.
     max_rows_per_second: Option<u64>,
+    /// Most bytes that the copy writes in a second, such as `10MiB`; `0`: no limit. `dmctl limit-load` changes it while the copy runs.
+    /// Default: `0`.
     max_bytes_per_second: Option<String>,
+    /// The copy waits while the target takes longer than this for a trivial query, such as `50ms`; `0`: it never waits. Default: `0`.
     max_target_latency: Option<String>,
+    /// The copy takes a new snapshot when the source keeps more old row versions than this for it (InnoDB's history list length); `0`: no
+    /// limit. Default: `0`.
     max_history_length: Option<u64>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct SyncerYaml {
+    /// No effect: progress is kept at the target.
     meta_file: Option<String>,
+    /// Connections that write to the target at once. Default: `16`.
     worker_count: Option<u32>,
+    /// Row changes in one transaction at the target while the task is behind. Default: `100`.
     batch: Option<u32>,
+    /// No effect: queues are limited in bytes.
     queue_size: Option<u32>,
+    /// No effect: progress is written with the rows.
     checkpoint_flush_interval: Option<u64>,
+    /// No effect: changes of one row are merged wherever that gives the same result.
     compact: Option<bool>,
+    /// No effect: rows share a statement wherever that gives the same result.
     #[serde(alias = "multipleRows")]
     multiple_rows: Option<bool>,
+    /// No effect: a task tries again as long as that can help.
     max_retry: Option<i64>,
+    /// No effect: a task finds its place by what is applied at the target.
     auto_fix_gtid: Option<bool>,
+    /// No effect: `enable-gtid` of the source decides.
     enable_gtid: Option<bool>,
+    /// No effect: a setting of older versions of DM.
     disable_detect: Option<bool>,
+    /// Stop the task at an UPDATE or DELETE that hits no row at the target. Tables without a key always do. Default: `false`.
     strict: Option<bool>,
+    /// Write each INSERT as REPLACE, and each UPDATE as DELETE and REPLACE. Default: `false`.
     safe_mode: Option<bool>,
+    /// No effect: what may have been applied before is known for each transaction.
     safe_mode_duration: Option<String>,
+    /// No effect: the binlog says in which `sql_mode` a statement was executed.
     enable_ansi_quotes: Option<bool>,
 }
 
@@ -138,25 +191,13 @@ impl MydumperYaml {
         let size = filled(self.chunk_filesize).unwrap_or_else(|| "64".to_owned());
         // A bare number counts MiB.
         let mebibytes = size.trim().parse::<u64>().ok().and_then(|n| n.checked_mul(1 << 20));
-        let Some(file_bytes) = mebibytes.or_else(|| parse_size(&size)).filter(|n| *n > 0) else {
+        let Some(file_bytes) = mebibytes.or_else(|| parse_size(&size)) else {
             return Err(Code::ChunkSizeInvalid.error(format!("`chunk-filesize: {size}` is not a size")));
         };
-        if filled(self.condition).is_some() {
-            return Err(not_yet("`where` of a mydumper block"));
-        }
-        let arguments = filled(self.extra_args).unwrap_or_default();
-        for word in arguments.split_whitespace() {
-            let flag = word.split('=').next().unwrap_or(word);
-            let selects = ["--where", "--database", "--tables-list", "--filter", "--snapshot"]
-                .contains(&flag)
-                || ["-B", "-T", "-f"].iter().any(|short| flag.starts_with(short));
-            if selects {
-                return Err(not_yet(format!("`{flag}` in `extra-args` of a mydumper block")));
-            }
-        }
-        if !arguments.trim().is_empty() {
-            warnings.push("`extra-args` of a mydumper block has no effect".to_owned());
-        }
+        let file_bytes = if file_bytes == 0 { u64::MAX } else { file_bytes };
+        let DumpArguments { consistency, condition, tables } =
+            DumpArguments::parse(&filled(self.extra_args).unwrap_or_default(), warnings)?;
+        let condition = condition.or(self.condition.filter(|c| !c.trim().is_empty()));
         let unused = [
             ("mydumper-path", self.mydumper_path.is_some()),
             ("rows", self.rows.is_some_and(|n| n != 0)),
@@ -165,7 +206,8 @@ impl MydumperYaml {
         deprecated("mydumpers", &unused, warnings);
         let threads = Some(thread).filter(|n| *n > 0).or(self.threads).filter(|n| *n > 0).unwrap_or(4);
         let statement_size_bytes = self.statement_size.filter(|n| *n > 0).unwrap_or(1_000_000);
-        Ok(MydumperConfig { threads, rows: self.rows.unwrap_or(0), statement_size_bytes, file_bytes })
+        let rows = self.rows.unwrap_or(0);
+        Ok(MydumperConfig { threads, rows, statement_size_bytes, file_bytes, consistency, condition, tables })
     }
 }
 

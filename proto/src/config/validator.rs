@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::{filled, parse_duration, parse_size};
@@ -64,17 +65,27 @@ impl Default for ValidatorConfig {
     }
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
+#[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct ValidatorYaml {
+    /// What is compared of each row that changes. `full`: all columns. `fast`: whether the row exists. `none`: nothing, until `dmctl
+    /// validation start`. Default: `none`.
     mode: Option<String>,
+    /// Connections that read rows at once, at each end; at most 32. Default: `4`.
     worker_count: Option<u32>,
+    /// Time between two comparisons of the rows that have changed. Default: `10s`.
     validate_interval: Option<String>,
+    /// No effect: changes are read all the time.
     check_interval: Option<String>,
+    /// How long a row has to differ, without a change meanwhile, before it counts as an error. Default: `60s`.
     row_error_delay: Option<String>,
+    /// No effect: progress is written with that of the task.
     meta_flush_interval: Option<String>,
+    /// Rows that are read with one query; at most 1000. Default: `100`.
     batch_query_size: Option<u32>,
+    /// Size of the changed rows that may wait to be compared. With more of them, reading changes waits. Default: `64MiB`.
     max_pending_row_size: Option<String>,
+    /// The same as a number of rows. Default: `1000000`.
     max_pending_row_count: Option<u64>,
 }
 

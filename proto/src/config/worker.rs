@@ -3,53 +3,76 @@
 use super::toml_text::{address, advertised, decode, list};
 use super::{LogConfig, Roles, TlsConfig, TlsKeys, filled, given, log_config};
 use crate::error::{Code, Error};
+use clap::Args;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::path::PathBuf;
 
-/// What a file or the flags say; every key may be absent.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize)]
+/// The keys of `dm-worker.toml`. Those that are flags as well take their help from here; a flag wins over the file.
+#[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct WorkerFile {
-    /// Worker name.
+    /// Name of this worker, unique in the cluster. Default: the value of `advertise-addr`.
+    #[arg(long)]
     pub name: Option<String>,
-    /// `debug` … `fatal`.
-    pub log_level: Option<String>,
-    /// Log file.
-    pub log_file: Option<String>,
-    /// `text` or `json`.
-    pub log_format: Option<String>,
-    /// Read and ignored, as in DM.
-    pub log_rotate: Option<String>,
-    /// Rows and statements are never logged, so it changes nothing.
-    pub redact_info_log: Option<bool>,
-    /// Client addresses of the masters, comma separated.
-    pub join: Option<String>,
-    /// Where the leader is served.
+    /// Address, `host:port`, at which this worker serves the masters and HTTP. Required.
+    #[arg(long, value_name = "ADDR")]
     pub worker_addr: Option<String>,
-    /// The same as others reach it.
+    /// The same address as the masters reach it. Default: the value of `worker-addr`.
+    #[arg(long, value_name = "ADDR")]
     pub advertise_addr: Option<String>,
-    /// DM's lease in seconds; ours is the master's `lease-ttl`.
-    pub keepalive_ttl: Option<i64>,
-    /// As above.
-    pub relay_keepalive_ttl: Option<i64>,
-    /// Base folder of relay logs, in place of those that the sources name.
-    pub relay_dir: Option<String>,
-    /// Certificates of the CAs that sign those of our programs and of people.
-    pub ssl_ca: Option<String>,
-    /// This program's certificate.
-    pub ssl_cert: Option<String>,
-    /// Its key.
-    pub ssl_key: Option<String>,
-    /// Common names of masters and workers.
-    pub cert_allowed_cn: Option<Vec<String>>,
-    /// Known to DM's decoder, without use.
-    pub config_file: Option<String>,
-    /// Ours: where the worker keeps the last authority it obeyed.
+    /// Addresses (`master-addr`) of the masters, separated by commas. Required.
+    #[arg(long, value_name = "ADDRS")]
+    pub join: Option<String>,
+    /// Folder of this worker's own files. Default: `default.` and the name of this worker.
+    #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Ours: disk for transactions that are too large for memory.
+    /// Disk space in MiB that all tasks of this worker may take in `data-dir` for transactions that are too large for memory.
+    /// Default: `65536`.
+    #[arg(long, value_name = "MIB")]
     pub spool_limit_mb: Option<u64>,
-    /// Ours: who else may read status and metrics, by the common names of their certificates.
+    /// Folder of relay logs, in place of the `relay-dir` of each source. Default: as each source says.
+    #[arg(skip)]
+    pub relay_dir: Option<String>,
+    /// File with the certificates of the CAs that sign those of masters, workers and users. Switches TLS on.
+    #[arg(long, value_name = "FILE")]
+    pub ssl_ca: Option<String>,
+    /// File with the certificate of this worker.
+    #[arg(long, value_name = "FILE")]
+    pub ssl_cert: Option<String>,
+    /// File with the private key of that certificate.
+    #[arg(long, value_name = "FILE")]
+    pub ssl_key: Option<String>,
+    /// Common names of the certificates of masters and workers. Default: every certificate of the CA, each with all rights.
+    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+    pub cert_allowed_cn: Option<Vec<String>>,
+    /// Common names of the certificates of users. Each role may read `/status` and `/metrics` of this worker, and nothing else of it.
+    #[arg(skip)]
     pub roles: Option<Roles>,
+    /// Log file. Default: standard error.
+    #[arg(long, value_name = "FILE")]
+    pub log_file: Option<String>,
+    /// Form of the log: `text`, or `json` with one object a line. Default: `text`.
+    #[arg(long, value_name = "FORMAT")]
+    pub log_format: Option<String>,
+    /// Least level that is logged: `debug`, `info`, `warn`, `error` or `fatal`. Default: `info`.
+    #[arg(short = 'L', long, value_name = "LEVEL")]
+    pub log_level: Option<String>,
+    /// No effect: a log file ends at 512 MiB, and seven former ones are kept.
+    #[arg(skip)]
+    pub log_rotate: Option<String>,
+    /// No effect: rows and statements are never logged.
+    #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub redact_info_log: Option<bool>,
+    /// No effect: `lease-ttl` of the masters decides.
+    #[arg(long, hide = true)]
+    pub keepalive_ttl: Option<i64>,
+    /// No effect: `lease-ttl` of the masters decides.
+    #[arg(long, hide = true)]
+    pub relay_keepalive_ttl: Option<i64>,
+    /// No effect: the file is named by the flag `--config`.
+    #[arg(skip)]
+    pub config_file: Option<String>,
 }
 
 /// Default of `spool-limit-mb`.

@@ -11,7 +11,23 @@ pub(crate) type Section<T> = Option<std::collections::BTreeMap<String, Option<T>
 pub(crate) fn decode<T: DeserializeOwned + Default>(text: &str, what: &str) -> Result<T, Error> {
     let options = serde_saphyr::options! { with_snippet: false };
     let decoded: Result<Option<T>, Yaml> = serde_saphyr::from_str_with_options(text, options);
-    decoded.map(Option::unwrap_or_default).map_err(|e| explain(text, what, &e))
+    decoded.map(Option::unwrap_or_default).map_err(|e| {
+        let mut error = explain(text, what, &e);
+        if let Some(blank) = false_blank(text) {
+            error.message.push_str(&blank);
+        }
+        error
+    })
+}
+
+/// Names a character that looks like a blank and is none for YAML: text copied from a page or a document has some.
+fn false_blank(text: &str) -> Option<String> {
+    let is_false = |c: &char| matches!(c, '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{3000}');
+    text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with('#')).find_map(|(line, number)| {
+        let found = line.chars().find(is_false)?;
+        let name = if found == '\u{a0}' { "a non-breaking space" } else { "a special space" };
+        Some(format!("; line {number} has {name} (U+{:04X}), which YAML takes for a letter: type a blank in its place", u32::from(found)))
+    })
 }
 
 fn explain(text: &str, what: &str, error: &Yaml) -> Error {
@@ -113,6 +129,15 @@ mod tests {
         {
             let message = message(text);
             assert!(message.contains("key `") && !message.contains("hunter2"), "{message}");
+        }
+        for text in [
+            "the-name:\u{a0}a\n",
+            "# \u{a0}\n\u{a0}on: true\n",
+            "on\u{a0}: true\n",
+            "the-port:\u{a0}1\non: true\n",
+        ] {
+            let message = message(text);
+            assert!(message.contains("has a non-breaking space (U+00A0)"), "{text}: {message}");
         }
         for text in ["a: [", "- x", "{", "\t: x", "the-name: a\n---\nthe-name: b\n"] {
             assert!(message(text).starts_with("file: "), "{text}: {}", message(text));

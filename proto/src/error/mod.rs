@@ -1,11 +1,13 @@
 //! Errors as people and tools see them: DM's code, class, scope, level, message, cause and remedy.
 
+mod advice;
 mod codes;
 mod convert;
-mod table;
+mod scope;
 
-pub use codes::Code;
-pub use table::{Entry, Level, Scope};
+pub use advice::{shell_word, with_task};
+pub use codes::{Code, Entry};
+pub use scope::{Level, Scope};
 
 use std::borrow::Cow;
 use std::fmt;
@@ -124,6 +126,13 @@ impl Error {
     /// Nothing will change before a person acts.
     pub fn needs_person(&self) -> bool {
         self.verdict == Verdict::NeedsPerson
+    }
+}
+
+impl Code {
+    /// An error of this case.
+    pub fn error(self, message: impl Into<String>) -> Error {
+        Error::new(self, message)
     }
 }
 

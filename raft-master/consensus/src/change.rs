@@ -1,4 +1,4 @@
-//! Changes of leader and members.
+//! Changes of the leader and of the members.
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -16,8 +16,9 @@ use openraft::{
 };
 
 use crate::{
-    Consensus, Leadership, Machine, Member, MembershipError, bootstrap,
+    Consensus, Leadership, Machine, Member, MembershipError,
     consensus::ADMISSION_DEADLINE,
+    network,
     types::{PeerNode, TypeConfig},
 };
 
@@ -27,7 +28,7 @@ pub const SILENCE: Duration = Duration::from_secs(1);
 impl<M: Machine> Consensus<M> {
     /// Whether this member stands for election. It votes all the same, and others can hand it leadership.
     pub fn stand_for_election(&self, stands: bool) {
-        // One that must end is silent for good.
+        // A member that must end never stands for election again.
         if self.alive().is_ok() {
             self.inner.raft.runtime_config().elect(stands);
             self.inner.evicted.store(!stands, Ordering::Relaxed);
@@ -58,21 +59,21 @@ impl<M: Machine> Consensus<M> {
         let mut leadership = self.leadership();
         let asked = self.inner.raft.trigger().transfer_leader(target).await;
         asked.map_err(|error| MembershipError::Fatal(error.to_string()))?;
-        let led = |now: &Leadership| now.leader.as_ref().is_some_and(|leader| leader.id == target);
-        let waiting = leadership.wait_for(led);
+        let leads = |now: &Leadership| now.leader.as_ref().is_some_and(|leader| leader.id == target);
+        let waiting = leadership.wait_for(leads);
         match tokio::time::timeout(self.inner.config.request_timeout, waiting).await {
             Ok(Ok(_)) => Ok(()),
-            _ => Err(MembershipError::Unknown("the new leader did not show up in time".into())),
+            _ => Err(MembershipError::Unknown("the member did not become the leader in time".into())),
         }
     }
 
-    /// The first that answers and is not evicted. Where there is none, the first: better that it leads than nobody.
+    /// The first voter that answers and is not evicted. Without such a voter, the first one: a leader that was evicted is better than none.
     async fn successor(&self, voters: &[u64]) -> Option<u64> {
         let (inner, members) = (&self.inner, self.members());
         for &id in voters {
             let Some(member) = members.iter().find(|member| member.id == id) else { continue };
             let (addr, timeout) = (&member.peer_addr, inner.config.peer_timeout);
-            let hello = bootstrap::hello(&inner.identity, &inner.channels, addr, timeout).await;
+            let hello = network::hello(&inner.identity, &inner.channels, addr, timeout).await;
             if hello.is_ok_and(|hello| hello.node_id == id && !hello.evicted) {
                 return Some(id);
             }
@@ -98,8 +99,8 @@ impl<M: Machine> Consensus<M> {
 
     /// Removes a member for good; its data directory can't come back. A removed leader hands over first.
     ///
-    /// Refused when the voters left that answer are no majority of those left: the change would be in the log, could
-    /// never be committed, and nothing else after it either.
+    /// It is refused when the remaining voters that answer are no majority of the remaining voters: the change could never be committed,
+    /// and nothing after it either.
     pub async fn remove_member(&self, id: u64) -> Result<(), MembershipError> {
         self.alive().map_err(MembershipError::Fatal)?;
         let metrics = self.inner.raft.metrics().borrow_watched().clone();
@@ -133,8 +134,8 @@ impl<M: Machine> Consensus<M> {
         self.change(self.inner.config.request_timeout, removing).await
     }
 
-    /// Waits until the members that have answered a heartbeat sent from now on are enough, [`SILENCE`] at most. What
-    /// they answered before counts for nothing: one may have died since.
+    /// Waits until the members that have answered a heartbeat are `enough`, for [`SILENCE`] at most. Only heartbeats that are sent from now
+    /// on count: a member may have died after an earlier answer.
     async fn answering(&self, enough: impl Fn(&BTreeSet<u64>) -> bool) -> Result<bool, MembershipError> {
         let own = self.inner.identity.node_id;
         let now = InstantOf::<TypeConfig>::now();
@@ -157,8 +158,8 @@ impl<M: Machine> Consensus<M> {
         tokio::time::timeout(SILENCE, heard).await.unwrap_or(Ok(false))
     }
 
-    /// For how long each member has confirmed no heartbeat of this leader; `None` for one that never did, which is
-    /// waited for as long as `patience`. Empty on a member that does not lead.
+    /// Time since each member has confirmed a heartbeat of this leader; `None` for a member that never has. The method waits for those,
+    /// `patience` at most. The map is empty on a member that does not lead.
     pub async fn silences(&self, patience: Duration) -> BTreeMap<u64, Option<Duration>> {
         let own = self.inner.identity.node_id;
         let watch = self.inner.raft.metrics();

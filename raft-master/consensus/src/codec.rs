@@ -1,4 +1,4 @@
-//! Between the engine's types and the typed messages of `peer.proto`, on the wire and on disk.
+//! Converts between openraft's types and the messages of `peer.proto`, for the network and for the disk.
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::peer as pb;
@@ -90,7 +90,7 @@ pub fn entry_to_pb(entry: &Entry) -> pb::Entry {
 
 pub fn entry_from_pb(entry: pb::Entry) -> Result<Entry, Malformed> {
     let id = entry.log_id.map(log_id_from_pb).ok_or(Malformed("entry without log id"))?;
-    // An unknown kind of entry decodes to no payload: it must stop us, never be skipped.
+    // An unknown kind of entry decodes to no payload. It must stop the member: a skipped entry would make its state another one.
     let payload = match entry.payload.ok_or(Malformed("entry of a kind this version does not know"))? {
         pb::entry::Payload::Blank(_) => EntryPayload::Blank,
         pb::entry::Payload::Command(bytes) => EntryPayload::Normal(Command(bytes)),
@@ -101,7 +101,7 @@ pub fn entry_from_pb(entry: pb::Entry) -> Result<Entry, Malformed> {
     Ok(Entry { log_id: id, payload })
 }
 
-/// The data's length and checksum are filled in by whoever has the data.
+/// With the length and checksum of the data.
 pub fn snapshot_meta_to_pb(meta: &SnapshotMeta, cluster_id: &str, data: &[u8]) -> pb::SnapshotMeta {
     pb::SnapshotMeta {
         last_log_id: meta.last_log_id.as_ref().map(log_id_to_pb),

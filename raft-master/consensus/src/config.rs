@@ -12,18 +12,18 @@ pub struct ConsensusConfig {
     pub name: String,
     /// Folder of log, vote and snapshots; made when missing.
     pub data_dir: PathBuf,
-    /// Where the peer service listens.
+    /// Address on which the peer service listens.
     pub peer_listen: String,
-    /// Where other members reach it.
+    /// Address at which other members reach it.
     pub advertise_peer: String,
-    /// Where clients reach this member; shown to all through the membership.
+    /// Address at which clients reach this member; it is part of the membership.
     pub advertise_client: String,
     /// All first members as (name, peer address), this one among them, the same list on each. Empty when joining;
     /// when both are empty, this member is a cluster of its own.
     pub initial_cluster: Vec<(String, String)>,
-    /// Peer or client addresses of existing members to ask for admission. Empty when bootstrapping.
+    /// Peer or client addresses of members of the cluster to join. Empty when the cluster is founded.
     pub join: Vec<String>,
-    /// This member's certificates; only nodes are let in.
+    /// This member's certificates. Only masters and workers may connect.
     pub security: Security,
     /// Time between heartbeats of the leader.
     pub heartbeat: Duration,
@@ -37,8 +37,8 @@ pub struct ConsensusConfig {
     pub request_timeout: Duration,
     /// A log append that takes longer ends the process: a leader that cannot write must not stay leader.
     pub append_bound: Duration,
-    /// Ends the process with this exit code, when it has not ended a few seconds after a fatal error. Called on a thread
-    /// that waits for nothing. `None` where the process is not this member's alone.
+    /// Called with the exit code when the process still runs a few seconds after a fatal error, to end it at once. `None` where the process
+    /// runs more than this member.
     pub last_resort: Option<fn(u8)>,
     /// A snapshot is made after so many log entries.
     pub snapshot_every: u64,
@@ -79,13 +79,13 @@ impl ConsensusConfig {
             #[cfg(feature = "simulation")]
             memory_log: None,
         };
-        config.pace(Duration::from_millis(50));
+        config.set_heartbeat(Duration::from_millis(50));
         config
     }
 
-    /// Sets the time between heartbeats, and what follows from it. A heartbeat that is not confirmed until the next one is due is
-    /// given up: the members have to be closer together.
-    pub fn pace(&mut self, heartbeat: Duration) {
+    /// Sets the time between heartbeats, and the election timeouts that follow from it. It must be longer than a round trip between the
+    /// members: a heartbeat that is not confirmed when the next one is due counts as lost.
+    pub fn set_heartbeat(&mut self, heartbeat: Duration) {
         self.heartbeat = heartbeat;
         self.election_min = heartbeat * 4;
         self.election_max = heartbeat * 6;

@@ -28,16 +28,16 @@ use tonic::transport::server::Connected;
 
 use crate::{
     ConsensusConfig, FatalError, Leadership, Machine, Member, ProposeError, ReadError, StartError,
-    bootstrap::{self, Bootstrap},
+    bootstrap::Bootstrap,
     disk,
-    fatal::Fatality,
+    fatal::FatalFlag,
     identity::Identity,
     leadership,
     network::{self, Channels, NetworkFactory, PeerService},
     snapshot::SnapshotFolder,
     state::AppliedState,
     store::{Log, Watchdog},
-    types::{Command, TypeConfig},
+    types::{Command, PeerNode, TypeConfig},
 };
 
 /// Deadline of sending and installing one snapshot.
@@ -50,7 +50,7 @@ const STOP_DEADLINE: Duration = Duration::from_secs(3);
 /// A committed command's outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposed {
-    /// Its place in the log; also a revision of the state that contains it.
+    /// Its index in the log, which is also the revision of the first state that contains it.
     pub index: u64,
     /// The term it was proposed in.
     pub term: u64,
@@ -70,13 +70,13 @@ pub(crate) struct Inner<M: Machine> {
     store: Log,
     leadership: watch::Receiver<Leadership>,
     pub(crate) channels: Arc<Channels>,
-    /// Of the machine.
+    /// Newest version of the commands that the machine applies.
     version: u64,
-    /// It does not stand for election.
+    /// Whether an operator has told this member not to stand for election.
     pub(crate) evicted: Arc<AtomicBool>,
-    fatality: Fatality,
-    /// Bytes of proposals that may still go in flight.
-    room: Semaphore,
+    fatal_flag: FatalFlag,
+    /// Bytes that further proposals may have while those in flight are not committed.
+    in_flight: Semaphore,
     pub(crate) config: ConsensusConfig,
     stop: CancellationToken,
     stopped: AtomicBool,
@@ -99,8 +99,8 @@ impl<M: Machine> std::fmt::Debug for Consensus<M> {
 impl<M: Machine> Consensus<M> {
     /// Opens the data directory and starts the member and its peer service.
     ///
-    /// Returns before the member belongs to a cluster: founding or joining goes on behind, and reports through
-    /// [`Self::fatal`] when it finds that this data directory must not be used. Needs a multi-thread runtime.
+    /// Returns before the member belongs to a cluster: it founds or joins one in the background. [`Self::fatal`] tells
+    /// when that finds that this data directory must not be used. Needs a multi-thread runtime.
     pub async fn start(config: ConsensusConfig, machine: M) -> Result<Self, StartError> {
         let config = config.validated()?;
         let listener = TcpListener::bind(&config.peer_listen)
@@ -110,7 +110,7 @@ impl<M: Machine> Consensus<M> {
         Self::start_on(config, machine, incoming).await
     }
 
-    /// The same with the connections of other members as given.
+    /// The same; `incoming` gives the connections of the other members.
     pub async fn start_on<I>(
         config: ConsensusConfig,
         machine: M,
@@ -121,10 +121,10 @@ impl<M: Machine> Consensus<M> {
     {
         let config = config.validated()?;
         let version = machine.version();
-        let fatality = Fatality::new();
+        let fatal_flag = FatalFlag::new();
         let opening = {
-            let (config, fatality) = (config.clone(), fatality.clone());
-            move || open(&config, machine, fatality)
+            let (config, fatal_flag) = (config.clone(), fatal_flag.clone());
+            move || open(&config, machine, fatal_flag)
         };
         let opened = disk::blocking(opening).await;
         let (identity, store, state) = opened.map_err(|error| StartError::Engine(error.to_string()))??;
@@ -138,16 +138,16 @@ impl<M: Machine> Consensus<M> {
         };
         let engine = Arc::new(engine_config(&config)?);
         let started = Raft::new(identity.node_id, engine, network, store.clone(), state.clone()).await;
-        let raft = started.map_err(|error| match fatality.get() {
-            // Met while the log was applied again: no restart of this version helps.
+        let raft = started.map_err(|error| match fatal_flag.get() {
+            // Found while the log was applied again: a restart of this version does not help.
             Some(FatalError::Incompatible(text)) => StartError::Refused(text),
             _ => StartError::Engine(error.to_string()),
         })?;
-        // Nothing to watch: only a simulated disk.
-        let watchdog = match store.watches() {
-            watches if watches.is_empty() => None,
-            watches => Some(
-                Watchdog::start(watches, config.append_bound, fatality.clone(), config.last_resort)
+        // A simulated disk has nothing to watch.
+        let watchdog = match store.write_timers() {
+            write_timers if write_timers.is_empty() => None,
+            write_timers => Some(
+                Watchdog::start(write_timers, config.append_bound, fatal_flag.clone(), config.last_resort)
                     .map_err(|error| StartError::io("starting the watchdog", error))?,
             ),
         };
@@ -157,7 +157,7 @@ impl<M: Machine> Consensus<M> {
             raft.metrics(),
             identity.node_id,
             channels.clone(),
-            fatality.clone(),
+            fatal_flag.clone(),
             stop.clone(),
         );
         let evicted = Arc::new(AtomicBool::new(false));
@@ -171,10 +171,10 @@ impl<M: Machine> Consensus<M> {
             evicted: evicted.clone(),
         };
         let serving = {
-            let (stop, fatality, security) = (stop.clone(), fatality.clone(), config.security.clone());
+            let (stop, fatal_flag, security) = (stop.clone(), fatal_flag.clone(), config.security.clone());
             async move {
                 if let Err(error) = network::serve(incoming, service, security, stop).await {
-                    fatality.raise(FatalError::Engine(format!("the peer service ended: {error}")));
+                    fatal_flag.raise(FatalError::Engine(format!("the peer service ended: {error}")));
                 }
             }
         };
@@ -186,10 +186,10 @@ impl<M: Machine> Consensus<M> {
             join: config.join.clone(),
             timeout: config.peer_timeout,
             admission: ADMISSION_DEADLINE,
-            rounds: network::CONNECT + config.election_max,
-            fatality: fatality.clone(),
+            contact_time: network::CONNECT + config.election_max,
+            fatal_flag: fatal_flag.clone(),
         };
-        let becoming = {
+        let joining = {
             let stop = stop.clone();
             async move {
                 // Cancelled at shutdown; each of its steps can be repeated.
@@ -197,10 +197,10 @@ impl<M: Machine> Consensus<M> {
             }
         };
         let silencing = {
-            let (stop, fatality, raft) = (stop.clone(), fatality.clone(), raft.clone());
+            let (stop, fatal_flag, raft) = (stop.clone(), fatal_flag.clone(), raft.clone());
             async move {
-                if let Some(error) = stop.run_until_cancelled(fatality.wait()).await {
-                    // However slowly the process ends: the others need not wait for it to elect another leader.
+                if let Some(error) = stop.run_until_cancelled(fatal_flag.wait()).await {
+                    // The process may take a while to end. The other members can elect a leader without waiting for that.
                     raft.runtime_config().heartbeat(false);
                     raft.runtime_config().elect(false);
                     tracing::error!(%error, "this member must end");
@@ -210,10 +210,10 @@ impl<M: Machine> Consensus<M> {
         let tasks = vec![
             tokio::spawn(leadership_task),
             tokio::spawn(serving),
-            tokio::spawn(becoming),
+            tokio::spawn(joining),
             tokio::spawn(silencing),
         ];
-        let room = Semaphore::new(config.max_in_flight);
+        let in_flight = Semaphore::new(config.max_in_flight);
         let inner = Inner {
             raft,
             state,
@@ -223,8 +223,8 @@ impl<M: Machine> Consensus<M> {
             channels,
             version,
             evicted,
-            fatality,
-            room,
+            fatal_flag,
+            in_flight,
             config,
             stop,
             stopped: AtomicBool::new(false),
@@ -261,10 +261,10 @@ impl<M: Machine> Consensus<M> {
             return Err(ProposeError::TooLarge { size, max });
         }
         self.alive().map_err(ProposeError::Fatal)?;
-        let room = u32::try_from(size.max(1)).unwrap_or(u32::MAX);
+        let permits = u32::try_from(size.max(1)).unwrap_or(u32::MAX);
         let proposal = async {
-            // Nothing has been proposed while waiting for room, but a caller can't tell: `Unknown` is the safe answer.
-            let Ok(_room) = self.inner.room.acquire_many(room).await else {
+            // A proposal that still waits here at the deadline was never made. The caller can't tell: `Unknown` is the safe answer.
+            let Ok(_permits) = self.inner.in_flight.acquire_many(permits).await else {
                 return Err(ProposeError::Fatal("shutting down".into()));
             };
             let written = self.inner.raft.client_write(Command(command)).await;
@@ -318,17 +318,17 @@ impl<M: Machine> Consensus<M> {
         }
     }
 
-    /// Calls `f` with the state and the log index it contains. Blocks nobody but `apply`: be quick.
+    /// Calls `f` with the state and the index of the last log entry in it. `apply` waits meanwhile, so `f` must be quick.
     pub fn with_state<R>(&self, f: impl FnOnce(&M, u64) -> R) -> R {
         self.inner.state.with(f)
     }
 
-    /// The log index the state contains.
+    /// Index of the last log entry that is applied.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.inner.state.applied()
     }
 
-    /// Who leads. Leadership restored after a restart shows as a change too, as every start begins without.
+    /// Who leads. A start begins without a leader, so that the first one is always a change.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.inner.leadership.clone()
     }
@@ -343,7 +343,7 @@ impl<M: Machine> Consensus<M> {
         let inner = &self.inner;
         let mut least = (inner.version, inner.identity.node.name.clone());
         for member in self.members().into_iter().filter(|m| m.voter && m.id != inner.identity.node_id) {
-            let hello = bootstrap::hello(
+            let hello = network::hello(
                 &inner.identity,
                 &inner.channels,
                 &member.peer_addr,
@@ -358,8 +358,8 @@ impl<M: Machine> Consensus<M> {
         Ok(least)
     }
 
-    /// Whether this member leads and a majority confirmed it within the last `election_max`. A leader for whom
-    /// this is false acts on nothing outside.
+    /// Whether this member leads and a majority has confirmed it within the last `election_max`. While this is false, a leader must
+    /// not tell workers anything.
     pub fn quorum_fresh(&self) -> bool {
         let Ok(leader) = self.inner.raft.as_leader() else { return false };
         if self.alive().is_err() || !self.inner.leadership.borrow().is_leader {
@@ -367,6 +367,12 @@ impl<M: Machine> Consensus<M> {
         }
         let alone = self.inner.raft.voter_ids().all(|id| id == self.inner.identity.node_id);
         alone || leader.last_quorum_acked().is_some_and(|at| at.elapsed() < self.inner.config.election_max)
+    }
+
+    /// Whether this member leads with a majority behind it, or has heard a leader within this time. The vote on disk
+    /// names a leader too, but after a restart that one may have ended long ago.
+    pub fn hears_leader(&self, within: Duration) -> bool {
+        self.quorum_fresh() || self.inner.identity.hears_leader(within)
     }
 
     /// Asks for a snapshot now; the log is purged behind it.
@@ -385,19 +391,19 @@ impl<M: Machine> Consensus<M> {
         self.inner.store.ends().1.map(|id| id.index)
     }
 
-    /// Ends when the process must end, with the reason; never after a shutdown in order.
+    /// Completes with the reason when the process must end. It never does after [`Self::shutdown`].
     pub fn fatal(&self) -> impl Future<Output = FatalError> + Send + 'static {
-        self.inner.fatality.wait()
+        self.inner.fatal_flag.wait()
     }
 
-    /// Stops everything and waits for it, a few seconds at most. Hand leadership over first. Repeating is harmless.
+    /// Stops the member and waits for it, a few seconds at most. Transfer leadership before. May be called again.
     pub async fn shutdown(&self) {
         let inner = &self.inner;
         let until = tokio::time::Instant::now() + STOP_DEADLINE;
         if inner.stopped.swap(true, Ordering::AcqRel) {
             return;
         }
-        inner.room.close();
+        inner.in_flight.close();
         inner.stop.cancel();
         match tokio::time::timeout_at(until, inner.raft.shutdown()).await {
             Ok(Ok(())) => {}
@@ -426,7 +432,7 @@ impl<M: Machine> Consensus<M> {
         if self.inner.stopped.load(Ordering::Acquire) {
             return Err("shut down".into());
         }
-        match self.inner.fatality.get() {
+        match self.inner.fatal_flag.get() {
             Some(error) => Err(error.to_string()),
             None => Ok(()),
         }
@@ -444,22 +450,22 @@ type Opened<M> = (Arc<Identity>, Log, AppliedState<M>);
 fn open<M: Machine>(
     config: &ConsensusConfig,
     machine: M,
-    fatality: Fatality,
+    fatal_flag: FatalFlag,
 ) -> Result<Opened<M>, StartError> {
     #[cfg(not(feature = "simulation"))]
     let (dir, store) = {
-        let dir = crate::stamp::DataDir::open(&config.data_dir, &config.name)?;
-        let store = Log::open(&dir, fatality.clone())?;
+        let dir = crate::data_dir::DataDir::open(&config.data_dir, &config.name)?;
+        let store = Log::open(&dir, fatal_flag.clone())?;
         (dir, store)
     };
     #[cfg(feature = "simulation")]
-    let (dir, store) = Log::open(config, &fatality)?;
-    let cluster = watch::channel(dir.stamp().cluster_id.clone()).0;
+    let (dir, store) = Log::open(config, &fatal_flag)?;
+    let cluster = watch::channel(dir.member().cluster_id.clone()).0;
     let folder = SnapshotFolder::new(dir.path().join("snapshots"));
     let purged = store.ends().1;
-    let state = AppliedState::open(folder, machine, purged, cluster.subscribe(), fatality.clone())?;
-    let node = bootstrap::own_node(&config.name, &config.advertise_peer, &config.advertise_client);
-    let identity = Identity::new(dir, node, &config.initial_cluster, cluster, store.clone(), fatality);
+    let state = AppliedState::open(folder, machine, purged, cluster.subscribe(), fatal_flag.clone())?;
+    let node = PeerNode::new(&config.name, &config.advertise_peer, &config.advertise_client);
+    let identity = Identity::new(dir, node, &config.initial_cluster, cluster, store.clone(), fatal_flag);
     Ok((identity, store, state))
 }
 
@@ -481,8 +487,8 @@ fn engine_config(config: &ConsensusConfig) -> Result<Config, StartError> {
         purge_batch_size: config.log_keep.clamp(1, 256),
         max_payload_entries: 256,
         enable_pre_vote: Some(true),
-        // A leader restored without an election could serve a read before it knows what it had committed:
-        // `committed` is not synced. An election costs a restarted leader nothing, as its lease is over anyway.
+        // `committed` is not synced to disk, so a leader that was restored without an election could serve a read without some entries that
+        // it had committed. The lease of a restarted leader is over anyway: an election costs it no time.
         enable_leader_restore: Some(false),
         ..Config::default()
     };

@@ -1,4 +1,4 @@
-//! Small file operations: durable, and closed to others.
+//! File operations that are durable, on files that only this user can read.
 use std::{
     fs::{self, DirBuilder, File, Permissions},
     io::{self, Write},
@@ -8,10 +8,10 @@ use std::{
 
 use dm_failpoints::{Failpoint, hold};
 
-/// Access for the owner alone: log and snapshots hold the passwords of sources and targets.
+/// Access for the owner alone: the log and snapshots hold the passwords of sources and targets.
 const PRIVATE: u32 = 0o700;
 
-/// Runs work that waits for the disk on a thread where that is allowed.
+/// Runs disk operations on a thread that may block.
 pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
     // A simulation has one thread, and files that answer at once.
     #[cfg(feature = "simulation")]
@@ -21,7 +21,7 @@ pub async fn blocking<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'stat
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 
-/// Makes a folder that is closed to others, unless it is there already.
+/// Makes a folder that only this user can read, unless it exists.
 pub fn make_private_dir(dir: &Path) -> io::Result<()> {
     if let Some(parent) = dir.parent() {
         fs::create_dir_all(parent)?;
@@ -32,20 +32,20 @@ pub fn make_private_dir(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Closes a folder to others.
-pub fn close_to_others(dir: &Path) -> io::Result<()> {
+/// Makes a folder readable for this user only.
+pub fn make_private(dir: &Path) -> io::Result<()> {
     match fs::metadata(dir)?.permissions().mode() & 0o077 {
         0 => Ok(()),
         _ => fs::set_permissions(dir, Permissions::from_mode(PRIVATE)),
     }
 }
 
-/// Makes the names in a folder durable.
+/// Makes changes of the names in a folder durable.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// Replaces `dir/name` by `bytes` so that after a crash either the old or the new content is there, whole.
+/// Replaces the content of `dir/name`. After a crash the file has either the whole old or the whole new content.
 pub fn replace(dir: &Path, name: &str, parts: &[&[u8]]) -> io::Result<()> {
     let temporary = dir.join(format!("{name}.tmp"));
     let mut file = File::create(&temporary)?;

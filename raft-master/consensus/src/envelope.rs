@@ -1,8 +1,8 @@
 //! The checksummed envelope around every value in the store: `[format u8][CRC-32 of key, format, body][body]`.
 //!
-//! The key is part of the checksum, so a value that turns up under another key is found too.
+//! The key is part of the checksum, so a value that is found under another key counts as damaged.
 
-/// The only format so far: the body is a message of `peer.proto`, or a part of one.
+/// The body is a message of `peer.proto`, or a part of one.
 const FORMAT: u8 = 1;
 const OVERHEAD: usize = 5;
 

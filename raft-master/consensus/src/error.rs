@@ -1,4 +1,4 @@
-//! What can go wrong, sorted by what the caller has to do about it.
+//! Errors, by what the caller has to do about them.
 use crate::Member;
 
 /// Exit code for "this data directory must not be used as it is" (`EX_CONFIG`): restarting does not help.
@@ -10,11 +10,11 @@ pub const EXIT_FATAL: u8 = 3;
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// The data directory lost acknowledged state, is damaged, belongs to another node, or was written by a newer
-    /// version. A member that went on with it could break promises it gave to others. The text says what to do.
+    /// version. A member that went on with it could vote twice, or lose entries that it had acknowledged. The text says what to do.
     /// Exit code [`EXIT_REFUSED`].
     #[error("refusing to start: {0}")]
     Refused(String),
-    /// The configuration makes no sense.
+    /// The configuration is invalid.
     #[error("configuration: {0}")]
     Config(String),
     /// Another process holds the data directory.

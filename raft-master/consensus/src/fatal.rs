@@ -1,30 +1,30 @@
-//! The one place that knows whether, and why, this process must end.
+//! The error for which this process must end, once there is one.
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
 use crate::FatalError;
 
-/// Keeps the first fatal error; later ones are consequences.
+/// Keeps the first fatal error; later ones are its consequences. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct Fatality {
+pub struct FatalFlag {
     first: Arc<watch::Sender<Option<FatalError>>>,
 }
 
-impl Fatality {
+impl FatalFlag {
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Records a fatal error, unless there is one already. Writes no log line: the disk of the log may be the one that
-    /// hangs, and nothing may wait for it before everybody knows.
+    /// Records a fatal error, unless there is one already. It writes no log line: the log file may be on the disk that hangs, and the error
+    /// must be known before anything waits for that disk.
     pub fn raise(&self, error: FatalError) {
         self.first.send_if_modified(|first| {
-            let news = first.is_none();
-            if news {
+            let is_first = first.is_none();
+            if is_first {
                 *first = Some(error);
             }
-            news
+            is_first
         });
     }
 
@@ -33,13 +33,13 @@ impl Fatality {
         self.first.borrow().clone()
     }
 
-    /// Ends when there is one.
+    /// Waits for a fatal error.
     pub fn wait(&self) -> impl Future<Output = FatalError> + Send + 'static {
         let mut watch = self.first.subscribe();
         async move {
             let found = match watch.wait_for(Option::is_some).await {
                 Ok(found) => found.clone(),
-                // The member was shut down in order: nothing fatal can happen any more.
+                // The member was shut down: no fatal error can come any more.
                 Err(_) => None,
             };
             match found {

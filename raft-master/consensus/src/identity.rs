@@ -1,30 +1,33 @@
 //! Who this member is, and to which cluster it belongs.
 use std::{
+    path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
 use dm_proto::peer as pb;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 use tonic::Status;
 
-use crate::{FatalError, disk, fatal::Fatality, stamp::DataDir, store::Log, types::PeerNode};
+use crate::{FatalError, data_dir::DataDir, disk, fatal::FatalFlag, store::Log, types::PeerNode};
 
-/// Shared by everything that talks to other members.
+/// The id, addresses and cluster of this member.
 #[derive(Debug)]
 pub struct Identity {
-    /// Of the data directory.
+    /// Id of the data directory.
     pub node_id: u64,
     /// How others reach this member.
     pub node: PeerNode,
-    /// Of the initial-cluster list; empty when there is none.
+    /// The initial-cluster list as bytes, to compare it with that of other members; empty when there is none.
     pub digest: Vec<u8>,
     cluster: watch::Sender<Option<String>>,
-    /// The cluster of the last caller that meant another data directory at this address.
-    mistaken: watch::Sender<Option<String>>,
+    /// Cluster of the last member that called this address and meant another data directory.
+    misdirected: watch::Sender<Option<String>>,
+    /// When a leader of this cluster called last.
+    last_leader_call: Mutex<Option<Instant>>,
     dir: Mutex<DataDir>,
     store: Log,
-    fatality: Fatality,
+    fatal_flag: FatalFlag,
 }
 
 impl Identity {
@@ -34,23 +37,41 @@ impl Identity {
         initial_cluster: &[(String, String)],
         cluster: watch::Sender<Option<String>>,
         store: Log,
-        fatality: Fatality,
+        fatal_flag: FatalFlag,
     ) -> Arc<Self> {
-        let node_id = dir.stamp().node_id;
+        let node_id = dir.member().node_id;
         Arc::new(Self {
             node_id,
             node,
             digest: digest(initial_cluster),
             cluster,
-            mistaken: watch::Sender::new(None),
+            misdirected: watch::Sender::new(None),
+            last_leader_call: Mutex::default(),
             dir: Mutex::new(dir),
             store,
-            fatality,
+            fatal_flag,
         })
     }
 
     fn dir(&self) -> MutexGuard<'_, DataDir> {
         self.dir.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Absolute path of the data directory.
+    pub fn path(&self) -> PathBuf {
+        let path = self.dir().path().to_owned();
+        std::path::absolute(&path).unwrap_or(path)
+    }
+
+    /// A leader of this cluster has called.
+    pub fn leader_called(&self) {
+        *self.last_leader_call.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+    }
+
+    /// Whether a leader of this cluster has called within this time.
+    pub fn hears_leader(&self, within: Duration) -> bool {
+        let heard = *self.last_leader_call.lock().unwrap_or_else(PoisonError::into_inner);
+        heard.is_some_and(|at| at.elapsed() < within)
     }
 
     /// The cluster, once known.
@@ -64,14 +85,14 @@ impl Identity {
     }
 
     /// Whether this member has been a voter.
-    pub fn joined(&self) -> bool {
-        self.dir().stamp().joined
+    pub fn was_voter(&self) -> bool {
+        self.dir().member().was_voter
     }
 
     /// Records durably that this member has been a voter.
-    pub async fn mark_joined(self: &Arc<Self>) -> std::io::Result<()> {
+    pub async fn mark_voter(self: &Arc<Self>) -> std::io::Result<()> {
         let this = self.clone();
-        disk::blocking(move || this.dir().mark_joined()).await?
+        disk::blocking(move || this.dir().mark_voter()).await?
     }
 
     /// Records durably that this member belongs to a cluster, unless it belongs to one already. Returns the
@@ -80,7 +101,7 @@ impl Identity {
         let (this, wanted) = (self.clone(), cluster_id.to_owned());
         let adopt = move || {
             let mut dir = this.dir();
-            if let Some(known) = dir.stamp().cluster_id.clone() {
+            if let Some(known) = dir.member().cluster_id.clone() {
                 return Ok(known);
             }
             dir.adopt(&wanted)?;
@@ -91,24 +112,23 @@ impl Identity {
         };
         let adopted = disk::blocking(adopt).await?;
         if let Err(error) = &adopted {
-            self.fatality.raise(FatalError::Storage(format!("recording the cluster id: {error}")));
+            self.fatal_flag.raise(FatalError::Storage(format!("recording the cluster id: {error}")));
         }
         adopted
     }
 
-    /// The header of a call to another member; none before this member belongs to a cluster.
+    /// The header of a call to another member; `None` before this member belongs to a cluster.
     pub fn header(&self, to_node: u64) -> Option<pb::Header> {
         let cluster_id = self.cluster_id()?;
         Some(pb::Header { cluster_id, from_node: self.node_id, to_node })
     }
 
-    /// Lets in only calls of the own cluster that are meant for this very data directory. A member without a
-    /// cluster takes that of the first caller who has its random node id in his membership: a founder with the
-    /// same initial-cluster list, or the leader it asked for admission.
+    /// Accepts only calls of the own cluster that are meant for this data directory. A member without a cluster takes that of the first
+    /// caller that knows its random id: the founder with the same initial-cluster list, or the leader that it has asked to join.
     pub async fn admit(self: &Arc<Self>, header: Option<pb::Header>) -> Result<(), Status> {
         let header = header.ok_or_else(|| Status::invalid_argument("no header"))?;
         if header.to_node != self.node_id {
-            self.mistaken.send_replace(Some(header.cluster_id));
+            self.misdirected.send_replace(Some(header.cluster_id));
             return Err(Status::failed_precondition(format!(
                 "this is node {:x} ({}), not {:x}",
                 self.node_id, self.node.name, header.to_node
@@ -132,25 +152,24 @@ impl Identity {
         Ok(())
     }
 
-    /// The cluster whose members call another data directory at this address, if one does within this time or has before.
-    pub async fn mistaken_by(&self, within: Duration) -> Option<String> {
-        let mut mistaken = self.mistaken.subscribe();
-        let called = tokio::time::timeout(within, mistaken.wait_for(Option::is_some)).await;
+    /// Waits for a call to this address that means another data directory; gives the caller's cluster. An earlier call counts as well.
+    pub async fn misdirected_call(&self, within: Duration) -> Option<String> {
+        let mut misdirected = self.misdirected.subscribe();
+        let called = tokio::time::timeout(within, misdirected.wait_for(Option::is_some)).await;
         called.ok()?.ok()?.clone()
     }
 
-    /// Forgets who has meant another data directory at this address; whether somebody had.
-    pub fn forget_mistaken(&self) -> bool {
-        self.mistaken.send_replace(None).is_some()
+    /// Forgets such calls; gives whether there was one.
+    pub fn forget_misdirected(&self) -> bool {
+        self.misdirected.send_replace(None).is_some()
     }
 
-    /// Lets go of the data directory.
+    /// Releases the lock on the data directory.
     pub fn release(&self) {
         self.dir().release();
     }
 }
 
-/// Tells lists of first members apart.
 fn digest(initial_cluster: &[(String, String)]) -> Vec<u8> {
     initial_cluster.iter().flat_map(|(name, addr)| format!("{name}={addr}\n").into_bytes()).collect()
 }

@@ -7,38 +7,38 @@ use openraft::{
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::{FatalError, Leadership, Member, fatal::Fatality, network::Channels, types::TypeConfig};
+use crate::{FatalError, Leadership, Member, fatal::FatalFlag, network::Channels, types::TypeConfig};
 
-/// The task that follows, and the watch it feeds.
+/// A task that follows the metrics until `stop`, and the leadership that it publishes.
 pub fn follow(
     mut metrics: WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
     own: u64,
     channels: Arc<Channels>,
-    fatality: Fatality,
+    fatal_flag: FatalFlag,
     stop: CancellationToken,
 ) -> (impl Future<Output = ()> + Send + 'static, watch::Receiver<Leadership>) {
     let (sender, receiver) = watch::channel(Leadership::default());
     let task = async move {
         let mut located = None;
-        let mut fatal = pin!(fatality.wait());
+        let mut fatal = pin!(fatal_flag.wait());
         loop {
             let now = metrics.borrow_watched().clone();
             let running = now.running_state.clone();
             if located != *now.membership_config.log_id() {
                 located = *now.membership_config.log_id();
-                channels.locate(&members(&now));
+                channels.set_members(&members(&now));
             }
             let mut leadership = leadership(&now, own);
-            // A stopped engine leads nobody.
+            // An engine that has stopped does not lead.
             leadership.is_leader &= running.is_ok();
             sender.send_if_modified(|old| {
-                let news = *old != leadership;
+                let changed = *old != leadership;
                 *old = leadership;
-                news
+                changed
             });
             if let Err(error) = running {
                 if !stop.is_cancelled() {
-                    fatality.raise(match error {
+                    fatal_flag.raise(match error {
                         Fatal::StorageError(error) => FatalError::Storage(error.to_string()),
                         other => FatalError::Engine(other.to_string()),
                     });
@@ -48,12 +48,12 @@ pub fn follow(
             tokio::select! {
                 changed = metrics.changed() => if changed.is_err() {
                     if !stop.is_cancelled() {
-                        fatality.raise(FatalError::Engine("it ended without a word".into()));
+                        fatal_flag.raise(FatalError::Engine("it has ended".into()));
                     }
                     break;
                 },
                 () = stop.cancelled() => break,
-                // A member that must end leads nobody, whatever the engine thinks.
+                // A member that must end does not lead, even if the engine still says so.
                 _ = &mut fatal => break,
             }
         }

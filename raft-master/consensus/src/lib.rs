@@ -1,13 +1,15 @@
 //! openraft on sled: log, vote, snapshots, peer network.
 //!
 //! [`Consensus`] runs one member of a Raft group over a [`Machine`]: commands are opaque bytes, the applied state is
-//! in memory, log and vote are on disk before anything is promised to anybody.
+//! in memory, log and vote are on disk before they are acknowledged.
 
+mod admission;
 mod bootstrap;
 mod change;
 mod codec;
 mod config;
 mod consensus;
+mod data_dir;
 mod disk;
 mod envelope;
 mod error;
@@ -18,8 +20,8 @@ mod machine;
 mod member;
 mod network;
 mod recover;
+mod removal;
 mod snapshot;
-mod stamp;
 mod state;
 mod store;
 mod types;
@@ -30,7 +32,7 @@ pub use consensus::{Consensus, Proposed};
 pub use error::{EXIT_FATAL, EXIT_REFUSED, FatalError, MembershipError, ProposeError, ReadError, StartError};
 pub use machine::{Incompatible, Machine, RestoreError};
 pub use member::{Leadership, Member};
-pub use recover::{Remains, begin_again};
+pub use recover::{SurvivingState, create_recovered};
 #[cfg(feature = "simulation")]
 pub use store::MemoryLog;
 
@@ -38,9 +40,9 @@ pub use store::MemoryLog;
 #[doc(hidden)]
 pub mod internals {
     pub use crate::{
-        fatal::Fatality,
+        data_dir::DataDir,
+        fatal::FatalFlag,
         snapshot::SnapshotFolder,
-        stamp::DataDir,
         state::AppliedState,
         store::LogStore,
         types::{Command, Entry, LogId, TypeConfig, Vote, log_id},

@@ -5,12 +5,12 @@
 pub trait Machine: Send + Sync + 'static {
     /// Applies one committed command and returns its response, which the proposer gets.
     ///
-    /// `index` is the command's place in the log (strictly growing, not contiguous: membership changes and
-    /// the blank entries of new leaders take places too). A refusal of the command is a *response*; the
+    /// `index` is the command's index in the log. It only grows, with gaps: membership changes and the blank entries of new leaders have
+    /// indexes too. A refusal of the command is a *response*; the
     /// error says that this program cannot understand the command and stops the node for good.
     fn apply(&mut self, index: u64, command: &[u8]) -> Result<Vec<u8>, Incompatible>;
 
-    /// Newest version of the commands that it applies. Other members are told it, see `Consensus::least_version`.
+    /// Newest version of the commands that it applies. Members tell it to each other, see `Consensus::least_version`.
     fn version(&self) -> u64 {
         0
     }

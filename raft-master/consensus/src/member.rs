@@ -1,4 +1,4 @@
-//! Who belongs to the group, and who leads it.
+//! Members, and which of them leads.
 
 /// One member of the group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,13 +15,13 @@ pub struct Member {
     pub voter: bool,
 }
 
-/// Who leads, seen from this member.
+/// Who leads, as far as this member knows.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Leadership {
     /// The newest term this member knows. At most one leader exists per term, so the term fences older ones.
     pub term: u64,
-    /// Whether this member leads in `term`. An isolated leader still says `true`: ask `quorum_fresh` before
-    /// acting on anything outside, and `read_barrier` before relying on the state.
+    /// Whether this member leads in `term`. It stays `true` on a leader that is cut off from the others:
+    /// check `quorum_fresh` before telling workers anything, and `read_barrier` before relying on the state.
     pub is_leader: bool,
     /// The leader of `term`, when known.
     pub leader: Option<Member>,

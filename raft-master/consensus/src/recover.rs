@@ -1,4 +1,4 @@
-//! What a lost cluster has left behind in the data directory of one member, and the beginning of a new one from it.
+//! Recovery after the majority of a cluster is lost: reading the data directory of one member, and making a new cluster from it.
 use std::{
     collections::BTreeMap,
     fs, io,
@@ -9,16 +9,15 @@ use openraft::EntryPayload;
 
 use crate::{
     ConsensusConfig, Machine, StartError,
-    bootstrap::own_node,
+    data_dir::DataDir,
     disk,
     snapshot::SnapshotFolder,
-    stamp::DataDir,
     store::{Sentinel, entries_after},
-    types::{LogId, Membership, SnapshotMeta, StoredMembership, log_id},
+    types::{LogId, Membership, PeerNode, SnapshotMeta, StoredMembership, log_id},
 };
 
-/// The state that one member knew.
-pub struct Remains<M> {
+/// What the data directory of one member of a lost cluster holds.
+pub struct SurvivingState<M> {
     /// Name of the member.
     pub member: String,
     /// Its cluster; empty when it never belonged to one.
@@ -28,29 +27,29 @@ pub struct Remains<M> {
     pub term: u64,
     /// Index of that entry.
     pub index: u64,
-    /// The state with everything that is left, also what may never have been confirmed by a majority.
+    /// The state with all entries of the log, also those that a majority may never have confirmed.
     pub machine: M,
-    /// What is damaged or missing, for a person.
-    pub complaints: Vec<String>,
+    /// What is damaged or missing in the data directory, one sentence each.
+    pub problems: Vec<String>,
 }
 
-impl<M: Machine> Remains<M> {
-    /// Reads a data directory, which stays as it is. Takes its lock: the member must not run. `scratch` is an empty folder,
-    /// closed to others, with room for a copy of the log.
+impl<M: Machine> SurvivingState<M> {
+    /// Reads a data directory without changing it. Takes its lock, so the member must not run. `scratch` is an empty folder that
+    /// only this user can read, with enough space for a copy of the log.
     pub fn read(dir: &Path, scratch: &Path, mut machine: M) -> Result<Self, StartError> {
-        let dir = DataDir::left_behind(dir)?;
+        let dir = DataDir::open_read_only(dir)?;
         let io = |what: &str| {
             let what = format!("{what} of {}", dir.path().display());
             move |error| StartError::io(what, error)
         };
         let snapshots = SnapshotFolder::new(dir.path().join("snapshots"));
-        let (stored, mut complaints) = snapshots.newest().map_err(io("reading the snapshots"))?;
+        let (stored, mut problems) = snapshots.newest().map_err(io("reading the snapshots"))?;
         let mut last = None;
         if let Some(stored) = stored {
             machine.restore(&stored.data).map_err(|error| StartError::Refused(error.to_string()))?;
             last = stored.meta.last_log_id;
         }
-        // Opening a store changes it.
+        // Opening sled's files changes them.
         copy(&dir.path().join("log"), &scratch.join("log")).map_err(io("copying the log"))?;
         let mut refused = None;
         let damage = entries_after(&scratch.join("log"), last, |entry| {
@@ -66,31 +65,31 @@ impl<M: Machine> Remains<M> {
         if let Some(refused) = refused {
             return Err(refused);
         }
-        complaints.extend(damage.err());
+        problems.extend(damage.err());
         match acknowledged(dir.path(), scratch) {
-            Ok(tail) if tail > last => complaints.push(format!(
-                "what is left ends with entry {}, and this member had stored up to {}: later changes are lost",
+            Ok(tail) if tail > last => problems.push(format!(
+                "the log ends with entry {}, and this member had stored entries up to {}: the changes after the first are lost",
                 last.map_or(0, |id| id.index),
                 tail.map_or(0, |id| id.index)
             )),
             Ok(_) => {}
-            Err(error) => complaints.push(format!("nobody knows whether the log is whole: {error}")),
+            Err(error) => problems.push(format!("whether the end of the log is missing can't be checked: {error}")),
         }
-        let stamp = dir.stamp();
+        let member = dir.member();
         Ok(Self {
-            member: stamp.name.clone(),
-            cluster_id: stamp.cluster_id.clone().unwrap_or_default(),
+            member: member.name.clone(),
+            cluster_id: member.cluster_id.clone().unwrap_or_default(),
             term: last.map_or(0, |id| id.leader_id.term),
             index: last.map_or(0, |id| id.index),
             machine,
-            complaints,
+            problems,
         })
     }
 }
 
-/// Makes the data directory of a new cluster of one member, whose log goes on behind `index`. Refuses one that holds data of a
-/// member. After a crash it holds either all or something that no member starts with.
-pub fn begin_again<M: Machine>(
+/// Makes the data directory of a new cluster of one member. Its log begins after `index`. A directory that holds data of a member is
+/// refused. After a crash the directory is either complete, or in a state in which no member starts with it.
+pub fn create_recovered<M: Machine>(
     config: &ConsensusConfig,
     cluster_id: &str,
     index: u64,
@@ -105,28 +104,30 @@ pub fn begin_again<M: Machine>(
             format!("{} holds `{part}` of a member already; name an empty data directory", path.display());
         return Err(StartError::Refused(message));
     }
-    let half = path.join("recovering");
-    remove(&half).map_err(io)?;
-    let mut dir = DataDir::open(&half, &config.name)?;
-    let id = dir.stamp().node_id;
-    let node = own_node(&config.name, &config.advertise_peer, &config.advertise_client);
+    let unfinished = path.join("recovering");
+    remove(&unfinished).map_err(io)?;
+    let mut dir = DataDir::open(&unfinished, &config.name)?;
+    let id = dir.member().node_id;
+    let node = PeerNode::new(&config.name, &config.advertise_peer, &config.advertise_client);
     // Term 0: the first election of the new cluster begins above it.
     let last = Some(log_id(0, index));
     let alone = Membership::new(vec![[id].into()], BTreeMap::from([(id, node)]))
         .map_err(|error| StartError::Engine(error.to_string()))?;
     let meta = SnapshotMeta { last_log_id: last, last_membership: StoredMembership::new(last, alone) };
-    SnapshotFolder::new(half.join("snapshots")).write(&meta, cluster_id, &machine.snapshot()).map_err(io)?;
+    SnapshotFolder::new(unfinished.join("snapshots"))
+        .write(&meta, cluster_id, &machine.snapshot())
+        .map_err(io)?;
     dir.adopt(cluster_id).map_err(io)?;
     drop(dir);
-    // The stamp last: a directory without it is refused.
+    // `member.json` comes last: a member refuses a directory without it.
     for part in PARTS {
-        fs::rename(half.join(part), path.join(part)).map_err(io)?;
+        fs::rename(unfinished.join(part), path.join(part)).map_err(io)?;
         disk::sync_dir(path).map_err(io)?;
     }
-    remove(&half).map_err(io)
+    remove(&unfinished).map_err(io)
 }
 
-/// Of a data directory, `member.json` last.
+/// The parts of a data directory; `member.json` comes last.
 const PARTS: [&str; 4] = ["log", "snapshots", "sentinel", "member.json"];
 
 fn remove(dir: &Path) -> io::Result<()> {
@@ -136,7 +137,7 @@ fn remove(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// The last entry that the member promised to keep.
+/// The last log entry that the member has acknowledged.
 fn acknowledged(dir: &Path, scratch: &Path) -> io::Result<Option<LogId>> {
     let copy: PathBuf = scratch.join("sentinel");
     fs::copy(dir.join("sentinel"), &copy)?;

@@ -52,19 +52,19 @@ impl SnapshotFolder {
         Ok(())
     }
 
-    /// The newest snapshot that is intact, and what was wrong with newer ones.
+    /// The newest snapshot that is intact, and what is wrong with newer ones.
     pub fn newest(&self) -> io::Result<(Option<Stored>, Vec<String>)> {
-        let mut complaints = Vec::new();
+        let mut problems = Vec::new();
         for (name, path) in self.files()? {
             match read(&path) {
-                Ok(stored) => return Ok((Some(stored), complaints)),
+                Ok(stored) => return Ok((Some(stored), problems)),
                 Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                    complaints.push(format!("{name}: {error}"));
+                    problems.push(format!("{name}: {error}"));
                 }
                 Err(error) => return Err(error),
             }
         }
-        Ok((None, complaints))
+        Ok((None, problems))
     }
 
     /// All snapshot files, the newest first.
@@ -111,7 +111,7 @@ fn read(path: &Path) -> io::Result<Stored> {
     Ok(Stored { meta, cluster_id, data })
 }
 
-/// Whether data is what its header says, from a file or from the network.
+/// Checks the length and checksum of snapshot data against its header.
 pub fn check_data(header: &pb::SnapshotMeta, data: &[u8]) -> Result<(), &'static str> {
     if header.data_bytes != data.len() as u64 {
         return Err("the length of the data does not match");
@@ -141,21 +141,21 @@ mod tests {
         }
         let files = folder.files().unwrap();
         assert_eq!(files.len(), 2);
-        let (stored, complaints) = folder.newest().unwrap();
+        let (stored, problems) = folder.newest().unwrap();
         let stored = stored.unwrap();
         assert_eq!(
             (stored.meta, stored.cluster_id.as_str(), &stored.data[..]),
             (meta(500), "c", &b"data 500"[..])
         );
-        assert!(complaints.is_empty());
+        assert!(problems.is_empty());
         let intact = fs::read(&files[0].1).unwrap();
         for bit in 0..intact.len() * 8 {
             let mut bad = intact.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
             fs::write(&files[0].1, bad).unwrap();
-            let (stored, complaints) = folder.newest().unwrap();
+            let (stored, problems) = folder.newest().unwrap();
             assert_eq!(stored.unwrap().meta, meta(50), "bit {bit}");
-            assert_eq!(complaints.len(), 1);
+            assert_eq!(problems.len(), 1);
         }
     }
 }

@@ -13,10 +13,11 @@ use openraft::{
 use tokio::sync::watch;
 
 use crate::{
-    FatalError, Machine, StartError, disk,
-    fatal::Fatality,
+    FatalError, Machine, StartError,
+    data_dir::REMEDY,
+    disk,
+    fatal::FatalFlag,
     snapshot::SnapshotFolder,
-    stamp::REMEDY,
     types::{LogId, Snapshot, SnapshotData, SnapshotMeta, StoredMembership, TypeConfig},
 };
 
@@ -27,13 +28,13 @@ pub struct AppliedState<M> {
 
 struct Shared<M> {
     inner: RwLock<Inner<M>>,
-    /// Index of the last applied entry, for everybody who waits for one.
+    /// Index of the last applied entry.
     applied: watch::Sender<u64>,
     folder: SnapshotFolder,
-    /// One writer of files at a time.
+    /// Held while snapshot files are read or written.
     files: Mutex<()>,
     cluster_id: watch::Receiver<Option<String>>,
-    fatality: Fatality,
+    fatal_flag: FatalFlag,
 }
 
 struct Inner<M> {
@@ -55,18 +56,18 @@ impl<M> std::fmt::Debug for AppliedState<M> {
 }
 
 impl<M: Machine> AppliedState<M> {
-    /// The state of the newest intact snapshot, which must reach the log's beginning (`purged`).
+    /// The state of the newest intact snapshot. It must contain all entries up to `purged`, the last one that is no longer in the log.
     pub fn open(
         folder: SnapshotFolder,
         mut machine: M,
         purged: Option<LogId>,
         cluster_id: watch::Receiver<Option<String>>,
-        fatality: Fatality,
+        fatal_flag: FatalFlag,
     ) -> Result<Self, StartError> {
-        let (stored, complaints) =
+        let (stored, problems) =
             folder.newest().map_err(|error| StartError::io("reading the snapshots", error))?;
-        for complaint in &complaints {
-            tracing::warn!(%complaint, "ignoring a damaged snapshot");
+        for problem in &problems {
+            tracing::warn!(%problem, "ignoring a damaged snapshot");
         }
         let reaches = stored.as_ref().and_then(|stored| stored.meta.last_log_id);
         if reaches < purged {
@@ -74,7 +75,7 @@ impl<M: Machine> AppliedState<M> {
                 "the log begins after entry {:?}, but the snapshot reaches only {:?} ({}). {REMEDY}",
                 purged.map(|id| id.index),
                 reaches.map(|id| id.index),
-                if complaints.is_empty() { "a snapshot is gone".into() } else { complaints.join("; ") },
+                if problems.is_empty() { "a snapshot is gone".into() } else { problems.join("; ") },
             )));
         }
         let mut inner_meta = SnapshotMeta::default();
@@ -93,7 +94,7 @@ impl<M: Machine> AppliedState<M> {
             membership: inner_meta.last_membership,
         });
         let files = Mutex::new(());
-        Ok(Self { shared: Arc::new(Shared { inner, applied, folder, files, cluster_id, fatality }) })
+        Ok(Self { shared: Arc::new(Shared { inner, applied, folder, files, cluster_id, fatal_flag }) })
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Inner<M>> {
@@ -104,13 +105,13 @@ impl<M: Machine> AppliedState<M> {
         self.shared.inner.write().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Calls `f` with the state and the index it contains.
+    /// Calls `f` with the state and the index of the last entry in it.
     pub fn with<R>(&self, f: impl FnOnce(&M, u64) -> R) -> R {
         let inner = self.read();
         f(&inner.machine, inner.last_applied.map_or(0, |id| id.index))
     }
 
-    /// The index the state contains.
+    /// Index of the last applied entry.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.shared.applied.subscribe()
     }
@@ -132,7 +133,7 @@ impl<M: Machine> AppliedState<M> {
                 Ok(response) => response,
                 Err(error) => {
                     let error = FatalError::Incompatible(format!("log entry {}: {error}", index.index));
-                    self.shared.fatality.raise(error.clone());
+                    self.shared.fatal_flag.raise(error.clone());
                     return Err(io::Error::other(error));
                 }
             },
@@ -145,7 +146,7 @@ impl<M: Machine> AppliedState<M> {
         Ok(response)
     }
 
-    /// Runs file work on a thread where blocking is allowed.
+    /// Runs an operation on snapshot files on a thread that may block.
     async fn on_files<R: Send + 'static>(
         &self,
         work: impl FnOnce(&SnapshotFolder) -> io::Result<R> + Send + 'static,
@@ -162,7 +163,7 @@ impl<M: Machine> AppliedState<M> {
         let cluster_id = self.shared.cluster_id.borrow().clone().unwrap_or_default();
         let written = self.on_files(move |folder| folder.write(&meta, &cluster_id, &data)).await;
         if let Err(error) = &written {
-            self.shared.fatality.raise(FatalError::Storage(format!("writing a snapshot: {error}")));
+            self.shared.fatal_flag.raise(FatalError::Storage(format!("writing a snapshot: {error}")));
         }
         written
     }
@@ -194,7 +195,7 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for AppliedState<M> {
         Ok(())
     }
 
-    /// Takes its view of the state here, so that it fits the meta data whatever is applied meanwhile.
+    /// The state is copied here, so that it matches the metadata whatever is applied until it is written.
     async fn get_snapshot_builder(&mut self) -> Builder<M> {
         let inner = self.read();
         let meta =
@@ -207,7 +208,7 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for AppliedState<M> {
         {
             let mut inner = self.write();
             if let Err(error) = inner.machine.restore(&data) {
-                self.shared.fatality.raise(FatalError::Incompatible(error.to_string()));
+                self.shared.fatal_flag.raise(FatalError::Incompatible(error.to_string()));
                 return Err(io::Error::other(error));
             }
             inner.last_applied = meta.last_log_id;
@@ -226,7 +227,7 @@ impl<M: Machine> RaftStateMachine<TypeConfig> for AppliedState<M> {
     }
 }
 
-/// A view of the state, ready to be written.
+/// A copy of the state, ready to be written.
 #[derive(Debug)]
 pub struct Builder<M> {
     state: AppliedState<M>,

@@ -3,13 +3,13 @@ use std::fmt;
 
 use openraft::{alias, impls::leader_id_std, vote::leader_id_std::CommittedLeaderId};
 
-/// A command as bytes; what it means only the machine knows.
+/// A command as bytes, which only the machine understands.
 #[derive(Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Command(pub Vec<u8>);
 
 impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Never the content: commands carry passwords.
+        // Never the content: commands have passwords in them.
         write!(f, "{} bytes", self.0.len())
     }
 }
@@ -20,7 +20,7 @@ impl fmt::Debug for Command {
     }
 }
 
-/// What every member knows of every other.
+/// Name and addresses of a member, as the membership has them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct PeerNode {
     /// The operator's name.
@@ -29,6 +29,13 @@ pub struct PeerNode {
     pub peer_addr: String,
     /// `host:port` for clients.
     pub client_addr: String,
+}
+
+impl PeerNode {
+    /// A member and its addresses.
+    pub fn new(name: &str, peer_addr: &str, client_addr: &str) -> Self {
+        Self { name: name.to_owned(), peer_addr: peer_addr.to_owned(), client_addr: client_addr.to_owned() }
+    }
 }
 
 impl fmt::Display for PeerNode {

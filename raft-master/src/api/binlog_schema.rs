@@ -8,22 +8,24 @@ use futures::future::join_all;
 use tokio::time::timeout;
 
 use super::{
-    desk::Desk,
     forward::MAX_MESSAGE_BYTES,
     rows::{bad, row},
     tables,
 };
-use crate::problem::Problem;
+use crate::{context::LeaderContext, problem::Problem};
 
 /// One row per source.
-pub async fn handle(desk: Desk, request: OperateSchemaRequest) -> Result<OperateSchemaResponse, Problem> {
+pub async fn handle(
+    ctx: LeaderContext,
+    request: OperateSchemaRequest,
+) -> Result<OperateSchemaResponse, Problem> {
     let refused = |msg: String| OperateSchemaResponse { result: false, msg, sources: Vec::new() };
     let op = match SchemaOp::try_from(request.op) {
         Ok(SchemaOp::GetSchema) => DefinitionOp::DefinitionShow,
         Ok(SchemaOp::SetSchema) => DefinitionOp::DefinitionSet,
         Ok(SchemaOp::RemoveSchema) => DefinitionOp::DefinitionRemove,
         Ok(SchemaOp::ListSchema | SchemaOp::ListTable | SchemaOp::ListMigrateTargets) => {
-            let rows = request.sources.iter().map(|source| tables::list(&desk, &request, source));
+            let rows = request.sources.iter().map(|source| tables::list(&ctx, &request, source));
             let sources = join_all(rows).await;
             return Ok(OperateSchemaResponse { result: true, msg: String::new(), sources });
         }
@@ -35,31 +37,31 @@ pub async fn handle(desk: Desk, request: OperateSchemaRequest) -> Result<Operate
     if request.sources.is_empty() {
         return Ok(refused("must specify at least one source".into()));
     }
-    let rows = request.sources.iter().map(|source| one(&desk, &request, op, source));
+    let rows = request.sources.iter().map(|source| one(&ctx, &request, op, source));
     Ok(OperateSchemaResponse { result: true, msg: String::new(), sources: join_all(rows).await })
 }
 
 async fn one(
-    desk: &Desk,
+    ctx: &LeaderContext,
     request: &OperateSchemaRequest,
     op: DefinitionOp,
     source: &str,
 ) -> CommonWorkerResponse {
-    let revision = desk.state(|state| {
-        state.tasks.get(&request.task).and_then(|t| t.subtasks.get(source)).map(|s| s.revision)
-    });
+    let revision = ctx.state(|state| state.subtask(&request.task, source).map(|s| s.revision));
     let Some(task_revision) = revision else {
         let message = format!("task {} has no source {source}", request.task);
         return bad(Error::new(Code::TaskNotFound, message).to_string(), source, "");
     };
-    let binding = desk.binding(source);
-    let owner =
-        binding.as_ref().and_then(|b| desk.owner(b)).and_then(|seen| Some((seen.channel?, seen.sent)));
+    let binding = ctx.binding(source);
+    let owner = binding
+        .as_ref()
+        .and_then(|b| ctx.owner(b))
+        .and_then(|observation| Some((observation.channel?, observation.sent)));
     let (Some(binding), Some((channel, sent))) = (binding, owner) else {
         return bad(format!("source {source} relevant worker-client not found"), source, "");
     };
-    // That of the last assignment: a greater one would make the session's own pings stale.
-    let authority = desk.tenure.authority(sent);
+    // The revision of the last assignment. A greater one would make the worker refuse the session's pings.
+    let authority = ctx.leader.authority(sent);
     let order = DefinitionRequest {
         authority: Some(authority),
         source_id: source.to_owned(),
@@ -76,7 +78,7 @@ async fn one(
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let worker = &binding.worker;
-    let deadline = desk.node.settings.timing.rpc;
+    let deadline = ctx.node.settings.timing.rpc;
     let unheard = |cause: String| {
         let message = format!("dm-worker {worker} did not answer for task {}", request.task);
         bad(Error::new(Code::WorkerTimeout, message).with_cause(cause).to_string(), source, worker)
@@ -87,7 +89,7 @@ async fn one(
             if answer.error.is_none() && op != DefinitionOp::DefinitionShow {
                 let word = if op == DefinitionOp::DefinitionSet { "update" } else { "delete" };
                 let (task, schema, table) = (&request.task, &request.database, &request.table);
-                desk.note(&format!("binlog-schema {word} {task} {schema} {table} on {source}")).await;
+                ctx.note(&format!("binlog-schema {word} {task} {schema} {table} on {source}")).await;
             }
             match answer.error {
                 Some(error) => bad(Error::from(error).to_string(), source, worker),

@@ -1,26 +1,27 @@
-//! Pre-checks, which workers run: masters never open a database connection.
+//! Pre-checks. Workers run them, because masters never open a database connection.
 use dm_proto::{
+    config::Flavor,
     error::{Code, Error},
     worker::{CheckItem, CheckRequest, worker_session_client::WorkerSessionClient},
 };
 use tokio::time::timeout;
 use tonic::{Code as GrpcCode, transport::Channel};
 
-use super::{desk::Desk, forward::MAX_MESSAGE_BYTES};
-use crate::problem::Problem;
+use super::forward::MAX_MESSAGE_BYTES;
+use crate::{context::LeaderContext, problem::Problem};
 
-/// A check that could not be run. Nothing is known about the database then.
+/// A check could not be run, so nothing is known about the database.
 #[derive(Debug)]
 pub struct NotRun(pub Error);
 
 /// Runs one check on a worker, within the deadline of calls to workers.
-pub async fn run(desk: &Desk, worker: &str, request: CheckRequest) -> Result<Vec<CheckItem>, NotRun> {
+pub async fn run(ctx: &LeaderContext, worker: &str, request: CheckRequest) -> Result<Vec<CheckItem>, NotRun> {
     let source = request.source_id.clone();
-    let Some(channel) = desk.tenure.roster.get(worker).and_then(|seen| seen.channel) else {
+    let Some(channel) = ctx.leader.workers.get(worker).and_then(|observation| observation.channel) else {
         let message = format!("dm-worker {worker} has no session, so source {source} can't be checked");
         return Err(NotRun(Error::new(Code::WorkerTimeout, message)));
     };
-    let deadline = desk.node.settings.timing.rpc;
+    let deadline = ctx.node.settings.timing.rpc;
     match timeout(deadline, client(channel).check(request)).await {
         Ok(Ok(response)) => Ok(response.into_inner().items),
         Ok(Err(status)) if status.code() == GrpcCode::InvalidArgument => {
@@ -37,19 +38,36 @@ pub async fn run(desk: &Desk, worker: &str, request: CheckRequest) -> Result<Vec
     }
 }
 
-/// Whether a worker reaches a source and may use it. Gives the warnings.
+/// What the check of a source has found.
+#[derive(Default)]
+pub struct CheckedSource {
+    /// Warnings for a person.
+    pub warnings: Vec<String>,
+    /// What the server is; `None` from a worker that does not tell.
+    pub flavor: Option<Flavor>,
+}
+
+/// Name of the item whose message is the flavor.
+const FLAVOR: &str = "flavor";
+
+/// Checks that a worker reaches a source and that the account is sufficient.
 pub async fn source(
-    desk: &Desk,
+    ctx: &LeaderContext,
     worker: &str,
     source_id: &str,
     config: &str,
-) -> Result<Vec<String>, Problem> {
-    no_failure(desk, worker, source_id, config, |_| true).await
+) -> Result<CheckedSource, Problem> {
+    let items = no_failure(ctx, worker, source_id, config, |_| true).await?;
+    let told = |flavor: &Flavor| items.iter().any(|i| i.name == FLAVOR && i.message == flavor.as_str());
+    let flavor = [Flavor::MySql, Flavor::MariaDb].into_iter().find(told);
+    let warnings = items.into_iter().filter(|item| item.state == "warning");
+    let warnings = warnings.map(|item| format!("{}. {}", item.message, item.instruction)).collect();
+    Ok(CheckedSource { warnings, flavor })
 }
 
-/// Items about the way to a source, and about the account, which may be another one for each host that a worker runs on. The others are
-/// about what the server is set to, which every worker finds the same.
-const WAY: [&str; 6] = [
+/// Items that can differ from worker to worker: the connection, and the account, which may depend on the worker's host. The others are about
+/// settings of the server.
+const PER_WORKER: [&str; 6] = [
     "source_config",
     "source_connection",
     "version",
@@ -58,31 +76,35 @@ const WAY: [&str; 6] = [
     "select_privilege",
 ];
 
-/// Whether a worker reaches a source that others have served.
-pub async fn reaches(desk: &Desk, worker: &str, source_id: &str, config: &str) -> Result<(), Problem> {
-    no_failure(desk, worker, source_id, config, |item| WAY.contains(&item.name.as_str())).await.map(drop)
+/// Checks that a worker reaches a source that another worker serves.
+pub async fn reaches(
+    ctx: &LeaderContext,
+    worker: &str,
+    source_id: &str,
+    config: &str,
+) -> Result<(), Problem> {
+    no_failure(ctx, worker, source_id, config, |item| PER_WORKER.contains(&item.name.as_str()))
+        .await
+        .map(drop)
 }
 
 async fn no_failure(
-    desk: &Desk,
+    ctx: &LeaderContext,
     worker: &str,
     source_id: &str,
     config: &str,
     counts: impl Fn(&CheckItem) -> bool,
-) -> Result<Vec<String>, Problem> {
+) -> Result<Vec<CheckItem>, Problem> {
     let request = CheckRequest {
         source_id: source_id.to_owned(),
         source_config: config.to_owned(),
         ..CheckRequest::default()
     };
-    let mut items = run(desk, worker, request).await.map_err(|NotRun(error)| error)?;
+    let mut items = run(ctx, worker, request).await.map_err(|NotRun(error)| error)?;
     items.retain(counts);
     match first_failure(&items) {
         Some(error) => Err(error.annotate(format!("source {source_id}")).into()),
-        None => {
-            let warnings = items.into_iter().filter(|item| item.state == "warning");
-            Ok(warnings.map(|item| format!("{}. {}", item.message, item.instruction)).collect())
-        }
+        None => Ok(items),
     }
 }
 
@@ -102,7 +124,7 @@ pub fn first_failure(items: &[CheckItem]) -> Option<Error> {
     })
 }
 
-/// Whether an item forbids going on. A state that this version does not know counts as one.
+/// Whether an item is a failure; a state that this version does not know counts as one.
 pub fn is_failure(item: &CheckItem) -> bool {
     !matches!(item.state.as_str(), "success" | "warning")
 }

@@ -1,60 +1,55 @@
-//! `config export` and `encrypt`: files for a person to keep, in which no password can be read.
+//! `config export` and `encrypt`: files for a person to keep, with encrypted passwords.
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::{
     config::with_relay,
     error::Error,
+    metadata::WITH_PASSWORDS,
     pb::{EncryptRequest, EncryptResponse, ListSourceConfigsResponse, ListTaskConfigsResponse},
     worker::Stage,
 };
 
-use super::{desk::Desk, get_cfg::task};
+use super::tasks::stored_config;
+use crate::{context::LeaderContext, problem::Problem};
 
-/// By name of the task. What is wrong is in `msg`.
-pub fn tasks(desk: &Desk) -> ListTaskConfigsResponse {
-    let names: Vec<String> = desk.state(|state| state.tasks.keys().cloned().collect());
-    let found = names.into_iter().filter_map(|name| task(desk, &name).map(|config| (name, config)));
-    match exported(desk, found) {
-        Ok(task_configs) => ListTaskConfigsResponse { result: true, msg: String::new(), task_configs },
-        Err(error) => ListTaskConfigsResponse { msg: error.to_string(), ..Default::default() },
-    }
+/// All task files, by name of the task.
+pub async fn tasks(ctx: LeaderContext, (): ()) -> Result<ListTaskConfigsResponse, Problem> {
+    let names: Vec<String> = ctx.state(|state| state.tasks.keys().cloned().collect());
+    let found = names.into_iter().filter_map(|name| stored_config(&ctx, &name).map(|config| (name, config)));
+    let task_configs = exported(&ctx, found)?;
+    Ok(ListTaskConfigsResponse { result: true, msg: String::new(), task_configs })
 }
 
-/// By id of the source. What is wrong is in `msg`.
-pub fn sources(desk: &Desk) -> ListSourceConfigsResponse {
+/// All source files, by id of the source.
+pub async fn sources(ctx: LeaderContext, (): ()) -> Result<ListSourceConfigsResponse, Problem> {
     let found: Vec<_> =
-        desk.state(|state| state.sources.iter().map(|(id, s)| (id.clone(), s.config.clone())).collect());
-    match exported(desk, found.into_iter()) {
-        Ok(mut source_configs) => {
-            for (id, config) in &mut source_configs {
-                *config = said_of_relay(desk, id, config);
-            }
-            ListSourceConfigsResponse { result: true, msg: String::new(), source_configs }
-        }
-        Err(error) => ListSourceConfigsResponse { msg: error.to_string(), ..Default::default() },
+        ctx.state(|state| state.sources.iter().map(|(id, s)| (id.clone(), s.config.clone())).collect());
+    let mut source_configs = exported(&ctx, found.into_iter())?;
+    for (id, config) in &mut source_configs {
+        *config = with_relay_state(&ctx, id, config);
     }
+    Ok(ListSourceConfigsResponse { result: true, msg: String::new(), source_configs })
 }
 
-/// The file with what `start-relay` or `stop-relay` has said since, as DM's is changed by them.
-pub fn said_of_relay(desk: &Desk, source: &str, config: &str) -> String {
-    match desk.state(|state| state.sources.get(source).and_then(|s| s.relay)) {
-        Some(wish) => with_relay(config, wish.desired() != Stage::Stopped),
+/// The file with `enable-relay` as `start-relay` or `stop-relay` has set it. DM changes its file in the same way.
+pub fn with_relay_state(ctx: &LeaderContext, source: &str, config: &str) -> String {
+    match ctx.state(|state| state.sources.get(source).and_then(|s| s.relay)) {
+        Some(relay) => with_relay(config, relay.desired() != Stage::Stopped),
         None => config.to_owned(),
     }
 }
 
 fn exported(
-    desk: &Desk,
+    ctx: &LeaderContext,
     configs: impl Iterator<Item = (String, Arc<str>)>,
 ) -> Result<BTreeMap<String, String>, Error> {
-    let vault = &desk.node.settings.vault;
-    configs.map(|(name, config)| Ok((name, vault.exported(&config)?))).collect()
+    let vault = &ctx.node.settings.vault;
+    let with_passwords = ctx.call.flag(WITH_PASSWORDS);
+    configs.map(|(name, config)| Ok((name, vault.exported(&config, with_passwords)?))).collect()
 }
 
-/// What files may hold in place of a password.
-pub fn encrypt(desk: &Desk, request: &EncryptRequest) -> EncryptResponse {
-    match desk.node.settings.vault.encrypt(&request.plaintext) {
-        Ok(ciphertext) => EncryptResponse { result: true, msg: String::new(), ciphertext },
-        Err(error) => EncryptResponse { msg: error.to_string(), ..Default::default() },
-    }
+/// A password in the form in which configuration files may have it.
+pub async fn encrypt(ctx: LeaderContext, request: EncryptRequest) -> Result<EncryptResponse, Problem> {
+    let ciphertext = ctx.node.settings.vault.encrypt(&request.plaintext)?;
+    Ok(EncryptResponse { result: true, msg: String::new(), ciphertext })
 }

@@ -1,83 +1,95 @@
 //! `config task | task-template | source | master | worker`: what is in force, without its secrets.
 use std::sync::Arc;
 
+use dm_net::Caller;
 use dm_proto::{
-    config::shown,
+    config::{Role, SourceConfig, TaskConfig, effective, shown},
     error::{Code, Error},
     pb::{
-        CfgType, GetCfgRequest, GetCfgResponse, GetMasterCfgRequest, GetSubTaskCfgResponse,
-        GetWorkerCfgRequest, master_client::MasterClient, worker_client::WorkerClient,
+        CfgType, GetCfgRequest, GetCfgResponse, GetMasterCfgRequest, GetMasterCfgResponse,
+        GetSubTaskCfgRequest, GetSubTaskCfgResponse, GetWorkerCfgRequest, master_client::MasterClient,
+        worker_client::WorkerClient,
     },
 };
 use tokio::time::timeout;
 
-use super::{TASK_TEMPLATE, desk::Desk, export::said_of_relay};
-use crate::leader::dial;
+use super::{TASK_TEMPLATE, export::with_relay_state, subtask_toml::subtask_toml, tasks::stored_config};
+use crate::{context::LeaderContext, leader::dial, node::Node, problem::Problem};
 
-/// Answers; what is wrong with the request is in `msg`.
-pub async fn handle(desk: Desk, request: GetCfgRequest) -> GetCfgResponse {
-    match find(&desk, request).await {
-        Ok(cfg) => GetCfgResponse { result: true, msg: String::new(), cfg },
-        Err(error) => GetCfgResponse { result: false, msg: error.to_string(), cfg: String::new() },
-    }
+/// A file, without its secrets.
+pub async fn handle(ctx: LeaderContext, request: GetCfgRequest) -> Result<GetCfgResponse, Problem> {
+    let cfg = find(&ctx, request).await?;
+    Ok(GetCfgResponse { result: true, msg: String::new(), cfg })
 }
 
-async fn find(desk: &Desk, request: GetCfgRequest) -> Result<String, Error> {
+async fn find(ctx: &LeaderContext, request: GetCfgRequest) -> Result<String, Error> {
     let kind = request.r#type();
     let name = request.name;
     let (found, missing) = match kind {
-        CfgType::TaskType => (task(desk, &name), Error::new(Code::TaskNotFound, "task not found")),
+        CfgType::TaskType => (stored_config(ctx, &name), Error::new(Code::TaskNotFound, "task not found")),
         CfgType::TaskTemplateType => (
-            desk.state(|state| state.documents.get(TASK_TEMPLATE, &name).map(|text| text.as_str().into())),
+            ctx.state(|state| state.documents.get(TASK_TEMPLATE, &name).map(|text| text.as_str().into())),
             Error::new(Code::DocumentNotFound, "task template not found"),
         ),
         CfgType::SourceType => (
-            desk.state(|state| state.sources.get(&name).map(|s| s.config.clone())),
+            ctx.state(|state| state.sources.get(&name).map(|s| s.config.clone())),
             Error::new(Code::SourceNotFound, "source not found"),
         ),
-        CfgType::MasterType => return master(desk, &name).await,
-        CfgType::WorkerType => return worker(desk, &name).await,
+        CfgType::MasterType => return master(ctx, &name).await,
+        CfgType::WorkerType => return worker(ctx, &name).await,
         CfgType::InvalidType => {
             return Err(Error::new(Code::InvalidOperation, "invalid config op 'InvalidType'"));
         }
     };
-    let text = desk.open_config(&found.ok_or(missing)?)?;
-    shown(&if kind == CfgType::SourceType { said_of_relay(desk, &name, &text) } else { text })
-}
-
-/// As the state holds it. A source that joined with a later start has that start's file.
-pub(super) fn task(desk: &Desk, name: &str) -> Option<Arc<str>> {
-    desk.state(|state| {
-        let subtasks = state.tasks.get(name)?.subtasks.values();
-        subtasks.max_by_key(|s| s.revision).map(|s| s.config.clone())
-    })
-}
-
-/// The files of a task's subtasks, in the order of their sources.
-pub fn subtasks(desk: &Desk, task: &str) -> GetSubTaskCfgResponse {
-    let found: Vec<Arc<str>> = desk.state(|state| {
-        let subtasks = state.tasks.get(task).into_iter().flat_map(|task| task.subtasks.values());
-        subtasks.map(|subtask| subtask.config.clone()).collect()
-    });
-    let cfgs: Result<Vec<_>, Error> = match found.is_empty() {
-        true => Err(Error::new(Code::TaskNotFound, "task not found")),
-        false => found.iter().map(|config| shown(&desk.open_config(config)?)).collect(),
-    };
-    match cfgs {
-        Ok(cfgs) => GetSubTaskCfgResponse { result: true, msg: String::new(), cfgs },
-        Err(error) => GetSubTaskCfgResponse { msg: error.to_string(), ..Default::default() },
+    let text = ctx.open_config(&found.ok_or(missing)?)?;
+    match kind {
+        CfgType::SourceType => effective(&with_relay_state(ctx, &name, &text)),
+        CfgType::TaskType => effective(&text),
+        _ => shown(&text),
     }
 }
 
-async fn master(desk: &Desk, name: &str) -> Result<String, Error> {
-    let settings = &desk.node.settings;
+/// The subtasks of a task as DM's TOML, in the order of their sources; with their passwords for callers who may have them.
+pub async fn subtasks(
+    ctx: LeaderContext,
+    request: GetSubTaskCfgRequest,
+) -> Result<GetSubTaskCfgResponse, Problem> {
+    let found: Vec<(String, Arc<str>, Arc<str>)> = ctx.state(|state| {
+        let subtasks = state.tasks.get(&request.name).into_iter().flat_map(|task| &task.subtasks);
+        let files = subtasks.filter_map(|(id, subtask)| {
+            Some((id.clone(), subtask.config.clone(), state.sources.get(id)?.config.clone()))
+        });
+        files.collect()
+    });
+    if found.is_empty() {
+        return Err(Error::new(Code::TaskNotFound, "task not found").into());
+    }
+    let secrets = ctx.call.caller.must_be(Role::Admin, "seeing passwords").is_ok();
+    let file = |(id, task, source): &(String, Arc<str>, Arc<str>)| {
+        let source = SourceConfig::parse(&ctx.open_config(source)?)?;
+        let subtask = TaskConfig::parse(&ctx.open_config(task)?)?.subtask(id);
+        let missing =
+            || Code::TaskSourceUnknown.error(format!("the file of task {} lacks source {id}", request.name));
+        subtask_toml(&subtask.ok_or_else(missing)?.with_source(&source), &source, secrets)
+    };
+    let cfgs: Result<_, Error> = found.iter().map(file).collect();
+    Ok(GetSubTaskCfgResponse { result: true, msg: String::new(), cfgs: cfgs? })
+}
+
+/// The configuration of this master. It is not asked of the leader.
+pub async fn this_master(node: &Arc<Node>, _: &Caller, _: GetMasterCfgRequest) -> GetMasterCfgResponse {
+    GetMasterCfgResponse { cfg: node.settings.file.clone() }
+}
+
+async fn master(ctx: &LeaderContext, name: &str) -> Result<String, Error> {
+    let settings = &ctx.node.settings;
     if name == settings.name {
         return Ok(settings.file.clone());
     }
-    let member = desk.node.consensus.members().into_iter().find(|m| m.name == name);
+    let member = ctx.node.consensus.members().into_iter().find(|m| m.name == name);
     let member = member.ok_or_else(|| Error::new(Code::InvalidOperation, "master not found"))?;
     let silent = |cause: String| {
-        Error::new(Code::MasterOffline, format!("dm-master {name} does not say how it is configured"))
+        Error::new(Code::MasterOffline, format!("dm-master {name} does not answer with its configuration"))
             .with_cause(cause)
     };
     let asking = async {
@@ -93,18 +105,18 @@ async fn master(desk: &Desk, name: &str) -> Result<String, Error> {
     }
 }
 
-async fn worker(desk: &Desk, name: &str) -> Result<String, Error> {
-    if !desk.state(|state| state.workers.contains_key(name)) {
+async fn worker(ctx: &LeaderContext, name: &str) -> Result<String, Error> {
+    if !ctx.state(|state| state.workers.contains_key(name)) {
         return Err(Error::new(Code::WorkerUnknown, "worker not found"));
     }
     let silent = |cause: &str| {
-        Error::new(Code::WorkerOffline, format!("dm-worker {name} does not say how it is configured"))
+        Error::new(Code::WorkerOffline, format!("dm-worker {name} does not answer with its configuration"))
             .with_cause(cause)
             .with_workaround("Please see with `list-member --worker` whether it is online.")
     };
-    let channel = desk.tenure.roster.get(name).and_then(|seen| seen.channel);
+    let channel = ctx.leader.workers.get(name).and_then(|observation| observation.channel);
     let mut client = WorkerClient::new(channel.ok_or_else(|| silent("it has no session"))?);
-    match timeout(desk.node.settings.timing.dial * 2, client.get_worker_cfg(GetWorkerCfgRequest {})).await {
+    match timeout(ctx.node.settings.timing.dial * 2, client.get_worker_cfg(GetWorkerCfgRequest {})).await {
         Ok(answer) => Ok(answer.map_err(|status| silent(status.message()))?.into_inner().cfg),
         Err(_) => Err(silent("no answer in time")),
     }

@@ -1,6 +1,6 @@
 //! `binlog skip, replace, inject, revert, list` (formerly `handle-error`).
 use dm_proto::{
-    error::{Code, Error},
+    error::{Code, Error, shell_word},
     pb::{CommonWorkerResponse, ErrorOp, HandleErrorRequest, HandleErrorResponse},
     raft::{RemoveOperator, SetOperator, command::Body},
     worker::{ErrorOperator, OperatorKind, StopPoint},
@@ -11,41 +11,29 @@ use tokio::time::Instant;
 use tracing::info;
 
 use super::{
-    desk::{Desk, subtask_report},
-    forward::Call,
     rows::{bad, row},
     wait::{Expected, wait_for},
 };
-use crate::problem::Problem;
+use crate::{context::LeaderContext, problem::Problem};
 
-/// Commits what is wanted for each source; the workers consume it when they meet the event.
-pub async fn handle(
-    desk: Desk,
-    call: Call,
-    request: HandleErrorRequest,
-) -> Result<HandleErrorResponse, Problem> {
-    match operate(&desk, &call, &request).await {
-        Ok(sources) => Ok(HandleErrorResponse { result: true, msg: String::new(), sources }),
-        Err(Problem::Refused(error)) => {
-            Ok(HandleErrorResponse { result: false, msg: error.to_string(), sources: Vec::new() })
-        }
-        Err(problem) => Err(problem),
-    }
+/// Commits an error operator for each source. The worker applies it when it comes to the event.
+pub async fn handle(ctx: LeaderContext, request: HandleErrorRequest) -> Result<HandleErrorResponse, Problem> {
+    let sources = operate(&ctx, &request).await?;
+    Ok(HandleErrorResponse { result: true, msg: String::new(), sources })
 }
 
 async fn operate(
-    desk: &Desk,
-    call: &Call,
+    ctx: &LeaderContext,
     request: &HandleErrorRequest,
 ) -> Result<Vec<CommonWorkerResponse>, Problem> {
     let op = ErrorOp::try_from(request.op).unwrap_or(ErrorOp::InvalidErrorOp);
-    let place = match request.binlog_pos.is_empty() {
+    let position = match request.binlog_pos.is_empty() {
         true => None,
-        false => Some(parse_place(&request.binlog_pos)?),
+        false => Some(parse_position(&request.binlog_pos)?),
     };
-    let sources = sources(desk, request)?;
+    let sources = sources(ctx, request)?;
     if op == ErrorOp::List {
-        return Ok(sources.iter().map(|id| list(desk, &request.task, id, place.as_ref())).collect());
+        return Ok(sources.iter().map(|id| list(ctx, &request.task, id, position.as_ref())).collect());
     }
     let kind = match op {
         ErrorOp::Skip => Some(OperatorKind::OperatorSkip),
@@ -57,23 +45,22 @@ async fn operate(
             return Err(Error::new(Code::InvalidOperation, message).into());
         }
     };
-    let all = sources.iter().map(|source| one(desk, call, request, kind, source, place.as_ref()));
+    let all = sources.iter().map(|source| one(ctx, request, kind, source, position.as_ref()));
     join_all(all).await.into_iter().collect()
 }
 
-/// One source: where, commit, and until its worker has it.
+/// Commits the operator of one source and waits until its worker has got it.
 async fn one(
-    desk: &Desk,
-    call: &Call,
+    ctx: &LeaderContext,
     request: &HandleErrorRequest,
     kind: Option<OperatorKind>,
     source: &str,
-    place: Option<&(String, u64)>,
+    position: Option<&(String, u64)>,
 ) -> Result<CommonWorkerResponse, Problem> {
     let task = &request.task;
-    let worker = desk.binding(source).map(|b| b.worker).unwrap_or_default();
-    let stopped = stop_point(desk, task, source).await;
-    let Some((file, pos)) = place.cloned().or_else(|| stopped.clone().map(|s| (s.file, s.pos))) else {
+    let worker = ctx.binding(source).map(|b| b.worker).unwrap_or_default();
+    let stopped = stop_point(ctx, task, source).await;
+    let Some((file, pos)) = position.cloned().or_else(|| stopped.clone().map(|s| (s.file, s.pos))) else {
         return Ok(bad(format!("source '{source}' has no error"), source, &worker));
     };
     let Some(kind) = kind else {
@@ -84,20 +71,22 @@ async fn one(
             file: file.clone(),
             pos,
         };
-        let there = desk.state(|state| {
-            let subtask = state.tasks.get(task).and_then(|t| t.subtasks.get(source));
+        let there = ctx.state(|state| {
+            let subtask = state.subtask(task, source);
             subtask.is_some_and(|s| s.operators.at(&file, pos).is_some())
         });
-        if !there && !call.is_repeated() {
-            let message =
-                format!("no operator is pending at {file}:{pos}; `dmctl binlog list {task}` shows them");
+        if !there && !ctx.call.is_repeated() {
+            let message = format!(
+                "no operator is pending at {file}:{pos}; `dmctl binlog list {}` shows them",
+                shell_word(task)
+            );
             return Ok(bad(Error::new(Code::InvalidOperation, message).to_string(), source, &worker));
         }
-        desk.propose(Body::RemoveOperator(remove)).await?;
+        ctx.propose(Body::RemoveOperator(remove)).await?;
         info!(%task, %source, %file, pos, "error operator is reverted");
         return Ok(row(true, String::new(), source, &worker));
     };
-    // The name of the transaction finds it also after the source was switched to another server.
+    // With the GTID the event is found also after the source was switched to another server.
     let gtid = stopped.filter(|s| s.file == file && s.pos == pos).map(|s| s.gtid).unwrap_or_default();
     let operator = ErrorOperator {
         id: 0,
@@ -108,43 +97,46 @@ async fn one(
         sqls: request.sqls.clone(),
     };
     let set = SetOperator { task: task.clone(), source_id: source.to_owned(), operator: Some(operator) };
-    match desk.propose(Body::SetOperator(set)).await {
+    match ctx.propose(Body::SetOperator(set)).await {
         Ok(_) => {}
         Err(Problem::Refused(error)) => return Ok(bad(error.to_string(), source, &worker)),
         Err(problem) => return Err(problem),
     }
     info!(%task, %source, kind = kind.as_str_name(), %file, pos, %gtid, "error operator is set");
-    let Some(taken) = desk.state(|state| {
-        let subtask = state.tasks.get(task).and_then(|t| t.subtasks.get(source))?;
-        Some(Expected::TakenUp { revision: subtask.revision, resume_serial: subtask.resume_serial })
+    let Some(received) = ctx.state(|state| {
+        let subtask = state.subtask(task, source)?;
+        Some(Expected::Received { revision: subtask.revision, resume_serial: subtask.resume_serial })
     }) else {
         return Ok(bad(format!("task {task} was stopped meanwhile"), source, &worker));
     };
-    let rows = wait_for(desk, task, vec![(source.to_owned(), taken)], desk.node.settings.timing.rpc).await?;
+    let rows = wait_for(ctx, task, vec![(source.to_owned(), received)], ctx.node.settings.timing.rpc).await?;
     Ok(match rows.into_iter().next() {
         Some(answer) if !answer.result => {
-            // It is stored all the same, and whoever gets the source next consumes it.
-            row(true, format!("stored; no worker has taken it up yet: {}", answer.msg), source, &worker)
+            // The worker that owns the source next gets it.
+            row(
+                true,
+                format!("the operator is stored; no worker has got it yet: {}", answer.msg),
+                source,
+                &worker,
+            )
         }
         Some(answer) => answer,
         None => row(true, String::new(), source, &worker),
     })
 }
 
-/// Where the subtask stands still: only a report that answers the newest resume counts, an older one speaks of an
-/// event that may be gone.
-async fn stop_point(desk: &Desk, task: &str, source: &str) -> Option<StopPoint> {
-    let until = Instant::now() + desk.node.settings.timing.pace.lease;
-    let mut observed = desk.tenure.roster.changes();
+/// The event at which the subtask has stopped. Only a report after the newest resume counts: an older one may name an event that is
+/// applied by now.
+async fn stop_point(ctx: &LeaderContext, task: &str, source: &str) -> Option<StopPoint> {
+    let until = Instant::now() + ctx.node.settings.timing.liveness.lease;
+    let mut observed = ctx.leader.workers.changes();
     loop {
         observed.mark_unchanged();
-        let serial = desk.state(|state| {
-            state.tasks.get(task).and_then(|t| t.subtasks.get(source)).map(|s| s.resume_serial)
-        })?;
-        let binding = desk.binding(source);
-        let seen = binding.as_ref().and_then(|b| desk.owner(b));
-        let report = match (&binding, &seen) {
-            (Some(binding), Some(seen)) => subtask_report(seen, source, binding.epoch, task),
+        let serial = ctx.state(|state| state.subtask(task, source).map(|s| s.resume_serial))?;
+        let binding = ctx.binding(source);
+        let observation = binding.as_ref().and_then(|b| ctx.owner(b));
+        let report = match (&binding, &observation) {
+            (Some(binding), Some(observation)) => observation.subtask(source, binding.epoch, task),
             _ => None,
         };
         if let Some(report) = report.filter(|r| r.resume_serial >= serial)
@@ -158,15 +150,26 @@ async fn stop_point(desk: &Desk, task: &str, source: &str) -> Option<StopPoint> 
     }
 }
 
-fn list(desk: &Desk, task: &str, source: &str, place: Option<&(String, u64)>) -> CommonWorkerResponse {
-    let worker = desk.binding(source).map(|b| b.worker).unwrap_or_default();
-    let pending: Vec<serde_json::Value> = desk.state(|state| {
-        let subtask = state.tasks.get(task).and_then(|t| t.subtasks.get(source));
+fn list(
+    ctx: &LeaderContext,
+    task: &str,
+    source: &str,
+    position: Option<&(String, u64)>,
+) -> CommonWorkerResponse {
+    let worker = ctx.binding(source).map(|b| b.worker).unwrap_or_default();
+    let pending: Vec<serde_json::Value> = ctx.state(|state| {
+        let subtask = state.subtask(task, source);
         let operators = subtask.into_iter().flat_map(|s| s.operators.iter());
-        let wanted = operators.filter(|o| place.is_none_or(|(file, pos)| o.file == *file && o.pos == *pos));
+        let wanted =
+            operators.filter(|o| position.is_none_or(|from| !is_before((o.file.as_str(), o.pos), from)));
         wanted.map(|o| listed(task, o)).collect()
     });
     row(true, serde_json::Value::Array(pending).to_string(), source, &worker)
+}
+
+/// Names of binlog files end with their number, which grows longer.
+fn is_before((file, pos): (&str, u64), other: &(String, u64)) -> bool {
+    (file.len(), file, pos) < (other.0.len(), other.0.as_str(), other.1)
 }
 
 /// DM's form: numbers of its own enum, empty fields left out.
@@ -189,20 +192,20 @@ fn listed(task: &str, operator: &ErrorOperator) -> serde_json::Value {
 }
 
 /// `FILE:POS`, also in DM's other form `(FILE, POS)`.
-fn parse_place(text: &str) -> Result<(String, u64), Error> {
+fn parse_position(text: &str) -> Result<(String, u64), Error> {
     let bare = text.trim().trim_matches(['"', '\'']).trim_start_matches('(').trim_end_matches(')');
     let parts = bare.rsplit_once([':', ',']);
-    let place = parts.and_then(|(file, pos)| Some((file.trim().to_owned(), pos.trim().parse().ok()?)));
-    place.filter(|(file, pos): &(String, u64)| !file.is_empty() && *pos > 0).ok_or_else(|| {
+    let position = parts.and_then(|(file, pos)| Some((file.trim().to_owned(), pos.trim().parse().ok()?)));
+    position.filter(|(file, pos): &(String, u64)| !file.is_empty() && *pos > 0).ok_or_else(|| {
         Error::new(Code::PositionTextInvalid, format!("`{text}` is no position in a binlog"))
             .with_workaround("The form is `mysql-bin.000001:4`.")
     })
 }
 
 /// The sources named, or all of the task.
-fn sources(desk: &Desk, request: &HandleErrorRequest) -> Result<Vec<String>, Problem> {
+fn sources(ctx: &LeaderContext, request: &HandleErrorRequest) -> Result<Vec<String>, Problem> {
     let task = &request.task;
-    let all: Vec<String> = desk.state(|state| {
+    let all: Vec<String> = ctx.state(|state| {
         state.tasks.get(task).map(|t| t.subtasks.keys().cloned().collect()).unwrap_or_default()
     });
     let unknown = request.sources.iter().any(|id| !all.contains(id));
@@ -219,13 +222,25 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_later_file_is_not_before_an_earlier_one() {
+        let at = |file: &str, pos| (file.to_owned(), pos);
+        assert!(
+            is_before(("b.000001", 4), &at("b.000001", 5)) && is_before(("b.999999", 9), &at("b.1000000", 4))
+        );
+        assert!(
+            !is_before(("b.000001", 4), &at("b.000001", 4))
+                && !is_before(("b.000002", 4), &at("b.000001", 5))
+        );
+    }
+
+    #[test]
     fn positions_in_both_forms() {
         let want = ("mysql-bin.000001".to_owned(), 2345);
         for text in ["mysql-bin.000001:2345", "\"mysql-bin.000001:2345\"", "(mysql-bin.000001, 2345)"] {
-            assert_eq!(parse_place(text).unwrap(), want, "{text}");
+            assert_eq!(parse_position(text).unwrap(), want, "{text}");
         }
         for text in ["mysql-bin.000001", "mysql-bin.000001:x", ":4", "b.1:0"] {
-            assert!(parse_place(text).is_err(), "{text}");
+            assert!(parse_position(text).is_err(), "{text}");
         }
     }
 

@@ -11,39 +11,38 @@ use dm_proto::pb::{
 };
 use dm_state::Condition;
 
-use super::desk::Desk;
-use crate::problem::Problem;
+use crate::{context::LeaderContext, problem::Problem};
 
-/// Longest wait for members and workers about which nothing is known yet.
+/// Longest wait of a new leader for members and workers about which it knows nothing yet.
 const SETTLE: Duration = Duration::from_millis(500);
 
 /// Sections in the order leader, master, worker; no filter means all.
-pub async fn handle(desk: Desk, request: ListMemberRequest) -> Result<ListMemberResponse, Problem> {
+pub async fn handle(ctx: LeaderContext, request: ListMemberRequest) -> Result<ListMemberResponse, Problem> {
     let all = !(request.leader || request.master || request.worker);
     let shown = |name: &str| request.names.is_empty() || request.names.iter().any(|n| n == name);
     let mut sections = Vec::new();
     if all || request.leader {
-        sections.push(members::Member::Leader(leader(&desk, shown)));
+        sections.push(members::Member::Leader(leader(&ctx, shown)));
     }
     if all || request.master {
-        // Only a new leader has not heard everybody who is there: one that is dead for long costs no wait.
-        let patience = SETTLE.saturating_sub(desk.tenure.began.elapsed());
-        let silences = desk.node.consensus.silences(patience).await;
-        let members = desk.node.consensus.members().into_iter().filter(|m| shown(&m.name));
-        let scheme = desk.node.settings.security.scheme();
+        // Only a new leader has to wait: later a silent member is dead.
+        let patience = SETTLE.saturating_sub(ctx.leader.began.elapsed());
+        let silences = ctx.node.consensus.silences(patience).await;
+        let members = ctx.node.consensus.members().into_iter().filter(|m| shown(&m.name));
+        let scheme = ctx.node.settings.security.scheme();
         let masters = members.map(|m| master(m, scheme, &silences)).collect();
         sections.push(members::Member::Master(ListMasterMember { masters, ..Default::default() }));
     }
     if all || request.worker {
-        settle(&desk).await;
-        sections.push(members::Member::Worker(workers(&desk, shown)?));
+        wait_for_workers(&ctx).await;
+        sections.push(members::Member::Worker(workers(&ctx, shown)?));
     }
     let members = sections.into_iter().map(|member| Members { member: Some(member) }).collect();
     Ok(ListMemberResponse { result: true, msg: String::new(), members })
 }
 
-fn leader(desk: &Desk, shown: impl Fn(&str) -> bool) -> ListLeaderMember {
-    let settings = &desk.node.settings;
+fn leader(ctx: &LeaderContext, shown: impl Fn(&str) -> bool) -> ListLeaderMember {
+    let settings = &ctx.node.settings;
     match shown(&settings.name) {
         true => ListLeaderMember {
             name: settings.name.clone(),
@@ -54,7 +53,7 @@ fn leader(desk: &Desk, shown: impl Fn(&str) -> bool) -> ListLeaderMember {
     }
 }
 
-/// A master is alive while it confirms the leader's heartbeats; nobody is asked while the caller waits.
+/// A master is alive while it confirms the leader's heartbeats.
 fn master(member: Member, scheme: &str, silences: &BTreeMap<u64, Option<Duration>>) -> MasterInfo {
     MasterInfo {
         alive: silences.get(&member.id).copied().flatten().is_some_and(|silence| silence < SILENCE),
@@ -65,13 +64,13 @@ fn master(member: Member, scheme: &str, silences: &BTreeMap<u64, Option<Duration
     }
 }
 
-/// Right after an election, gives the workers a moment to be heard.
-async fn settle(desk: &Desk) {
+/// Waits after an election until every worker has reported or counts as dead.
+async fn wait_for_workers(ctx: &LeaderContext) {
     let until = tokio::time::Instant::now() + SETTLE;
-    let mut observed = desk.tenure.roster.changes();
+    let mut observed = ctx.leader.workers.changes();
     loop {
         observed.mark_unchanged();
-        let liveness = desk.tenure.roster.liveness(Instant::now());
+        let liveness = ctx.leader.workers.liveness(Instant::now());
         let unknown = liveness.workers.values().any(|w| w.condition == Condition::Unknown);
         if !unknown || tokio::time::timeout_at(until, observed.changed()).await.is_err() {
             return;
@@ -79,17 +78,16 @@ async fn settle(desk: &Desk) {
     }
 }
 
-fn workers(desk: &Desk, shown: impl Fn(&str) -> bool) -> Result<ListWorkerMember, Problem> {
+fn workers(ctx: &LeaderContext, shown: impl Fn(&str) -> bool) -> Result<ListWorkerMember, Problem> {
     let now = Instant::now();
-    let workers = desk.state(|state| {
+    let workers = ctx.state(|state| {
         let shown = state.workers.iter().filter(|(name, _)| shown(name));
-        let infos = shown.map(|(name, worker)| {
-            // A worker may serve several sources; DM's field holds one.
+        let infos = shown.flat_map(|(name, worker)| {
             let sources: Vec<&str> = state.sources_of(name).map(|(id, _)| id.as_str()).collect();
-            let condition = desk.tenure.roster.condition(name, now);
+            let condition = ctx.leader.workers.condition(name, now);
             let offline = match condition {
                 Condition::Dead | Condition::Released => true,
-                // Not heard of yet: what it owns it keeps, and it can't be given more.
+                // It has not reported to this leader yet. It keeps its sources and gets no others.
                 Condition::Unknown => sources.is_empty(),
                 Condition::Live | Condition::Leaving => false,
             };
@@ -99,12 +97,14 @@ fn workers(desk: &Desk, shown: impl Fn(&str) -> bool) -> Result<ListWorkerMember
                 (false, true) => "free",
                 (false, false) => "bound",
             };
-            WorkerInfo {
+            // DM's field holds one source, and scripts compare it: a worker has an entry for each.
+            let entries = if sources.is_empty() { vec![""] } else { sources };
+            entries.into_iter().map(move |source| WorkerInfo {
                 name: name.clone(),
                 addr: worker.address.clone(),
                 stage: stage.into(),
-                source: sources.join(", "),
-            }
+                source: source.to_owned(),
+            })
         });
         infos.collect()
     });

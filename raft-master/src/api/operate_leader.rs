@@ -1,11 +1,19 @@
 //! `operate-leader`: the master that is asked gives up leadership, and does not take it again until it is told to.
+use std::sync::Arc;
+
+use dm_net::Caller;
 use dm_proto::pb::{LeaderOp, OperateLeaderRequest, OperateLeaderResponse};
 use tracing::info;
 
 use crate::node::Node;
 
-/// Of this very process: it is not passed on to the leader.
-pub async fn handle(node: &Node, who: &str, request: &OperateLeaderRequest) -> OperateLeaderResponse {
+/// The master that is called does this itself; the call is not forwarded to the leader.
+pub async fn handle(
+    node: &Arc<Node>,
+    caller: &Caller,
+    request: OperateLeaderRequest,
+) -> OperateLeaderResponse {
+    let who = &caller.name;
     let evict = match request.op() {
         LeaderOp::EvictLeaderOp => true,
         LeaderOp::CancelEvictLeaderOp => false,
@@ -20,7 +28,7 @@ pub async fn handle(node: &Node, who: &str, request: &OperateLeaderRequest) -> O
             node.note(who, &format!("operate-leader {word} of {}{outcome}", node.settings.name)).await;
         }
     };
-    // Before it gives up leadership: afterwards it could write nothing down.
+    // Only the leader can write to the audit log, so it is written before leadership is given up.
     note("").await;
     node.consensus.stand_for_election(!evict);
     if evict
@@ -28,10 +36,12 @@ pub async fn handle(node: &Node, who: &str, request: &OperateLeaderRequest) -> O
         && let Err(error) = node.consensus.transfer_leader(None).await
     {
         node.consensus.stand_for_election(true);
-        note(", which came to nothing").await;
-        let msg = format!("this master keeps leadership, since nobody could take it over: {error}");
+        note(", which has failed").await;
+        let msg = format!(
+            "this master stays the leader, because no other master could take leadership over: {error}"
+        );
         return OperateLeaderResponse { result: false, msg };
     }
-    info!(evict, who, "a person has said whether this master may lead");
+    info!(evict, who, "an operator has changed whether this master may lead");
     OperateLeaderResponse { result: true, msg: String::new() }
 }

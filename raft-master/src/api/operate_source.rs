@@ -1,11 +1,8 @@
-//! `operate-source create | stop | show`.
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+//! `operate-source create | stop | show`; `update` is in `update_source.rs`.
+use std::collections::BTreeSet;
 
 use dm_proto::{
-    config::SourceConfig,
+    config::{Flavor, SourceConfig, with_flavor},
     error::{Code, Error},
     pb::{CommonWorkerResponse, OperateSourceRequest, OperateSourceResponse, SourceOp},
     raft::{PutSource, RemoveSource, command::Body},
@@ -16,41 +13,31 @@ use tracing::info;
 
 use super::{
     check,
-    desk::Desk,
-    forward::Call,
     rows::{bad, good, row},
+    sources::{UNCHECKED, checking_worker, lock_sources},
     transfer_source, update_source,
 };
-use crate::{node::now_ms, problem::Problem};
+use crate::{context::LeaderContext, node::now_ms, problem::Problem};
 
 const FREE: &str = "source is added but there is no free worker to bound";
-/// Longest wait for another operation on the sources.
-pub(super) const LATCH: Duration = Duration::from_secs(10);
 
-/// Answers; what is wrong with the request is in `msg`.
+/// One row per source.
 pub async fn handle(
-    desk: Desk,
-    call: Call,
+    ctx: LeaderContext,
     request: OperateSourceRequest,
 ) -> Result<OperateSourceResponse, Problem> {
     let op = SourceOp::try_from(request.op).unwrap_or(SourceOp::InvalidSourceOp);
-    let answer = match op {
-        SourceOp::StartSource => create(&desk, &call, &request).await,
-        SourceOp::StopSource => stop(&desk, &call, &request).await,
-        SourceOp::ShowSource => show(&desk, &request),
-        SourceOp::UpdateSource => update_source::update(&desk, &request).await,
-        SourceOp::InvalidSourceOp => Err(Problem::Refused(Error::new(
-            Code::InvalidOperation,
-            format!("op {} is not supported for operate-source", request.op),
-        ))),
-    };
-    match answer {
-        Ok(sources) => Ok(OperateSourceResponse { result: true, msg: String::new(), sources }),
-        Err(Problem::Refused(error)) => {
-            Ok(OperateSourceResponse { result: false, msg: error.to_string(), sources: Vec::new() })
+    let sources = match op {
+        SourceOp::StartSource => create(&ctx, &request).await?,
+        SourceOp::StopSource => stop(&ctx, &request).await?,
+        SourceOp::ShowSource => show(&ctx, &request),
+        SourceOp::UpdateSource => update_source::update(&ctx, &request).await?,
+        SourceOp::InvalidSourceOp => {
+            let message = format!("op {} is not supported for operate-source", request.op);
+            return Err(Error::new(Code::InvalidOperation, message).into());
         }
-        Err(problem) => Err(problem),
-    }
+    };
+    Ok(OperateSourceResponse { result: true, msg: String::new(), sources })
 }
 
 /// A source of the request, parsed.
@@ -62,18 +49,34 @@ struct Wanted {
     warnings: Vec<String>,
 }
 
-fn parse(desk: &Desk, request: &OperateSourceRequest) -> Result<Vec<Wanted>, Error> {
+impl Wanted {
+    /// Whether a stored file is this one, perhaps with what the source has said of itself.
+    fn is_stored_as(&self, ctx: &LeaderContext, stored: &str) -> bool {
+        let told = |flavor| stored == ctx.seal(&with_flavor(&self.yaml, flavor));
+        stored == self.sealed || told(Flavor::MySql) || told(Flavor::MariaDb)
+    }
+}
+
+fn parse(ctx: &LeaderContext, request: &OperateSourceRequest) -> Result<Vec<Wanted>, Error> {
     let mut ids = BTreeSet::new();
     let mut wanted = Vec::new();
     for yaml in &request.config {
-        let yaml = desk.read(yaml)?;
-        let config = SourceConfig::parse(&yaml)?;
+        let yaml = ctx.read(yaml)?;
+        let config = SourceConfig::parse(&yaml).map_err(|error| match SourceConfig::check_yaml(&yaml) {
+            // One that is there stays as it is, whatever its file says: an import has the files of all.
+            Ok(Some(id)) if ctx.state(|state| state.sources.contains_key(&id)) => exists(&id),
+            _ => error,
+        })?;
+        if config.source_id.chars().any(char::is_control) {
+            let message = format!("source: `source-id` {:?} has control characters", config.source_id);
+            return Err(Code::SourceConfigIdMissing.error(message));
+        }
         if !ids.insert(config.source_id.clone()) {
             let message = format!("source config with ID {} is given twice", config.source_id);
             return Err(Error::new(Code::SourceExists, message));
         }
         let (id, warnings) = (config.source_id, config.warnings);
-        wanted.push(Wanted { id, sealed: desk.seal(&yaml), yaml, warnings });
+        wanted.push(Wanted { id, sealed: ctx.seal(&yaml), yaml, warnings });
     }
     if wanted.is_empty() {
         return Err(Error::new(
@@ -84,67 +87,89 @@ fn parse(desk: &Desk, request: &OperateSourceRequest) -> Result<Vec<Wanted>, Err
     Ok(wanted)
 }
 
+fn exists(id: &str) -> Error {
+    Error::new(Code::SourceExists, format!("source config with ID {id} already exists"))
+}
+
 async fn create(
-    desk: &Desk,
-    call: &Call,
+    ctx: &LeaderContext,
     request: &OperateSourceRequest,
 ) -> Result<Vec<CommonWorkerResponse>, Problem> {
-    let wanted = parse(desk, request)?;
-    let _latch = desk.tenure.latch.lock("sources", LATCH).await.ok_or_else(busy)?;
-    let mut missing = Vec::new();
-    for source in &wanted {
-        let stored = desk.state(|state| {
-            state.sources.get(&source.id).map(|s| (*s.config == source.sealed, s.created_at_ms))
-        });
-        match stored {
-            None => missing.push(source),
-            // Its own earlier attempt, perhaps, whose answer was lost.
-            Some((true, _)) if call.is_repeated() => {}
-            Some((true, at)) if desk.tenure.answered.is_repetition(&key(&source.id), at, now_ms()) => {}
+    let mut wanted = parse(ctx, request)?;
+    let _lock = lock_sources(ctx).await?;
+    let mut missing = BTreeSet::new();
+    for source in &mut wanted {
+        let stored =
+            ctx.state(|state| state.sources.get(&source.id).map(|s| (s.config.clone(), s.created_at_ms)));
+        match stored.map(|(config, at)| (source.is_stored_as(ctx, &config), config, at)) {
+            None => {
+                missing.insert(source.id.clone());
+            }
+            // Perhaps an earlier attempt of this call has created it, and the answer was lost.
+            Some((true, config, _)) if ctx.call.is_repeated() => source.sealed = config.to_string(),
+            Some((true, _, at)) if ctx.leader.answered.is_repetition(&key(&source.id), at, now_ms()) => {}
             Some(_) => {
-                let message = format!("source config with ID {} already exists", source.id);
-                return Err(Error::new(Code::SourceExists, message).into());
+                return Err(exists(&source.id).into());
             }
         }
     }
-    let mut warnings = BTreeMap::new();
+    let mut is_checked = true;
     if !missing.is_empty() {
-        let worker = checker(desk, &request.worker_name).await?;
-        let checks = missing.iter().map(|source| check::source(desk, &worker, &source.id, &source.yaml));
-        warnings.extend(missing.iter().map(|source| source.id.as_str()).zip(try_join_all(checks).await?));
+        let worker = checking_worker(ctx, &request.worker_name).await?;
+        is_checked = worker.is_some();
+        let new = || wanted.iter().filter(|source| missing.contains(&source.id));
+        let mut checked = match worker {
+            Some(worker) => {
+                let checks = new().map(|source| check::source(ctx, &worker, &source.id, &source.yaml));
+                try_join_all(checks).await?.into_iter()
+            }
+            None => Vec::new().into_iter(),
+        };
+        for source in wanted.iter_mut().filter(|source| missing.contains(&source.id)) {
+            let Some(found) = checked.next() else {
+                source.warnings.push(UNCHECKED.to_owned());
+                continue;
+            };
+            source.warnings.extend(found.warnings);
+            if let Some(flavor) = found.flavor {
+                // As DM keeps it, so that a person sees it without asking the source.
+                source.sealed = ctx.seal(&with_flavor(&source.yaml, flavor));
+            }
+        }
     }
-    // What is there already is put again under the call's name, or an attempt of it that is still on its way would do it later.
-    let again = |source: &Wanted| call.is_repeated() && !missing.iter().any(|m| m.id == source.id);
-    for source in wanted.iter().filter(|s| again(s)).chain(missing.iter().copied()) {
-        put(desk, source, &request.worker_name).await?;
+    // Sources that exist already are put again under the call's id: an earlier attempt of it that is still on its way does nothing then.
+    let (first, new): (Vec<&Wanted>, _) = wanted.iter().partition(|source| !missing.contains(&source.id));
+    for source in first.into_iter().filter(|_| ctx.call.is_repeated()).chain(new) {
+        put(ctx, source, &request.worker_name).await?;
     }
     let mut rows = Vec::new();
     for source in &wanted {
-        let mut row = wait_bound(desk, &source.id).await?;
-        if row.msg.is_empty() {
-            let found = warnings.remove(source.id.as_str()).unwrap_or_default();
-            row.msg = [source.warnings.as_slice(), found.as_slice()].concat().join("; ");
-        }
+        let mut row = match is_checked {
+            true => wait_bound(ctx, &source.id).await?,
+            false => row(true, FREE.into(), &source.id, ""),
+        };
+        let said = Some(row.msg).filter(|msg| !msg.is_empty());
+        row.msg = said.into_iter().chain(source.warnings.clone()).collect::<Vec<_>>().join("; ");
         rows.push(row);
-        let at = desk.state(|state| state.sources.get(&source.id).map_or(0, |s| s.created_at_ms));
-        desk.tenure.answered.record(&key(&source.id), at, now_ms());
+        let at = ctx.state(|state| state.sources.get(&source.id).map_or(0, |s| s.created_at_ms));
+        ctx.leader.answered.record(&key(&source.id), at, now_ms());
     }
     Ok(rows)
 }
 
-/// Keeps a source, at a worker of the caller's choice if there is one.
-async fn put(desk: &Desk, source: &Wanted, worker: &str) -> Result<(), Problem> {
+/// Stores a source, bound to a worker if the caller has chosen one.
+async fn put(ctx: &LeaderContext, source: &Wanted, worker: &str) -> Result<(), Problem> {
     let id = source.id.clone();
     let body = Body::PutSource(PutSource { source_id: id, config: source.sealed.clone(), replaces: false });
     if worker.is_empty() {
-        desk.propose(body).await?;
+        ctx.propose(body).await?;
     } else {
-        let _latch = transfer_source::latch(desk, &source.id).await?;
-        let incarnation = transfer_source::online(desk, worker).await?;
-        // From its first moment on, or the scheduler would choose.
-        let _reservation = desk.tenure.reserved.reserve(&source.id);
-        desk.propose(body).await?;
-        transfer_source::hand_over(desk, &source.id, worker, incarnation).await?;
+        let _lock = transfer_source::lock_source(ctx, &source.id).await?;
+        let incarnation = transfer_source::online(ctx, worker).await?;
+        // Before the source exists, or the scheduler would choose a worker.
+        let _reservation = ctx.leader.reserved.reserve(&source.id);
+        ctx.propose(body).await?;
+        transfer_source::hand_over(ctx, &source.id, worker, incarnation).await?;
     }
     info!(source = %source.id, %worker, "source is created");
     Ok(())
@@ -154,48 +179,16 @@ fn key(source_id: &str) -> String {
     format!("source {source_id}")
 }
 
-pub(super) fn busy() -> Problem {
-    Problem::Refused(Error::new(
-        Code::InvalidOperation,
-        "another operation on sources is running, try again later",
-    ))
-}
-
-/// A live worker that can check; right after an election the sessions are only being opened.
-pub(super) async fn checker(desk: &Desk, name: &str) -> Result<String, Problem> {
-    let mut observed = desk.tenure.roster.changes();
-    let until = Instant::now() + desk.node.settings.timing.pace.lease;
-    loop {
-        observed.mark_unchanged();
-        let live = desk.tenure.roster.live(std::time::Instant::now());
-        if let Some(worker) = live.into_iter().find(|w| name.is_empty() || w == name) {
-            return Ok(worker);
-        }
-        if !name.is_empty() && !desk.state(|state| state.workers.contains_key(name)) {
-            return Err(
-                Error::new(Code::WorkerUnknown, format!("dm-worker with name {name} not exists")).into()
-            );
-        }
-        if tokio::time::timeout_at(until, observed.changed()).await.is_err() {
-            let message = "no dm-worker is online, and only workers can check a source";
-            return Err(Error::new(Code::SourcesUnbound, message).into());
-        }
-    }
-}
-
-async fn wait_bound(desk: &Desk, source_id: &str) -> Result<CommonWorkerResponse, Problem> {
-    let until = Instant::now() + desk.node.settings.timing.pace.lease;
-    let mut observed = desk.tenure.roster.changes();
-    let mut applied = desk.node.consensus.applied();
+async fn wait_bound(ctx: &LeaderContext, source_id: &str) -> Result<CommonWorkerResponse, Problem> {
+    let until = Instant::now() + ctx.node.settings.timing.liveness.lease;
+    let mut observed = ctx.leader.workers.changes();
+    let mut applied = ctx.node.consensus.applied();
     loop {
         observed.mark_unchanged();
         applied.mark_unchanged();
-        if let Some(binding) = desk.binding(source_id) {
-            let report = desk.owner(&binding).and_then(|seen| seen.report);
-            let source = report.as_ref().and_then(|(r, _)| {
-                r.sources.iter().find(|s| s.source_id == source_id && s.epoch == binding.epoch)
-            });
-            if let Some(source) = source {
+        if let Some(binding) = ctx.binding(source_id) {
+            let owner = ctx.owner(&binding);
+            if let Some(source) = owner.as_ref().and_then(|o| o.source(source_id, binding.epoch)) {
                 return Ok(match &source.error {
                     None => good(source_id, &binding.worker),
                     Some(error) => bad(Error::from(error.clone()).to_string(), source_id, &binding.worker),
@@ -206,8 +199,8 @@ async fn wait_bound(desk: &Desk, source_id: &str) -> Result<CommonWorkerResponse
             tokio::select! { r = observed.changed() => r.is_ok(), r = applied.changed() => r.is_ok() }
         };
         if tokio::time::timeout_at(until, changed).await.is_err() {
-            // Bound without a report is fine: the worker was named, and reports when it can.
-            let worker = desk.binding(source_id).map(|b| b.worker);
+            // The answer names the worker also when it has not reported yet.
+            let worker = ctx.binding(source_id).map(|b| b.worker);
             return Ok(match worker {
                 Some(worker) => good(source_id, &worker),
                 None => row(true, FREE.into(), source_id, ""),
@@ -217,32 +210,31 @@ async fn wait_bound(desk: &Desk, source_id: &str) -> Result<CommonWorkerResponse
 }
 
 async fn stop(
-    desk: &Desk,
-    call: &Call,
+    ctx: &LeaderContext,
     request: &OperateSourceRequest,
 ) -> Result<Vec<CommonWorkerResponse>, Problem> {
-    let _latch = desk.tenure.latch.lock("sources", LATCH).await.ok_or_else(busy)?;
+    let _lock = lock_sources(ctx).await?;
     let mut ids: BTreeSet<String> = request.source_id.iter().cloned().collect();
     for yaml in &request.config {
-        ids.insert(SourceConfig::parse(&desk.read(yaml)?)?.source_id);
+        ids.insert(SourceConfig::parse(&ctx.read(yaml)?)?.source_id);
     }
     if ids.is_empty() {
         return Err(Error::new(Code::InvalidOperation, "operate-source stop needs a source").into());
     }
     let mut rows = Vec::new();
-    if call.is_repeated() {
+    if ctx.call.is_repeated() {
         // The first attempt removed them, and its answer was lost.
         let gone: Vec<String> =
-            desk.state(|state| ids.iter().filter(|id| !state.sources.contains_key(*id)).cloned().collect());
+            ctx.state(|state| ids.iter().filter(|id| !state.sources.contains_key(*id)).cloned().collect());
         for id in &gone {
             // Under the call's name: an attempt of it that is still on its way does nothing any more.
-            desk.propose(Body::RemoveSource(RemoveSource { source_id: id.clone() })).await?;
+            ctx.propose(Body::RemoveSource(RemoveSource { source_id: id.clone() })).await?;
         }
         rows.extend(gone.iter().map(|id| good(id, "")));
         ids.retain(|id| !gone.contains(id));
     }
     for id in &ids {
-        let (known, tasks) = desk.state(|state| {
+        let (known, tasks) = ctx.state(|state| {
             let tasks: Vec<String> = state.tasks_of(id).map(|(name, _)| name.clone()).collect();
             (state.sources.contains_key(id), tasks)
         });
@@ -257,31 +249,36 @@ async fn stop(
         }
     }
     for id in &ids {
-        let binding = desk.binding(id);
-        let removed = desk.propose(Body::RemoveSource(RemoveSource { source_id: id.clone() })).await?;
+        let binding = ctx.binding(id);
+        let removed = ctx.propose(Body::RemoveSource(RemoveSource { source_id: id.clone() })).await?;
         info!(source = %id, "source is removed");
         rows.push(match binding {
             None => {
                 let msg = "source is stopped and hasn't bound to worker before being stopped";
                 row(true, msg.into(), id, "")
             }
-            Some(binding) => released(desk, id, &binding.worker, removed.index).await,
+            Some(binding) => released(ctx, id, &binding.worker, removed.index).await,
         });
     }
     Ok(rows)
 }
 
-/// Waits until the former owner has obeyed.
-async fn released(desk: &Desk, source_id: &str, worker: &str, index: u64) -> CommonWorkerResponse {
-    let until = Instant::now() + desk.node.settings.timing.pace.lease;
-    let mut observed = desk.tenure.roster.changes();
+/// Waits until the former owner has confirmed that it does not serve the source any more.
+async fn released(ctx: &LeaderContext, source_id: &str, worker: &str, index: u64) -> CommonWorkerResponse {
+    let until = Instant::now() + ctx.node.settings.timing.liveness.lease;
+    let mut observed = ctx.leader.workers.changes();
     loop {
         observed.mark_unchanged();
-        if desk.tenure.roster.get(worker).is_none_or(|seen| seen.obeys(desk.tenure.term, index)) {
+        if ctx
+            .leader
+            .workers
+            .get(worker)
+            .is_none_or(|observation| observation.has_assignment(ctx.leader.term, index))
+        {
             return good(source_id, worker);
         }
         if tokio::time::timeout_at(until, observed.changed()).await.is_err() {
-            // Committed all the same; the worker will learn it with its next assignment.
+            // It is committed; the worker learns it with its next assignment.
             return row(
                 true,
                 "source is stopped, its worker has not confirmed it yet".into(),
@@ -292,8 +289,8 @@ async fn released(desk: &Desk, source_id: &str, worker: &str, index: u64) -> Com
     }
 }
 
-fn show(desk: &Desk, request: &OperateSourceRequest) -> Result<Vec<CommonWorkerResponse>, Problem> {
-    let (known, unknown): (Vec<_>, Vec<_>) = desk.state(|state| {
+fn show(ctx: &LeaderContext, request: &OperateSourceRequest) -> Vec<CommonWorkerResponse> {
+    let (known, unknown): (Vec<_>, Vec<_>) = ctx.state(|state| {
         let ids: Vec<String> = match request.source_id.is_empty() {
             true => state.sources.keys().cloned().collect(),
             false => request.source_id.clone(),
@@ -304,11 +301,11 @@ fn show(desk: &Desk, request: &OperateSourceRequest) -> Result<Vec<CommonWorkerR
     let mut rows: Vec<_> =
         unknown.iter().map(|id| bad(format!("source config with ID {id} not exists"), id, "")).collect();
     for id in known {
-        match desk.binding(&id).filter(|b| !desk.is_dead(b)) {
+        match ctx.binding(&id).filter(|b| !ctx.is_dead(b)) {
             Some(binding) => bound.push(good(&id, &binding.worker)),
             None => rows.push(row(true, FREE.into(), &id, "")),
         }
     }
     rows.extend(bound);
-    Ok(rows)
+    rows
 }

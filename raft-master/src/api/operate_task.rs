@@ -1,8 +1,7 @@
 //! `stop-task`, `pause-task`, `resume-task`.
-use std::time::Duration;
-
 use dm_proto::{
     error::{Code, Error},
+    metadata::FORGET_META,
     pb::{CommonWorkerResponse, OperateTaskRequest, OperateTaskResponse, TaskOp},
     raft::{RemoveSubtasks, SetStage, command::Body},
     worker::{MetaStage, Stage},
@@ -11,26 +10,18 @@ use dm_state::Binding;
 use tracing::info;
 
 use super::{
-    FORGET_META,
-    desk::{Desk, subtask_report},
-    forward::Call,
+    tasks::{check_enabled, lock_task},
     wait::{Expected, wait_for},
 };
-use crate::problem::Problem;
+use crate::{context::LeaderContext, problem::Problem};
 
 /// Cluster version from which on a task can be stopped for good.
 const FORGET_SINCE: u64 = 5;
-/// Longest wait for another operation on the same task.
-const LATCH: Duration = Duration::from_secs(10);
 
-/// Commits the wish and waits until it is observed.
-pub async fn handle(
-    desk: Desk,
-    call: Call,
-    request: OperateTaskRequest,
-) -> Result<OperateTaskResponse, Problem> {
+/// Commits the desired state and waits until it is observed.
+pub async fn handle(ctx: LeaderContext, request: OperateTaskRequest) -> Result<OperateTaskResponse, Problem> {
     let mut answer = OperateTaskResponse { op: request.op, ..Default::default() };
-    match operate(&desk, &call, &request).await {
+    match operate(&ctx, &request).await {
         Ok(rows) => {
             answer.result = true;
             answer.sources = rows;
@@ -42,8 +33,7 @@ pub async fn handle(
 }
 
 async fn operate(
-    desk: &Desk,
-    call: &Call,
+    ctx: &LeaderContext,
     request: &OperateTaskRequest,
 ) -> Result<Vec<CommonWorkerResponse>, Problem> {
     let task = &request.name;
@@ -52,55 +42,52 @@ async fn operate(
         let message = format!("op {} not supported on task", op.as_str_name());
         return Err(Error::new(Code::InvalidOperation, message).into());
     }
-    let _latch = desk.tenure.latch.lock(&format!("task {task}"), LATCH).await.ok_or_else(|| {
-        Error::new(
-            Code::InvalidOperation,
-            format!("another operation on task {task} is running, try again later"),
-        )
-    })?;
+    let _lock = lock_task(ctx, task).await?;
     let stops = matches!(op, TaskOp::Stop | TaskOp::Delete);
     let mut request = request.clone();
     let mut rows = Vec::new();
-    if stops && call.is_repeated() {
-        // The first attempt stopped them, and its answer was lost.
-        let (there, gone) = stopped_before(desk, &request);
-        let index = desk.node.state(|_, index| index);
-        // What was known of the writers went with the answer that was lost.
+    if stops && ctx.call.is_repeated() {
+        // The first attempt has stopped some of them, and its answer was lost.
+        let (there, gone) = stopped_before(ctx, &request);
+        let index = ctx.node.state(|_, index| index);
         let stopped = |id: String| {
-            let writer = desk.binding(&id);
+            let writer = ctx.binding(&id);
             (id, Expected::Stopped { index, writer })
         };
         let gone = gone.into_iter().map(stopped).collect();
-        rows = wait_for(desk, task, gone, desk.node.settings.timing.rpc).await?;
+        rows = wait_for(ctx, task, gone, ctx.node.settings.timing.rpc).await?;
         if there.is_empty() {
             return Ok(rows);
         }
         request.sources = there;
     }
-    let sources = sources(desk, &request)?;
+    let sources = sources(ctx, &request)?;
     let expected = match op {
-        TaskOp::Pause => set_stage(desk, task, &sources, Stage::Paused).await?,
-        TaskOp::Resume => set_stage(desk, task, &sources, Stage::Running).await?,
+        TaskOp::Pause => set_stage(ctx, task, &sources, Stage::Paused).await?,
+        TaskOp::Resume => {
+            check_enabled(ctx, task, &sources)?;
+            set_stage(ctx, task, &sources, Stage::Running).await?
+        }
         _ => {
-            let forget = call.metadata.get(FORGET_META).is_some_and(|v| v == "true");
+            let forget = ctx.call.flag(FORGET_META);
             if forget {
-                desk.requires(FORGET_SINCE)?;
+                ctx.requires(FORGET_SINCE)?;
             }
             let remove = RemoveSubtasks { task: task.clone(), sources: sources.clone(), forget };
-            let writers: Vec<Option<Binding>> = sources.iter().map(|id| writer(desk, task, id)).collect();
-            let index = desk.propose(Body::RemoveSubtasks(remove)).await?.index;
+            let writers: Vec<Option<Binding>> = sources.iter().map(|id| writer(ctx, task, id)).collect();
+            let index = ctx.propose(Body::RemoveSubtasks(remove)).await?.index;
             let expected = |(id, writer): (&String, _)| (id.clone(), Expected::Stopped { index, writer });
             sources.iter().zip(writers).map(expected).collect()
         }
     };
     info!(%task, op = op.as_str_name(), ?sources, "task is operated");
-    rows.extend(wait_for(desk, task, expected, desk.node.settings.timing.rpc).await?);
+    rows.extend(wait_for(ctx, task, expected, ctx.node.settings.timing.rpc).await?);
     Ok(rows)
 }
 
-/// The sources of the request, or of the task, that the task still has, and those of the request that it has no more.
-fn stopped_before(desk: &Desk, request: &OperateTaskRequest) -> (Vec<String>, Vec<String>) {
-    desk.state(|state| {
+/// The sources on which the task still is, and those that the request names and on which it is no more.
+fn stopped_before(ctx: &LeaderContext, request: &OperateTaskRequest) -> (Vec<String>, Vec<String>) {
+    ctx.state(|state| {
         let has = |id: &String| state.tasks.get(&request.name).is_some_and(|t| t.subtasks.contains_key(id));
         if request.sources.is_empty() {
             let all = state.tasks.get(&request.name).map(|t| t.subtasks.keys().cloned().collect());
@@ -111,9 +98,9 @@ fn stopped_before(desk: &Desk, request: &OperateTaskRequest) -> (Vec<String>, Ve
 }
 
 /// The sources meant: those named, or all of the task.
-fn sources(desk: &Desk, request: &OperateTaskRequest) -> Result<Vec<String>, Problem> {
+fn sources(ctx: &LeaderContext, request: &OperateTaskRequest) -> Result<Vec<String>, Problem> {
     let task = &request.name;
-    let all: Vec<String> = desk.state(|state| {
+    let all: Vec<String> = ctx.state(|state| {
         state.tasks.get(task).map(|t| t.subtasks.keys().cloned().collect()).unwrap_or_default()
     });
     if all.is_empty() {
@@ -132,32 +119,32 @@ fn sources(desk: &Desk, request: &OperateTaskRequest) -> Result<Vec<String>, Pro
     })
 }
 
-/// The process that alone can write for a subtask: the owner, once it has taken over. A new one may not have yet, and
-/// then a former owner, cut off from the masters, still writes.
-fn writer(desk: &Desk, task: &str, source: &str) -> Option<Binding> {
-    let binding = desk.binding(source)?;
-    let created = desk.state(|state| {
-        let subtask = state.tasks.get(task).and_then(|t| t.subtasks.get(source));
+/// The only process that can write for a subtask: the owner, once it has taken over. Before that a former owner that is cut off from the
+/// masters may still write.
+fn writer(ctx: &LeaderContext, task: &str, source: &str) -> Option<Binding> {
+    let binding = ctx.binding(source)?;
+    let created = ctx.state(|state| {
+        let subtask = state.subtask(task, source);
         subtask.is_some_and(|s| s.meta == MetaStage::MetaCreated)
     });
-    // Before the target's rows exist nobody has written anything.
+    // Before the meta rows exist at the target, no worker has written anything.
     let taken_over = !created || {
-        let seen = desk.owner(&binding)?;
-        let report = subtask_report(&seen, source, binding.epoch, task);
+        let observation = ctx.owner(&binding)?;
+        let report = observation.subtask(source, binding.epoch, task);
         report.is_some_and(|r| matches!(r.stage(), Stage::Running | Stage::Paused | Stage::Finished))
     };
     taken_over.then_some(binding)
 }
 
 async fn set_stage(
-    desk: &Desk,
+    ctx: &LeaderContext,
     task: &str,
     sources: &[String],
     stage: Stage,
 ) -> Result<Vec<(String, Expected)>, Problem> {
     let command = SetStage { task: task.to_owned(), sources: sources.to_vec(), stage: stage.into() };
-    desk.propose(Body::SetStage(command)).await?;
-    Ok(desk.state(|state| {
+    ctx.propose(Body::SetStage(command)).await?;
+    Ok(ctx.state(|state| {
         let subtasks = state.tasks.get(task).map(|t| &t.subtasks);
         let expected = sources.iter().filter_map(|id| {
             let s = subtasks?.get(id).filter(|s| s.desired != Stage::Stopped)?;

@@ -1,39 +1,27 @@
-//! How a worker makes itself known.
+//! Registration of workers.
 use std::time::{Duration, Instant};
 
 use dm_proto::{
     error::{Code, Error},
+    metadata::{CLUSTER, INCARNATION},
     pb::{RegisterWorkerRequest, RegisterWorkerResponse},
     raft::{RegisterWorker, command::Body},
 };
 use dm_state::Condition;
 use tracing::info;
 
-use super::{CLUSTER, INCARNATION, desk::Desk, forward::Call};
-use crate::problem::Problem;
+use crate::{context::LeaderContext, problem::Problem};
 
-/// A worker that was just killed may look alive for so long, and one that a new leader has just begun to look for may
-/// look like nothing at all.
-const SECOND_LOOK: Duration = Duration::from_secs(1);
+/// A worker that was just killed may still count as live, and a new leader may know nothing about a worker yet: after this time it is clear.
+const SETTLE: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(50);
 
 /// Commits the registration; the leader then dials the worker.
 pub async fn handle(
-    desk: Desk,
-    call: Call,
+    ctx: LeaderContext,
     request: RegisterWorkerRequest,
 ) -> Result<RegisterWorkerResponse, Problem> {
-    match register(&desk, &call, request).await {
-        Ok(()) => Ok(RegisterWorkerResponse { result: true, ..Default::default() }),
-        Err(Problem::Refused(error)) => {
-            Ok(RegisterWorkerResponse { msg: error.to_string(), ..Default::default() })
-        }
-        Err(problem) => Err(problem),
-    }
-}
-
-async fn register(desk: &Desk, call: &Call, request: RegisterWorkerRequest) -> Result<(), Problem> {
-    let incarnation = call.metadata.get(INCARNATION).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
+    let incarnation = ctx.call.text(INCARNATION).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
     if incarnation == 0 {
         let message = format!("a worker registers with its incarnation in the metadata `{INCARNATION}`");
         return Err(Error::new(Code::InvalidOperation, message).into());
@@ -44,17 +32,19 @@ async fn register(desk: &Desk, call: &Call, request: RegisterWorkerRequest) -> R
         let message = format!("`{}` is no address that a master can dial", request.address);
         return Err(Error::new(Code::WorkerAddrInvalid, message).into());
     }
-    let (cluster, tenure) = (call.metadata.get(CLUSTER), &desk.tenure);
-    if let Some(other) = cluster.filter(|c| **c != tenure.cluster_id && !tenure.former_clusters.contains(c)) {
+    let (cluster, leader) = (ctx.call.text(CLUSTER), &ctx.leader);
+    if let Some(other) =
+        cluster.filter(|c| *c != leader.cluster_id && !leader.former_clusters.iter().any(|f| f == c))
+    {
         let message =
-            format!("worker {} belongs to cluster {other}, and this is {}", request.name, tenure.cluster_id);
+            format!("worker {} belongs to cluster {other}, and this is {}", request.name, leader.cluster_id);
         return Err(Error::new(Code::WorkerOfOtherCluster, message).into());
     }
-    let known = desk.state(|state| state.workers.get(&request.name).cloned());
+    let known = ctx.state(|state| state.workers.get(&request.name).cloned());
     let other = known.filter(|w| w.address != request.address && w.incarnation != incarnation);
     if let Some(other) = other {
         let holder = format!("dm-worker with name {} already exists at {}", request.name, other.address);
-        match holder_of(desk, &request.name).await {
+        match holder_of(&ctx, &request.name).await {
             Holder::Gone => {}
             Holder::Lives => return Err(Error::new(Code::WorkerNameTaken, holder).into()),
             Holder::Unknown => {
@@ -63,7 +53,7 @@ async fn register(desk: &Desk, call: &Call, request: RegisterWorkerRequest) -> R
             }
         }
     }
-    let done = desk
+    let done = ctx
         .propose(Body::RegisterWorker(RegisterWorker {
             name: request.name.clone(),
             address: request.address.clone(),
@@ -73,26 +63,27 @@ async fn register(desk: &Desk, call: &Call, request: RegisterWorkerRequest) -> R
     if done.changed {
         info!(worker = %request.name, address = %request.address, incarnation, "worker has registered");
     }
-    Ok(())
+    Ok(RegisterWorkerResponse { result: true, ..Default::default() })
 }
 
 /// The process that has a name.
 enum Holder {
     Gone,
     Lives,
-    /// Neither heard of nor silent for a lease. Until then its name is not given away: its sources would move for nothing.
+    /// It has not reported to this leader, and not been silent for a lease. Another worker must not get its name: its sources would move
+    /// for nothing.
     Unknown,
 }
 
-/// What the process that has the name is like, after a second look.
-async fn holder_of(desk: &Desk, worker: &str) -> Holder {
-    let until = tokio::time::Instant::now() + SECOND_LOOK;
-    let mut observed = desk.tenure.roster.changes();
-    // One that registered a moment ago may not be in the roster, and would pass for dead.
-    desk.state(|state| desk.tenure.roster.follow(state, Instant::now()));
+/// Finds out whether the process that has the name still runs.
+async fn holder_of(ctx: &LeaderContext, worker: &str) -> Holder {
+    let until = tokio::time::Instant::now() + SETTLE;
+    let mut observed = ctx.leader.workers.changes();
+    // A worker that registered a moment ago may not be among the observed workers, and would count as dead.
+    ctx.state(|state| ctx.leader.workers.set_registered(state, Instant::now()));
     loop {
         observed.mark_unchanged();
-        let holder = match desk.tenure.roster.condition(worker, Instant::now()) {
+        let holder = match ctx.leader.workers.condition(worker, Instant::now()) {
             Condition::Dead | Condition::Released => return Holder::Gone,
             Condition::Live | Condition::Leaving => Holder::Lives,
             Condition::Unknown => Holder::Unknown,
@@ -101,7 +92,7 @@ async fn holder_of(desk: &Desk, worker: &str) -> Holder {
         if now >= until {
             return holder;
         }
-        // The tick looks at what changes without an observation: the end of a lease.
+        // The end of a lease changes the condition without an observation, so it is checked at each tick.
         let tick = (now + TICK).min(until);
         let _ = tokio::time::timeout_at(tick, observed.changed()).await;
     }

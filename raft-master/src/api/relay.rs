@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use dm_proto::{
     config::SourceConfig,
-    error::{Code, Error},
+    error::{Code, Error, shell_word},
     pb::{
         CommonWorkerResponse, OperateRelayRequest, OperateRelayResponse, OperateWorkerRelayRequest,
         OperateWorkerRelayResponse, PurgeWorkerRelayRequest, PurgeWorkerRelayResponse, RelayOp, RelayOpV2,
@@ -15,65 +15,76 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout, timeout_at};
 use tracing::info;
 
-use super::{
-    desk::Desk,
-    rows::{bad, good, row, worker_errors},
-};
-use crate::problem::Problem;
+use super::rows::{bad, good, row, worker_errors};
+use crate::{context::LeaderContext, problem::Problem};
 
 /// Cluster version from which on every master knows the command.
 const SINCE: u64 = 6;
-/// The worker first finds out where the tasks of the source stand.
-const OBSERVED: Duration = Duration::from_secs(15);
+/// Longest wait until the worker reports the new state: it first looks up the positions of the source's tasks.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// `start-relay`, `stop-relay`: says whether the source has a relay log at all.
-pub async fn operate(desk: Desk, request: OperateRelayRequest) -> Result<OperateRelayResponse, Problem> {
+/// `start-relay`, `stop-relay`: sets whether the source has a relay log.
+pub async fn operate(
+    ctx: LeaderContext,
+    request: OperateRelayRequest,
+) -> Result<OperateRelayResponse, Problem> {
     let stage = match RelayOpV2::try_from(request.op) {
         Ok(RelayOpV2::StartRelayV2) => Stage::Running,
         Ok(RelayOpV2::StopRelayV2) => Stage::Stopped,
         _ => {
             let message = format!("op {} is not supported for operate relay request", request.op);
-            return refused(Error::new(Code::InvalidOperation, message).into());
+            return Err(Error::new(Code::InvalidOperation, message).into());
         }
     };
-    if let Err(error) = only_the_owner(&desk, &request) {
-        return refused(error.into());
-    }
-    match set(&desk, &request.source, stage).await {
+    let mut elsewhere = elsewhere(&ctx, &request, stage)?;
+    let mut sources = Vec::new();
+    // Only the others were told to end theirs.
+    let is_meant =
+        stage != Stage::Stopped || elsewhere.len() < request.worker.len() || request.worker.is_empty();
+    if is_meant {
+        let row = set(&ctx, &request.source, stage).await?;
         // DM has rows only for workers that were named.
-        Ok(row) if row.result && request.worker.is_empty() => {
-            Ok(OperateRelayResponse { result: true, ..Default::default() })
-        }
-        Ok(row) => Ok(OperateRelayResponse { result: true, msg: String::new(), sources: vec![row] }),
-        Err(problem) => refused(problem),
-    }
-}
-
-fn refused(problem: Problem) -> Result<OperateRelayResponse, Problem> {
-    match problem {
-        Problem::Refused(error) => Ok(OperateRelayResponse { msg: error.to_string(), ..Default::default() }),
-        problem => Err(problem),
-    }
-}
-
-/// Workers may still be named, as in older versions of DM.
-fn only_the_owner(desk: &Desk, request: &OperateRelayRequest) -> Result<(), Error> {
-    let owner = desk.binding(&request.source).map(|b| b.worker).unwrap_or_default();
-    match request.worker.iter().find(|worker| **worker != owner) {
-        None => Ok(()),
-        Some(other) => {
-            let has =
-                if owner.is_empty() { "no worker has it".to_owned() } else { format!("{owner} has it") };
-            let message =
-                format!("worker {other} can't keep the relay log of source {}: {has}", request.source);
-            Err(Error::new(Code::RelayElsewhere, message))
+        if !row.result || request.worker.contains(&row.worker) {
+            sources.push(row);
         }
     }
+    sources.append(&mut elsewhere);
+    Ok(OperateRelayResponse { result: true, msg: String::new(), sources })
+}
+
+/// The rows of workers that were named and don't have the source: in DM they could keep a relay log, too.
+fn elsewhere(
+    ctx: &LeaderContext,
+    request: &OperateRelayRequest,
+    stage: Stage,
+) -> Result<Vec<CommonWorkerResponse>, Error> {
+    let source = &request.source;
+    let owner = ctx.binding(source).map(|b| b.worker).unwrap_or_default();
+    let owned = if owner.is_empty() {
+        "no worker has the source yet".to_owned()
+    } else {
+        format!("{owner} has the source")
+    };
+    let others = request.worker.iter().filter(|worker| **worker != owner);
+    let rows = others.map(|worker| {
+        if !ctx.state(|state| state.workers.contains_key(worker)) {
+            return Err(Error::new(Code::WorkerUnknown, format!("dm-worker with name {worker} not exists")));
+        }
+        let msg = match stage {
+            Stage::Stopped => format!(
+                "{worker} keeps no relay log: {owned}; `stop-relay -s {}` ends the source's",
+                shell_word(source)
+            ),
+            _ => format!("the relay log is kept by the worker that has the source, not by {worker}: {owned}"),
+        };
+        Ok(row(true, msg, source, worker))
+    });
+    rows.collect()
 }
 
 /// `pause-relay`, `resume-relay`.
 pub async fn pause_or_resume(
-    desk: Desk,
+    ctx: LeaderContext,
     request: OperateWorkerRelayRequest,
 ) -> Result<OperateWorkerRelayResponse, Problem> {
     let mut answer = OperateWorkerRelayResponse { op: request.op, ..Default::default() };
@@ -86,12 +97,15 @@ pub async fn pause_or_resume(
             return Ok(answer);
         }
     };
+    // As in DM nothing is changed where one of them can't be.
     for source in &request.sources {
-        let done = match kept(&desk, source) {
-            Ok(()) => set(&desk, source, stage).await,
-            Err(error) => Err(error.into()),
-        };
-        answer.sources.push(match done {
+        if let Err(error) = check_started(&ctx, source) {
+            answer.msg = error.to_string();
+            return Ok(answer);
+        }
+    }
+    for source in &request.sources {
+        answer.sources.push(match set(&ctx, source, stage).await {
             Ok(row) => row,
             Err(Problem::Refused(error)) => bad(error.to_string(), source, ""),
             Err(problem) => return Err(problem),
@@ -101,18 +115,18 @@ pub async fn pause_or_resume(
     Ok(answer)
 }
 
-/// What was never started, or was stopped, is neither paused nor resumed.
-fn kept(desk: &Desk, source: &str) -> Result<(), Error> {
-    let stored = desk.state(|state| state.sources.get(source).map(|s| (s.config.clone(), s.relay)));
-    let (config, wish) = stored.ok_or_else(|| unknown(source))?;
-    let kept = match wish {
-        Some(wish) => wish.desired() != Stage::Stopped,
-        None => SourceConfig::parse(&desk.open_config(&config)?)?.relay.enable,
+/// Refuses to pause or resume a relay log that was never started, or was stopped.
+fn check_started(ctx: &LeaderContext, source: &str) -> Result<(), Error> {
+    let stored = ctx.state(|state| state.sources.get(source).map(|s| (s.config.clone(), s.relay)));
+    let (config, desired) = stored.ok_or_else(|| unknown(source))?;
+    let kept = match desired {
+        Some(desired) => desired.desired() != Stage::Stopped,
+        None => SourceConfig::parse(&ctx.open_config(&config)?)?.relay.enable,
     };
     match kept {
         true => Ok(()),
         false => Err(Error::new(Code::RelayAbsent, format!("source {source} has no relay log"))
-            .with_workaround(format!("Please execute `start-relay -s {source}` first."))),
+            .with_workaround(format!("Please execute `start-relay -s {}` first.", shell_word(source)))),
     }
 }
 
@@ -120,29 +134,31 @@ fn unknown(source: &str) -> Error {
     Error::new(Code::SourceNotFound, format!("source config with ID {source} not exists"))
 }
 
-/// Commits the wish and waits until its worker has taken it up.
-async fn set(desk: &Desk, source: &str, stage: Stage) -> Result<CommonWorkerResponse, Problem> {
-    desk.requires(SINCE)?;
-    if !desk.state(|state| state.sources.contains_key(source)) {
+/// Commits the desired state and waits until the worker reports it.
+async fn set(ctx: &LeaderContext, source: &str, stage: Stage) -> Result<CommonWorkerResponse, Problem> {
+    ctx.requires(SINCE)?;
+    if !ctx.state(|state| state.sources.contains_key(source)) {
         return Err(unknown(source).into());
     }
     let set = SetRelay { source_id: source.to_owned(), stage: stage.into() };
-    desk.propose(Body::SetRelay(set)).await?;
-    info!(%source, stage = stage.as_str_name(), "the relay log is operated");
-    let serial = desk.state(|state| state.sources.get(source)?.relay.map(|r| r.resume_serial));
-    let until = Instant::now() + OBSERVED;
-    let mut observed = desk.tenure.roster.changes();
+    ctx.propose(Body::SetRelay(set)).await?;
+    info!(%source, stage = stage.as_str_name(), "the desired state of the relay log is changed");
+    let serial = ctx.state(|state| state.sources.get(source)?.relay.map(|r| r.resume_serial));
+    let until = Instant::now() + REPORT_TIMEOUT;
+    let mut observed = ctx.leader.workers.changes();
     loop {
         observed.mark_unchanged();
-        let binding = desk.binding(source).filter(|b| !desk.is_dead(b));
+        let binding = ctx.binding(source).filter(|b| !ctx.is_dead(b));
         let Some(binding) = binding else {
-            return Ok(row(true, "the source has no worker yet; its next one obeys".into(), source, ""));
+            return Ok(row(
+                true,
+                "the source has no worker; the next one gets the new state".into(),
+                source,
+                "",
+            ));
         };
-        let report = desk.owner(&binding).and_then(|seen| seen.report).map(|(report, _)| report);
-        let report = report
-            .as_ref()
-            .and_then(|r| r.sources.iter().find(|s| s.source_id == source && s.epoch == binding.epoch));
-        if let Some(report) = report
+        let owner = ctx.owner(&binding);
+        if let Some(report) = owner.as_ref().and_then(|o| o.source(source, binding.epoch))
             && let Some(row) = judge(report.relay.as_ref(), stage, serial.unwrap_or_default())
         {
             let row =
@@ -156,7 +172,7 @@ async fn set(desk: &Desk, source: &str, stage: Stage) -> Result<CommonWorkerResp
     }
 }
 
-/// `None` while the worker has not got there.
+/// Whether the relay log is in the desired state, or has failed; `None` while the worker is still changing it.
 fn judge(relay: Option<&RelayReport>, stage: Stage, serial: u64) -> Option<Result<(), String>> {
     let Some(relay) = relay else { return (stage == Stage::Stopped).then_some(Ok(())) };
     if stage == Stage::Stopped || relay.resume_serial < serial {
@@ -166,13 +182,13 @@ fn judge(relay: Option<&RelayReport>, stage: Stage, serial: u64) -> Option<Resul
         (Stage::Running, _) if !relay.errors.is_empty() => {
             Some(Err(worker_errors(&relay.errors).to_string()))
         }
-        (wanted, observed) => (wanted == observed).then_some(Ok(())),
+        (wanted, reported) => (wanted == reported).then_some(Ok(())),
     }
 }
 
 /// `purge-relay`: forwarded to the workers that own the sources.
 pub async fn purge(
-    desk: Desk,
+    ctx: LeaderContext,
     request: PurgeWorkerRelayRequest,
 ) -> Result<PurgeWorkerRelayResponse, Problem> {
     if request.filename.is_empty() || request.sources.is_empty() {
@@ -180,20 +196,26 @@ pub async fn purge(
         let msg = Error::new(Code::InvalidOperation, message).to_string();
         return Ok(PurgeWorkerRelayResponse { msg, ..Default::default() });
     }
-    let rows = request.sources.iter().map(|source| purge_one(&desk, &request, source));
+    let rows = request.sources.iter().map(|source| purge_one(&ctx, &request, source));
     Ok(PurgeWorkerRelayResponse { result: true, msg: String::new(), sources: join_all(rows).await })
 }
 
-async fn purge_one(desk: &Desk, request: &PurgeWorkerRelayRequest, source: &str) -> CommonWorkerResponse {
-    let binding = desk.binding(source);
-    let owner =
-        binding.as_ref().and_then(|b| desk.owner(b)).and_then(|seen| Some((seen.channel?, seen.sent)));
+async fn purge_one(
+    ctx: &LeaderContext,
+    request: &PurgeWorkerRelayRequest,
+    source: &str,
+) -> CommonWorkerResponse {
+    let binding = ctx.binding(source);
+    let owner = binding
+        .as_ref()
+        .and_then(|b| ctx.owner(b))
+        .and_then(|observation| Some((observation.channel?, observation.sent)));
     let (Some(binding), Some((channel, sent))) = (binding, owner) else {
         return bad(format!("source {source} relevant worker-client not found"), source, "");
     };
     let (worker, file) = (&binding.worker, &request.filename);
     let order = PurgeRelayOrder {
-        authority: Some(desk.tenure.authority(sent)),
+        authority: Some(ctx.leader.authority(sent)),
         source_id: source.to_owned(),
         file: file.clone(),
         folder: request.sub_dir.clone(),
@@ -202,12 +224,12 @@ async fn purge_one(desk: &Desk, request: &PurgeWorkerRelayRequest, source: &str)
         let message = format!("dm-worker {worker} did not answer about the relay log of {source}");
         bad(Error::new(Code::WorkerTimeout, message).with_cause(cause).to_string(), source, worker)
     };
-    let deadline = desk.node.settings.timing.rpc;
+    let deadline = ctx.node.settings.timing.rpc;
     match timeout(deadline, WorkerSessionClient::new(channel).purge_relay(order)).await {
         Ok(Ok(answer)) => match answer.into_inner().error {
             Some(error) => bad(Error::from(error).to_string(), source, worker),
             None => {
-                desk.note(&format!("purge-relay {source} before {file}")).await;
+                ctx.note(&format!("purge-relay {source} before {file}")).await;
                 good(source, worker)
             }
         },

@@ -1,8 +1,8 @@
-//! What DM's dmctl asks an etcd at our address: `config export` wants to know which workers hold relay logs.
+//! An etcd with one answer: `config export` of DM's dmctl asks there which workers have relay logs.
 use dm_proto::etcd::{RangeRequest, RangeResponse, ResponseHeader, kv_server::Kv};
 use tonic::{Request, Response, Status, async_trait};
 
-/// No worker was ever told to hold relay logs, so there is no key, whichever is asked for.
+/// It has no keys: workers are not chosen for relay logs.
 pub struct RelayWorkers;
 
 #[async_trait]

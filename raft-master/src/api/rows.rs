@@ -1,16 +1,16 @@
-//! Rows of answers: one per source.
+//! Rows of answers; there is one for each source.
 use dm_proto::{
     error::{Code, Error},
     pb::CommonWorkerResponse,
     worker::ProcessError,
 };
 
-/// Everything went as asked.
+/// The row of a source at which the command succeeded.
 pub fn good(source: &str, worker: &str) -> CommonWorkerResponse {
     row(true, String::new(), source, worker)
 }
 
-/// This source did not do as asked.
+/// The row of a source at which the command failed.
 pub fn bad(message: impl Into<String>, source: &str, worker: &str) -> CommonWorkerResponse {
     row(false, message.into(), source, worker)
 }
@@ -20,7 +20,7 @@ pub fn row(result: bool, msg: String, source: &str, worker: &str) -> CommonWorke
     CommonWorkerResponse { result, msg, source: source.to_owned(), worker: worker.to_owned() }
 }
 
-/// What a worker reported, as DM words it: the errors in Go's text form under 38032.
+/// The errors that a worker has reported, in DM's form: as Go prints them, under code 38032.
 pub fn worker_errors(errors: &[ProcessError]) -> Error {
     let texts: Vec<String> = errors.iter().map(go_text).collect();
     let message = format!("some error occurs in dm-worker: {}", texts.join(", "));

@@ -1,16 +1,18 @@
-//! `pb.Master`: one line of translation per rpc.
+//! The gRPC service of a master (`pb.Master`): one line for each rpc.
 use std::sync::Arc;
 
-use dm_proto::pb::{self, master_server::Master};
+use dm_proto::pb::{master_server::Master, *};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
-    REPORT_AGE, audit, binlog_schema, check_task, export, forward::Forwarder, get_cfg, handle_error,
-    limit_load, list_member, offline_member, operate_document, operate_leader, operate_source, operate_task,
-    query_status, register, relay, roles::judged, show_locks, start_task, transfer_source, unlock_lock,
-    update_task, validation,
+    audit, binlog_schema, check_task, export,
+    forward::{Answer, Forwarder},
+    get_cfg, handle_error, limit_load, list_member, offline_member, operate_document, operate_leader,
+    operate_source, operate_task, query_status, register, relay,
+    roles::{self, authorize},
+    show_locks, start_task, transfer_source, unlock_lock, update_task, validation,
 };
-use crate::{node::Node, problem::Problem};
+use crate::node::Node;
 
 /// The service on the client port of every master.
 pub struct MasterService {
@@ -19,479 +21,106 @@ pub struct MasterService {
 }
 
 impl MasterService {
-    /// For one process.
+    /// For one master.
     pub fn new(node: Arc<Node>) -> Self {
         Self { forwarder: Forwarder::new(Arc::clone(&node)), node }
     }
 }
 
-fn answered<T>(answer: Result<T, Problem>) -> Result<Response<T>, Problem> {
-    answer.map(Response::new)
+/// A line is `rpc(request) -> answer, role("command"), handler;`. Whoever has the role (`roles.rs`) may call; the command is what messages
+/// call it.
+macro_rules! rpcs {
+    (
+        at_the_leader { $($rpc:ident($request:ty) -> $answer:ident, $role:ident($command:literal), $handler:path;)* }
+        at_this_master { $($own:ident($own_request:ty) -> $own_answer:ident, $own_role:ident($own_command:literal), $own_handler:path;)* }
+    ) => {
+        #[async_trait]
+        impl Master for MasterService {
+            $(async fn $rpc(&self, request: Request<$request>) -> Result<Response<$answer>, Status> {
+                let caller = authorize(&request, roles::$role(request.get_ref()), $command)?;
+                let forward = |mut leader: super::forward::Client, request| {
+                    Box::pin(async move { leader.$rpc(request).await }) as super::forward::Forwarded<_>
+                };
+                self.forwarder.serve(request, caller, $handler, forward).await
+            })*
+
+            $(async fn $own(&self, request: Request<$own_request>) -> Result<Response<$own_answer>, Status> {
+                let caller = authorize(&request, roles::$own_role(request.get_ref()), $own_command)?;
+                Ok(Response::new($own_handler(&self.node, &caller, request.into_inner()).await))
+            })*
+        }
+
+        $(impl Answer for $answer {
+            fn refused(msg: String) -> Self {
+                Self { msg, ..Self::default() }
+            }
+        })*
+
+        /// The rpcs that have a line.
+        #[cfg(test)]
+        const RPCS: &[&str] = &[$(stringify!($rpc),)* $(stringify!($own),)*];
+    };
 }
 
-async fn status(
-    desk: super::Desk,
-    message: pb::QueryStatusListRequest,
-) -> Result<Response<pb::QueryStatusListResponse>, Problem> {
-    let (answer, age) = query_status::handle(desk, message).await?;
-    let mut response = Response::new(answer);
-    response.metadata_mut().insert(REPORT_AGE, u64::try_from(age.as_millis()).unwrap_or(u64::MAX).into());
-    Ok(response)
+rpcs! {
+    at_the_leader {
+        query_status(QueryStatusListRequest) -> QueryStatusListResponse, viewer("query-status"), query_status::handle;
+        show_ddl_locks(ShowDdlLocksRequest) -> ShowDdlLocksResponse, viewer("shard-ddl-lock"), show_locks::handle;
+        list_member(ListMemberRequest) -> ListMemberResponse, viewer("list-member"), list_member::handle;
+        get_cfg(GetCfgRequest) -> GetCfgResponse, viewer("config"), get_cfg::handle;
+        get_sub_task_cfg(GetSubTaskCfgRequest) -> GetSubTaskCfgResponse, viewer("config"), get_cfg::subtasks;
+        get_validation_status(GetValidationStatusRequest) -> GetValidationStatusResponse, viewer("validation status"), validation::status;
+        show_audit(ShowAuditRequest) -> ShowAuditResponse, viewer("audit"), audit::handle;
+
+        start_task(StartTaskRequest) -> StartTaskResponse, operator("start-task"), start_task::handle;
+        check_task(CheckTaskRequest) -> CheckTaskResponse, operator("check-task"), check_task::handle;
+        operate_task(OperateTaskRequest) -> OperateTaskResponse, operator("stop-task, pause-task, resume-task"), operate_task::handle;
+        update_task(UpdateTaskRequest) -> UpdateTaskResponse, operator("update-task"), update_task::handle;
+        limit_load(LimitLoadRequest) -> LimitLoadResponse, operator("limit-load"), limit_load::handle;
+        handle_error(HandleErrorRequest) -> HandleErrorResponse, error_operator("binlog"), handle_error::handle;
+        operate_schema(OperateSchemaRequest) -> OperateSchemaResponse, table_definition("binlog-schema"), binlog_schema::handle;
+        operate_document(OperateDocumentRequest) -> OperateDocumentResponse, document("changing a template"), operate_document::handle;
+        unlock_ddl_lock(UnlockDdlLockRequest) -> UnlockDdlLockResponse, operator("shard-ddl-lock unlock"), unlock_lock::handle;
+        transfer_source(TransferSourceRequest) -> TransferSourceResponse, operator("transfer-source"), transfer_source::handle;
+        operate_relay(OperateRelayRequest) -> OperateRelayResponse, operator("start-relay, stop-relay"), relay::operate;
+        operate_worker_relay_task(OperateWorkerRelayRequest) -> OperateWorkerRelayResponse, operator("pause-relay, resume-relay"), relay::pause_or_resume;
+        purge_worker_relay(PurgeWorkerRelayRequest) -> PurgeWorkerRelayResponse, operator("purge-relay"), relay::purge;
+        get_validation_error(GetValidationErrorRequest) -> GetValidationErrorResponse, operator("validation show-error"), validation::errors;
+        start_validation(StartValidationRequest) -> StartValidationResponse, operator("validation start"), validation::start;
+        stop_validation(StopValidationRequest) -> StopValidationResponse, operator("validation stop"), validation::stop;
+        operate_validation_error(OperateValidationErrorRequest) -> OperateValidationErrorResponse, operator("validation ignore-error, resolve-error, clear-error"), validation::judge;
+        update_validation(UpdateValidationRequest) -> UpdateValidationResponse, operator("validation update"), validation::update;
+
+        operate_source(OperateSourceRequest) -> OperateSourceResponse, source("operate-source create, update, stop"), operate_source::handle;
+        offline_member(OfflineMemberRequest) -> OfflineMemberResponse, admin("offline-member"), offline_member::handle;
+        encrypt(EncryptRequest) -> EncryptResponse, admin("encrypt"), export::encrypt;
+        // Whole files. Their passwords are encrypted or hidden, but for `--with-passwords`.
+        list_task_configs(()) -> ListTaskConfigsResponse, admin("config export"), export::tasks;
+        list_source_configs(()) -> ListSourceConfigsResponse, admin("config export"), export::sources;
+
+        // A registered worker is sent sources with their passwords.
+        register_worker(RegisterWorkerRequest) -> RegisterWorkerResponse, node("registering a worker"), register::handle;
+    }
+    at_this_master {
+        get_master_cfg(GetMasterCfgRequest) -> GetMasterCfgResponse, viewer("config master"), get_cfg::this_master;
+        operate_leader(OperateLeaderRequest) -> OperateLeaderResponse, admin("operate-leader"), operate_leader::handle;
+    }
 }
 
-#[async_trait]
-impl Master for MasterService {
-    async fn start_task(
-        &self,
-        request: Request<pb::StartTaskRequest>,
-    ) -> Result<Response<pb::StartTaskResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, call, message| {
-                    Box::pin(async move { answered(start_task::handle(desk, call, message).await) })
-                },
-                |mut master, request| Box::pin(async move { master.start_task(request).await }),
-            )
-            .await
-    }
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
 
-    async fn operate_task(
-        &self,
-        request: Request<pb::OperateTaskRequest>,
-    ) -> Result<Response<pb::OperateTaskResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, call, message| {
-                    Box::pin(async move { answered(operate_task::handle(desk, call, message).await) })
-                },
-                |mut master, request| Box::pin(async move { master.operate_task(request).await }),
-            )
-            .await
-    }
+    use prost_reflect::DescriptorPool;
 
-    async fn query_status(
-        &self,
-        request: Request<pb::QueryStatusListRequest>,
-    ) -> Result<Response<pb::QueryStatusListResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| Box::pin(status(desk, message)),
-                |mut master, request| Box::pin(async move { master.query_status(request).await }),
-            )
-            .await
-    }
+    use super::*;
 
-    async fn show_ddl_locks(
-        &self,
-        request: Request<pb::ShowDdlLocksRequest>,
-    ) -> Result<Response<pb::ShowDdlLocksResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| Box::pin(async move { answered(show_locks::handle(desk, message).await) }),
-                |mut master, request| Box::pin(async move { master.show_ddl_locks(request).await }),
-            )
-            .await
-    }
-
-    async fn operate_source(
-        &self,
-        request: Request<pb::OperateSourceRequest>,
-    ) -> Result<Response<pb::OperateSourceResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, call, message| {
-                    Box::pin(async move { answered(operate_source::handle(desk, call, message).await) })
-                },
-                |mut master, request| Box::pin(async move { master.operate_source(request).await }),
-            )
-            .await
-    }
-
-    async fn register_worker(
-        &self,
-        request: Request<pb::RegisterWorkerRequest>,
-    ) -> Result<Response<pb::RegisterWorkerResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, call, message| {
-                    Box::pin(async move { answered(register::handle(desk, call, message).await) })
-                },
-                |mut master, request| Box::pin(async move { master.register_worker(request).await }),
-            )
-            .await
-    }
-
-    async fn offline_member(
-        &self,
-        request: Request<pb::OfflineMemberRequest>,
-    ) -> Result<Response<pb::OfflineMemberResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| {
-                    Box::pin(async move { answered(offline_member::handle(desk, message).await) })
-                },
-                |mut master, request| Box::pin(async move { master.offline_member(request).await }),
-            )
-            .await
-    }
-
-    async fn list_member(
-        &self,
-        request: Request<pb::ListMemberRequest>,
-    ) -> Result<Response<pb::ListMemberResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| {
-                    Box::pin(async move { answered(list_member::handle(desk, message).await) })
-                },
-                |mut master, request| Box::pin(async move { master.list_member(request).await }),
-            )
-            .await
-    }
-
-    async fn update_task(
-        &self,
-        request: Request<pb::UpdateTaskRequest>,
-    ) -> Result<Response<pb::UpdateTaskResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| {
-                    Box::pin(async move { answered(update_task::handle(desk, message).await) })
-                },
-                |mut master, request| Box::pin(async move { master.update_task(request).await }),
-            )
-            .await
-    }
-
-    async fn operate_document(
-        &self,
-        request: Request<pb::OperateDocumentRequest>,
-    ) -> Result<Response<pb::OperateDocumentResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| {
-                    Box::pin(async move { answered(operate_document::handle(desk, message).await) })
-                },
-                |mut master, request| Box::pin(async move { master.operate_document(request).await }),
-            )
-            .await
-    }
-
-    async fn unlock_ddl_lock(
-        &self,
-        request: Request<pb::UnlockDdlLockRequest>,
-    ) -> Result<Response<pb::UnlockDdlLockResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| {
-                    Box::pin(async move { answered(unlock_lock::handle(desk, message).await) })
-                },
-                |mut master, request| Box::pin(async move { master.unlock_ddl_lock(request).await }),
-            )
-            .await
-    }
-
-    async fn operate_worker_relay_task(
-        &self,
-        request: Request<pb::OperateWorkerRelayRequest>,
-    ) -> Result<Response<pb::OperateWorkerRelayResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| {
-                    Box::pin(async move { answered(relay::pause_or_resume(desk, message).await) })
-                },
-                |mut master, request| {
-                    Box::pin(async move { master.operate_worker_relay_task(request).await })
-                },
-            )
-            .await
-    }
-
-    async fn purge_worker_relay(
-        &self,
-        request: Request<pb::PurgeWorkerRelayRequest>,
-    ) -> Result<Response<pb::PurgeWorkerRelayResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| Box::pin(async move { answered(relay::purge(desk, message).await) }),
-                |mut master, request| Box::pin(async move { master.purge_worker_relay(request).await }),
-            )
-            .await
-    }
-
-    async fn check_task(
-        &self,
-        request: Request<pb::CheckTaskRequest>,
-    ) -> Result<Response<pb::CheckTaskResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| Box::pin(async move { answered(check_task::handle(desk, message).await) }),
-                |mut master, request| Box::pin(async move { master.check_task(request).await }),
-            )
-            .await
-    }
-
-    async fn operate_leader(
-        &self,
-        request: Request<pb::OperateLeaderRequest>,
-    ) -> Result<Response<pb::OperateLeaderResponse>, Status> {
-        let caller = judged(&request)?;
-        Ok(Response::new(operate_leader::handle(&self.node, &caller.name, request.get_ref()).await))
-    }
-
-    async fn operate_schema(
-        &self,
-        request: Request<pb::OperateSchemaRequest>,
-    ) -> Result<Response<pb::OperateSchemaResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| {
-                    Box::pin(async move { answered(binlog_schema::handle(desk, message).await) })
-                },
-                |mut master, request| Box::pin(async move { master.operate_schema(request).await }),
-            )
-            .await
-    }
-
-    async fn get_sub_task_cfg(
-        &self,
-        request: Request<pb::GetSubTaskCfgRequest>,
-    ) -> Result<Response<pb::GetSubTaskCfgResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| {
-                    Box::pin(async move { answered(Ok(get_cfg::subtasks(&desk, &message.name))) })
-                },
-                |mut master, request| Box::pin(async move { master.get_sub_task_cfg(request).await }),
-            )
-            .await
-    }
-
-    async fn get_cfg(
-        &self,
-        request: Request<pb::GetCfgRequest>,
-    ) -> Result<Response<pb::GetCfgResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| {
-                    Box::pin(async move { answered(Ok(get_cfg::handle(desk, message).await)) })
-                },
-                |mut master, request| Box::pin(async move { master.get_cfg(request).await }),
-            )
-            .await
-    }
-
-    async fn handle_error(
-        &self,
-        request: Request<pb::HandleErrorRequest>,
-    ) -> Result<Response<pb::HandleErrorResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, call, message| {
-                    Box::pin(async move { answered(handle_error::handle(desk, call, message).await) })
-                },
-                |mut master, request| Box::pin(async move { master.handle_error(request).await }),
-            )
-            .await
-    }
-
-    async fn get_master_cfg(
-        &self,
-        request: Request<pb::GetMasterCfgRequest>,
-    ) -> Result<Response<pb::GetMasterCfgResponse>, Status> {
-        judged(&request)?;
-        // Of this very process: it is not passed on to the leader.
-        Ok(Response::new(pb::GetMasterCfgResponse { cfg: self.node.settings.file.clone() }))
-    }
-
-    async fn transfer_source(
-        &self,
-        request: Request<pb::TransferSourceRequest>,
-    ) -> Result<Response<pb::TransferSourceResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| {
-                    Box::pin(async move { answered(transfer_source::handle(desk, message).await) })
-                },
-                |mut master, request| Box::pin(async move { master.transfer_source(request).await }),
-            )
-            .await
-    }
-
-    async fn limit_load(
-        &self,
-        request: Request<pb::LimitLoadRequest>,
-    ) -> Result<Response<pb::LimitLoadResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| Box::pin(async move { answered(limit_load::handle(desk, message).await) }),
-                |mut master, request| Box::pin(async move { master.limit_load(request).await }),
-            )
-            .await
-    }
-
-    async fn show_audit(
-        &self,
-        request: Request<pb::ShowAuditRequest>,
-    ) -> Result<Response<pb::ShowAuditResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| Box::pin(async move { answered(Ok(audit::show(&desk, &message))) }),
-                |mut master, request| Box::pin(async move { master.show_audit(request).await }),
-            )
-            .await
-    }
-
-    async fn operate_relay(
-        &self,
-        request: Request<pb::OperateRelayRequest>,
-    ) -> Result<Response<pb::OperateRelayResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| Box::pin(async move { answered(relay::operate(desk, message).await) }),
-                |mut master, request| Box::pin(async move { master.operate_relay(request).await }),
-            )
-            .await
-    }
-
-    async fn start_validation(
-        &self,
-        request: Request<pb::StartValidationRequest>,
-    ) -> Result<Response<pb::StartValidationResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, call, message| {
-                    Box::pin(async move { answered(validation::start(desk, call, message).await) })
-                },
-                |mut master, request| Box::pin(async move { master.start_validation(request).await }),
-            )
-            .await
-    }
-
-    async fn stop_validation(
-        &self,
-        request: Request<pb::StopValidationRequest>,
-    ) -> Result<Response<pb::StopValidationResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| Box::pin(async move { answered(validation::stop(desk, message).await) }),
-                |mut master, request| Box::pin(async move { master.stop_validation(request).await }),
-            )
-            .await
-    }
-
-    async fn get_validation_status(
-        &self,
-        request: Request<pb::GetValidationStatusRequest>,
-    ) -> Result<Response<pb::GetValidationStatusResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| Box::pin(async move { answered(validation::status(desk, message).await) }),
-                |mut master, request| Box::pin(async move { master.get_validation_status(request).await }),
-            )
-            .await
-    }
-
-    async fn get_validation_error(
-        &self,
-        request: Request<pb::GetValidationErrorRequest>,
-    ) -> Result<Response<pb::GetValidationErrorResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| Box::pin(async move { answered(validation::errors(desk, message).await) }),
-                |mut master, request| Box::pin(async move { master.get_validation_error(request).await }),
-            )
-            .await
-    }
-
-    async fn operate_validation_error(
-        &self,
-        request: Request<pb::OperateValidationErrorRequest>,
-    ) -> Result<Response<pb::OperateValidationErrorResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| Box::pin(async move { answered(validation::judge(desk, message).await) }),
-                |mut master, request| Box::pin(async move { master.operate_validation_error(request).await }),
-            )
-            .await
-    }
-
-    async fn update_validation(
-        &self,
-        request: Request<pb::UpdateValidationRequest>,
-    ) -> Result<Response<pb::UpdateValidationResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| Box::pin(async move { answered(validation::update(desk, message).await) }),
-                |mut master, request| Box::pin(async move { master.update_validation(request).await }),
-            )
-            .await
-    }
-
-    async fn encrypt(
-        &self,
-        request: Request<pb::EncryptRequest>,
-    ) -> Result<Response<pb::EncryptResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, message| Box::pin(async move { answered(Ok(export::encrypt(&desk, &message))) }),
-                |mut master, request| Box::pin(async move { master.encrypt(request).await }),
-            )
-            .await
-    }
-
-    async fn list_task_configs(
-        &self,
-        request: Request<()>,
-    ) -> Result<Response<pb::ListTaskConfigsResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, ()| Box::pin(async move { answered(Ok(export::tasks(&desk))) }),
-                |mut master, request| Box::pin(async move { master.list_task_configs(request).await }),
-            )
-            .await
-    }
-
-    async fn list_source_configs(
-        &self,
-        request: Request<()>,
-    ) -> Result<Response<pb::ListSourceConfigsResponse>, Status> {
-        self.forwarder
-            .serve(
-                request,
-                |desk, _, ()| Box::pin(async move { answered(Ok(export::sources(&desk))) }),
-                |mut master, request| Box::pin(async move { master.list_source_configs(request).await }),
-            )
-            .await
+    #[test]
+    fn every_rpc_has_a_line() {
+        let pool = DescriptorPool::decode(dm_proto::DESCRIPTORS).unwrap();
+        let service = pool.get_service_by_name("pb.Master").unwrap();
+        let defined: BTreeSet<String> = service.methods().map(|m| m.name().to_lowercase()).collect();
+        let lines = RPCS.iter().map(|rpc| rpc.replace('_', "")).collect();
+        assert_eq!(defined, lines);
     }
 }

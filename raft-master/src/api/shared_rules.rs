@@ -1,10 +1,10 @@
-//! Rules that several sources of a task share: each worker knows of one source only.
+//! Warnings about rules that several sources of a task share. Each worker checks one source only.
 use std::collections::{HashMap, HashSet};
 
 use dm_proto::worker::CheckItem;
 
-/// Of the results of all sources: a warning that a rule decides nothing stays only where it does so at every source that has
-/// the rule, and is given once.
+/// Merges the results of all sources. A warning that a rule matches nothing stays only if the rule matches nothing at every source, and is
+/// given once.
 pub fn merge(items: Vec<CheckItem>) -> Vec<CheckItem> {
     let of_rule = |item: &CheckItem| !item.rule.is_empty();
     let used: HashSet<String> = items
@@ -12,15 +12,14 @@ pub fn merge(items: Vec<CheckItem>) -> Vec<CheckItem> {
         .filter(|item| of_rule(item) && item.state == "success")
         .map(|item| item.rule.clone())
         .collect();
-    let mut said: HashMap<String, usize> = HashMap::new();
+    let mut times_given: HashMap<String, usize> = HashMap::new();
     for item in items.iter().filter(|item| of_rule(item)) {
-        *said.entry(item.rule.clone()).or_default() += 1;
+        *times_given.entry(item.rule.clone()).or_default() += 1;
     }
     let mut merged = Vec::new();
     for mut item in items {
         if of_rule(&item) {
-            // The first one speaks for all.
-            let times = said.remove(&item.rule).filter(|_| !used.contains(&item.rule));
+            let times = times_given.remove(&item.rule).filter(|_| !used.contains(&item.rule));
             let Some(times) = times else { continue };
             if times > 1 {
                 item.message.push_str("; so it is at every source that has this rule");

@@ -1,16 +1,27 @@
-//! `shard-ddl-lock`: also what scripts call to see that a master is ready.
+//! `shard-ddl-lock`. Scripts also call it to see whether a master is ready.
 use dm_proto::{
     config::{ShardMode, TaskConfig},
+    error::shell_word,
+    normal_ddl,
     pb::{DdlLock, ShowDdlLocksRequest, ShowDdlLocksResponse},
 };
 use dm_state::{Shard, ShardLock, shard_locks};
 
-use super::desk::Desk;
-use crate::problem::Problem;
+use crate::{context::LeaderContext, problem::Problem};
 
-/// From the replicated state.
-pub async fn handle(desk: Desk, request: ShowDdlLocksRequest) -> Result<ShowDdlLocksResponse, Problem> {
-    let mut locks = desk.state(|state| shard_locks(state, &request.task));
+/// The locks, from the replicated state.
+pub async fn handle(
+    ctx: LeaderContext,
+    request: ShowDdlLocksRequest,
+) -> Result<ShowDdlLocksResponse, Problem> {
+    let mut locks = ctx.state(|state| {
+        let mut locks = shard_locks(state, &request.task);
+        // The shards still differ, as a person wants it.
+        locks.retain(|lock| {
+            !lock.at_ddl.is_empty() || state.documents.get(UNLOCKED, &lock.id()) != Some(&noted(lock))
+        });
+        locks
+    });
     if !request.sources.is_empty() {
         let wanted = |shard: &Shard| request.sources.contains(&shard.source_id);
         locks.retain(|lock| lock.synced.iter().chain(&lock.unsynced).any(wanted));
@@ -19,16 +30,24 @@ pub async fn handle(desk: Desk, request: ShowDdlLocksRequest) -> Result<ShowDdlL
         true => "no DDL lock exists".to_owned(),
         false => locks.iter().filter_map(advice).collect::<Vec<_>>().join("; "),
     };
-    let locks = locks.iter().map(|lock| shown(lock, mode(&desk, &lock.task))).collect();
+    let locks = locks.iter().map(|lock| shown(lock, mode(&ctx, &lock.task))).collect();
     Ok(ShowDdlLocksResponse { result: true, msg, locks })
 }
 
-/// Of a task; one that can't be read any more passes for pessimistic.
-pub(super) fn mode(desk: &Desk, task: &str) -> ShardMode {
-    let config = desk.state(|state| {
+/// Kind of the documents that say up to which statements a lock was unlocked.
+pub(super) const UNLOCKED: &str = "unlocked shard lock";
+
+/// What such a document says.
+pub(super) fn noted(lock: &ShardLock) -> String {
+    lock.ddls.join(";\n")
+}
+
+/// The shard mode of a task; pessimistic where its configuration can't be read.
+pub(super) fn mode(ctx: &LeaderContext, task: &str) -> ShardMode {
+    let config = ctx.state(|state| {
         state.tasks.get(task).and_then(|t| t.subtasks.values().next()).map(|subtask| subtask.config.clone())
     });
-    let config = config.and_then(|config| TaskConfig::parse(&desk.open_config(&config).ok()?).ok());
+    let config = config.and_then(|config| TaskConfig::parse(&ctx.open_config(&config).ok()?).ok());
     config.and_then(|c| c.subtasks.first()?.shard_mode).unwrap_or(ShardMode::Pessimistic)
 }
 
@@ -63,24 +82,24 @@ fn shown(lock: &ShardLock, mode: ShardMode) -> DdlLock {
         task: lock.task.clone(),
         mode: mode.as_str().to_owned(),
         owner: if pessimistic { lock.owner.source_id.clone() } else { named(&lock.owner) },
-        dd_ls: lock.ddls.clone(),
+        dd_ls: lock.ddls.iter().map(|ddl| normal_ddl(ddl)).collect(),
         synced,
         unsynced,
     }
 }
 
-/// Who waits for what, and what to type where it is not to wait.
+/// Which shards wait for what, and the commands that end the wait.
 fn advice(lock: &ShardLock) -> Option<String> {
-    let waiting = lock.standing.iter().filter(|s| s.waits());
+    let waiting = lock.at_ddl.iter().filter(|s| s.waits());
     let waiting: Vec<String> = waiting.map(|s| format!("{} waits: {}", named(&s.shard), s.reason)).collect();
     if waiting.is_empty() {
         return None;
     }
     Some(format!(
         "{}. It goes on by itself when the others have had the DDL, or when the target's table has been altered by hand so that it takes the \
-         rows of all. `dmctl shard-ddl-lock unlock '{}' -s SOURCE --action skip` leaves the target's table as it is, `--action exec` executes the \
+         rows of all. `dmctl shard-ddl-lock unlock {} -s SOURCE --action skip` leaves the target's table as it is, `--action exec` executes the \
          DDL there as it stands",
         waiting.join("; "),
-        lock.id()
+        shell_word(&lock.id())
     ))
 }

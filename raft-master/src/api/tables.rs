@@ -1,4 +1,4 @@
-//! Which tables a source has, and where a task writes them: asked of the worker that owns the source.
+//! The tables of a source, and where a task writes them. The source's worker is asked for them.
 use std::collections::BTreeSet;
 
 use dm_proto::{
@@ -10,15 +10,15 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::{
-    desk::Desk,
     forward::MAX_MESSAGE_BYTES,
     rows::{bad, row},
 };
+use crate::context::LeaderContext;
 
 /// A JSON list in the row's text: schemas, tables of the schema `database`, or tables with their targets. Without a task it is about
 /// all that the source has.
-pub async fn list(desk: &Desk, request: &OperateSchemaRequest, source: &str) -> CommonWorkerResponse {
-    let (worker, answer) = match ask(desk, request, source).await {
+pub async fn list(ctx: &LeaderContext, request: &OperateSchemaRequest, source: &str) -> CommonWorkerResponse {
+    let (worker, answer) = match ask(ctx, request, source).await {
         Ok(answered) => answered,
         Err(error) => return bad(error.to_string(), source, ""),
     };
@@ -47,11 +47,11 @@ fn target(t: &TableTarget) -> serde_json::Value {
 }
 
 async fn ask(
-    desk: &Desk,
+    ctx: &LeaderContext,
     request: &OperateSchemaRequest,
     source: &str,
 ) -> Result<(String, TablesResponse), Error> {
-    let stored = desk.state(|state| state.sources.get(source).map(|s| s.config.clone()));
+    let stored = ctx.state(|state| state.sources.get(source).map(|s| s.config.clone()));
     let stored = stored.ok_or_else(|| {
         Error::new(Code::SourceNotFound, format!("source config with ID {source} not exists"))
     })?;
@@ -61,18 +61,18 @@ async fn ask(
             let subtask =
                 |state: &dm_state::State| Some(state.tasks.get(name)?.subtasks.get(source)?.config.clone());
             let missing = || Error::new(Code::TaskNotFound, format!("task {name} has no source {source}"));
-            desk.open_config(&desk.state(subtask).ok_or_else(missing)?)?
+            ctx.open_config(&ctx.state(subtask).ok_or_else(missing)?)?
         }
     };
-    let binding = desk.binding(source);
-    let channel = binding.as_ref().and_then(|b| desk.owner(b)?.channel);
+    let binding = ctx.binding(source);
+    let channel = binding.as_ref().and_then(|b| ctx.owner(b)?.channel);
     let (Some(binding), Some(channel)) = (binding, channel) else {
-        let message = format!("source {source} has no worker, and only workers can ask it for its tables");
+        let message = format!("source {source} has no worker, and only workers can read its tables");
         return Err(Error::new(Code::SourcesUnbound, message));
     };
     let question = TablesRequest {
         source_id: source.to_owned(),
-        source_config: desk.open_config(&stored)?,
+        source_config: ctx.open_config(&stored)?,
         task_config: task,
     };
     let mut client = WorkerSessionClient::new(channel)
@@ -80,10 +80,10 @@ async fn ask(
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let worker = binding.worker;
     let silent = |cause: String| {
-        let message = format!("dm-worker {worker} does not say which tables source {source} has");
+        let message = format!("dm-worker {worker} does not answer with the tables of source {source}");
         Error::new(Code::WorkerTimeout, message).with_cause(cause)
     };
-    let deadline = desk.node.settings.timing.rpc;
+    let deadline = ctx.node.settings.timing.rpc;
     match timeout(deadline, client.tables(question)).await {
         Ok(Ok(answer)) => Ok((worker, answer.into_inner())),
         Ok(Err(status)) => Err(silent(status.message().to_owned())),

@@ -14,73 +14,69 @@ use tracing::info;
 
 use super::{
     check,
-    desk::Desk,
     wait::{Expected, wait_for},
 };
 use crate::{
-    leader::{LatchGuard, Seen},
+    context::LeaderContext,
+    leader::{Observation, OperationLock},
     problem::Problem,
 };
 
 /// Longest wait for another operation on the source.
-const LATCH: Duration = Duration::from_secs(10);
-/// Longest wait for the former worker, which drops after 10 s what it could not drain.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+/// Longest wait for the former worker, which drops after 10 s what it could not write.
 const DRAIN: Duration = Duration::from_secs(15);
-/// Longest wait until the subtasks run again. The hand-over is done before.
+/// Longest wait until the subtasks run again; the source has moved already.
 const RUNS: Duration = Duration::from_secs(30);
 
-/// Answers; what is wrong with the request is in `msg`.
-pub async fn handle(desk: Desk, request: TransferSourceRequest) -> Result<TransferSourceResponse, Problem> {
-    match transfer(&desk, &request.source, &request.worker).await {
-        Ok(msg) => Ok(TransferSourceResponse { result: true, msg }),
-        Err(Problem::Refused(error)) => Ok(TransferSourceResponse { result: false, msg: error.to_string() }),
-        Err(problem) => Err(problem),
-    }
-}
-
-/// The former worker drains, checkpoints and releases; then the new one begins. Gives what a person should know.
-async fn transfer(desk: &Desk, source_id: &str, worker: &str) -> Result<String, Problem> {
-    let _latch = latch(desk, source_id).await?;
-    let incarnation = prove(desk, source_id, worker).await?;
-    hand_over(desk, source_id, worker, incarnation).await
+/// The former worker writes what it has read, stores its checkpoint and releases the source; then the new one begins.
+pub async fn handle(
+    ctx: LeaderContext,
+    request: TransferSourceRequest,
+) -> Result<TransferSourceResponse, Problem> {
+    let (source_id, worker) = (&request.source, &request.worker);
+    let _lock = lock_source(&ctx, source_id).await?;
+    let incarnation = check_worker(&ctx, source_id, worker).await?;
+    let msg = hand_over(&ctx, source_id, worker, incarnation).await?;
+    Ok(TransferSourceResponse { result: true, msg })
 }
 
 /// Keeps other operations from the source.
-pub async fn latch(desk: &Desk, source_id: &str) -> Result<LatchGuard, Error> {
-    let latch = desk.tenure.latch.lock(&format!("source {source_id}"), LATCH).await;
-    latch.ok_or_else(|| {
+pub async fn lock_source(ctx: &LeaderContext, source_id: &str) -> Result<OperationLock, Error> {
+    let lock = ctx.leader.operations.lock(&format!("source {source_id}"), LOCK_TIMEOUT).await;
+    lock.ok_or_else(|| {
         Error::new(Code::InvalidOperation, format!("another operation on source {source_id} is running"))
     })
 }
 
-/// Has another worker prove that it reaches a source; the present one goes on meanwhile. Gives its process.
-pub async fn prove(desk: &Desk, source_id: &str, worker: &str) -> Result<u64, Problem> {
-    let Some(config) = desk.state(|state| state.sources.get(source_id).map(|s| s.config.clone())) else {
+/// Checks that another worker reaches a source, while the present one goes on. Gives the worker's incarnation.
+pub async fn check_worker(ctx: &LeaderContext, source_id: &str, worker: &str) -> Result<u64, Problem> {
+    let Some(config) = ctx.state(|state| state.sources.get(source_id).map(|s| s.config.clone())) else {
         let message = format!("source config with ID {source_id} not exists");
         return Err(Error::new(Code::SourceNotFound, message).into());
     };
-    let incarnation = online(desk, worker).await?;
-    if desk.binding(source_id).is_none_or(|b| b.worker != worker) {
-        check::reaches(desk, worker, source_id, &desk.open_config(&config)?).await?;
+    let incarnation = online(ctx, worker).await?;
+    if ctx.binding(source_id).is_none_or(|b| b.worker != worker) {
+        check::reaches(ctx, worker, source_id, &ctx.open_config(&config)?).await?;
     }
     Ok(incarnation)
 }
 
-/// Moves a source to a worker that reaches it, for whoever holds its latch. Gives what a person should know.
+/// Moves a source to a worker that reaches it; the caller holds the source's lock. Gives remarks for a person.
 pub async fn hand_over(
-    desk: &Desk,
+    ctx: &LeaderContext,
     source_id: &str,
     worker: &str,
     incarnation: u64,
 ) -> Result<String, Problem> {
-    if desk.binding(source_id).is_some_and(|b| b.worker == worker) {
+    if ctx.binding(source_id).is_some_and(|b| b.worker == worker) {
         return Ok(String::new());
     }
-    let reservation = desk.tenure.reserved.reserve(source_id);
-    let former = desk.state(|state| state.sources.get(source_id).and_then(|s| s.binding.clone()));
+    let reservation = ctx.leader.reserved.reserve(source_id);
+    let former = ctx.state(|state| state.sources.get(source_id).and_then(|s| s.binding.clone()));
     let begun = Instant::now();
     let drained = match &former {
-        Some(former) => unbind(desk, source_id, former).await?,
+        Some(former) => unbind(ctx, source_id, former).await?,
         None => true,
     };
     let drain_ms = begun.elapsed().as_millis();
@@ -91,31 +87,31 @@ pub async fn hand_over(
         expected_epoch: 0,
         epoch_floor: 0,
     };
-    let epoch = desk.propose_step(Body::Bind(bind)).await?.epoch;
+    let epoch = ctx.propose_step(Body::Bind(bind)).await?.epoch;
     drop(reservation);
-    desk.node.metrics.bindings.inc();
+    ctx.node.metrics.bindings.inc();
     let former = former.map_or(String::new(), |b| b.worker);
     info!(source = %source_id, %worker, %former, epoch, drained, drain_ms, "source is transferred");
-    let mut notes = still(desk, source_id).await?;
+    let mut notes = not_running(ctx, source_id).await?;
     if !drained {
         notes.insert(0, format!("dm-worker {former} did not confirm that it has stopped; the target refuses what it still writes"));
     }
     Ok(notes.join("; "))
 }
 
-/// The worker's process, once it is live; right after an election the sessions are only being opened.
-pub(super) async fn online(desk: &Desk, worker: &str) -> Result<u64, Problem> {
-    let mut observed = desk.tenure.roster.changes();
-    let until = Instant::now() + desk.node.settings.timing.pace.lease;
+/// The incarnation of a worker once it is live. Waits for a lease: right after an election the sessions are only being opened.
+pub(super) async fn online(ctx: &LeaderContext, worker: &str) -> Result<u64, Problem> {
+    let mut observed = ctx.leader.workers.changes();
+    let until = Instant::now() + ctx.node.settings.timing.liveness.lease;
     loop {
         observed.mark_unchanged();
-        let Some(incarnation) = desk.state(|state| state.workers.get(worker).map(|w| w.incarnation)) else {
+        let Some(incarnation) = ctx.state(|state| state.workers.get(worker).map(|w| w.incarnation)) else {
             let message = format!("dm-worker with name {worker} not exists");
             return Err(Error::new(Code::WorkerUnknown, message).into());
         };
         let condition = match incarnation {
             0 => Condition::Dead,
-            _ => desk.tenure.roster.condition(worker, std::time::Instant::now()),
+            _ => ctx.leader.workers.condition(worker, std::time::Instant::now()),
         };
         let settled = match condition {
             Condition::Live => return Ok(incarnation),
@@ -129,40 +125,40 @@ pub(super) async fn online(desk: &Desk, worker: &str) -> Result<u64, Problem> {
     }
 }
 
-/// Takes the source from its worker; true when that one has released it, or its process has ended.
-async fn unbind(desk: &Desk, source_id: &str, former: &Binding) -> Result<bool, Problem> {
+/// Takes the source from its worker. True when the worker has released it, or its process has ended.
+async fn unbind(ctx: &LeaderContext, source_id: &str, former: &Binding) -> Result<bool, Problem> {
     let unbind = Unbind { source_id: source_id.to_owned(), expected_epoch: former.epoch };
-    let committed = desk.node.propose(Body::Unbind(unbind)).await?;
+    let committed = ctx.node.propose(Body::Unbind(unbind)).await?;
     if !committed.changed {
-        // The scheduler was faster. The call is tried again from its beginning.
+        // The scheduler has bound it again. The whole call is repeated.
         return Err(Problem::Unknown(format!("source {source_id} was bound anew meanwhile")));
     }
-    let mut observed = desk.tenure.roster.changes();
+    let mut observed = ctx.leader.workers.changes();
     let until = Instant::now() + DRAIN;
     loop {
         observed.mark_unchanged();
-        let Some(seen) = desk.owner(former) else { return Ok(true) };
-        if has_released(&seen, desk.tenure.term, committed.index, source_id) {
+        let Some(observation) = ctx.owner(former) else { return Ok(true) };
+        if has_released(&observation, ctx.leader.term, committed.index, source_id) {
             return Ok(true);
         }
-        // The tick looks at what changes without an observation: the passing of time.
+        // Time changes the worker's condition without an observation, so it is checked at each tick.
         let tick = (Instant::now() + Duration::from_millis(100)).min(until);
         let _ = timeout_at(tick, observed.changed()).await;
-        if desk.is_dead(former) || Instant::now() >= until {
+        if ctx.is_dead(former) || Instant::now() >= until {
             return Ok(false);
         }
     }
 }
 
-fn has_released(seen: &Seen, term: u64, index: u64, source_id: &str) -> bool {
-    let report = seen.report.as_ref().map(|(report, _)| report);
+fn has_released(observation: &Observation, term: u64, index: u64, source_id: &str) -> bool {
+    let report = observation.report.as_ref().map(|(report, _)| report);
     let source = report.and_then(|r| r.sources.iter().find(|s| s.source_id == source_id));
-    seen.obeys(term, index) && source.is_none_or(|s| s.subtasks.iter().all(|t| t.released))
+    observation.has_assignment(term, index) && source.is_none_or(|s| s.subtasks.iter().all(|t| t.released))
 }
 
-/// Waits until all subtasks run that should; says which do not.
-async fn still(desk: &Desk, source_id: &str) -> Result<Vec<String>, Problem> {
-    let running: Vec<(String, Expected)> = desk.state(|state| {
+/// Waits until the source's subtasks run; gives a remark for each that does not.
+async fn not_running(ctx: &LeaderContext, source_id: &str) -> Result<Vec<String>, Problem> {
+    let running: Vec<(String, Expected)> = ctx.state(|state| {
         let running = state.tasks_of(source_id).filter(|(_, s)| s.desired == Stage::Running);
         let expected = |s: &dm_state::Subtask| Expected::Running {
             revision: s.revision,
@@ -171,7 +167,7 @@ async fn still(desk: &Desk, source_id: &str) -> Result<Vec<String>, Problem> {
         running.map(|(task, s)| (task.clone(), expected(s))).collect()
     });
     let waits = running.into_iter().map(|(task, expected)| async move {
-        let rows = wait_for(desk, &task, vec![(source_id.to_owned(), expected)], RUNS).await?;
+        let rows = wait_for(ctx, &task, vec![(source_id.to_owned(), expected)], RUNS).await?;
         let failed = rows.into_iter().find(|row| !row.msg.is_empty());
         Ok::<_, Problem>(failed.map(|row| format!("task {task} does not run yet: {}", row.msg)))
     });

@@ -1,43 +1,39 @@
-//! `shard-ddl-lock unlock`: a person ends the wait of shards for one another.
+//! `shard-ddl-lock unlock`: a person decides what becomes of a DDL at which shards wait for each other.
 use std::time::Duration;
 
 use dm_proto::{
     config::ShardMode,
     error::{Code, Error},
     pb::{UnlockDdlLockOp, UnlockDdlLockRequest, UnlockDdlLockResponse},
-    raft::{ShardWord, UnlockShards, command::Body},
+    raft::{PutDocument, ShardWord, UnlockShards, command::Body},
     worker::ShardVerdict,
 };
-use dm_state::{SHARDS_SINCE, Shard, ShardLock, Standing, shard_locks, shard_order};
+use dm_state::{SHARDS_SINCE, Shard, ShardAtDdl, ShardLock, shard_locks, shard_order};
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
-use super::{
-    desk::Desk,
-    show_locks::{mode, named},
-};
-use crate::problem::Problem;
+use super::show_locks::{UNLOCKED, mode, named, noted};
+use crate::{context::LeaderContext, problem::Problem};
 
 /// As DM waits for it.
 const DONE_WITHIN: Duration = Duration::from_secs(10);
 
-/// Commits what is said, and waits until the workers have done it.
-pub async fn handle(desk: Desk, request: UnlockDdlLockRequest) -> Result<UnlockDdlLockResponse, Problem> {
-    match unlock(&desk, &request).await {
-        Ok(msg) => Ok(UnlockDdlLockResponse { result: true, msg }),
-        Err(Problem::Refused(error)) => Ok(UnlockDdlLockResponse { result: false, msg: error.to_string() }),
-        Err(problem) => Err(problem),
-    }
+/// Commits the decision and waits until the workers have carried it out.
+pub async fn handle(
+    ctx: LeaderContext,
+    request: UnlockDdlLockRequest,
+) -> Result<UnlockDdlLockResponse, Problem> {
+    Ok(UnlockDdlLockResponse { result: true, msg: unlock(&ctx, &request).await? })
 }
 
-async fn unlock(desk: &Desk, request: &UnlockDdlLockRequest) -> Result<String, Problem> {
-    desk.requires(SHARDS_SINCE)?;
-    let locks = desk.state(|state| shard_locks(state, ""));
+async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<String, Problem> {
+    ctx.requires(SHARDS_SINCE)?;
+    let locks = ctx.state(|state| shard_locks(state, ""));
     let lock = locks.into_iter().find(|lock| lock.id() == request.id).ok_or_else(|| {
         Error::new(Code::ShardLockNotFound, format!("no lock with ID {} exists", request.id))
     })?;
-    let words = words(&lock, request, mode(desk, &lock.task))?;
-    let standing: Vec<(String, String)> = desk.state(|state| {
+    let words = words(&lock, request, mode(ctx, &lock.task))?;
+    let open_ddls: Vec<(String, String)> = ctx.state(|state| {
         let turn = |id: &str| Some(shard_order(state, &lock.task, id)?.turn?.ddl?.transaction);
         words.iter().filter_map(|word| Some((word.source_id.clone(), turn(&word.source_id)?))).collect()
     });
@@ -49,17 +45,17 @@ async fn unlock(desk: &Desk, request: &UnlockDdlLockRequest) -> Result<String, P
         release: request.force_remove,
     };
     info!(lock = %request.id, ?command, "a shard DDL lock is unlocked");
-    desk.propose(Body::UnlockShards(command)).await?;
+    ctx.propose(Body::UnlockShards(command)).await?;
     if request.force_remove {
         return Ok(String::new());
     }
     let until = Instant::now() + DONE_WITHIN;
-    let mut applied = desk.node.consensus.applied();
+    let mut applied = ctx.node.consensus.applied();
     loop {
         applied.mark_unchanged();
-        let open = desk.state(|state| {
+        let open = ctx.state(|state| {
             let turn = |id: &str| Some(shard_order(state, &lock.task, id)?.turn?.ddl?.transaction);
-            standing
+            open_ddls
                 .iter()
                 .filter(|(id, txn)| turn(id).as_ref() == Some(txn))
                 .map(|(id, _)| id.clone())
@@ -67,19 +63,37 @@ async fn unlock(desk: &Desk, request: &UnlockDdlLockRequest) -> Result<String, P
         });
         let open: Vec<String> = open;
         if open.is_empty() {
+            note(ctx, &request.id).await;
             return Ok(String::new());
         }
         if timeout_at(until, applied.changed()).await.is_err() {
             let open = open.join(", ");
-            return Ok(format!("stored; {open} has not taken it up yet, and will when its task runs"));
+            return Ok(format!("the decision is stored; {open} carries it out when its task runs"));
         }
     }
 }
 
-/// What is said of whom. The owner's DDL is executed and the others' are not, unless shards are named.
+/// Takes the lock off the list while its shards differ by these statements only, and forgets what was noted of locks that have gone.
+async fn note(ctx: &LeaderContext, id: &str) {
+    let notes: Vec<(String, String)> = ctx.state(|state| {
+        let locks = shard_locks(state, "");
+        let gone =
+            state.documents.of(UNLOCKED).filter(|(name, _)| !locks.iter().any(|lock| lock.id() == **name));
+        let unlocked = locks.iter().filter(|lock| lock.id() == id).map(|lock| (lock.id(), noted(lock)));
+        gone.map(|(name, _)| (name.clone(), String::new())).chain(unlocked).collect()
+    });
+    for (name, text) in notes {
+        let put = PutDocument { kind: UNLOCKED.to_owned(), name, text };
+        if let Err(problem) = ctx.node.propose(Body::PutDocument(put)).await {
+            info!(?problem, lock = %id, "an unlocked lock stays on the list until its shards have had the same DDL");
+        }
+    }
+}
+
+/// The decision for each source. Unless shards are named, the owner's DDL is executed and those of the others are skipped.
 fn words(lock: &ShardLock, request: &UnlockDdlLockRequest, mode: ShardMode) -> Result<Vec<ShardWord>, Error> {
     let nobody = |what: String| {
-        let there: Vec<String> = lock.standing.iter().map(|s| named(&s.shard)).collect();
+        let there: Vec<String> = lock.at_ddl.iter().map(|s| named(&s.shard)).collect();
         let there = if there.is_empty() { "nobody".to_owned() } else { there.join(", ") };
         Err(Error::new(Code::ShardLockNotFound, format!("{what} at lock {}; {there} does", lock.id())))
     };
@@ -91,8 +105,8 @@ fn words(lock: &ShardLock, request: &UnlockDdlLockRequest, mode: ShardMode) -> R
             && is(&request.database, &shard.schema)
             && is(&request.table, &shard.table)
     };
-    let standing: Vec<&Standing> = lock.standing.iter().filter(|s| chosen(&s.shard)).collect();
-    if standing.is_empty() {
+    let at_ddl: Vec<&ShardAtDdl> = lock.at_ddl.iter().filter(|s| chosen(&s.shard)).collect();
+    if at_ddl.is_empty() {
         return nobody("no such shard waits".to_owned());
     }
     let owner = match request.replace_owner.as_str() {
@@ -100,14 +114,14 @@ fn words(lock: &ShardLock, request: &UnlockDdlLockRequest, mode: ShardMode) -> R
         owner => owner,
     };
     let one_executes = !named_shards && mode == ShardMode::Pessimistic;
-    if one_executes && !standing.iter().any(|s| s.shard.source_id == owner) {
+    if one_executes && !at_ddl.iter().any(|s| s.shard.source_id == owner) {
         return nobody(format!("owner {owner} does not stand"));
     }
     let said = match request.op() {
         UnlockDdlLockOp::ExecLock => ShardVerdict::ShardExec,
         _ => ShardVerdict::ShardSkip,
     };
-    let word = |s: &&Standing| {
+    let word = |s: &&ShardAtDdl| {
         let verdict = match one_executes {
             true if s.shard.source_id == owner => ShardVerdict::ShardExec,
             true => ShardVerdict::ShardSkip,
@@ -115,7 +129,7 @@ fn words(lock: &ShardLock, request: &UnlockDdlLockRequest, mode: ShardMode) -> R
         };
         ShardWord { source_id: s.shard.source_id.clone(), verdict: verdict.into() }
     };
-    Ok(standing.iter().map(word).collect())
+    Ok(at_ddl.iter().map(word).collect())
 }
 
 #[cfg(test)]
@@ -125,8 +139,8 @@ mod tests {
     #[test]
     fn the_owner_executes_unless_shards_are_named() {
         let shard = |source: &str| Shard { source_id: source.into(), schema: "d".into(), table: "t".into() };
-        let standing =
-            |source: &str| Standing { shard: shard(source), granted: false, reason: "it waits".into() };
+        let at_ddl =
+            |source: &str| ShardAtDdl { shard: shard(source), granted: false, reason: "it waits".into() };
         let lock = ShardLock {
             task: "t".into(),
             schema: "d".into(),
@@ -135,7 +149,7 @@ mod tests {
             ddls: Vec::new(),
             synced: Vec::new(),
             unsynced: Vec::new(),
-            standing: vec![standing("s1"), standing("s2")],
+            at_ddl: vec![at_ddl("s1"), at_ddl("s2")],
         };
         let said = |request: &UnlockDdlLockRequest, mode| {
             let words = words(&lock, request, mode)?;

@@ -1,6 +1,6 @@
-//! `operate-source update`: another file for a source that is there.
+//! `operate-source update`: another configuration for a source.
 use dm_proto::{
-    config::{SourceConfig, kept},
+    config::{SourceConfig, kept, same, with_flavor, with_stored_tls},
     error::{Code, Error},
     pb::{CommonWorkerResponse, OperateSourceRequest},
     raft::{PutSource, command::Body},
@@ -9,39 +9,51 @@ use tracing::info;
 
 use super::{
     check,
-    desk::Desk,
-    operate_source::{LATCH, busy, checker},
     rows::row,
+    sources::{UNCHECKED, checking_worker, lock_sources},
 };
-use crate::problem::Problem;
+use crate::{context::LeaderContext, problem::Problem};
 
 /// Cluster version from which on every master knows the command.
 const SINCE: u64 = 5;
 
-/// Its worker takes the new file up at once: tasks on the source connect anew and go on where they stood.
+/// Its worker gets the new configuration at once: the tasks on the source connect again and continue.
 pub async fn update(
-    desk: &Desk,
+    ctx: &LeaderContext,
     request: &OperateSourceRequest,
 ) -> Result<Vec<CommonWorkerResponse>, Problem> {
-    desk.requires(SINCE)?;
-    let _latch = desk.tenure.latch.lock("sources", LATCH).await.ok_or_else(busy)?;
+    ctx.requires(SINCE)?;
+    let _lock = lock_sources(ctx).await?;
     let mut rows = Vec::new();
     for yaml in &request.config {
-        let yaml = desk.read(yaml)?;
-        let id = SourceConfig::check_yaml(&yaml)?.unwrap_or_default();
+        let id = SourceConfig::check_yaml(yaml)?.unwrap_or_default();
         let stored =
-            desk.state(|state| state.sources.get(&id).map(|s| s.config.clone())).ok_or_else(|| {
+            ctx.state(|state| state.sources.get(&id).map(|s| s.config.clone())).ok_or_else(|| {
                 Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists"))
             })?;
-        let yaml = kept(&yaml, &desk.open_config(&stored)?)?;
-        let warnings = SourceConfig::parse(&yaml)?.warnings;
-        let owner = desk.binding(&id).filter(|b| !desk.is_dead(b)).map(|b| b.worker);
+        let stored = ctx.open_config(&stored)?;
+        // Who edits what `config source` shows need not have the certificate files.
+        let read = ctx.read(yaml).or_else(|_| ctx.read(&with_stored_tls(yaml, &stored)?))?;
+        let yaml = kept(&read, &stored)?;
+        let mut warnings = SourceConfig::parse(&yaml)?.warnings;
+        let owner = ctx.binding(&id).filter(|b| !ctx.is_dead(b)).map(|b| b.worker);
         let owner = owner.unwrap_or_default();
-        let worker = checker(desk, &owner).await?;
-        check::source(desk, &worker, &id, &yaml).await?;
-        let put = PutSource { source_id: id.clone(), config: desk.seal(&yaml), replaces: true };
-        desk.propose(Body::PutSource(put)).await?;
-        info!(source = %id, "source has another configuration");
+        let yaml = match checking_worker(ctx, &owner).await? {
+            Some(worker) => {
+                let found = check::source(ctx, &worker, &id, &yaml).await?;
+                found.flavor.map_or(yaml.clone(), |flavor| with_flavor(&yaml, flavor))
+            }
+            None => {
+                warnings.push(UNCHECKED.to_owned());
+                yaml
+            }
+        };
+        // Otherwise its tasks would connect again for nothing.
+        if !same(&yaml, &stored)? {
+            let put = PutSource { source_id: id.clone(), config: ctx.seal(&yaml), replaces: true };
+            ctx.propose(Body::PutSource(put)).await?;
+            info!(source = %id, "the source's configuration is changed");
+        }
         rows.push(row(true, warnings.join("; "), &id, &owner));
     }
     Ok(rows)

@@ -1,8 +1,8 @@
-//! `update-task`: another file for a task that does not run. It is kept, and starts where the task stood.
+//! `update-task`: another configuration for a task that does not run. The task continues with it when it is started.
 use std::collections::BTreeSet;
 
 use dm_proto::{
-    config::{TaskConfig, kept},
+    config::{TaskConfig, kept, same},
     error::{Code, Error},
     pb::{UpdateTaskRequest, UpdateTaskResponse},
     raft::{StartTask, command::Body},
@@ -11,18 +11,16 @@ use dm_proto::{
 use tracing::info;
 
 use super::{
-    checktext::{self, Most},
-    desk::Desk,
-    get_cfg,
+    check_text::{self, Most},
     rows::good,
-    start_task::{STOPPED_SINCE, known, latch, owners, pre_check},
+    tasks::{STOPPED_SINCE, check_sources_exist, lock_task, owners, pre_check, stored_config},
 };
-use crate::problem::Problem;
+use crate::{context::LeaderContext, problem::Problem};
 
-/// What is wrong with the request is in the answer.
-pub async fn handle(desk: Desk, request: UpdateTaskRequest) -> Result<UpdateTaskResponse, Problem> {
+/// The results of the pre-checks are in the answer also when the update is refused.
+pub async fn handle(ctx: LeaderContext, request: UpdateTaskRequest) -> Result<UpdateTaskResponse, Problem> {
     let mut answer = UpdateTaskResponse::default();
-    match update(&desk, &request, &mut answer.check_result).await {
+    match update(&ctx, &request, &mut answer.check_result).await {
         Ok(Some(sources)) => {
             answer.result = true;
             answer.sources = sources.iter().map(|id| good(id, "")).collect();
@@ -34,27 +32,28 @@ pub async fn handle(desk: Desk, request: UpdateTaskRequest) -> Result<UpdateTask
     Ok(answer)
 }
 
-/// The sources of the task as it is now; none when the pre-check has failed.
+/// The task's sources after the update; `None` when the pre-check has failed.
 async fn update(
-    desk: &Desk,
+    ctx: &LeaderContext,
     request: &UpdateTaskRequest,
     check_text: &mut String,
 ) -> Result<Option<BTreeSet<String>>, Problem> {
-    desk.requires(STOPPED_SINCE)?;
+    ctx.requires(STOPPED_SINCE)?;
     let refused = |message: String| Error::new(Code::InvalidOperation, message);
     if !request.sources.is_empty() {
         return Err(refused("update-task changes whole tasks, not single sources of one".into()).into());
     }
-    let file = desk.read(&request.task)?;
+    let file = ctx.read(&request.task)?;
     let task = TaskConfig::check_yaml(&file)?.unwrap_or_default();
-    let _latch = latch(desk, &task).await?;
-    let stored = get_cfg::task(desk, &task)
+    let _lock = lock_task(ctx, &task).await?;
+    let stored = stored_config(ctx, &task)
         .ok_or_else(|| Error::new(Code::TaskNotFound, format!("task {task} has no source or not exist")))?;
-    let file = kept(&file, &desk.open_config(&stored)?)?;
+    let stored = ctx.open_config(&stored)?;
+    let file = kept(&file, &stored)?;
     let config = TaskConfig::parse(&file)?;
     let sources: BTreeSet<String> = config.sources().map(str::to_owned).collect();
-    known(desk, &sources)?;
-    let running = desk.state(|state| {
+    check_sources_exist(ctx, &sources)?;
+    let running = ctx.state(|state| {
         let subtasks = state.tasks.get(&task).map(|t| t.subtasks.values());
         subtasks.into_iter().flatten().any(|s| s.desired == Stage::Running)
     });
@@ -63,22 +62,26 @@ async fn update(
             .with_workaround("Please use `pause-task` first.")
             .into());
     }
-    let owners = owners(desk, &sources).await?;
-    let items = pre_check(desk, &task, &file, (false, ""), &owners).await?;
-    let verdict = checktext::verdict(&items, Most::default());
+    let owners = owners(ctx, &sources).await?;
+    let items = pre_check(ctx, &task, &file, (false, ""), &owners).await?;
+    let verdict = check_text::verdict(&items, Most::default());
     *check_text = verdict.text;
     if !verdict.passed {
         return Ok(None);
     }
+    if same(&file, &stored)? {
+        // Nothing has changed: a paused task stays paused instead of stopped.
+        return Ok(Some(sources));
+    }
     let command = StartTask {
         task: task.clone(),
-        config: desk.seal(&file),
+        config: ctx.seal(&file),
         sources: sources.iter().cloned().collect(),
         stopped: true,
         replaces: true,
         ..Default::default()
     };
-    desk.propose(Body::StartTask(command)).await?;
-    info!(%task, ?sources, "task has another configuration");
+    ctx.propose(Body::StartTask(command)).await?;
+    info!(%task, ?sources, "the task's configuration is changed");
     Ok(Some(sources))
 }

@@ -1,4 +1,4 @@
-//! Waits until the workers are observed to do what has been committed.
+//! Waits until workers report that they do what has been committed.
 use std::time::Duration;
 
 use dm_proto::{
@@ -10,13 +10,10 @@ use dm_state::Binding;
 use futures::future::join_all;
 use tokio::time::Instant;
 
-use super::{
-    desk::{Desk, subtask_report},
-    rows::{bad, good, row, worker_errors},
-};
-use crate::problem::Problem;
+use super::rows::{bad, good, row, worker_errors};
+use crate::{context::LeaderContext, leader::Observation, problem::Problem};
 
-/// What one subtask, or a source, is expected to come to.
+/// What a worker is expected to report of one subtask.
 #[derive(Clone, Debug)]
 pub enum Expected {
     /// This start, and this resume of it, runs or has finished.
@@ -26,8 +23,8 @@ pub enum Expected {
         /// Resume that is meant.
         resume_serial: u64,
     },
-    /// Its worker has taken up this resume, whatever comes of it.
-    TakenUp {
+    /// Its worker has got this resume, whether it succeeds or not.
+    Received {
         /// Start that is meant.
         revision: u64,
         /// Resume that is meant.
@@ -38,54 +35,55 @@ pub enum Expected {
         /// Start that is meant.
         revision: u64,
     },
-    /// The owner has obeyed the state at this log index and knows no such subtask any more.
+    /// The owner has carried out the assignment of this log index and has no such subtask any more.
     Stopped {
         /// Log index of the command.
         index: u64,
-        /// The only process that could write when the command was given; none when that was not certain. When another
-        /// one answers, it knows nothing of the subtask, and the former may not have been told.
+        /// The only process that could write when the command was given; `None` when that was not certain. When another process answers, the
+        /// former one may not have learned that the task is stopped.
         writer: Option<Binding>,
     },
 }
 
 /// One row per source, in order; each waits until it is as expected, has failed, or the deadline has passed.
 pub async fn wait_for(
-    desk: &Desk,
+    ctx: &LeaderContext,
     task: &str,
     expected: Vec<(String, Expected)>,
     deadline: Duration,
 ) -> Result<Vec<CommonWorkerResponse>, Problem> {
     let until = Instant::now() + deadline;
-    let waits = expected.iter().map(|(source, expected)| wait_for_one(desk, task, source, expected, until));
+    let waits = expected.iter().map(|(source, expected)| wait_for_one(ctx, task, source, expected, until));
     join_all(waits).await.into_iter().collect()
 }
 
 async fn wait_for_one(
-    desk: &Desk,
+    ctx: &LeaderContext,
     task: &str,
     source: &str,
     expected: &Expected,
     until: Instant,
 ) -> Result<CommonWorkerResponse, Problem> {
-    let mut observed = desk.tenure.roster.changes();
+    let mut observed = ctx.leader.workers.changes();
     let mut unbound_since: Option<Instant> = None;
     loop {
         observed.mark_unchanged();
         let now = Instant::now();
-        let binding = desk.binding(source).filter(|b| !desk.is_dead(b));
+        let binding = ctx.binding(source).filter(|b| !ctx.is_dead(b));
         let worker = binding.as_ref().map_or(String::new(), |b| b.worker.clone());
         match &binding {
             None => {
-                // A worker that just died is replaced soon; without any other there is nothing to wait for.
+                // A dead worker is replaced soon, if there is another one.
                 let since = *unbound_since.get_or_insert(now);
-                if now.duration_since(since) > desk.node.settings.timing.pace.lease {
+                if now.duration_since(since) > ctx.node.settings.timing.liveness.lease {
                     return Ok(bad(format!("{source} relevant worker-client not found"), source, ""));
                 }
             }
             Some(binding) => {
                 unbound_since = None;
-                if let Some(row) =
-                    desk.owner(binding).and_then(|seen| judge(&seen, desk, task, source, binding, expected))
+                if let Some(row) = ctx
+                    .owner(binding)
+                    .and_then(|observation| judge(&observation, ctx, task, source, binding, expected))
                 {
                     return Ok(row);
                 }
@@ -95,25 +93,25 @@ async fn wait_for_one(
             let error = Error::new(Code::StageNotReached, "fail to get expected result");
             return Ok(bad(error.to_string(), source, &worker));
         }
-        // The tick looks at what changes without an observation: the passing of time.
+        // Time changes the worker's condition without an observation, so it is checked at each tick.
         let tick = (now + Duration::from_millis(100)).min(until);
         let _ = tokio::time::timeout_at(tick, observed.changed()).await;
     }
 }
 
 fn judge(
-    seen: &crate::leader::Seen,
-    desk: &Desk,
+    observation: &Observation,
+    ctx: &LeaderContext,
     task: &str,
     source: &str,
     binding: &Binding,
     expected: &Expected,
 ) -> Option<CommonWorkerResponse> {
-    let report = subtask_report(seen, source, binding.epoch, task);
+    let report = observation.subtask(source, binding.epoch, task);
     let worker = &binding.worker;
     match expected {
         Expected::Stopped { index, writer } => {
-            if !seen.obeys(desk.tenure.term, *index) {
+            if !observation.has_assignment(ctx.leader.term, *index) {
                 return None;
             }
             if let Some(report) = report.filter(|r| !r.released) {
@@ -139,7 +137,7 @@ fn judge(
                 _ => None,
             }
         }
-        Expected::TakenUp { revision, resume_serial } => {
+        Expected::Received { revision, resume_serial } => {
             let taken = report.filter(|r| r.task_revision == *revision && r.resume_serial >= *resume_serial);
             taken.map(|_| good(source, worker))
         }

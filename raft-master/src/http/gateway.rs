@@ -4,8 +4,9 @@ use std::sync::{Arc, LazyLock};
 use axum::{
     RequestPartsExt, Router,
     body::to_bytes,
-    extract::{Path, Query, Request},
+    extract::{Path, Query, Request, State},
     http::{StatusCode, header, request::Parts},
+    middleware::{Next, from_fn_with_state},
     response::{IntoResponse, Response},
     routing::{delete, get, post, put},
 };
@@ -18,28 +19,45 @@ use prost_reflect::{
 use serde_json::{Map, Value, json};
 use tonic::{Code, Status, metadata::MetadataMap};
 
-use super::v1::MAX_BODY_BYTES;
-use crate::api::MasterService;
+use super::v1::{MAX_BODY_BYTES, has_own_host};
+use crate::{api::MasterService, node::Node};
 
 type Called<'a, A> = BoxFuture<'a, Result<tonic::Response<A>, Status>>;
 
 /// DM's paths.
-pub fn routes(service: &Arc<MasterService>) -> Router {
+pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
     let s = service;
     let task =
         put(rpc(s, "OperateTask", |s, r| s.operate_task(r))).get(rpc(s, "GetCfg", |s, r| s.get_cfg(r)));
     let offline = delete(rpc(s, "OfflineMember", |s, r| s.offline_member(r)));
+    let subtasks = get(rpc(s, "GetSubTaskCfg", |s, r| s.get_sub_task_cfg(r)));
     Router::new()
         .route("/tasks", post(rpc(s, "StartTask", |s, r| s.start_task(r))))
         .route("/tasks/{name}", task)
         .route("/status/{name}", get(rpc(s, "QueryStatus", |s, r| s.query_status(r))))
-        .route("/subtasks/{name}", get(rpc(s, "GetSubTaskCfg", |s, r| s.get_sub_task_cfg(r))))
+        .route("/subtasks/{name}", subtasks.layer(from_fn_with_state(node, no_page)))
         .route("/sources", put(rpc(s, "OperateSource", |s, r| s.operate_source(r))))
         .route("/members", get(rpc(s, "ListMember", |s, r| s.list_member(r))))
         .route("/members/{type}/{name}", offline)
         .route("/leader/{op}", put(rpc(s, "OperateLeader", |s, r| s.operate_leader(r))))
         .route("/schema", put(rpc(s, "OperateSchema", |s, r| s.operate_schema(r))))
         .route("/errors", put(rpc(s, "HandleError", |s, r| s.handle_error(r))))
+}
+
+/// Keeps passwords from pages in a browser, whatever name leads them here.
+async fn no_page(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
+    let (parts, body) = request.into_parts();
+    let settings = &node.settings;
+    let advertised = (settings.security.scheme() == "http").then_some(settings.advertise.as_str());
+    if has_own_host(&parts, advertised, &settings.allowed_origins) {
+        return next.run(Request::from_parts(parts, body)).await;
+    }
+    let message = format!(
+        "this answer holds passwords, and is given under a master's own address only: ask http://{}, or write the name that you use into \
+         `allowed-origins` of each dm-master, as `http://NAME`",
+        settings.advertise
+    );
+    axum::Json(json!({ "result": false, "msg": message, "cfgs": [] })).into_response()
 }
 
 /// One call: its message is made of the body, then the query, then the path.
@@ -78,7 +96,7 @@ fn internal(error: impl ToString) -> Status {
     Status::internal(error.to_string())
 }
 
-/// What a call takes and gives.
+/// The types of a call's request and answer.
 fn types(name: &str) -> Result<(MessageDescriptor, MessageDescriptor), Status> {
     static POOL: LazyLock<Option<DescriptorPool>> =
         LazyLock::new(|| DescriptorPool::decode(dm_proto::DESCRIPTORS).ok());
@@ -113,7 +131,7 @@ async fn message<Q: Message + Default>(
     message.transcode_to().map_err(internal)
 }
 
-/// A word of an address as JSON has it.
+/// A parameter as a JSON value.
 fn value(field: &FieldDescriptor, text: String) -> Value {
     match (field.kind(), text.parse::<i32>()) {
         (Kind::Bool, _) if ["true", "false"].contains(&text.as_str()) => Value::Bool(text == "true"),
@@ -122,7 +140,7 @@ fn value(field: &FieldDescriptor, text: String) -> Value {
     }
 }
 
-/// Fields by their own names, also those that are not set.
+/// An answer as JSON, with the field names of the protobuf message and with fields that are not set.
 fn text(kind: MessageDescriptor, answer: &impl Message) -> Result<Vec<u8>, Status> {
     let mut message = DynamicMessage::new(kind);
     message.transcode_from(answer).map_err(internal)?;

@@ -1,5 +1,5 @@
-//! All that is running, with rates and remaining times, as one JSON document.
-use std::time::Instant;
+//! `/api/v1/progress`: everything that runs, with rates and remaining times, as one JSON document.
+use std::time::{Duration, Instant};
 
 use dm_proto::{
     error::Error,
@@ -8,59 +8,59 @@ use dm_proto::{
 };
 use serde_json::{Value, json};
 
-use crate::{
-    api::{Desk, subtask_report},
-    problem::Problem,
-};
+use crate::{api::BinlogEnds, context::LeaderContext, problem::Problem};
 
-/// From the reports that workers have pushed; `report_age_ms` says how old each is.
-pub fn of(desk: &Desk) -> Result<Value, Problem> {
-    let sources: Vec<(String, Vec<String>)> = desk.state(|state| {
+/// Made from the last reports of the workers; `report_age_ms` is their age. `synced` is false where it is not known.
+pub async fn of(ctx: &LeaderContext) -> Result<Value, Problem> {
+    let sources: Vec<(String, Vec<String>)> = ctx.state(|state| {
         let tasks = |id: &str| state.tasks_of(id).map(|(name, _)| name.clone()).collect();
         state.sources.keys().map(|id| (id.clone(), tasks(id))).collect()
     });
-    let members: Vec<Value> = desk
+    let members: Vec<Value> = ctx
         .node
         .consensus
         .members()
         .into_iter()
         .map(|m| json!({ "name": m.name, "client_addr": m.client_addr, "peer_addr": m.peer_addr, "voter": m.voter }))
         .collect();
+    let ends = BinlogEnds::ask(ctx, sources.iter().map(|(id, _)| id), "").await;
     let sources: Result<Vec<Value>, Problem> =
-        sources.iter().map(|(id, tasks)| source(desk, id, tasks)).collect();
+        sources.iter().map(|(id, tasks)| source(ctx, &ends, id, tasks)).collect();
     Ok(json!({
-        "leader": desk.node.settings.name,
-        "term": desk.tenure.term,
+        "leader": ctx.node.settings.name,
+        "term": ctx.leader.term,
         "members": members,
-        "live_workers": desk.tenure.roster.live(Instant::now()),
+        "live_workers": ctx.leader.workers.live(Instant::now()),
         "sources": sources?,
     }))
 }
 
-fn source(desk: &Desk, id: &str, tasks: &[String]) -> Result<Value, Problem> {
-    let Some(binding) = desk.binding(id) else {
+fn source(ctx: &LeaderContext, ends: &BinlogEnds, id: &str, tasks: &[String]) -> Result<Value, Problem> {
+    let Some(binding) = ctx.binding(id) else {
         return Ok(json!({ "source": id, "worker": null, "tasks": [] }));
     };
-    let seen = desk.owner(&binding);
-    let age = seen.as_ref().and_then(|s| s.report.as_ref()).map(|(_, at)| at.elapsed().as_millis());
+    let observation = ctx.owner(&binding);
+    let age = observation.as_ref().and_then(|s| s.report.as_ref()).map(|(_, at)| at.elapsed().as_millis());
+    let report = observation.as_ref().and_then(|o| o.source(id, binding.epoch));
+    let current = report.is_some_and(|report| ends.check(id, report, Duration::ZERO).is_ok());
     let tasks: Vec<Value> = tasks
         .iter()
         .map(|name| {
-            let report = seen.as_ref().and_then(|seen| subtask_report(seen, id, binding.epoch, name));
-            report.map_or_else(|| json!({ "task": name, "stage": "New" }), subtask)
+            let report = observation.as_ref().and_then(|o| o.subtask(id, binding.epoch, name));
+            report.map_or_else(|| json!({ "task": name, "stage": "New" }), |report| subtask(report, current))
         })
         .collect();
     Ok(json!({
         "source": id,
         "worker": binding.worker,
         "epoch": binding.epoch,
-        "alive": !desk.is_dead(&binding),
+        "alive": !ctx.is_dead(&binding),
         "report_age_ms": age.and_then(|ms| u64::try_from(ms).ok()),
         "tasks": tasks,
     }))
 }
 
-fn subtask(report: &SubtaskReport) -> Value {
+fn subtask(report: &SubtaskReport, current: bool) -> Value {
     let stage = dm_proto::pb::Stage::try_from(report.stage).unwrap_or_default();
     let errors: Vec<String> = report.errors.iter().map(|e| Error::from(e.clone()).to_string()).collect();
     json!({
@@ -69,7 +69,7 @@ fn subtask(report: &SubtaskReport) -> Value {
         "unit": report.unit,
         "errors": errors,
         "load": report.load.as_ref().map(load),
-        "sync": report.sync.as_ref().map(sync),
+        "sync": report.sync.as_ref().map(|progress| sync(progress, current)),
     })
 }
 
@@ -102,7 +102,7 @@ fn load(load: &LoadProgress) -> Value {
     })
 }
 
-fn sync(sync: &SyncProgress) -> Value {
+fn sync(sync: &SyncProgress, current: bool) -> Value {
     json!({
         "source_binlog": sync.source_binlog,
         "source_gtid": sync.source_binlog_gtid,
@@ -115,6 +115,6 @@ fn sync(sync: &SyncProgress) -> Value {
         "receive_lag_seconds": sync.receive_lag_seconds,
         "rows_missed": sync.rows_missed,
         "rows_filtered": sync.rows_filtered,
-        "synced": sync.synced,
+        "synced": current && sync.reached_end,
     })
 }

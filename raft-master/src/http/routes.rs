@@ -1,5 +1,5 @@
 //! Everything that is not gRPC: `/metrics`, `/status`, `/health`, `/api/v1`, `/apis/v1alpha1`.
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Json, Router,
@@ -11,18 +11,14 @@ use axum::{
 use serde_json::json;
 
 use super::{gateway, progress, v1};
-use crate::{
-    api::{Desk, MasterService},
-    node::Node,
-    problem::Problem,
-};
+use crate::{api::MasterService, context::LeaderContext, node::Node, problem::Problem};
 
 /// Everything that is not gRPC.
 pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router {
-    let gateway = gateway::routes(&service);
+    let gateway = gateway::routes(Arc::clone(&node), &service);
     let api = match node.settings.openapi {
         true => v1::routes(Arc::clone(&node), service),
-        false => Router::new().fallback(switched_off),
+        false => Router::new().fallback(disabled),
     };
     Router::new()
         .nest("/api/v1", api)
@@ -34,13 +30,14 @@ pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router {
         .nest("/apis/v1alpha1", gateway)
 }
 
-async fn switched_off() -> Response {
+async fn disabled() -> Response {
     let message = "the HTTP API is switched off: start dm-master with `--openapi`, or with `openapi = true` in its file";
     (StatusCode::NOT_FOUND, Json(json!({ "error_msg": message, "error_code": 0 }))).into_response()
 }
 
 async fn metrics(State(node): State<Arc<Node>>) -> Response {
-    match node.metrics.text(&node) {
+    let (leads, leader) = (node.leads(), node.leader());
+    match node.state(|state, _| node.metrics.text(leads, leader.as_deref(), state)) {
         Ok(text) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
@@ -54,16 +51,19 @@ async fn status(State(node): State<Arc<Node>>) -> Response {
         "cluster_id": node.consensus.cluster_id(),
         "term": term,
         "is_leader": node.leads(),
-        "leader": node.leader().map(|m| json!({ "name": m.name, "addr": m.client_addr })),
+        "leader": node.known_leader().map(|m| json!({ "name": m.name, "addr": m.client_addr })),
         "cluster_version": node.state(|state, _| state.cluster_version),
         "applied_index": *node.consensus.applied().borrow(),
     }))
     .into_response()
 }
 
-/// Healthy = knows a leader. Any answer at all means that the process lives.
+/// A follower that has not heard its leader for this time is not healthy.
+const MAX_SILENCE: Duration = Duration::from_secs(3);
+
+/// A master is healthy if it leads or hears a leader.
 async fn health(State(node): State<Arc<Node>>) -> Response {
-    match node.leader().is_some() {
+    match node.known_leader().is_some() && node.consensus.hears_leader(MAX_SILENCE) {
         true => (StatusCode::OK, Json(json!({ "health": "true" }))).into_response(),
         false => (StatusCode::SERVICE_UNAVAILABLE, Json(json!({ "health": "false", "reason": "no leader" })))
             .into_response(),
@@ -71,8 +71,8 @@ async fn health(State(node): State<Arc<Node>>) -> Response {
 }
 
 async fn show_progress(State(node): State<Arc<Node>>) -> Response {
-    let answer = match Desk::open(&node).await {
-        Ok(desk) => progress::of(&desk),
+    let answer = match LeaderContext::open(&node).await {
+        Ok(ctx) => progress::of(&ctx).await,
         Err(problem) => Err(problem),
     };
     match answer {

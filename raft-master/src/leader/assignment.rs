@@ -1,4 +1,4 @@
-//! From the replicated state to what every worker process is told.
+//! What every worker process has to do, computed from the replicated state.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_proto::{
@@ -11,16 +11,16 @@ use crate::vault::Vault;
 
 type SubtaskOf<'a> = (&'a String, &'a dm_state::Subtask);
 
-/// What one worker process has to do. The texts of configurations, most of it by far, are shared with the state.
+/// What one worker process has to do. The configurations are most of its size; their texts are shared with the state.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Work {
-    /// Without texts.
+pub struct WorkerAssignment {
+    /// The message without the texts.
     assignment: Assignment,
-    /// As the state holds them, of each source and then of its subtasks.
+    /// Configurations as the state holds them: of each source, then of its subtasks.
     texts: Vec<Arc<str>>,
 }
 
-impl Work {
+impl WorkerAssignment {
     fn add(&mut self, state: &State, id: &str, source: &Source, subtasks: &[SubtaskOf<'_>]) {
         let Some(binding) = &source.binding else { return };
         self.texts.push(source.config.clone());
@@ -31,8 +31,9 @@ impl Work {
             desired: s.desired.into(),
             meta: s.meta.into(),
             adopt_meta: s.adopt_meta,
+            adopts: s.adopts.clone(),
             resume_serial: s.resume_serial,
-            remove_meta: s.remove_meta || state.forgets(task, id),
+            remove_meta: s.remove_meta || state.removes_meta(task, id),
             start_time: s.start_time.clone(),
             operators: s.operators.iter().cloned().collect(),
             load_limit: s.load_limit,
@@ -49,12 +50,12 @@ impl Work {
         });
     }
 
-    /// How many sources it has.
+    /// Number of sources.
     pub fn sources(&self) -> usize {
         self.assignment.sources.len()
     }
 
-    /// Which text belongs to which source, or subtask of it.
+    /// The texts by source and task; the task is empty for the source's own.
     fn texts(&self) -> BTreeMap<(&str, &str), &Arc<str>> {
         let keys = self.assignment.sources.iter().flat_map(|source| {
             let tasks = source.subtasks.iter().map(|subtask| subtask.task.as_str());
@@ -63,7 +64,7 @@ impl Work {
         keys.zip(&self.texts).collect()
     }
 
-    /// The message for the worker, whole but for the texts that it has by `known`, which this session sent last.
+    /// The message for the worker. Texts that are in `known`, which was sent last on this session, are left out.
     pub fn message(&self, known: Option<&Self>, vault: &Vault) -> Result<Assignment, Error> {
         let (texts, known) = (self.texts(), known.map(Self::texts).unwrap_or_default());
         let text = |source: &str, task: &str| {
@@ -89,42 +90,43 @@ impl Work {
 pub struct Assignments {
     /// The log index.
     pub index: u64,
-    by_process: BTreeMap<(String, u64), Arc<Work>>,
+    by_process: BTreeMap<(String, u64), Arc<WorkerAssignment>>,
 }
 
 impl Assignments {
-    /// Sources bound to a process that is not registered any more are nobody's.
+    /// A source that is bound to a process which is not registered any more is in no assignment.
     pub fn new(state: &State, index: u64, master_loss_grace: Duration) -> Self {
         let master_loss_grace_ms = u64::try_from(master_loss_grace.as_millis()).unwrap_or(u64::MAX);
         let mut subtasks: BTreeMap<&str, Vec<SubtaskOf<'_>>> = BTreeMap::new();
         for (name, task) in &state.tasks {
-            // A stopped one waits for its start.
+            // Workers are not told of a subtask that was never started.
             for (source, subtask) in task.subtasks.iter().filter(|(_, s)| s.desired != Stage::Stopped) {
                 subtasks.entry(source).or_default().push((name, subtask));
             }
         }
         let registered = state.workers.iter().filter(|(_, worker)| worker.incarnation != 0);
-        let mut works: BTreeMap<(String, u64), Work> = registered
+        let mut assignments: BTreeMap<(String, u64), WorkerAssignment> = registered
             .map(|(name, worker)| {
                 let (worker, incarnation) = (name.clone(), worker.incarnation);
                 let assignment =
                     Assignment { worker, incarnation, master_loss_grace_ms, ..Assignment::default() };
-                ((name.clone(), incarnation), Work { assignment, texts: Vec::new() })
+                ((name.clone(), incarnation), WorkerAssignment { assignment, texts: Vec::new() })
             })
             .collect();
         for (id, source) in &state.sources {
             let process = source.binding.as_ref().map(|b| (b.worker.clone(), b.incarnation));
-            if let Some(work) = process.and_then(|process| works.get_mut(&process)) {
+            if let Some(assignment) = process.and_then(|process| assignments.get_mut(&process)) {
                 let subtasks = subtasks.get(id.as_str()).map_or(&[][..], Vec::as_slice);
-                work.add(state, id, source, subtasks);
+                assignment.add(state, id, source, subtasks);
             }
         }
-        let by_process = works.into_iter().map(|(process, work)| (process, Arc::new(work))).collect();
+        let by_process =
+            assignments.into_iter().map(|(process, assignment)| (process, Arc::new(assignment))).collect();
         Self { index, by_process }
     }
 
-    /// What a process has to do; `None` for one that is not registered.
-    pub fn of(&self, worker: &str, incarnation: u64) -> Option<&Arc<Work>> {
+    /// The assignment of a process; `None` for one that is not registered.
+    pub fn of(&self, worker: &str, incarnation: u64) -> Option<&Arc<WorkerAssignment>> {
         self.by_process.get(&(worker.to_owned(), incarnation))
     }
 }

@@ -4,13 +4,13 @@ use std::{error::Error, io, time::Duration};
 use dm_net::{Security, chain};
 use tonic::transport::{Channel, Endpoint};
 
-/// Why a worker could not be reached. The difference decides how fast its sources move.
+/// Why a worker could not be reached. A process that is gone loses its sources sooner.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
-    /// The host answers, and nobody listens there: the process is gone.
+    /// The host refuses the connection: the process is gone.
     #[error("connection refused by {0}")]
     Refused(String),
-    /// No answer, or no route: could be the network.
+    /// No answer, or no route; the process may still run.
     #[error("{address} cannot be reached: {reason}")]
     Unreachable {
         /// Address dialled.

@@ -1,34 +1,28 @@
-//! What only a leader does: sessions with workers, placement of sources, meta stages.
+//! What a master keeps in memory while it leads: observations of the workers, their assignments, locks of operations. The tasks that work
+//! with it are in `duties`.
 
 mod answered;
-mod assigner;
 mod assignment;
-mod damper;
-mod desired;
 mod dial;
-mod duties;
-mod latch;
-mod reconcile;
-mod relocate;
+mod move_limit;
+mod observation;
+mod operation_locks;
+mod questions;
+mod reports;
 mod reserved;
-mod rest;
-mod roster;
-mod seen;
-mod sent;
-mod session;
-mod sessions;
 mod shards;
-mod strays;
-mod tenure;
-mod versions;
+mod state;
+mod unreachable;
+mod workers;
 
-pub use answered::Answered;
-pub use damper::Damper;
-pub use desired::meta_wishes;
+pub use answered::AnsweredRequests;
+pub use assignment::{Assignments, WorkerAssignment};
 pub use dial::{DialError, dial};
-pub use duties::run;
-pub use latch::{Latch, LatchGuard};
-pub use roster::Roster;
-pub use seen::{Link, Pace, Seen};
+pub use move_limit::MoveLimit;
+pub use observation::{Link, Observation};
+pub use operation_locks::{OperationLock, OperationLocks};
+pub use questions::Questions;
+pub use reports::{WorkerReport, owner_reports};
 pub use shards::shards_too_large;
-pub use tenure::Tenure;
+pub use state::LeaderState;
+pub use workers::ObservedWorkers;

@@ -4,26 +4,26 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-/// The scheduler leaves these alone: between two bindings they belong to the operation.
+/// The scheduler does not bind these sources: the operation does.
 #[derive(Default)]
 pub struct Reserved {
     sources: Mutex<BTreeSet<String>>,
 }
 
-/// Gives the source back to the scheduler when dropped, whatever became of the operation.
+/// Ends the reservation when dropped, also after a failed operation.
 pub struct Reservation<'a> {
     reserved: &'a Reserved,
     source_id: String,
 }
 
 impl Reserved {
-    /// To be called by the one operation that holds the source's latch.
+    /// For the operation that holds the lock of the source.
     pub fn reserve(&self, source_id: &str) -> Reservation<'_> {
         self.lock().insert(source_id.to_owned());
         Reservation { reserved: self, source_id: source_id.to_owned() }
     }
 
-    /// All of them.
+    /// The reserved sources.
     pub fn sources(&self) -> BTreeSet<String> {
         self.lock().clone()
     }

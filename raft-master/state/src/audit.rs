@@ -1,12 +1,12 @@
-//! Who has changed what.
+//! The audit log: who has changed what.
 use std::collections::VecDeque;
 
-use dm_proto::raft::{Asked, AuditEntry, Outcome, outcome::Result};
+use dm_proto::raft::{AuditEntry, AuditedAction, Outcome, outcome::Result};
 use prost::Message;
 
-/// Newest entries that are kept.
+/// Entries that are kept.
 const KEPT: usize = 1000;
-/// Bytes that they may have together: every snapshot holds them.
+/// Bytes that all entries may have together: they are part of every snapshot.
 const KEPT_BYTES: usize = 256 << 10;
 
 /// The last commands of people that changed something, or were refused.
@@ -17,14 +17,14 @@ pub struct AuditLog {
 }
 
 impl AuditLog {
-    /// Writes down what came of a command; one that found nothing to change leaves no trace.
-    pub fn record(&mut self, at_ms: u64, asked: &Asked, outcome: &Outcome) {
+    /// Records a command with its outcome, unless it has changed nothing.
+    pub fn record(&mut self, at_ms: u64, action: &AuditedAction, outcome: &Outcome) {
         let (code, refused) = match &outcome.result {
             Some(Result::Refused(refused)) => (refused.code, refused.message.clone()),
             Some(Result::Done(done)) if done.changed => (0, String::new()),
             Some(Result::Done(_)) | None => return,
         };
-        self.push(AuditEntry { at_ms, asked: Some(asked.clone()), code, refused });
+        self.push(AuditEntry { at_ms, action: Some(action.clone()), code, refused });
     }
 
     fn push(&mut self, entry: AuditEntry) {
@@ -41,7 +41,7 @@ impl AuditLog {
         self.entries.iter()
     }
 
-    /// As [`Self::iter`] gave them.
+    /// The inverse of [`Self::iter`].
     pub fn restore(entries: Vec<AuditEntry>) -> Self {
         let mut log = Self::default();
         entries.into_iter().for_each(|entry| log.push(entry));

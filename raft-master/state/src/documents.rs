@@ -1,26 +1,26 @@
-//! Texts that the cluster keeps for its users.
+//! Documents that the cluster stores for its users.
 use std::collections::BTreeMap;
 
 use dm_proto::raft::{Outcome, PutDocument};
 
 use crate::outcome::{code, done, refused};
 
-/// More are refused: they are in every snapshot.
+/// More documents are refused: they are part of every snapshot.
 pub const MAX_DOCUMENTS: usize = 1000;
-/// Bytes that they may have together.
+/// Bytes that all documents may have together.
 const MAX_BYTES: usize = 64 << 20;
 
-/// By kind and name. Nothing in the cluster acts on them.
+/// Documents by kind and name. The cluster does nothing with them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Documents(BTreeMap<(String, String), String>);
 
 impl Documents {
-    /// Those of a kind: name and text.
+    /// Name and text of the documents of a kind.
     pub fn of<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = (&'a String, &'a String)> {
         self.0.iter().filter(move |((k, _), _)| k == kind).map(|((_, name), text)| (name, text))
     }
 
-    /// The text of one.
+    /// The text of a document.
     pub fn get(&self, kind: &str, name: &str) -> Option<&String> {
         self.0.get(&(kind.to_owned(), name.to_owned()))
     }

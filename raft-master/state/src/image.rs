@@ -23,7 +23,7 @@ const CONFIGS_ONCE_SINCE: u64 = 6;
 /// A snapshot that can't be taken as the state.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
-    /// No message.
+    /// The bytes are no snapshot.
     #[error("the snapshot cannot be decoded: {0}")]
     Undecodable(String),
     /// Written by a later version.
@@ -70,7 +70,7 @@ fn image(state: &State) -> StateImage {
         audit: state.audit.iter().cloned().collect(),
         documents: state.documents.image(),
         forgotten: state
-            .forgotten
+            .meta_to_remove
             .iter()
             .map(|(task, source_id)| ForgottenImage { task: task.clone(), source_id: source_id.clone() })
             .collect(),
@@ -126,11 +126,12 @@ fn task_image(name: &str, task: &Task, configs_once: bool) -> TaskImage {
         load_limit: s.load_limit,
         shards: s.shards.as_ref().map(Shards::image),
         validation: s.validation.clone(),
+        adopts: s.adopts.clone(),
     });
     TaskImage { name: name.to_owned(), subtasks: subtasks.collect() }
 }
 
-/// Takes an image as the state; what a later version wrote is refused.
+/// The state of an image. One that a later version has written is refused.
 pub fn restore(image: StateImage) -> Result<State, RestoreError> {
     if image.format != FORMAT || image.cluster_version > known_version() {
         return Err(RestoreError::Later { format: image.format, cluster_version: image.cluster_version });
@@ -144,7 +145,7 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
         requests: Requests::restore(image.requests),
         audit: AuditLog::restore(image.audit),
         documents: Documents::restore(image.documents),
-        forgotten: image.forgotten.into_iter().map(|f| (f.task, f.source_id)).collect(),
+        meta_to_remove: image.forgotten.into_iter().map(|f| (f.task, f.source_id)).collect(),
         ..State::default()
     };
     for w in image.workers {
@@ -166,7 +167,7 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
     Ok(state)
 }
 
-/// `before`: the configuration of the subtask before it.
+/// `before` is the configuration of the previous subtask.
 fn subtask(s: SubtaskImage, before: &mut Arc<str>) -> Result<(String, Subtask), RestoreError> {
     if !s.config_as_before && **before != *s.config {
         *before = s.config.into();
@@ -195,6 +196,7 @@ fn subtask(s: SubtaskImage, before: &mut Arc<str>) -> Result<(String, Subtask), 
             .transpose()
             .map_err(|value| RestoreError::BadValue { field: "shard verdict", value })?,
         validation: s.validation,
+        adopts: s.adopts,
     };
     Ok((s.source_id, subtask))
 }

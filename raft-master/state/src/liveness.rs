@@ -1,36 +1,36 @@
-//! What the leader believes about the workers, as the scheduler needs it.
+//! The condition of the workers, as the scheduler needs it.
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Input of the scheduler beside the state. Clocks have been turned into conditions before.
+/// Input of the scheduler beside the state. It has no times: the leader has turned them into conditions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Liveness {
     /// By worker name; a registered worker that is absent is [`Condition::Unknown`].
     pub workers: BTreeMap<String, WorkerLiveness>,
-    /// By source id: (epoch of the binding whose worker said so, higher epoch that it found in a target).
+    /// By source id: epoch of the binding, and the higher epoch that its worker has found at a target.
     pub epochs_found: BTreeMap<String, (u64, u64)>,
-    /// Sources that have moved too often of late, or whose binding an operation is changing: the scheduler leaves them alone.
-    pub held: BTreeSet<String>,
+    /// Sources that have moved too often recently, or whose binding an operation is changing: the scheduler does not bind them.
+    pub not_movable: BTreeSet<String>,
 }
 
 /// Condition of the process with this incarnation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerLiveness {
-    /// Process that the condition is about.
+    /// The process.
     pub incarnation: u64,
-    /// What is believed.
+    /// Its condition.
     pub condition: Condition,
 }
 
-/// Belief about a worker process. Wrong beliefs cost time, never rows: the target's fence decides.
+/// What the leader takes a worker process for. A mistake costs time and never rows: the fence at the target keeps a former owner out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// Nothing heard yet by this leader, not for long: neither dead nor free.
+    /// It has not reported to this leader yet. It keeps its sources, and gets no others.
     Unknown,
     /// Has a session and was heard within the lease.
     Live,
-    /// Has a session and says that it is leaving: keeps what it has, gets nothing new.
+    /// Has a session and is about to leave. It keeps its sources, and gets no others.
     Leaving,
-    /// Drained, released everything, about to exit.
+    /// Has released all sources and is about to exit.
     Released,
     /// Its process is gone, or it was silent for a lease.
     Dead,

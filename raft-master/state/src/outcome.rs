@@ -35,12 +35,12 @@ pub fn command(proposed_at_ms: u64, body: Body) -> Command {
     Command { proposed_at_ms, body: Some(body), ..Command::default() }
 }
 
-/// The command holds now; `epoch` only for a binding.
+/// The command was carried out. `epoch` is that of a binding, else 0.
 pub fn done(changed: bool, epoch: u64) -> Outcome {
     Outcome { result: Some(raft::outcome::Result::Done(raft::Done { changed, epoch })) }
 }
 
-/// The command changed nothing; why.
+/// The command was refused and has changed nothing.
 pub fn refused(code: i32, message: impl Into<String>) -> Outcome {
     Outcome { result: Some(raft::outcome::Result::Refused(raft::Refused { code, message: message.into() })) }
 }

@@ -1,4 +1,4 @@
-//! The scheduler: which commands bring the bindings in line with the workers that live.
+//! The scheduler: it binds sources to live workers.
 use std::collections::BTreeMap;
 
 use dm_proto::raft::{Bind, WorkerGone, command::Body};
@@ -21,7 +21,7 @@ pub fn plan(state: &State, liveness: &Liveness) -> Vec<Body> {
     }
     let mut load = live_load(state, liveness);
     for (source_id, source) in &state.sources {
-        if liveness.held.contains(source_id) {
+        if liveness.not_movable.contains(source_id) {
             continue;
         }
         if let Some(command) = place(state, liveness, source_id, source, &mut load) {
@@ -31,7 +31,7 @@ pub fn plan(state: &State, liveness: &Liveness) -> Vec<Body> {
     commands
 }
 
-/// Live workers and how many sources each one keeps.
+/// Live workers, and the number of sources of each.
 fn live_load(state: &State, liveness: &Liveness) -> BTreeMap<String, usize> {
     let mut load: BTreeMap<String, usize> = state
         .workers
@@ -60,21 +60,21 @@ fn place(
             let found = liveness.epochs_found.get(source_id);
             let floor =
                 found.filter(|(epoch, found)| *epoch == b.epoch && *found >= b.epoch).map_or(0, |f| f.1);
-            // What the registered process of that worker is like; 0 is a process that left.
+            // The condition of the worker's registered process; 0 means that it has left.
             let registered = state.workers.get(&b.worker).map_or(0, |w| w.incarnation);
             let condition = match registered {
                 0 => Condition::Dead,
                 incarnation => liveness.condition(&b.worker, incarnation),
             };
             match condition {
-                // Not for long: either it answers, or the lease runs out.
+                // Either it answers soon, or it is dead after a lease.
                 Condition::Unknown => return None,
                 Condition::Released => return None, // WorkerGone unbinds first
                 Condition::Live | Condition::Leaving if registered == b.incarnation && floor == 0 => {
                     return None;
                 }
                 Condition::Leaving if registered == b.incarnation => return None,
-                // The same worker first: another process of it, or one that needs a higher epoch.
+                // The source stays with the worker: it is another process of it, or it needs a higher epoch.
                 Condition::Live => return Some(bind(state, source_id, &b.worker, b.epoch, floor)),
                 Condition::Leaving | Condition::Dead => (b.epoch, floor),
             }

@@ -1,24 +1,23 @@
-//! The state as the beginning of a new cluster, after most members of the old one were lost.
+//! Recovery: the state of a lost cluster becomes that of a new one.
 use dm_proto::worker::{MetaStage, Stage};
 
 use crate::State;
 
-/// Epochs that the lost members may have given out and that nobody knows of any more lie below so many more.
+/// The lost members may have given out epochs that this state does not have. The new ones begin so much higher.
 const UNKNOWN_EPOCHS: u64 = 1 << 32;
 
-/// Makes the state that of another cluster, whose workers and targets are those of the former one.
+/// Makes the state that of a new cluster with the workers and targets of the former one.
 ///
-/// Every source has to be bound anew: with an epoch above all that a target can have seen, so that a worker which still
-/// obeys the old cluster is fenced.
+/// Every source is bound again, with an epoch above all that a target can have. That fences a worker which still follows the old cluster.
 pub fn recovered(mut state: State, cluster_id: &str) -> State {
     let former = std::mem::replace(&mut state.cluster_id, cluster_id.to_owned());
-    // A founder can be lost before its first command.
+    // The cluster may have been lost before its first command.
     if !former.is_empty() {
         state.former_clusters.push(former);
     }
     state.epoch_counter = state.epoch_counter.saturating_add(UNKNOWN_EPOCHS);
-    // Whether that was done is not known any more, and what the target has since is worth more than beginning anew.
-    state.forgotten.clear();
+    // Whether the target's meta rows were removed already is not known. Continuing from them is safer than beginning again.
+    state.meta_to_remove.clear();
     let subtasks = state.tasks.values_mut().flat_map(|task| task.subtasks.values_mut());
     for subtask in subtasks.filter(|s| s.meta != MetaStage::MetaCreated && s.begins_anew()) {
         subtask.remove_meta = false;

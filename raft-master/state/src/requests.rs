@@ -1,18 +1,18 @@
-//! Requests that have been carried out.
+//! Ids of requests that have been carried out.
 use std::collections::VecDeque;
 
-/// More than a client can have outstanding until an election ends.
+/// Ids that are kept: more than clients can have waiting during an election.
 const KEPT: usize = 1000;
 
-/// Names of the last requests that were carried out. Without them a call that is sent again after an unknown outcome would be carried
-/// out twice, with somebody else's opposite call between.
+/// Ids of the last requests. Without them a call that is repeated after an unknown outcome would be carried out twice, perhaps with the
+/// opposite call of another client between.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Requests(VecDeque<Vec<u8>>);
 
 impl Requests {
     /// Whether it has been carried out already.
     pub fn contains(&self, request: &[u8]) -> bool {
-        // From the youngest on: what is sent again was sent a moment ago.
+        // A repeated request is among the last ones.
         self.0.iter().rev().any(|kept| kept == request)
     }
 

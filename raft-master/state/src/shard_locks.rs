@@ -1,8 +1,9 @@
-//! Locks as people see them: merged tables whose shards have not had the same DDL.
+//! Shard DDL locks as `dmctl shard-ddl-lock` shows them: merged tables whose shards have not had the same DDL.
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    shards::{OpenDdl, all, executing, target},
+    shard_order::{all, executing},
+    shards::{OpenDdl, target},
     state::{State, Task},
 };
 
@@ -11,25 +12,25 @@ use crate::{
 pub struct Shard {
     /// Source.
     pub source_id: String,
-    /// Its name there; empty where nothing is known of the source yet.
+    /// Schema at the source; empty while the source has not reported its tables.
     pub schema: String,
     /// The same.
     pub table: String,
 }
 
-/// A shard that stands at a DDL.
+/// A shard whose next event is a DDL.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Standing {
-    /// Which.
+pub struct ShardAtDdl {
+    /// The shard.
     pub shard: Shard,
-    /// It is its turn: the DDL is looked at, or executed.
+    /// It has the turn: its worker examines or executes the DDL.
     pub granted: bool,
-    /// Why it waits for other shards or for a person; empty where it does not, as when only its turn has not come.
+    /// Why it waits for other shards or for a person; empty if it waits only for its turn.
     pub reason: String,
 }
 
-impl Standing {
-    /// For other shards, or for a person.
+impl ShardAtDdl {
+    /// Whether it waits for other shards or for a person.
     pub fn waits(&self) -> bool {
         !self.reason.is_empty()
     }
@@ -44,16 +45,16 @@ pub struct ShardLock {
     pub schema: String,
     /// The same.
     pub table: String,
-    /// Who has come first.
+    /// The shard that came first to the DDL.
     pub owner: Shard,
-    /// What the others have not had, with the target's names.
+    /// The DDL that other shards have not had, with the target's names.
     pub ddls: Vec<String>,
-    /// Shards that have had it, or stand at it.
+    /// Shards that have had it, or have come to it.
     pub synced: Vec<Shard>,
-    /// Those that have not come as far.
+    /// Shards that have not come to it.
     pub unsynced: Vec<Shard>,
-    /// Nobody waits where this is empty.
-    pub standing: Vec<Standing>,
+    /// Shards that have stopped at it.
+    pub at_ddl: Vec<ShardAtDdl>,
 }
 
 impl ShardLock {
@@ -71,17 +72,17 @@ struct Entry<'a> {
     open: Option<&'a OpenDdl>,
 }
 
-/// Those of one task, or of all for an empty name.
+/// The locks of a task, or of all tasks for an empty name.
 pub fn shard_locks(state: &State, task: &str) -> Vec<ShardLock> {
     let tasks = state.tasks.iter().filter(|(name, _)| task.is_empty() || *name == task);
     tasks.flat_map(|(name, task)| locks_of(name, task)).collect()
 }
 
-/// Merged tables of a task of which a shard waits for others or for a person.
+/// Number of merged tables of a task at which a shard waits for others or for a person.
 pub fn waiting_tables(task: &Task) -> usize {
     let executing = executing(task);
     let open = all(task).filter_map(|shards| shards.open.as_ref()).map(|open| (open.target(), open));
-    let waiting = open.filter(|(target, open)| !open.hindrance(executing.get(target).copied()).is_empty());
+    let waiting = open.filter(|(target, open)| !open.wait_reason(executing.get(target).copied()).is_empty());
     waiting.map(|(target, _)| target).collect::<BTreeSet<_>>().len()
 }
 
@@ -96,7 +97,7 @@ fn locks_of(name: &str, task: &Task) -> Vec<ShardLock> {
             table: table.to_owned(),
         };
         let mut before = 0;
-        for t in &shards.held.tables {
+        for t in &shards.report.tables {
             let of = tables
                 .entry(target(&t.target_schema, &t.target_table))
                 .or_insert_with(|| (&t.target_schema, &t.target_table, Vec::new()));
@@ -108,12 +109,12 @@ fn locks_of(name: &str, task: &Task) -> Vec<ShardLock> {
             of.2.push(Entry { shard: shard(&t.schema, &t.table), ddl, ddls: t.ddls, shape, open: None });
         }
         if let Some(open) = &shards.open {
-            let (asked, ddls) = (&open.asked, before + 1);
+            let (request, ddls) = (&open.request, before + 1);
             let of = tables
                 .entry(open.target())
-                .or_insert_with(|| (&asked.target_schema, &asked.target_table, Vec::new()));
-            let shard = shard(&asked.schema, &asked.table);
-            of.2.push(Entry { shard, ddl: &asked.ddl, ddls, shape: &asked.shape, open: Some(open) });
+                .or_insert_with(|| (&request.target_schema, &request.target_table, Vec::new()));
+            let shard = shard(&request.schema, &request.table);
+            of.2.push(Entry { shard, ddl: &request.ddl, ddls, shape: &request.shape, open: Some(open) });
         }
     }
     let silent = task.subtasks.iter().filter(|(_, s)| s.shards.is_none());
@@ -143,14 +144,18 @@ fn lock(
         e.ddl == first.ddl || e.ddls > first.ddls || (e.shape == first.shape && !e.shape.is_empty())
     };
     let (synced, unsynced): (Vec<&Entry<'_>>, Vec<&Entry<'_>>) = entries.iter().partition(has);
-    let standing: Vec<Standing> = entries
+    let at_ddl: Vec<ShardAtDdl> = entries
         .iter()
         .filter_map(|e| {
             let open = e.open?;
-            Some(Standing { shard: e.shard.clone(), granted: open.granted, reason: open.hindrance(executes) })
+            Some(ShardAtDdl {
+                shard: e.shard.clone(),
+                granted: open.granted,
+                reason: open.wait_reason(executes),
+            })
         })
         .collect();
-    if standing.is_empty() && unsynced.is_empty() {
+    if at_ddl.is_empty() && unsynced.is_empty() {
         return None;
     }
     let mut ddls: Vec<String> = vec![first.ddl.to_owned()];
@@ -168,6 +173,6 @@ fn lock(
         ddls,
         synced: names(&synced),
         unsynced: [&names(&unsynced), silent].concat(),
-        standing,
+        at_ddl,
     })
 }

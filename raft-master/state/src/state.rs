@@ -1,4 +1,4 @@
-//! What the cluster has been told to do, as every replica holds it.
+//! The replicated state: what the cluster has been told to do.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -6,17 +6,17 @@ use std::{
 
 use dm_proto::{
     raft,
-    worker::{LoadLimit, MetaStage, RelayWish, Stage, Validation},
+    worker::{DesiredRelay, LoadLimit, MetaStage, Stage, Validation},
 };
 
 use crate::{
-    audit::AuditLog, documents::Documents, operators::Operators, requests::Requests, shards::Shards,
+    audit::AuditLog,
+    documents::Documents,
+    operators::Operators,
+    outcome::{code, refused},
+    requests::Requests,
+    shards::Shards,
 };
-
-/// Version of the command set that this program can propose and apply. 2: requests are remembered; 3: the load's limit; 4: sealed
-/// configurations; 5: the audit log, stopped tasks, replaced configurations, documents; 6: merged shards, relay logs,
-/// validation, each task's configuration once in a snapshot.
-pub const CLUSTER_VERSION: u64 = 6;
 
 /// Desired state of the whole cluster. Ordered maps only: iteration is part of determinism.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -39,12 +39,12 @@ pub struct State {
     pub tasks: BTreeMap<String, Task>,
     /// The last requests that were carried out.
     pub requests: Requests,
-    /// What people have changed.
+    /// The audit log.
     pub audit: AuditLog,
-    /// What is kept for users and acted on by nobody, by kind and name.
+    /// Documents that the cluster stores for its users, by kind and name.
     pub documents: Documents,
-    /// Task and source of subtasks that were deleted with what the target remembers of them, until that is removed.
-    pub forgotten: BTreeSet<(String, String)>,
+    /// Task and source of removed subtasks whose meta rows at the target have to be removed by the next start.
+    pub meta_to_remove: BTreeSet<(String, String)>,
 }
 
 /// A worker that has registered.
@@ -65,8 +65,8 @@ pub struct Source {
     pub binding: Option<Binding>,
     /// Milliseconds since 1970, from the command.
     pub created_at_ms: u64,
-    /// What people have said of its relay log since; `None`: what its file says.
-    pub relay: Option<RelayWish>,
+    /// Desired state of its relay log; `None`: as its configuration says.
+    pub relay: Option<DesiredRelay>,
 }
 
 /// Ownership of a source by one worker process. The epoch is what a target checks.
@@ -92,15 +92,17 @@ pub struct Task {
 pub struct Subtask {
     /// Task YAML as given to the start that made this subtask, which its subtasks share.
     pub config: Arc<str>,
-    /// Unlike that of every other start of any task.
+    /// Unique among all starts of all tasks.
     pub revision: u64,
-    /// Running or paused; stopped when it was never started: no worker hears of it.
+    /// Running or paused. Stopped means that it was never started, and no worker is told of it.
     pub desired: Stage,
     /// How far the target's meta rows have got; only moves forward.
     pub meta: MetaStage,
     /// Meta rows of another cluster are taken over while `meta` is CREATING.
     pub adopt_meta: bool,
-    /// Meta rows of an earlier life are dropped while `meta` is CREATING.
+    /// The cluster whose meta rows this start has taken over; empty = none.
+    pub adopts: String,
+    /// Meta rows of a former subtask are removed while `meta` is CREATING.
     pub remove_meta: bool,
     /// Overrides every other start point; empty = none.
     pub start_time: String,
@@ -110,15 +112,46 @@ pub struct Subtask {
     pub created_at_ms: u64,
     /// Pending error operators.
     pub operators: Operators,
-    /// How fast the full load may write, where a person has said it.
+    /// Bound on the speed of the full load, if one was set.
     pub load_limit: Option<LoadLimit>,
-    /// Its merged tables, once its worker has told them.
+    /// Its merged tables, once its worker has reported them.
     pub shards: Option<Shards>,
-    /// What a person wants of its validation, in place of the task's file.
+    /// Its validation, if it was started, stopped or changed by a command. It counts more than the task's file.
     pub validation: Option<Validation>,
 }
 
 impl State {
+    /// The subtask of a task on a source.
+    pub fn subtask(&self, task: &str, source_id: &str) -> Option<&Subtask> {
+        self.tasks.get(task)?.subtasks.get(source_id)
+    }
+
+    /// The binding of a source.
+    pub fn binding(&self, source_id: &str) -> Option<&Binding> {
+        self.sources.get(source_id)?.binding.as_ref()
+    }
+
+    /// The subtasks of a task, for a command about these sources of it. The error is the refusal where one does not exist.
+    pub(crate) fn subtasks_mut(
+        &mut self,
+        task: &str,
+        sources: &[String],
+    ) -> Result<&mut BTreeMap<String, Subtask>, raft::Outcome> {
+        let absent = || {
+            let message =
+                format!("task {task} has no source or not exist, please check the task name and status");
+            refused(code::TASK_NOT_EXIST, message)
+        };
+        let subtasks = &mut self.tasks.get_mut(task).ok_or_else(absent)?.subtasks;
+        if let Some(unknown) = sources.iter().find(|s| !subtasks.contains_key(*s)) {
+            return Err(refused(
+                code::TASK_NOT_EXIST,
+                format!("task {task} has no subtask on source {unknown}"),
+            ));
+        }
+        Ok(subtasks)
+    }
+
     /// Sources bound to the worker named, in order.
     pub fn sources_of<'a>(&'a self, worker: &'a str) -> impl Iterator<Item = (&'a String, &'a Source)> {
         self.sources
@@ -133,9 +166,9 @@ impl State {
             .filter_map(move |(name, task)| task.subtasks.get(source_id).map(|subtask| (name, subtask)))
     }
 
-    /// Whether a subtask removes what the target remembers of it before it begins, also where its start did not ask for that.
-    pub fn forgets(&self, task: &str, source_id: &str) -> bool {
-        self.forgotten.contains(&(task.to_owned(), source_id.to_owned()))
+    /// Whether the next start of a subtask removes its meta rows at the target, because an earlier `stop-task` has asked for it.
+    pub fn removes_meta(&self, task: &str, source_id: &str) -> bool {
+        self.meta_to_remove.contains(&(task.to_owned(), source_id.to_owned()))
     }
 
     /// Whether the binding still names the process that the worker registered last.
@@ -145,7 +178,7 @@ impl State {
 }
 
 impl Subtask {
-    /// Whether this start asks for the beginning that the subtask has. One that only takes the place of another asks for none.
+    /// Whether a start asks for the same start point as the subtask has. A start that only replaces the configuration asks for none.
     pub fn begins_as(&self, start: &raft::StartTask) -> bool {
         let goes_on =
             start.replaces && !start.remove_meta && !start.adopt_meta && start.start_time.is_empty();
@@ -155,14 +188,13 @@ impl Subtask {
                 && self.start_time == start.start_time
     }
 
-    /// What the target knows of an earlier life does not count.
+    /// Whether it ignores the progress of a former subtask at the target.
     pub(crate) fn begins_anew(&self) -> bool {
         self.remove_meta || !self.start_time.is_empty()
     }
 
-    /// Takes the place of the former subtask: what a person has said of it holds on, and so does what is known of the target, unless this
-    /// one begins anew.
-    pub(crate) fn follow(&mut self, former: Self) {
+    /// Replaces a former subtask. What was set by commands stays, and so does the progress at the target, unless this subtask begins again.
+    pub(crate) fn replace(&mut self, former: Self) {
         self.operators = former.operators;
         self.load_limit = former.load_limit;
         self.validation = former.validation;
@@ -171,6 +203,7 @@ impl Subtask {
             self.remove_meta = former.remove_meta;
             self.start_time = former.start_time;
             self.adopt_meta |= former.adopt_meta;
+            self.adopts = former.adopts;
         }
     }
 }

@@ -1,5 +1,9 @@
 //! Which commands this program knows.
-use crate::state::CLUSTER_VERSION;
+
+/// Version of the command set that this program can propose and apply. 2: requests are remembered; 3: the load's limit; 4: sealed
+/// configurations; 5: the audit log, stopped tasks, replaced configurations, documents; 6: merged shards, relay logs,
+/// validation, each task's configuration once in a snapshot.
+pub const CLUSTER_VERSION: u64 = 7;
 
 /// Newest version of the command set that this program applies.
 pub fn known_version() -> u64 {

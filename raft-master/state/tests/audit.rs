@@ -1,12 +1,12 @@
 //! Who has changed what, as the replicated state remembers it.
 #![allow(clippy::unwrap_used)]
 
-use dm_proto::raft::{self, Asked, Command, command::Body};
+use dm_proto::raft::{self, AuditedAction, Command, command::Body};
 use dm_state::{AUDIT_SINCE, State, apply, code, command, decode, encode};
 
 fn asked(at_ms: u64, what: &str, body: Body) -> Command {
-    let asked = Asked { who: "ada".into(), what: what.into() };
-    Command { asked: Some(asked), ..command(at_ms, body) }
+    let asked = AuditedAction { who: "ada".into(), what: what.into() };
+    Command { audited: Some(asked), ..command(at_ms, body) }
 }
 
 fn put(config: &str) -> Body {
@@ -22,7 +22,7 @@ fn what_people_changed_or_were_refused_is_kept_with_the_state() {
     apply(&mut state, &command(4, Body::RemoveSource(raft::RemoveSource { source_id: "s".into() }))).unwrap();
     apply(&mut state, &asked(5, "evict", Body::Note(raft::Note {}))).unwrap();
     let entries: Vec<_> =
-        state.audit.iter().map(|e| (e.at_ms, e.asked.clone().unwrap().what, e.code)).collect();
+        state.audit.iter().map(|e| (e.at_ms, e.action.clone().unwrap().what, e.code)).collect();
     let wanted = [(1, "create", 0), (3, "create another", code::SOURCE_EXISTS), (5, "evict", 0)];
     assert_eq!(entries, wanted.map(|(at, what, code)| (at, what.to_owned(), code)));
     assert_eq!(decode(&encode(&state)).unwrap(), state);
@@ -38,7 +38,7 @@ fn a_master_of_an_earlier_version_holds_the_same_state() {
 #[test]
 fn the_newest_are_kept_within_both_bounds() {
     let note = |what: String| asked(1, &what, Body::Note(raft::Note {}));
-    let last = |state: &State| state.audit.iter().last().unwrap().asked.clone().unwrap().what;
+    let last = |state: &State| state.audit.iter().last().unwrap().action.clone().unwrap().what;
     let mut state = State { cluster_version: AUDIT_SINCE, ..State::default() };
     for n in 0..1500 {
         apply(&mut state, &note(n.to_string())).unwrap();

@@ -53,6 +53,7 @@ fn meta_moves_one_step_at_a_time_and_only_for_the_present_owner() {
             meta: meta.into(),
             epoch,
             task_revision,
+            adopts: "lost".into(),
         };
         matches!(go(Body::SetMeta(c)), Res::Done(_))
     };
@@ -61,7 +62,7 @@ fn meta_moves_one_step_at_a_time_and_only_for_the_present_owner() {
     assert!(!set(MetaStage::MetaCreating, 42, 9), "another start of the task");
     assert!(set(MetaStage::MetaCreating, 42, 1));
     assert!(set(MetaStage::MetaCreated, 42, 1));
-    assert!(set(MetaStage::MetaCreating, 42, 1), "an old wish is done already");
+    assert!(set(MetaStage::MetaCreating, 42, 1), "an old command is done already");
     assert_eq!(state.tasks["t"].subtasks["s"].meta, MetaStage::MetaCreated);
 }
 
@@ -79,7 +80,7 @@ fn the_founding_command_gives_the_same_state_on_every_version() {
         assert_eq!(encode(&state), golden);
     }
     let written = raft::InitCluster { cluster_id: "c1".into(), cluster_version: CLUSTER_VERSION };
-    let today: &[u8] = b"\x08\x07\x52\x06\x0a\x02c1\x10\x06";
+    let today: &[u8] = b"\x08\x07\x52\x06\x0a\x02c1\x10\x07";
     assert_eq!(command(7, Body::InitCluster(written)).encode_to_vec(), today);
     // A later version than this program's: the replica stops, as it would diverge.
     let mut state = State::default();
@@ -193,7 +194,7 @@ fn a_task_is_kept_until_it_is_started_and_gives_way_only_when_told_to() {
     state.tasks.get_mut("t").unwrap().subtasks.get_mut("s1").unwrap().meta = MetaStage::MetaCreating;
     let remove = raft::RemoveSubtasks { task: "t".into(), sources: vec![], forget: true };
     apply(&mut state, &command(0, Body::RemoveSubtasks(remove))).unwrap();
-    assert!(state.forgets("t", "s1") && !state.forgets("t", "s2"));
+    assert!(state.removes_meta("t", "s1") && !state.removes_meta("t", "s2"));
     // Kept again with another file, of a snapshot of it all, and started.
     let mut state = decode(&encode(&state)).unwrap();
     let mut go = |body| apply(&mut state, &command(0, body)).unwrap().result.unwrap();
@@ -211,12 +212,19 @@ fn a_task_is_kept_until_it_is_started_and_gives_way_only_when_told_to() {
     assert_eq!(state.tasks["t"].subtasks["s1"].desired, Stage::Running);
     // What the target knew is removed once.
     for (meta, forgets) in [(MetaStage::MetaCreating, true), (MetaStage::MetaCreated, false)] {
-        assert!(state.forgets("t", "s1") && !state.forgets("t", "s2"));
+        assert!(state.removes_meta("t", "s1") && !state.removes_meta("t", "s2"));
         let task_revision = state.tasks["t"].subtasks["s1"].revision;
         let (task, source_id) = ("t".to_owned(), "s1".to_owned());
-        let set = raft::SetMeta { task, source_id, meta: meta.into(), epoch: 1, task_revision };
+        let set = raft::SetMeta {
+            task,
+            source_id,
+            meta: meta.into(),
+            epoch: 1,
+            task_revision,
+            adopts: String::new(),
+        };
         apply(&mut state, &command(0, Body::SetMeta(set))).unwrap();
-        assert_eq!(state.forgets("t", "s1"), forgets);
+        assert_eq!(state.removes_meta("t", "s1"), forgets);
     }
 }
 

@@ -1,13 +1,14 @@
 //! Random logs and random beliefs about the workers.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::{
     raft::{self, Command, Outcome, command::Body, outcome::Result as Res},
     worker::{ErrorOperator, LoadLimit, Stage},
 };
 use dm_state::{
-    CLUSTER_VERSION, Condition, Liveness, State, WorkerLiveness, apply, command, decode, encode, plan,
+    CLUSTER_VERSION, Condition, Liveness, State, WorkerLiveness, apply, command, decode, encode, next_move,
+    plan,
 };
 use proptest::{prelude::*, sample::subsequence};
 use prost::Message;
@@ -79,7 +80,7 @@ fn body() -> impl Strategy<Value = Body> {
             raft::RemoveOperator { task, source_id, id, file: "b.1".into(), pos })),
         3 => (task(), source(), 0..3i32, 0..12u64, 0..4u64).prop_map(
             |(task, source_id, meta, epoch, task_revision)| Body::SetMeta(
-                raft::SetMeta { task, source_id, meta, epoch, task_revision })),
+                raft::SetMeta { task, source_id, meta, epoch, task_revision, adopts: String::new() })),
     ]
 }
 
@@ -247,6 +248,48 @@ proptest! {
         }
         // The scheduler is a function: asked again it says the same, and now nothing.
         prop_assert!(plan(&state, &liveness).is_empty());
+    }
+
+    #[test]
+    fn spreading_ends_even_and_moves_no_source_twice(
+        on in prop::collection::vec(0..WORKERS.len(), 0..25), receives in any::<[bool; 3]>(), fixed in any::<u32>(),
+    ) {
+        let mut state = State::default();
+        for (i, w) in WORKERS.iter().enumerate() {
+            let c = raft::RegisterWorker { name: (*w).into(), address: "a:1".into(), incarnation: i as u64 + 1 };
+            apply(&mut state, &command(0, Body::RegisterWorker(c))).unwrap();
+        }
+        let bind = |state: &mut State, source_id: &String, worker: &str| {
+            let expected_epoch = state.binding(source_id).map_or(0, |b| b.epoch);
+            let incarnation = state.workers[worker].incarnation;
+            let c = raft::Bind { source_id: source_id.clone(), worker: worker.into(), incarnation, expected_epoch, epoch_floor: 0 };
+            assert!(matches!(apply(state, &command(0, Body::Bind(c))).unwrap().result, Some(Res::Done(_))));
+        };
+        let mut stays = BTreeSet::new();
+        for (i, worker) in on.iter().enumerate() {
+            let source_id = format!("s{i:02}");
+            let c = raft::PutSource { source_id: source_id.clone(), ..Default::default() };
+            apply(&mut state, &command(0, Body::PutSource(c))).unwrap();
+            bind(&mut state, &source_id, WORKERS[*worker]);
+            if fixed & (1 << i) != 0 && i % 3 == 0 {
+                stays.insert(source_id);
+            }
+        }
+        let receivers: BTreeSet<String> =
+            WORKERS.iter().zip(receives).filter(|(_, r)| *r).map(|(w, _)| (*w).to_owned()).collect();
+        let mut moved = BTreeSet::new();
+        while let Some(next) = next_move(&state, &receivers, &stays) {
+            prop_assert!(receivers.contains(&next.to) && !stays.contains(&next.source_id));
+            prop_assert_eq!(&state.binding(&next.source_id).unwrap().worker, &next.from);
+            prop_assert!(moved.insert(next.source_id.clone()), "{next:?} again");
+            bind(&mut state, &next.source_id, &next.to);
+        }
+        let count = |w: &str| state.sources_of(w).count();
+        for from in WORKERS.iter().filter(|w| state.sources_of(w).any(|(id, _)| !stays.contains(id))) {
+            for to in &receivers {
+                prop_assert!(count(from) <= count(to) + 1, "{from} has {}, {to} {}", count(from), count(to));
+            }
+        }
     }
 
     #[test]

@@ -112,7 +112,7 @@ fn who_comes_first_decides_and_sees_the_others_as_they_are_then() {
     assert_eq!(found, wanted);
     let lock = shard_locks(&state, "").remove(0);
     assert_eq!((lock.id(), lock.owner.source_id.as_str()), ("t-`D`.`all`".to_owned(), "s1"));
-    assert_eq!((lock.synced.len(), lock.unsynced.len(), lock.standing.len()), (2, 2, 1));
+    assert_eq!((lock.synced.len(), lock.unsynced.len(), lock.at_ddl.len()), (2, 2, 1));
     // Who stands there counts with the shape that it is about to have.
     assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", true))));
     assert!(say(&mut state, "s2", ["old", "new"], Some(ddl("2:2", "a", false))));
@@ -159,7 +159,7 @@ fn a_person_ends_the_wait_and_a_source_that_leaves_takes_its_lock_along() {
     assert!(run(&mut state, unlock(words.clone(), false)));
     let turn = shard_order(&state, "t", "s1").unwrap().turn.unwrap();
     assert_eq!((turn.verdict(), turn.granted), (ShardVerdict::ShardSkip, false));
-    assert!(!shard_locks(&state, "t")[0].standing[0].waits());
+    assert!(!shard_locks(&state, "t")[0].at_ddl[0].waits());
     assert_eq!(waiting_tables(&state.tasks["t"]), 0);
     // A turn that nobody uses is given back.
     assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:2", "a", false))));
@@ -170,7 +170,7 @@ fn a_person_ends_the_wait_and_a_source_that_leaves_takes_its_lock_along() {
     assert_eq!(decode(&encode(&state)).unwrap(), state);
     let remove = raft::RemoveSubtasks { task: "t".into(), sources: vec!["s2".into()], forget: false };
     assert!(run(&mut state, Body::RemoveSubtasks(remove)));
-    assert_eq!(shard_locks(&state, "t")[0].standing.len(), 1);
+    assert_eq!(shard_locks(&state, "t")[0].at_ddl.len(), 1);
     let all = raft::RemoveSubtasks { task: "t".into(), sources: Vec::new(), forget: false };
     assert!(run(&mut state, Body::RemoveSubtasks(all)));
     assert!(shard_locks(&state, "").is_empty());
@@ -193,7 +193,7 @@ fn what_a_person_has_executed_is_there_before_others_leave_it_out() {
     assert!(say(&mut state, "s1", ["old", "old"], Some(ddl("1:1", "a", false))));
     assert!(granted(&state).is_empty());
     let lock = shard_locks(&state, "t").remove(0);
-    let waiting: Vec<_> = lock.standing.iter().filter(|s| s.waits()).collect();
+    let waiting: Vec<_> = lock.at_ddl.iter().filter(|s| s.waits()).collect();
     assert!(waiting.len() == 1 && waiting[0].shard.source_id == "s1", "{waiting:?}");
     assert!(waiting[0].reason.contains("source s2"), "{waiting:?}");
     assert_eq!(waiting_tables(&state.tasks["t"]), 1);

@@ -27,8 +27,6 @@ pub fn failing_check() -> CheckItem {
 #[tokio::test(flavor = "multi_thread")]
 async fn sources() {
     let cluster = Cluster::start(3).await;
-    let (result, msg, _) = cluster.create_source(files::source("s1")).await;
-    assert!(!result && msg.contains("code=46009"), "nobody can check it: {msg}");
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
     worker.with(|s| s.check = vec![failing_check()]);
     let (result, msg, _) = cluster.create_source(files::source("s1")).await;
@@ -53,8 +51,11 @@ async fn a_worker_of_another_cluster_gets_nothing() {
     let stranger = FakeWorker::start("w1", None, 101);
     stranger.with(|s| s.seen = Authority { cluster_id: "another".into(), term: 1, ..Default::default() });
     assert!(stranger.register(&cluster).await.result);
-    let (result, msg, _) = cluster.create_source(files::source("s1")).await;
-    assert!(!result && msg.contains("code=46009"), "{msg}");
+    let (result, _, rows) = cluster.create_source(files::source("s1")).await;
+    assert!(
+        result && rows[0].worker.is_empty() && rows[0].msg.contains("no dm-worker is online"),
+        "{rows:?}"
+    );
     cluster.wait_stage("w1", "offline").await;
     assert!(stranger.with(|s| s.assignment.sources.is_empty()));
     assert!(cluster.logs().contains("belongs to another cluster"));

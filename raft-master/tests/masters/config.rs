@@ -1,7 +1,10 @@
 //! What a person asks masters about themselves, and about what they were given.
 use dm_proto::{
     etcd::{RangeRequest, kv_client::KvClient},
-    pb::{CfgType, GetCfgRequest, LeaderOp, OperateLeaderRequest},
+    pb::{
+        CfgType, GetCfgRequest, LeaderOp, ListMemberRequest, OperateLeaderRequest,
+        master_client::MasterClient, members::Member,
+    },
 };
 
 use crate::{cluster::Cluster, fake_worker::FakeWorker};
@@ -27,6 +30,25 @@ async fn configurations_are_shown_without_their_secrets() {
         let answer = rpc.get_cfg(request).await.unwrap().into_inner();
         assert!(answer.result && answer.cfg.contains(&format!("name = \"{name}\"")), "{answer:?}");
     }
+}
+
+/// People give dmctl the wrong port, and monitoring asks for paths of other programs.
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_port_does_not_serve_is_said() {
+    let cluster = Cluster::start(1).await;
+    let master = &cluster.masters[0];
+    let asked = dm_tests::send_http(&master.client, "GET", "/healthz", "Host: it", &serde_json::Value::Null);
+    let (status, text) = asked.await.unwrap();
+    assert!(status == 404 && text.contains("/health"), "{status} {text}");
+    let masters = ListMemberRequest { master: true, ..ListMemberRequest::default() };
+    let members = master.rpc().await.unwrap().list_member(masters).await.unwrap().into_inner().members;
+    let Some(Member::Master(list)) = &members[0].member else { panic!("{members:?}") };
+    let mut peer = MasterClient::connect(list.masters[0].peer_ur_ls[0].clone()).await.unwrap();
+    let refused = peer.list_member(ListMemberRequest::default()).await.unwrap_err();
+    assert!(
+        refused.code() == tonic::Code::Unimplemented && refused.message().contains("`master-addr`"),
+        "{refused}"
+    );
 }
 
 /// DM's `config export` asks an etcd at our address which workers hold relay logs.

@@ -11,8 +11,8 @@ use dm_proto::{
     worker::{
         Assignment, Authority, CheckItem, CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse,
         Down, Hello, MetaStage, Pong, PurgeRelayAnswer, PurgeRelayOrder, RelayReport, Report, ShardReport,
-        SourceReport, Stage, SubtaskReport, SyncProgress, TableTarget, TablesRequest, TablesResponse, Up,
-        down, up,
+        SourceEnd, SourceReport, Stage, SubtaskReport, SyncProgress, TableTarget, TablesRequest,
+        TablesResponse, Up, down, up,
         worker_session_server::{WorkerSession, WorkerSessionServer},
     },
 };
@@ -61,6 +61,11 @@ pub struct Script {
     lingering: Vec<SourceReport>,
     /// Lost since then.
     draining: Vec<SourceReport>,
+    /// The last question about the ends of sources; it answers none when its version is an earlier one.
+    pub question: u64,
+    pub earlier_version: bool,
+    /// Nothing is said of them: the sources hang.
+    pub sources_hang: bool,
     /// Pings that were heard.
     pub pings: u64,
     /// Tasks that were told to remove what the target remembers.
@@ -221,7 +226,12 @@ impl Script {
                     errors: self.fail.iter().cloned().collect(),
                     shards: self.shards.clone(),
                     epoch_found: if self.epoch_in_target > source.epoch { self.epoch_in_target } else { 0 },
-                    sync: Some(SyncProgress { synced: true, total_rows: 7, ..Default::default() }),
+                    sync: Some(SyncProgress {
+                        synced: true,
+                        reached_end: true,
+                        total_rows: 7,
+                        ..Default::default()
+                    }),
                     ..Default::default()
                 }
             });
@@ -230,6 +240,10 @@ impl Script {
                 epoch: source.epoch,
                 subtasks: subtasks.collect(),
                 error: self.away.clone(),
+                end: (!self.earlier_version).then(|| SourceEnd {
+                    question: if self.sources_hang { 0 } else { self.question },
+                    ..Default::default()
+                }),
                 relay: source.relay.filter(|r| r.desired() != Stage::Stopped).map(|r| RelayReport {
                     stage: r.desired,
                     resume_serial: r.resume_serial,
@@ -265,8 +279,17 @@ impl WorkerSession for Service {
         let this = self.clone();
         tokio::spawn(async move {
             let say = |body| Ok(Up { incarnation: this.incarnation, body: Some(body) });
-            let seen = this.script.lock().unwrap().seen.clone();
-            let hello = Hello { worker: this.name.clone(), seen: Some(seen), ..Hello::default() };
+            let (seen, earlier) = {
+                let script = this.script.lock().unwrap();
+                (script.seen.clone(), script.earlier_version)
+            };
+            let hello = Hello {
+                worker: this.name.clone(),
+                seen: Some(seen),
+                keeps_configs: false,
+                answers_questions: !earlier,
+                uptime_ms: 1,
+            };
             if up.send(say(up::Body::Hello(hello))).await.is_err() {
                 return;
             }
@@ -293,6 +316,7 @@ impl WorkerSession for Service {
                             script.pings += 1;
                             answers.push(up::Body::Pong(Pong { id: ping.id }));
                         }
+                        Some((_, Some(down::Body::Question(question)))) => script.question = question.id,
                         _ => {}
                     }
                     answers.push(up::Body::Report(script.report()));

@@ -25,8 +25,17 @@ async fn calls_as_json_at_any_master() {
     does("PUT", "/tasks/t1", json!({ "op": 2 })).await;
     let file = does("GET", "/tasks/t1?type=1", Value::Null).await;
     assert!(file["cfg"].as_str().unwrap().contains("name: t1"), "{file}");
+    // As `sync_diff_inspector` reads them, which logs in with the accounts.
     let files = does("GET", "/subtasks/t1", Value::Null).await;
-    assert_eq!(files["cfgs"].as_array().unwrap().len(), 1, "{files}");
+    let file: toml::Table = toml::from_str(files["cfgs"][0].as_str().unwrap()).unwrap();
+    assert_eq!(
+        (file["source-id"].as_str(), file["from"]["password"].as_str()),
+        (Some("s1"), Some("hunter2"))
+    );
+    let address = &cluster.masters[0].client;
+    let path = "/apis/v1alpha1/subtasks/t1";
+    let page = dm_tests::send_http(address, "GET", path, "Host: evil.example", &Value::Null).await.unwrap();
+    assert!(page.1.contains("allowed-origins") && !page.1.contains("hunter2"), "{page:?}");
     let members = does("GET", "/members?worker=true&names=w1", Value::Null).await;
     assert_eq!(members["members"][0]["worker"]["workers"][0]["name"], "w1", "{members}");
 

@@ -1,7 +1,7 @@
 //! `/api/v1`, at masters that lead and at masters that don't.
 use dm_proto::{
     pb::{CfgType, GetCfgRequest},
-    worker::{MetaStage, ProcessError, Stage},
+    worker::{CheckItem, MetaStage, ProcessError, Stage},
 };
 use serde_json::{Value, json};
 
@@ -76,10 +76,13 @@ pub fn task(name: &str, sources: &[&str]) -> Value {
 async fn sources_over_http() {
     let cluster = Cluster::start_with(3, &["--openapi"]).await;
     let worker = FakeWorker::join(&cluster, "w1", 101).await;
+    let (name, state, message) = ("flavor".into(), "success".into(), "mariadb".into());
+    worker.with(|s| s.check = vec![CheckItem { name, state, message, ..Default::default() }]);
     let any = Anyone { cluster: &cluster, turn: Default::default() };
 
     let made = any.does(201, "POST", "/sources", json!({ "source": source("s1") })).await;
     assert_eq!((&made["source_name"], &made["password"]), (&json!("s1"), &json!("******")));
+    assert_eq!((&made["flavor"], &made["purge"]["interval"]), (&json!("mariadb"), &json!(3600)), "{made}");
     for _ in 0..2 {
         let taken = any.does(409, "POST", "/sources", json!({ "source": source("s1") })).await;
         assert_eq!(taken["error_code"], 46007, "{taken}");
@@ -121,6 +124,10 @@ async fn sources_over_http() {
     let stage = async || any.gets("/tasks/t1/status").await["data"][0]["stage"].clone();
     any.does(200, "POST", "/sources/s1/disable", Value::Null).await;
     assert_eq!((stage().await, &any.gets("/sources/s1").await["enable"]), (json!("Paused"), &json!(false)));
+    let off = any.does(409, "POST", "/tasks/t1/start", Value::Null).await;
+    assert!(off["error_msg"].as_str().unwrap().contains("/api/v1/sources/s1/enable"), "{off}");
+    assert!(!cluster.start_task(files::task("t2", &["s1"]), &[]).await.result, "no new one either");
+    assert_eq!(stage().await, "Paused");
     any.does(200, "POST", "/sources/s1/enable", Value::Null).await;
     assert_eq!((stage().await, &any.gets("/sources/s1").await["enable"]), (json!("Running"), &json!(true)));
     assert_eq!(any.gets("/sources/s1").await["task_name_list"], json!(["t1"]));
@@ -194,6 +201,9 @@ async fn tasks_over_http() {
     any.does(200, "PUT", "/tasks/t1", json!({ "task": changed })).await;
     any.does(404, "POST", "/tasks/t9/start", Value::Null).await;
     any.does(404, "POST", "/tasks/t1/start", json!({ "source_name_list": ["s9"] })).await;
+    // A copy has no place in the binlog to begin at. Nothing of the attempt stays.
+    let time = json!({ "start_time": "2026-01-01T00:00:00+08:00" });
+    assert_eq!(any.does(400, "POST", "/tasks/t1/start", time).await["error_code"], 51025);
     any.does(200, "POST", "/tasks/t1/start", json!({ "source_name_list": ["s1"] })).await;
     assert_eq!(stages("/tasks/t1/status").await, ["Running", "Stopped"]);
     assert!(
@@ -227,10 +237,9 @@ async fn tasks_over_http() {
     any.does(200, "POST", "/tasks/t1/start", json!({ "remove_meta": true })).await;
     assert!(told("t1")[0].remove_meta);
 
-    // An error that stops a subtask is the answer.
+    // An error that stops a subtask comes with the status.
     worker.with(|s| s.fail = Some(ProcessError { code: 10006, message: "no".into(), ..Default::default() }));
-    let failed = any.does(409, "POST", "/tasks/t1/start", Value::Null).await;
-    assert_eq!(failed["error_code"], 38032, "{failed}");
+    any.does(200, "POST", "/tasks/t1/start", Value::Null).await;
     assert!(any.gets("/tasks/t1/status").await["data"][0]["error_msg"].as_str().unwrap().contains("10006"));
     worker.with(|s| s.fail = None);
 
@@ -293,7 +302,10 @@ async fn templates_and_members_over_http() {
         any.does(204, "DELETE", "/tasks/templates/a", Value::Null).await;
         any.does(404, "GET", "/tasks/templates/a", Value::Null).await;
 
-        let file = any.does(201, "POST", "/tasks/converters", json!({ "task": task("c", &["s1"]) })).await;
+        // As DM's page sends it.
+        let mut form = task("c", &["s1"]);
+        form["binlog_filter_rule_array"] = json!([{ "name": "r", "ignore_event": [] }]);
+        let file = any.does(201, "POST", "/tasks/converters", json!({ "task": form })).await;
         assert_eq!(file["task"]["target_config"]["password"], "******");
         let back = json!({ "task_config_file": file["task_config_file"] });
         let back = any.does(201, "POST", "/tasks/converters", back).await;
@@ -313,6 +325,8 @@ async fn templates_and_members_over_http() {
         any.does(404, "DELETE", "/cluster/masters/m9", Value::Null).await;
         worker.kill();
         cluster.wait_stage("w1", "offline").await;
+        let left = any.gets("/tasks/t1/status").await;
+        assert!(left["data"][0]["error_msg"].as_str().unwrap().contains("no dm-worker"), "{left}");
         any.does(204, "DELETE", "/cluster/workers/w1", Value::Null).await;
     }
     // A majority is gone: nobody can answer, and says so.

@@ -3,9 +3,11 @@
 
 mod addresses;
 mod bad_input;
+mod balance;
 mod certificates;
 mod cluster;
 mod config;
+mod ends;
 mod failover;
 mod fake_worker;
 mod files;

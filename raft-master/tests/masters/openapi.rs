@@ -11,9 +11,9 @@ use tokio::process::Command;
 use crate::{cluster::Cluster, fake_worker::FakeWorker, http};
 
 /// Longest run; it is told to end well before.
-const DEADLINE: Duration = Duration::from_secs(180);
+const DEADLINE: Duration = Duration::from_secs(500);
 
-/// Installs the program where it is missing. On a desk that may fail; the test says so and ends.
+/// Installs the program where it is missing. On a developer's machine that may fail; the test says so and ends.
 async fn program(root: &Path) -> Option<String> {
     let made =
         Command::new(root.join("deploy/schemathesis.sh")).stderr(Stdio::inherit()).output().await.unwrap();

@@ -30,11 +30,11 @@ async fn it_is_started_paused_and_stopped_for_whichever_worker_has_the_source() 
     assert!(cluster.create_source(files::source("s1")).await.0);
     assert_eq!(status(&cluster).await, None);
     let absent = change(&cluster, RelayOp::PauseRelay).await;
-    assert!(absent.result && absent.sources[0].msg.contains("code=51062"), "{absent:?}");
+    assert!(!absent.result && absent.msg.contains("code=51062"), "{absent:?}");
     let unknown = operate(&cluster, RelayOpV2::StartRelayV2, "s2", &[]).await;
     assert!(!unknown.result && unknown.msg.contains("code=46008"), "{unknown:?}");
     let other = operate(&cluster, RelayOpV2::StartRelayV2, "s1", &["w9"]).await;
-    assert!(!other.result && other.msg.contains("code=51063"), "{other:?}");
+    assert!(!other.result && other.msg.contains("dm-worker with name w9 not exists"), "{other:?}");
 
     let started = operate(&cluster, RelayOpV2::StartRelayV2, "s1", &[]).await;
     assert!(started.result && started.sources.is_empty(), "{started:?}");
@@ -42,6 +42,17 @@ async fn it_is_started_paused_and_stopped_for_whichever_worker_has_the_source() 
     assert_eq!((running.stage(), running.result), (Stage::Running, None));
     let named = operate(&cluster, RelayOpV2::StartRelayV2, "s1", &["w1"]).await;
     assert!(named.sources[0].result && named.sources[0].worker == "w1", "{named:?}");
+    // A worker that doesn't have the source keeps none. That is said, and what others keep goes on.
+    let free = FakeWorker::join(&cluster, "w0", 103).await;
+    for (op, says) in
+        [(RelayOpV2::StartRelayV2, "w1 has the source"), (RelayOpV2::StopRelayV2, "`stop-relay -s s1`")]
+    {
+        let elsewhere = operate(&cluster, op, "s1", &["w0"]).await;
+        let row = &elsewhere.sources[0];
+        assert!(elsewhere.result && row.result && row.msg.contains(says), "{elsewhere:?}");
+        assert_eq!(status(&cluster).await.unwrap().stage(), Stage::Running);
+    }
+    drop(free);
     let paused = change(&cluster, RelayOp::PauseRelay).await;
     assert!(paused.sources[0].result && paused.op() == RelayOp::PauseRelay, "{paused:?}");
 

@@ -1,7 +1,10 @@
 //! Passwords reach the workers, and nobody else.
 use std::path::Path;
 
-use dm_proto::pb::{EncryptRequest, OperateSourceRequest, SourceOp};
+use dm_proto::{
+    metadata::WITH_PASSWORDS,
+    pb::{EncryptRequest, OperateSourceRequest, SourceOp},
+};
 
 use crate::{cluster::Cluster, fake_worker::FakeWorker, files, wait::until};
 
@@ -87,6 +90,13 @@ async fn without_a_key_exports_hide_passwords_and_disks_have_them() {
     assert!(exported.contains("******") && !exported.contains(PASSWORD), "{exported}");
     let (result, msg, _) = cluster.create_source(exported.replace("s1", "s2")).await;
     assert!(!result && msg.contains("Please put the password in its place"), "{msg}");
+    // One that is there is left alone, whatever its file says.
+    let (result, msg, _) = cluster.create_source(exported).await;
+    assert!(!result && msg.contains("already exist"), "{msg}");
+    let mut asked = tonic::Request::new(());
+    asked.metadata_mut().insert(WITH_PASSWORDS, "true".parse().unwrap());
+    let whole = rpc.list_source_configs(asked).await.unwrap().into_inner().source_configs["s1"].clone();
+    assert!(whole.contains(PASSWORD), "{whole}");
     let answer = rpc.encrypt(EncryptRequest { plaintext: "x".into() }).await.unwrap().into_inner();
     assert!(!answer.result && answer.msg.contains("secret key not initialized"), "{answer:?}");
     assert!(!cluster.create_source(files::source("s1")).await.0, "another file for the same source");

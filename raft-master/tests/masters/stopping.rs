@@ -234,13 +234,10 @@ async fn a_lost_disk_is_replaced_under_a_new_id() {
     cluster.replace(lost).await;
     // It votes: with another one gone, it is needed for a majority.
     let third = (0..3).find(|i| *i != lost && *i != leader).unwrap();
-    until("three masters alive", || {
-        let mut rpc = rpc.clone();
-        async move {
-            let request = ListMemberRequest { master: true, ..Default::default() };
-            let text = format!("{:?}", rpc.list_member(request).await.ok()?.into_inner());
-            (text.matches("alive: true").count() == 3).then_some(())
-        }
+    let asked = &cluster.masters[leader];
+    until("three voters", || async {
+        let text = asked.get("/api/v1/progress").await?;
+        (text.matches("\"voter\":true").count() == 3).then_some(())
     })
     .await;
     cluster.masters[third].kill9();

@@ -5,30 +5,11 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::template::inner_path;
+use super::build::{Build, Flavor, Release, inner_path};
 use crate::Certificate;
 
-/// Which server.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Flavor {
-    /// Oracle's MySQL.
-    MySql,
-    /// MariaDB.
-    MariaDb,
-}
-
-impl Flavor {
-    /// Both.
-    pub const ALL: [Self; 2] = [Self::MariaDb, Self::MySql];
-
-    /// `mysql` or `mariadb`, as DM's source configuration writes it.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::MySql => "mysql",
-            Self::MariaDb => "mariadb",
-        }
-    }
-}
+/// Root's password on every server of the tests.
+pub(super) const ROOT_PASSWORD: &str = "raft-dm-test";
 
 /// What a commit that was answered survives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,6 +27,8 @@ pub enum Flush {
 /// How to start a server.
 #[derive(Debug, Clone)]
 pub struct DatabaseOptions {
+    /// The version.
+    pub release: Release,
     /// GTIDs: MySQL `gtid_mode=ON` (else `OFF`), MariaDB `gtid_strict_mode=1` (else 0). On by default.
     pub gtid: bool,
     /// Whether there is a binlog (in ROW format with FULL images). On by default.
@@ -63,6 +46,7 @@ pub struct DatabaseOptions {
 impl Default for DatabaseOptions {
     fn default() -> Self {
         Self {
+            release: Release::Usual,
             gtid: true,
             binlog: true,
             flush: Flush::Relaxed,
@@ -84,13 +68,14 @@ impl DatabaseOptions {
 
 /// Writes `my.cnf` and the file that gives root a password into the server's folder.
 pub(super) fn write(
-    flavor: Flavor,
+    build: Build,
     options: &DatabaseOptions,
     server_id: u32,
     port: u16,
     dir: &Path,
 ) -> Result<()> {
-    let inner = inner_path(flavor, dir)?;
+    let flavor = build.flavor;
+    let inner = inner_path(build, dir)?;
     let inner = inner.display();
     fs::create_dir_all(dir.join("tmp"))?;
     // Simulated instead of native asynchronous I/O: many servers side by side exhaust the kernel's aio slots, and
@@ -152,7 +137,7 @@ pub(super) fn write(
 
     // Run at each start: a restored copy of the data gets the password too. One statement per line.
     let user = "'root'@'127.0.0.1'";
-    let password = super::ROOT_PASSWORD;
+    let password = ROOT_PASSWORD;
     fs::write(
         dir.join("init.sql"),
         format!(

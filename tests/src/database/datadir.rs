@@ -6,7 +6,8 @@ use anyhow::{Context as _, Result, bail};
 
 use super::Database;
 use super::DatabaseOptions;
-use super::template::{copy_tree, forget_identity, inner_path, instances_dir, tool};
+use super::build::inner_path;
+use super::template::{copy_tree, forget_identity, instances_dir, tool};
 use crate::Scratch;
 
 /// A copy of a data folder as it was at one moment; removed when dropped.
@@ -24,14 +25,14 @@ impl Database {
             let path = entry?.path();
             let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
             if name.strip_prefix("binlog.").is_some_and(|n| n.parse::<u64>().is_ok()) {
-                files.push(inner_path(self.flavor, &path)?.display().to_string());
+                files.push(inner_path(self.build(), &path)?.display().to_string());
             }
         }
         files.sort();
         if files.is_empty() {
             bail!("no binlog files in {}", data.display());
         }
-        let mut words = tool(self.flavor, ("mariadb-binlog", "/usr/bin/mysqlbinlog"))?;
+        let mut words = tool(self.build(), ("mariadb-binlog", "/usr/bin/mysqlbinlog"))?;
         words.extend(["--base64-output=DECODE-ROWS".to_owned(), "--verbose".to_owned()]);
         words.extend(files);
         Ok(words)
@@ -40,7 +41,7 @@ impl Database {
     /// Copies the data folder. A running server is frozen meanwhile and thawed afterwards: the copy is what a
     /// `kill -9` at that moment would have left.
     pub fn copy_datadir(&mut self) -> Result<DataCopy> {
-        let copy = DataCopy { scratch: Scratch::new_in(&instances_dir(self.flavor)?, "copy")? };
+        let copy = DataCopy { scratch: Scratch::new_in(&instances_dir(self.build())?, "copy")? };
         let running = self.is_running()?;
         if running {
             self.freeze()?;

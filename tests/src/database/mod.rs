@@ -1,5 +1,6 @@
 //! One real database server.
 
+mod build;
 mod config;
 mod datadir;
 mod template;
@@ -12,13 +13,13 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, OptsBuilder};
 use rand::Rng as _;
 
-pub use config::{DatabaseOptions, Flavor, Flush};
+pub use build::{Flavor, Release};
+pub use config::{DatabaseOptions, Flush};
 pub use datadir::DataCopy;
 
+use self::{build::Build, config::ROOT_PASSWORD};
 use crate::{Running, Scratch, free_port};
 
-/// Root's password on every server of the tests.
-const ROOT_PASSWORD: &str = "raft-dm-test";
 /// How long a server may take to start; crash recovery on a loaded machine is the slowest case.
 const START: Duration = Duration::from_secs(120);
 /// How long one connection may take to come up: a frozen server, or another program on the port, never answers.
@@ -45,9 +46,10 @@ pub struct Database {
 impl Database {
     /// Starts a new empty server and waits until it answers.
     pub async fn start(flavor: Flavor, options: DatabaseOptions) -> Result<Self> {
-        let base = template::instances_dir(flavor)?;
+        let build = Build { flavor, release: options.release };
+        let base = template::instances_dir(build)?;
         let scratch = Scratch::new_in(&base, flavor.name())?;
-        template::copy_to(flavor, &scratch.path().join("data"))?;
+        template::copy_to(build, &scratch.path().join("data"))?;
         Self::start_in(flavor, options, scratch).await
     }
 
@@ -71,6 +73,10 @@ impl Database {
     /// Which server this is.
     pub fn flavor(&self) -> Flavor {
         self.flavor
+    }
+
+    fn build(&self) -> Build {
+        Build { flavor: self.flavor, release: self.options.release }
     }
 
     /// Its port on 127.0.0.1; the same after a restart.
@@ -223,8 +229,8 @@ impl Database {
 
     /// Writes `my.cnf`, starts the process and waits until root can connect.
     async fn launch(&mut self) -> Result<()> {
-        config::write(self.flavor, &self.options, self.server_id, self.port, self.scratch.path())?;
-        let program = template::server(self.flavor, self.scratch.path())?;
+        config::write(self.build(), &self.options, self.server_id, self.port, self.scratch.path())?;
+        let program = template::server(self.build(), self.scratch.path())?;
         let mut process = program.output_to(self.scratch.path().join("output.log")).start()?;
         let end = Instant::now() + START;
         loop {

@@ -1,82 +1,58 @@
 //! The two servers' programs, and initialised data folders that are made once and copied.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Once;
+use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, Result, bail};
 
-use super::Flavor;
+use super::build::{Build, Flavor, inner_path};
 use crate::scratch::sweep;
 use crate::{Program, cache_dir};
 
-/// The MySQL server inside its root.
-const MYSQLD: &str = "/usr/sbin/mysqld";
-
-/// The folder with a whole Debian root that holds MySQL, made by `deploy/mysql-root.sh`.
-fn mysql_root() -> Result<PathBuf> {
-    let root = cache_dir().join("mysql-root");
-    if !root.join(&MYSQLD[1..]).exists() {
-        bail!("no MySQL in {}: run deploy/mysql-root.sh", root.display());
+/// The folder that the servers' scratch folders are in; where they have a root it lies inside.
+pub(super) fn instances_dir(build: Build) -> Result<PathBuf> {
+    static SWEPT: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+    let dir = build.root()?.map_or_else(std::env::temp_dir, |root| root.join("tmp"));
+    let mut swept = SWEPT.lock().unwrap_or_else(PoisonError::into_inner);
+    if swept.insert(dir.clone()) {
+        sweep(&dir);
     }
-    Ok(root)
-}
-
-/// The folder that the servers' scratch folders are in; for MySQL it lies inside the root.
-pub(super) fn instances_dir(flavor: Flavor) -> Result<PathBuf> {
-    static SWEPT: [Once; 2] = [Once::new(), Once::new()];
-    let (dir, swept) = match flavor {
-        Flavor::MySql => (mysql_root()?.join("tmp"), &SWEPT[0]),
-        Flavor::MariaDb => (std::env::temp_dir(), &SWEPT[1]),
-    };
-    swept.call_once(|| sweep(&dir));
     Ok(dir)
 }
 
-/// A path as the server sees it.
-pub(super) fn inner_path(flavor: Flavor, path: &Path) -> Result<PathBuf> {
-    match flavor {
-        Flavor::MariaDb => Ok(path.to_owned()),
-        Flavor::MySql => Ok(Path::new("/").join(path.strip_prefix(mysql_root()?)?)),
-    }
-}
-
 /// The server of a folder with a `my.cnf`, ready to be started.
-pub(super) fn server(flavor: Flavor, dir: &Path) -> Result<Program> {
-    let config = format!("--defaults-file={}", inner_path(flavor, &dir.join("my.cnf"))?.display());
+pub(super) fn server(build: Build, dir: &Path) -> Result<Program> {
+    let config = format!("--defaults-file={}", inner_path(build, &dir.join("my.cnf"))?.display());
     // Not `--user=mysql`: a change of user clears the parent-death signal.
-    let command = command_line(flavor)?;
+    let command = command_line(build)?;
     Ok(Program::new(&command[0]).args(&command[1..]).args([config.as_str(), "--user=root"]))
 }
 
 /// The words that start the server before its own options.
-fn command_line(flavor: Flavor) -> Result<Vec<String>> {
-    tool(flavor, ("mariadbd", MYSQLD))
+fn command_line(build: Build) -> Result<Vec<String>> {
+    tool(build, ("mariadbd", "/usr/sbin/mysqld"))
 }
 
 /// The words that start one of a server's programs: MariaDB's by name, MySQL's by its path in the root.
-pub(super) fn tool(flavor: Flavor, (mariadb, mysql): (&str, &str)) -> Result<Vec<String>> {
-    Ok(match flavor {
-        Flavor::MariaDb => vec![find(mariadb)?],
-        Flavor::MySql => {
-            let root = mysql_root()?.display().to_string();
-            let chroot = vec![find("chroot")?, root, mysql.to_owned()];
-            if rustix::process::geteuid().is_root() {
-                chroot
-            } else {
-                // Only root may chroot; a user is root in a namespace of its own. The parent-death signal is set
-                // again inside, since becoming root clears it.
-                let unshare = ["unshare", "--map-root-user", "setpriv", "--pdeathsig", "KILL", "--"];
-                unshare.iter().map(|s| (*s).to_owned()).chain(chroot).collect()
-            }
-        }
-    })
+pub(super) fn tool(build: Build, (mariadb, mysql): (&str, &str)) -> Result<Vec<String>> {
+    let name = if build.flavor == Flavor::MariaDb { mariadb } else { mysql };
+    let Some(root) = build.root()? else { return Ok(vec![find(name)?]) };
+    let chroot = vec![find("chroot")?, root.display().to_string(), name.to_owned()];
+    if rustix::process::geteuid().is_root() {
+        return Ok(chroot);
+    }
+    // Only root may chroot; a user is root in a namespace of its own. The parent-death signal is set
+    // again inside, since becoming root clears it.
+    let unshare = ["unshare", "--map-root-user", "setpriv", "--pdeathsig", "KILL", "--"];
+    Ok(unshare.iter().map(|s| (*s).to_owned()).chain(chroot).collect())
 }
 
 /// Copies the initialised data folder of this server's version to `data`; makes it first when there is none.
-pub(super) fn copy_to(flavor: Flavor, data: &Path) -> Result<()> {
-    let template = template(flavor)?;
+pub(super) fn copy_to(build: Build, data: &Path) -> Result<()> {
+    let template = template(build)?;
     copy_tree(&template, data)?;
     forget_identity(data)
 }
@@ -96,38 +72,43 @@ pub(super) fn copy_tree(from: &Path, to: &Path) -> Result<()> {
 }
 
 /// The template's folder, made under a lock so that test processes started together make it once.
-fn template(flavor: Flavor) -> Result<PathBuf> {
-    let base = match flavor {
-        Flavor::MySql => mysql_root()?.join("var/lib/raft-dm-templates"),
-        Flavor::MariaDb => cache_dir().join("templates"),
+fn template(build: Build) -> Result<PathBuf> {
+    let name = build.name();
+    let base = match build.root()? {
+        Some(root) => root.join("var/lib/raft-dm-templates"),
+        None => cache_dir().join("templates"),
     };
     fs::create_dir_all(&base).with_context(|| format!("cannot create {}", base.display()))?;
-    let command = command_line(flavor)?;
+    let command = command_line(build)?;
     let version = Command::new(&command[0]).args(&command[1..]).args(["--no-defaults", "--version"]).output();
     let version = String::from_utf8(version.context("cannot ask a server for its version")?.stdout)?;
     let version = version.split_whitespace().find(|w| w.starts_with(|c: char| c.is_ascii_digit()));
-    let version = version.with_context(|| format!("{} gives no version", flavor.name()))?;
-    let done = base.join(format!("{}-{version}", flavor.name()));
-    let lock = File::create(base.join(format!("{}.lock", flavor.name())))?;
+    let version = version.with_context(|| format!("{name} gives no version"))?;
+    let done = base.join(format!("{name}-{version}"));
+    let lock = File::create(base.join(format!("{name}.lock")))?;
     lock.lock()?;
     if !done.exists() {
-        let partial = base.join(format!("{}-{version}.partial", flavor.name()));
+        let partial = base.join(format!("{name}-{version}.partial"));
         if partial.exists() {
             fs::remove_dir_all(&partial)?;
         }
-        let inner = inner_path(flavor, &partial)?;
+        let inner = inner_path(build, &partial)?;
         let datadir = format!("--datadir={}", inner.display());
-        match flavor {
-            Flavor::MariaDb => run(Command::new(find("mariadb-install-db")?)
-                .args(["--no-defaults", "--auth-root-authentication-method=normal", "--skip-test-db"])
-                .args(["--user=root", "--innodb-log-file-size=32M"])
-                .arg(datadir))?,
-            Flavor::MySql => run(Command::new(&command[0])
-                .args(&command[1..])
-                .args(["--no-defaults", "--initialize-insecure", "--user=root"])
-                .args(["--innodb-redo-log-capacity=64M", "--innodb-use-native-aio=0"])
-                .arg(datadir))?,
-        }
+        let (command, options) = match build.flavor {
+            Flavor::MariaDb => (
+                tool(build, ("mariadb-install-db", ""))?,
+                // A root does not know the machine's name: then the script wants to be forced.
+                "--force --auth-root-authentication-method=normal --skip-test-db --innodb-log-file-size=32M",
+            ),
+            Flavor::MySql => {
+                (command, "--initialize-insecure --innodb-redo-log-capacity=64M --innodb-use-native-aio=0")
+            }
+        };
+        run(Command::new(&command[0])
+            .args(&command[1..])
+            .args(["--no-defaults", "--user=root"])
+            .args(options.split(' '))
+            .arg(datadir))?;
         fs::rename(&partial, &done)?;
     }
     Ok(done)

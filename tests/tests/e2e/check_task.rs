@@ -2,11 +2,16 @@
 
 use anyhow::{Result, ensure};
 use dm_tests::{Cluster, Database, DatabaseOptions, Flavor, SourceFile, TaskFile};
+use serde_json::Value as Json;
 
 const SOURCE: &str = "source-01";
 
-/// Each of these words is in the text, and none of those.
-fn says(text: &str, words: &[&str], not: &[&str]) -> Result<()> {
+/// Each of these words is in the answer, and none of those. Only a failed check is no JSON.
+fn says(answer: &str, words: &[&str], not: &[&str]) -> Result<()> {
+    let json: Option<Json> = serde_json::from_str(answer).ok();
+    ensure!(json.is_some() || answer.contains("\"result\": false"), "no JSON: {answer}");
+    let told = json.iter().flat_map(|json| [&json["msg"], &json["checkResult"]]).filter_map(Json::as_str);
+    let text = [answer].into_iter().chain(told).collect::<Vec<_>>().join("\n");
     for word in words {
         ensure!(text.contains(word), "{word:?} is not in {text}");
     }

@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use dm_tests::{Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, call_api, wait_until};
+use dm_tests::{Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, call_api, call_http, wait_until};
 use mysql_async::prelude::Queryable as _;
 use serde_json::{Value, json};
 
@@ -54,7 +54,8 @@ async fn a_task_lives_over_http() -> Result<()> {
         "source_name": "s", "host": "127.0.0.1", "port": source.port(), "user": "one", "password": "one-pw",
         "enable_gtid": true, "enable": true,
     });
-    ask(&cluster, "POST", "/sources", json!({ "source": wanted })).await?;
+    let made = ask(&cluster, "POST", "/sources", json!({ "source": wanted })).await?;
+    ensure!(made["flavor"] == "mariadb" && made["purge"]["expires"] == 0, "{made}");
     ensure!(ask(&cluster, "GET", "/sources/s/schemas", Value::Null).await? == json!(["aside", "shop"]));
     ensure!(ask(&cluster, "GET", "/sources/s/schemas/aside", Value::Null).await? == json!(["u"]));
     let task = json!({ "task": {
@@ -72,8 +73,19 @@ async fn a_task_lives_over_http() -> Result<()> {
     let there =
         json!({ "source_schema": "shop", "source_table": "t", "target_schema": "copy", "target_table": "t" });
     ensure!(targets == json!({ "total": 1, "data": [there] }), "{targets}");
+    // A start time is for a binlog that is followed. The attempt leaves nothing behind.
+    let time = json!({ "start_time": "2026-01-01T00:00:00+08:00" });
+    let master = cluster.member("m1")?.addr();
+    let (status, answer) = call_api(&master, "POST", "/tasks/t/start", &time).await?;
+    ensure!(status == 400 && answer["error_code"] == 51025, "{status} {answer}");
     ask(&cluster, "POST", "/tasks/t/start", Value::Null).await?;
     follows(&target, &[1, 2]).await?;
+    // What `sync_diff_inspector` logs in with.
+    let (_, told) = call_http(&master, "GET", "/apis/v1alpha1/subtasks/t", &Value::Null).await?;
+    let subtask = told["cfgs"][0].as_str().unwrap_or_default();
+    for line in ["[from]", "password = \"one-pw\"", "[[route-rules]]", "target-schema = \"copy\""] {
+        ensure!(subtask.lines().any(|l| l == line), "{line}: {subtask}");
+    }
 
     // The account changes while the task runs.
     (wanted["user"], wanted["password"]) = (json!("two"), json!("two-pw"));

@@ -1,6 +1,7 @@
 //! End to end: real databases, the real programs, the commands and files that a user types.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+mod added_tables;
 mod bad_input;
 mod check_task;
 mod distant;
@@ -13,7 +14,8 @@ mod relay;
 mod shards;
 mod shards_kinds;
 mod shards_random;
-mod spine;
+mod synced;
 mod tls_databases;
 mod transfer;
 mod validation;
+mod whole_way;

@@ -48,7 +48,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     ensure!(unknown["result"] == false, "{unknown}");
 
     // Skipped where it stands still, without a place.
-    target.run(&["ALTER TABLE shop.t ADD COLUMN a INT"]).await?;
+    target.run(&["ALTER TABLE shop.t ADD COLUMN a BIGINT"]).await?;
     source.run(&["ALTER TABLE shop.t ADD COLUMN a INT", "INSERT INTO shop.t VALUES (2, 1)"]).await?;
     stopped(cluster).await?;
     cluster.dmctl(&["binlog", "skip", TASK]).await?.success()?;
@@ -58,7 +58,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     .await?;
 
     // Set while nobody can use it; the leader dies; the next worker uses it.
-    target.run(&["ALTER TABLE shop.t ADD COLUMN b INT"]).await?;
+    target.run(&["ALTER TABLE shop.t ADD COLUMN b BIGINT"]).await?;
     source
         .run(&[
             "ALTER TABLE shop.t ADD COLUMN b INT, ADD COLUMN c INT",

@@ -17,14 +17,14 @@ pub const ROUTES: &str = "routes:\n  merge:\n    schema-pattern: shop\n    table
                       target-table: t";
 
 /// Two sources, a target and a cluster whose workers can be held.
-pub struct House {
+pub struct System {
     pub cluster: Cluster,
     pub sources: Vec<Database>,
     pub target: Database,
     holds: Scratch,
 }
 
-impl House {
+impl System {
     /// `shards` of each source with two rows each, loaded and followed.
     pub async fn start(mode: &str, shards: usize, workers: usize) -> Result<Self> {
         let start = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
@@ -170,8 +170,8 @@ pub async fn rows(database: &Database, sql: &str) -> Result<Vec<String>> {
     Ok(rows)
 }
 
-pub async fn on_all(house: &House, statements: &[&str]) -> Result<()> {
-    for source in &house.sources {
+pub async fn on_all(system: &System, statements: &[&str]) -> Result<()> {
+    for source in &system.sources {
         source.run(statements).await?;
     }
     Ok(())
@@ -179,26 +179,26 @@ pub async fn on_all(house: &House, statements: &[&str]) -> Result<()> {
 
 #[tokio::test]
 async fn each_shard_has_its_ddl_in_its_own_time() -> Result<()> {
-    House::start("optimistic", 2, 2).await?.run(in_its_own_time).await
+    System::start("optimistic", 2, 2).await?.run(in_its_own_time).await
 }
 
-async fn in_its_own_time(house: &mut House) -> Result<()> {
-    let [one, two] = house.sources.as_slice() else { bail!("two sources") };
+async fn in_its_own_time(system: &mut System) -> Result<()> {
+    let [one, two] = system.sources.as_slice() else { bail!("two sources") };
     one.run(&["ALTER TABLE shop.t_1 ADD COLUMN a INT NOT NULL, ADD COLUMN b VARCHAR(9) DEFAULT 'x', ADD INDEX a (a)"])
         .await?;
     one.run(&["UPDATE shop.t_1 SET a = 5", "INSERT INTO shop.t_1 VALUES (11, 1, 2, 'y')"]).await?;
     // Shards that do not have it go on meanwhile.
-    on_all(house, &["UPDATE shop.t_2 SET v = v + 10", "INSERT INTO shop.t_2 VALUES (@@server_id, 4)"])
+    on_all(system, &["UPDATE shop.t_2 SET v = v + 10", "INSERT INTO shop.t_2 VALUES (@@server_id, 4)"])
         .await?;
     let (lock, _) =
-        house.lock("the lock", |lock, _| lock["synced"].as_array().is_some_and(|s| s.len() == 1)).await?;
+        system.lock("the lock", |lock, _| lock["synced"].as_array().is_some_and(|s| s.len() == 1)).await?;
     ensure!(lock["ID"] == "merged-`shop`.`t`" && lock["mode"] == "optimistic", "{lock}");
     ensure!(
         lock["owner"] == "source-01-`shop`.`t_1`" && lock["unsynced"].as_array().map(Vec::len) == Some(3),
         "{lock}"
     );
     let ddl = lock["DDLs"][0].as_str().unwrap_or_default();
-    ensure!(ddl.starts_with("ALTER TABLE `shop`.`t` ADD COLUMN a INT"), "{lock}");
+    ensure!(ddl.starts_with("ALTER TABLE `shop`.`t` ADD COLUMN `a` INT"), "{lock}");
     // The others in another order, and in other statements.
     for (source, shard) in [(two, 2), (two, 1), (one, 2)] {
         source.run(&[&format!("ALTER TABLE shop.t_{shard} ADD COLUMN b VARCHAR(9) DEFAULT 'x'")]).await?;
@@ -208,7 +208,7 @@ async fn in_its_own_time(house: &mut House) -> Result<()> {
             .await?;
         source.run(&[&format!("UPDATE shop.t_{shard} SET a = v, v = 0")]).await?;
     }
-    house.equal(2, "id, v, a, b").await?;
+    system.equal(2, "id, v, a, b").await?;
 
     // A new shard, a column that goes, a type that grows, and the table of one shard that is emptied.
     let made =
@@ -218,46 +218,46 @@ async fn in_its_own_time(house: &mut House) -> Result<()> {
         .await?;
     two.run(&["UPDATE shop.t_1 SET b = 'still'"]).await?;
     let there =
-        || rows(&house.target, "SELECT id FROM shop.t WHERE b = 'still' OR v = 5000000000 OR id = 77");
+        || rows(&system.target, "SELECT id FROM shop.t WHERE b = 'still' OR v = 5000000000 OR id = 77");
     wait_until(LONG, "rows of both kinds", async || Ok(there().await?.len() >= 6)).await?;
     one.run(&["TRUNCATE TABLE shop.t_3", "DROP TABLE shop.t_3"]).await?;
     one.run(&["ALTER TABLE shop.t_2 DROP COLUMN b, MODIFY v BIGINT"]).await?;
-    on_all(house, &["INSERT INTO shop.t_2 (id, v, a) VALUES (@@server_id + 5000, 1, 1)"]).await?;
+    on_all(system, &["INSERT INTO shop.t_2 (id, v, a) VALUES (@@server_id + 5000, 1, 1)"]).await?;
     for shard in [1, 2] {
         two.run(&[&format!("ALTER TABLE shop.t_{shard} DROP COLUMN b, MODIFY v BIGINT")]).await?;
     }
     wait_until(LONG, "the column to go with the last shard", async || {
-        Ok(rows(&house.target, "SHOW COLUMNS FROM shop.t LIKE 'b'").await?.is_empty())
+        Ok(rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'b'").await?.is_empty())
     })
     .await?;
     ensure!(
-        rows(&house.target, "SELECT a FROM shop.t WHERE id = 77").await?.len() == 1,
+        rows(&system.target, "SELECT a FROM shop.t WHERE id = 77").await?.len() == 1,
         "as in DM its rows stay"
     );
-    house.target.run(&["DELETE FROM shop.t WHERE id = 77"]).await?;
-    house.equal(2, "id, v, a").await
+    system.target.run(&["DELETE FROM shop.t WHERE id = 77"]).await?;
+    system.equal(2, "id, v, a").await
 }
 
 #[tokio::test]
 async fn what_can_not_be_joined_waits_for_all_or_for_a_person() -> Result<()> {
-    House::start("pessimistic", 1, 1).await?.run(waits_for_all).await
+    System::start("pessimistic", 1, 1).await?.run(waits_for_all).await
 }
 
-async fn waits_for_all(house: &mut House) -> Result<()> {
-    let [one, _] = house.sources.as_slice() else { bail!("two sources") };
+async fn waits_for_all(system: &mut System) -> Result<()> {
+    let [one, _] = system.sources.as_slice() else { bail!("two sources") };
     let rename = "ALTER TABLE shop.t_1 CHANGE v w INT";
     one.run(&[rename, "UPDATE shop.t_1 SET w = w + 1"]).await?;
-    let (lock, msg) = house.lock("the wait", |_, msg| msg.contains("waits")).await?;
+    let (lock, msg) = system.lock("the wait", |_, msg| msg.contains("waits")).await?;
     ensure!(lock["owner"] == SOURCES[0] && lock["unsynced"] == serde_json::json!([SOURCES[1]]), "{lock}");
-    ensure!(msg.contains("`shop`.`t_1` of source source-02 has not come as far"), "{msg}");
+    ensure!(msg.contains("`shop`.`t_1` of source source-02 has not reached this change yet"), "{msg}");
     ensure!(msg.contains("dmctl shard-ddl-lock unlock 'merged-`shop`.`t`'"), "{msg}");
-    let status = house.cluster.subtask(TASK, SOURCES[0]).await?.context("a subtask")?;
+    let status = system.cluster.subtask(TASK, SOURCES[0]).await?.context("a subtask")?;
     ensure!(status["unresolvedDDLLockID"] == lock["ID"] && status["stage"] == "Running", "{status}");
     ensure!(status["sync"]["blockingDDLs"] == lock["DDLs"], "{status}");
-    let leader = house.cluster.leader().await?;
+    let leader = system.cluster.leader().await?;
     let metrics = async |of: &str, wanted: &[(&str, &str, f64)]| -> Result<()> {
         for (name, label, value) in wanted {
-            let found = house.cluster.member(of)?.metric(name, label).await?;
+            let found = system.cluster.member(of)?.metric(name, label).await?;
             ensure!(found == *value, "{name}{{{label}}} is {found}");
         }
         Ok(())
@@ -267,25 +267,25 @@ async fn waits_for_all(house: &mut House) -> Result<()> {
     let waits = |source, waits| ("dm_syncer_shard_lock_resolving", source, waits);
     metrics("w1", &[waits(SOURCES[0], 1.0), waits(SOURCES[1], 0.0), rows_of_one]).await?;
     // Neither the loss of the leader nor that of the worker changes anything.
-    house.cluster.kill9(&leader)?;
-    house.lock("the lock at the next leader", |lock, _| lock["owner"] == SOURCES[0]).await?;
-    house.cluster.restart(&leader)?;
-    house.cluster.kill9("w1")?;
-    house.cluster.restart("w1")?;
-    let [one, two] = house.sources.as_slice() else { bail!("two sources") };
+    system.cluster.kill9(&leader)?;
+    system.lock("the lock at the next leader", |lock, _| lock["owner"] == SOURCES[0]).await?;
+    system.cluster.restart(&leader)?;
+    system.cluster.kill9("w1")?;
+    system.cluster.restart("w1")?;
+    let [one, two] = system.sources.as_slice() else { bail!("two sources") };
     two.run(&["UPDATE shop.t_1 SET v = v + 5"]).await?;
     wait_until(LONG, "rows of the other shard", async || {
-        Ok(rows(&house.target, "SELECT v FROM shop.t WHERE v > 5").await?.len() == 2)
+        Ok(rows(&system.target, "SELECT v FROM shop.t WHERE v > 5").await?.len() == 2)
     })
     .await?;
     two.run(&[rename, "UPDATE shop.t_1 SET w = w + 1"]).await?;
-    house.equal(1, "id, w").await?;
+    system.equal(1, "id, w").await?;
     for name in ["dm_syncer_txn_duration_time_count", "dm_syncer_query_duration_time_count"] {
-        wait_until(LONG, name, async || Ok(house.cluster.member("w1")?.metric(name, TASK).await? > 0.0))
+        wait_until(LONG, name, async || Ok(system.cluster.member("w1")?.metric(name, TASK).await? > 0.0))
             .await?;
     }
-    let leader = house.cluster.leader().await?;
-    ensure!(house.cluster.member(&leader)?.metric("dm_master_ddl_state_number", TASK).await? == 0.0);
+    let leader = system.cluster.leader().await?;
+    ensure!(system.cluster.member(&leader)?.metric("dm_master_ddl_state_number", TASK).await? == 0.0);
 
     // The same defaults, written in another way.
     let mut defaults =
@@ -297,48 +297,52 @@ async fn waits_for_all(house: &mut House) -> Result<()> {
         );
         source.run(&[&format!("SET time_zone = '{zone}'"), &add]).await?;
     }
-    house.equal(1, "id, w, s, f").await?;
+    system.equal(1, "id, w, s, f").await?;
 
     // Other values than the others have: only a person knows what is meant.
     one.run(&["ALTER TABLE shop.t_1 ADD COLUMN d INT DEFAULT 1"]).await?;
     wait_until(LONG, "the column", async || {
-        Ok(!rows(&house.target, "SHOW COLUMNS FROM shop.t LIKE 'd'").await?.is_empty())
+        Ok(!rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'd'").await?.is_empty())
     })
     .await?;
     two.run(&["ALTER TABLE shop.t_1 ADD COLUMN d INT DEFAULT 2", "UPDATE shop.t_1 SET w = w + 1"]).await?;
-    let (lock, _) = house.lock("the conflict", |_, msg| msg.contains("begins with another value")).await?;
+    let (lock, _) = system.lock("the conflict", |_, msg| msg.contains("begins with another value")).await?;
     let id = lock["ID"].as_str().context("an id")?;
-    let nobody = house.cluster.dmctl(&["shard-ddl-lock", "unlock", id, "-s", SOURCES[0]]).await?.json()?;
+    let nobody = system.cluster.dmctl(&["shard-ddl-lock", "unlock", id, "-s", SOURCES[0]]).await?.json()?;
     ensure!(
         nobody["result"] == false && nobody["msg"].as_str().is_some_and(|m| m.contains("code=51072")),
         "{nobody}"
     );
-    house.cluster.dmctl(&["unlock-ddl-lock", id, "-s", SOURCES[1], "--action", "skip"]).await?.success()?;
+    system.cluster.dmctl(&["unlock-ddl-lock", id, "-s", SOURCES[1], "--action", "skip"]).await?.success()?;
     // Its rows are found by the other columns, and have the source's value once they change.
-    house.equal(1, "id, w, d").await?;
+    system.equal(1, "id, w, d").await?;
 
     // A person who knows that the others follow soon need not let the first one wait.
-    let [one, two] = house.sources.as_slice() else { bail!("two sources") };
+    let [one, two] = system.sources.as_slice() else { bail!("two sources") };
     let rename = "ALTER TABLE shop.t_1 CHANGE w x INT";
     one.run(&[rename, "UPDATE shop.t_1 SET x = x + 1"]).await?;
-    let (lock, _) = house.lock("the next wait", |_, msg| msg.contains("has not come as far")).await?;
+    let (lock, _) =
+        system.lock("the next wait", |_, msg| msg.contains("has not reached this change yet")).await?;
     let id = lock["ID"].as_str().context("an id")?;
     let words = ["shard-ddl-lock", "unlock", id, "-s", SOURCES[0], "--action", "exec"];
-    house.cluster.dmctl(&words).await?.success()?;
+    system.cluster.dmctl(&words).await?.success()?;
+    // The other has not had it yet, and it is decided.
+    let (msg, locks) = system.locks().await?;
+    ensure!(locks.is_empty(), "{msg}: {locks:?}");
     wait_until(LONG, "the new name", async || {
-        Ok(!rows(&house.target, "SHOW COLUMNS FROM shop.t LIKE 'x'").await?.is_empty())
+        Ok(!rows(&system.target, "SHOW COLUMNS FROM shop.t LIKE 'x'").await?.is_empty())
     })
     .await?;
     two.run(&[rename, "UPDATE shop.t_1 SET x = x + 1"]).await?;
-    house.equal(1, "id, x, d").await
+    system.equal(1, "id, x, d").await
 }
 
 #[tokio::test]
 async fn a_worker_killed_at_any_step_of_a_shards_ddl_neither_loses_nor_repeats_it() -> Result<()> {
-    House::start("pessimistic", 2, 2).await?.run(killed_at_any_step).await
+    System::start("pessimistic", 2, 2).await?.run(killed_at_any_step).await
 }
 
-async fn killed_at_any_step(house: &mut House) -> Result<()> {
+async fn killed_at_any_step(system: &mut System) -> Result<()> {
     let steps = [
         "before_intent",
         "after_intent",
@@ -349,14 +353,14 @@ async fn killed_at_any_step(house: &mut House) -> Result<()> {
         "after_skip",
     ];
     for (n, step) in steps.iter().enumerate() {
-        house.arm(step)?;
+        system.arm(step)?;
         for shard in [1, 2] {
             let add = format!("ALTER TABLE shop.t_{shard} ADD COLUMN c{n} INT NOT NULL DEFAULT {n}");
             let set = format!("UPDATE shop.t_{shard} SET c{n} = c{n} + v, v = v + 1");
-            on_all(house, &[&add, &set]).await?;
+            on_all(system, &[&add, &set]).await?;
         }
-        house.kill_held(step).await.with_context(|| (*step).to_owned())?;
-        house.equal(2, &(0..=n).fold("id, v".to_owned(), |columns, n| format!("{columns}, c{n}"))).await?;
+        system.kill_held(step).await.with_context(|| (*step).to_owned())?;
+        system.equal(2, &(0..=n).fold("id, v".to_owned(), |columns, n| format!("{columns}, c{n}"))).await?;
     }
     Ok(())
 }

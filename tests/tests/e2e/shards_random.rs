@@ -14,7 +14,7 @@ use anyhow::{Context as _, Result, bail};
 use mysql_async::{Conn, Opts, prelude::Queryable as _};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
-use crate::shards::{House, SOURCES};
+use crate::shards::{SOURCES, System};
 
 const STATEMENTS: usize = 12;
 const SHARDS: usize = 2;
@@ -89,17 +89,17 @@ async fn shards_altered_at_random_are_merged_whoever_is_killed() -> Result<()> {
     let seed = std::env::var("RAFT_DM_RANDOM_SEED").ok().map(|s| s.parse()).transpose()?;
     let seed: u64 = seed.unwrap_or_else(|| rand::rng().random_range(0..1_000_000));
     println!("repeat with: RAFT_DM_RANDOM_SEED={seed}");
-    let house =
-        House::start(if seed.is_multiple_of(2) { "pessimistic" } else { "optimistic" }, SHARDS, 2).await?;
-    house.run(async |house| scenario(house, seed).await.with_context(|| format!("seed {seed}"))).await
+    let system =
+        System::start(if seed.is_multiple_of(2) { "pessimistic" } else { "optimistic" }, SHARDS, 2).await?;
+    system.run(async |system| scenario(system, seed).await.with_context(|| format!("seed {seed}"))).await
 }
 
-async fn scenario(house: &mut House, seed: u64) -> Result<()> {
+async fn scenario(system: &mut System, seed: u64) -> Result<()> {
     let mut random = StdRng::seed_from_u64(seed);
     let (script, columns) = script(&mut random);
     println!("{script:#?}");
     let mut writers = Vec::new();
-    for source in &house.sources {
+    for source in &system.sources {
         for n in 1..=SHARDS {
             let random = StdRng::seed_from_u64(random.random());
             writers.push(tokio::spawn(shard(source.opts(), n, script.clone(), random)));
@@ -121,15 +121,15 @@ async fn scenario(house: &mut House, seed: u64) -> Result<()> {
     while !written.load(Ordering::Relaxed) || kills < 3 {
         tokio::time::sleep(Duration::from_millis(random.random_range(300..2500))).await;
         let member = match random.random_range(0..3) {
-            0 => match house.cluster.leader().await {
+            0 => match system.cluster.leader().await {
                 Ok(leader) => leader,
                 // The last one has just been killed.
                 Err(_) => continue,
             },
             n => format!("w{n}"),
         };
-        house.cluster.kill9(&member)?;
-        house.cluster.restart(&member)?;
+        system.cluster.kill9(&member)?;
+        system.cluster.restart(&member)?;
         kills += 1;
         if kills > 200 {
             bail!("the writers do not come to their end");
@@ -137,7 +137,7 @@ async fn scenario(house: &mut House, seed: u64) -> Result<()> {
     }
     all.await??;
     println!("{kills} processes were killed on the way of {SOURCES:?}");
-    house
+    system
         .equal(
             SHARDS,
             &["id", "v"].into_iter().chain(columns.iter().map(String::as_str)).collect::<Vec<_>>().join(", "),

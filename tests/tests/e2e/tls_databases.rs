@@ -49,8 +49,17 @@ async fn files_of_the_security_block_are_read_by_dmctl_and_kept_secret() -> Resu
     })
     .await?;
 
-    let shown = cluster.dmctl(&["config", "source", "source-01"]).await?.stdout;
-    let key = shown.split("ssl-key-base64:").nth(1).unwrap_or_default();
-    ensure!(key.trim_start_matches([' ', '\'', '"', '\\']).starts_with("******"), "{shown}");
+    // Who changes something else in it needs neither the password nor the files of the certificates.
+    let edited = cluster.dir().join("edited.yaml").display().to_string();
+    cluster.dmctl(&["config", "source", "source-01", "--path", &edited]).await?.success()?;
+    let shown = std::fs::read_to_string(&edited)?;
+    ensure!(shown.contains("password: '******'") && !shown.contains("base64"), "{shown}");
+    std::fs::write(&edited, shown.replace("remain-space: 15", "remain-space: 1"))?;
+    cluster.dmctl(&["operate-source", "update", &edited]).await?.success()?;
+    source.run(&["INSERT INTO shop.t VALUES (4)"]).await?;
+    wait_until(LONG, "the row after the update", || async {
+        Ok(compare_databases(&source, &target, &["shop"]).await?.is_equal())
+    })
+    .await?;
     Ok(())
 }

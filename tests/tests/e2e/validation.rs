@@ -65,7 +65,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
     ensure!(error["srcData"] == "[1, 1, 5]" && error["dstData"] == "[]", "{errors}");
     let id = error["id"].as_str().context("no id")?.to_owned();
 
-    // The worker and the leader die: both the wish and what was found stay.
+    // The worker and the leader die: both the desired state and what was found stay.
     cluster.kill9("w1")?;
     let leader = cluster.leader().await?;
     cluster.kill9(&leader)?;

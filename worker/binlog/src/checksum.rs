@@ -16,6 +16,14 @@ pub enum ChecksumAlgorithm {
 }
 
 impl ChecksumAlgorithm {
+    /// Bytes that it takes at the end of an event.
+    pub fn size(self) -> usize {
+        match self {
+            Self::None => 0,
+            Self::Crc32 => CHECKSUM_LEN,
+        }
+    }
+
     pub(crate) fn from_code(code: u8, offset: usize) -> Result<Self, DecodeError> {
         match code {
             0 => Ok(Self::None),

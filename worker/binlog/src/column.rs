@@ -1,6 +1,7 @@
 //! Column types as a table map states them.
 
 use crate::error::DecodeError;
+use crate::flavor::Flavor;
 use crate::reader::Reader;
 
 /// A column's storage type with the parameters its values are read by.
@@ -217,16 +218,19 @@ impl ColumnType {
         )
     }
 
-    /// Whether the type takes part in the charset fields of the table map.
-    pub(crate) fn is_character(self) -> bool {
-        matches!(
-            self,
+    /// Whether the type takes part in the charset fields of the table map: strings, VECTOR at MySQL (MariaDB's is a
+    /// VARBINARY), spatial types at MariaDB.
+    pub(crate) fn is_character(self, flavor: Flavor) -> bool {
+        match self {
             Self::VarChar { .. }
-                | Self::Char { .. }
-                | Self::Blob { .. }
-                | Self::VarCharCompressed { .. }
-                | Self::BlobCompressed { .. }
-        )
+            | Self::Char { .. }
+            | Self::Blob { .. }
+            | Self::VarCharCompressed { .. }
+            | Self::BlobCompressed { .. }
+            | Self::Vector { .. } => true,
+            Self::Geometry { .. } => flavor == Flavor::MariaDb,
+            _ => false,
+        }
     }
 
     /// Whether the type is ENUM or SET.
@@ -261,4 +265,27 @@ pub struct ColumnMeta {
     pub visible: Option<bool>,
     /// Dimensions of a VECTOR (FULL, MySQL 9).
     pub vector_dimensions: Option<u32>,
+}
+
+impl ColumnMeta {
+    /// A column of which the source logs no more than its type.
+    pub(crate) fn new(type_code: u8, meta: u16, kind: ColumnType, nullable: bool) -> Self {
+        Self {
+            type_code,
+            meta,
+            kind,
+            nullable,
+            unsigned: None,
+            charset: None,
+            name: None,
+            labels: None,
+            geometry_type: None,
+            visible: None,
+            vector_dimensions: None,
+        }
+    }
+
+    pub(crate) fn forget_metadata(&mut self) {
+        *self = Self::new(self.type_code, self.meta, self.kind, self.nullable);
+    }
 }

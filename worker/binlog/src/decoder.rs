@@ -12,6 +12,7 @@ use crate::event_gtid::MySqlGtidEvent;
 use crate::event_maria::{MariaGtidEvent, MariaGtidList};
 use crate::event_query::QueryEvent;
 use crate::flavor::Flavor;
+use crate::fragments::Fragment;
 use crate::gtid::MySqlGtidSet;
 use crate::header::{EventHeader, HEADER_LEN, header_flags, type_code as code};
 use crate::reader::Reader;
@@ -20,6 +21,10 @@ use crate::table_map::TableMap;
 
 /// Table maps remembered across statements; the oldest knowledge is dropped whole beyond this.
 const MAX_REMEMBERED: usize = 4096;
+
+/// Bytes of EXECUTE_LOAD_QUERY between its fixed part and what QUERY has too: which file, where in the text it stands, what
+/// becomes of duplicates.
+const LOAD_FIELDS: usize = 13;
 
 /// A row event with this number and no rows only ends a statement.
 const DUMMY_TABLE_ID: u64 = 0xFF_FFFF;
@@ -55,14 +60,9 @@ impl Decoder {
         self.checksum
     }
 
-    /// Takes the events that follow as ones with this checksum: they were kept since before the last format description.
+    /// Takes the events that follow as ones with this checksum, though no format description was read.
     pub fn set_checksum(&mut self, checksum: Option<ChecksumAlgorithm>) {
         self.checksum = checksum;
-    }
-
-    /// The statement's last event is not decoded here: its table maps are void.
-    pub fn end_statement(&mut self) {
-        self.active.clear();
     }
 
     /// Decodes one whole event: header, body and, where the stream has them, checksum, which is
@@ -134,8 +134,10 @@ impl Decoder {
                 Event::Rotate(rotate)
             }
             code::STOP => Event::Stop,
-            code::QUERY => Event::Query(QueryEvent::decode(r, false)?),
-            code::MARIA_QUERY_COMPRESSED if mariadb => Event::Query(QueryEvent::decode(r, true)?),
+            code::QUERY => Event::Query(QueryEvent::decode(r, 0, false)?),
+            code::MARIA_QUERY_COMPRESSED if mariadb => Event::Query(QueryEvent::decode(r, 0, true)?),
+            code::EXECUTE_LOAD_QUERY => Event::LoadQuery(QueryEvent::decode(r, LOAD_FIELDS, false)?),
+            code::BEGIN_LOAD_QUERY | code::APPEND_BLOCK | code::DELETE_FILE => Event::LoadFile(r.rest()),
             code::XID => Event::Xid(r.u64()?),
             code::XA_PREPARE => Event::XaPrepare(XaPrepare::decode(r)?),
             code::TABLE_MAP => Event::TableMap(self.table_map(r)?),
@@ -150,6 +152,7 @@ impl Decoder {
                 Event::MariaCheckpoint(r.take_u64(u64::from(len))?)
             }
             code::MARIA_ANNOTATE_ROWS if mariadb => Event::Annotate(r.rest()),
+            code::MARIA_PARTIAL_ROW_DATA if mariadb => Event::Fragment(Fragment::decode(r)?),
             code::HEARTBEAT => Event::Heartbeat(r.rest()),
             code::ROWS_QUERY => {
                 r.u8()?;
@@ -185,7 +188,7 @@ impl Decoder {
         let map = match self.remembered.get(&id) {
             Some((bytes, map)) if **bytes == *raw => Arc::clone(map),
             _ => {
-                let map = Arc::new(TableMap::decode(&mut Reader::with_base(raw, start))?);
+                let map = Arc::new(TableMap::decode(&mut Reader::with_base(raw, start), self.flavor)?);
                 if self.remembered.len() >= MAX_REMEMBERED {
                     self.remembered.clear();
                 }
@@ -258,6 +261,24 @@ mod tests {
         // One statement with that many tables does not exist.
         let refused = (0..2 * MAX_REMEMBERED as u32).find_map(|id| decoder.decode(&map(id)).err());
         assert!(refused.unwrap().to_string().contains("too many tables"));
+    }
+
+    /// A type of tomorrow's servers: it concerns only those who want the table's rows.
+    #[test]
+    fn a_table_that_can_t_be_read_does_not_end_the_stream() {
+        let mut decoder = Decoder::new(Flavor::MySql);
+        let id = 7_u32.to_le_bytes();
+        let body = [&id[..], &[0, 0, 1, 0, 1, b's', 0, 1, b't', 0, 1, 239, 0, 1]].concat();
+        let mapped = event(code::TABLE_MAP, &body);
+        let (_, told) = decoder.decode(&mapped).unwrap();
+        let Event::TableMap(map) = told else { panic!("{told:?}") };
+        assert!(map.unreadable.as_ref().unwrap().to_string().contains("unsupported column type 239"));
+        let body = [&id[..], &[0, 0, 1, 0, 2, 0, 1, 1, 0, 5, 5]].concat();
+        let written = event(code::WRITE_ROWS, &body);
+        let (_, told) = decoder.decode(&written).unwrap();
+        let Event::Rows(rows) = told else { panic!("{told:?}") };
+        assert!(rows.ends_statement() && rows.count() == 1);
+        assert!(rows.cursor(&[]).advance().unwrap_err().to_string().contains("239"));
     }
 
     /// It comes only when it is asked for; if it does come, it is no change.

@@ -7,6 +7,7 @@ use crate::checksum::ChecksumAlgorithm;
 use crate::event_gtid::MySqlGtidEvent;
 use crate::event_maria::{MariaGtidEvent, MariaGtidList};
 use crate::event_query::QueryEvent;
+use crate::fragments::Fragment;
 use crate::gtid::MySqlGtidSet;
 use crate::header::type_code as code;
 use crate::rows::RowsEvent;
@@ -34,6 +35,10 @@ pub enum Event<'a> {
     MariaCheckpoint(&'a [u8]),
     /// A statement: DDL, BEGIN, COMMIT, XA, or statement-format DML.
     Query(QueryEvent<'a>),
+    /// LOAD DATA as a statement.
+    LoadQuery(QueryEvent<'a>),
+    /// A part of the file that a [`Event::LoadQuery`] behind it loads, or the word that none will.
+    LoadFile(&'a [u8]),
     /// Commit of a transaction of a transactional engine.
     Xid(u64),
     /// XA PREPARE: ends its group.
@@ -42,6 +47,8 @@ pub enum Event<'a> {
     TableMap(Arc<TableMap>),
     /// Row images.
     Rows(RowsEvent<'a>),
+    /// MariaDB: a piece of a row event; [`crate::Fragments`] puts them together.
+    Fragment(Fragment<'a>),
     /// Sign of life; its header says how far the source is.
     Heartbeat(&'a [u8]),
     /// Auto-increment value for a statement.
@@ -77,7 +84,9 @@ impl Event<'_> {
     pub fn carries_data(&self) -> bool {
         match self {
             Self::Rows(_)
+            | Self::Fragment(_)
             | Self::Query(_)
+            | Self::LoadQuery(_)
             | Self::IntVar(_)
             | Self::Rand(_)
             | Self::UserVar(_)
@@ -99,6 +108,7 @@ impl Event<'_> {
             | Self::MariaGtid(_)
             | Self::MariaGtidList(_)
             | Self::MariaCheckpoint(_)
+            | Self::LoadFile(_)
             | Self::Xid(_)
             | Self::TableMap(_)
             | Self::Heartbeat(_)

@@ -80,13 +80,14 @@ impl StatusVars<'_> {
 }
 
 impl<'a> QueryEvent<'a> {
-    /// Decodes the body; `compressed` for MariaDB's QUERY_COMPRESSED_EVENT.
-    pub(crate) fn decode(r: &mut Reader<'a>, compressed: bool) -> Result<Self, DecodeError> {
+    /// Decodes the body; `more` bytes follow the fixed part, `compressed` for MariaDB's QUERY_COMPRESSED_EVENT.
+    pub(crate) fn decode(r: &mut Reader<'a>, more: usize, compressed: bool) -> Result<Self, DecodeError> {
         let thread_id = r.u32()?;
         let exec_secs = r.u32()?;
         let schema_len = usize::from(r.u8()?);
         let error_code = r.u16()?;
         let vars_len = usize::from(r.u16()?);
+        r.take(more)?;
         let vars_at = r.offset();
         let vars = StatusVars::decode(&mut Reader::with_base(r.take(vars_len)?, vars_at))?;
         let schema = r.take(schema_len)?;

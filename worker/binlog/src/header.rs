@@ -13,10 +13,14 @@ pub mod type_code {
     pub const STOP: u8 = 3;
     pub const ROTATE: u8 = 4;
     pub const INTVAR: u8 = 5;
+    pub const APPEND_BLOCK: u8 = 9;
+    pub const DELETE_FILE: u8 = 11;
     pub const RAND: u8 = 13;
     pub const USER_VAR: u8 = 14;
     pub const FORMAT_DESCRIPTION: u8 = 15;
     pub const XID: u8 = 16;
+    pub const BEGIN_LOAD_QUERY: u8 = 17;
+    pub const EXECUTE_LOAD_QUERY: u8 = 18;
     pub const TABLE_MAP: u8 = 19;
     pub const WRITE_ROWS_V1: u8 = 23;
     pub const UPDATE_ROWS_V1: u8 = 24;
@@ -50,6 +54,7 @@ pub mod type_code {
     pub const MARIA_WRITE_ROWS_COMPRESSED: u8 = 169;
     pub const MARIA_UPDATE_ROWS_COMPRESSED: u8 = 170;
     pub const MARIA_DELETE_ROWS_COMPRESSED: u8 = 171;
+    pub const MARIA_PARTIAL_ROW_DATA: u8 = 172;
 }
 
 /// Bits of [`EventHeader::flags`].

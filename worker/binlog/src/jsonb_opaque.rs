@@ -2,7 +2,7 @@
 
 use crate::decimal::Decimal;
 use crate::error::DecodeError;
-use crate::jsonb::write_quoted;
+use crate::jsonb_string::write_quoted;
 use crate::reader::Reader;
 use crate::value::Value;
 

@@ -1,13 +1,13 @@
 //! Row events: WRITE, UPDATE and DELETE of versions 1 and 2, partial updates, and MariaDB's compressed ones.
 
-use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use crate::error::DecodeError;
 use crate::event_query::inflate_body;
-use crate::header::type_code as code;
+use crate::header::{EventHeader, HEADER_LEN, type_code as code};
 use crate::reader::Reader;
 use crate::rows_cursor::{ColumnHint, Row, RowCursor};
+use crate::rows_image::ColumnSet;
 use crate::table_map::TableMap;
 
 /// Flag of a row event: the statement ends with it and the table numbers lose their meaning.
@@ -22,39 +22,6 @@ pub enum RowsKind {
     Update,
     /// Rows were deleted: before images.
     Delete,
-}
-
-/// Which columns of a table are in a row image.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ColumnSet {
-    bits: Box<[u8]>,
-    columns: usize,
-    present: usize,
-}
-
-impl ColumnSet {
-    fn read(r: &mut Reader<'_>, columns: usize) -> Result<Self, DecodeError> {
-        let bits: Box<[u8]> = r.take(columns.div_ceil(8))?.into();
-        let mut set = Self { bits, columns, present: 0 };
-        set.present = (0..columns).filter(|i| set.contains(*i)).count();
-        Ok(set)
-    }
-
-    /// Whether the column is in the image.
-    #[inline]
-    pub fn contains(&self, column: usize) -> bool {
-        self.bits.get(column / 8).is_some_and(|b| b & (1 << (column % 8)) != 0)
-    }
-
-    /// How many columns are in the image.
-    pub fn present(&self) -> usize {
-        self.present
-    }
-
-    /// Whether all columns are in the image (`binlog_row_image=FULL`).
-    pub fn is_full(&self) -> bool {
-        self.present == self.columns
-    }
 }
 
 /// A row event. Values are decoded only when its rows are walked.
@@ -74,17 +41,33 @@ pub struct RowsEvent<'a> {
     pub columns_after: Option<ColumnSet>,
     /// JSON values of the after images may be changes of the value before (PARTIAL_UPDATE_ROWS).
     partial: bool,
-    data: Cow<'a, [u8]>,
+    data: &'a [u8],
     data_offset: usize,
+    /// Of compressed row images, once somebody has walked them.
+    expanded: Option<OnceLock<Result<Vec<u8>, DecodeError>>>,
+    /// Why it has no rows to walk.
+    unreadable: Option<DecodeError>,
 }
 
 impl<'a> RowsEvent<'a> {
+    /// Reads an event that a [`crate::Decoder`] has given before, from its bytes without their checksum. Its table was found then, by what the
+    /// statement's events said before it.
+    ///
+    /// # Errors
+    /// The bytes are not those of a row event.
+    pub fn of_table(event: &'a [u8], table: Arc<TableMap>) -> Result<Self, DecodeError> {
+        let header = EventHeader::parse(event)?;
+        let mut body = Reader::with_base(event.get(HEADER_LEN..).unwrap_or_default(), HEADER_LEN);
+        let head = Self::decode_head(&mut body)?;
+        Self::decode(&mut body, header.type_code, head, table)
+    }
+
     /// Reads number and flags at the start of the body.
     pub(crate) fn decode_head(r: &mut Reader<'a>) -> Result<(u64, u16), DecodeError> {
         Ok((r.uint_le(6)?, r.u16()?))
     }
 
-    /// Reads the rest of the body.
+    /// Reads the rest of the body. Who walks the rows is told what can't be read: nobody may want them.
     pub(crate) fn decode(
         r: &mut Reader<'a>,
         type_code: u8,
@@ -93,38 +76,60 @@ impl<'a> RowsEvent<'a> {
     ) -> Result<Self, DecodeError> {
         let (kind, version2, compressed) = classify(type_code)
             .ok_or_else(|| DecodeError::unsupported(r.offset(), "row event type", u64::from(type_code)))?;
+        let mut event = Self {
+            kind,
+            table_id: head.0,
+            flags: head.1,
+            table,
+            columns_before: None,
+            columns_after: None,
+            partial: type_code == code::PARTIAL_UPDATE_ROWS,
+            data: &[],
+            data_offset: 0,
+            expanded: None,
+            unreadable: None,
+        };
+        event.unreadable = event.images(r, version2, compressed).err();
+        Ok(event)
+    }
+
+    fn images(&mut self, r: &mut Reader<'a>, version2: bool, compressed: bool) -> Result<(), DecodeError> {
+        if let Some(error) = &self.table.unreadable {
+            return Err(error.clone());
+        }
         if version2 {
             let at = r.offset();
             let extra = usize::from(r.u16()?);
             r.take(extra.checked_sub(2).ok_or_else(|| DecodeError::invalid(at, "extra row data"))?)?;
         }
         let at = r.offset();
-        let width = r.lenenc()?;
-        if width != table.columns.len() as u64 {
+        let columns = self.table.columns.len();
+        if r.lenenc()? != columns as u64 {
             return Err(DecodeError::invalid(at, "count of columns: it differs from the table map's"));
         }
-        let columns = table.columns.len();
         let first = ColumnSet::read(r, columns)?;
-        let (before, after) = match kind {
+        let (before, after) = match self.kind {
             RowsKind::Write => (None, Some(first)),
             RowsKind::Delete => (Some(first), None),
             RowsKind::Update => (Some(first), Some(ColumnSet::read(r, columns)?)),
         };
-        let at = r.offset();
-        let rest = r.rest();
-        let (data, data_offset) =
-            if compressed { (Cow::Owned(inflate_body(rest, at)?), 0) } else { (Cow::Borrowed(rest), at) };
-        Ok(Self {
-            kind,
-            table_id: head.0,
-            flags: head.1,
-            table,
-            columns_before: before,
-            columns_after: after,
-            partial: type_code == code::PARTIAL_UPDATE_ROWS,
-            data,
-            data_offset,
-        })
+        (self.data_offset, self.data) = (r.offset(), r.rest());
+        self.expanded = compressed.then(OnceLock::new);
+        (self.columns_before, self.columns_after) = (before, after);
+        Ok(())
+    }
+
+    /// How many rows there are, for who wants nothing else of them; what can't be read counts as one.
+    pub fn count(&self) -> u64 {
+        let mut cursor = self.cursor(&[]);
+        let mut count = 0;
+        loop {
+            match cursor.advance() {
+                Ok(Some(_)) => count += 1,
+                Ok(None) => return count,
+                Err(_) => return count + 1,
+            }
+        }
     }
 
     /// Whether the statement ends with this event.
@@ -132,17 +137,19 @@ impl<'a> RowsEvent<'a> {
         self.flags & STMT_END != 0
     }
 
-    /// Size of the row images in bytes, expanded.
-    pub fn data_len(&self) -> usize {
-        self.data.len()
-    }
-
     /// Walks the rows with reused buffers. `hints` holds, by column, what the table's definition knows
     /// and the event may not; it may be empty or shorter than the table.
     pub fn cursor<'r>(&'r self, hints: &[ColumnHint]) -> RowCursor<'r> {
-        let reader = Reader::with_base(&self.data, self.data_offset);
+        let (reader, error) = match &self.expanded {
+            None => (Reader::with_base(self.data, self.data_offset), None),
+            Some(expanded) => match expanded.get_or_init(|| inflate_body(self.data, self.data_offset)) {
+                Ok(data) => (Reader::with_base(data, 0), None),
+                Err(error) => (Reader::with_base(&[], 0), Some(error.clone())),
+            },
+        };
         let (before, after) = (self.columns_before.as_ref(), self.columns_after.as_ref());
-        RowCursor::new(reader, &self.table, before, after, self.partial, hints)
+        let error = self.unreadable.clone().or(error);
+        RowCursor::new(reader, &self.table, (before, after), self.partial, hints, error)
     }
 
     /// Walks the rows, each in buffers of its own. Ends after the first error.

@@ -1,13 +1,11 @@
 //! Walking the rows of a row event.
 
-use crate::column::ColumnType;
 use crate::error::DecodeError;
 use crate::reader::Reader;
-use crate::rows::ColumnSet;
+use crate::rows_image::{ColumnPlan, ColumnSet, read_image};
 use crate::rows_partial::read_partial_image;
 use crate::table_map::TableMap;
 use crate::value::Value;
-use crate::value_decode::read_value;
 
 /// What a table's definition knows of a column and its events may not tell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -27,34 +25,28 @@ pub struct Row<'r> {
     pub after: Option<Vec<Option<Value<'r>>>>,
 }
 
-/// How one column is read.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Plan {
-    pub kind: ColumnType,
-    pub unsigned: bool,
-    pub old_decimals: u8,
-}
-
 /// Walks the rows of one event, reusing its buffers.
 #[derive(Debug)]
 pub struct RowCursor<'r> {
     reader: Reader<'r>,
-    plan: Vec<Plan>,
+    plan: Vec<ColumnPlan>,
     before: Option<&'r ColumnSet>,
     after: Option<&'r ColumnSet>,
     /// After images may hold parts of values only.
     partial: bool,
     row: Row<'r>,
+    /// There is nothing to walk.
+    error: Option<DecodeError>,
 }
 
 impl<'r> RowCursor<'r> {
     pub(crate) fn new(
         reader: Reader<'r>,
         table: &'r TableMap,
-        before: Option<&'r ColumnSet>,
-        after: Option<&'r ColumnSet>,
+        (before, after): (Option<&'r ColumnSet>, Option<&'r ColumnSet>),
         partial: bool,
         hints: &[ColumnHint],
+        error: Option<DecodeError>,
     ) -> Self {
         let plan = table
             .columns
@@ -62,7 +54,7 @@ impl<'r> RowCursor<'r> {
             .enumerate()
             .map(|(i, column)| {
                 let hint = hints.get(i).copied().unwrap_or_default();
-                Plan {
+                ColumnPlan {
                     kind: column.kind,
                     unsigned: column.unsigned.unwrap_or(hint.unsigned),
                     old_decimals: hint.old_temporal_decimals,
@@ -71,11 +63,14 @@ impl<'r> RowCursor<'r> {
             .collect();
         let image = |set: Option<&ColumnSet>| set.map(|_| Vec::with_capacity(table.columns.len()));
         let row = Row { before: image(before), after: image(after) };
-        Self { reader, plan, before, after, partial, row }
+        Self { reader, plan, before, after, partial, row, error }
     }
 
     /// The next row; `None` after the last. After an error the cursor is of no more use.
     pub fn advance(&mut self) -> Result<Option<&Row<'r>>, DecodeError> {
+        if let Some(error) = &self.error {
+            return Err(error.clone());
+        }
         if self.reader.is_empty() {
             return Ok(None);
         }
@@ -97,32 +92,4 @@ impl<'r> RowCursor<'r> {
         }
         Ok(Some(&self.row))
     }
-}
-
-/// A bitmap of NULLs over the columns present, then their values.
-#[inline]
-fn read_image<'r>(
-    r: &mut Reader<'r>,
-    plan: &[Plan],
-    set: &ColumnSet,
-    values: &mut Vec<Option<Value<'r>>>,
-) -> Result<(), DecodeError> {
-    values.clear();
-    let nulls = r.take(set.present().div_ceil(8))?;
-    let mut index = 0usize;
-    let full = set.is_full();
-    for (i, column) in plan.iter().enumerate() {
-        if !full && !set.contains(i) {
-            values.push(None);
-            continue;
-        }
-        let null = nulls[index / 8] & (1 << (index % 8)) != 0;
-        index += 1;
-        values.push(Some(if null {
-            Value::Null
-        } else {
-            read_value(r, column.kind, column.unsigned, column.old_decimals)?
-        }));
-    }
-    Ok(())
 }

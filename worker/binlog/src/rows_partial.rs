@@ -3,8 +3,7 @@
 use crate::column::ColumnType;
 use crate::error::{DecodeError, DecodeErrorKind};
 use crate::reader::Reader;
-use crate::rows::ColumnSet;
-use crate::rows_cursor::Plan;
+use crate::rows_image::{ColumnPlan, ColumnSet};
 use crate::value::Value;
 use crate::value_decode::read_value;
 
@@ -14,7 +13,7 @@ const PARTIAL_JSON: u64 = 1;
 /// Options, bitmap of partial columns, bitmap of NULLs over the columns present, then their values.
 pub(crate) fn read_partial_image<'r>(
     r: &mut Reader<'r>,
-    plan: &[Plan],
+    plan: &[ColumnPlan],
     set: &ColumnSet,
     before: &[Option<Value<'r>>],
     values: &mut Vec<Option<Value<'r>>>,
@@ -25,7 +24,7 @@ pub(crate) fn read_partial_image<'r>(
     if options & !PARTIAL_JSON != 0 {
         return Err(DecodeError::unsupported(at, "row options", options));
     }
-    let is_json = |column: &Plan| matches!(column.kind, ColumnType::Json { .. });
+    let is_json = |column: &ColumnPlan| matches!(column.kind, ColumnType::Json { .. });
     let bits = match options {
         0 => &[][..],
         // One for each JSON column of the table, present or not.

@@ -2,20 +2,12 @@
 
 use crate::column::{ColumnMeta, ColumnType};
 use crate::error::DecodeError;
+use crate::flavor::Flavor;
 use crate::reader::Reader;
-use crate::table_metadata;
+use crate::table_metadata::{self, KeyPart};
 
 /// Most columns a table can have on either server.
 const MAX_COLUMNS: u64 = 4096;
-
-/// One column of a primary key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct KeyPart {
-    /// Index of the column in the table.
-    pub column: u32,
-    /// Length of the prefix in characters; 0 for the whole column.
-    pub prefix: u32,
-}
 
 /// A table as one statement's events know it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +24,10 @@ pub struct TableMap {
     pub columns: Box<[ColumnMeta]>,
     /// Primary key in key order (with `binlog_row_metadata=FULL` and a primary key).
     pub primary_key: Option<Box<[KeyPart]>>,
+    /// Why the columns can't be read, which are none then. It concerns only those who want the table's rows.
+    pub unreadable: Option<DecodeError>,
+    /// Why nothing is taken from what the source logs beside the columns' types.
+    pub unread_metadata: Option<DecodeError>,
 }
 
 impl TableMap {
@@ -45,44 +41,54 @@ impl TableMap {
         String::from_utf8_lossy(&self.table)
     }
 
-    /// Decodes an event's body.
-    pub(crate) fn decode(r: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let table_id = r.uint_le(6)?;
-        let flags = r.u16()?;
-        let schema = name(r)?;
-        let table = name(r)?;
-        let at = r.offset();
-        let count = r.lenenc()?;
-        if count > MAX_COLUMNS {
-            return Err(DecodeError::invalid(at, "count of columns"));
+    /// Decodes an event's body, as a server of this flavor writes it.
+    pub(crate) fn decode(r: &mut Reader<'_>, flavor: Flavor) -> Result<Self, DecodeError> {
+        let mut map = Self {
+            table_id: r.uint_le(6)?,
+            flags: r.u16()?,
+            schema: name(r)?,
+            table: name(r)?,
+            columns: Box::default(),
+            primary_key: None,
+            unreadable: None,
+            unread_metadata: None,
+        };
+        match columns(r) {
+            Ok(columns) => map.columns = columns,
+            Err(error) => {
+                map.unreadable = Some(error);
+                return Ok(map);
+            }
         }
-        let types = r.take_u64(count)?;
-        let meta_len = r.lenenc()?;
-        let meta_at = r.offset();
-        let mut meta = Reader::with_base(r.take_u64(meta_len)?, meta_at);
-        let nulls = r.take(types.len().div_ceil(8))?;
-        let mut columns = Vec::with_capacity(types.len());
-        for (i, &type_code) in types.iter().enumerate() {
-            let (kind, raw) = ColumnType::read(type_code, &mut meta)?;
-            columns.push(ColumnMeta {
-                type_code,
-                meta: raw,
-                kind,
-                nullable: nulls[i / 8] & (1 << (i % 8)) != 0,
-                unsigned: None,
-                charset: None,
-                name: None,
-                labels: None,
-                geometry_type: None,
-                visible: None,
-                vector_dimensions: None,
-            });
+        match table_metadata::read(r, &mut map.columns, flavor) {
+            Ok(key) => map.primary_key = key,
+            Err(error) => {
+                map.columns.iter_mut().for_each(ColumnMeta::forget_metadata);
+                map.unread_metadata = Some(error);
+            }
         }
-        let mut map =
-            Self { table_id, flags, schema, table, columns: columns.into_boxed_slice(), primary_key: None };
-        table_metadata::read(r, &mut map)?;
         Ok(map)
     }
+}
+
+fn columns(r: &mut Reader<'_>) -> Result<Box<[ColumnMeta]>, DecodeError> {
+    let at = r.offset();
+    let count = r.lenenc()?;
+    if count > MAX_COLUMNS {
+        return Err(DecodeError::invalid(at, "count of columns"));
+    }
+    let types = r.take_u64(count)?;
+    let meta_len = r.lenenc()?;
+    let meta_at = r.offset();
+    let mut meta = Reader::with_base(r.take_u64(meta_len)?, meta_at);
+    let nulls = r.take(types.len().div_ceil(8))?;
+    let mut columns = Vec::with_capacity(types.len());
+    for (i, &type_code) in types.iter().enumerate() {
+        let (kind, raw) = ColumnType::read(type_code, &mut meta)?;
+        let nullable = nulls[i / 8] & (1 << (i % 8)) != 0;
+        columns.push(ColumnMeta::new(type_code, raw, kind, nullable));
+    }
+    Ok(columns.into_boxed_slice())
 }
 
 /// A name: one byte of length, the bytes, a zero.
@@ -95,3 +101,7 @@ fn name(r: &mut Reader<'_>) -> Result<Box<[u8]>, DecodeError> {
         _ => Err(DecodeError::invalid(at, "end of a name")),
     }
 }
+
+#[cfg(test)]
+#[path = "table_map_tests.rs"]
+mod tests;

@@ -2,21 +2,36 @@
 
 use crate::column::{ColumnMeta, ColumnType};
 use crate::error::DecodeError;
+use crate::flavor::Flavor;
 use crate::reader::Reader;
-use crate::table_map::{KeyPart, TableMap};
 
-/// Reads all fields into `map`. Unknown field types are skipped: newer servers add some.
-pub(crate) fn read(r: &mut Reader<'_>, map: &mut TableMap) -> Result<(), DecodeError> {
+/// One column of a primary key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyPart {
+    /// Index of the column in the table.
+    pub column: u32,
+    /// Length of the prefix in characters; 0 for the whole column.
+    pub prefix: u32,
+}
+
+/// Reads what the fields say of the columns into them, and returns the primary key. Unknown field types are skipped:
+/// newer servers add some.
+pub(crate) fn read(
+    r: &mut Reader<'_>,
+    columns: &mut [ColumnMeta],
+    flavor: Flavor,
+) -> Result<Option<Box<[KeyPart]>>, DecodeError> {
+    let mut key = None;
+    let character = |kind: ColumnType| kind.is_character(flavor);
     while !r.is_empty() {
         let field_type = r.u8()?;
         let len = r.lenenc()?;
         let at = r.offset();
         let mut field = Reader::with_base(r.take_u64(len)?, at);
-        let columns = &mut map.columns;
         match field_type {
             1 => signedness(&mut field, columns)?,
-            2 => default_charset(&mut field, columns, ColumnType::is_character)?,
-            3 => column_charset(&mut field, columns, ColumnType::is_character)?,
+            2 => default_charset(&mut field, columns, character)?,
+            3 => column_charset(&mut field, columns, character)?,
             4 => {
                 for column in columns.iter_mut() {
                     column.name = Some(string(&mut field)?);
@@ -32,8 +47,8 @@ pub(crate) fn read(r: &mut Reader<'_>, map: &mut TableMap) -> Result<(), DecodeE
                     column.geometry_type = Some(narrow(&mut field)?);
                 }
             }
-            8 => primary_key(&mut field, map, false)?,
-            9 => primary_key(&mut field, map, true)?,
+            8 => key = Some(primary_key(&mut field, columns.len(), false)?),
+            9 => key = Some(primary_key(&mut field, columns.len(), true)?),
             10 => default_charset(&mut field, columns, ColumnType::is_enum_or_set)?,
             11 => column_charset(&mut field, columns, ColumnType::is_enum_or_set)?,
             12 => {
@@ -53,7 +68,7 @@ pub(crate) fn read(r: &mut Reader<'_>, map: &mut TableMap) -> Result<(), DecodeE
             _ => {}
         }
     }
-    Ok(())
+    Ok(key)
 }
 
 /// Bit `i`, the highest bit of a byte first; `None` behind the end.
@@ -76,7 +91,7 @@ fn signedness(field: &mut Reader<'_>, columns: &mut [ColumnMeta]) -> Result<(), 
 fn default_charset(
     field: &mut Reader<'_>,
     columns: &mut [ColumnMeta],
-    concerned: fn(ColumnType) -> bool,
+    concerned: impl Fn(ColumnType) -> bool,
 ) -> Result<(), DecodeError> {
     let default = narrow(field)?;
     let mut chosen: Vec<&mut ColumnMeta> = columns.iter_mut().filter(|c| concerned(c.kind)).collect();
@@ -100,19 +115,23 @@ fn default_charset(
 fn column_charset(
     field: &mut Reader<'_>,
     columns: &mut [ColumnMeta],
-    concerned: fn(ColumnType) -> bool,
+    concerned: impl Fn(ColumnType) -> bool,
 ) -> Result<(), DecodeError> {
     for column in columns.iter_mut().filter(|c| concerned(c.kind)) {
         column.charset = Some(narrow(field)?);
     }
-    Ok(())
+    // They may all be of other columns then.
+    match field.is_empty() {
+        true => Ok(()),
+        false => Err(DecodeError::invalid(field.offset(), "charsets: more than columns that have one")),
+    }
 }
 
 /// Per column concerned: the count of labels, then each as a string.
 fn labels(
     field: &mut Reader<'_>,
     columns: &mut [ColumnMeta],
-    concerned: fn(ColumnType) -> bool,
+    concerned: impl Fn(ColumnType) -> bool,
 ) -> Result<(), DecodeError> {
     for column in columns.iter_mut().filter(|c| concerned(c.kind)) {
         let count = field.lenenc()?;
@@ -125,20 +144,23 @@ fn labels(
     Ok(())
 }
 
-fn primary_key(field: &mut Reader<'_>, map: &mut TableMap, prefixes: bool) -> Result<(), DecodeError> {
+fn primary_key(
+    field: &mut Reader<'_>,
+    columns: usize,
+    prefixes: bool,
+) -> Result<Box<[KeyPart]>, DecodeError> {
     let mut key = Vec::new();
     while !field.is_empty() {
         let at = field.offset();
         let invalid = || DecodeError::invalid(at, "primary key column");
         let column = field.lenenc()?;
-        if column >= map.columns.len() as u64 {
+        if column >= columns as u64 {
             return Err(invalid());
         }
         let prefix = if prefixes { field.lenenc()? } else { 0 };
         key.push(KeyPart { column: column as u32, prefix: u32::try_from(prefix).map_err(|_| invalid())? });
     }
-    map.primary_key = Some(key.into_boxed_slice());
-    Ok(())
+    Ok(key.into_boxed_slice())
 }
 
 fn string(field: &mut Reader<'_>) -> Result<Box<[u8]>, DecodeError> {

@@ -3,11 +3,16 @@
 //! Who asks for TLS gets it or an error, never a connection in clear.
 
 mod error;
+mod outcome;
+mod packet;
 mod relay;
+mod sha256;
 mod sql;
 mod tls;
 
 pub use error::DialError;
+pub use outcome::{Outcome, is_time_limit, outcome};
+pub use sha256::{PLUGIN as SHA256_PASSWORD, encrypted};
 pub use sql::connect;
 pub use tls::{Tls, request, upgrade};
 pub use tokio_rustls::client::TlsStream;

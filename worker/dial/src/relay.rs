@@ -1,20 +1,21 @@
-//! Bytes between the driver and a TLS connection.
+//! Bytes between the driver and a server.
 
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, Interest, copy_buf, split};
-use tokio::net::{TcpStream, UnixStream, unix::ReadHalf};
+use tokio::io::{
+    AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, Interest, copy_buf, split,
+};
+use tokio::net::{UnixStream, unix::ReadHalf};
 use tokio::time::timeout;
-use tokio_rustls::client::TlsStream;
 
 const BUFFER: usize = 64 << 10;
 /// What is under way when the driver hangs up, its good-bye above all, may take this long.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 /// Runs until either side is closed, and closes the other one.
-pub async fn relay(mut client: UnixStream, server: TlsStream<TcpStream>) {
+pub async fn relay(mut client: UnixStream, server: impl AsyncRead + AsyncWrite + Unpin) {
     let (from_client, mut to_client) = client.split();
     let (from_server, mut to_server) = split(server);
     let mut from_server = BufReader::with_capacity(BUFFER, from_server);
@@ -24,7 +25,7 @@ pub async fn relay(mut client: UnixStream, server: TlsStream<TcpStream>) {
         ended = copy_buf(&mut from_server, &mut to_client) => ended.map(drop),
     };
     if let Err(error) = ended {
-        tracing::debug!(%error, "a TLS connection to a database broke");
+        tracing::debug!(%error, "a connection to a database broke");
     }
     let _ = timeout(LAST_WORDS, to_server.shutdown()).await;
 }

@@ -3,23 +3,13 @@
 
 use std::io;
 
-use mysql_async::{Conn, Error, Opts, OptsBuilder};
+use mysql_async::{Conn, DriverError, Error, Opts, OptsBuilder};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
-use tokio_rustls::client::TlsStream;
 
-use crate::{DialError, Tls, relay::relay, request, upgrade};
-
-/// Far above what either side says before it is let in.
-const MAX_PACKET: usize = 1 << 20;
-
-/// First byte of the server's packets before it lets a client in.
-mod answer {
-    pub const OK: u8 = 0x00;
-    pub const MORE: u8 = 0x01;
-    pub const ERR: u8 = 0xFF;
-}
+use crate::packet::{answer, read, send};
+use crate::{DialError, Tls, relay::relay, request, sha256, upgrade};
 
 /// Opens one connection. Deadlines are the caller's: whoever gives up closes it.
 ///
@@ -27,7 +17,19 @@ mod answer {
 /// The driver's; a [`DialError`] that needs a person is its `Other`.
 pub async fn connect(opts: impl Into<Opts>, tls: Option<&Tls>) -> Result<Conn, Error> {
     let opts = opts.into();
-    let Some(tls) = tls else { return Conn::new(opts).await };
+    let Some(tls) = tls else {
+        return match Conn::new(opts.clone()).await {
+            Err(Error::Driver(DriverError::UnknownAuthPlugin { name })) if name == sha256::PLUGIN => {
+                between(opts, None).await
+            }
+            connected => connected,
+        };
+    };
+    between(opts, Some(tls)).await
+}
+
+/// Opens one with us between the driver and the server until that lets us in.
+async fn between(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Error> {
     let mut server = TcpStream::connect((opts.ip_or_hostname(), opts.tcp_port())).await?;
     server.set_nodelay(opts.tcp_nodelay())?;
     if let Some(time) = opts.tcp_keepalive() {
@@ -40,14 +42,28 @@ pub async fn connect(opts: impl Into<Opts>, tls: Option<&Tls>) -> Result<Conn, E
     let between = Box::pin(async {
         let mut client = ours(&listener).await?;
         drop(listener);
-        let greeting = packet(&mut server).await?;
+        let greeting = read(&mut server).await?;
         client.write_all(&greeting).await?;
         if greeting.get(4) == Some(&answer::ERR) {
             return Ok(());
         }
-        let server = let_in(&mut client, server, &greeting, tls, opts.ip_or_hostname()).await?;
+        let mut response = read(&mut client).await?;
+        let password = opts.pass().unwrap_or_default().as_bytes();
         // Ends with the driver's connection or the server's, whichever is closed first.
-        tokio::spawn(relay(client, server));
+        match tls {
+            Some(tls) => {
+                let mut ask = vec![32, 0, 0, 1];
+                ask.extend(request(capabilities(&greeting), &mut response[4..])?);
+                server.write_all(&ask).await?;
+                let mut server = upgrade(server, tls, opts.ip_or_hostname()).await?;
+                let_in(&mut client, &mut server, response, password, true).await?;
+                tokio::spawn(relay(client, server));
+            }
+            None => {
+                let_in(&mut client, &mut server, response, password, false).await?;
+                tokio::spawn(relay(client, server));
+            }
+        }
         Ok::<_, Error>(())
     });
     // Whoever fails first has the reason: the other one only sees it hang up.
@@ -65,36 +81,42 @@ async fn ours(listener: &UnixListener) -> io::Result<UnixStream> {
     }
 }
 
-/// Passes on what both say until the server has let the client in or not, with the request for TLS in between: the server counts one
-/// packet more than the client.
+/// Passes on what both say until the server has let the client in or not. What the driver does not speak is said for it. With TLS the
+/// request for it came in between: the server counts one packet more than the client.
 async fn let_in(
     client: &mut UnixStream,
-    mut server: TcpStream,
-    greeting: &[u8],
-    tls: &Tls,
-    host: &str,
-) -> Result<TlsStream<TcpStream>, DialError> {
-    let mut response = packet(client).await?;
-    let mut ask = vec![32, 0, 0, 1];
-    ask.extend(request(capabilities(greeting), &mut response[4..])?);
-    server.write_all(&ask).await?;
-    let mut server = upgrade(server, tls, host).await?;
+    server: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    mut response: Vec<u8>,
+    password: &[u8],
+    secure: bool,
+) -> Result<(), DialError> {
+    let more = u8::from(secure);
     loop {
-        response[3] = response[3].wrapping_add(1);
+        let next = response[3].wrapping_add(1);
+        response[3] = response[3].wrapping_add(more);
         // A server that takes nothing any more has said why.
-        let _ = send(&mut server, &response).await;
+        let _ = send(server, &response).await;
         loop {
-            let mut said = packet(&mut server).await?;
-            said[3] = said[3].wrapping_sub(1);
+            let mut said = read(server).await?;
+            said[3] = said[3].wrapping_sub(more);
+            if let Some(nonce) = sha256::asked(&said) {
+                let number = said[3].wrapping_add(more);
+                said = sha256::log_in(server, number, (password, &nonce), secure).await?;
+                said[3] = next;
+            } else if !secure && !matches!(said[4..], [answer::OK | answer::ERR, ..]) {
+                // The driver takes its socket for a safe place, and might say the password itself.
+                let message = "the account's way to log in has changed meanwhile";
+                return Err(io::Error::new(io::ErrorKind::ConnectionAborted, message).into());
+            }
             client.write_all(&said).await?;
             match said[4..] {
-                [answer::OK | answer::ERR, ..] => return Ok(server),
+                [answer::OK | answer::ERR, ..] => return Ok(()),
                 // It knows the password's hash: its OK follows.
                 [answer::MORE, 0x03] => {}
                 _ => break,
             }
         }
-        response = packet(client).await?;
+        response = read(client).await?;
     }
 }
 
@@ -103,22 +125,4 @@ fn capabilities(greeting: &[u8]) -> u32 {
     let after_version = greeting.iter().skip(5).position(|b| *b == 0).map(|at| 5 + at + 1);
     let place = after_version.and_then(|at| greeting.get(at + 4 + 8 + 1..)?.first_chunk::<2>());
     place.map_or(0, |bytes| u16::from_le_bytes(*bytes).into())
-}
-
-async fn send(to: &mut (impl AsyncWrite + Unpin), packet: &[u8]) -> io::Result<()> {
-    to.write_all(packet).await?;
-    to.flush().await
-}
-
-/// One packet with its header.
-async fn packet(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
-    let mut packet = vec![0; 4];
-    from.read_exact(&mut packet).await?;
-    let len = usize::from(packet[0]) | usize::from(packet[1]) << 8 | usize::from(packet[2]) << 16;
-    if len > MAX_PACKET {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "this is no MySQL server"));
-    }
-    packet.resize(4 + len, 0);
-    from.read_exact(&mut packet[4..]).await?;
-    Ok(packet)
 }

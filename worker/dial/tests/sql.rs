@@ -7,7 +7,7 @@ use anyhow::Result;
 use dm_dial::{DialError, Tls, connect};
 use dm_proto::config::SourceConfig;
 use dm_tests::{Authority, Certificate, Database, DatabaseOptions, Flavor, wait_until};
-use mysql_async::{Conn, DriverError, Error, Opts, OptsBuilder, prelude::Queryable};
+use mysql_async::{Conn, Error, Opts, OptsBuilder, prelude::Queryable};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -74,12 +74,22 @@ async fn a_certificate_that_the_server_does_not_accept_is_no_broken_connection()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_account_that_the_driver_can_not_use_is_named() -> Result<()> {
-    let (database, tls) = start(Flavor::MySql).await?;
-    database.run(&["CREATE USER old IDENTIFIED WITH sha256_password BY 'secret'"]).await?;
-    let old = OptsBuilder::from_opts(tcp(&database, "old")).pass(Some("secret"));
-    let refused = connect(old, Some(&tls)).await.unwrap_err();
-    assert!(matches!(&refused, Error::Driver(DriverError::UnknownAuthPlugin { .. })), "{refused:?}");
+async fn accounts_with_sha256_password_can_log_in() -> Result<()> {
+    let (safe, tls) = start(Flavor::MySql).await?;
+    let clear = Database::start(Flavor::MySql, DatabaseOptions::default()).await?;
+    for (database, tls) in [(&safe, Some(&tls)), (&clear, None)] {
+        let create = "CREATE USER old IDENTIFIED WITH sha256_password BY 'secret'";
+        database.run(&[create, "CREATE USER bare IDENTIFIED WITH sha256_password"]).await?;
+        for (user, password) in [("old", "secret"), ("bare", "")] {
+            let opts = |password| OptsBuilder::from_opts(tcp(database, user)).pass(Some(password));
+            let mut conn = connect(opts(password), tls).await?;
+            let long: Option<String> = conn.query_first("SELECT REPEAT('x', 1000000)").await?;
+            assert_eq!(long.unwrap().len(), 1_000_000);
+            conn.disconnect().await?;
+            let refused = connect(opts("wrong"), tls).await.unwrap_err();
+            assert!(matches!(&refused, Error::Server(e) if e.code == 1045), "{refused}");
+        }
+    }
     Ok(())
 }
 

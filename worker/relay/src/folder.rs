@@ -7,6 +7,8 @@ use std::{
     time::SystemTime,
 };
 
+use dm_binlog::file_number;
+
 use crate::{error::RelayError, name};
 
 const INDEX: &str = "server-uuid.index";
@@ -67,7 +69,7 @@ impl Folder {
     pub fn begin(&self, server: &str) -> Result<String, RelayError> {
         let _guard = self.index.lock().unwrap_or_else(PoisonError::into_inner);
         let mut histories = self.histories()?;
-        let number = histories.last().map_or(0, |last| name::number(last)) + 1;
+        let number = histories.last().map_or(0, |last| file_number(last)) + 1;
         let name = name::folder(server, number);
         let dir = self.path.join(&name);
         if dir.exists() {
@@ -113,7 +115,7 @@ pub(crate) fn files(dir: &Path) -> Result<Vec<LogFile>, RelayError> {
         let modified = data.modified().map_err(RelayError::io("read", &entry.path()))?;
         found.push(LogFile { name, size: data.len(), modified });
     }
-    found.sort_by_key(|file| name::number(&file.name));
+    found.sort_by_key(|file| file_number(&file.name));
     Ok(found)
 }
 

@@ -25,7 +25,6 @@ mod writer;
 pub use abandoned::remove_abandoned;
 pub use error::RelayError;
 pub use log::{Flow, Head, Kept, RelayLog};
-pub use name::number;
 pub use purge::{Purge, Purged, Space};
 pub use reader::Reader;
 pub use writer::Writer;

@@ -2,15 +2,15 @@
 use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
-use dm_binlog::{ChecksumAlgorithm, Decoder, Event, EventHeader, Flavor, GtidSet};
+use dm_binlog::{BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, Flavor, GtidSet};
 use dm_replication::StartAt;
 use tokio::sync::watch;
+use tracing::Span;
 
 use crate::{
     error::RelayError,
     events::{Events, FIRST},
     folder::Folder,
-    reader::Reader,
 };
 
 /// Whether readers get something here.
@@ -32,10 +32,8 @@ pub struct Head {
     pub history: String,
     /// Identity of its server.
     pub server: String,
-    /// The file that is being written.
-    pub file: String,
-    /// Its durable end.
-    pub end: u64,
+    /// The durable end of the file that is being written.
+    pub end: BinlogPosition,
     /// What readers can expect.
     pub flow: Flow,
 }
@@ -89,88 +87,28 @@ impl RelayLog {
         self.head.send_if_modified(|head| std::mem::replace(&mut head.flow, flow) != flow);
     }
 
-    /// Reads from there on what this server has sent; `None` where the log can't stand for the server: it is not whole from
-    /// there on, or does not grow, or is another server's.
-    ///
-    /// # Errors
-    /// The disk's.
-    pub async fn read(self: &Arc<Self>, server: &str, at: &StartAt) -> Result<Option<Reader>, RelayError> {
-        let head = self.head();
-        if head.flow != Flow::On || head.server != server {
-            return Ok(None);
-        }
-        let (log, at) = (Arc::clone(self), at.clone());
-        blocking(move || {
-            let place = match &at {
-                StartAt::Position { file, pos } => Some((file.clone(), *pos)),
-                StartAt::Gtid(set) => log.file_before(&head, set)?.map(|file| (file, FIRST)),
-            };
-            let Some((file, pos)) = place else { return Ok(None) };
-            // What is no place between events is for the source to refuse.
-            let begins = || match log.event(&head, &file, pos) {
-                Err(RelayError::Damaged(_)) => Ok(false),
-                event => event.map(|event| event.is_some()),
-            };
-            let there = log.has(&head, &file, pos)?
-                && (pos == FIRST || pos == log.end_of(&head, &file)? || begins()?);
-            if !there {
-                return Ok(None);
-            }
-            Reader::open(log, head, &file, pos).map(Some)
-        })
-        .await
-    }
-
-    /// Reads what comes after this event, which a reader of the source has just had from this place; `None` where the log does
-    /// not hold that very event.
-    ///
-    /// # Errors
-    /// The disk's.
-    pub async fn take_over(
-        self: &Arc<Self>,
-        server: &str,
-        file: &str,
-        end: u64,
-        event: Bytes,
-    ) -> Result<Option<Reader>, RelayError> {
-        let head = self.head();
-        if head.flow != Flow::On || head.server != server || (head.file == file && head.end < end) {
-            return Ok(None);
-        }
-        let (log, file) = (Arc::clone(self), file.to_owned());
-        let begin = end.saturating_sub(event.len() as u64);
-        blocking(move || match log.event(&head, &file, begin)? {
-            // Events tell the lower bits of their places only.
-            Some(kept) if kept.event == event && log.end_of(&head, &file)? <= u64::from(u32::MAX) => {
-                Reader::go_on(log, head, &file, end).map(Some)
-            }
-            _ => Ok(None),
-        })
-        .await
-    }
-
-    /// The event at a place of this server's binlog; `None` where it is not kept, or the log does not grow.
+    /// The event at a position of this server's binlog; `None` where it is not kept, or the log does not grow.
     ///
     /// # Errors
     /// The disk's, or a damaged file.
-    pub async fn look(
+    pub async fn event_at(
         self: &Arc<Self>,
         server: &str,
-        file: &str,
-        pos: u64,
+        at: &BinlogPosition,
     ) -> Result<Option<Kept>, RelayError> {
         let head = self.head();
         if head.flow != Flow::On || head.server != server {
             return Ok(None);
         }
-        let (log, file) = (Arc::clone(self), file.to_owned());
-        blocking(move || log.event(&head, &file, pos)).await
+        let (log, at) = (Arc::clone(self), at.clone());
+        blocking(move || log.event(&head, &at)).await
     }
 
-    fn event(&self, head: &Head, file: &str, pos: u64) -> Result<Option<Kept>, RelayError> {
-        if pos < FIRST || !self.has(head, file, pos)? {
+    pub(crate) fn event(&self, head: &Head, at: &BinlogPosition) -> Result<Option<Kept>, RelayError> {
+        if at.pos < FIRST || !self.has(head, at)? {
             return Ok(None);
         }
+        let BinlogPosition { file, pos } = at;
         let path = self.folder.path().join(&head.history).join(file);
         let Some(format) = Events::open(&path, FIRST)?.next(self.end_of(head, file)?)? else {
             return Ok(None);
@@ -178,29 +116,29 @@ impl RelayLog {
         let created = EventHeader::parse(&format).map_err(RelayError::event(file, FIRST))?.timestamp;
         let mut decoder = Decoder::new(self.flavor);
         decoder.format(&format);
-        let event = Events::open(&path, pos)?.next(self.end_of(head, file)?)?;
+        let event = Events::open(&path, *pos)?.next(self.end_of(head, file)?)?;
         // Between events anything may look like one.
-        let end = |event: &Bytes| (pos as u32).wrapping_add(event.len() as u32);
+        let end = |event: &Bytes| (*pos as u32).wrapping_add(event.len() as u32);
         let event = event.filter(|e| EventHeader::parse(e).is_ok_and(|h| h.log_pos == end(e)));
         Ok(event.map(|event| Kept { created, checksum: decoder.checksum(), event }))
     }
 
-    /// Whether the present history has this place: where an event begins, or the end of a file.
-    fn has(&self, head: &Head, file: &str, pos: u64) -> Result<bool, RelayError> {
+    /// Whether the present history has this position: where an event begins, or the end of a file.
+    pub(crate) fn has(&self, head: &Head, at: &BinlogPosition) -> Result<bool, RelayError> {
         let files = self.folder.files(&head.history)?;
-        Ok(files.iter().any(|f| f.name == file) && pos <= self.end_of(head, file)?)
+        Ok(files.iter().any(|f| f.name == at.file) && at.pos <= self.end_of(head, &at.file)?)
     }
 
     pub(crate) fn end_of(&self, head: &Head, file: &str) -> Result<u64, RelayError> {
-        if head.file == file {
-            return Ok(head.end);
+        if head.end.file == file {
+            return Ok(head.end.pos);
         }
         let path = self.folder.path().join(&head.history).join(file);
         std::fs::metadata(&path).map(|m| m.len()).map_err(RelayError::io("read", &path))
     }
 
     /// The newest file before which there is nothing but what the set has.
-    fn file_before(&self, head: &Head, set: &GtidSet) -> Result<Option<String>, RelayError> {
+    pub(crate) fn file_before(&self, head: &Head, set: &GtidSet) -> Result<Option<String>, RelayError> {
         for file in self.folder.files(&head.history)?.into_iter().rev() {
             let before = self.gtids_before(head, &file.name)?;
             if before.is_some_and(|before| before.is_subset_of(set)) {
@@ -230,7 +168,7 @@ impl RelayLog {
     /// The oldest file that a stream from there on needs; the oldest of all where that is not known.
     pub(crate) fn needed(&self, head: &Head, at: &StartAt) -> Result<Option<String>, RelayError> {
         let known = match at {
-            StartAt::Position { file, .. } => Some(file.clone()),
+            StartAt::Position(position) => Some(position.file.clone()),
             StartAt::Gtid(set) => self.file_before(head, set)?,
         };
         let files = self.folder.files(&head.history)?;
@@ -258,7 +196,8 @@ impl RelayLog {
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RelayError> + Send + 'static,
 ) -> Result<T, RelayError> {
-    match tokio::task::spawn_blocking(work).await {
+    let span = Span::current();
+    match tokio::task::spawn_blocking(move || span.in_scope(work)).await {
         Ok(done) => done,
         Err(_) => Err(RelayError::Ended("its task broke")),
     }

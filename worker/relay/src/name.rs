@@ -1,15 +1,9 @@
 //! Names of binlog files and of the folders that they are in.
+use dm_binlog::split_file_name;
 
 /// Base and number of a binlog file's name; `None` for what is no such name, or would leave the folder.
 pub(crate) fn parse(file: &str) -> Option<(&str, u64)> {
-    let (base, number) = file.rsplit_once('.')?;
-    let plain = !base.is_empty() && !base.contains(['/', '\0']) && number.bytes().all(|b| b.is_ascii_digit());
-    if plain { Some((base, number.parse().ok()?)) } else { None }
-}
-
-/// Number of a binlog file; 0 for what is none. Numbers grow beyond six digits, so names don't compare as text.
-pub fn number(file: &str) -> u64 {
-    parse(file).map_or(0, |(_, number)| number)
+    split_file_name(file).filter(|(base, _)| !base.is_empty() && !base.contains(['/', '\0']))
 }
 
 /// Whether the source goes on in `next` after `file`.
@@ -30,7 +24,7 @@ mod tests {
     fn names_compare_as_numbers_and_stay_in_their_folder() {
         assert!(follows("mysql-bin.999999", "mysql-bin.1000000") && !follows("a.000001", "a.000003"));
         assert!(!follows("a.000001", "b.000002"));
-        assert_eq!(number("my.bin.000017"), 17);
+        assert_eq!(parse("my.bin.000017"), Some(("my.bin", 17)));
         for bad in ["relay.meta", "../x.000001", "x", ".000001", "x.", "x.+1"] {
             assert_eq!(parse(bad).filter(|_| bad != "x."), None, "{bad}");
         }

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
+use dm_binlog::file_number;
 use dm_replication::StartAt;
 use rustix::fs::statvfs;
 use tracing::info;
@@ -13,7 +14,6 @@ use crate::{
     error::RelayError,
     folder::LogFile,
     log::{RelayLog, blocking},
-    name,
 };
 
 /// Bytes of the disk that are left to others, if it is not a small one.
@@ -73,7 +73,7 @@ impl RelayLog {
         Err(RelayError::io("write below", self.path())(io::ErrorKind::StorageFull.into()))
     }
 
-    /// Removes files, oldest first, up to the first one that has to stay: that is written, that a stream from one of `needed` (places of
+    /// Removes files, oldest first, up to the first one that has to stay: that is written, that a stream from one of `needed` (positions of
     /// the present server) will ask for, or that is not meant.
     ///
     /// # Errors
@@ -85,10 +85,10 @@ impl RelayLog {
 
     fn purge_now(&self, what: &Purge, needed: &[StartAt]) -> Result<Purged, RelayError> {
         let head = self.head();
-        let mut stays = name::number(&head.file);
+        let mut stays = head.end.file_number();
         for at in needed {
             let file = self.needed(&head, at)?;
-            stays = stays.min(file.map_or(0, |file| name::number(&file)));
+            stays = stays.min(file.map_or(0, |file| file_number(&file)));
         }
         let histories = self.folder.histories()?;
         let limit = match what {
@@ -102,7 +102,7 @@ impl RelayLog {
                 *history == head.history || (head.history.is_empty() && index + 1 == histories.len());
             let mut whole = !present;
             for file in self.folder.files(history)? {
-                let number = name::number(&file.name);
+                let number = file_number(&file.name);
                 let meant = match what {
                     Purge::Before { .. } => limit.is_some_and(|limit| (index, number) < limit),
                     Purge::OlderThan(age) => is_older(&file, now, *age),
@@ -130,7 +130,7 @@ impl RelayLog {
         for (index, history) in histories.iter().enumerate().rev() {
             let asked = folder.is_empty() || history == folder;
             if asked && self.folder.files(history)?.iter().any(|f| f.name == file) {
-                return Ok((index, name::number(file)));
+                return Ok((index, file_number(file)));
             }
         }
         let place = if folder.is_empty() { String::new() } else { format!(" in {folder}") };

@@ -2,7 +2,8 @@
 use std::{collections::VecDeque, path::PathBuf, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dm_binlog::{ChecksumAlgorithm, Decoder, EventHeader};
+use dm_binlog::{BinlogPosition, ChecksumAlgorithm, Decoder, EventHeader};
+use dm_replication::StartAt;
 use tokio::{sync::watch, time::timeout};
 
 use crate::{
@@ -14,6 +15,70 @@ use crate::{
 
 /// As often as we ask a source for it.
 const HEARTBEAT: Duration = Duration::from_secs(1);
+
+impl RelayLog {
+    /// Reads from there on what this server has sent; `None` where the log can't stand for the server: it is not whole from
+    /// there on, or does not grow, or is another server's.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub async fn read(self: &Arc<Self>, server: &str, at: &StartAt) -> Result<Option<Reader>, RelayError> {
+        let head = self.head();
+        if head.flow != Flow::On || head.server != server {
+            return Ok(None);
+        }
+        let (log, at) = (Arc::clone(self), at.clone());
+        blocking(move || {
+            let position = match at {
+                StartAt::Position(position) => Some(position),
+                StartAt::Gtid(set) => {
+                    log.file_before(&head, &set)?.map(|file| BinlogPosition::new(file, FIRST))
+                }
+            };
+            let Some(at) = position else { return Ok(None) };
+            // A position that is not between events is for the source to refuse.
+            let begins = || match log.event(&head, &at) {
+                Err(RelayError::Damaged(_)) => Ok(false),
+                event => event.map(|event| event.is_some()),
+            };
+            let there = log.has(&head, &at)?
+                && (at.pos == FIRST || at.pos == log.end_of(&head, &at.file)? || begins()?);
+            if !there {
+                return Ok(None);
+            }
+            Reader::open(log, head, &at).map(Some)
+        })
+        .await
+    }
+
+    /// Reads what comes after this event, which a reader of the source has just had and which ends there; `None` where the log does
+    /// not hold that very event.
+    ///
+    /// # Errors
+    /// The disk's.
+    pub async fn take_over(
+        self: &Arc<Self>,
+        server: &str,
+        end: &BinlogPosition,
+        event: Bytes,
+    ) -> Result<Option<Reader>, RelayError> {
+        let head = self.head();
+        let ahead = head.end.file == end.file && head.end.pos < end.pos;
+        if head.flow != Flow::On || head.server != server || ahead {
+            return Ok(None);
+        }
+        let (log, end) = (Arc::clone(self), end.clone());
+        let begin = BinlogPosition::new(&end.file, end.pos.saturating_sub(event.len() as u64));
+        blocking(move || match log.event(&head, &begin)? {
+            // Events tell the lower bits of their positions only.
+            Some(kept) if kept.event == event && log.end_of(&head, &end.file)? <= u64::from(u32::MAX) => {
+                Reader::go_on(log, head, &end).map(Some)
+            }
+            _ => Ok(None),
+        })
+        .await
+    }
+}
 
 /// A stream of events out of one history. It never goes on in another: whoever reads has to prove the source again then.
 #[derive(Debug)]
@@ -31,10 +96,10 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub(crate) fn open(log: Arc<RelayLog>, head: Head, file: &str, pos: u64) -> Result<Self, RelayError> {
-        let mut reader = Self::go_on(log, head, file, pos)?;
-        reader.first.push_back(made_up::rotate(file, pos));
-        if pos > FIRST {
+    fn open(log: Arc<RelayLog>, head: Head, at: &BinlogPosition) -> Result<Self, RelayError> {
+        let mut reader = Self::go_on(log, head, at)?;
+        reader.first.push_back(made_up::rotate(&at.file, at.pos));
+        if at.pos > FIRST {
             let format = reader.format()?;
             reader.first.push_back(made_up::format_again(&format));
         }
@@ -42,19 +107,19 @@ impl Reader {
     }
 
     /// The same without the events that begin a stream.
-    pub(crate) fn go_on(log: Arc<RelayLog>, head: Head, file: &str, pos: u64) -> Result<Self, RelayError> {
+    fn go_on(log: Arc<RelayLog>, head: Head, at: &BinlogPosition) -> Result<Self, RelayError> {
         let dir = log.folder.path().join(&head.history);
         let mut reader = Self {
             head: log.head.subscribe(),
-            events: Some(Events::open(&dir.join(file), pos)?),
+            events: Some(Events::open(&dir.join(&at.file), at.pos)?),
             decoder: Decoder::new(log.flavor),
             first: VecDeque::new(),
             history: head.history,
-            file: file.to_owned(),
+            file: at.file.clone(),
             dir,
             log,
         };
-        if pos > FIRST {
+        if at.pos > FIRST {
             reader.format()?;
         }
         Ok(reader)
@@ -91,9 +156,9 @@ impl Reader {
                 self.decoder.format(&event);
                 return Ok(event);
             }
-            let writing = head.file == self.file;
+            let writing = head.end.file == self.file;
             let (read, back) = blocking(move || {
-                let end = if writing { head.end } else { events.len()? };
+                let end = if writing { head.end.pos } else { events.len()? };
                 Ok((events.read(end)?, events))
             })
             .await?;

@@ -2,7 +2,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use dm_binlog::{ChecksumAlgorithm, EventHeader, Flavor, GtidSet, header_flags, type_code};
+use dm_binlog::{BinlogPosition, ChecksumAlgorithm, EventHeader, Flavor, GtidSet, header_flags, type_code};
 use dm_replication::StartAt;
 
 use crate::{Flow, Purge, Reader, RelayError, RelayLog, Writer, made_up, remove_abandoned};
@@ -77,17 +77,17 @@ async fn files_are_the_sources_and_readers_get_what_it_would_send() {
         assert!(writer.is_proven());
         // Half way into the first file, and on into the second.
         let from = log.event_after(&log.head(), "b.000009", file.len() as u64 / 2);
-        let at = StartAt::Position { file: "b.000009".into(), pos: from };
+        let at = StartAt::Position(BinlogPosition::new("b.000009", from));
         let mut reader = log.read(SERVER, &at).await.unwrap().unwrap();
         let wanted = [stream("b.000009", &file, from), stream("b.000010", &file, 4)].concat();
         assert!(read(&mut reader, "b.000010").await == wanted);
 
         assert!(log.read("another", &at).await.unwrap().is_none());
-        let beyond = StartAt::Position { file: "b.000010".into(), pos: file.len() as u64 + 1 };
+        let beyond = StartAt::Position(BinlogPosition::new("b.000010", file.len() as u64 + 1));
         assert!(log.read(SERVER, &beyond).await.unwrap().is_none());
-        let between = StartAt::Position { file: "b.000009".into(), pos: from + 1 };
+        let between = StartAt::Position(BinlogPosition::new("b.000009", from + 1));
         assert!(log.read(SERVER, &between).await.unwrap().is_none());
-        let purged = StartAt::Position { file: "b.000008".into(), pos: 4 };
+        let purged = StartAt::Position(BinlogPosition::new("b.000008", 4));
         assert!(log.read(SERVER, &purged).await.unwrap().is_none());
         log.set_flow(Flow::Away);
         assert!(log.read(SERVER, &at).await.unwrap().is_none(), "nobody begins while the source is away");
@@ -154,7 +154,7 @@ fn any_end_is_found_again() {
             std::fs::write(&path, &file[..cut]).unwrap();
             let (_log, mut writer) = open(dir.path(), flavor);
             let (folder, from) = match writer.resume() {
-                Some(StartAt::Position { file, pos }) if file == "b.000001" => ("uuid.000001", pos),
+                Some(StartAt::Position(at)) if at.file == "b.000001" => ("uuid.000001", at.pos),
                 None => ("uuid.000002", 4),
                 other => panic!("{other:?}"),
             };
@@ -175,9 +175,11 @@ async fn nothing_is_written_behind_another_history() {
         let (dir, file) = (tempfile::tempdir().unwrap(), closed(file));
         let (log, mut writer) = open(dir.path(), flavor);
         write(&mut writer, &stream("b.000001", &file, 4)).unwrap();
-        let at = StartAt::Position { file: "b.000001".into(), pos: 4 };
+        let at = StartAt::Position(BinlogPosition::new("b.000001", 4));
         let mut reader = log.read(SERVER, &at).await.unwrap().unwrap();
-        let Some(StartAt::Position { pos, .. }) = writer.resume() else { panic!("nothing is kept") };
+        let Some(StartAt::Position(BinlogPosition { pos, .. })) = writer.resume() else {
+            panic!("nothing is kept")
+        };
         // Made a second later.
         let mut other = file.clone();
         other[4] ^= 1;
@@ -217,7 +219,7 @@ async fn purges_leave_what_is_needed() {
         write(&mut writer, &stream(&format!("b.{n:06}"), &file, 4)).unwrap();
     }
     let before = |file: &str| Purge::Before { folder: String::new(), file: file.into() };
-    let needed = |n: u32| vec![StartAt::Position { file: format!("b.{n:06}"), pos: 90 }];
+    let needed = |n: u32| vec![StartAt::Position(BinlogPosition::new(format!("b.{n:06}"), 90))];
     let left = || {
         let names = |dir: std::path::PathBuf| {
             let files =

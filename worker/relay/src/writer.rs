@@ -11,7 +11,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use dm_binlog::{ChecksumAlgorithm, Decoder, Event, EventHeader, GtidSet, type_code as code};
+use dm_binlog::{BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, GtidSet, type_code as code};
 use dm_failpoints::{Failpoint, hold};
 use dm_replication::StartAt;
 use tracing::info;
@@ -29,8 +29,6 @@ use crate::{
 };
 
 const MAGIC: &[u8] = b"\xFEbin";
-/// The protocol can't ask for more.
-const REACH: u64 = u32::MAX as u64;
 const META_EVERY: Duration = Duration::from_secs(30);
 /// A buffer that was larger once does not stay.
 const BUFFER: usize = 4 << 20;
@@ -109,8 +107,7 @@ impl Writer {
         self.sent.clear();
         self.proven = self.tail.is_none();
         let tail = self.tail.as_ref()?;
-        let pos = if tail.last > REACH { FIRST } else { tail.last };
-        Some(StartAt::Position { file: tail.file.clone(), pos })
+        Some(StartAt::at_or_before(BinlogPosition::new(&tail.file, tail.last)))
     }
 
     /// What is kept is not continued: the next file begins a new history.
@@ -292,15 +289,14 @@ impl Writer {
         }
         if self.proven {
             self.log.head.send_if_modified(|head| {
-                let before = (head.end, head.flow);
-                if head.file != tail.file || head.history != self.history || head.server != self.server {
+                let before = (head.end.pos, head.flow);
+                if head.end.file != tail.file || head.history != self.history || head.server != self.server {
                     head.history.clone_from(&self.history);
                     head.server.clone_from(&self.server);
-                    head.file.clone_from(&tail.file);
-                    head.end = 0;
+                    head.end = BinlogPosition::new(&tail.file, 0);
                 }
-                (head.end, head.flow) = (tail.end, Flow::On);
-                before != (head.end, head.flow)
+                (head.end.pos, head.flow) = (tail.end, Flow::On);
+                before != (head.end.pos, head.flow)
             });
         }
         if self.meta_written.elapsed() >= META_EVERY {

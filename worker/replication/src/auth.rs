@@ -1,5 +1,5 @@
 //! Authentication: `caching_sha2_password` (fast and full, with the server's RSA key), `mysql_native_password`, and MariaDB's
-//! `ed25519` and `parsec`, with the server's right to switch between them.
+//! `ed25519` and `parsec`, and the older `sha256_password`, with the server's right to switch between them.
 
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ const CACHING_SHA2: &str = "caching_sha2_password";
 const NATIVE: &str = "mysql_native_password";
 const ED25519: &str = "client_ed25519";
 const PARSEC: &str = "parsec";
+const SHA256: &str = dm_dial::SHA256_PASSWORD;
 
 /// Rounds after which a server that keeps asking is given up.
 const MAX_ROUNDS: usize = 12;
@@ -53,7 +54,15 @@ pub(crate) async fn authenticate(
             Some((&answer::ERR, _)) => return Err(ReplicationError::from_packet(&packet)),
             Some((&answer::SWITCH, rest)) => {
                 (plugin, nonce) = switch(rest)?;
-                packets.write(&scramble(plugin, &nonce, password)?, limit).await?;
+                let proof = match plugin {
+                    SHA256 if packets.is_secure() || password.as_bytes().is_empty() => {
+                        [password.as_bytes(), &[0]].concat()
+                    }
+                    // It has a key for the password.
+                    SHA256 => vec![0x01],
+                    plugin => scramble(plugin, &nonce, password)?,
+                };
+                packets.write(&proof, limit).await?;
             }
             Some((&answer::MORE, rest)) if plugin == CACHING_SHA2 => match rest {
                 // The server knew the password's hash: its OK follows.
@@ -66,6 +75,9 @@ pub(crate) async fn authenticate(
                 [0x04] => packets.write(&[0x02], limit).await?,
                 key => packets.write(&encrypt(password, &nonce, key)?, limit).await?,
             },
+            Some((&answer::MORE, key)) if plugin == SHA256 => {
+                packets.write(&encrypt(password, &nonce, key)?, limit).await?;
+            }
             // How the server keeps the password; its first versions sent that without the byte before it.
             Some((&first, rest)) if plugin == PARSEC => {
                 let salt = if first == answer::MORE { rest } else { &packet[..] };
@@ -83,7 +95,7 @@ fn switch(packet: &[u8]) -> Result<(&'static str, Vec<u8>), ReplicationError> {
         ReplicationError::new(
             ReplicationErrorKind::Auth,
             format!(
-                "the account uses {name}; only {CACHING_SHA2}, {NATIVE}, ed25519 and {PARSEC} are supported"
+                "the account uses {name}; only {CACHING_SHA2}, {NATIVE}, {SHA256}, ed25519 and {PARSEC} are supported"
             ),
         )
     };
@@ -96,6 +108,7 @@ fn switch(packet: &[u8]) -> Result<(&'static str, Vec<u8>), ReplicationError> {
         b"mysql_native_password" => (NATIVE, 20),
         b"client_ed25519" => (ED25519, 32),
         b"parsec" => (PARSEC, 32),
+        b"sha256_password" => (SHA256, 20),
         other => return Err(unsupported(&String::from_utf8_lossy(other))),
     };
     Ok((plugin, data.get(..length).unwrap_or(data).to_vec()))
@@ -127,17 +140,7 @@ fn signed(password: &Password, nonce: &[u8], salt: &[u8]) -> Result<Vec<u8>, Rep
     Ok(create_response_for_parsec(password.as_bytes(), nonce, iterations, salt).to_vec())
 }
 
-/// The password for `caching_sha2_password`'s full exchange: with its zero, mixed with the nonce, in the
-/// server's RSA key (OAEP). The key is not checked against anything: only TLS protects from a server that
-/// is not the one we mean.
+/// The password itself, where no TLS hides it.
 fn encrypt(password: &Password, nonce: &[u8], key: &[u8]) -> Result<Vec<u8>, ReplicationError> {
-    let mixed: Vec<u8> = password
-        .as_bytes()
-        .iter()
-        .chain(&[0])
-        .zip(nonce.iter().cycle())
-        .map(|(byte, mask)| byte ^ mask)
-        .collect();
-    mysql_common::crypto::encrypt(&mixed, key)
-        .map_err(|e| ReplicationError::protocol(format!("the server's public key cannot be used: {e}")))
+    dm_dial::encrypted(password.as_bytes(), nonce, key).map_err(ReplicationError::protocol)
 }

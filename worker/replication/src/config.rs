@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use dm_binlog::{Flavor, GtidSet};
+use dm_binlog::{BinlogPosition, Flavor, GtidSet, LAST_32_BIT_POSITION};
 
 /// A password that does not appear in logs and errors.
 #[derive(Clone, PartialEq, Eq, Default)]
@@ -43,13 +43,29 @@ impl fmt::Debug for Password {
 pub enum StartAt {
     /// After all transactions of this set.
     Gtid(GtidSet),
-    /// At an event's position in a file; 4 is the first event. An empty file name is the first file.
-    Position {
-        /// File name.
-        file: String,
-        /// Byte offset, at most 4 GiB: the protocol has no more bits.
-        pos: u64,
-    },
+    /// At an event's position in a file, at most 4 GiB: the protocol has no more bits. 4 is the first event, and an empty file
+    /// name is the first file.
+    Position(BinlogPosition),
+}
+
+/// Where the first event of a binlog file begins.
+const FIRST_EVENT: u64 = 4;
+
+impl StartAt {
+    /// At the beginning of a file; an empty name is the first file.
+    pub fn file(name: &str) -> Self {
+        Self::Position(BinlogPosition::new(name, FIRST_EVENT))
+    }
+
+    /// At a position, or at the beginning of its file where the protocol has no bits for the position: whoever reads then skips what
+    /// comes before it.
+    pub fn at_or_before(position: BinlogPosition) -> Self {
+        if position.pos > LAST_32_BIT_POSITION {
+            Self::file(&position.file)
+        } else {
+            Self::Position(position)
+        }
+    }
 }
 
 /// What a [`crate::BinlogClient`] needs.

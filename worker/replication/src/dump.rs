@@ -1,6 +1,6 @@
 //! Asking for the binlog: session variables, registration, the dump commands.
 
-use dm_binlog::{Flavor, GtidSet};
+use dm_binlog::{BinlogPosition, Flavor, GtidSet};
 
 use crate::config::{ReplicationConfig, StartAt};
 use crate::connection::Connection;
@@ -61,7 +61,7 @@ fn register(config: &ReplicationConfig) -> Vec<u8> {
 fn dump_command(config: &ReplicationConfig) -> Result<Vec<u8>, ReplicationError> {
     let flags = if config.flavor == Flavor::MariaDb { SEND_ANNOTATE_ROWS } else { 0 };
     match &config.start {
-        StartAt::Position { file, pos } => {
+        StartAt::Position(BinlogPosition { file, pos }) => {
             let pos = u32::try_from(*pos).map_err(|_| {
                 ReplicationError::new(
                     ReplicationErrorKind::Unsupported,

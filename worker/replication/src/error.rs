@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use dm_dial::DialError;
+use dm_dial::{DialError, Outcome, outcome};
 
 /// What a caller should do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,13 +69,15 @@ pub struct ReplicationError {
     pub kind: ReplicationErrorKind,
     /// The server's error number, when it was the server that refused.
     pub code: Option<u16>,
+    /// Its SQL state; empty before the handshake is done.
+    pub state: String,
     /// What happened, in the server's words when there are some.
     pub message: String,
 }
 
 impl ReplicationError {
     pub(crate) fn new(kind: ReplicationErrorKind, message: impl Into<String>) -> Self {
-        Self { kind, code: None, message: message.into() }
+        Self { kind, code: None, state: String::new(), message: message.into() }
     }
 
     pub(crate) fn lost(message: impl Into<String>) -> Self {
@@ -99,15 +101,18 @@ impl ReplicationError {
         };
         let code = u16::from_le_bytes(*code);
         let text = if rest.first() == Some(&b'#') { rest.get(6..).unwrap_or_default() } else { rest };
-        let message = String::from_utf8_lossy(text).into_owned();
-        Self { kind: classify(code, &message), code: Some(code), message }
+        let state = rest.strip_prefix(b"#").and_then(|rest| rest.get(..5)).unwrap_or_default();
+        let [state, message] = [state, text].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+        Self { kind: classify(code, &message), code: Some(code), state, message }
     }
 }
 
 impl fmt::Display for ReplicationError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.code {
-            Some(code) => write!(f, "the source answered error {code}: {}", self.message),
+            // As the servers' own clients print it.
+            Some(code) if self.state.is_empty() => write!(f, "ERROR {code}: {}", self.message),
+            Some(code) => write!(f, "ERROR {code} ({}): {}", self.state, self.message),
             None => f.write_str(&self.message),
         }
     }
@@ -133,25 +138,6 @@ fn classify(code: u16, message: &str) -> ReplicationErrorKind {
         // The server takes no connections in clear.
         3159 => K::Tls,
         1142 | 1227 | 1370 => K::Privilege,
-        // Also: 1047 of a Galera node that is not part of its cluster, 1129 of a blocked host, 3032 of a server that is offline.
-        1040
-        | 1047
-        | 1053
-        | 1077
-        | 1079
-        | 1080
-        | 1129
-        | 1152..=1161
-        | 1184
-        | 1203
-        | 1205
-        | 1226
-        | 1317
-        | 1927
-        | 3032
-        | 3168
-        | 3169
-        | 4031 => K::Lost,
         4052 => K::DuplicateServerId,
         1236 => {
             let text = message.to_ascii_lowercase();
@@ -174,6 +160,7 @@ fn classify(code: u16, message: &str) -> ReplicationErrorKind {
                 K::Server
             }
         }
+        code if outcome(code) != Outcome::Final => K::Lost,
         _ => K::Server,
     }
 }

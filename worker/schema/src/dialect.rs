@@ -1,92 +1,160 @@
 //! Definitions of one server family at the other.
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use dm_binlog::Flavor;
 
+use crate::collation::KnownCollations;
 use crate::lex::{Token, TokenKind, tokenize};
 use crate::sql_mode::SqlMode;
 
-/// Collations that only one family knows, and the other's with the same rules (Unicode 9 and 14, accent and case alike,
-/// both without padding).
-const MYSQL_TO_MARIADB: [(&str, &str); 4] = [
-    ("utf8mb4_0900_ai_ci", "utf8mb4_uca1400_nopad_ai_ci"),
-    ("utf8mb4_0900_as_ci", "utf8mb4_uca1400_nopad_as_ci"),
-    ("utf8mb4_0900_as_cs", "utf8mb4_uca1400_nopad_as_cs"),
-    ("utf8mb4_0900_bin", "utf8mb4_nopad_bin"),
-];
-const MARIADB_TO_MYSQL: [(&str, &str); 7] = [
-    ("utf8mb4_uca1400_ai_ci", "utf8mb4_0900_ai_ci"),
-    ("utf8mb4_uca1400_nopad_ai_ci", "utf8mb4_0900_ai_ci"),
-    ("utf8mb4_uca1400_as_ci", "utf8mb4_0900_as_ci"),
-    ("utf8mb4_uca1400_nopad_as_ci", "utf8mb4_0900_as_ci"),
-    ("utf8mb4_uca1400_as_cs", "utf8mb4_0900_as_cs"),
-    ("utf8mb4_uca1400_nopad_as_cs", "utf8mb4_0900_as_cs"),
-    ("utf8mb4_nopad_bin", "utf8mb4_0900_bin"),
-];
-
 /// The families of both ends.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dialect {
     source: Flavor,
     target: Flavor,
+    /// Of the target; empty: nothing is known, and nothing replaced.
+    collations: Arc<KnownCollations>,
 }
 
 impl Dialect {
-    /// From a source to a target.
-    pub fn between(source: Flavor, target: Flavor) -> Self {
-        Dialect { source, target }
+    /// From a source to a target with these collations.
+    pub fn between(source: Flavor, target: Flavor, collations: KnownCollations) -> Self {
+        Dialect { source, target, collations: Arc::new(collations) }
     }
 
     /// Both ends are of one family.
-    pub fn is_same(self) -> bool {
+    pub fn is_same(&self) -> bool {
         self.source == self.target
     }
 
-    fn collations(self) -> &'static [(&'static str, &'static str)] {
-        match (self.source, self.target) {
-            (Flavor::MySql, Flavor::MariaDb) => &MYSQL_TO_MARIADB,
-            (Flavor::MariaDb, Flavor::MySql) => &MARIADB_TO_MYSQL,
-            _ => &[],
+    /// What stands for a collation at the target, and whether its rules are others; `None` where the name can stay.
+    fn collation(&self, name: &str) -> Option<(&str, bool)> {
+        match self.collations.same(name) {
+            Some(own) => (!own.eq_ignore_ascii_case(name)).then_some((own, false)),
+            None => Some((self.collations.closest(name)?, true)),
         }
     }
 
     /// Types that MySQL prints by names of its own.
-    fn types(self) -> &'static [(&'static str, &'static str)] {
+    fn types(&self) -> &'static [(&'static str, &'static str)] {
         match (self.source, self.target) {
             (Flavor::MySql, Flavor::MariaDb) => &[("geomcollection", "geometrycollection")],
             _ => &[],
         }
     }
 
-    /// Replaces the collations and type names that the target does not know, and reports each to `replaced` with what it has become.
-    /// Comments and literals stay untouched. Text as [`crate::ddl::DdlStatement::canonical`] gives it.
-    pub fn translate<'s>(self, sql: &'s str, mut replaced: impl FnMut(&str, &str)) -> Cow<'s, str> {
-        let collations = self.collations();
-        if collations.is_empty() {
-            return Cow::Borrowed(sql);
-        }
+    /// From MySQL to MariaDB.
+    pub fn is_to_mariadb(&self) -> bool {
+        (self.source, self.target) == (Flavor::MySql, Flavor::MariaDb)
+    }
+
+    /// Replaces what the target does not know by what has the same effect there: collations, type names, operators, ways to execute
+    /// an ALTER TABLE. Each collation whose rules are others is reported to `replaced` with what it has become. Comments and literals stay
+    /// untouched. Text as [`crate::ddl::DdlStatement::canonical`] gives it.
+    pub fn translate<'s>(&self, sql: &'s str, mut replaced: impl FnMut(&str, &str)) -> Cow<'s, str> {
         let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Cow::Borrowed(sql) };
-        let mut out = String::new();
-        let mut copied = 0;
+        let mut changes: Vec<(usize, usize, String)> = Vec::new();
         for (index, token) in tokens.iter().enumerate() {
-            let name = collation_name(&tokens[..index], token);
-            let Some((from, to)) = (match name {
-                Some(name) => collations.iter().find(|(from, _)| name.eq_ignore_ascii_case(from)),
-                None => self.types().iter().find(|(from, _)| token.is_word(from)),
-            }) else {
-                continue;
+            let to = match collation_name(&tokens[..index], token) {
+                Some(name) => {
+                    let Some((to, others)) = self.collation(&name) else { continue };
+                    if others {
+                        replaced(&name, to);
+                    }
+                    to
+                }
+                None => match self.types().iter().find(|(from, _)| token.is_word(from)) {
+                    Some((_, to)) => to,
+                    None => continue,
+                },
             };
-            replaced(from, to);
-            out.push_str(&sql[copied..token.start]);
-            out.push_str(to);
-            copied = token.end;
+            changes.push((token.start, token.end, to.to_owned()));
         }
-        if copied == 0 {
+        if self.is_to_mariadb() {
+            changes.extend(json_paths(&tokens));
+        }
+        if tokens.first().is_some_and(|t| t.is_word("ALTER")) {
+            changes.extend(self.ways_to_alter(&tokens));
+        }
+        if changes.is_empty() {
             return Cow::Borrowed(sql);
         }
-        out.push_str(&sql[copied..]);
+        changes.sort_by_key(|change| change.0);
+        let (mut out, mut at) = (String::with_capacity(sql.len() + 32), 0);
+        for (start, end, text) in changes {
+            out.push_str(&sql[at..start]);
+            out.push_str(&text);
+            at = end;
+        }
+        out.push_str(&sql[at..]);
         Cow::Owned(out)
     }
+
+    /// `ALGORITHM` and `LOCK` say how a statement is executed, which each server decides for itself. InnoDB of MySQL makes several
+    /// FULLTEXT keys in one statement only with a copy of the table, MariaDB a further foreign key without a name.
+    fn ways_to_alter(&self, tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
+        let added =
+            |what: &str| tokens.windows(2).filter(|t| t[0].is_word("ADD") && t[1].is_word(what)).count();
+        let copies = match self.target {
+            Flavor::MySql => added("FULLTEXT") > 1,
+            // It gives a second key without a name the name of the first.
+            Flavor::MariaDb => added("FOREIGN") > 0,
+        };
+        if self.is_same() && !copies {
+            return Vec::new();
+        }
+        let (mut changes, mut said, mut depth) = (Vec::new(), false, 0_u32);
+        for (index, token) in tokens.iter().enumerate() {
+            match token.kind {
+                TokenKind::Punct('(') => depth += 1,
+                TokenKind::Punct(')') => depth = depth.saturating_sub(1),
+                _ => {}
+            }
+            let way = token.is_word("ALGORITHM");
+            // That of PARTITION BY KEY is a number.
+            let value =
+                tokens[index + 1..].iter().find(|t| !t.is_punct('=')).filter(|t| t.kind == TokenKind::Word);
+            let Some(value) = value.filter(|_| depth == 0 && (way || token.is_word("LOCK"))) else {
+                continue;
+            };
+            said |= way;
+            let other = if way && copies { "COPY" } else { "DEFAULT" };
+            if !value.is_word("COPY") || !way {
+                changes.push((value.start, value.end, other.to_owned()));
+            }
+        }
+        // Partitions come last.
+        let partitions = tokens.windows(2).any(|t| t[0].is_word("PARTITION") && t[1].is_word("BY"));
+        if let Some(last) = tokens.last().filter(|_| copies && !said && !partitions) {
+            changes.push((last.end, last.end, ", ALGORITHM=COPY".to_owned()));
+        }
+        changes
+    }
+}
+
+/// `column->'path'` and `column->>'path'` as the functions that they stand for.
+fn json_paths(tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
+    let mut changes = Vec::new();
+    for (index, token) in tokens.iter().enumerate().skip(1) {
+        let arrow = token.is_punct('-') && tokens.get(index + 1).is_some_and(|t| t.is_punct('>'));
+        let unquotes = tokens.get(index + 2).is_some_and(|t| t.is_punct('>'));
+        let path = tokens.get(index + 2 + usize::from(unquotes));
+        let Some(path) = path.filter(|t| arrow && matches!(t.kind, TokenKind::Str { .. })) else { continue };
+        // `table`.`column`
+        let mut first = index - 1;
+        while first >= 2 && tokens[first - 1].is_punct('.') {
+            first -= 2;
+        }
+        let (before, after) = match unquotes {
+            true => ("JSON_UNQUOTE(JSON_EXTRACT(", "))"),
+            false => ("JSON_EXTRACT(", ")"),
+        };
+        changes.push((tokens[first].start, tokens[first].start, before.to_owned()));
+        changes.push((token.start, path.start, ", ".to_owned()));
+        changes.push((path.end, path.end, after.to_owned()));
+    }
+    changes
 }
 
 /// What the token names if it can be a collation: after COLLATE, as a word or in quotes.
@@ -106,7 +174,12 @@ mod tests {
     use super::*;
 
     fn translated(source: Flavor, target: Flavor, sql: &str) -> String {
-        Dialect::between(source, target).translate(sql, |_, _| {}).into_owned()
+        let names = match target {
+            Flavor::MySql => ["utf8mb4_0900_ai_ci", "utf8mb4_0900_as_cs"],
+            Flavor::MariaDb => ["utf8mb4_uca1400_ai_ci", "utf8mb4_uca1400_nopad_ai_ci"],
+        };
+        let known = KnownCollations::new(names.map(str::to_owned));
+        Dialect::between(source, target, known).translate(sql, |_, _| {}).into_owned()
     }
 
     #[test]
@@ -118,6 +191,37 @@ mod tests {
             "CREATE TABLE `t` (`a` text COMMENT 'COLLATE utf8mb4_0900_ai_ci') COLLATE=utf8mb4_uca1400_nopad_ai_ci"
         );
         assert_eq!(translated(Flavor::MySql, Flavor::MySql, sql), sql);
+    }
+
+    #[test]
+    fn operators_become_functions() {
+        let sql = "ALTER TABLE `t` ADD `v` TEXT AS (`j`->>'$.a'), ADD CHECK (`t`.`j` -> '$.b' > 3 AND `a`->'$' = '->')";
+        assert_eq!(
+            translated(Flavor::MySql, Flavor::MariaDb, sql),
+            "ALTER TABLE `t` ADD `v` TEXT AS (JSON_UNQUOTE(JSON_EXTRACT(`j`, '$.a'))), ADD CHECK (JSON_EXTRACT(`t`.`j` , '$.b') > 3 AND \
+             JSON_EXTRACT(`a`, '$') = '->')"
+        );
+        assert_eq!(translated(Flavor::MySql, Flavor::MySql, sql), sql);
+    }
+
+    #[test]
+    fn each_server_alters_a_table_in_its_own_way() {
+        let (maria, mysql) = (Flavor::MariaDb, Flavor::MySql);
+        let sql =
+            "ALTER TABLE `t` ADD `a` INT, ALGORITHM=NOCOPY, LOCK = NONE PARTITION BY KEY ALGORITHM = 2 (`a`)";
+        let other = "ALTER TABLE `t` ADD `a` INT, ALGORITHM=DEFAULT, LOCK = DEFAULT PARTITION BY KEY ALGORITHM = 2 (`a`)";
+        assert_eq!(translated(maria, mysql, sql), other);
+        assert_eq!(translated(maria, maria, sql), sql);
+        let two = "ALTER TABLE `t` ADD FULLTEXT KEY (`a`), ADD FULLTEXT (`b`)";
+        for source in [maria, mysql] {
+            assert_eq!(translated(source, mysql, two), format!("{two}, ALGORITHM=COPY"));
+            let said = format!("{two}, ALGORITHM=INPLACE, LOCK=NONE");
+            assert_eq!(translated(source, mysql, &said), format!("{two}, ALGORITHM=COPY, LOCK=DEFAULT"));
+        }
+        assert_eq!(translated(mysql, maria, two), two);
+        let key = "ALTER TABLE `t` ADD FOREIGN KEY (`a`) REFERENCES `p` (`id`)";
+        assert_eq!(translated(maria, maria, key), format!("{key}, ALGORITHM=COPY"));
+        assert_eq!(translated(maria, mysql, key), key);
     }
 
     #[test]

@@ -19,6 +19,7 @@ pub mod charset;
 pub mod collation;
 pub mod ddl;
 mod dialect;
+mod engine;
 mod expression;
 mod filter;
 pub mod lex;
@@ -32,16 +33,20 @@ mod unnamed;
 
 pub use charset::normalise_charset;
 pub use dialect::Dialect;
-pub use expression::{BoundExpression, Expression, ExpressionError, SUPPORTED_EXPRESSIONS, Undecided};
+pub use engine::{becomes_innodb, is_transactional, with_innodb};
+pub use expression::{BoundExpression, EvaluationError, Expression, ExpressionError, SUPPORTED_EXPRESSIONS};
 pub use filter::{
-    AllowReason, BlockAllowList, BlockAllowRules, EVENT_NAMES, EventFilter, EventRule, EventTypes,
-    ExtractRule, Extracted, FilterAction, FilterError, IdleEntry, NEVER as NEVER_EVENTS, NamePart,
-    OnlineNames, OnlineRole, RouteRule, Router, TablePattern, Verdict, is_system_schema,
+    AllowReason, BlockAllowList, BlockAllowRules, CopySelection, EVENT_NAMES, EventFilter, EventRule,
+    EventTypes, ExtractRule, Extracted, FilterAction, FilterError, IdleEntry, NEVER as NEVER_EVENTS,
+    NamePart, OnlineNames, OnlineRole, RouteRule, Router, TablePattern, Verdict, databases, is_system_schema,
 };
-pub use merge::{Merge, MergeNotes, MergeTurn, Other as OtherShard};
+pub use merge::{
+    Differs, Left, Merge, MergeNotes, MergeTurn, Other as OtherShard, SourceOf, left_of, renames_of,
+    same_table,
+};
 pub use model::{
     Column, ColumnType, ForeignKey, Generated, Key, KeyPart, ModelError, TableDefaults, TableModel, TypeKind,
-    create_from_events, open_timestamps,
+    Wording, create_from_events, on_one_line, open_timestamps, plain_types, shown, utf8_names,
 };
 pub use name::TableName;
 pub use quote::{quote_identifier, quote_string};
@@ -49,8 +54,8 @@ pub use quote::{quote_identifier, quote_string};
 pub use row::BrokenTokens;
 pub use row::{
     Expect, Fit, Incomparable, LineWriter, LoadWriter, Misfit, Pieces, ROW_ITSELF, RowChange, RowComparer,
-    RowFinder, RowImage, RowKind, RowPieces, RowWriter, RowWriterOptions, TableTokenReason, TokenMode,
-    WriteError, extract_misfits, misfits,
+    RowFinder, RowImage, RowKind, RowNeeds, RowPieces, RowWriter, RowWriterOptions, TableTokenReason, Terms,
+    TokenMode, WriteError, extract_misfits, misfits, narrower,
 };
 pub use sql_mode::SqlMode;
 pub use unnamed::Unnamed;

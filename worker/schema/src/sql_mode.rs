@@ -1,7 +1,7 @@
-//! The part of sql_mode that changes how text is read.
+//! What changes how text is read: the part of sql_mode that does, and whose server has read it.
 
 /// The sql_mode flags that change how DDL text is read. Bits as in the `Q_SQL_MODE_CODE` status variable of a
-/// QUERY event; the same on MySQL and MariaDB.
+/// QUERY event; the same on MySQL and MariaDB. One bit that neither has says whose it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Hash)]
 pub struct SqlMode {
     bits: u64,
@@ -14,6 +14,12 @@ impl SqlMode {
     pub const ANSI_QUOTES: u64 = 4;
     /// `NO_BACKSLASH_ESCAPES`: a backslash in a string stands for itself.
     pub const NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
+    /// `ORACLE`: at MariaDB, types of another server and another meaning of DATE.
+    pub const ORACLE: u64 = 1 << 9;
+    /// `MAXDB`: TIMESTAMP means DATETIME.
+    pub const MAXDB: u64 = 1 << 12;
+    /// No mode of a server: MariaDB has read the text, which makes something else of some definitions than MySQL.
+    pub const MARIADB: u64 = 1 << 62;
 
     /// From the bits of a QUERY event.
     pub const fn from_bits(bits: u64) -> Self {
@@ -36,6 +42,34 @@ impl SqlMode {
             };
         }
         SqlMode { bits }
+    }
+
+    /// The same, read by this family's server.
+    #[must_use]
+    pub const fn read_by(self, mariadb: bool) -> Self {
+        let bits = self.bits & !Self::MARIADB;
+        SqlMode { bits: if mariadb { bits | Self::MARIADB } else { bits } }
+    }
+
+    /// What still matters once a text is in canonical form, which needs no quoting modes.
+    #[must_use]
+    pub const fn of_canonical(self) -> Self {
+        SqlMode { bits: self.bits & (Self::REAL_AS_FLOAT | Self::MARIADB) }
+    }
+
+    /// MariaDB has read the text.
+    pub const fn is_mariadb(self) -> bool {
+        self.bits & Self::MARIADB != 0
+    }
+
+    /// ORACLE, which matters at MariaDB.
+    pub const fn is_oracle(self) -> bool {
+        self.bits & Self::ORACLE != 0
+    }
+
+    /// TIMESTAMP means DATETIME.
+    pub const fn is_maxdb(self) -> bool {
+        self.bits & Self::MAXDB != 0
     }
 
     /// All bits as given.

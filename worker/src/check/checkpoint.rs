@@ -8,8 +8,10 @@ use crate::failure::{Failure, from_mysql};
 /// Whether the target has a checkpoint of this source, ours or one of DM's.
 pub async fn exists(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, Failure> {
     let id = quote_string(&subtask.source_id);
-    let conditions =
-        [("checkpoint", format!("source_id = {id}")), ("syncer_checkpoint", format!("id = {id}"))];
+    let conditions = [
+        ("checkpoint", format!("source_id = {id} AND stream = {}", dm_target::MAIN_STREAM)),
+        ("syncer_checkpoint", format!("id = {id}")),
+    ];
     for (suffix, condition) in conditions {
         let table = TableName::new(subtask.meta_schema.as_str(), format!("{}_{suffix}", subtask.task));
         let sql = format!("SELECT 1 FROM {} WHERE {condition} LIMIT 1", table.quoted());

@@ -6,7 +6,10 @@ use dm_proto::{
     config::{SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
-use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, TypeKind, extract_misfits, misfits};
+use dm_schema::{
+    SqlMode, TableDefaults, TableModel, TableName, TypeKind, becomes_innodb, extract_misfits, misfits,
+    narrower, shown,
+};
 use mysql_async::{Conn, Row, prelude::Queryable};
 use tokio::time::Instant;
 
@@ -27,8 +30,8 @@ const LONGEST: Duration = Duration::from_secs(10);
 /// Lines of one message.
 const MOST_LINES: usize = 20;
 
-/// What is at the other end.
-struct Target {
+/// What is at one end.
+struct Server {
     flavor: Flavor,
     version: Vec<u32>,
 }
@@ -58,8 +61,11 @@ async fn compare(
     target: &mut Conn,
     items: &mut Items,
 ) -> Result<(), Failure> {
-    let at = Target::look(target).await?;
+    let at = Server::look(target, Scope::Downstream).await?;
+    let from = Server::look(source, Scope::Upstream).await?.flavor;
     let (mut bad, mut lost, mut keyless) = (Vec::new(), Vec::new(), Vec::new());
+    let mut narrow = Vec::new();
+    let (mut plain, mut counted, mut joined) = (Vec::new(), Vec::new(), Vec::new());
     let (begun, mut compared) = (Instant::now(), 0);
     for (name, to) in pairs.iter().take(MOST_TABLES) {
         if begun.elapsed() > LONGEST {
@@ -76,10 +82,18 @@ async fn compare(
         if model.identity_key().is_none() {
             keyless.push(name.to_string());
         }
+        if let Some(engine) = model.engine.as_deref().filter(|engine| becomes_innodb(engine)) {
+            plain.push(format!("{name} ({engine})"));
+        }
+        if (from, at.flavor) == (Flavor::MySql, Flavor::MariaDb) && refers_by_text(&model) {
+            joined.push(name.to_string());
+        }
+        counted.extend(model.counted_in_groups().map(|column| format!("{column} of {name}")));
         match definition(target, to, Scope::Downstream).await? {
             Some(other) => {
                 let other = other.renamed(to.clone());
                 bad.extend(misfits(&model, &other).iter().map(ToString::to_string));
+                narrow.extend(narrower(&model, &other).iter().map(ToString::to_string));
                 bad.extend(extract_misfits(&model, &other, &extracted).iter().map(ToString::to_string));
             }
             None if !extracted.is_empty() => {
@@ -88,7 +102,7 @@ async fn compare(
             None => {
                 // Without a load the table comes from the person, or with a DDL of the binlog.
                 let missing = if subtask.task_mode == TaskMode::Incremental { &mut lost } else { &mut bad };
-                missing.extend(at.lacks(&model));
+                missing.extend(at.lacks(&model, from));
                 lost.extend(at.shows(&model));
             }
         }
@@ -102,13 +116,45 @@ async fn compare(
     }
     if !keyless.is_empty() {
         let tables = lines(&keyless);
-        items.tell("table_keys", format!(
-            "tables without a primary key, or a unique one of NOT NULL columns: {tables}. Nothing is lost or comes twice, but changes of \
-             such a table are applied one after another: please give large ones a key."
+        items.warn(
+            "table_keys",
+            format!("tables without a primary key, or a unique one of NOT NULL columns: {tables}"),
+            "Nothing is lost or comes twice, but changes of such a table are applied one after another: please give large ones a key.",
+        );
+    }
+    if !plain.is_empty() {
+        items.warn(
+            "table_engine",
+            format!("tables without transactions become InnoDB at the target: {}", lines(&plain)),
+            "Nothing needs to be done. While they are copied the source goes on writing to those with a key; to the others it can't \
+             write until their rows are read.",
+        );
+    }
+    if !joined.is_empty() {
+        items.tell("foreign_keys", format!(
+            "foreign keys on text: {}. MariaDB does not change the character set or collation of their columns, which MySQL does with \
+             foreign_key_checks=0: such a statement stops the task, and says which key to drop at the target",
+            lines(&joined)
         ));
+    }
+    if !counted.is_empty() {
+        items.warn(
+            "table_engine",
+            format!("AUTO_INCREMENT columns count in groups, which InnoDB does not: {}", lines(&counted)),
+            "All rows keep their values, and the column gets a key of its own at the target. An application that writes there gets other \
+             numbers: please have it set the column itself.",
+        );
     }
     if !lost.is_empty() {
         items.warn(ITEM, lines(&lost), "Please create the tables at the target by hand where that matters.");
+    }
+    if bad.is_empty() && !narrow.is_empty() {
+        items.warn(
+            ITEM,
+            lines(&narrow),
+            "Nothing needs to be done while all values fit: the task stops at the first one that does not, and names it. Nothing is cut.",
+        );
+        return Ok(());
     }
     if goes_on && !bad.is_empty() {
         items.warn(
@@ -127,6 +173,12 @@ async fn compare(
     Ok(())
 }
 
+/// A column of a foreign key has a character set.
+fn refers_by_text(model: &TableModel) -> bool {
+    let columns = model.foreign_keys.iter().flat_map(|key| &key.columns);
+    columns.filter_map(|name| model.column(name)).any(|column| column.ty.kind.has_charset())
+}
+
 fn lines(all: &[String]) -> String {
     let mut text = all.iter().take(MOST_LINES).cloned().collect::<Vec<_>>().join("; ");
     if all.len() > MOST_LINES {
@@ -135,12 +187,12 @@ fn lines(all: &[String]) -> String {
     text
 }
 
-impl Target {
-    async fn look(conn: &mut Conn) -> Result<Self, Failure> {
+impl Server {
+    async fn look(conn: &mut Conn, scope: Scope) -> Result<Self, Failure> {
         let version: Option<String> = conn
             .query_first("SELECT VERSION()")
             .await
-            .map_err(|e| from_mysql(&e, Scope::Downstream, "fail to read the target's version"))?;
+            .map_err(|e| from_mysql(&e, scope, "fail to read the version of a server"))?;
         let version = version.unwrap_or_default();
         let maria = version.to_lowercase().contains("mariadb");
         Ok(Self {
@@ -149,8 +201,8 @@ impl Target {
         })
     }
 
-    /// What of a definition the target can't create.
-    fn lacks(&self, model: &TableModel) -> Vec<String> {
+    /// What of a definition of the other end it can't create.
+    fn lacks(&self, model: &TableModel, from: Flavor) -> Vec<String> {
         let server = match self.flavor {
             Flavor::MySql => "MySQL",
             Flavor::MariaDb => "MariaDB",
@@ -171,14 +223,11 @@ impl Target {
                 c.name, model.name
             )
         });
-        let expression = |k: &&dm_schema::Key| {
-            self.flavor == Flavor::MariaDb && k.parts.iter().any(|p| p.column.is_none())
-        };
-        let keys = model.keys.iter().filter(expression).map(|k| {
-            format!(
-                "{server} {version} at the target has no keys of expressions: key {} of {}",
-                k.name, model.name
-            )
+        // A part that is no column is an expression in MySQL, and a period WITHOUT OVERLAPS in MariaDB.
+        let other = |k: &&dm_schema::Key| self.flavor != from && k.parts.iter().any(|p| p.column.is_none());
+        let what = if from == Flavor::MySql { "of expressions" } else { "WITHOUT OVERLAPS" };
+        let keys = model.keys.iter().filter(other).map(|k| {
+            format!("{server} {version} at the target has no keys {what}: key {} of {}", k.name, model.name)
         });
         columns.chain(keys).collect()
     }
@@ -213,7 +262,7 @@ pub(super) async fn definition(
         Err(e) => return Err(from_mysql(&e, scope, doing())),
     };
     let Some(create) = create else { return Ok(None) };
-    TableModel::parse_create(&create, SqlMode::default(), &name.schema, &TableDefaults::default())
+    TableModel::parse_create(&shown(&create), SqlMode::default(), &name.schema, &TableDefaults::default())
         .map(Some)
         .map_err(|e| {
             Failure::new(Code::DdlUnparseable, doing()).scope(scope).cause(e).workaround(

@@ -18,7 +18,7 @@ impl Grants {
         Ok(Self::parse(lines.iter().map(String::as_str)))
     }
 
-    fn parse<'a>(lines: impl Iterator<Item = &'a str>) -> Self {
+    pub(super) fn parse<'a>(lines: impl Iterator<Item = &'a str>) -> Self {
         let mut grants = Self::default();
         for line in lines {
             let Some(rest) = line.strip_prefix("GRANT ") else { continue };

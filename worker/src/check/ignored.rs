@@ -1,10 +1,10 @@
 //! `ignore-checking-items`: what a person has looked at does not stop the start.
 use std::collections::BTreeSet;
 
-use super::Items;
+use super::{Items, start_point::START_TIME};
 
 /// Items that no setting leaves out: without them there is nothing to check or nothing to write to.
-const NEVER: [&str; 7] = [
+const NEVER: [&str; 8] = [
     "source_connection",
     "target_connection",
     "source_config",
@@ -12,12 +12,16 @@ const NEVER: [&str; 7] = [
     "deadline",
     "table_map",
     "rules",
+    START_TIME,
 ];
 /// Items of ours that belong to one of the names that `ignore-checking-items` may hold.
-const PARTS: [(&str, &str); 3] = [
+const PARTS: [(&str, &str); 6] = [
+    ("table_schema", "table_keys"),
+    ("primary_key", "table_keys"),
     ("table_schema", "target_columns"),
     ("table_schema", "target_table_engine"),
     ("dump_privilege", "select_privilege"),
+    ("dump_privilege", "dump_lock"),
 ];
 
 /// A warning about an ignored item is left out. A failure becomes a warning: what would stop the task later is said, and
@@ -47,7 +51,7 @@ mod tests {
 
     fn states(ignored: &[&str]) -> Vec<(String, String)> {
         let mut items = Items::default();
-        for name in ["version", "binlog_format", "target_columns", "source_connection"] {
+        for name in ["version", "binlog_format", "target_columns", "source_connection", START_TIME] {
             items.fail(name, &Failure::new(Code::CheckFailed, "why"));
         }
         items.warn("server_id", "m", "");
@@ -66,6 +70,7 @@ mod tests {
         assert_eq!(state(&["table_schema"], "target_columns").as_deref(), Some("warning"));
         assert_eq!(state(&["all"], "version").as_deref(), Some("warning"));
         assert_eq!(state(&["all"], "source_connection").as_deref(), Some("failure"));
+        assert_eq!(state(&["all"], START_TIME).as_deref(), Some("failure"));
         assert_eq!(state(&["version"], "server_id").as_deref(), Some("warning"));
         assert_eq!(state(&["server_id"], "server_id"), None);
     }

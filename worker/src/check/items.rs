@@ -67,6 +67,15 @@ impl Items {
         });
     }
 
+    /// Makes a warning of the failures of this name.
+    pub fn only_warn(&mut self, name: &str, unless: &str) {
+        for item in self.list.iter_mut().filter(|item| item.name == name && item.state == "failure") {
+            item.state = "warning".to_owned();
+            item.message = format!("{}: {unless}", item.message);
+            item.error = None;
+        }
+    }
+
     /// Passed, or failed with this error.
     pub fn expect(&mut self, name: &str, holds: bool, failure: impl FnOnce() -> Failure) {
         if holds { self.pass(name) } else { self.fail(name, &failure()) }

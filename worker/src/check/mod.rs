@@ -1,13 +1,17 @@
 //! Pre-checks: what would stop a subtask later is said now, one clear item each. Nothing is changed anywhere.
+mod added;
 mod binlog_db;
 mod checkpoint;
+mod collations;
 mod columns;
 mod connections;
+mod dump_lock;
 mod expressions;
 mod grants;
 mod ignored;
 mod items;
 pub mod listing;
+mod sequences;
 mod session;
 mod source;
 mod start_point;
@@ -24,7 +28,7 @@ use std::time::Duration;
 
 pub use items::Items;
 
-use crate::{failure::Failure, subtask::lanes};
+use crate::{context::lanes, failure::Failure};
 
 /// The whole check of one subtask; a hung database must not hang the answer.
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -60,6 +64,12 @@ async fn check(request: &CheckRequest, items: &mut Items) {
     };
     let mut checked = source::check(&source, subtask.as_ref(), items).await;
     let Some(subtask) = subtask else {
+        if !source.relay.enable {
+            items.only_warn(
+                "replication_privilege",
+                "only tasks that copy tables, and don't follow the binlog, can run",
+            );
+        }
         if let Some(conn) = &mut checked {
             start_point::of_relay_log(&source, conn, items).await;
         }
@@ -84,6 +94,9 @@ async fn check(request: &CheckRequest, items: &mut Items) {
     if let (Some(mut conn), Some(mut target), false) = (checked, target, from_files) {
         tables::check(&subtask, request.begins_anew, &mut conn, &mut target, items).await;
         start_point::check(request, &source, &subtask, &mut conn, &mut target, items).await;
+        if !request.begins_anew {
+            added::check(&source, &subtask, &mut conn, &mut target, items).await;
+        }
     }
     ignored::apply(&subtask.ignore_checks, items);
 }

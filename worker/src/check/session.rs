@@ -8,9 +8,9 @@ use mysql_async::prelude::Queryable;
 
 use super::Items;
 use crate::{
+    context::{foreign_key_checks, target_address},
     downstream,
     failure::{Failure, from_mysql},
-    subtask::{foreign_key_checks, target_address},
 };
 
 const ITEM: &str = "target_session";

@@ -4,13 +4,13 @@ use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
-use mysql_async::Conn;
+use dm_schema::quote_string;
+use mysql_async::{Conn, prelude::Queryable};
 
-use super::{Items, grants::Grants};
+use super::{Items, dump_lock, grants::Grants};
 use crate::{
     failure::{Failure, from_mysql},
-    unit::sync::can_log_in,
-    upstream::{self, SourceIdentity},
+    upstream::{self, SourceIdentity, can_log_in},
 };
 
 /// Gives the connection for further checks when the source could be reached.
@@ -35,6 +35,11 @@ pub async fn check(
         }
     };
     version(&identity, items);
+    if subtask.is_none() {
+        // The masters keep it with the source.
+        let flavor = if identity.flavor == Flavor::MariaDb { "mariadb" } else { "mysql" };
+        items.tell("flavor", flavor.to_owned());
+    }
     let syncs = subtask.is_none_or(|s| !matches!(s.task_mode, TaskMode::Full | TaskMode::Load));
     if syncs {
         binlog(&identity, subtask, items);
@@ -45,7 +50,12 @@ pub async fn check(
         items.fail("replication_privilege", &failure);
     }
     match Grants::read(&mut conn).await {
-        Ok(grants) => privileges(source, subtask, &grants, syncs, items),
+        Ok(grants) => {
+            privileges(source, subtask, &grants, syncs, items);
+            if let Some(subtask) = subtask {
+                dump_lock::check(&identity, subtask, &grants, &account(&mut conn, source).await, items);
+            }
+        }
         Err(error) => {
             items.fail(
                 "replication_privilege",
@@ -54,6 +64,15 @@ pub async fn check(
         }
     }
     Some(conn)
+}
+
+/// As a GRANT names it.
+async fn account(conn: &mut Conn, source: &SourceConfig) -> String {
+    let found: Result<Option<String>, _> = conn.query_first("SELECT CURRENT_USER()").await;
+    match found.ok().flatten().as_deref().and_then(|account| account.rsplit_once('@')) {
+        Some((user, host)) => format!("{}@{}", quote_string(user), quote_string(host)),
+        None => source.from.user.clone(),
+    }
 }
 
 fn failed(message: String, remedy: &str) -> Failure {
@@ -90,6 +109,16 @@ fn binlog(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mu
         )
     });
     if !on {
+        return;
+    }
+    // MariaDB since 12.3; older servers have no such variable, and an empty one means files.
+    let kept_in = identity.variable("binlog_storage_engine");
+    if !kept_in.is_empty() {
+        let message = format!(
+            "binlog_storage_engine is {kept_in}: such a binlog has no positions, by which a task finds its place"
+        );
+        let remedy = "Please remove binlog_storage_engine from the source's configuration and restart it: the binlog is in files again then.";
+        items.fail("binlog_enable", &failed(message, remedy));
         return;
     }
     let format = identity.variable("binlog_format");
@@ -133,24 +162,21 @@ fn row_image(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: 
 }
 
 fn gtids(source: &SourceConfig, identity: &SourceIdentity, items: &mut Items) {
-    if source.enable_gtid && !identity.has_gtids() {
-        let failure = match identity.flavor {
-            Flavor::MySql => Failure::new(
-                Code::CheckGtidMode,
-                format!(
-                    "enable-gtid is set and gtid_mode of the source is {}",
-                    identity.variable("gtid_mode")
-                ),
-            ),
-            Flavor::MariaDb => Failure::new(
-                Code::GtidStrictModeOff,
-                "enable-gtid is set and gtid_strict_mode of the source is OFF",
-            ),
-        };
-        items.fail("gtid_mode", &failure);
-    } else {
-        items.pass("gtid_mode");
+    const ITEM: &str = "gtid_mode";
+    if !source.enable_gtid || identity.has_gtids() {
+        return items.pass(ITEM);
     }
+    if identity.flavor == Flavor::MariaDb {
+        return items.tell(
+            ITEM,
+            "gtid_strict_mode of the source is OFF: should it log a lower sequence number after a higher one of the same domain, the \
+             task stops there"
+                .to_owned(),
+        );
+    }
+    let mode = identity.variable(ITEM);
+    let message = format!("enable-gtid is set and gtid_mode of the source is {mode}");
+    items.fail(ITEM, &Failure::new(Code::CheckGtidMode, message));
 }
 
 fn privileges(
@@ -185,5 +211,30 @@ fn report(items: &mut Items, name: &str, user: &str, missing: &[&str], object: &
         items.warn(name, format!("{message}, unless a role grants it"), remedy);
     } else {
         items.fail(name, &Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(remedy));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Servers that can be tested with have no such binlog yet.
+    #[test]
+    fn a_binlog_without_positions_is_refused() {
+        for (kept_in, states) in [("", vec!["success"; 3]), ("innodb", vec!["success", "failure"])] {
+            let variables = [
+                ("version", "12.3.1-MariaDB"),
+                ("log_bin", "ON"),
+                ("binlog_storage_engine", kept_in),
+                ("binlog_format", "ROW"),
+                ("binlog_row_image", "FULL"),
+            ];
+            let identity =
+                SourceIdentity::of(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            let mut items = Items::default();
+            binlog(&identity, None, &mut items);
+            let items = items.into_list();
+            assert_eq!(items.iter().map(|i| i.state.as_str()).collect::<Vec<_>>(), states, "{items:?}");
+        }
     }
 }

@@ -1,21 +1,19 @@
 //! Pre-check of the place where the stream begins.
 use dm_proto::{
     config::{SourceConfig, StartPosition, SubtaskConfig, TaskMode},
-    error::{Code, Scope},
     worker::CheckRequest,
 };
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::{Items, checkpoint};
-use crate::{
-    failure::{Failure, from_mysql},
-    unit::sync::{has_binlog_from, moment},
-    upstream::SourceIdentity,
-};
+use crate::failure::Failure;
+use crate::upstream::{SourceIdentity, has_binlog_from, in_range, takes_start_time};
 
 const ITEM: &str = "meta_position";
+/// Not left out by `ignore-checking-items`: a start time that leads nowhere would be met again by every later start.
+pub const START_TIME: &str = "start_time";
 
-/// A start time must have come, and the source must still have its binlog from the start position on. Nothing to check where the task
+/// The source must still have its binlog from the start time or position on. Nothing to check where the task
 /// begins with a load, or goes on from its checkpoint.
 pub async fn check(
     request: &CheckRequest,
@@ -31,7 +29,17 @@ pub async fn check(
         Err(failure) => return items.fail(ITEM, &failure),
     };
     let checked = match &subtask.start {
-        _ if !request.start_time.is_empty() => has_come(source, conn, &request.start_time).await,
+        _ if !request.start_time.is_empty() => match SourceIdentity::read(conn).await {
+            Ok(identity) if !identity.is_on("log_bin") => return,
+            Ok(identity) => match takes_start_time(subtask.task_mode, &request.start_time) {
+                Ok(()) => in_range(source, &identity, &request.start_time).await.map(drop),
+                refused => refused,
+            },
+            Err(failure) => Err(failure),
+        },
+        Some(start) if follows && !goes_on && start.given(&subtask.source_id).is_err() => {
+            start.given(&subtask.source_id).map_err(Failure::from)
+        }
         Some(start) if follows && !goes_on => match SourceIdentity::read(conn).await {
             // That is an item of its own.
             Ok(identity) if !identity.is_on("log_bin") => return,
@@ -47,17 +55,21 @@ pub async fn check(
         }
         _ => return,
     };
+    let item = if request.start_time.is_empty() { ITEM } else { START_TIME };
     match checked {
-        Ok(()) => items.pass(ITEM),
-        Err(failure) => items.fail(ITEM, &failure),
+        Ok(()) => items.pass(item),
+        Err(failure) => items.fail(item, &failure),
     }
 }
 
 /// Where the source's file says that its relay log begins, the source must still have its binlog from there on.
 pub async fn of_relay_log(source: &SourceConfig, conn: &mut Conn, items: &mut Items) {
     let relay = &source.relay;
-    let start = StartPosition { file: relay.file.clone(), pos: 4, gtid: relay.gtids.clone() };
-    if !relay.enable || (start.file.is_none() && start.gtid.is_none()) {
+    let gtid = relay.gtids.clone().filter(|set| !set.is_empty() || relay.file.is_none());
+    let start = StartPosition { file: relay.file.clone(), pos: 4, gtid };
+    // With an empty set it begins where the binlog does.
+    let anywhere = start.file.is_none() && start.gtid.as_deref().is_none_or(str::is_empty);
+    if !relay.enable || anywhere {
         return;
     }
     let checked = match SourceIdentity::read(conn).await {
@@ -68,16 +80,4 @@ pub async fn of_relay_log(source: &SourceConfig, conn: &mut Conn, items: &mut It
         Ok(()) => items.pass("relay_position"),
         Err(failure) => items.fail("relay_position", &failure.context("begin the relay log")),
     }
-}
-
-async fn has_come(source: &SourceConfig, conn: &mut Conn, text: &str) -> Result<(), Failure> {
-    let moment = moment(source, text).await?;
-    let now: Option<u64> = conn
-        .query_first("SELECT UNIX_TIMESTAMP()")
-        .await
-        .map_err(|e| from_mysql(&e, Scope::Upstream, "fail to ask the source for the time"))?;
-    if now.is_some_and(|now| moment <= now) {
-        return Ok(());
-    }
-    Err(Failure::new(Code::StartTimeTooLate, format!("`--start-time {text}` has not come yet")))
 }

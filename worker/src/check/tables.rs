@@ -6,7 +6,7 @@ use dm_proto::{
 use dm_schema::TableName;
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::{Items, binlog_db, checkpoint, columns, expressions, table_map};
+use super::{Items, binlog_db, checkpoint, collations, columns, expressions, sequences, table_map};
 use crate::{
     failure::{Failure, from_mysql},
     unit::rules::{Online, Rules},
@@ -82,10 +82,15 @@ pub async fn check(
         .scope(Scope::Downstream)
         .workaround("Please convert them with 'ALTER TABLE ... ENGINE=InnoDB;'.")
     });
+    sequences::check(&rules, source, target, items).await;
     let goes_on = match checkpoint::exists(subtask, target).await {
         Ok(exists) => exists && !begins_anew,
         Err(failure) => return items.fail("target_columns", &failure),
     };
+    if !goes_on {
+        let own: Vec<&TableName> = pairs.iter().map(|(name, _)| name).collect();
+        collations::check(&own, source, target, items).await;
+    }
     expressions::check(subtask, goes_on, &rules, &pairs, source, items).await;
     columns::check(subtask, goes_on, &rules, &pairs, source, target, items).await;
 }

@@ -3,7 +3,7 @@ use dm_proto::{
     config::Endpoint,
     error::{Code, Scope},
 };
-use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, quote_string};
+use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, quote_string, shown};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::{
@@ -12,6 +12,8 @@ use crate::{
 };
 
 const DEADLINE: std::time::Duration = std::time::Duration::from_secs(10);
+/// MariaDB opens every table that it has to list foreign keys.
+const LISTING: std::time::Duration = std::time::Duration::from_secs(120);
 
 /// Reads on a connection that is opened when it is first needed and again after an error.
 pub struct TargetDefinitions {
@@ -22,6 +24,10 @@ pub struct TargetDefinitions {
 impl TargetDefinitions {
     pub fn new(target: Endpoint) -> Self {
         Self { target, conn: None }
+    }
+
+    pub(super) fn target(&self) -> &Endpoint {
+        &self.target
     }
 
     /// `SHOW CREATE TABLE` text; `None` when the table does not exist.
@@ -54,24 +60,6 @@ impl TargetDefinitions {
         })
     }
 
-    /// Whether it knows the collation that a query names.
-    pub async fn knows_collation(&self, sql: &str) -> Result<bool, Failure> {
-        const UNKNOWN: u16 = 1273;
-        let doing = "fail to ask the target for a collation";
-        let work = async {
-            let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, doing);
-            let mut conn = database::open(&self.target).await.map_err(failed)?;
-            let answer = conn.query_drop(sql).await;
-            // Read-only: how it is closed changes nothing.
-            let _ = conn.disconnect().await;
-            match answer {
-                Err(mysql_async::Error::Server(e)) if e.code == UNKNOWN => Ok(false),
-                answer => answer.map(|()| true).map_err(failed),
-            }
-        };
-        within(doing, work).await
-    }
-
     /// Every foreign key of the target: child, parent, whether a rule of it changes rows of the child.
     pub async fn foreign_keys(&mut self) -> Result<Vec<(TableName, TableName, bool)>, Failure> {
         let doing = "fail to read the foreign keys of the target";
@@ -94,7 +82,7 @@ impl TargetDefinitions {
                 .map(|(cs, ct, ps, pt, rule)| (TableName::new(cs, ct), TableName::new(ps, pt), rule));
             Ok(keys.collect())
         };
-        within(doing, work).await
+        within_time(LISTING, doing, work).await
     }
 
     /// Columns to which these foreign keys refer, given by child and parent.
@@ -136,7 +124,8 @@ impl TargetDefinitions {
             match show(&mut conn, name, zone).await {
                 Ok(row) => {
                     self.conn = Some(conn);
-                    return Ok(row.and_then(|r| r.get_opt::<String, _>(1)).and_then(Result::ok));
+                    let create = row.and_then(|r| r.get_opt::<String, _>(1)).and_then(Result::ok);
+                    return Ok(create.map(|create| shown(&create).into_owned()));
                 }
                 Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049) => {
                     self.conn = Some(conn);
@@ -160,12 +149,23 @@ async fn show(conn: &mut Conn, name: &TableName, zone: Option<&str>) -> mysql_as
 }
 
 /// A target that hangs must not be waited for in silence.
-async fn within<T>(doing: &str, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    match tokio::time::timeout(DEADLINE, work).await {
+pub(super) async fn within<T>(
+    doing: &str,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    within_time(DEADLINE, doing, work).await
+}
+
+async fn within_time<T>(
+    limit: std::time::Duration,
+    doing: &str,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    match tokio::time::timeout(limit, work).await {
         Ok(done) => done,
         Err(_) => Err(Failure::new(Code::DatabaseQuery, doing)
             .scope(Scope::Downstream)
-            .cause(format!("no answer within {DEADLINE:?}"))
+            .cause(format!("no answer within {limit:?}"))
             .next(Next::Unreachable)),
     }
 }

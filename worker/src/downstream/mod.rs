@@ -1,6 +1,9 @@
 //! The target database for reading: definitions and settings. Everything that writes goes through `dm-target`.
+mod contents;
 mod definitions;
+mod time_zone;
 
+pub use contents::Contents;
 pub use definitions::TargetDefinitions;
 
 use std::time::Duration;

@@ -1,13 +1,14 @@
 //! Metrics of relay logs, under DM's names. DM's worker has one source and so no label for it.
 use std::sync::Arc;
 
+use dm_binlog::BinlogPosition;
+use dm_process::metrics::Metrics;
 use dm_relay::Space;
 use prometheus::{
-    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts, Registry,
-    exponential_buckets,
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGaugeVec, Opts, exponential_buckets,
 };
 
-use crate::{failure::Failure, unit::sync::Place};
+use crate::failure::Failure;
 
 /// The families; one source's samples come from [`RelayMetrics::of`].
 pub struct RelayMetrics {
@@ -44,47 +45,66 @@ pub struct SourceRelayMetrics {
 const NODES: [&str; 2] = ["master", "relay"];
 
 impl RelayMetrics {
-    pub(super) fn new(registry: &Registry) -> prometheus::Result<Self> {
-        let gauge = |name: &str, help: &str, labels: &[&str]| {
-            let family = IntGaugeVec::new(Opts::new(name, help), labels)?;
-            registry.register(Box::new(family.clone())).map(|()| family)
-        };
-        let counter = |name: &str, help: &str, labels: &[&str]| {
-            let family = IntCounterVec::new(Opts::new(name, help), labels)?;
-            registry.register(Box::new(family.clone())).map(|()| family)
-        };
+    pub(super) fn new(metrics: &mut Metrics) -> prometheus::Result<Self> {
+        let gauge = |name: &str, help: &str, labels: &[&str]| IntGaugeVec::new(Opts::new(name, help), labels);
+        let counter =
+            |name: &str, help: &str, label: &str| IntCounterVec::new(Opts::new(name, help), &[label]);
         let histogram = |name: &str, help: &str, buckets: Vec<f64>| {
-            let family = HistogramVec::new(HistogramOpts::new(name, help).buckets(buckets), &["source_id"])?;
-            registry.register(Box::new(family.clone())).map(|()| family)
+            HistogramVec::new(HistogramOpts::new(name, help).buckets(buckets), &["source_id"])
         };
         let seconds = || exponential_buckets(0.000_005, 2.0, 25);
         Ok(Self {
-            file: gauge("dm_relay_binlog_file", "number of the binlog file", &["node", "source_id"])?,
-            pos: gauge("dm_relay_binlog_pos", "position in the binlog file", &["node", "source_id"])?,
-            space: gauge("dm_relay_space", "bytes of the relay log's disk", &["type"])?,
-            corruption: counter("dm_relay_data_corruption", "corrupt events of sources", &["source_id"])?,
-            write_errors: counter(
+            file: metrics.add(gauge(
+                "dm_relay_binlog_file",
+                "Number of the binlog file that the source writes (`node=\"master\"`), and of the one that the relay log has reached \
+                 (`node=\"relay\"`)",
+                &["node", "source_id"],
+            )?)?,
+            pos: metrics.add(gauge(
+                "dm_relay_binlog_pos",
+                "Position in the file of `dm_relay_binlog_file`",
+                &["node", "source_id"],
+            )?)?,
+            space: metrics.add(gauge(
+                "dm_relay_space",
+                "Bytes of the disk that holds the relay logs: `type` is `capacity` or `available`",
+                &["type"],
+            )?)?,
+            corruption: metrics.add(counter(
+                "dm_relay_data_corruption",
+                "Damaged events that a source has sent",
+                "source_id",
+            )?)?,
+            write_errors: metrics.add(counter(
                 "dm_relay_write_error_count",
-                "failed writes of relay logs",
-                &["source_id"],
-            )?,
-            read_errors: counter("dm_relay_read_error_count", "failed reads from sources", &["source_id"])?,
-            exits: counter(
+                "Failed writes of a relay log",
+                "source_id",
+            )?)?,
+            read_errors: metrics.add(counter(
+                "dm_relay_read_error_count",
+                "Binlog streams from a source to its relay log that have ended",
+                "source_id",
+            )?)?,
+            exits: metrics.add(counter(
                 "dm_relay_exit_with_error_count",
-                "relay logs that ended with an error",
-                &["resumable_err"],
-            )?,
-            write_size: histogram(
+                "Errors that have stopped a relay log; `resumable_err`: it tries again by itself",
+                "resumable_err",
+            )?)?,
+            write_size: metrics.add(histogram(
                 "dm_relay_write_size",
-                "bytes of each event written",
+                "Bytes of each event that is written to a relay log",
                 exponential_buckets(16.0, 2.0, 20)?,
-            )?,
-            write_duration: histogram("dm_relay_write_duration", "seconds of each write", seconds()?)?,
-            read_duration: histogram(
-                "dm_relay_read_binlog_duration",
-                "seconds until events came",
+            )?)?,
+            write_duration: metrics.add(histogram(
+                "dm_relay_write_duration",
+                "Seconds of each write to a relay log",
                 seconds()?,
-            )?,
+            )?)?,
+            read_duration: metrics.add(histogram(
+                "dm_relay_read_binlog_duration",
+                "Seconds until the source has sent the next events",
+                seconds()?,
+            )?)?,
         })
     }
 
@@ -129,10 +149,10 @@ impl RelayMetrics {
 
 impl SourceRelayMetrics {
     /// How far the source and its relay log are.
-    pub fn places(&self, source: &Place, relay: &Place) {
+    pub fn places(&self, source: &BinlogPosition, relay: &BinlogPosition) {
         for (node, place) in NODES.into_iter().zip([source, relay]) {
             let labels = [node, self.source.as_str()];
-            self.file.with_label_values(&labels).set(place.file_number());
+            self.file.with_label_values(&labels).set(place.file_number().cast_signed());
             self.pos.with_label_values(&labels).set(i64::try_from(place.pos).unwrap_or(i64::MAX));
         }
     }

@@ -1,8 +1,11 @@
 //! Metrics of the sync unit.
+use dm_process::metrics::Metrics;
 use prometheus::{
     Gauge, GaugeVec, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
-    IntGaugeVec, Opts, Registry, exponential_buckets, linear_buckets,
+    IntGaugeVec, Opts, exponential_buckets, linear_buckets,
 };
+
+use crate::status::SyncStats;
 
 /// The families; one subtask's samples come from [`SyncMetrics::of`].
 pub struct SyncMetrics {
@@ -50,120 +53,134 @@ pub struct SubtaskSyncMetrics {
     pub rows_filtered: IntGauge,
 }
 
+impl SubtaskSyncMetrics {
+    /// How far the subtask is, and how far behind.
+    pub fn show(&self, sync: &SyncStats) {
+        self.lag_gauge.set(sync.lag_seconds() as f64);
+        let (source, applied) = sync.places();
+        let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
+        self.source_file.set(source.file_number().cast_signed());
+        self.source_pos.set(number(source.pos));
+        self.applied_file.set(applied.file_number().cast_signed());
+        self.applied_pos.set(number(applied.pos));
+    }
+}
+
 impl SyncMetrics {
-    pub(super) fn new(worker: &str, registry: &Registry) -> prometheus::Result<Self> {
+    pub(super) fn new(worker: &str, metrics: &mut Metrics) -> prometheus::Result<Self> {
         let durations = exponential_buckets(0.000_005, 2.0, 25)?;
         let batches = linear_buckets(1.0, 50.0, 20)?;
+        let gauge = |name: &str, help: &str, labels: &[&str]| GaugeVec::new(Opts::new(name, help), labels);
+        let int_gauge =
+            |name: &str, help: &str, labels: &[&str]| IntGaugeVec::new(Opts::new(name, help), labels);
+        let counter =
+            |name: &str, help: &str, labels: &[&str]| IntCounterVec::new(Opts::new(name, help), labels);
         let histogram = |name: &str, help: &str, labels: &[&str], buckets: Vec<f64>| {
-            let family = HistogramVec::new(HistogramOpts::new(name, help).buckets(buckets), labels)?;
-            registry.register(Box::new(family.clone())).map(|()| family)
-        };
-        let gauge = |name: &str, help: &str, labels: &[&str]| {
-            let family = GaugeVec::new(Opts::new(name, help), labels)?;
-            registry.register(Box::new(family.clone())).map(|()| family)
-        };
-        let int_gauge = |name: &str, help: &str, labels: &[&str]| {
-            let family = IntGaugeVec::new(Opts::new(name, help), labels)?;
-            registry.register(Box::new(family.clone())).map(|()| family)
-        };
-        let counter = |name: &str, help: &str, labels: &[&str]| {
-            let family = IntCounterVec::new(Opts::new(name, help), labels)?;
-            registry.register(Box::new(family.clone())).map(|()| family)
+            HistogramVec::new(HistogramOpts::new(name, help).buckets(buckets), labels)
         };
         const JOB: &[&str] =
             &["type", "task", "queueNo", "source_id", "worker", "target_schema", "target_table"];
         Ok(Self {
             worker: worker.to_owned(),
-            lag_gauge: gauge(
+            lag_gauge: metrics.add(gauge(
                 "dm_syncer_replication_lag_gauge",
-                "replication lag in second between source and syncer",
+                "Seconds that the target is behind the source",
                 &["task", "source_id", "worker"],
-            )?,
-            lag: histogram(
+            )?)?,
+            lag: metrics.add(histogram(
                 "dm_syncer_replication_lag",
-                "replication lag histogram in second between source and syncer",
+                "Seconds between a commit at the source and at the target",
                 &["task", "source_id", "worker"],
                 vec![0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0],
-            )?,
-            remaining: gauge(
+            )?)?,
+            remaining: metrics.add(gauge(
                 "dm_syncer_remaining_time",
-                "the remaining time in second to catch up master",
+                "Seconds until the task is expected to have caught up with the source",
                 &["task", "source_id", "worker"],
-            )?,
-            finished_transactions: counter(
+            )?)?,
+            finished_transactions: metrics.add(counter(
                 "dm_syncer_finished_transaction_total",
-                "total number of finished transaction",
+                "Transactions that are applied at the target",
                 &["task", "worker", "source_id"],
-            )?,
-            binlog_file: int_gauge(
+            )?)?,
+            binlog_file: metrics.add(int_gauge(
                 "dm_syncer_binlog_file",
-                "current binlog file index",
+                "Number of the binlog file that the source writes (`node=\"master\"`), and of the one up to which the task has applied \
+                 everything (`node=\"syncer\"`)",
                 &["node", "task", "source_id"],
-            )?,
-            binlog_pos: int_gauge(
+            )?)?,
+            binlog_pos: metrics.add(int_gauge(
                 "dm_syncer_binlog_pos",
-                "current binlog pos",
+                "Position in the file of `dm_syncer_binlog_file`",
                 &["node", "task", "source_id"],
-            )?,
-            event_size: histogram(
+            )?)?,
+            event_size: metrics.add(histogram(
                 "dm_syncer_binlog_event_size",
-                "size of a binlog event",
+                "Bytes of each binlog event",
                 &["task", "worker", "source_id"],
                 exponential_buckets(16.0, 2.0, 20)?,
-            )?,
-            event_rows: histogram(
+            )?)?,
+            event_rows: metrics.add(histogram(
                 "dm_syncer_binlog_event_row",
-                "number of rows of a binlog event",
+                "Rows of each binlog event",
                 &["worker", "task", "source_id"],
                 linear_buckets(0.0, 100.0, 101)?,
-            )?,
-            batch: histogram(
+            )?)?,
+            batch: metrics.add(histogram(
                 "dm_syncer_replication_transaction_batch",
-                "number of sql's contained in a transaction that executed to downstream",
+                "Size of each transaction at the target: `type` is `statements` or `rows`",
                 &["worker", "task", "source_id", "queueNo", "type"],
                 batches.clone(),
-            )?,
-            read_duration: histogram(
+            )?)?,
+            read_duration: metrics.add(histogram(
                 "dm_syncer_read_binlog_duration",
-                "bucketed histogram of read time (s) for single binlog event",
+                "Seconds until the next binlog event was there",
                 &["task", "source_id"],
                 durations.clone(),
-            )?,
-            transaction_duration: histogram(
+            )?)?,
+            transaction_duration: metrics.add(histogram(
                 "dm_syncer_txn_duration_time",
-                "bucketed histogram of processing time (s) of a txn",
+                "Seconds of each transaction at the target",
                 &["task", "worker", "source_id"],
                 durations.clone(),
-            )?,
-            ddl_duration: histogram(
+            )?)?,
+            ddl_duration: metrics.add(histogram(
                 "dm_syncer_query_duration_time",
-                "bucketed histogram of the time (s) of a DDL at the target",
+                "Seconds of each DDL statement at the target",
                 &["task", "worker", "source_id"],
                 durations,
-            )?,
-            finished_jobs: counter("dm_syncer_finished_jobs_total", "total number of finished jobs", JOB)?,
-            added_jobs: counter("dm_syncer_added_jobs_total", "total number of added jobs", JOB)?,
-            flush_interval: histogram(
+            )?)?,
+            finished_jobs: metrics.add(counter(
+                "dm_syncer_finished_jobs_total",
+                "Row changes that are applied at the target, by table",
+                JOB,
+            )?)?,
+            added_jobs: metrics.add(counter(
+                "dm_syncer_added_jobs_total",
+                "Row changes that were read from the binlog and are to be applied, by table",
+                JOB,
+            )?)?,
+            flush_interval: metrics.add(histogram(
                 "dm_syncer_flush_checkpoints_time_interval",
-                "checkpoint flushed time interval in seconds",
+                "Seconds between two checkpoints",
                 &["worker", "task", "source_id"],
                 batches,
-            )?,
-            rows_filtered: int_gauge(
+            )?)?,
+            rows_filtered: metrics.add(int_gauge(
                 "dm_syncer_rows_filtered",
-                "rows that event filters and expression filters skipped",
+                "Rows that binlog event filters and expression filters have skipped",
                 &["worker", "task", "source_id"],
-            )?,
-            rows_missed: int_gauge(
+            )?)?,
+            rows_missed: metrics.add(int_gauge(
                 "dm_syncer_rows_missed",
-                "changes that did not match exactly one row at the target",
+                "Changes that did not hit exactly one row at the target",
                 &["worker", "task", "source_id"],
-            )?,
-            spool_bytes: int_gauge(
+            )?)?,
+            spool_bytes: metrics.add(int_gauge(
                 "dm_syncer_spool_bytes",
-                "bytes on the worker's disk of transactions whose commit was not read yet",
+                "Bytes on the worker's disk of transactions whose commit is not read yet",
                 &["worker", "task", "source_id"],
-            )?,
+            )?)?,
         })
     }
 

@@ -1,14 +1,15 @@
-//! The registry of the process.
+//! All metrics of the process.
 use dm_net::Security;
+use dm_process::metrics::Description;
 use dm_proto::worker::{Report, Stage};
-use prometheus::{Encoder, GaugeVec, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder};
+use prometheus::{GaugeVec, IntCounterVec, IntGauge, IntGaugeVec, Opts};
 
 use super::{RelayMetrics, ReportedMetrics, SyncMetrics, ValidationMetrics};
 use crate::failure::Failure;
 
 /// All metrics of one worker process.
 pub struct Metrics {
-    registry: Registry,
+    shown: dm_process::metrics::Metrics,
     worker: String,
     task_state: IntGaugeVec,
     exits: [(&'static str, IntCounterVec); 3],
@@ -27,77 +28,74 @@ pub struct Metrics {
 
 impl Metrics {
     pub fn new(worker: &str, security: Security) -> prometheus::Result<Self> {
-        let registry = Registry::new();
-        let task_state = IntGaugeVec::new(
-            Opts::new(
-                "dm_worker_task_state",
-                "state of task, 0 - invalidStage, 1 - New, 2 - Running, 3 - Paused, 4 - Stopped, 5 - Finished",
-            ),
-            &["task", "source_id", "worker"],
-        )?;
-        let exit = |name: &str, help: &str| {
+        let mut shown = dm_process::metrics::Metrics::of_process()?;
+        let exit = |name: &str, what: &str| {
+            let help =
+                format!("Errors that have stopped {what}; `resumable_err`: the task tries again by itself");
             IntCounterVec::new(Opts::new(name, help), &["task", "source_id", "resumable_err"])
         };
-        let exits = [
-            ("Sync", exit("dm_syncer_exit_with_error_count", "counter of syncer exits with error")?),
-            ("Load", exit("dm_loader_exit_with_error_count", "counter of loader exits with error")?),
-            ("Dump", exit("dm_dumpling_exit_with_error_count", "counter of dumpling exits with error")?),
-        ];
-        let refused_packets = IntCounterVec::new(
-            Opts::new("dm_target_refused_packets_total", "packets that the target's fence refused"),
-            &["task", "source_id", "worker"],
-        )?;
-        let operate_error = IntCounterVec::new(
-            Opts::new("dm_worker_operate_error", "number of different operate error"),
-            &["worker", "type"],
-        )?;
-        let goroutines = GaugeVec::new(
-            Opts::new("go_goroutines", "tasks of the runtime; DM's dashboards find instances by this name"),
-            &[],
-        )?;
-        let certificate_expires = IntGauge::new(
-            "dm_worker_certificate_expires",
-            "when the certificate in use expires, in seconds since 1970; 0 without TLS",
-        )?;
-        let certificate_stale = IntGauge::new(
-            "dm_worker_certificate_stale",
-            "1 while changed certificate files can't be used and the former ones stay in use",
-        )?;
-        registry.register(Box::new(certificate_expires.clone()))?;
-        registry.register(Box::new(certificate_stale.clone()))?;
-        registry.register(Box::new(task_state.clone()))?;
-        for (_, counter) in &exits {
-            registry.register(Box::new(counter.clone()))?;
-        }
-        registry.register(Box::new(refused_packets.clone()))?;
-        registry.register(Box::new(operate_error.clone()))?;
-        registry.register(Box::new(goroutines.clone()))?;
-        operate_error.with_label_values(&[worker, "SourceBound"]);
-        let sync = SyncMetrics::new(worker, &registry)?;
-        let validation = ValidationMetrics::new(&registry)?;
-        let relay = RelayMetrics::new(&registry)?;
-        let reported = ReportedMetrics::new(&registry)?;
-        Ok(Self {
-            registry,
+        let metrics = Self {
+            task_state: shown.add(IntGaugeVec::new(
+                Opts::new(
+                    "dm_worker_task_state",
+                    "State of the task: 1 new, 2 running, 3 paused; a task that is stopped or finished is not there",
+                ),
+                &["task", "source_id", "worker"],
+            )?)?,
+            exits: [
+                ("Sync", shown.add(exit("dm_syncer_exit_with_error_count", "following the binlog")?)?),
+                ("Load", shown.add(exit("dm_loader_exit_with_error_count", "the copy of the tables")?)?),
+                ("Dump", shown.add(exit("dm_dumpling_exit_with_error_count", "writing dump files")?)?),
+            ],
+            refused_packets: shown.add(IntCounterVec::new(
+                Opts::new(
+                    "dm_target_refused_packets_total",
+                    "Writes that the target has refused because another worker has taken the source over",
+                ),
+                &["task", "source_id", "worker"],
+            )?)?,
+            operate_error: shown.add(IntCounterVec::new(
+                Opts::new("dm_worker_operate_error", "Always 0: what the leader asks for is tried again until it is done. DM's alerts name this metric"),
+                &["worker", "type"],
+            )?)?,
+            goroutines: shown.add(GaugeVec::new(
+                Opts::new(
+                    "go_goroutines",
+                    "Asynchronous tasks of the process, under the name by which DM's dashboards find workers",
+                ),
+                &[],
+            )?)?,
+            certificate_expires: shown.add(IntGauge::new(
+                "dm_worker_certificate_expires",
+                "When the certificate in use expires, in seconds since 1970; 0 without TLS",
+            )?)?,
+            certificate_stale: shown.add(IntGauge::new(
+                "dm_worker_certificate_stale",
+                "1 while changed certificate files can't be used, and the former ones stay in use",
+            )?)?,
+            sync: SyncMetrics::new(worker, &mut shown)?,
+            validation: ValidationMetrics::new(&mut shown)?,
+            relay: RelayMetrics::new(&mut shown)?,
+            reported: ReportedMetrics::new(&mut shown)?,
             worker: worker.to_owned(),
-            task_state,
-            exits,
-            refused_packets,
-            operate_error,
-            goroutines,
             security,
-            certificate_expires,
-            certificate_stale,
-            sync,
-            validation,
-            relay,
-            reported,
-        })
+            shown,
+        };
+        metrics.operate_error.with_label_values(&[worker, "SourceBound"]);
+        Ok(metrics)
+    }
+
+    /// What each metric means.
+    pub fn described(&self) -> &[Description] {
+        self.shown.described()
     }
 
     /// The text form for Prometheus; the report is that of now.
     pub fn render(&self, report: &Report) -> prometheus::Result<Vec<u8>> {
         self.reported.set(report);
+        for (source, subtask) in report.sources.iter().flat_map(|s| s.subtasks.iter().map(move |t| (s, t))) {
+            self.task_state(&subtask.task, &source.source_id, subtask.stage());
+        }
         let tasks = tokio::runtime::Handle::try_current().map_or(0, |h| h.metrics().num_alive_tasks());
         self.goroutines
             .with_label_values::<&str>(&[])
@@ -106,9 +104,7 @@ impl Metrics {
             self.certificate_expires.set(i64::try_from(health.expires.as_secs()).unwrap_or(i64::MAX));
             self.certificate_stale.set(health.stale.into());
         }
-        let mut text = Vec::new();
-        TextEncoder::new().encode(&self.registry.gather(), &mut text)?;
-        Ok(text)
+        self.shown.text()
     }
 
     pub fn task_state(&self, task: &str, source: &str, stage: Stage) {
@@ -142,10 +138,6 @@ impl Metrics {
 
     pub fn packet_refused(&self, task: &str, source: &str) {
         self.refused_packets.with_label_values(&[task, source, &self.worker]).inc();
-    }
-
-    pub fn operate_error(&self, kind: &str) {
-        self.operate_error.with_label_values(&[self.worker.as_str(), kind]).inc();
     }
 
     /// The subtask is gone from this worker: its gauges must not go on claiming something.

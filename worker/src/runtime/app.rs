@@ -9,8 +9,13 @@ use tracing::{info, warn};
 use dm_net::{Listener, Peer, Security};
 use dm_proto::config::WorkerConfig;
 
-use super::{AuthorityStore, Process, registration::stay_registered};
-use crate::{metrics::Metrics, server, source::SourceManager};
+use super::registration::stay_registered;
+use crate::{
+    context::{AuthorityStore, Process},
+    metrics::Metrics,
+    server,
+    source::SourceManager,
+};
 
 /// Everything is drained within this at a planned stop; the port is free at most this much later.
 const STOP_DEADLINE: Duration = Duration::from_secs(15);
@@ -83,7 +88,7 @@ where
     if timeout(STOP_DEADLINE, manager).await.is_err() {
         warn!("subtasks did not end in time");
     }
-    process.board.set_leaving();
+    process.statuses.set_leaving();
     server::said_goodbye(&process, LEAVE_DEADLINE).await;
     process.closed.cancel();
     match timeout(LEAVE_DEADLINE, serving).await {

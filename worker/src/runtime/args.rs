@@ -5,70 +5,20 @@ use anyhow::Context;
 use clap::{CommandFactory, Parser};
 use dm_proto::config::{WorkerConfig, WorkerFile, two_dashes};
 
-/// Each flag wins over the same key of the file.
+/// Copies the tables of its sources into the targets, and follows their binlogs
 #[derive(Debug, Parser, Default)]
-#[command(
-    name = "dm-worker",
-    disable_version_flag = true,
-    args_override_self = true,
-    about = "Worker of the data migration cluster"
-)]
+#[command(name = "dm-worker", disable_version_flag = true, args_override_self = true)]
 pub struct Args {
-    /// Name of this worker, unique in the cluster; the advertise address when not given.
-    #[arg(long)]
-    pub name: Option<String>,
-    /// Address to listen on, host:port.
-    #[arg(long)]
-    pub worker_addr: Option<String>,
-    /// Address that masters dial; worker-addr when not given.
-    #[arg(long)]
-    pub advertise_addr: Option<String>,
-    /// Client addresses of the masters, separated by commas.
-    #[arg(long)]
-    pub join: Option<String>,
-    /// Folder of this worker's own state.
-    #[arg(long)]
-    pub data_dir: Option<String>,
-    /// Disk, in MiB, for transactions that are too large for memory; 65536 when not given.
-    #[arg(long)]
-    pub spool_limit_mb: Option<u64>,
-    /// File with the certificates of the CAs that sign those of masters, workers and people; turns TLS on.
+    /// Keys of the file that are flags as well.
+    #[command(flatten)]
+    pub keys: WorkerFile,
+    /// Configuration file (TOML); flags win over it
     #[arg(long, value_name = "FILE")]
-    pub ssl_ca: Option<String>,
-    /// File with this worker's certificate.
-    #[arg(long, value_name = "FILE")]
-    pub ssl_cert: Option<String>,
-    /// File with its key.
-    #[arg(long, value_name = "FILE")]
-    pub ssl_key: Option<String>,
-    /// Common names of masters and workers, separated by commas.
-    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
-    pub cert_allowed_cn: Option<Vec<String>>,
-    /// File for log lines; standard error when not given.
-    #[arg(long)]
-    pub log_file: Option<String>,
-    /// text or json.
-    #[arg(long)]
-    pub log_format: Option<String>,
-    /// debug, info, warn, error or fatal.
-    #[arg(short = 'L', long)]
-    pub log_level: Option<String>,
-    /// TOML file with the same keys.
-    #[arg(long)]
     pub config: Option<PathBuf>,
-    /// DM's lease: the masters' `lease-ttl` decides here.
-    #[arg(long, hide = true)]
-    pub keepalive_ttl: Option<i64>,
-    /// As above.
-    #[arg(long, hide = true)]
-    pub relay_keepalive_ttl: Option<i64>,
-    /// Rows and statements are never logged.
-    #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub redact_info_log: Option<bool>,
-    /// Print the version and end.
+    /// Print the version and exit
     #[arg(short = 'V', long)]
     pub version: bool,
-    /// Print the effective configuration and end.
+    /// Print the configuration that results from file and flags, and exit
     #[arg(long)]
     pub print_config: bool,
 }
@@ -91,25 +41,7 @@ impl Args {
                 WorkerFile::parse(&text)?
             }
         };
-        file.overlay(&WorkerFile {
-            name: self.name.clone(),
-            worker_addr: self.worker_addr.clone(),
-            advertise_addr: self.advertise_addr.clone(),
-            join: self.join.clone(),
-            data_dir: self.data_dir.clone(),
-            spool_limit_mb: self.spool_limit_mb,
-            ssl_ca: self.ssl_ca.clone(),
-            ssl_cert: self.ssl_cert.clone(),
-            ssl_key: self.ssl_key.clone(),
-            cert_allowed_cn: self.cert_allowed_cn.clone(),
-            log_file: self.log_file.clone(),
-            log_format: self.log_format.clone(),
-            log_level: self.log_level.clone(),
-            keepalive_ttl: self.keepalive_ttl,
-            relay_keepalive_ttl: self.relay_keepalive_ttl,
-            redact_info_log: self.redact_info_log,
-            ..WorkerFile::default()
-        })?;
+        file.overlay(&self.keys)?;
         Ok(file.validate()?)
     }
 }

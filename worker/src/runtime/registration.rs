@@ -3,19 +3,16 @@ use std::{sync::Arc, time::Duration};
 
 use dm_proto::{
     error::Code,
+    metadata::{CLUSTER, INCARNATION},
     pb::{RegisterWorkerRequest, master_client::MasterClient},
 };
 use tonic::{Request, transport::Endpoint};
 use tracing::{info, warn};
 
-use super::Process;
+use crate::context::Process;
 
 const ATTEMPT_DEADLINE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(300);
-/// Metadata key that carries the incarnation, decimal.
-const INCARNATION_KEY: &str = "raftdm-incarnation";
-/// Metadata key that carries the cluster that this worker obeys, if any.
-const CLUSTER_KEY: &str = "raftdm-cluster";
 
 /// A master has answered and refuses this worker for good.
 #[derive(Debug, thiserror::Error)]
@@ -90,9 +87,9 @@ async fn register_at(process: &Process, address: &str) -> Result<(), Attempt> {
         address: process.settings.advertise_addr.clone(),
     });
     let incarnation = process.incarnation.to_string().parse().map_err(|e| failed(&e))?;
-    request.metadata_mut().insert(INCARNATION_KEY, incarnation);
+    request.metadata_mut().insert(INCARNATION, incarnation);
     if let Some(seen) = process.authority.seen() {
-        request.metadata_mut().insert(CLUSTER_KEY, seen.cluster_id.parse().map_err(|e| failed(&e))?);
+        request.metadata_mut().insert(CLUSTER, seen.cluster_id.parse().map_err(|e| failed(&e))?);
     }
     match MasterClient::new(channel).register_worker(request).await {
         Ok(answer) if answer.get_ref().result => Ok(()),

@@ -10,7 +10,7 @@ use axum::{
 };
 use serde_json::json;
 
-use crate::runtime::Process;
+use crate::context::Process;
 
 /// The HTTP half of the port.
 pub fn router(process: Arc<Process>) -> Router {
@@ -22,7 +22,7 @@ pub fn router(process: Arc<Process>) -> Router {
 }
 
 async fn metrics(State(process): State<Arc<Process>>) -> Response {
-    match process.metrics.render(&process.board.report()) {
+    match process.metrics.render(&process.statuses.report()) {
         Ok(text) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
@@ -30,7 +30,7 @@ async fn metrics(State(process): State<Arc<Process>>) -> Response {
 
 /// What the process is and observes; no configuration, hence no secret.
 async fn status(State(process): State<Arc<Process>>) -> Json<serde_json::Value> {
-    let report = process.board.report();
+    let report = process.statuses.report();
     let authority = process.authority.seen();
     let sources: Vec<_> = report
         .sources

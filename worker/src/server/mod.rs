@@ -1,7 +1,7 @@
 //! gRPC and HTTP on one port.
-mod asked;
 mod http;
 mod serve;
 mod session;
+mod worker_api;
 
 pub use serve::{said_goodbye, serve};

@@ -2,14 +2,14 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{middleware::from_fn_with_state, serve::Listener};
-use dm_net::{Door, Named, Peer};
+use dm_net::{Authentication, Peer, WithPeer, unknown_path};
 use dm_proto::{
     config::Role, pb::worker_server::WorkerServer, worker::worker_session_server::WorkerSessionServer,
 };
 use tonic::service::Routes;
 
-use super::{asked::WorkerService, http, session::SessionService};
-use crate::runtime::Process;
+use super::{http, session::SessionService, worker_api::WorkerService};
+use crate::context::Process;
 
 /// Largest message of a master: assignments are whole, with the files of every task.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
@@ -23,11 +23,14 @@ where
     let closed = process.closed.clone();
     let service = WorkerSessionServer::new(SessionService::new(Arc::clone(&process)))
         .max_decoding_message_size(MAX_MESSAGE_BYTES);
-    let asked = WorkerServer::new(WorkerService { process: Arc::clone(&process) });
-    let door = Door { security: process.security.clone(), needs };
-    let app = Routes::new(service).add_service(asked).into_axum_router().merge(http::router(process));
-    let app = app.layer(from_fn_with_state(door, Door::pass)).into_make_service_with_connect_info::<Peer>();
-    axum::serve(Named(listener), app).with_graceful_shutdown(closed.cancelled_owned()).await
+    let worker_api = WorkerServer::new(WorkerService { process: Arc::clone(&process) });
+    let authentication = Authentication { security: process.security.clone(), needs };
+    let app = Routes::new(service).add_service(worker_api).into_axum_router().merge(http::router(process));
+    let app = app
+        .fallback(unknown_path)
+        .layer(from_fn_with_state(authentication, Authentication::check))
+        .into_make_service_with_connect_info::<Peer>();
+    axum::serve(WithPeer(listener), app).with_graceful_shutdown(closed.cancelled_owned()).await
 }
 
 /// A leader's orders carry the passwords of databases; everything else only shows what is going on.

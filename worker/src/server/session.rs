@@ -1,9 +1,10 @@
 //! The session that a leader opens.
-use std::{pin::Pin, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, pin::Pin, sync::Arc, time::Duration};
 
 use dm_proto::worker::{
     CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse, Down, Hello, Pong, PurgeRelayAnswer,
-    PurgeRelayOrder, TablesRequest, TablesResponse, Up, down, up, worker_session_server::WorkerSession,
+    PurgeRelayOrder, Question, TablesRequest, TablesResponse, Up, down, up,
+    worker_session_server::WorkerSession,
 };
 use dm_proto::{KeptConfigs, error::Code};
 use tokio::{sync::mpsc, time::MissedTickBehavior};
@@ -11,7 +12,7 @@ use tokio_stream::{Stream, wrappers::ReceiverStream};
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
 
-use crate::{check, failure::Failure, runtime::Process, subtask::Order, unit::relay::purge_by_hand};
+use crate::{check, context::Process, failure::Failure, status::DefinitionCall, unit::relay::purge_by_hand};
 
 /// Reports are made at least this often.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -33,6 +34,17 @@ impl SessionService {
 }
 
 type Out = mpsc::Sender<Result<Up, Status>>;
+
+/// Questions of this session's leader where binlogs end, by source.
+type Questions = BTreeMap<String, SourceQuestions>;
+
+#[derive(Default)]
+struct SourceQuestions {
+    /// Under which number the source is asked, and the last id that the leader gave: one that is being answered, and the next.
+    open: BTreeMap<u64, u64>,
+    /// The last id that is answered.
+    answered: u64,
+}
 
 #[tonic::async_trait]
 impl WorkerSession for SessionService {
@@ -92,12 +104,15 @@ impl WorkerSession for SessionService {
         let request = request.into_inner();
         let authority = request.authority.as_ref();
         self.process.admit(authority).map_err(|e| Status::failed_precondition(e.to_string()))?;
-        let status = self.process.board.subtask(&request.source_id, &request.task);
-        let answered = match status {
-            Some(status) => Order::send(&status, request).await,
+        let actor = self.process.statuses.definition_calls(&request.source_id, &request.task);
+        let answered = match actor {
+            Some(actor) => DefinitionCall::make(&actor, request).await,
             None => Err(Failure::new(
                 Code::SubtaskNotFound,
-                format!("no subtask {} of source {} here", request.task, request.source_id),
+                format!(
+                    "no subtask of task {} for source {} runs on this worker",
+                    request.task, request.source_id
+                ),
             )),
         };
         Ok(Response::new(match answered {
@@ -109,33 +124,35 @@ impl WorkerSession for SessionService {
 
 /// Until the leader closes, the process ends, or a message is refused.
 async fn run(process: &Process, mut down: Streaming<Down>, out: &Out) -> Result<(), Status> {
-    let mut changed = process.board.subscribe();
+    let mut changed = process.statuses.subscribe();
     let mut ticks = tokio::time::interval(REPORT_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut load_ticks = tokio::time::interval(REPORT_LOAD_EVERY);
     load_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (worker, seen) = (process.settings.name.clone(), process.authority.seen());
-    let hello = Hello { worker, seen, keeps_configs: true };
+    let uptime_ms = u64::try_from(process.started.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
+    let hello = Hello { worker, seen, keeps_configs: true, answers_questions: true, uptime_ms };
     send(process, out, up::Body::Hello(hello))?;
     // A leader that was never admitted here is told nothing of what runs.
     let mut admitted = false;
     let mut kept = KeptConfigs::default();
+    let mut questions = Questions::new();
     loop {
         tokio::select! {
             message = down.message() => {
                 let Some(message) = message? else { return Ok(()) };
-                obey(process, message, &mut kept, out)?;
+                obey(process, message, &mut kept, &mut questions, out)?;
                 if !admitted {
                     admitted = true;
                     changed.mark_changed();
                 }
             }
             _ = ticks.tick(), if admitted => {
-                send_report(process, out)?;
+                send_report(process, &mut questions, out)?;
             }
             // Whether a load runs is asked anew after every change.
-            _ = load_ticks.tick(), if admitted && process.board.loads() => {
-                send_report(process, out)?;
+            _ = load_ticks.tick(), if admitted && process.statuses.loads() => {
+                send_report(process, &mut questions, out)?;
             }
             seen = changed.changed(), if admitted => {
                 if seen.is_err() {
@@ -143,7 +160,7 @@ async fn run(process: &Process, mut down: Streaming<Down>, out: &Out) -> Result<
                 }
                 tokio::time::sleep(REPORT_GAP).await;
                 changed.mark_unchanged();
-                if send_report(process, out)? {
+                if send_report(process, &mut questions, out)? {
                     // The last report is out; dropping the stream tells the leader the rest.
                     return Ok(());
                 }
@@ -155,7 +172,13 @@ async fn run(process: &Process, mut down: Streaming<Down>, out: &Out) -> Result<
 
 /// Admits and does what one message says. An assignment says whom it is for, and is admitted only by that process: a leader may
 /// dial the address of a worker that is no more, and the one that is there now must not take its cluster for ours.
-fn obey(process: &Process, message: Down, kept: &mut KeptConfigs, out: &Out) -> Result<(), Status> {
+fn obey(
+    process: &Process,
+    message: Down,
+    kept: &mut KeptConfigs,
+    questions: &mut Questions,
+    out: &Out,
+) -> Result<(), Status> {
     let refused = |e: &dyn std::fmt::Display| Status::failed_precondition(e.to_string());
     let admit = || process.admit(message.authority.as_ref()).map_err(|e| refused(&e));
     match message.body {
@@ -167,14 +190,40 @@ fn obey(process: &Process, message: Down, kept: &mut KeptConfigs, out: &Out) -> 
             kept.complete(&mut assignment).map_err(|e| refused(&e))?;
             process.obey(message.authority.unwrap_or_default(), assignment).map_err(|e| refused(&e))
         }
+        Some(down::Body::Question(Question { id, sources })) => {
+            admit()?;
+            for source in sources {
+                if let Some(end) = process.statuses.questions(&source) {
+                    questions.entry(source).or_default().open.insert(end.ask(), id);
+                }
+            }
+            Ok(())
+        }
         // A later version's message: nothing that we could do is asked.
         None => admit(),
     }
 }
 
 /// True when this report said that the process leaves.
-fn send_report(process: &Process, out: &Out) -> Result<bool, Status> {
-    let report = process.board.report();
+fn send_report(process: &Process, questions: &mut Questions, out: &Out) -> Result<bool, Status> {
+    // Before the report is made: what it says of the subtasks has to be as young as the answer.
+    questions.retain(|source, of_source| {
+        let end = process.statuses.questions(source);
+        of_source.open.retain(|number, id| {
+            let answered = end.as_ref().is_some_and(|end| end.has_answered(*number));
+            if answered {
+                of_source.answered = of_source.answered.max(*id);
+            }
+            !answered
+        });
+        end.is_some()
+    });
+    let mut report = process.statuses.report();
+    for source in &mut report.sources {
+        if let (Some(end), Some(of_source)) = (&mut source.end, questions.get(&source.source_id)) {
+            end.question = of_source.answered;
+        }
+    }
     let leaving = report.leaving;
     send(process, out, up::Body::Report(report))?;
     Ok(leaving)

@@ -6,7 +6,7 @@ use tokio::{sync::watch, time::MissedTickBehavior};
 use tracing::{info, warn};
 
 use super::bound::Bound;
-use crate::runtime::Process;
+use crate::context::Process;
 
 /// How often the loss of all masters, and the end of released sources, are looked at.
 const TICK: Duration = Duration::from_millis(200);
@@ -70,11 +70,11 @@ impl SourceManager {
                 self.leaving.insert(source_id, bound);
             }
         }
-        let board = &self.process.board;
+        let statuses = &self.process.statuses;
         self.leaving.retain(|source_id, bound| {
             let released = bound.released();
             if released {
-                board.release_source(source_id);
+                statuses.release_source(source_id);
                 info!(source = %source_id, "source released");
             }
             !released
@@ -89,7 +89,7 @@ impl SourceManager {
                 .entry(source.source_id.clone())
                 .or_insert_with(|| {
                     info!(source = %source.source_id, epoch = source.epoch, "source bound");
-                    process.board.forget_source(&source.source_id);
+                    process.statuses.forget_source(&source.source_id);
                     Bound::new(Arc::clone(process), &source.source_id)
                 })
                 .update(source);

@@ -1,4 +1,5 @@
 //! The sources bound to this worker.
+mod binlog_end;
 mod bound;
 mod manager;
 

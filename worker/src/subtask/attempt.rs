@@ -6,23 +6,29 @@ use dm_proto::{
     error::{Code, Error},
     worker::{DefinitionRequest, MetaStage, Stage},
 };
-use dm_target::{Attachment, LOAD_STREAM, Resume, TargetError, TargetSpec, create_meta, remove_meta};
+use dm_target::{
+    Attachment, LOAD_STREAM, Resume, TargetError, TargetSpec, create_meta, foreign_owner, remove_meta,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::{Desired, Need, SubtaskContext, SubtaskStatus, lanes, target_spec};
+use super::take_overs::TakeOvers;
 use crate::{
+    context::{Lessons, Process, SubtaskContext, lanes, target_spec},
+    desired::Desired,
     failure::Failure,
-    runtime::Process,
+    status::{NeededBinlog, SubtaskStatus},
     unit::{
         Unit, UnitEnd,
+        added::go_on,
+        anew::with_tables,
         dump::dump,
         load::LoadUnit,
         sync::{DmTables, SyncUnit, edit_definition},
         target_failure,
     },
-    upstream::{self, SourceIdentity},
+    upstream::{self, SourceIdentity, takes_start_time},
 };
 
 /// Everything one attempt starts from.
@@ -31,8 +37,11 @@ pub struct Attempt {
     pub source_id: String,
     pub task: String,
     pub desired: Desired,
-    pub wish: watch::Receiver<Option<Desired>>,
+    /// The desired state as it changes while the attempt runs.
+    pub changes: watch::Receiver<Option<Desired>>,
     pub status: Arc<SubtaskStatus>,
+    pub take_overs: Arc<TakeOvers>,
+    pub lessons: Arc<Lessons>,
     pub drain: CancellationToken,
 }
 
@@ -86,16 +95,16 @@ impl Attempt {
             return Ok(UnitEnd::Drained);
         };
         // It has sent nothing that could arrive late.
-        self.status.forget_target();
+        self.take_overs.settle();
         if let Err(error) = attachment.close().await {
-            warn!(task = %self.task, source = %self.source_id, %error, "closing the connections of a take-over");
+            warn!(%error, "closing the connections of a take-over");
         }
         Ok(UnitEnd::Drained)
     }
 
     /// Where this binding has taken over before, the source does not have to be there for it.
     async fn take_over_again(&self) -> Result<Attachment, Failure> {
-        let known = self.status.unsettled().filter(|spec| spec.epoch == self.desired.epoch);
+        let known = self.take_overs.unsettled().filter(|spec| spec.epoch == self.desired.epoch);
         let taken = match known {
             Some(spec) => self.take_over(spec).await,
             None => self.main_stream(&self.prepare().await?).await,
@@ -121,11 +130,7 @@ impl Attempt {
         let source = Arc::new(SourceConfig::parse(&self.desired.source_config)?);
         let task = TaskConfig::parse(&self.desired.task_config)?;
         let subtask = Arc::new(subtask_of(&task, &self.source_id)?.with_source(&source));
-        if !self.desired.start_time.is_empty() && subtask.task_mode != TaskMode::Incremental {
-            let message = "`--start-time` is a start in the binlog, and this task copies the tables first";
-            return Err(Failure::new(Code::StartTimeInvalid, message)
-                .workaround("Please set `task-mode: incremental`, or start without `--start-time`."));
-        }
+        takes_start_time(subtask.task_mode, &self.desired.start_time)?;
         let identity = self.identity(&source).await?;
         let (cluster_id, former_clusters) = self.process.clusters();
         Ok(SubtaskContext {
@@ -140,7 +145,8 @@ impl Attempt {
             identity,
             others: task.subtasks.iter().filter(|s| s.source_id != self.source_id).cloned().collect(),
             status: Arc::clone(&self.status),
-            wish: self.wish.clone(),
+            lessons: Arc::clone(&self.lessons),
+            desired: self.changes.clone(),
             drain: self.drain.clone(),
         })
     }
@@ -161,19 +167,25 @@ impl Attempt {
     /// is a loss and not a first start.
     async fn meta(&self, context: &SubtaskContext) -> Result<(), Failure> {
         if self.desired.meta == MetaStage::MetaNone {
+            // Whoever starts a task takes over what a cluster that was lost has left. From that one, once: what is committed now names it.
+            let owner = foreign_owner(&target_spec(context)).await.map_err(|e| self.target_error(&e))?;
+            self.status.set_meta_owner(owner);
             self.wait_for_meta(MetaStage::MetaCreating).await?;
         }
-        let created = self.wish.borrow().as_ref().is_some_and(|d| d.meta == MetaStage::MetaCreated);
+        let desired = self.changes.borrow().clone();
+        let created = desired.as_ref().is_some_and(|d| d.meta == MetaStage::MetaCreated);
         if !created {
             let mut spec = target_spec(context);
             spec.may_create = true;
             spec.adopt = self.desired.adopt_meta;
+            let adopts = desired.map(|d| d.adopts).filter(|cluster| !cluster.is_empty());
+            spec.adopt_from = self.may_take_from().or(adopts);
             create_meta(&spec).await.map_err(|e| self.target_error(&e))?;
             // Once the stage is CREATED, an earlier life's rows are no longer meant; a start time overrides them, too.
             if self.desired.remove_meta || !self.desired.start_time.is_empty() {
                 remove_meta(&spec).await.map_err(|e| self.target_error(&e))?;
             }
-            info!(task = %self.task, source = %self.source_id, "progress tables exist at the target");
+            info!("progress tables exist at the target");
             self.wait_for_meta(MetaStage::MetaCreated).await?;
         }
         Ok(())
@@ -181,12 +193,14 @@ impl Attempt {
 
     async fn wait_for_meta(&self, stage: MetaStage) -> Result<(), Failure> {
         self.status.set_meta_wanted(stage);
-        let mut wish = self.wish.clone();
-        let seen = wish.wait_for(|d| d.as_ref().is_some_and(|d| d.meta as i32 >= stage as i32)).await;
+        let mut desired = self.changes.clone();
+        let seen = desired.wait_for(|d| d.as_ref().is_some_and(|d| d.meta as i32 >= stage as i32)).await;
         self.status.set_meta_wanted(MetaStage::MetaNone);
         match seen {
             Ok(_) => Ok(()),
-            Err(_) => Err(Failure::internal("the subtask's wish has ended before its meta stage came")),
+            Err(_) => {
+                Err(Failure::internal("the subtask's desired state was withdrawn before its meta stage came"))
+            }
         }
     }
 
@@ -198,8 +212,12 @@ impl Attempt {
         let (attachment, resume) = self.main_stream(context).await?;
         if resume.checkpoint.is_some() && !context.subtask.task_mode.syncs() {
             self.status.set_unit("Load");
+            let copied = match context.subtask.task_mode {
+                TaskMode::Full => go_on(context, None, &resume).await,
+                _ => Ok(()),
+            };
             attachment.close().await.map_err(|e| self.target_error(&e))?;
-            return Ok(None);
+            return copied.map(|()| None);
         }
         if resume.checkpoint.is_some() || context.subtask.task_mode == TaskMode::Incremental {
             return Ok(Some((sync_unit(), attachment, resume)));
@@ -214,7 +232,7 @@ impl Attempt {
         }
         // The main stream has not begun: the load comes first, on its own lanes.
         if let Err(error) = attachment.close().await {
-            warn!(task = %self.task, source = %self.source_id, %error, "closing the main stream's connections");
+            warn!(%error, "closing the main stream's connections");
         }
         let mut spec = target_spec(context);
         spec.stream = LOAD_STREAM;
@@ -228,25 +246,35 @@ impl Attempt {
     async fn main_stream(&self, context: &SubtaskContext) -> Result<(Attachment, Resume), Failure> {
         let taken = self.take_over(target_spec(context)).await?;
         if let Some(checkpoint) = &taken.1.checkpoint {
-            self.status.set_need(Need::after(&taken.1.executed, &checkpoint.source_identity));
+            self.status
+                .set_needed_binlog(NeededBinlog::after(&taken.1.executed, &checkpoint.source_identity));
         }
         Ok(taken)
     }
 
     async fn take_over(&self, spec: TargetSpec) -> Result<(Attachment, Resume), Failure> {
-        let taken = Attachment::take_over(spec.clone()).await.map_err(|e| self.target_error(&e))?;
-        self.status.set_taken_over(spec, &taken.0);
+        // Once: what is kept for later take-overs does not allow it.
+        let mut allowed = spec.clone();
+        allowed.former_clusters.extend(self.may_take_from());
+        let taken = Attachment::take_over(allowed).await.map_err(|e| self.target_error(&e))?;
+        self.take_overs.add(spec, &taken.0);
         Ok(taken)
     }
 
+    /// Another cluster that has taken the target, where a person has resumed the task since.
+    fn may_take_from(&self) -> Option<String> {
+        let serial = self.changes.borrow().as_ref().map_or(self.desired.resume_serial, |d| d.resume_serial);
+        self.take_overs.may_take_from(serial)
+    }
+
     /// Shows or changes a stored table definition, while nothing runs.
-    pub async fn definition(self, request: &DefinitionRequest) -> Result<String, Failure> {
+    pub async fn definition(self, request: DefinitionRequest) -> Result<String, Failure> {
         let unit = self.status.unit();
         let context = self.prepare().await;
         self.status.set_unit(unit);
         let context = context?;
         let (attachment, resume) = self.main_stream(&context).await?;
-        let edited = edit_definition(&context, &attachment, &resume, request).await;
+        let edited = edit_definition(&context, &attachment, &resume, &request).await;
         let closed = attachment.close().await.map_err(|e| self.target_error(&e));
         let text = edited?;
         closed.map(|()| text)
@@ -260,13 +288,16 @@ impl Attempt {
         resume: Resume,
     ) -> Result<UnitEnd, Failure> {
         info!(
-            task = %self.task, source = %self.source_id, epoch = self.desired.epoch, unit = unit.name(),
+            epoch = self.desired.epoch, unit = unit.name(),
             executed = %resume.executed, "unit starts"
         );
         self.status.set_unit(unit.name());
         self.status.set_stage(Stage::Running);
         self.status.set_failure(None);
-        unit.run(context, attachment, resume).await
+        match unit.run(context, attachment, resume).await {
+            Err(failure) => Err(with_tables(failure, context).await),
+            end => end,
+        }
     }
 
     fn target_error(&self, error: &TargetError) -> Failure {

@@ -1,20 +1,9 @@
-//! Subtasks: one task's work on one source.
+//! One subtask, that is one task's part for one source: its attempts, one after another.
 mod actor;
 mod attempt;
-mod context;
-mod desired;
-mod gate;
-mod need;
-mod order;
-mod status;
-mod target_spec;
+mod failures;
+mod purpose;
+mod state;
+mod take_overs;
 
 pub use actor::SubtaskActor;
-pub use attempt::Attempt;
-pub use context::SubtaskContext;
-pub use desired::Desired;
-pub use gate::Retries;
-pub use need::Need;
-pub use order::Order;
-pub use status::SubtaskStatus;
-pub use target_spec::{foreign_key_checks, lanes, target_address, target_spec};

@@ -2,7 +2,9 @@
 use std::sync::Arc;
 
 use dm_proto::{config::ExpressionFilterConfig, error::Code};
-use dm_schema::{BoundExpression, Expression, ExpressionError, SUPPORTED_EXPRESSIONS, TableModel, TableName};
+use dm_schema::{
+    BoundExpression, Expression, ExpressionError, SUPPORTED_EXPRESSIONS, TableModel, TableName, quote_string,
+};
 
 use crate::failure::Failure;
 
@@ -58,12 +60,23 @@ impl ExpressionRules {
     }
 
     /// What has to hold for a row of the table to be copied, in the source's own SQL: no filter would have skipped its INSERT.
-    pub fn copied(&self, model: &TableModel) -> Result<Vec<String>, Failure> {
-        // With the errors that the stream would stop with. The line ends what may be a comment.
-        self.bind(model)?;
-        let parts = self.of(&model.name).flat_map(|rule| &rule.parts);
-        let inserts = parts.filter(|(image, ..)| *image == Image::Insert);
-        Ok(inserts.map(|(_, text, _)| format!("(({text}\n) IS NOT TRUE)")).collect())
+    ///
+    /// `zone`: in which `NOW()` is meant; `None`: the source's own.
+    pub fn copied(&self, model: &TableModel, zone: Option<&str>) -> Result<Vec<String>, Failure> {
+        // With the errors that the stream would stop with.
+        let bound = self.bind(model)?;
+        let zone = zone.map_or_else(|| "@@GLOBAL.time_zone".to_owned(), quote_string);
+        let mut conditions = Vec::new();
+        for (rule, bound) in self.of(&model.name).zip(bound.iter()) {
+            for ((image, text, _), (_, expression)) in rule.parts.iter().zip(&bound.parts) {
+                if *image == Image::Insert {
+                    // The line ends what may be a comment.
+                    let text = in_zone(text, expression, &zone);
+                    conditions.push(format!("(({text}\n) IS NOT TRUE)"));
+                }
+            }
+        }
+        Ok(conditions)
     }
 
     fn of(&self, source: &TableName) -> impl Iterator<Item = &Rule> {
@@ -104,6 +117,22 @@ impl Rule {
         });
         Ok(BoundRule { name: self.name.clone(), parts: parts.collect::<Result<_, _>>()? })
     }
+}
+
+/// For a session in UTC.
+fn in_zone(text: &str, expression: &BoundExpression, zone: &str) -> String {
+    let mut out = text.to_owned();
+    let mut places = expression.local_times().to_vec();
+    places.sort_by_key(|place| std::cmp::Reverse(place.start));
+    places.dedup();
+    for place in places {
+        let Some(call) = text.get(place.clone()) else { continue };
+        let now = format!("CONVERT_TZ(NOW(),'+00:00',{zone})");
+        let day =
+            call.to_ascii_uppercase().starts_with("CUR") && !call.to_ascii_uppercase().contains("STAMP");
+        out.replace_range(place, &if day { format!("DATE({now})") } else { now });
+    }
+    out
 }
 
 fn unusable(name: &str, image: Image, text: &str, error: &ExpressionError) -> Failure {

@@ -3,23 +3,30 @@
 //! A unit gets a fresh attachment (a take-over has just been done) and what it found. It runs until it has finished,
 //! is asked to drain, or fails; it owns every task that it starts and leaves none behind. After an error it is never
 //! continued: the next attempt takes over anew and goes on from the target's own rows.
+pub mod added;
+pub mod anew;
+mod applied_before;
 pub mod dump;
 pub mod expression_rules;
 pub mod load;
 mod packed;
 pub mod relay;
 pub mod rules;
+mod rules_text;
 mod start;
+mod stream;
 pub mod sync;
 mod target_error;
 pub mod validate;
+mod verify_source;
 
+pub use rules_text::{copy_rules_text, rules_of, rules_text};
 pub use start::start_point;
 pub use target_error::target_failure;
 
 use dm_target::{Attachment, Resume};
 
-use crate::{failure::Failure, subtask::SubtaskContext};
+use crate::{context::SubtaskContext, failure::Failure};
 
 /// How a unit ended without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,12 +1,13 @@
 //! Which tables a subtask handles, and under which name they stand at the target.
 use dm_proto::{
-    config::{ExtractFrom, FilterConfig, SubtaskConfig},
+    config::{CopiedTables, CopyRule, ExtractFrom, FilterConfig, SubtaskConfig},
     error::{Code, Error},
 };
 use dm_schema::{
-    BlockAllowList, BlockAllowRules, EVENT_NAMES, EventFilter, EventRule, EventTypes, ExtractRule, Extracted,
-    FilterAction, FilterError, NamePart, OnlineNames, OnlineRole, RouteRule, Router, TableName, TablePattern,
-    Verdict, ddl::DdlStatement,
+    BlockAllowList, BlockAllowRules, CopySelection, EVENT_NAMES, EventFilter, EventRule, EventTypes,
+    ExtractRule, Extracted, FilterAction, FilterError, NamePart, OnlineNames, OnlineRole, RouteRule, Router,
+    TableModel, TableName, TablePattern, Verdict, databases,
+    ddl::{DdlKind, DdlStatement, quote_names},
 };
 
 use super::expression_rules::ExpressionRules;
@@ -19,7 +20,14 @@ pub struct Rules {
     pub(crate) events: EventFilter,
     pub(crate) expressions: ExpressionRules,
     online: OnlineNames,
+    selection: CopySelection,
+    /// SQL that holds for the rows of a copy.
+    condition: Option<String>,
+    /// Of the task.
+    time_zone: Option<String>,
     pub(crate) source_id: String,
+    /// At the target.
+    meta_schema: String,
 }
 
 /// What a table is to an online schema change of a table that is migrated.
@@ -56,24 +64,56 @@ impl Rules {
                 extract: r.extract.iter().map(extract).collect(),
             })
             .collect();
-        let broken = |e: FilterError| Failure::from(Error::new(Code::RouteInvalid, e.to_string()));
+        let online = subtask
+            .online_ddl
+            .as_ref()
+            .map_or((&[][..], &[][..]), |o| (o.shadow.as_slice(), o.trash.as_slice()));
         Ok(Self {
-            allow: BlockAllowList::new(&rules, subtask.case_sensitive).map_err(broken)?,
-            router: Router::new(&routes, subtask.case_sensitive).map_err(broken)?,
             events: events(&subtask.filters, subtask.case_sensitive)?,
             expressions: ExpressionRules::new(&subtask.expressions, subtask.case_sensitive)?,
-            online: match &subtask.online_ddl {
-                Some(rules) => OnlineNames::new(&rules.shadow, &rules.trash).map_err(broken)?,
-                None => OnlineNames::default(),
-            },
+            selection: selection(&subtask.mydumper.tables, subtask.case_sensitive)?,
+            condition: subtask.mydumper.condition.clone(),
+            time_zone: subtask.timezone.clone(),
             source_id: subtask.source_id.clone(),
+            meta_schema: subtask.meta_schema.clone(),
+            ..Self::of_tables(&rules, &routes, online, subtask.case_sensitive)?
+        })
+    }
+
+    /// Only what chooses and names tables; `online`: patterns of shadow and of trash tables.
+    pub fn of_tables(
+        list: &BlockAllowRules,
+        routes: &[RouteRule],
+        online: (&[String], &[String]),
+        case_sensitive: bool,
+    ) -> Result<Self, Failure> {
+        let broken = |e: FilterError| Failure::from(Error::new(Code::RouteInvalid, e.to_string()));
+        let (shadow, trash) = online;
+        Ok(Self {
+            allow: BlockAllowList::new(list, case_sensitive).map_err(broken)?,
+            router: Router::new(routes, case_sensitive).map_err(broken)?,
+            events: events(&[], case_sensitive)?,
+            expressions: ExpressionRules::new(&[], case_sensitive)?,
+            online: OnlineNames::new(shadow, trash).map_err(broken)?,
+            selection: CopySelection::default(),
+            condition: None,
+            time_zone: None,
+            source_id: String::new(),
+            meta_schema: String::new(),
         })
     }
 
     /// Whether any table (with an empty table name: any schema) of a source may end in this one of the target, as far as
     /// rules tell.
     pub fn may_feed(&self, target: &TableName) -> bool {
-        let by_its_name = self.target_of(target).is_ok_and(|t| t.as_ref() == Some(target));
+        let by_its_name = match target.is_schema() {
+            true => self.databases(target).is_ok_and(|found| found.contains(target)),
+            false => {
+                let is =
+                    |to: Result<Option<TableName>, Failure>| to.is_ok_and(|t| t.as_ref() == Some(target));
+                is(self.target_of(target)) || is(self.copied_as(target))
+            }
+        };
         by_its_name || self.routes_to(target)
     }
 
@@ -94,23 +134,72 @@ impl Rules {
         }
     }
 
-    /// The table's name at the target, or `None` for a table that is not migrated, as those of online schema changes.
+    /// The table's name at the target, or `None` for a table that is not migrated, as those of online schema changes. Of a schema the first
+    /// one of [`Rules::databases`].
     pub fn target_of(&self, source: &TableName) -> Result<Option<TableName>, Failure> {
-        let allowed = match source.is_schema() {
-            true => self.allow.allows_schema(&source.schema),
-            false => self.allow.allows_table(&source.schema, &source.table),
-        };
-        if !allowed || self.online(source) != Online::No {
+        if source.is_schema() {
+            return Ok(self.databases(source)?.into_iter().next());
+        }
+        if !self.allow.allows_table(&source.schema, &source.table) || self.online(source) != Online::No {
             return Ok(None);
         }
         self.router.route_name(source).map(Some).map_err(|e| ambiguous(source, &e))
     }
 
-    /// A definition or its change with the names that its tables have at the target. Those that are not migrated (a parent of a
-    /// foreign key, a LIKE model) keep their own.
+    /// The name under which a table is copied; `None` for one that is not, whose changes may be followed all the same.
+    pub fn copied_as(&self, source: &TableName) -> Result<Option<TableName>, Failure> {
+        if !self.copies(source) || self.online(source) != Online::No {
+            return Ok(None);
+        }
+        self.router.route_name(source).map(Some).map_err(|e| ambiguous(source, &e))
+    }
+
+    /// Whether a table is copied, whatever its name says of online schema changes.
+    pub fn copies(&self, source: &TableName) -> bool {
+        self.selection.takes(&self.allow, &source.schema, &source.table)
+    }
+
+    /// What holds for the rows of a table that are copied, in the source's own SQL.
+    pub fn copied_rows(&self, model: &TableModel) -> Result<Vec<String>, Failure> {
+        let mut conditions = self.expressions.copied(model, self.time_zone.as_deref())?;
+        conditions.extend(self.condition());
+        Ok(conditions)
+    }
+
+    /// `where` of the task's mydumper block. The line ends what may be a comment.
+    pub fn condition(&self) -> Option<String> {
+        self.condition.as_ref().map(|sql| format!("({sql}\n)"))
+    }
+
+    /// The databases of the target that a statement on a database of the source is about: those to which its tables go. Never the one in
+    /// which our own records are.
+    pub fn databases(&self, source: &TableName) -> Result<Vec<TableName>, Failure> {
+        let found =
+            databases(&self.allow, &self.router, &source.schema).map_err(|e| ambiguous(source, &e))?;
+        let others = found.into_iter().filter(|name| !name.eq_ignore_ascii_case(&self.meta_schema));
+        Ok(others.map(TableName::schema_only).collect())
+    }
+
+    /// What is made at the target for a database that the source has, whatever it holds.
+    pub fn databases_to_make(&self, schema: &str) -> Result<Vec<String>, Failure> {
+        let source = TableName::schema_only(schema);
+        let statement = format!("CREATE DATABASE {source}");
+        let skips = self.events.decide_schema(schema, DdlKind::CreateDatabase, &[&statement]);
+        if skips != Verdict::Keep {
+            return Ok(Vec::new());
+        }
+        Ok(self.databases(&source)?.into_iter().map(|target| target.schema).collect())
+    }
+
+    /// A definition or its change with the names that its tables have at the target, and with all names in quotes: the target may
+    /// have other reserved words. Tables that are not migrated (a parent of a foreign key, a LIKE model) keep their own names.
     pub fn rewritten(&self, part: &DdlStatement) -> Result<String, Failure> {
         let mut failure = None;
-        let sql = part.rewrite(|name| match self.target_of(name) {
+        let target = |name: &TableName| match self.target_of(name)? {
+            None => self.copied_as(name),
+            target => Ok(target),
+        };
+        let sql = part.rewrite(|name| match target(name) {
             Ok(Some(target)) => target,
             Ok(None) => name.clone(),
             Err(error) => {
@@ -118,7 +207,7 @@ impl Rules {
                 name.clone()
             }
         });
-        failure.map_or(Ok(sql), Err)
+        failure.map_or_else(|| Ok(quote_names(&sql).into_owned()), Err)
     }
 
     /// Columns that its route adds at the target, with their values.
@@ -130,6 +219,16 @@ impl Rules {
 fn ambiguous(source: &TableName, error: &FilterError) -> Failure {
     Failure::from(Error::new(Code::RouteAmbiguous, format!("{source}: {error}")))
         .workaround("Please make the routes of the task unambiguous and start the task again.")
+}
+
+fn selection(tables: &CopiedTables, case_sensitive: bool) -> Result<CopySelection, Failure> {
+    let pattern = |r: &CopyRule| {
+        let (schema, table) = (r.tables.schema.clone(), r.tables.table.clone());
+        (r.copies, TablePattern { schema, table })
+    };
+    let rules: Option<Vec<_>> = tables.rules.as_ref().map(|rules| rules.iter().map(pattern).collect());
+    CopySelection::new(&tables.databases, rules.as_deref(), case_sensitive)
+        .map_err(|e| Failure::from(Error::new(Code::ConfigYaml, format!("`extra-args`: {e}"))))
 }
 
 fn extract(config: &dm_proto::config::ExtractConfig) -> ExtractRule {
@@ -150,7 +249,9 @@ pub fn events(filters: &[FilterConfig], case_sensitive: bool) -> Result<EventFil
         |name: &str, why: String| Failure::new(Code::FilterInvalid, format!("filter `{name}`: {why}"));
     let mut rules = Vec::new();
     for filter in filters {
-        if let Some(event) = filter.events.iter().find(|e| !EVENT_NAMES.contains(&e.as_str())) {
+        // An empty name stands for no event, as in DM.
+        let known = |event: &str| event.is_empty() || EVENT_NAMES.contains(&event);
+        if let Some(event) = filter.events.iter().find(|e| !known(e)) {
             let known = EVENT_NAMES.join(", ");
             return Err(broken(&filter.name, format!("event `{event}` is not known; known are: {known}")));
         }
@@ -184,5 +285,6 @@ impl Rules {
     pub fn keeps_all_rows(&self, source: &TableName) -> bool {
         self.rows_of(source).iter().all(|verdict| *verdict == Verdict::Keep)
             && self.expressions.about(source).next().is_none()
+            && self.condition.is_none()
     }
 }

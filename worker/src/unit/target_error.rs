@@ -1,24 +1,26 @@
 //! Errors of the target protocol as failures of a subtask.
 use dm_proto::error::{Code, Scope};
+use dm_schema::{quote_identifier, quote_string};
 use dm_target::{TargetError, Verdict};
 use tracing::warn;
 
 use crate::{
+    context::Process,
     failure::{Failure, NO_CLEAR_TEXT, Next},
-    runtime::Process,
 };
 
 /// Classifies, and counts and logs every refusal of a packet by the target's fence.
 pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &TargetError) -> Failure {
     if error.is_refusal() {
         process.metrics.packet_refused(task, source_id);
-        warn!(task, source = source_id, error = %error, "the target refused a packet of this worker: another owner has taken over");
+        warn!(error = %error, "the target refused a packet of this worker: another owner has taken over");
     }
     let next = match error {
         TargetError::Fenced { epoch_found, .. } => Next::Fenced(*epoch_found),
         TargetError::Lost { .. } | TargetError::Timeout { .. } | TargetError::DdlStillRunning { .. } => {
             Next::Unreachable
         }
+        error if error.passes() => Next::Unreachable,
         other => match other.verdict() {
             Verdict::Retryable => Next::Retry,
             Verdict::NeedsPerson | Verdict::Superseded => Next::Person,
@@ -27,7 +29,7 @@ pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &Ta
     let (code, message) = match error {
         TargetError::Fenced { .. } => (Code::Fenced, "another owner has taken over the target"),
         TargetError::Foreign { .. } => {
-            (Code::ForeignCluster, "the target's progress tables are another cluster's")
+            (Code::ForeignCluster, "another cluster has taken this task over at the target")
         }
         TargetError::MetaMissing { .. } => {
             (Code::MetaMissingAtTarget, "the target's progress tables are not whole")
@@ -56,6 +58,7 @@ pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &Ta
         TargetError::Sql { code: 1021 | 1114 | 1153, .. } => {
             (Code::TargetFull, "the target has no room for a change")
         }
+        error if error.passes() => (Code::DatabaseExecute, "the target takes no changes for now"),
         TargetError::Sql { .. } => (Code::DatabaseExecute, "execute statement failed"),
         TargetError::Corrupt { .. } => (Code::CheckpointBroken, "the target's progress rows can't be read"),
         TargetError::Misuse { .. } => (Code::Internal, "the target protocol was misused"),
@@ -66,5 +69,32 @@ pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &Ta
         }
         other => other.to_string(),
     };
-    Failure::new(code, message).scope(Scope::Downstream).cause(cause).next(next)
+    let mut failure = Failure::new(code, message).scope(Scope::Downstream).cause(cause).next(next);
+    if let TargetError::Foreign { found, .. } = error {
+        failure.owner = Some(found.clone());
+    }
+    match error {
+        // MariaDB, where MySQL changes one side after the other.
+        TargetError::Sql { code: 1832 | 1833, .. } => failure.workaround(
+            "Please drop the foreign key that is named here at the target (ALTER TABLE .. DROP FOREIGN KEY ..) and resume the task; add it \
+             again once both of its tables are changed.",
+        ),
+        TargetError::Sql { code: CHECK_VIOLATED, message, .. } => failure.workaround(unenforced(message)),
+        _ => failure,
+    }
+}
+
+/// MySQL's error for a row that breaks a CHECK.
+const CHECK_VIOLATED: u16 = 3819;
+
+/// A MariaDB source lets its sessions pass over constraints; MySQL looks at each that is enforced.
+fn unenforced(message: &str) -> String {
+    let name = message.split('\'').nth(1).unwrap_or_default();
+    format!(
+        "The source has taken the row in a session that does not look at CHECK constraints. Please see which table has this one, by \
+         `SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLE_CONSTRAINTS WHERE CONSTRAINT_NAME = {}` at the target, give that \
+         table an `ALTER CHECK {} NOT ENFORCED` there, then execute `resume-task`.",
+        quote_string(name),
+        quote_identifier(name)
+    )
 }

@@ -1,4 +1,5 @@
 //! Where a server's binlog ends, and what it leaves out of it.
+use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_proto::error::{Code, Scope};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
@@ -7,8 +8,8 @@ use crate::failure::{Failure, from_mysql};
 /// What the server says of its binlog.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct BinlogEnd {
-    pub file: String,
-    pub pos: u64,
+    /// MariaDB does not say its GTIDs here.
+    pub at: BinlogLocation,
     /// Schemas of `binlog-do-db`, separated by commas.
     pub do_db: String,
     /// Schemas of `binlog-ignore-db`.
@@ -17,19 +18,25 @@ pub struct BinlogEnd {
 
 /// Asks for the present end; `None` when the binlog is off.
 pub async fn binlog_end(conn: &mut Conn) -> Result<Option<BinlogEnd>, Failure> {
-    // MySQL 8.4 renamed the statement and removed the old name; others refuse the new one as a syntax error.
-    let row: Option<Row> = match conn.query_first("SHOW BINARY LOG STATUS").await {
-        Err(mysql_async::Error::Server(e)) if e.code == 1064 => conn.query_first("SHOW MASTER STATUS").await,
+    // MySQL 8.2 renamed the statement, and 8.4 removed the old name.
+    let renamed = conn.server_version() >= (8, 2, 0) && conn.server_version() < (10, 0, 0);
+    let names = ["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"];
+    // A proxy may name another version than its server's: the other name is a syntax error.
+    let row: Option<Row> = match conn.query_first(names[usize::from(!renamed)]).await {
+        Err(mysql_async::Error::Server(e)) if e.code == 1064 => {
+            conn.query_first(names[usize::from(renamed)]).await
+        }
         other => other,
     }
     .map_err(|e| from_mysql(&e, Scope::Upstream, "fail to read the end of the binlog"))?;
     let Some(row) = row else { return Ok(None) };
-    let place = (row.get_opt::<String, _>(0), row.get_opt::<u64, _>(1));
-    let (Some(Ok(file)), Some(Ok(pos))) = place else {
+    let position = (row.get_opt::<String, _>(0), row.get_opt::<u64, _>(1));
+    let (Some(Ok(file)), Some(Ok(pos))) = position else {
         let message = "the server's answer does not say where its binlog ends";
         return Err(Failure::new(Code::MasterStatusEmpty, message));
     };
     // Some proxies leave these out.
-    let schemas = |n: usize| row.get_opt::<String, _>(n).and_then(Result::ok).unwrap_or_default();
-    Ok(Some(BinlogEnd { file, pos, do_db: schemas(2), ignore_db: schemas(3) }))
+    let text = |n: usize| row.get_opt::<String, _>(n).and_then(Result::ok).unwrap_or_default();
+    let at = BinlogLocation { position: BinlogPosition { file, pos }, gtids: text(4) };
+    Ok(Some(BinlogEnd { at, do_db: text(2), ignore_db: text(3) }))
 }

@@ -1,41 +1,44 @@
 //! Table definitions, read at the source.
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
+use dm_binlog::BinlogLocation;
 use dm_proto::{
     config::SourceConfig,
     error::{Code, Scope},
 };
-use dm_schema::TableName;
+use dm_schema::{TableName, quote_string};
 use dm_target::without_counter;
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use super::{binlog_end, connect, identity::SourceIdentity};
-use crate::failure::{Failure, Next, from_mysql};
+use crate::{
+    database,
+    failure::{Failure, Next, from_mysql},
+};
 
 /// More changes than this during one reading: somebody alters the table in a loop.
 const ATTEMPTS: usize = 10;
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// `SHOW CREATE TABLE` text, and the point of the binlog at which it held.
+/// `SHOW CREATE TABLE` text, and where the binlog ended when it held.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Definition {
     pub create: String,
-    /// Executed GTIDs of the source then; empty without GTIDs.
-    pub gtids: String,
     /// End of the binlog then.
-    pub file: String,
-    pub pos: u64,
+    pub at: BinlogLocation,
 }
 
 /// Reads definitions on a connection that is opened when it is first needed and again after an error.
 pub struct Definitions {
     source: std::sync::Arc<SourceConfig>,
     conn: Option<Conn>,
+    /// What local time was ahead of UTC last, by a part of an hour.
+    ahead: Option<(u32, i64)>,
 }
 
 impl Definitions {
     pub fn new(source: std::sync::Arc<SourceConfig>) -> Self {
-        Self { source, conn: None }
+        Self { source, conn: None, ahead: None }
     }
 
     /// The kept one, unless the server has closed it while it was idle.
@@ -50,7 +53,7 @@ impl Definitions {
 
     /// The definition that holds now; `None` when the table does not exist.
     ///
-    /// The same text before and after reading the point proves that it held at the point.
+    /// The same text before and after the end of the binlog was read proves that it held there.
     pub async fn read(&mut self, name: &TableName) -> Result<Option<Definition>, Failure> {
         let doing = format!("fail to read the definition of {name}");
         within(&doing, self.try_read(name)).await
@@ -60,47 +63,82 @@ impl Definitions {
         let mut conn = self.connection().await?;
         let mut before = show_create(&mut conn, name).await?;
         for _ in 0..ATTEMPTS {
-            let point = point(&mut conn).await?;
+            let at = end_of(&mut conn).await?;
             let after = show_create(&mut conn, name).await?;
             if before.as_deref().map(without_counter) == after.as_deref().map(without_counter) {
                 self.conn = Some(conn);
-                let (gtids, file, pos) = point;
-                return Ok(before.map(|create| Definition { create, gtids, file, pos }));
+                return Ok(before.map(|create| Definition { create, at }));
             }
             before = after;
         }
         Err(Failure::internal(format!("the definition of {name} changes all the time at the source")))
     }
 
-    /// Where the source's binlog ends now: executed GTIDs, file, position.
-    pub async fn end(&mut self) -> Result<(String, String, u64), Failure> {
+    /// Where the source's binlog ends now.
+    pub async fn end(&mut self) -> Result<BinlogLocation, Failure> {
         let work = async {
             let mut conn = self.connection().await?;
-            let end = point(&mut conn).await?;
+            let end = end_of(&mut conn).await?;
             self.conn = Some(conn);
             Ok(end)
         };
         within("fail to read the end of the binlog", work).await
     }
 
+    /// All that the source knows, by their numbers.
+    pub async fn collations(&mut self) -> Result<BTreeMap<u16, String>, Failure> {
+        let doing = "fail to list the source's collations";
+        let work = async {
+            let mut conn = self.connection().await?;
+            let listed = database::collations(&mut conn).await;
+            let listed = listed.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?;
+            self.conn = Some(conn);
+            Ok(listed.into_iter().collect())
+        };
+        within(doing, work).await
+    }
+
     /// Bytes of one binlog file; `None` when it is not listed.
     pub async fn file_bytes(&mut self, file: &str) -> Result<Option<u64>, Failure> {
+        let files = self.binlogs().await?;
+        Ok(files.into_iter().find(|(name, _)| name == file).map(|(_, bytes)| bytes))
+    }
+
+    /// The binlog files that the source still has, the oldest first, with their bytes.
+    pub async fn binlogs(&mut self) -> Result<Vec<(String, u64)>, Failure> {
         let doing = "fail to list the source's binlogs";
         let work = async {
             let mut conn = self.connection().await?;
             let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Upstream, doing);
             let files: Vec<mysql_async::Row> = conn.query("SHOW BINARY LOGS").await.map_err(failed)?;
             self.conn = Some(conn);
-            let named = files.iter().find(|row| row.get::<String, _>(0).is_some_and(|name| name == file));
-            Ok(named.and_then(|row| row.get(1)))
+            Ok(files.iter().filter_map(|row| Some((row.get(0)?, row.get(1)?))).collect())
         };
         within(doing, work).await
     }
 
-    /// Offset of a time zone that the server knows by name (`SYSTEM` is its own) at a time: `+02:00`.
+    /// What a time zone is ahead of UTC at a time, in seconds; `None`: the server's own.
+    pub async fn ahead_of_utc(&mut self, zone: Option<&str>, timestamp: u32) -> Result<i64, Failure> {
+        /// No zone changes within such a part of an hour.
+        const STEP: u32 = 900;
+        let step = timestamp / STEP;
+        if let Some((_, ahead)) = self.ahead.filter(|(known, _)| *known == step) {
+            return Ok(ahead);
+        }
+        let text = self.zone_offset(zone.unwrap_or_default(), step * STEP).await?;
+        let (sign, rest) = text.split_at(text.len().min(1));
+        let (hours, minutes) = rest.split_once(':').unwrap_or((rest, "0"));
+        let seconds = hours.parse::<i64>().unwrap_or(0) * 3600 + minutes.parse::<i64>().unwrap_or(0) * 60;
+        let ahead = if sign == "-" { -seconds } else { seconds };
+        self.ahead = Some((step, ahead));
+        Ok(ahead)
+    }
+
+    /// Offset of a time zone that the server knows by name (`SYSTEM` is its machine's, an empty name that of its sessions) at a time: `+02:00`.
     pub async fn zone_offset(&mut self, zone: &str, timestamp: u32) -> Result<String, Failure> {
         let doing = "fail to ask the source for the offset of a time zone";
-        let named = format!("SET time_zone = {}", dm_schema::quote_string(zone));
+        let zone = if zone.is_empty() { "@@GLOBAL.time_zone".to_owned() } else { quote_string(zone) };
+        let named = format!("SET time_zone = {zone}");
         let work = async {
             let mut conn = self.connection().await?;
             let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Upstream, doing);
@@ -133,21 +171,50 @@ impl Definitions {
         within(doing, work).await
     }
 
-    /// Character set that tables of a schema get where their definition names none; `None` without such a schema.
-    pub async fn schema_charset(&mut self, schema: &str) -> Result<Option<String>, Failure> {
-        let doing = format!("fail to read the character set of {schema}");
-        let sql = format!(
-            "SELECT DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = {}",
-            dm_schema::quote_string(schema)
-        );
+    /// Whether a change of the table changes others too, by what the source has now.
+    pub async fn trigger_or_view(&mut self, name: &TableName) -> Result<Option<String>, Failure> {
+        let (schema, table) = (quote_string(&name.schema), quote_string(&name.table));
+        self.object(format!(
+            "SELECT CONCAT('trigger ', TRIGGER_SCHEMA, '.', TRIGGER_NAME) FROM information_schema.TRIGGERS \
+             WHERE EVENT_OBJECT_SCHEMA = {schema} AND EVENT_OBJECT_TABLE = {table} \
+             UNION ALL SELECT CONCAT('view ', TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.VIEWS \
+             WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME = {table} LIMIT 1"
+        ))
+        .await
+    }
+
+    /// A stored function of this name, in any schema.
+    pub async fn stored_function(&mut self, name: &str) -> Result<Option<String>, Failure> {
+        self.object(format!(
+            "SELECT CONCAT('function ', ROUTINE_SCHEMA, '.', ROUTINE_NAME) FROM information_schema.ROUTINES \
+             WHERE ROUTINE_TYPE = 'FUNCTION' AND ROUTINE_NAME = {} AND ROUTINE_SCHEMA <> 'sys' LIMIT 1",
+            quote_string(name)
+        ))
+        .await
+    }
+
+    async fn object(&mut self, sql: String) -> Result<Option<String>, Failure> {
+        let doing = "fail to look for triggers, views and functions of the source";
         let work = async {
             let mut conn = self.connection().await?;
-            let charset: Option<String> =
-                conn.query_first(sql).await.map_err(|e| from_mysql(&e, Scope::Upstream, doing.clone()))?;
+            let found = conn.query_first(sql).await.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?;
             self.conn = Some(conn);
-            Ok(charset)
+            Ok(found)
         };
-        within(&doing, work).await
+        within(doing, work).await
+    }
+
+    /// Schemas with the character set that their new tables get.
+    pub async fn schema_charsets(&mut self) -> Result<Vec<(String, String)>, Failure> {
+        let doing = "fail to read the character sets of the source's databases";
+        let sql = "SELECT SCHEMA_NAME, DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA";
+        let work = async {
+            let mut conn = self.connection().await?;
+            let found = conn.query(sql).await.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?;
+            self.conn = Some(conn);
+            Ok(found)
+        };
+        within(doing, work).await
     }
 }
 
@@ -165,7 +232,10 @@ async fn within<T>(doing: &str, work: impl Future<Output = Result<T, Failure>>) 
 async fn show_create(conn: &mut Conn, name: &TableName) -> Result<Option<String>, Failure> {
     let sql = format!("SHOW CREATE TABLE {}", name.quoted());
     match conn.query_first::<Row, _>(sql).await {
-        Ok(Some(row)) => Ok(row.get_opt::<String, _>(1).and_then(Result::ok)),
+        Ok(Some(row)) => {
+            let create = row.get_opt::<String, _>(1).and_then(Result::ok);
+            Ok(create.map(|create| dm_schema::shown(&create).into_owned()))
+        }
         Ok(None) => Ok(None),
         // No such table or schema.
         Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049) => Ok(None),
@@ -173,9 +243,9 @@ async fn show_create(conn: &mut Conn, name: &TableName) -> Result<Option<String>
     }
 }
 
-/// Executed GTIDs, file, position.
-async fn point(conn: &mut Conn) -> Result<(String, String, u64), Failure> {
+/// With the GTIDs that the source has executed.
+async fn end_of(conn: &mut Conn) -> Result<BinlogLocation, Failure> {
     let identity = SourceIdentity::read(conn).await?;
     let end = binlog_end(conn).await?.unwrap_or_default();
-    Ok((identity.executed_gtids(), end.file, end.pos))
+    Ok(BinlogLocation { gtids: identity.executed_gtids(), ..end.at })
 }

@@ -2,15 +2,15 @@
 use std::collections::BTreeMap;
 
 use dm_binlog::Flavor;
-use dm_proto::error::Scope;
+use dm_proto::{config::SourceConfig, error::Scope};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::failure::{Failure, from_mysql};
 
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'server_uuid', \
      'server_uid', 'gtid_mode', 'gtid_strict_mode', 'gtid_executed', 'gtid_binlog_pos', 'gtid_domain_id', 'log_bin', \
-     'binlog_format', 'binlog_row_image', 'binlog_row_value_options', 'explicit_defaults_for_timestamp', \
-     'lower_case_table_names', 'innodb_native_foreign_keys')";
+     'binlog_format', 'binlog_storage_engine', 'binlog_row_image', 'binlog_row_value_options', 'explicit_defaults_for_timestamp', \
+     'lower_case_table_names', 'innodb_native_foreign_keys', 'old_mode')";
 
 /// Variables of the server that decide how it is read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,12 +58,18 @@ impl SourceIdentity {
         }
     }
 
-    /// True when every transaction of this server's binlog has a GTID that we can rely on.
+    /// True when every transaction of this server's binlog has a GTID, and those of a domain only grow.
     pub fn has_gtids(&self) -> bool {
         match self.flavor {
             Flavor::MySql => self.variable("gtid_mode").eq_ignore_ascii_case("ON"),
             Flavor::MariaDb => self.is_on("gtid_strict_mode"),
         }
+    }
+
+    /// True when its transactions are named by GTID: also where only the source's file wants it, and nothing keeps the server from
+    /// logging sequence numbers out of order.
+    pub fn names_by_gtid(&self, source: &SourceConfig) -> bool {
+        self.has_gtids() || (self.flavor == Flavor::MariaDb && source.enable_gtid)
     }
 
     /// True when changes of foreign keys' rules (ON DELETE CASCADE and such) are in the binlog: the engine carries them
@@ -72,11 +78,33 @@ impl SourceIdentity {
         self.flavor == Flavor::MySql && self.is_since([9, 6]) && !self.is_on("innodb_native_foreign_keys")
     }
 
+    /// True when `REFERENCES` in a column's definition makes a foreign key.
+    pub fn obeys_references(&self) -> bool {
+        self.is_since(match self.flavor {
+            Flavor::MySql => [9, 0],
+            Flavor::MariaDb => [10, 5],
+        })
+    }
+
+    /// True when the event of each definition that has changed anything says so.
+    pub fn logs_effects(&self) -> bool {
+        self.is_since(match self.flavor {
+            Flavor::MySql => [8, 0],
+            Flavor::MariaDb => [10, 6],
+        })
+    }
+
     /// `explicit_defaults_for_timestamp` of a statement's session; `said`: what the statement's event says of it.
     pub fn explicit_timestamps(&self, said: Option<bool>) -> bool {
         // MariaDB since 10.10 says it of every session that has it on.
         let silence_is_off = self.flavor == Flavor::MariaDb && self.is_since([10, 10]);
         said.unwrap_or_else(|| !silence_is_off && self.is_on("explicit_defaults_for_timestamp"))
+    }
+
+    /// What its sessions understand by the character set `utf8`, where they do not say otherwise; `None` where all of them agree.
+    pub fn utf8_is_utf8mb4(&self) -> Option<bool> {
+        let can_say = self.flavor == Flavor::MariaDb && self.is_since([10, 6]);
+        can_say.then(|| !self.variable("old_mode").contains("UTF8_IS_UTF8MB3"))
     }
 
     fn is_since(&self, version: [u32; 2]) -> bool {

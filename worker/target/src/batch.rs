@@ -7,17 +7,25 @@ use crate::txn::TxnId;
 pub(crate) const CHECKS_ON: &str = "SET foreign_key_checks = 1";
 pub(crate) const CHECKS_OFF: &str = "SET foreign_key_checks = 0";
 
+/// What a row statement has to do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Expected {
+    /// How many rows it must match, if that is known.
+    pub rows: Option<u64>,
+    /// A miss refuses the whole packet instead of being counted.
+    pub strict: bool,
+    /// How many warnings it must have, if that is known: any other number means that a value was cut, and refuses the whole packet.
+    pub warnings: Option<u64>,
+    /// It runs without strict mode.
+    pub non_strict: bool,
+}
+
 /// One row statement inside [`Batch::sql`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Statement {
     /// End of its text in the batch's SQL (exclusive); it starts where the one before ends.
     pub(crate) end: usize,
-    /// How many rows it must match, if that is known.
-    pub(crate) expected: Option<u64>,
-    /// A miss refuses the whole packet instead of being counted.
-    pub(crate) strict: bool,
-    /// Any warning refuses the whole packet: it means that a value was cut.
-    pub(crate) no_warnings: bool,
+    pub(crate) expected: Expected,
     /// The transactions whose changes it carries: first and last, as indices into [`Batch::txns`].
     pub(crate) txns: (usize, usize),
 }
@@ -85,26 +93,32 @@ impl Batch {
     /// refuses the packet on a miss; otherwise misses are counted.
     pub fn push_statement(&mut self, sql: &[u8], expected: Option<u64>, strict: bool) {
         self.sql.extend_from_slice(sql);
-        self.end_statement(expected, strict);
+        self.end_statement(Expected { rows: expected, strict, ..Expected::default() });
     }
 
     /// Adds a `LOAD DATA LOCAL` and the rows that it reads; a batch has one at most. The server only warns of a row or a value
-    /// that it can't take, or cuts: any warning, and any other number of rows, refuses the packet.
-    pub fn push_lines(&mut self, sql: &[u8], lines: Bytes, rows: u64) {
-        self.push_statement(sql, Some(rows), true);
-        self.refuse_warnings();
+    /// that it can't take, or cuts: another number of `warnings` (where it is known), and any other number of rows, refuses the packet.
+    pub fn push_lines(&mut self, sql: &[u8], lines: Bytes, rows: u64, warnings: Option<u64>) {
+        self.sql.extend_from_slice(sql);
+        self.end_statement(Expected { rows: Some(rows), strict: true, warnings, non_strict: false });
         self.lines = lines;
     }
 
-    fn end_statement(&mut self, expected: Option<u64>, strict: bool) {
+    fn end_statement(&mut self, expected: Expected) {
         let (end, txn) = (self.sql.len(), self.txns.len());
-        self.statements.push(Statement { end, expected, strict, no_warnings: false, txns: (txn, txn) });
+        self.statements.push(Statement { end, expected, txns: (txn, txn) });
     }
 
     /// The statement that was added last refuses the packet if the target warns about it.
     pub fn refuse_warnings(&mut self) {
+        self.expect_warnings(Some(0), false);
+    }
+
+    /// The statement that was added last runs without strict mode where it is `non_strict`, and refuses the packet at another number
+    /// of warnings, where that is known.
+    pub fn expect_warnings(&mut self, warnings: Option<u64>, non_strict: bool) {
         if let Some(last) = self.statements.last_mut() {
-            last.no_warnings = true;
+            last.expected = Expected { warnings, non_strict, ..last.expected };
         }
     }
 
@@ -130,17 +144,12 @@ impl Batch {
         self.push_statement(if on { CHECKS_ON } else { CHECKS_OFF }.as_bytes(), None, false);
     }
 
-    /// Lets `write` append the text of one statement, which saves a copy; it gives the number of rows that the statement
-    /// must match (`None`: any) and whether a miss and a warning refuse the packet. `txns` are the first and the last
-    /// transaction whose changes it carries, as indices into [`Batch::txns`].
-    pub fn write_statement(
-        &mut self,
-        txns: (usize, usize),
-        write: impl FnOnce(&mut Vec<u8>) -> (Option<u64>, bool, bool),
-    ) {
-        let (expected, strict, no_warnings) = write(&mut self.sql);
+    /// Lets `write` append the text of one statement, which saves a copy; it gives what the statement has to do. `txns` are the
+    /// first and the last transaction whose changes it carries, as indices into [`Batch::txns`].
+    pub fn write_statement(&mut self, txns: (usize, usize), write: impl FnOnce(&mut Vec<u8>) -> Expected) {
+        let expected = write(&mut self.sql);
         let end = self.sql.len();
-        self.statements.push(Statement { end, expected, strict, no_warnings, txns });
+        self.statements.push(Statement { end, expected, txns });
     }
 
     /// Text of its statements so far, and of what they load, in bytes.

@@ -1,8 +1,10 @@
 //! DDL with intent and done.
 
+use dm_binlog::BinlogPosition;
+
 use crate::txn::TxnId;
 
-/// How an undecided DDL can be settled.
+/// How an unfinished DDL can be settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlClass {
     /// Definitions before and after differ: comparing `SHOW CREATE` now with before tells.
@@ -63,8 +65,8 @@ pub struct DdlStep {
 pub struct DdlBeside {
     /// The transaction; each step is of it, and the last one completes it.
     pub txn: TxnId,
-    /// Where it begins in the source's binlog, by file and position.
-    pub start: (String, u64),
+    /// Where it begins in the source's binlog.
+    pub start: BinlogPosition,
     /// The tables that wait for it, and for whose rows it waits, numbered as in [`crate::Batch::tables`].
     pub tables: Vec<u64>,
     /// In order, at least one.
@@ -92,11 +94,11 @@ pub struct DdlRecord {
     pub session: Vec<String>,
     /// Definitions before: `SHOW CREATE` text, None = the object did not exist.
     pub before: Vec<(DdlObject, Option<String>)>,
-    /// Executed; false = undecided.
+    /// Executed; false = unfinished.
     pub done: bool,
 }
 
-/// What to do with an undecided DDL.
+/// What to do with an unfinished DDL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlDecision {
     /// It has run: only record it.

@@ -42,7 +42,7 @@ impl Shared {
         }
     }
 
-    /// How an undecided DDL has to be settled; None = a person decides.
+    /// How an unfinished DDL has to be settled; None = a person decides.
     pub(crate) async fn judge_ddl(&self, record: &DdlRecord) -> Result<Option<DdlDecision>, TargetError> {
         self.with_ddl(async |shared, link| shared.judge(link, record).await).await
     }

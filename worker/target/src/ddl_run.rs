@@ -9,9 +9,8 @@ use crate::link::Link;
 use crate::literal::{self, text_string};
 use crate::rows::definitions_text;
 use crate::session;
-use crate::shared::Shared;
+use crate::shared::{ControlLane, Shared};
 use crate::spec::MAIN_STREAM;
-use crate::spine::Spine;
 use crate::txn::TxnId;
 
 impl Shared {
@@ -26,7 +25,7 @@ impl Shared {
             Some(txn) => txn.to_string(),
             // Unique: the load's own DDL belongs to no transaction, and the intent itself counts the number up.
             None => {
-                let seq = self.with_spine(async |_, spine| Ok(spine.seq)).await?;
+                let seq = self.with_control_lane(async |_, control| Ok(control.seq)).await?;
                 format!("load:{:016x}:{seq}", self.attempt)
             }
         };
@@ -49,8 +48,8 @@ impl Shared {
         let intent = self.intent_sql(&record);
         hold(Failpoint::BeforeIntent);
         if !self.spec.breaks_intent() {
-            self.with_spine(async |shared, spine| {
-                shared.spine_packet(spine, &[], |packet| packet.record(&intent)).await
+            self.with_control_lane(async |shared, control| {
+                shared.control_packet(control, &[], |packet| packet.record(&intent)).await
             })
             .await?;
         }
@@ -68,7 +67,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Settles an undecided DDL.
+    /// Settles an unfinished DDL.
     pub(crate) async fn settle_ddl(
         &self,
         record: &DdlRecord,
@@ -85,14 +84,18 @@ impl Shared {
             state.tracker.insert(txn)?;
             state.stats.transactions += 1;
         }
-        state.undecided = false;
+        state.unfinished = false;
         Ok(())
     }
 
     /// One swap: the transaction joins the set. Its records, if it has any, go with the next checkpoint.
-    pub(crate) async fn join_skipped(&self, spine: &mut Spine, txn: &TxnId) -> Result<(), TargetError> {
+    pub(crate) async fn join_skipped(
+        &self,
+        control: &mut ControlLane,
+        txn: &TxnId,
+    ) -> Result<(), TargetError> {
         hold(Failpoint::BeforeSkip);
-        self.spine_packet(spine, &[txn], |_| {}).await?;
+        self.control_packet(control, &[txn], |_| {}).await?;
         hold(Failpoint::AfterSkip);
         let mut state = self.state();
         let number = state.tracker.push(vec![txn.clone()], None)?;
@@ -101,9 +104,9 @@ impl Shared {
         Ok(())
     }
 
-    pub(crate) async fn forget_undecided(
+    pub(crate) async fn forget_unfinished(
         &self,
-        spine: &mut Spine,
+        control: &mut ControlLane,
         record: &DdlRecord,
     ) -> Result<(), TargetError> {
         let sql = format!(
@@ -115,9 +118,9 @@ impl Shared {
             record.ordinal
         );
         hold(Failpoint::BeforeForget);
-        self.spine_packet(spine, &[], |packet| packet.record_exactly(sql.as_bytes(), 1)).await?;
+        self.control_packet(control, &[], |packet| packet.record_exactly(sql.as_bytes(), 1)).await?;
         hold(Failpoint::AfterForget);
-        self.state().undecided = false;
+        self.state().unfinished = false;
         Ok(())
     }
 
@@ -132,9 +135,7 @@ impl Shared {
             match link.run(&record.sql, self.spec.limits.ddl).await {
                 Ok(_) => break,
                 // Somebody holds a lock on the table; nothing has been changed.
-                Err(TargetError::Sql { code: 1205 | 1213, .. })
-                    if begun.elapsed() < self.spec.limits.retry =>
-                {
+                Err(error) if error.is_conflict() && begun.elapsed() < self.spec.limits.retry => {
                     self.state().stats.retries += 1;
                     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
                 }
@@ -171,8 +172,10 @@ impl Shared {
             format!("DELETE FROM {} WHERE {key} AND `state` = 'intent'", self.names.ddl)
         };
         let records = u64::from(!self.spec.breaks_intent());
-        self.with_spine(async |shared, spine| {
-            shared.spine_packet(spine, &joins, |packet| packet.record_exactly(sql.as_bytes(), records)).await
+        self.with_control_lane(async |shared, control| {
+            shared
+                .control_packet(control, &joins, |packet| packet.record_exactly(sql.as_bytes(), records))
+                .await
         })
         .await?;
         if let Some(txn) = &record.txn {

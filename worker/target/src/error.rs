@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use crate::ddl_link::DDL_LINK;
+use dm_dial::{Outcome, is_time_limit, outcome};
+
+/// Name of the connection on which DDL is executed.
+pub(crate) const DDL_LINK: &str = "ddl";
 
 /// What has to happen after an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -171,7 +174,9 @@ impl TargetError {
             | Self::Unanswered { .. }
             | Self::DdlStillRunning { .. } => Verdict::Retryable,
             Self::Closed | Self::NotOneServer { .. } => Verdict::Retryable,
-            Self::Sql { code, .. } if retryable_code(*code) => Verdict::Retryable,
+            Self::Sql { code, .. } if outcome(*code) != Outcome::Final || is_time_limit(*code) => {
+                Verdict::Retryable
+            }
             Self::Foreign { .. }
             | Self::MetaMissing { .. }
             | Self::RowsMissed { .. }
@@ -202,6 +207,16 @@ impl TargetError {
         matches!(self, Self::Sql { context, .. } if context.starts_with(DDL_LINK))
     }
 
+    /// The server says that nothing was carried out, and that it will do so by itself: it is read-only, full, not ready.
+    pub fn passes(&self) -> bool {
+        matches!(self, Self::Sql { code, .. } if matches!(outcome(*code), Outcome::Conflict | Outcome::Later))
+    }
+
+    /// The same can be sent again at once, on the same connection.
+    pub(crate) fn is_conflict(&self) -> bool {
+        matches!(self, Self::Sql { code, .. } if outcome(*code) == Outcome::Conflict)
+    }
+
     /// Names what a refused statement belongs to.
     pub(crate) fn of_batch(mut self, batch: &crate::batch::Batch) -> Self {
         if let Self::RowsMissed { statement, at, .. } | Self::Warned { statement, at, .. } = &mut self {
@@ -212,7 +227,7 @@ impl TargetError {
 
     pub(crate) fn from_driver(error: &mysql_async::Error, connection: &str, doing: &str) -> Self {
         match error {
-            mysql_async::Error::Server(e) if is_loss(e.code) => Self::Lost {
+            mysql_async::Error::Server(e) if outcome(e.code) == Outcome::Unknown => Self::Lost {
                 connection: connection.to_owned(),
                 message: format!("{doing}: {} ({})", e.message, e.code),
             },
@@ -230,42 +245,6 @@ impl TargetError {
     }
 }
 
-/// Codes by which a server says that the connection ends: killed, shutting down, gone away, timed out.
-fn is_loss(code: u16) -> bool {
-    matches!(code, 1053 | 1077 | 1079 | 1080 | 1152 | 1154..=1161 | 1184 | 1317 | 1927 | 2006 | 2013 | 4031)
-}
-
-/// Deadlock, lock wait, too many connections, read only, out of resources, out of memory, disk full, server busy, offline, or a
-/// Galera node out of its cluster.
-fn retryable_code(code: u16) -> bool {
-    matches!(
-        code,
-        1213 | 1205
-            | 1040
-            | 1041
-            | 1037
-            | 1038
-            | 1021
-            | 1114
-            | 1203
-            | 1226
-            | 1290
-            | 1836
-            | 1792
-            | 1180
-            | 3101
-            | 3024
-            | 1969
-            | 1023
-            | 1030
-            | 1129
-            | 1053
-            | 1047
-            | 3032
-            | 3168
-    )
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -276,6 +255,7 @@ mod tests {
             (1047, Verdict::Retryable),
             (3032, Verdict::Retryable),
             (3168, Verdict::Retryable),
+            (1969, Verdict::Retryable),
             (1146, Verdict::NeedsPerson),
         ] {
             let (state, message, context) = (String::new(), String::new(), String::new());

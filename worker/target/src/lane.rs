@@ -91,7 +91,7 @@ impl Lane {
             swap.seq = self.seq;
         }
         let mut packet = Packet::begin(&shared.spec, &shared.names, swap);
-        packet.rows(&work.batch, shared.spec.foreign_key_checks);
+        packet.rows(&work.batch, &shared.spec);
         if let Some(mark) = &work.batch.chunk {
             let mut sql = format!(
                 "UPDATE {} SET `pieces` = `pieces` + 1, `row_count` = `row_count` + {}, `state` = '{}' WHERE `source_id` = ",

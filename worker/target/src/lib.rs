@@ -12,12 +12,14 @@
 mod attachment;
 mod batch;
 mod broken;
+mod control;
 mod ddl;
 mod ddl_judge;
-mod ddl_link;
 mod ddl_run;
+mod definitions;
 mod detector;
 mod error;
+mod exclusive;
 mod executed;
 mod lane;
 mod link;
@@ -36,25 +38,27 @@ mod shared;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 mod spec;
-mod spine;
 mod start;
 mod times;
 mod tracker;
 mod txn;
 
 pub use attachment::Attachment;
-pub use batch::{Batch, ChunkMark, PartMark};
+pub use batch::{Batch, ChunkMark, Expected, PartMark};
 #[cfg(feature = "broken")]
 pub use broken::Broken;
 pub use ddl::{DdlBeside, DdlClass, DdlDecision, DdlObject, DdlRecord, DdlStep};
 pub use ddl_judge::without_counter;
+pub use definitions::{ALL as ALL_DEFINITIONS, has_moved};
 pub use error::{TargetError, Verdict};
 pub use executed::{ExecutedSet, MariaDbExecuted, PositionExecuted, ResumePoint};
 pub use load::{ChunkState, LoadChunk, LoadState};
-pub use meta::create_meta;
+pub use meta::{create_meta, foreign_owner};
 pub use remove::remove_meta;
-pub use resume::{CheckpointRow, CheckpointUpdate, Resume, StartPoint, TargetStats};
+pub use resume::{CheckpointRow, CheckpointUpdate, Definition, Resume, StartPoint, TargetStats};
 pub use session::session_statements;
-pub use spec::{LOAD_STREAM, Limits, MAIN_STREAM, TargetAddress, TargetSpec};
+pub use spec::{
+    ANEW_ROW, LOAD_STREAM, Limits, MAIN_STREAM, RULES_ROW, TABLES_ROW, TargetAddress, TargetSpec,
+};
 pub use times::Times;
 pub use txn::{Mode, TxnId};

@@ -85,7 +85,7 @@ impl Link {
     fn take(&mut self) -> Result<Wire, TargetError> {
         self.conn.take().ok_or_else(|| TargetError::Lost {
             connection: self.name.clone(),
-            message: "it had an error before".to_owned(),
+            message: "it failed earlier".to_owned(),
         })
     }
 
@@ -110,7 +110,7 @@ impl Link {
                 Ok(answers)
             }
             Err(Some(e)) => {
-                if matches!(&e, mysql_async::Error::Server(s) if matches!(s.code, 1213 | 1205)) {
+                if conflicts(&e) {
                     self.conn = Some(conn);
                 } else {
                     shut(conn).await;
@@ -151,7 +151,7 @@ impl Link {
                 Ok(rows)
             }
             Ok(Err(e)) => {
-                if matches!(&e, mysql_async::Error::Server(s) if matches!(s.code, 1213 | 1205)) {
+                if conflicts(&e) {
                     self.conn = Some(conn);
                 } else {
                     shut(conn).await;
@@ -279,4 +279,9 @@ where
         }
     };
     rows.into_iter().map(|row| row.map_err(|e| mysql_async::Error::Other(Box::new(e)))).collect()
+}
+
+/// The connection stays as it was.
+fn conflicts(error: &mysql_async::Error) -> bool {
+    matches!(error, mysql_async::Error::Server(e) if dm_dial::outcome(e.code) == dm_dial::Outcome::Conflict)
 }

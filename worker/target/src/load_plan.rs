@@ -7,8 +7,7 @@ use dm_failpoints::{Failpoint, hold};
 use crate::error::TargetError;
 use crate::literal;
 use crate::load::LoadChunk;
-use crate::shared::Shared;
-use crate::spine::Spine;
+use crate::shared::{ControlLane, Shared};
 
 /// Text of one packet of chunk records, in bytes.
 const PLAN_PACKET: usize = 512 << 10;
@@ -19,20 +18,20 @@ impl Shared {
     /// All chunk records, then the row that says so.
     pub(crate) async fn write_plan(
         &self,
-        spine: &mut Spine,
+        control: &mut ControlLane,
         chunks: &[LoadChunk],
         note: &[u8],
     ) -> Result<(), TargetError> {
         let source = literal::text_string(&self.spec.source_id);
         let clear = format!("DELETE FROM {} WHERE `source_id` = {source}", self.names.load);
         hold(Failpoint::BeforePlan);
-        self.spine_packet(spine, &[], |packet| packet.record(clear.as_bytes())).await?;
-        self.insert_chunks(spine, chunks).await?;
+        self.control_packet(control, &[], |packet| packet.record(clear.as_bytes())).await?;
+        self.insert_chunks(control, chunks).await?;
         let mut marker = format!("{}({source}, {MARKER}, '', '', ", self.insert_into_load()).into_bytes();
         literal::blob(&mut marker, note);
         marker.extend_from_slice(b", 0, 0, 'planned')");
         hold(Failpoint::HalfPlan);
-        self.spine_packet(spine, &[], |packet| packet.record(&marker)).await?;
+        self.control_packet(control, &[], |packet| packet.record(&marker)).await?;
         hold(Failpoint::AfterPlan);
         Ok(())
     }
@@ -41,7 +40,7 @@ impl Shared {
     /// longer names.
     pub(crate) async fn change_plan(
         &self,
-        spine: &mut Spine,
+        control: &mut ControlLane,
         added: &[LoadChunk],
         removed: &[Range<u64>],
         note: &[u8],
@@ -49,12 +48,12 @@ impl Shared {
         let source = literal::text_string(&self.spec.source_id);
         let load = &self.names.load;
         hold(Failpoint::BeforePlan);
-        self.insert_chunks(spine, added).await?;
+        self.insert_chunks(control, added).await?;
         let mut noted = format!("UPDATE {load} SET `bounds` = ").into_bytes();
         literal::blob(&mut noted, note);
         noted.extend_from_slice(format!(" WHERE `source_id` = {source} AND `chunk` = {MARKER}").as_bytes());
         hold(Failpoint::HalfPlan);
-        self.spine_packet(spine, &[], |packet| {
+        self.control_packet(control, &[], |packet| {
             for ids in removed {
                 let (first, end) = (ids.start, ids.end);
                 packet.record(
@@ -82,7 +81,11 @@ impl Shared {
         )
     }
 
-    async fn insert_chunks(&self, spine: &mut Spine, chunks: &[LoadChunk]) -> Result<(), TargetError> {
+    async fn insert_chunks(
+        &self,
+        control: &mut ControlLane,
+        chunks: &[LoadChunk],
+    ) -> Result<(), TargetError> {
         let source = literal::text_string(&self.spec.source_id);
         let insert = self.insert_into_load();
         let mut sql = insert.clone().into_bytes();
@@ -98,7 +101,7 @@ impl Shared {
             literal::blob(&mut sql, &chunk.bounds);
             sql.extend_from_slice(b", 0, 0, 'planned')");
             if sql.len() >= PLAN_PACKET || index + 1 == chunks.len() {
-                self.spine_packet(spine, &[], |packet| packet.record(&sql)).await?;
+                self.control_packet(control, &[], |packet| packet.record(&sql)).await?;
                 sql.truncate(insert.len());
             }
         }

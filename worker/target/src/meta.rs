@@ -5,14 +5,16 @@ use dm_failpoints::{Failpoint, hold};
 use crate::error::TargetError;
 use crate::link::Link;
 use crate::literal::{ident, text_string};
-use crate::names::{Names, SPINE_LANE};
+use crate::names::{CONTROL_LANE, Names};
+use crate::rows;
 use crate::spec::{MAIN_STREAM, TargetSpec};
 
+/// Of columns in keys: none may take more than 767 bytes, which is all that MySQL 5.6, and tables in the format COMPACT, allow.
 const KEY: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
 const END: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
 
 /// Meta stage CREATING: creates database, tables and the bare lane -1 row (epoch 0) where they are missing; idempotent.
-/// Needs `may_create`; rows of another cluster become ours with `adopt`. They do so once: later that cluster may take them back in the
+/// Needs `may_create`; rows of another cluster become ours with `adopt` or `adopt_from`. They do so once: later that cluster may take them back in the
 /// same way, and two clusters never take them from each other in turn.
 pub async fn create_meta(spec: &TargetSpec) -> Result<(), TargetError> {
     if !spec.may_create {
@@ -35,7 +37,7 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<(), TargetError> {
     statements.push(lane);
     statements.push(format!(
         "INSERT IGNORE INTO {} (`source_id`, `stream`, `lane`, `cluster_id`, `epoch`, `attempt`, `seq`, `generation`, \
-         `low`, `done`) VALUES ({}, {MAIN_STREAM}, {SPINE_LANE}, {}, 0, 0, 0, 0, '', '')",
+         `low`, `done`) VALUES ({}, {MAIN_STREAM}, {CONTROL_LANE}, {}, 0, 0, 0, 0, '', '')",
         names.lane,
         text_string(&spec.source_id),
         text_string(&spec.cluster_id),
@@ -50,18 +52,21 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<(), TargetError> {
     create_dm_table(spec, &names).await?;
     check_engine(&mut link, spec).await?;
     let source = text_string(&spec.source_id);
-    if spec.adopt {
+    if spec.adopt || spec.adopt_from.is_some() {
+        let from = spec.adopt_from.as_ref().filter(|_| !spec.adopt);
+        let from = from.map(|cluster| format!(" AND `cluster_id` = {}", text_string(cluster)));
         let adopt = format!(
-            "UPDATE {} SET `cluster_id` = {} WHERE `source_id` = {source}",
+            "UPDATE {} SET `cluster_id` = {} WHERE `source_id` = {source}{}",
             names.lane,
-            text_string(&spec.cluster_id)
+            text_string(&spec.cluster_id),
+            from.unwrap_or_default()
         );
         link.run(adopt.as_bytes(), spec.limits.packet).await?;
     }
     let found: Option<String> = link
         .first(
             &format!(
-                "SELECT `cluster_id` FROM {} WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} AND `lane` = {SPINE_LANE}",
+                "SELECT `cluster_id` FROM {} WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} AND `lane` = {CONTROL_LANE}",
                 names.lane,
             ),
             spec.limits.packet,
@@ -73,6 +78,25 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<(), TargetError> {
         Some(cluster) => spec.check_owner(&cluster),
         None => Err(TargetError::MetaMissing { what: "the row of lane -1".to_owned() }),
     }
+}
+
+/// The cluster whose rows the target has for this task and source, if it is not ours. Reads only.
+pub async fn foreign_owner(spec: &TargetSpec) -> Result<Option<String>, TargetError> {
+    let names = Names::new(spec);
+    let mut link = Link::open(spec, "meta").await?;
+    let [lane, ..] = Names::unquoted(spec);
+    let there = format!(
+        "SELECT engine FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
+        text_string(&spec.meta_schema),
+        text_string(&lane)
+    );
+    let rows = match link.first::<Option<String>>(&there, spec.limits.packet).await? {
+        Some(_) => rows::lanes(&mut link, spec, &names, "", false).await?,
+        None => Vec::new(),
+    };
+    link.close().await;
+    let control = rows.into_iter().find(rows::LaneRow::is_control).map(|row| row.cluster_id);
+    Ok(control.filter(|cluster| spec.check_owner(cluster).is_err()))
 }
 
 /// DM's form of the checkpoint, exactly as DM makes it.
@@ -93,8 +117,8 @@ async fn create_dm_table(spec: &TargetSpec, names: &Names) -> Result<(), TargetE
     link.close().await;
     match created {
         Ok(_) => Ok(()),
-        // sql_require_primary_key: DM could not keep its checkpoint here either.
-        Err(TargetError::Sql { code: 3750, message, .. }) => {
+        // sql_require_primary_key, or MySQL 5.6, which has no type JSON: DM could not keep its checkpoint here either.
+        Err(TargetError::Sql { code: 1064 | 3750, message, .. }) => {
             tracing::warn!(source = %spec.source_id, task = %spec.task, %message, "the target refuses DM's checkpoint table");
             Ok(())
         }
@@ -102,7 +126,7 @@ async fn create_dm_table(spec: &TargetSpec, names: &Names) -> Result<(), TargetE
     }
 }
 
-fn tables(names: &Names) -> [String; 4] {
+fn tables(names: &Names) -> [String; 5] {
     [
         format!(
             "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY}, `stream` INT UNSIGNED NOT NULL, \
@@ -120,7 +144,7 @@ fn tables(names: &Names) -> [String; 4] {
         ),
         format!(
             "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY}, `stream` INT UNSIGNED NOT NULL, \
-             `txn` VARCHAR(300) {KEY}, `ordinal` INT UNSIGNED NOT NULL, `last` TINYINT NOT NULL, \
+             `txn` VARBINARY(700) NOT NULL, `ordinal` INT UNSIGNED NOT NULL, `last` TINYINT NOT NULL, \
              `hash` BIGINT UNSIGNED NOT NULL, `class` VARCHAR(16) NOT NULL, `state` VARCHAR(16) NOT NULL, \
              `sql_text` LONGBLOB NOT NULL, `session` MEDIUMTEXT NOT NULL, `definitions` LONGTEXT NOT NULL, \
              PRIMARY KEY (`source_id`, `stream`, `txn`, `ordinal`)) {END}",
@@ -133,28 +157,61 @@ fn tables(names: &Names) -> [String; 4] {
              PRIMARY KEY (`source_id`, `chunk`)) {END}",
             names.load
         ),
+        definitions(names),
     ]
 }
 
-/// All four tables exist and are transactional; otherwise nothing may be written.
+fn definitions(names: &Names) -> String {
+    format!(
+        "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY}, `schema_name` VARCHAR(64) {KEY}, \
+         `table_name` VARCHAR(64) {KEY}, `definition` LONGBLOB NOT NULL, \
+         PRIMARY KEY (`source_id`, `schema_name`, `table_name`)) {END}",
+        names.definition
+    )
+}
+
+/// Versions before this table have not made it.
+pub(crate) async fn add_definitions(
+    link: &mut Link,
+    spec: &TargetSpec,
+    names: &Names,
+) -> Result<(), TargetError> {
+    let [.., table] = Names::unquoted(spec);
+    if engine(link, spec, &table).await?.is_none() {
+        link.run(definitions(names).as_bytes(), spec.limits.packet).await?;
+    }
+    check_table(link, spec, &table).await
+}
+
+/// The tables that every version makes exist and are transactional; otherwise nothing may be written.
 pub(crate) async fn check_engine(link: &mut Link, spec: &TargetSpec) -> Result<(), TargetError> {
-    for table in Names::unquoted(spec) {
-        let query = format!(
-            "SELECT engine FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
-            text_string(&spec.meta_schema),
-            text_string(&table)
-        );
-        match link.first::<Option<String>>(&query, spec.limits.packet).await? {
-            Some(Some(engine)) if engine.eq_ignore_ascii_case("InnoDB") => {}
-            Some(engine) => {
-                return Err(TargetError::FenceNotHeld {
-                    what: format!("meta table {table} has engine {engine:?}, it must be InnoDB"),
-                });
-            }
-            None => {
-                return Err(TargetError::MetaMissing { what: format!("table {}.{table}", spec.meta_schema) });
-            }
-        }
+    let [always @ .., _] = Names::unquoted(spec);
+    for table in always {
+        check_table(link, spec, &table).await?;
     }
     Ok(())
+}
+
+async fn check_table(link: &mut Link, spec: &TargetSpec, table: &str) -> Result<(), TargetError> {
+    match engine(link, spec, table).await? {
+        Some(Some(engine)) if engine.eq_ignore_ascii_case("InnoDB") => Ok(()),
+        Some(engine) => Err(TargetError::FenceNotHeld {
+            what: format!("meta table {table} has engine {engine:?}, it must be InnoDB"),
+        }),
+        None => Err(TargetError::MetaMissing { what: format!("table {}.{table}", spec.meta_schema) }),
+    }
+}
+
+/// None: there is no such table.
+async fn engine(
+    link: &mut Link,
+    spec: &TargetSpec,
+    table: &str,
+) -> Result<Option<Option<String>>, TargetError> {
+    let query = format!(
+        "SELECT engine FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
+        text_string(&spec.meta_schema),
+        text_string(table)
+    );
+    link.first(&query, spec.limits.packet).await
 }

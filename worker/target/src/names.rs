@@ -6,7 +6,7 @@ use crate::literal::ident;
 use crate::spec::{MAIN_STREAM, TargetSpec};
 
 /// Number of the lane that carries checkpoints, DDL records and every change of lane rows.
-pub(crate) const SPINE_LANE: i32 = -1;
+pub(crate) const CONTROL_LANE: i32 = -1;
 
 /// Quoted names of the meta tables of a task.
 #[derive(Debug, Clone)]
@@ -16,6 +16,7 @@ pub(crate) struct Names {
     pub(crate) checkpoint: String,
     pub(crate) ddl: String,
     pub(crate) load: String,
+    pub(crate) definition: String,
 }
 
 impl Names {
@@ -27,19 +28,20 @@ impl Names {
             checkpoint: table("checkpoint"),
             ddl: table("ddl"),
             load: table("load"),
+            definition: table("definition"),
             schema,
         }
     }
 
-    /// Unquoted table names, for `information_schema`.
-    pub(crate) fn unquoted(spec: &TargetSpec) -> [String; 4] {
-        ["lane", "checkpoint", "ddl", "load"].map(|suffix| format!("{}_{suffix}", spec.task))
+    /// Unquoted table names, for `information_schema`. Versions before the last one's have made the first four.
+    pub(crate) fn unquoted(spec: &TargetSpec) -> [String; 5] {
+        ["lane", "checkpoint", "ddl", "load", "definition"].map(|suffix| format!("{}_{suffix}", spec.task))
     }
 }
 
 /// Stream of a lane's row: lane -1 serves all streams of the source and lives in the main stream.
 pub(crate) fn stream_of(spec: &TargetSpec, lane: i32) -> u32 {
-    if lane == SPINE_LANE { MAIN_STREAM } else { spec.stream }
+    if lane == CONTROL_LANE { MAIN_STREAM } else { spec.stream }
 }
 
 /// Name of the lock (`GET_LOCK`) that a connection of an attempt holds: by it a later owner finds the connection to

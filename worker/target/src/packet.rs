@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 
-use crate::batch::{Batch, CHECKS_OFF, CHECKS_ON};
+use crate::batch::{Batch, CHECKS_OFF, CHECKS_ON, Expected};
 use crate::error::TargetError;
 use crate::link::PacketError;
 use crate::literal;
 use crate::names::{Names, stream_of};
+use crate::session;
 use crate::spec::TargetSpec;
 
 /// Fails with error 1242 unless exactly `n` rows matched the statement before; nothing after it is executed then.
@@ -15,11 +16,11 @@ fn guard_text(n: u64) -> String {
     format!("SET @dm = IF(ROW_COUNT() = {n}, 1, (SELECT 1 UNION ALL SELECT 2));")
 }
 
-/// The same for a statement that must not be warned about. A lost digit of a DECIMAL is a mere note, which no sql_mode
+/// The same for a statement that must have so many warnings. A lost digit of a DECIMAL is a mere note, which no sql_mode
 /// turns into an error; notes count here too.
-fn warning_guard_text(n: Option<u64>) -> String {
+fn warning_guard_text(n: Option<u64>, warnings: u64) -> String {
     let rows = n.map_or_else(String::new, |n| format!("ROW_COUNT() = {n} AND "));
-    format!("SET @dm = IF({rows}@@warning_count = 0, 1, (SELECT 1 UNION ALL SELECT 2));")
+    format!("SET @dm = IF({rows}@@warning_count = {warnings}, 1, (SELECT 1 UNION ALL SELECT 2));")
 }
 
 /// What a statement of a packet is for, to read its answer or its error.
@@ -33,7 +34,7 @@ pub(crate) enum Role {
     Row { expected: Option<u64> },
     /// The guard after a row statement.
     Guard { statement: usize, expected: u64 },
-    /// The guard after a row statement without warnings.
+    /// The guard after a row statement whose warnings are known.
     WarningGuard { statement: usize },
     /// The guard after a record's statement.
     RecordGuard,
@@ -102,22 +103,34 @@ impl Packet {
 
     /// Adds the batch's row statements with their guards. Where they change the session they begin with its usual state:
     /// the same packet may be sent again after a deadlock in its middle.
-    pub(crate) fn rows(&mut self, batch: &Batch, foreign_key_checks: bool) {
+    pub(crate) fn rows(&mut self, batch: &Batch, spec: &TargetSpec) {
         if batch.changes_session {
-            self.add(Role::Frame, if foreign_key_checks { CHECKS_ON } else { CHECKS_OFF }.as_bytes());
+            self.add(Role::Frame, if spec.foreign_key_checks { CHECKS_ON } else { CHECKS_OFF }.as_bytes());
+        }
+        let mode = |non_strict| session::set_mode(&spec.address, non_strict).into_bytes();
+        let mut is_non_strict = false;
+        if batch.statements.iter().any(|s| s.expected.non_strict) {
+            self.add(Role::Frame, &mode(false));
         }
         self.text.reserve(batch.sql.len() + batch.statements() * 80);
         self.lines = batch.lines.clone();
         for (n, (sql, statement)) in batch.iter_statements().enumerate() {
-            self.add(Role::Row { expected: statement.expected }, sql);
-            if statement.no_warnings {
-                let rows = statement.expected.filter(|_| statement.strict);
-                self.text.extend_from_slice(warning_guard_text(rows).as_bytes());
+            let Expected { rows, strict, warnings, non_strict } = statement.expected;
+            if is_non_strict != non_strict {
+                self.add(Role::Frame, &mode(non_strict));
+                is_non_strict = non_strict;
+            }
+            self.add(Role::Row { expected: rows }, sql);
+            if let Some(warnings) = warnings {
+                self.text.extend_from_slice(warning_guard_text(rows.filter(|_| strict), warnings).as_bytes());
                 self.roles.push(Role::WarningGuard { statement: n });
-            } else if let (Some(expected), true) = (statement.expected, statement.strict) {
+            } else if let (Some(expected), true) = (rows, strict) {
                 self.text.extend_from_slice(guard_text(expected).as_bytes());
                 self.roles.push(Role::Guard { statement: n, expected });
             }
+        }
+        if is_non_strict {
+            self.add(Role::Frame, &mode(false));
         }
     }
 

@@ -5,9 +5,9 @@ use dm_failpoints::{Failpoint, hold};
 use crate::error::TargetError;
 use crate::link::Link;
 use crate::literal::{ident, text_string};
-use crate::names::{Names, SPINE_LANE};
+use crate::names::{CONTROL_LANE, Names};
 use crate::rows;
-use crate::spec::{MAIN_STREAM, TargetSpec};
+use crate::spec::{ANEW_ROW, MAIN_STREAM, TargetSpec};
 
 /// DM's tables and those of our validation, by what follows the task's name, with the column that names the source.
 const OTHERS: [(&str, &str); 11] = [
@@ -25,7 +25,7 @@ const OTHERS: [(&str, &str); 11] = [
 ];
 
 /// Meta stage CREATING, after [`crate::create_meta`]: removes all rows of this source, ours and DM's, and leaves a bare lane
-/// -1 row. Repeating it is harmless.
+/// -1 row, and one that says so. Repeating it is harmless.
 ///
 /// That row carries our epoch. So an attempt of a former owner that comes late removes nothing (it finds a higher epoch),
 /// and a packet of one matches no row.
@@ -68,15 +68,21 @@ async fn remove(
         format!("DELETE FROM {} WHERE `source_id` = {source} AND `epoch` <= {}", names.lane, spec.epoch),
         format!(
             "INSERT INTO {} (`source_id`, `stream`, `lane`, `cluster_id`, `epoch`, `attempt`, `seq`, `generation`, \
-             `low`, `done`) VALUES ({source}, {MAIN_STREAM}, {SPINE_LANE}, {}, {}, 0, 0, 0, '', '')",
+             `low`, `done`) VALUES ({source}, {MAIN_STREAM}, {CONTROL_LANE}, {}, {}, 0, 0, 0, '', '')",
             names.lane,
             text_string(&spec.cluster_id),
             spec.epoch
         ),
     ];
-    for table in [&names.checkpoint, &names.ddl, &names.load] {
+    for table in [&names.checkpoint, &names.ddl, &names.load, &names.definition] {
         statements.push(format!("DELETE FROM {table} WHERE `source_id` = {source}"));
     }
+    // What was copied in that life is still there: whoever loads it again has to know.
+    statements.push(format!(
+        "INSERT INTO {} (`source_id`, `stream`, `generation`, `executed`, `source_identity`, `position_proof`, \
+         `table_schemas`, `windows`) VALUES ({source}, {ANEW_ROW}, 0, '', '', '', '', '')",
+        names.checkpoint
+    ));
     for (suffix, column) in OTHERS {
         let name = format!("{}_{suffix}", spec.task);
         if present.contains(&name) {
@@ -93,6 +99,6 @@ async fn remove(
         link.run(statement.as_bytes(), spec.limits.packet).await?;
     }
     hold(Failpoint::AfterRemove);
-    tracing::info!(source = %spec.source_id, task = %spec.task, "progress of an earlier life is removed from the target");
+    tracing::info!(source = %spec.source_id, task = %spec.task, "the stored progress of the task is removed from the target");
     Ok(())
 }

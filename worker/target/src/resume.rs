@@ -7,6 +7,17 @@ use crate::ddl::DdlRecord;
 use crate::executed::{ExecutedSet, ResumePoint};
 use crate::load::LoadState;
 
+/// The definition of one source table, as the caller stores it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Definition {
+    /// Schema of the source; empty for what belongs to no table, whose names are free but for two.
+    pub schema: String,
+    /// Table of the source.
+    pub table: String,
+    /// None: there is to be no row.
+    pub text: Option<Vec<u8>>,
+}
+
 /// The checkpoint row.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckpointRow {
@@ -18,8 +29,10 @@ pub struct CheckpointRow {
     pub source_identity: String,
     /// Proof that the source's files are the same (position mode), as the caller stored it.
     pub position_proof: String,
-    /// Table schemas as the caller stored them.
+    /// Table schemas as the caller stored them, all in one text.
     pub schemas: Vec<u8>,
+    /// What the caller has stored of some of them since; None: a version that knew only the text has written it.
+    pub definitions: Option<Vec<Definition>>,
     /// What may have been applied before the start, as the caller stored it.
     pub windows: String,
 }
@@ -35,8 +48,12 @@ pub struct Resume {
     pub generation: u64,
     /// None: the main stream has not started; call [`crate::Attachment::begin`].
     pub checkpoint: Option<CheckpointRow>,
+    /// By which rules the main stream has run, as the caller stored it; empty: nobody has stored it.
+    pub rules: Vec<u8>,
+    /// The progress of a former life was removed: its rows may still be in the target's tables.
+    pub begun_anew: bool,
     /// The DDL whose outcome is unknown: settle it with [`crate::Attachment::resolve_ddl`] before anything else.
-    pub undecided_ddl: Option<DdlRecord>,
+    pub unfinished_ddl: Option<DdlRecord>,
     /// Executed DDL statements of transactions that are not in the set yet: skip these statements.
     pub done_ddl: Vec<DdlRecord>,
     /// Transactions of which only a part is applied, and the lane that holds the record.
@@ -66,6 +83,8 @@ pub struct StartPoint {
     pub schemas: Vec<u8>,
     /// What may have been applied before; empty: nothing.
     pub windows: String,
+    /// By which rules the stream runs; empty: not stored.
+    pub rules: Vec<u8>,
     /// Statements on other tables of the meta schema, committed together with it.
     pub beside: Vec<String>,
 }
@@ -77,8 +96,14 @@ pub struct CheckpointUpdate {
     pub source_identity: Option<String>,
     /// Proof that the source's files are the same (position mode).
     pub position_proof: Option<String>,
-    /// Table schemas.
+    /// All table schemas in one text, which takes the place of all `definitions` before.
     pub schemas: Option<Vec<u8>>,
+    /// By which rules the stream runs from here on.
+    pub rules: Option<Vec<u8>>,
+    /// Tables of the source that no definition names.
+    pub tables: Option<Vec<u8>>,
+    /// Those that have changed.
+    pub definitions: Vec<Definition>,
     /// Statements on other tables of the meta schema that belong to it, committed together with it.
     pub beside: Vec<String>,
 }

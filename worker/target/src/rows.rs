@@ -5,12 +5,12 @@ use mysql_async::{Row, from_value_opt};
 use crate::ddl::{DdlClass, DdlObject, DdlRecord};
 use crate::error::TargetError;
 use crate::link::Link;
-use crate::literal::text_string;
+use crate::literal::{self, text_string};
 use crate::load::{ChunkState, LoadChunk, LoadState};
 use crate::marks::{Done, parse_set};
-use crate::names::{Names, SPINE_LANE};
+use crate::names::{CONTROL_LANE, Names};
 use crate::resume::CheckpointRow;
-use crate::spec::{MAIN_STREAM, TargetSpec};
+use crate::spec::{ANEW_ROW, MAIN_STREAM, RULES_ROW, TargetSpec};
 use crate::txn::{Mode, TxnId};
 
 /// One row of `<task>_lane`.
@@ -36,8 +36,8 @@ impl LaneRow {
         parse_set(mode, self.generation, &self.low)
     }
 
-    pub(crate) fn is_spine(&self) -> bool {
-        self.stream == MAIN_STREAM && self.lane == SPINE_LANE
+    pub(crate) fn is_control(&self) -> bool {
+        self.stream == MAIN_STREAM && self.lane == CONTROL_LANE
     }
 }
 
@@ -76,13 +76,13 @@ pub(crate) async fn lanes(
 }
 
 /// Only the row of lane -1.
-pub(crate) async fn spine_row(
+pub(crate) async fn control_row(
     link: &mut Link,
     spec: &TargetSpec,
     names: &Names,
     lock: bool,
 ) -> Result<LaneRow, TargetError> {
-    let condition = format!(" AND `stream` = {MAIN_STREAM} AND `lane` = {SPINE_LANE}");
+    let condition = format!(" AND `stream` = {MAIN_STREAM} AND `lane` = {CONTROL_LANE}");
     let rows = lanes(link, spec, names, &condition, lock).await?;
     rows.into_iter().next().ok_or_else(|| TargetError::MetaMissing { what: "the row of lane -1".to_owned() })
 }
@@ -111,7 +111,56 @@ pub(crate) async fn checkpoint(
         return Ok(None);
     };
     let executed = parse_set(spec.mode, generation, &executed)?;
-    Ok(Some(CheckpointRow { executed, generation, source_identity, position_proof, schemas, windows }))
+    let definitions = None;
+    Ok(Some(CheckpointRow {
+        executed,
+        generation,
+        source_identity,
+        position_proof,
+        schemas,
+        definitions,
+        windows,
+    }))
+}
+
+/// By which rules the main stream has run; empty where an older build wrote the checkpoint.
+pub(crate) async fn rules(link: &mut Link, spec: &TargetSpec, names: &Names) -> Result<Vec<u8>, TargetError> {
+    let query = format!(
+        "SELECT `table_schemas` FROM {} WHERE `source_id` = {} AND `stream` = {RULES_ROW}",
+        names.checkpoint,
+        text_string(&spec.source_id)
+    );
+    let stored: Option<Vec<u8>> = link.first(&query, spec.limits.packet).await.map_err(missing_table)?;
+    Ok(stored.unwrap_or_default())
+}
+
+/// Whether the progress of a former life was removed.
+pub(crate) async fn begun_anew(
+    link: &mut Link,
+    spec: &TargetSpec,
+    names: &Names,
+) -> Result<bool, TargetError> {
+    let query = format!(
+        "SELECT `stream` FROM {} WHERE `source_id` = {} AND `stream` = {ANEW_ROW}",
+        names.checkpoint,
+        text_string(&spec.source_id)
+    );
+    let row: Option<u32> = link.first(&query, spec.limits.packet).await.map_err(missing_table)?;
+    Ok(row.is_some())
+}
+
+/// The statement that stores a text in a row of its own beside the checkpoint.
+pub(crate) fn store_beside(spec: &TargetSpec, names: &Names, number: u32, text: &[u8]) -> Vec<u8> {
+    let mut sql = format!(
+        "REPLACE INTO {} (`source_id`, `stream`, `generation`, `executed`, `source_identity`, `position_proof`, \
+         `table_schemas`, `windows`) VALUES ({}, {number}, 0, '', '', '', ",
+        names.checkpoint,
+        text_string(&spec.source_id)
+    )
+    .into_bytes();
+    literal::blob(&mut sql, text);
+    sql.extend_from_slice(b", '')");
+    sql
 }
 
 pub(crate) async fn ddl_records(

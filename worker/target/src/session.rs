@@ -8,23 +8,37 @@ use crate::spec::TargetAddress;
 const MODES: [&str; 4] =
     ["STRICT_ALL_TABLES", "ALLOW_INVALID_DATES", "NO_AUTO_VALUE_ON_ZERO", "NO_ENGINE_SUBSTITUTION"];
 
+/// Rows of a MariaDB source may break a CHECK (`check_constraint_checks=0` there), and a MariaDB target takes them as a replica
+/// does. Other servers can't, and read a comment. The user's variables come later and win.
+const CHECKS: &str = "SET SESSION autocommit = 1 /*M!100201 , SESSION check_constraint_checks = 0 */";
+
 /// The statements that set up a session: the user's variables first, so that ours win.
 pub fn session_statements(address: &TargetAddress, foreign_key_checks: bool) -> Vec<String> {
-    let mut out = Vec::new();
+    let others = address.session.iter().filter(|(name, _)| !name.eq_ignore_ascii_case("sql_mode"));
+    let mut out = vec![CHECKS.to_owned()];
+    out.extend(others.map(|(name, value)| format!("SET SESSION {} = {}", variable(name), value_text(value))));
+    out.extend(fixed(&modes(address).join(","), foreign_key_checks));
+    out
+}
+
+fn modes(address: &TargetAddress) -> Vec<String> {
     let mut modes: Vec<String> = MODES.iter().map(|m| (*m).to_owned()).collect();
-    for (name, value) in &address.session {
-        if name.eq_ignore_ascii_case("sql_mode") {
-            for mode in value.trim_matches(['\'', '"']).split(',').map(|m| m.trim().to_ascii_uppercase()) {
-                if !mode.is_empty() && !MODES_LEFT_OUT.contains(&mode.as_str()) && !modes.contains(&mode) {
-                    modes.push(mode);
-                }
+    for (_, value) in address.session.iter().filter(|(name, _)| name.eq_ignore_ascii_case("sql_mode")) {
+        for mode in value.trim_matches(['\'', '"']).split(',').map(|m| m.trim().to_ascii_uppercase()) {
+            if !mode.is_empty() && !MODES_LEFT_OUT.contains(&mode.as_str()) && !modes.contains(&mode) {
+                modes.push(mode);
             }
-        } else {
-            out.push(format!("SET SESSION {} = {}", variable(name), value_text(value)));
         }
     }
-    out.extend(fixed(&modes.join(","), foreign_key_checks));
-    out
+    modes
+}
+
+/// Changes the session's sql_mode to the usual one, or to the same without strict mode.
+pub(crate) fn set_mode(address: &TargetAddress, non_strict: bool) -> String {
+    let mut modes = modes(address);
+    // What TRADITIONAL stands for is strict too.
+    modes.retain(|mode| !non_strict || (!mode.starts_with("STRICT_") && mode != "TRADITIONAL"));
+    format!("SET SESSION sql_mode = '{}'", modes.join(","))
 }
 
 /// What is the same in every session, and restored after a DDL statement with settings of its own.

@@ -10,7 +10,6 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::ddl_link::DdlLink;
 use crate::detector::Detector;
 use crate::error::TargetError;
 use crate::executed::ExecutedSet;
@@ -21,7 +20,6 @@ use crate::packet::Packet;
 use crate::resume::TargetStats;
 use crate::rows;
 use crate::spec::TargetSpec;
-use crate::spine::Spine;
 use crate::times::Times;
 use crate::tracker::Tracker;
 use crate::txn::TxnId;
@@ -41,10 +39,12 @@ pub(crate) struct State {
     pub(crate) detector: Detector,
     /// `done` of each lane as last acknowledged.
     pub(crate) lane_done: Vec<Done>,
-    pub(crate) spine_done: Done,
+    pub(crate) control_done: Done,
     /// The last acknowledged checkpoint.
     pub(crate) checkpointed: ExecutedSet,
     pub(crate) generation: u64,
+    /// As the checkpoint has them.
+    pub(crate) windows: String,
     /// Executed DDL records that no checkpoint covers yet: transaction and its text in the table.
     pub(crate) ddl_done: Vec<(TxnId, String)>,
     /// Lane rows above our number of lanes wait for the next checkpoint to be retired.
@@ -55,8 +55,8 @@ pub(crate) struct State {
     pub(crate) open_chunks: HashMap<u64, OpenChunk>,
     /// Tables of the DDL that is executed beside rows of others.
     pub(crate) ddl_tables: Vec<u64>,
-    /// An undecided DDL has to be settled first.
-    pub(crate) undecided: bool,
+    /// An unfinished DDL has to be settled first.
+    pub(crate) unfinished: bool,
     /// Transactions of the batch whose packet was refused.
     pub(crate) refused: Vec<TxnId>,
     /// The load has finished: this attachment's lanes have no rows any more.
@@ -64,6 +64,22 @@ pub(crate) struct State {
     pub(crate) in_flight: u64,
     pub(crate) stats: TargetStats,
     pub(crate) times: Times,
+}
+
+/// The connection of lane -1.
+pub(crate) struct ControlLane {
+    pub(crate) link: Link,
+    /// seq of its row as last acknowledged or read at take-over.
+    pub(crate) seq: u64,
+    /// See [`crate::exclusive::Exclusive`].
+    pub(crate) busy: bool,
+}
+
+/// The DDL connection. It holds the lock by which a taker knows that no DDL of a former attempt is running.
+pub(crate) struct DdlLink {
+    pub(crate) link: Link,
+    /// See [`crate::exclusive::Exclusive`].
+    pub(crate) busy: bool,
 }
 
 /// What all connections of an attachment share.
@@ -83,7 +99,7 @@ pub(crate) struct Shared {
     pub(crate) queue: Arc<Semaphore>,
     /// Held by whoever brings the next piece of the source's order.
     pub(crate) order: tokio::sync::Mutex<()>,
-    pub(crate) spine: tokio::sync::Mutex<Spine>,
+    pub(crate) control: tokio::sync::Mutex<ControlLane>,
     /// Taken before lane -1, never after it.
     pub(crate) ddl: tokio::sync::Mutex<DdlLink>,
     /// A DDL is executed beside rows of other tables.
@@ -99,7 +115,7 @@ impl Shared {
         attempt: u64,
         max_packet: usize,
         state: State,
-        spine: Spine,
+        control: ControlLane,
         ddl: Link,
     ) -> Self {
         let permits = spec.limits.queue_bytes.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
@@ -115,7 +131,7 @@ impl Shared {
             dead: CancellationToken::new(),
             in_flight: watch::Sender::new(0),
             order: tokio::sync::Mutex::new(()),
-            spine: tokio::sync::Mutex::new(spine),
+            control: tokio::sync::Mutex::new(control),
             ddl: tokio::sync::Mutex::new(DdlLink { link: ddl, busy: false }),
             ddl_open: watch::Sender::new(false),
             in_order: Arc::default(),
@@ -133,12 +149,12 @@ impl Shared {
             if error.is_refusal() {
                 tracing::warn!(
                     source = %self.spec.source_id, task = %self.spec.task, epoch = self.spec.epoch, %error,
-                    "the target refused us"
+                    "the target's fence refused a write"
                 );
             } else if error != TargetError::Closed {
                 tracing::warn!(
                     source = %self.spec.source_id, task = %self.spec.task, epoch = self.spec.epoch, %error,
-                    "all target connections are given up"
+                    "an error ends all connections to the target"
                 );
             }
             *failure = Some(error);
@@ -207,7 +223,7 @@ impl Shared {
                     });
                 }
                 Err(e)
-                    if matches!(e.error, TargetError::Sql { code: 1213 | 1205, .. })
+                    if e.error.is_conflict()
                         // A trigger or a view of the target may lead to a table that a DDL has: its end is waited for.
                         && (begun.elapsed() < self.spec.limits.retry || *self.ddl_open.borrow()) =>
                 {
@@ -235,7 +251,7 @@ impl Shared {
             "packet refused by the target's fence (error 1242)"
         );
         let Ok(mut link) = Link::open(&self.spec, "check").await else { return error };
-        let row = rows::spine_row(&mut link, &self.spec, &self.names, false).await;
+        let row = rows::control_row(&mut link, &self.spec, &self.names, false).await;
         link.close().await;
         match row {
             Ok(row) if row.epoch > self.spec.epoch => {

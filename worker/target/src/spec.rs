@@ -10,6 +10,12 @@ use crate::txn::Mode;
 pub const MAIN_STREAM: u32 = 0;
 /// Stream of the full load: one lane per writer, its set is the `_load` table.
 pub const LOAD_STREAM: u32 = 1;
+/// No stream: the checkpoint's row of this number says by which rules the main stream has run.
+pub const RULES_ROW: u32 = 1000;
+/// The same, for tables of the source that no definition names.
+pub const TABLES_ROW: u32 = 1001;
+/// The same: the checkpoint has a row of this number where the source's former progress was removed.
+pub const ANEW_ROW: u32 = 1002;
 
 /// Where the target is and how to log in.
 #[derive(Clone)]
@@ -59,6 +65,8 @@ pub struct TargetSpec {
     pub may_create: bool,
     /// [`crate::create_meta`] may make rows of another cluster ours (`start-task --adopt-meta`).
     pub adopt: bool,
+    /// The same for the rows of this cluster alone.
+    pub adopt_from: Option<String>,
     /// How transactions are named.
     pub mode: Mode,
     /// Whether the sessions check foreign keys.
@@ -95,6 +103,7 @@ impl TargetSpec {
             lanes,
             may_create: false,
             adopt: false,
+            adopt_from: None,
             mode,
             foreign_key_checks: false,
             limits: Limits::default(),

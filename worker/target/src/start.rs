@@ -2,23 +2,24 @@
 
 use dm_failpoints::{Failpoint, hold};
 
+use crate::definitions;
 use crate::error::TargetError;
 use crate::executed::ExecutedSet;
 use crate::literal;
 use crate::load_plan::MARKER;
 use crate::marks::Done;
-use crate::names::SPINE_LANE;
+use crate::names::CONTROL_LANE;
 use crate::resume::StartPoint;
-use crate::shared::Shared;
-use crate::spec::{LOAD_STREAM, MAIN_STREAM};
-use crate::spine::Spine;
+use crate::rows;
+use crate::shared::{ControlLane, Shared};
+use crate::spec::{LOAD_STREAM, MAIN_STREAM, RULES_ROW};
 
 impl Shared {
     /// One lane -1 packet: the start's set becomes the checkpoint, low and done of all lanes are cleared, the
     /// generation grows; with `finish` the load is marked finished and its lane rows are retired.
     pub(crate) async fn start_main(
         &self,
-        spine: &mut Spine,
+        control: &mut ControlLane,
         start: StartPoint,
         finish: bool,
     ) -> Result<u64, TargetError> {
@@ -32,7 +33,7 @@ impl Shared {
                 });
             }
             let mut cleared = Done::empty(self.spec.mode, generation);
-            cleared.roster.clone_from(&state.spine_done.roster);
+            cleared.roster.clone_from(&state.control_done.roster);
             if finish {
                 cleared.roster.retain(|(stream, _)| *stream != LOAD_STREAM);
             }
@@ -52,20 +53,22 @@ impl Shared {
         checkpoint.extend_from_slice(b", ");
         literal::text(&mut checkpoint, &start.position_proof);
         checkpoint.extend_from_slice(b", ");
-        literal::blob(&mut checkpoint, &start.schemas);
-        checkpoint.extend_from_slice(b", ");
-        literal::text(&mut checkpoint, &start.windows);
-        checkpoint.push(b')');
+        literal::blob(&mut checkpoint, &definitions::mark(&self.spec));
+        checkpoint.extend_from_slice(b", '')");
         let clear = format!(
-            "UPDATE {} SET `generation` = {generation}, `low` = '', `done` = IF(`lane` = {SPINE_LANE}, {}, '') \
+            "UPDATE {} SET `generation` = {generation}, `low` = '', `done` = IF(`lane` = {CONTROL_LANE}, {}, '') \
              WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}",
             names.lane,
             literal::text_string(&roster.text()),
         );
         hold(Failpoint::BeforeBegin);
-        self.spine_packet(spine, &[], |packet| {
+        self.control_packet(control, &[], |packet| {
             packet.record(clear.as_bytes());
             packet.record(&checkpoint);
+            if !start.rules.is_empty() {
+                packet.record(&rows::store_beside(&self.spec, names, RULES_ROW, &start.rules));
+            }
+            definitions::write_all(packet, &self.spec, names, &start.schemas, &start.windows);
             for statement in &start.beside {
                 packet.record(statement.as_bytes());
             }
@@ -100,14 +103,15 @@ impl Shared {
         hold(Failpoint::AfterBegin);
         let mut state = self.state();
         state.generation = generation;
+        state.windows = start.windows;
         state.checkpointed = executed.clone();
         state.tracker.restart(executed);
         for done in &mut state.lane_done {
             *done = Done::empty(self.spec.mode, generation);
         }
-        state.spine_done = roster;
+        state.control_done = roster;
         state.ddl_done.clear();
-        state.undecided = false;
+        state.unfinished = false;
         state.load_finished = finish;
         Ok(generation)
     }

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 
+use dm_binlog::BinlogPosition;
 use tokio::sync::OwnedSemaphorePermit;
 
 use crate::error::TargetError;
@@ -81,16 +82,25 @@ impl Tracker {
         Ok(count)
     }
 
-    /// The transaction is applied, and nothing is known of those before it: a former owner has left it undecided.
+    /// The transaction is applied, and nothing is known of those before it: a former owner has left it unfinished.
     pub(crate) fn insert(&mut self, txn: &TxnId) -> Result<(), TargetError> {
         self.low.insert(txn)?;
         self.acked.insert(txn)
     }
 
     /// The transaction is prepared and not decided, or a DDL beside rows; called in source order, before any later batch enters.
-    pub(crate) fn hold(&mut self, txn: &TxnId, start: (&str, u64)) -> Result<(), TargetError> {
+    pub(crate) fn hold(&mut self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
         self.low.hold(txn, start)?;
         self.acked.hold(txn, start)
+    }
+
+    /// Everything up to this position has been handed over. Counts only if all of it is acknowledged.
+    pub(crate) fn pass(&mut self, position: &BinlogPosition) -> bool {
+        if self.window.is_empty() {
+            self.low.pass(position);
+            self.acked.pass(position);
+        }
+        self.window.is_empty()
     }
 
     pub(crate) fn low(&self) -> &ExecutedSet {
@@ -110,15 +120,19 @@ impl Tracker {
 
 #[cfg(test)]
 mod tests {
-    use dm_binlog::Gtid;
+    use dm_binlog::{BinlogPosition, Gtid};
     use proptest::prelude::*;
 
     use super::Tracker;
-    use crate::executed::ExecutedSet;
+    use crate::executed::{ExecutedSet, ResumePoint};
     use crate::txn::{Mode, TxnId};
 
     fn txn(i: usize) -> TxnId {
-        TxnId::Position { generation: 1, file: "b.000001".to_owned(), pos: i as u64 + 1 }
+        TxnId::Position { generation: 1, end: at(i as u64 + 1) }
+    }
+
+    fn at(pos: u64) -> BinlogPosition {
+        BinlogPosition::new("b.000001", pos)
     }
 
     proptest! {
@@ -158,14 +172,14 @@ mod tests {
         }
     }
 
-    /// A DDL that the former attempt left undecided is settled before its stream is read again; a transaction before it is
+    /// A DDL that the former attempt left unfinished is settled before its stream is read again; a transaction before it is
     /// prepared and not decided.
     #[test]
     fn what_is_settled_early_hides_no_hole() {
         let txn = |seq| TxnId::Gtid(Gtid::MariaDb { domain: 0, server: 1, seq });
         let mut tracker = Tracker::new(ExecutedSet::parse("mariadb=0-1-4;0-1-6:8").unwrap());
         tracker.insert(&txn(9)).unwrap();
-        tracker.hold(&txn(5), ("b.000001", 4)).unwrap();
+        tracker.hold(&txn(5), &at(4)).unwrap();
         let number = tracker.push(vec![txn(10)], None).unwrap();
         tracker.ack(number).unwrap();
         for set in [tracker.low(), tracker.acked()] {
@@ -176,9 +190,28 @@ mod tests {
         assert_eq!(tracker.acked().to_string(), "mariadb=0-1-11");
     }
 
+    /// The last thing in the binlog may be a transaction that waits for its decision.
+    #[test]
+    fn an_idle_source_moves_the_place_on_and_hides_no_hole() {
+        let mut tracker = Tracker::new(ExecutedSet::up_to_position(1, at(4)));
+        let number = tracker.push(vec![txn(9)], None).unwrap();
+        assert!(!tracker.pass(&at(10)), "a batch is on its way");
+        tracker.ack(number).unwrap();
+        tracker.hold(&txn(19), &at(10)).unwrap();
+        let next = BinlogPosition::new("b.000002", 4);
+        assert!(tracker.pass(&at(20)) && tracker.pass(&next));
+        for set in [tracker.low(), tracker.acked()] {
+            assert!(!set.contains(&txn(19)), "{set}");
+            assert_eq!(set.resume_point(), ResumePoint::Position(Some(at(10))));
+        }
+        let number = tracker.push(vec![txn(19)], None).unwrap();
+        tracker.ack(number).unwrap();
+        assert_eq!(tracker.acked().resume_point(), ResumePoint::Position(Some(next)));
+    }
+
     #[test]
     fn a_known_transaction_is_not_taken_again() {
-        let mut tracker = Tracker::new(ExecutedSet::up_to_position(1, "b.000001", 10));
+        let mut tracker = Tracker::new(ExecutedSet::up_to_position(1, at(10)));
         assert!(tracker.push(vec![txn(3)], None).is_err());
         assert!(tracker.push(vec![txn(30)], None).is_ok());
     }

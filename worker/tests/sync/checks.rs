@@ -2,13 +2,14 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use dm_proto::worker::{CheckItem, CheckRequest, MetaStage};
+use dm_proto::worker::{CheckItem, CheckRequest, MetaStage, SubtaskReport};
 use dm_tests::{DatabaseOptions, Flavor, Proxy};
 use mysql_async::prelude::Queryable;
 
 use crate::{
     leader::check,
     scene::{Scene, checked},
+    start_time::next_second,
 };
 
 async fn item(scene: &Scene, name: &str, words: &str) -> Result<CheckItem> {
@@ -28,7 +29,7 @@ async fn source(flavor: Flavor) -> Result<()> {
     let left_out = item(&scene, "binlog_db", "`shop`").await?;
     assert_eq!(left_out.state, "failure", "{left_out:?}");
     let keyless = item(&scene, "table_keys", "`shop`.`t`").await?;
-    assert_eq!(keyless.state, "success", "{keyless:?}");
+    assert_eq!(keyless.state, "warning", "{keyless:?}");
     scene.with_more_rules("    mydumper-thread: 30\n", "");
     let few = item(&scene, "conn_number", "max_connections of the source is 20").await?;
     assert_eq!(few.state, "failure", "{few:?}");
@@ -82,9 +83,14 @@ async fn start(flavor: Flavor) -> Result<()> {
     let nowhere = item(&scene, "meta_position", "only a GTID set").await?;
     assert_eq!(nowhere.state, "failure", "{nowhere:?}");
     scene.follow_from(&file, "4")?;
-    for (time, state) in
-        [("2026-01-01 00:00:00", "success"), ("2126-01-01 00:00:00", "failure"), ("soon", "failure")]
-    {
+    let now = next_second(&scene, "SELECT CAST(NOW() AS CHAR)").await?;
+    for (time, state) in [
+        (now.as_str(), "success"),
+        ("2126-01-01 00:00:00", "failure"),
+        // The server has no binlog of that time.
+        ("2001-01-01 00:00:00", "failure"),
+        ("soon", "failure"),
+    ] {
         let request = CheckRequest {
             begins_anew: true,
             source_id: "s1".to_owned(),
@@ -93,7 +99,7 @@ async fn start(flavor: Flavor) -> Result<()> {
             start_time: time.to_owned(),
         };
         let items = check(&scene.address, request).await?.items;
-        let found = items.iter().find(|i| i.name == "meta_position").context("no meta_position")?;
+        let found = items.iter().find(|i| i.name == "start_time").context("no start_time")?;
         assert_eq!(found.state, state, "{time}: {found:?}");
     }
     Ok(())
@@ -182,7 +188,10 @@ async fn start_without_meta(flavor: Flavor, gtid: bool) -> Result<()> {
     scene.source.run(&["CREATE DATABASE one"]).await?;
     scene.start.clear();
     assert_eq!(item(&scene, "meta_position", "no `meta`").await?.state, "warning");
-    scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    // The unit runs before it has asked where that is.
+    let begun = |s: &SubtaskReport| s.sync.as_ref().is_some_and(|p| p.total_events > 0);
+    leader.until("the stream to begin", Duration::from_secs(60), begun).await?;
     scene.source.run(&["CREATE DATABASE two"]).await?;
     scene.caught_up().await?;
     let mut conn = scene.target.conn().await?;

@@ -286,7 +286,8 @@ async fn a_task_changes_to_gtids_by_a_new_start() -> Result<()> {
         scene.start_anew(&leader, epoch, |s| s.remove_meta = true).await?;
         leader.until_stage(Stage::Running).await?;
         equal(&scene).await?;
-        let executed = rows(&scene.target, "SELECT executed FROM dm_meta.t1_checkpoint").await?;
+        let executed =
+            rows(&scene.target, "SELECT executed FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
         assert!(executed[0].starts_with(&format!("'{kind}")), "{executed:?}");
     }
     Ok(())

@@ -10,7 +10,7 @@ use crate::scene::{Scene, same};
 const DEADLINE: Duration = Duration::from_secs(90);
 
 /// Values that a line-wise reader, a charset or a session's settings could spoil.
-pub const TYPES: [&str; 6] = [
+pub const TYPES: [&str; 8] = [
     "CREATE DATABASE `odd names`",
     "CREATE TABLE `odd names`.`t 1` (id INT PRIMARY KEY AUTO_INCREMENT, s VARCHAR(50), b BLOB, f FLOAT, d DOUBLE, \
      n DECIMAL(30,10), e ENUM('a','b;'), m SET('x','y'), bits BIT(9), at TIMESTAMP(6) NULL, day DATE, \
@@ -22,6 +22,9 @@ pub const TYPES: [&str; 6] = [
     // Its definition is no UTF-8 at the source, and its name is that of an online schema change's remains.
     "CREATE TABLE `odd names`._old_old (e ENUM('klein','größer') DEFAULT 'größer', s VARCHAR(9)) CHARSET=latin1",
     "INSERT INTO `odd names`._old_old (s) VALUES ('é'), ('ß')",
+    // Stored without strict mode.
+    "SET sql_mode = ''",
+    "INSERT INTO `odd names`.`t 1` (e) VALUES ('no member')",
 ];
 
 fn metadata(dir: &Path) -> Result<(String, String)> {
@@ -41,7 +44,7 @@ async fn a_dump_is_loaded_by_other_tools(flavor: Flavor) -> Result<()> {
     let workload = Workload::start(scene.source.opts(), options).await?;
     let dir = scene.scratch.path().join("files");
     scene.dump_into(&dir);
-    let folder = scene.scratch.path().join("files.t1");
+    let folder = dir.clone();
     // What no dump wrote stays, and stops the task.
     std::fs::create_dir(&folder)?;
     std::fs::write(folder.join("thesis.txt"), "years of work")?;

@@ -235,3 +235,34 @@ async fn expressions_that_cannot_be_evaluated_are_refused() -> Result<()> {
     assert_eq!(rows(&scene.target, "SELECT id FROM d.t").await?, ["'2'"]);
     Ok(())
 }
+
+/// The moment of the change, in the source's own time; and text in the column's own character set.
+#[tokio::test(flavor = "multi_thread")]
+async fn now_is_when_the_row_was_changed() -> Result<()> {
+    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    scene.source.run(&["SET GLOBAL time_zone = '+09:00'"]).await?;
+    scene.with_rules(
+        "    expression-filters: [old, name]\n",
+        "expression-filter:\n  old: {schema: d, table: t, insert-value-expr: 'at < NOW() - INTERVAL 1 HOUR OR ts < NOW() - INTERVAL 1 DAY'}\n  \
+         name: {schema: d, table: t, insert-value-expr: \"name = 'Müller'\"}\n",
+    );
+    let insert = |first: u32| {
+        format!(
+            "INSERT INTO d.t VALUES ({}, NOW(), NOW(), 'a'), ({}, NOW() - INTERVAL 2 HOUR, NOW(), 'b'), ({}, NOW(), NOW() - INTERVAL 2 DAY, \
+             'c'), ({}, NOW(), NOW(), 'Müller'), ({}, NOW(), NOW(), 'é')",
+            first,
+            first + 1,
+            first + 2,
+            first + 3,
+            first + 4
+        )
+    };
+    scene.load_first();
+    let create = "CREATE TABLE d.t (id INT PRIMARY KEY, at DATETIME, ts TIMESTAMP, name VARCHAR(9)) CHARSET latin1 COLLATE latin1_bin";
+    scene.source.run(&["CREATE DATABASE d", create, &insert(10)]).await?;
+    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene.source.run(&[&insert(20)]).await?;
+    scene.caught_up().await?;
+    assert_eq!(rows(&scene.target, "SELECT id FROM d.t").await?, ["'10'", "'14'", "'20'", "'24'"]);
+    Ok(())
+}

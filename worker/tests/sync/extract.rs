@@ -146,7 +146,8 @@ async fn a_followed_table_is_made_by_hand_and_keeps_its_values() -> Result<()> {
     assert_eq!(seen.errors[0].code, 51039, "{seen:?}");
     assert!(seen.errors[0].message.contains("`all`.`t` does not exist at the target"), "{seen:?}");
     assert!(seen.errors[0].message.contains("tbl, db, src"), "{seen:?}");
-    scene.target.run(&TARGET).await?;
+    // The database has come with the source's.
+    scene.target.run(&TARGET[1..]).await?;
     scene.resume(&leader).await?;
     scene
         .source

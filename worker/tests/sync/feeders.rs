@@ -2,12 +2,13 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use dm_proto::worker::{MetaStage, OperatorKind};
-use dm_tests::Flavor;
+use dm_proto::worker::{MetaStage, OperatorKind, SubtaskReport};
+use dm_tests::{Database, DatabaseOptions, Flavor, wait_until};
 
 use crate::{
+    leader::Leader,
     operators::{consumed, operator, set, stopped},
-    scene::{Scene, rows},
+    scene::{CLUSTER, Scene, rows},
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -53,7 +54,7 @@ async fn a_sibling_that_was_never_written_to_keeps_its_rows() -> Result<()> {
     stops_at(&scene, "TRUNCATE TABLE shop.t_1", "SELECT id FROM shop.t").await
 }
 
-/// Of another source only the rules are known.
+/// Of another source that has not begun only the rules are known.
 #[tokio::test(flavor = "multi_thread")]
 async fn another_source_keeps_its_rows() -> Result<()> {
     let mut scene = Scene::start(Flavor::MySql, Flavor::MySql, true).await?;
@@ -77,14 +78,18 @@ async fn a_person_who_knows_of_no_other_feeder_has_the_statement_run() -> Result
     let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
     scene.with_rules("  - source-id: s2\n", "");
     let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    let drop = "DROP TABLE shop.t";
-    scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)", drop]).await?;
+    let create = ["CREATE DATABASE shop", "USE shop", "CREATE TABLE t (id INT PRIMARY KEY)"];
+    scene.source.run(&[&create[..], &["DROP TABLE t"]].concat()).await?;
     let at = stopped(&leader, 36067).await?;
     let report = leader.until("its error", DEADLINE, |s| !s.errors.is_empty()).await?;
     let error = &report.errors[0];
     assert!(error.message.contains("other sources of the task may have by their rules (s2)"), "{error:?}");
     assert!(error.workaround.contains("replace the statement with itself"), "{error:?}");
     assert_eq!(rows(&scene.target, "SHOW TABLES FROM shop").await?, ["'t'"]);
+    // As people copy it: the database is that of the session.
+    let shown = error.message.split_once("origin SQL: [").and_then(|(_, rest)| rest.split_once("]: "));
+    let drop = shown.map(|(sql, _)| sql).unwrap_or_default();
+    assert!(drop.starts_with("DROP TABLE") && !drop.contains("shop"), "{error:?}");
     set(&leader, operator(1, OperatorKind::OperatorReplace, &at, &[drop])).await?;
     consumed(&leader, 1).await?;
     scene.caught_up().await?;
@@ -117,4 +122,105 @@ async fn a_source_that_is_kept_away_by_its_rules_is_no_feeder() -> Result<()> {
     crate::scene::same(&scene, "SELECT id FROM shop.t", "SELECT id FROM shop.t").await?;
     drop(leader);
     Ok(())
+}
+
+/// Another source of the task, which a second worker follows, with the tables that both have at first.
+async fn with_second(scene: &mut Scene, tables: &[&str]) -> Result<(Database, [Leader; 2])> {
+    let second = Database::start(scene.source.flavor(), DatabaseOptions::default()).await?;
+    for source in [&scene.source, &second] {
+        source.run(tables).await?;
+    }
+    let sources = scene.bound(1, MetaStage::MetaNone);
+    let mut other = sources[0].clone();
+    other.source_id = "s2".to_owned();
+    other.config = scene.source_config().replace("source-id: s1", "source-id: s2");
+    other.config = other.config.replace(&scene.source.port().to_string(), &second.port().to_string());
+    let address = scene.start_second()?;
+    let leaders = [scene.leader(1).await?, Leader::open(&address, "w2", CLUSTER, 1).await?];
+    leaders[0].assign(sources).await?;
+    leaders[1].assign(vec![other]).await?;
+    for leader in &leaders {
+        // The unit runs before it has asked where the source's binlog ends.
+        let begun = |s: &SubtaskReport| s.sync.as_ref().is_some_and(|p| p.total_events > 0);
+        leader.until("the stream to begin", DEADLINE, begun).await?;
+    }
+    Ok((second, leaders))
+}
+
+async fn only_one_has_it(incremental: bool) -> Result<()> {
+    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let tables = ["CREATE DATABASE shop", "CREATE TABLE shop.both (id INT PRIMARY KEY)"];
+    if incremental {
+        // Its binlog names no table that was there before.
+        scene.target.run(&tables).await?;
+        scene.target.run(&["INSERT INTO shop.both VALUES (1)"]).await?;
+        scene.start.clear();
+    } else {
+        scene.load_first();
+    }
+    scene.with_rules("  - source-id: s2\n", "");
+    let (second, leaders) = with_second(&mut scene, &tables).await?;
+    let own = [
+        "CREATE DATABASE own",
+        "CREATE TABLE own.a (id INT PRIMARY KEY)",
+        "CREATE TABLE shop.one (id INT PRIMARY KEY)",
+        "INSERT INTO shop.one VALUES (1)",
+        "TRUNCATE TABLE shop.one",
+        "INSERT INTO shop.one VALUES (2)",
+        "CREATE TABLE shop.gone (id INT PRIMARY KEY)",
+        "DROP TABLE shop.gone",
+        "RENAME TABLE shop.one TO shop.renamed",
+        "DROP DATABASE own",
+    ];
+    scene.source.run(&own).await?;
+    scene.caught_up().await?;
+    assert_eq!(rows(&scene.target, "SHOW TABLES FROM shop").await?, ["'both'", "'renamed'"]);
+    assert_eq!(rows(&scene.target, "SELECT id FROM shop.renamed").await?.len(), 1);
+    assert!(rows(&scene.target, "SHOW DATABASES LIKE 'own'").await?.is_empty());
+    // What both have stays.
+    second.run(&["TRUNCATE TABLE shop.both"]).await?;
+    let seen = leaders[1].until("the refusal", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let error = &seen.errors[0];
+    assert!(error.code == 36067 && error.message.contains("`shop`.`both` of source s1"), "{error:?}");
+    assert!(error.workaround.contains("binlog skip t1") && error.workaround.contains("-s s2"), "{error:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_only_one_of_two_sources_has_is_dropped() -> Result<()> {
+    only_one_has_it(false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sources_that_were_never_copied_say_what_they_have() -> Result<()> {
+    only_one_has_it(true).await
+}
+
+/// The table moves from one source to the other, and the statements of both are executed at one time.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_another_source_makes_meanwhile_keeps_its_rows() -> Result<()> {
+    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    scene.worker().kill9()?;
+    scene.holds = true;
+    scene.start_worker()?;
+    scene.load_first();
+    scene.with_rules("  - source-id: s2\n", "");
+    let (second, _leaders) = with_second(&mut scene, &["CREATE DATABASE shop"]).await?;
+    let make = "CREATE TABLE shop.moved (id INT PRIMARY KEY)";
+    scene.source.run(&[make, "INSERT INTO shop.moved VALUES (1)"]).await?;
+    scene.caught_up().await?;
+    scene.hold("before_intent")?;
+    scene.source.run(&["DROP TABLE shop.moved"]).await?;
+    scene.held("before_intent").await?;
+    second.run(&[make, "INSERT INTO shop.moved VALUES (2)"]).await?;
+    wait_until(DEADLINE, "the second source to come to the table", async || {
+        let sql = "SELECT definition FROM dm_meta.t1_definition WHERE source_id = 's2' AND definition LIKE '%moved%'";
+        Ok(!rows(&scene.target, sql).await?.is_empty())
+    })
+    .await?;
+    scene.release("before_intent")?;
+    wait_until(DEADLINE, "the row of the second source", async || {
+        Ok(rows(&scene.target, "SELECT id FROM shop.moved").await.unwrap_or_default() == ["'2'"])
+    })
+    .await
 }

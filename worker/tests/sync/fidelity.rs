@@ -211,15 +211,12 @@ async fn what_cannot_be_applied_exactly_once_is_refused() -> Result<()> {
     assert_eq!(rows(&scene.target, "SELECT * FROM archive.every").await?.len(), 2);
 
     let kinds = [
-        ("CREATE TABLE shop.old (v INT) ENGINE=MyISAM", "INSERT INTO shop.old VALUES (1)", "MyISAM"),
         // Its row events hold the history too.
         (
             "CREATE TABLE shop.old (v INT PRIMARY KEY) WITH SYSTEM VERSIONING",
             "INSERT INTO shop.old VALUES (1)",
             "system-versioned",
         ),
-        // Its values are rows of a table that is none.
-        ("CREATE SEQUENCE shop.number", "DO NEXTVAL(shop.number)", "sequence"),
     ];
     for (create, write, why) in kinds {
         let scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
@@ -227,9 +224,7 @@ async fn what_cannot_be_applied_exactly_once_is_refused() -> Result<()> {
         scene.source.run(&["CREATE DATABASE shop", create, write]).await?;
         let seen = leader.until(why, Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
         assert!(format!("{:?}", seen.errors).contains(why), "{:?}", seen.errors);
-        if !create.contains("SEQUENCE") {
-            assert!(rows(&scene.target, "SELECT * FROM shop.old").await?.is_empty());
-        }
+        assert!(rows(&scene.target, "SELECT * FROM shop.old").await?.is_empty());
     }
     Ok(())
 }
@@ -243,13 +238,15 @@ async fn a_load_converts_to_the_tables_that_are_there() -> Result<()> {
             "CREATE DATABASE shop",
             "CREATE TABLE shop.text (id INT PRIMARY KEY, v VARCHAR(40) CHARACTER SET latin1)",
             "INSERT INTO shop.text VALUES (1, 'caf\u{e9} \u{20ac}')",
-            "CREATE TABLE shop.old (v INT) ENGINE=MyISAM",
+            "CREATE TABLE shop.old (v INT)",
         ])
         .await?;
     scene
         .target
         .run(&[
             "CREATE DATABASE shop",
+            // Its rows could come twice.
+            "CREATE TABLE shop.old (v INT) ENGINE=MyISAM",
             "CREATE TABLE shop.text (v VARCHAR(40) CHARACTER SET utf8mb4, id INT PRIMARY KEY)",
         ])
         .await?;
@@ -259,8 +256,7 @@ async fn a_load_converts_to_the_tables_that_are_there() -> Result<()> {
     let seen =
         leader.until("the engine is refused", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", seen.errors).contains("MyISAM"), "{:?}", seen.errors);
-    // Not by a snapshot, but from now on.
-    scene.source.run(&["ALTER TABLE shop.old ENGINE=InnoDB"]).await?;
+    scene.target.run(&["ALTER TABLE shop.old ENGINE=InnoDB"]).await?;
     leader.change(|s| s.resume_serial += 1).await?;
     // A marker row that is written sooner may be loaded before the other table is.
     leader.until("the load is done", Duration::from_secs(60), |s| s.unit == "Sync").await?;

@@ -133,7 +133,7 @@ async fn filters_and_routes() -> Result<()> {
     Ok(())
 }
 
-const IN_PLACE: &str = "the stream goes on at its place";
+const IN_PLACE: &str = "the binlog is read from the position up to which it is applied";
 
 /// Goes on after a pause; gives how often the stream has gone on at its place so far.
 async fn resumed(scene: &Scene, leader: &Leader) -> Result<usize> {

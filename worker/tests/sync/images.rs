@@ -114,9 +114,9 @@ async fn stops(scene: Scene, statements: &[&str], column: &str) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_default_that_is_not_plain_stops() -> Result<()> {
     let scene = scene(Flavor::MySql, "MINIMAL", true).await?;
-    for (database, text) in [(&scene.source, "ä"), (&scene.target, "ö")] {
+    for (database, year) in [(&scene.source, 2020), (&scene.target, 2021)] {
         let create = format!(
-            "CREATE TABLE shop.f (id INT PRIMARY KEY, e VARCHAR(9) DEFAULT '{text}') CHARSET=utf8mb4"
+            "CREATE TABLE shop.f (id INT PRIMARY KEY, e TIMESTAMP NOT NULL DEFAULT '{year}-01-01 00:00:00')"
         );
         database.run(&[&create]).await?;
     }

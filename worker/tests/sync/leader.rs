@@ -7,8 +7,8 @@ use std::{
 use anyhow::{Context, Result};
 use dm_proto::worker::{
     Assignment, Authority, BoundSource, CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse,
-    Down, MetaStage, Ping, PurgeRelayAnswer, PurgeRelayOrder, RelayReport, RelayWish, Report, Stage, Subtask,
-    SubtaskReport, Up, down, up, worker_session_client::WorkerSessionClient,
+    DesiredRelay, Down, MetaStage, Ping, PurgeRelayAnswer, PurgeRelayOrder, RelayReport, Report, Stage,
+    Subtask, SubtaskReport, Up, down, up, worker_session_client::WorkerSessionClient,
 };
 use dm_tests::wait_until_value;
 use tokio::{
@@ -108,7 +108,7 @@ impl Leader {
         Ok(self.down.send_timeout(message, CONNECT).await?)
     }
 
-    /// Changes the only subtask's wish.
+    /// Changes the only subtask's desired state.
     pub async fn change(&self, with: impl FnOnce(&mut Subtask)) -> Result<()> {
         let message = {
             let mut state = self.state.lock().unwrap();
@@ -176,7 +176,7 @@ impl Leader {
             let mut state = self.state.lock().unwrap();
             let source = &mut state.assignment.sources[0];
             let resume_serial = source.relay.unwrap_or_default().resume_serial + 1;
-            source.relay = Some(RelayWish { desired: stage.into(), resume_serial });
+            source.relay = Some(DesiredRelay { desired: stage.into(), resume_serial });
             state.message()
         };
         Ok(self.down.send_timeout(message, CONNECT).await?)

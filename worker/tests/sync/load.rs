@@ -7,7 +7,7 @@ use dm_tests::{Database, Flavor};
 
 use crate::{
     leader::Leader,
-    scene::{Scene, same},
+    scene::{Scene, checked, same},
 };
 
 const DEADLINE: Duration = Duration::from_secs(90);
@@ -119,6 +119,39 @@ async fn a_finished_full_task_stays_finished_on_another_worker() -> Result<()> {
     let copied = crate::scene::rows(&scene.target, "SELECT id FROM shop.k").await?;
     assert_eq!(copied.len(), 1, "{copied:?}");
     Ok(())
+}
+
+/// An account that may not read the binlog can copy tables.
+async fn copied_without_replication_privileges(flavor: Flavor) -> Result<()> {
+    let mut scene = Scene::start(flavor, Flavor::MariaDb, true).await?;
+    scene
+        .source
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.k (id INT PRIMARY KEY)",
+            "INSERT INTO shop.k VALUES (1)",
+        ])
+        .await?;
+    scene.source.create_user("reader", scene.source.root_password(), "SELECT, RELOAD, LOCK TABLES").await?;
+    scene.source_user = "reader";
+    scene.load_only();
+    let refused: Vec<_> = checked(&scene).await?.items.into_iter().filter(|i| i.state == "failure").collect();
+    assert!(refused.is_empty(), "{refused:?}");
+    let leader = scene.leader(1).await?;
+    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    leader.until_stage(Stage::Finished).await?;
+    assert_eq!(crate::scene::rows(&scene.target, "SELECT id FROM shop.k").await?.len(), 1);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mysql_source_is_copied_without_replication_privileges() -> Result<()> {
+    copied_without_replication_privileges(Flavor::MySql).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mariadb_source_is_copied_without_replication_privileges() -> Result<()> {
+    copied_without_replication_privileges(Flavor::MariaDb).await
 }
 
 /// A row that no packet of the target can hold stops the load with the remedy, instead of copying everything again and

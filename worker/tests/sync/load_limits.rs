@@ -59,8 +59,9 @@ async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
         let leader = assign(&scene, 1).await?;
         let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
         leader.until("rows are loaded", DEADLINE, begun).await?;
+        // More than the bound, and too few to cross it again when the source is slow.
         let updates: Vec<String> =
-            (1..=2000).map(|n| format!("UPDATE shop.k SET v = 'changed {n}' WHERE id = {}", n * 2)).collect();
+            (1..=500).map(|n| format!("UPDATE shop.k SET v = 'changed {n}' WHERE id = {}", n * 2)).collect();
         scene.source.run(&updates.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         wait_until(DEADLINE, "the snapshot to be closed", || async {
             Ok(std::fs::read_to_string(scene.log())?.contains("more than `max-history-length`"))
@@ -128,7 +129,9 @@ async fn a_slow_target_is_left_alone() -> Result<()> {
         async move {
             wait_until(DEADLINE, "the load to heed the target", || async {
                 let text = std::fs::read_to_string(&log)?;
-                Ok(text.lines().any(|l| l.contains("heeds the target's latency") && l.contains(slow)))
+                Ok(text
+                    .lines()
+                    .any(|l| l.contains("the target's latency has crossed its bound") && l.contains(slow)))
             })
             .await
         }

@@ -94,6 +94,28 @@ async fn rows_that_were_there_before_the_load_are_never_replaced() -> Result<()>
     Ok(())
 }
 
+/// Where a person has given them up, a cut load goes on over them.
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_that_may_be_replaced_do_not_stop_a_cut_load() -> Result<()> {
+    let mut scene = scene(Flavor::MariaDb, true, 33000, 100).await?;
+    scene
+        .target
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.k (id INT PRIMARY KEY, u INT UNIQUE, v VARCHAR(600) NOT NULL)",
+            "INSERT INTO shop.k VALUES (2, NULL, 'older'), (66000, 7, 'older')",
+        ])
+        .await?;
+    scene.with_more_rules("    loader: {on-duplicate-logical: replace}\n", "");
+    cut(&mut scene).await?;
+    scene.source.run(&["UPDATE shop.k SET v = 'between' WHERE id IN (2, 66000)"]).await?;
+    scene.start_worker()?;
+    let leader = assign(&scene, 2).await?;
+    until_sync(&leader).await?;
+    scene.caught_up().await?;
+    same(&scene, KEYED, KEYED).await
+}
+
 /// The stream passes over the ALTER, since the copy comes after it; only a table that the load has made is made anew.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alter_between_two_snapshots_is_not_lost() -> Result<()> {

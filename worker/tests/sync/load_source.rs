@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     load_resume::{DEADLINE, KEYED, KEYLESS, assign, scene, until_sync},
-    scene::{Scene, rows, same},
+    scene::{Scene, checked, rows, same},
 };
 
 const WRITERS: u32 = 4;
@@ -61,9 +61,78 @@ async fn mysql_is_copied_without_a_lock_under_writes() -> Result<()> {
         assert!(written?? > 0);
     }
     let log = std::fs::read_to_string(scene.log())?;
-    assert!(log.contains("RELOAD is not granted"), "the account could lock the source");
+    assert!(log.contains("no lock, "), "the account could lock the source");
     scene.caught_up().await?;
     same(&scene, KEYED, KEYED).await
+}
+
+/// Without GTIDs, and without RELOAD: the tables that are copied are locked for a moment, while everybody writes to them and to others.
+#[tokio::test(flavor = "multi_thread")]
+async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
+    let mut scene = scene(Flavor::MySql, false, 20_000, 1000).await?;
+    scene
+        .source
+        .run(&[
+            "SET GLOBAL gtid_mode = OFF_PERMISSIVE",
+            "CREATE DATABASE other",
+            "CREATE TABLE other.beat (id INT PRIMARY KEY AUTO_INCREMENT)",
+        ])
+        .await?;
+    without_reload(&mut scene).await?;
+    scene.with_more_rules(
+        "    block-allow-list: own\n",
+        "block-allow-list: {own: {do-dbs: [shop, marker]}}\n",
+    );
+    // What the check advises is what helps.
+    let lock = async || -> Result<_> {
+        let items = checked(&scene).await?.items;
+        items.into_iter().find(|i| i.name == "dump_lock").context("the check says nothing of the lock")
+    };
+    let refused = lock().await?;
+    assert_eq!(refused.state, "failure", "{refused:?}");
+    let advice = refused.instruction.split_once("execute '").and_then(|(_, rest)| rest.split_once(";'"));
+    let (grant, _) = advice.with_context(|| format!("no statement in {refused:?}"))?;
+    assert!(grant.starts_with("GRANT LOCK TABLES"), "{grant}");
+    scene.source.run(&[grant]).await?;
+    let allowed = lock().await?;
+    assert!(allowed.state == "success" && allowed.message.contains("LOCK TABLES"), "{allowed:?}");
+
+    let stop = Arc::new(AtomicBool::new(false));
+    let mut writers = JoinSet::new();
+    for writer in 0..WRITERS {
+        writers.spawn(write(scene.source.opts(), writer, Arc::clone(&stop)));
+    }
+    let (opts, ends) = (scene.source.opts(), Arc::clone(&stop));
+    writers.spawn(async move {
+        let mut conn = Conn::new(opts).await?;
+        let mut n = 0;
+        while !ends.load(Ordering::Relaxed) {
+            n += 1;
+            // Of a table without a key every row counts.
+            for sql in [
+                "BEGIN",
+                "INSERT INTO shop.n VALUES (0, 'new')",
+                "INSERT INTO other.beat VALUES ()",
+                "COMMIT",
+            ] {
+                conn.query_drop(sql).await.context(sql)?;
+            }
+            conn.query_drop("INSERT INTO other.beat VALUES ()").await?;
+        }
+        conn.disconnect().await?;
+        Ok(n)
+    });
+    let leader = assign(&scene, 1).await?;
+    until_sync(&leader).await?;
+    stop.store(true, Ordering::Relaxed);
+    while let Some(written) = tokio::time::timeout(DEADLINE, writers.join_next()).await? {
+        assert!(written?? > 0);
+    }
+    let log = std::fs::read_to_string(scene.log())?;
+    assert!(log.contains("LOCK TABLES ... READ while the snapshot was opened"), "another way was taken");
+    scene.caught_up().await?;
+    same(&scene, KEYED, KEYED).await?;
+    same(&scene, KEYLESS, KEYLESS).await
 }
 
 /// Nothing is committed meanwhile: the snapshot has an exact place, and a table without a key can be copied.
@@ -196,7 +265,7 @@ async fn ddl_between_the_snapshot_and_the_definitions_asks_for_another_snapshot(
     let leader = assign(&scene, 1).await?;
     wait_until(DEADLINE, "the load at the first table", || async {
         let waiting =
-            "SELECT ID FROM information_schema.PROCESSLIST WHERE INFO LIKE 'SELECT 1 FROM `shop`.`a`%'";
+            "SELECT ID FROM information_schema.PROCESSLIST WHERE INFO LIKE 'SELECT % 1 FROM `shop`.`a`%'";
         Ok(!rows(&scene.source, waiting).await?.is_empty())
     })
     .await?;

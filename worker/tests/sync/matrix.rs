@@ -1,5 +1,7 @@
 //! Every column type with edge values: both servers as source and target, loaded and followed, compared by checksums that
 //! the servers compute and byte by byte.
+use std::time::{Duration, Instant};
+
 use anyhow::{Context, Result};
 use dm_proto::worker::MetaStage;
 use dm_tests::{Database, Flavor, compare_databases};
@@ -7,7 +9,7 @@ use mysql_async::prelude::Queryable;
 
 use crate::{
     matrix_tables::{TypeTable, tables},
-    scene::{Scene, rows},
+    scene::{CAUGHT_UP, Scene, rows},
 };
 
 /// With a key (`k_`) rows are found by it, without (`n_`) by all their values.
@@ -119,8 +121,14 @@ async fn checksums(db: &Database, types: &Database) -> Result<Vec<String>> {
 
 pub async fn equal(scene: &Scene, when: &str) -> Result<()> {
     scene.caught_up().await?;
-    let (source, target) =
-        (checksums(&scene.source, &scene.source).await?, checksums(&scene.target, &scene.source).await?);
+    let source = checksums(&scene.source, &scene.source).await?;
+    let mut target = checksums(&scene.target, &scene.source).await?;
+    // The marker may overtake rows of other tables on another connection.
+    let deadline = Instant::now() + CAUGHT_UP;
+    while source != target && Instant::now() < deadline {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        target = checksums(&scene.target, &scene.source).await?;
+    }
     assert!(source.len() > 100, "{when}: {} columns", source.len());
     let wrong: Vec<_> = source.iter().zip(&target).filter(|(s, t)| s != t).collect();
     if let Some((column, _)) = wrong.first() {

@@ -80,6 +80,8 @@ const BOTH: &[TypeTable] = &[
             "e='it''s', l='b\\\\', s='a,d e', w='01,64'",
             "e='\u{e9}', l='\u{e9}', s='', w=18446744073709551615",
             "e='x', l='', s='c', w=9223372036854775808",
+            // What a server without strict mode stores for what is no member.
+            "e='no member', l='no member', s='b'",
         ],
     ),
     (
@@ -100,6 +102,13 @@ const BOTH: &[TypeTable] = &[
         "a INT, v INT GENERATED ALWAYS AS (a + 1) VIRTUAL, s VARCHAR(20) GENERATED ALWAYS AS (CONCAT('s', a)) STORED, \
          h INT INVISIBLE, hv INT GENERATED ALWAYS AS (a * 2) VIRTUAL INVISIBLE, b INT",
         &["a=1, h=2, b=3", "a=-1", "h=9"],
+    ),
+    (
+        // Without strict mode a server cuts what it computes.
+        "cut",
+        "a INT, t VARCHAR(9) CHARACTER SET utf8mb4, s CHAR(2) GENERATED ALWAYS AS (CONCAT(t, a)) STORED, \
+         n TINYINT GENERATED ALWAYS AS (a * 100) STORED, e ENUM('x') CHARACTER SET utf8mb4",
+        &["a=1, t='\u{e9}\u{e9}'", "a=2, t='xyz', e='x'", "a=-3, t='', e='y'"],
     ),
 ];
 

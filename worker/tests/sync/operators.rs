@@ -175,11 +175,11 @@ async fn mysql_position_a_statement_is_skipped() -> Result<()> {
     skip_statement(Flavor::MySql, false, true).await
 }
 
-/// The target has the column already: the DDL fails there, is skipped, and rows with the column arrive.
+/// The target has another column of that name: the DDL fails there, is skipped, and rows with the column arrive.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ddl_that_fails_at_the_target_is_skipped_and_the_first_row_after_it_arrives() -> Result<()> {
     let (scene, leader) = scene(Flavor::MySql, Flavor::MySql, true).await?;
-    scene.target.run(&["ALTER TABLE shop.t ADD COLUMN n INT"]).await?;
+    scene.target.run(&["ALTER TABLE shop.t ADD COLUMN n BIGINT"]).await?;
     scene
         .source
         .run(&["ALTER TABLE shop.t ADD COLUMN n INT", "INSERT INTO shop.t VALUES (2, 'after', 7)"])
@@ -196,7 +196,7 @@ async fn a_ddl_that_fails_at_the_target_is_skipped_and_the_first_row_after_it_ar
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replacement_cut_by_a_crash_goes_on_where_it_was() -> Result<()> {
     let (mut scene, leader) = scene(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.target.run(&["ALTER TABLE shop.t ADD COLUMN a INT"]).await?;
+    scene.target.run(&["ALTER TABLE shop.t ADD COLUMN a BIGINT"]).await?;
     scene
         .source
         .run(&[
@@ -239,7 +239,7 @@ async fn a_replacement_cut_by_a_crash_goes_on_where_it_was() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replacement_that_can_t_be_understood_stops_again_and_another_one_helps() -> Result<()> {
     let (scene, leader) = scene(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.target.run(&["ALTER TABLE shop.t ADD COLUMN a INT"]).await?;
+    scene.target.run(&["ALTER TABLE shop.t ADD COLUMN a BIGINT"]).await?;
     scene
         .source
         .run(&["ALTER TABLE shop.t ADD COLUMN a INT", "INSERT INTO shop.t VALUES (2, 'after', 7)"])
@@ -350,5 +350,31 @@ async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Resu
         .await?;
     scene.source.run(&["INSERT INTO shop.t VALUES (2, 'after')"]).await?;
     scene.caught_up().await?;
-    same(&scene, T, T).await
+    same(&scene, T, T).await?;
+
+    // What is shown after an ALTER is whole, and can be given back; nothing of what is given is left out in silence.
+    let change = "ALTER TABLE shop.t ADD e ENUM('a','b') DEFAULT 'b' AFTER id, ADD g INT AS (id * 2) STORED, ADD KEY (v(3))";
+    scene.source.run(&[change]).await?;
+    scene.caught_up().await?;
+    scene.pause(&leader).await?;
+    let show = ask(DefinitionOp::DefinitionShow, "");
+    let shown = leader.definition(&scene.address, show).await?.text;
+    assert!(shown.starts_with("CREATE TABLE ") && !shown.contains("ALTER"), "{shown}");
+    assert!(shown.contains("`e` ENUM('a','b')") && shown.contains("(id * 2) STORED"), "{shown}");
+    for (given, why) in [
+        (format!("{shown}; ALTER TABLE t ADD x INT"), "more than one statement"),
+        (shown.replacen("`t`", "`u`", 1), "definition of"),
+        ("ALTER TABLE shop.t ADD x INT".to_owned(), "not a CREATE TABLE"),
+    ] {
+        let refused = leader.definition(&scene.address, ask(DefinitionOp::DefinitionSet, &given)).await?;
+        let error = refused.error.with_context(|| given.clone())?;
+        assert!(error.code == 36067 && format!("{error:?}").contains(why), "{error:?}");
+    }
+    let set =
+        leader.definition(&scene.address, ask(DefinitionOp::DefinitionSet, &format!("{shown};\n"))).await?;
+    assert!(set.error.is_none() && set.text == shown, "{set:?}");
+    scene.resume(&leader).await?;
+    scene.source.run(&["INSERT INTO shop.t (id, v) VALUES (3, 'more')", "UPDATE shop.t SET e = 'a'"]).await?;
+    scene.caught_up().await?;
+    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
 }

@@ -98,9 +98,17 @@ async fn a_user_without_privileges_is_told_which() -> Result<()> {
     let request =
         CheckRequest { source_id: "s1".to_owned(), source_config: config.clone(), ..CheckRequest::default() };
     let answer = check(&scene.address, request).await?;
-    let failed: Vec<_> = answer.items.iter().filter(|i| i.state == "failure").collect();
-    assert_eq!(failed.len(), 1, "{failed:?}");
-    assert!(failed[0].message.contains("REPLICATION SLAVE"), "{failed:?}");
+    assert!(answer.items.iter().all(|i| i.state != "failure"), "a copy needs no more: {answer:?}");
+    let lacking =
+        answer.items.iter().find(|i| i.state == "warning" && i.message.contains("REPLICATION SLAVE"));
+    assert!(lacking.is_some_and(|i| i.name == "replication_privilege"), "{answer:?}");
+    let with_relay = CheckRequest {
+        source_id: "s1".to_owned(),
+        source_config: format!("{config}enable-relay: true\n"),
+        ..CheckRequest::default()
+    };
+    let answer = check(&scene.address, with_relay).await?;
+    assert!(answer.items.iter().any(|i| i.state == "failure" && i.message.contains("REPLICATION SLAVE")));
     let wrong = CheckRequest {
         source_id: "s1".to_owned(),
         source_config: config.replace("secret-word", "wrong-word"),

@@ -4,7 +4,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use dm_proto::worker::{CheckRequest, MetaStage, RelayReport, Stage, SubtaskReport};
 use dm_tests::{Database, DatabaseOptions, Disk, Flavor, wait_until, wait_until_value};
 use mysql_async::prelude::Queryable;
@@ -40,6 +40,14 @@ async fn until_relayed(log: &Path, wanted: usize) -> Result<()> {
     })
     .await
     .with_context(|| std::fs::read_to_string(log).unwrap_or_default())
+}
+
+/// Lines of a subtask name it, also those that are written by a task of the runtime that it has started.
+fn lines_name_their_subtask(log: &Path) -> Result<()> {
+    for line in std::fs::read_to_string(log)?.lines().filter(|l| l.contains(COMES) || l.contains(GOES_ON)) {
+        ensure!(line.contains(" [task=t1] [source=s1]"), "{line}");
+    }
+    Ok(())
 }
 
 /// Waits until the relay log has everything that the source has now. A server writes on after a flush by itself.
@@ -120,6 +128,7 @@ async fn feeds_its_tasks(source: Flavor, gtid: bool) -> Result<()> {
     reads_relay(&leader, false).await?;
     leader.change_relay(Stage::Running).await?;
     until_relayed(&scene.log(), 3).await?;
+    lines_name_their_subtask(&scene.log())?;
     scene.source.run(&["INSERT INTO shop.n VALUES (5), (5)"]).await?;
     scene.caught_up().await?;
     same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;

@@ -54,7 +54,7 @@ async fn a_dump_of_mysql_is_loaded_and_followed() -> Result<()> {
 async fn files_are_not_written_into_other_columns() -> Result<()> {
     let mut scene = scene(Flavor::MariaDb, true, 10, 10).await?;
     let dir = scene.scratch.path().join("files");
-    let folder = scene.scratch.path().join("files.t1");
+    let folder = dir.clone();
     std::fs::create_dir(&folder)?;
     let create =
         "CREATE TABLE `t` (`id` int PRIMARY KEY, `a` varchar(9), `b` varchar(9)) DEFAULT CHARSET=utf8mb4;\n";
@@ -68,7 +68,7 @@ async fn files_are_not_written_into_other_columns() -> Result<()> {
     let leader = assign(&scene, 1).await?;
     // The tools write `metadata` last.
     let seen = leader.until("an unfinished dump is refused", DEADLINE, stopped).await?;
-    assert!(seen.errors[0].message.contains("files.t1"), "{seen:?}");
+    assert!(seen.errors[0].message.contains("files"), "{seen:?}");
     std::fs::write(folder.join("metadata"), "Started dump at: now\n")?;
     scene.target.run(&["CREATE DATABASE d"]).await?;
     for other in [
@@ -91,7 +91,7 @@ async fn files_are_not_written_into_other_columns() -> Result<()> {
     Ok(())
 }
 
-/// mydumper's files, into other names; the worker dies in the middle of a file, of rows that nothing tells apart.
+/// mydumper's files, in the folder that earlier versions looked into, and into other names; the worker dies in the middle of a file, of rows that nothing tells apart.
 #[tokio::test(flavor = "multi_thread")]
 async fn files_of_mydumper_come_exactly_once() -> Result<()> {
     let mut scene = scene(Flavor::MariaDb, true, 4000, 4000).await?;

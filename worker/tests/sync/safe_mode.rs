@@ -168,6 +168,51 @@ async fn a_parent_is_replaced_without_its_children() -> Result<()> {
     Ok(())
 }
 
+/// With checked foreign keys a parent takes its own place again: its children neither go with it nor hold it back.
+#[tokio::test(flavor = "multi_thread")]
+async fn checked_foreign_keys_do_not_mind_safe_mode() -> Result<()> {
+    for flavor in Flavor::ALL {
+        let mut scene = Scene::start(flavor, Flavor::MariaDb, true).await?;
+        let tables = &[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.p (id INT PRIMARY KEY, u INT UNIQUE, v INT)",
+            "CREATE TABLE shop.c (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES shop.p (id) ON DELETE CASCADE)",
+            "CREATE TABLE shop.r (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES shop.p (id))",
+        ];
+        scene.source.run(tables).await?;
+        scene.target.run(tables).await?;
+        scene.mark_start().await?;
+        scene.target_lines = "  session: {foreign_key_checks: 1}\n";
+        scene.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
+        let changes = &[
+            "INSERT INTO shop.p VALUES (1, 1, 1), (2, 2, 2), (3, 3, 3)",
+            "INSERT INTO shop.c VALUES (1, 1), (2, 2), (3, 3)",
+            "INSERT INTO shop.r VALUES (1, 1), (3, 3)",
+            "UPDATE shop.p SET v = 10",
+            "UPDATE shop.p SET u = 30 WHERE id = 3",
+            "UPDATE shop.c SET p = 1 WHERE id = 3",
+            "DELETE FROM shop.p WHERE id = 2",
+        ];
+        scene.source.run(changes).await?;
+        scene.target.run(changes).await?;
+        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+        scene.caught_up().await?;
+        scene
+            .source
+            .run(&[
+                "UPDATE shop.p SET v = 11",
+                "DELETE FROM shop.r WHERE id = 3",
+                "DELETE FROM shop.p WHERE id = 3",
+            ])
+            .await?;
+        scene.caught_up().await?;
+        for table in ["SELECT * FROM shop.p", "SELECT * FROM shop.c", "SELECT * FROM shop.r"] {
+            same(&scene, table, table).await?;
+        }
+    }
+    Ok(())
+}
+
 /// A change that the target has already, whose image leaves a column out.
 async fn partial_image(broken: &'static str) -> Result<(Scene, Leader)> {
     let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;

@@ -32,6 +32,8 @@ pub struct Scene {
     pub target_port: Option<u16>,
     /// The account at the source; all have one password.
     pub source_user: &'static str,
+    /// The account at the target, with the same password.
+    pub target_user: &'static str,
     /// Lines of the source's configuration.
     pub source_lines: &'static str,
     /// Lines of the task's `target-database`.
@@ -73,6 +75,7 @@ impl Scene {
             source_port: None,
             target_port: None,
             source_user: "root",
+            target_user: "root",
             source_lines: "",
             target_lines: "",
             broken: "",
@@ -300,10 +303,11 @@ impl Scene {
     pub fn task_config(&self) -> String {
         let (instance, sections) = self.rules.split_once('\u{0}').unwrap_or(("", ""));
         format!(
-            "name: {TASK}\ntask-mode: {}\ntarget-database:\n  host: 127.0.0.1\n  port: {}\n  user: root\n  \
+            "name: {TASK}\ntask-mode: {}\ntarget-database:\n  host: 127.0.0.1\n  port: {}\n  user: {}\n  \
              password: {}\n{}mysql-instances:\n  - source-id: s1\n{}{instance}{sections}",
             self.mode,
             self.target_port.unwrap_or_else(|| self.target.port()),
+            self.target_user,
             self.target.root_password(),
             self.target_lines,
             self.start,
@@ -357,12 +361,14 @@ impl Scene {
             .await
     }
 
-    /// Waits until the target has everything that the source has now, told by a marker row of a table made for it.
+    /// Waits until the target has everything that the source has now, told by a marker row of a table made for it. Rows of other tables
+    /// could still be on their way when it comes; a statement on a whole database waits for all of them.
     pub async fn caught_up(&self) -> Result<()> {
         self.source
             .run(&[
                 "CREATE DATABASE IF NOT EXISTS marker",
                 "CREATE TABLE IF NOT EXISTS marker.m (id BIGINT PRIMARY KEY AUTO_INCREMENT)",
+                "ALTER DATABASE marker COLLATE utf8mb4_bin",
                 "INSERT INTO marker.m VALUES ()",
             ])
             .await?;

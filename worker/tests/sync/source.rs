@@ -294,3 +294,36 @@ async fn gtids_switched_on_change_nothing_for_a_running_task() -> Result<()> {
     }
     Ok(())
 }
+
+/// `gtid_strict_mode=OFF`, as MariaDB comes: GTIDs count where the source's file says so, until a number is out of order.
+#[tokio::test(flavor = "multi_thread")]
+async fn gtids_without_strict_mode_count_until_they_are_out_of_order() -> Result<()> {
+    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
+    scene.source_lines = "enable-gtid: true\n";
+    let items = crate::scene::checked(&scene).await?.items;
+    assert!(items.iter().all(|item| item.state != "failure"), "{items:?}");
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    scene.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
+    scene.caught_up().await?;
+    let low = rows(&scene.target, "SELECT executed FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
+    assert!(!format!("{low:?}").contains("position="), "{low:?}");
+    scene.pause(&leader).await?;
+    scene.resume(&leader).await?;
+    scene.source.run(&["SET gtid_seq_no = 1000", "INSERT INTO shop.t VALUES (2)"]).await?;
+    scene.caught_up().await?;
+    scene.source.run(&["SET gtid_seq_no = 500", "INSERT INTO shop.t VALUES (3)"]).await?;
+    let message = stops(&leader, 51042).await?;
+    for part in ["-500 after 0-", "enable-gtid: false", "binlog-pos: "] {
+        assert!(message.contains(part), "{part}: {message}");
+    }
+    assert_eq!(rows(&scene.target, "SELECT id FROM shop.t").await?.len(), 2);
+    // As the message says.
+    let (_, place) = message.split_once("meta: {binlog-name: ").context("no place")?;
+    let (place, _) = place.split_once('}').context("no place")?;
+    scene.start_at(&format!("({})", place.replace("binlog-pos: ", "")))?;
+    scene.source_lines = "";
+    scene.start_anew(&leader, 2, |s| s.remove_meta = true).await?;
+    scene.caught_up().await?;
+    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
+}

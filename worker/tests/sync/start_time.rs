@@ -2,16 +2,19 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use dm_proto::worker::{MetaStage, Stage};
+use dm_proto::worker::{MetaStage, Stage, SubtaskReport, Validation};
 use dm_tests::{Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
-use crate::scene::{Scene, rows};
+use crate::{
+    idle::purge_to,
+    scene::{Scene, rows},
+};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The source's clock, once it shows a new second: everything before is of an earlier one.
-async fn next_second(scene: &Scene, sql: &str) -> Result<String> {
+pub async fn next_second(scene: &Scene, sql: &str) -> Result<String> {
     let mut conn = scene.source.conn().await?;
     let begun: u64 = conn.query_first("SELECT UNIX_TIMESTAMP()").await?.context("no time")?;
     conn.disconnect().await?;
@@ -82,15 +85,51 @@ async fn the_stream_begins_with_the_first_transaction_of_a_moment() -> Result<()
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_moment_before_all_binlogs_is_the_beginning_of_the_first() -> Result<()> {
-    let scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+/// What was written before is purged: the target would lack it, and nobody would see.
+async fn before_all_binlogs(flavor: Flavor) -> Result<()> {
+    let scene = Scene::start(flavor, Flavor::MariaDb, true).await?;
     scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    let before = next_second(&scene, "SELECT CAST(NOW() AS CHAR)").await?;
+    scene.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
+    next_second(&scene, "SELECT CAST(NOW() AS CHAR)").await?;
+    scene.source.run(&["FLUSH BINARY LOGS"]).await?;
+    let (file, _) = scene.end().await?;
+    purge_to(&scene, &file).await?;
     let leader = scene.leader(1).await?;
     let mut sources = scene.bound(1, MetaStage::MetaNone);
-    sources[0].subtasks[0].start_time = "2001-01-01 00:00:00".to_owned();
+    sources[0].subtasks[0].start_time.clone_from(&before);
     leader.assign(sources).await?;
+    let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let (message, remedy) = (&seen.errors[0].message, &seen.errors[0].workaround);
+    assert!(seen.errors[0].code == 51009 && message.contains(&file), "{seen:?}");
+
+    // The time that is offered can be given.
+    let oldest = message.rsplit_once("begins at ").context("no time")?.1.to_owned();
+    assert!(remedy.contains(&format!("`--start-time {oldest}`")), "{seen:?}");
+    scene.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    next_second(&scene, "SELECT CAST(NOW() AS CHAR)").await?;
+    scene.start_anew(&leader, 2, |s| s.start_time = oldest).await?;
+    leader.until("it runs", DEADLINE, |s| s.stage() == Stage::Running && s.unit == "Sync").await?;
+    scene.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
     scene.caught_up().await?;
-    assert!(std::fs::read_to_string(scene.log())?.contains("lies before all binlogs"));
+    assert_eq!(rows(&scene.target, "SELECT id FROM shop.t").await?, ["'2'"]);
+    // So it is with a validation.
+    let validation =
+        Validation { stage: Stage::Running.into(), start_time: before, revision: 7, ..Validation::default() };
+    leader.change(|s| s.validation = Some(validation)).await?;
+    let told = |s: &SubtaskReport| s.validation.as_ref().is_some_and(|v| v.error.is_some());
+    let seen = leader.until("the validation says so", DEADLINE, told).await?;
+    let error = seen.validation.and_then(|v| v.error).context("no error")?;
+    assert!(error.code == 51009 && error.message.contains(&file), "{error:?}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moment_before_all_binlogs_of_a_mariadb_source() -> Result<()> {
+    before_all_binlogs(Flavor::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moment_before_all_binlogs_of_a_mysql_source() -> Result<()> {
+    before_all_binlogs(Flavor::MySql).await
 }

@@ -162,6 +162,42 @@ async fn mysql_switched_to_a_replica_with_another_order() -> Result<()> {
     switched(Flavor::MySql).await
 }
 
+/// A server that was made of a dump without the names of older transactions: the task stops, and the statement that it names
+/// lets it go on.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_copy_without_older_gtids_is_accepted_by_a_statement() -> Result<()> {
+    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let create = ["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"];
+    scene.source.run(&create).await?;
+    scene.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
+    scene.caught_up().await?;
+    scene.pause(&leader).await?;
+    let executed: Option<String> =
+        scene.source.conn().await?.query_first("SELECT @@GLOBAL.gtid_executed").await?;
+    let executed = executed.unwrap_or_default();
+    let (server, last) = executed.rsplit_once([':', '-']).unwrap();
+    let server = server.split(':').next().unwrap();
+    let copy = Database::start(Flavor::MySql, DatabaseOptions::default()).await?;
+    let known = format!("SET GLOBAL gtid_purged = '+{server}:3-{last}'");
+    let dump: Vec<&str> = ["SET sql_log_bin = 0"]
+        .into_iter()
+        .chain(create)
+        .chain(["INSERT INTO shop.t VALUES (1)", &known])
+        .collect();
+    copy.run(&dump).await?;
+    scene.source = copy;
+    drop(leader);
+    let leader = scene.leader(2).await?;
+    leader.assign(scene.bound(2, MetaStage::MetaCreated)).await?;
+    let message = crate::source::stops(&leader, 51009).await?;
+    let accepts = message.split('`').find(|part| part.starts_with("SET GLOBAL"));
+    scene.source.run(&[accepts.unwrap_or_else(|| panic!("{message}"))]).await?;
+    scene.resume(&leader).await?;
+    scene.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
+    until_has(&scene.target, 2).await
+}
+
 /// A server that was made anew under the id of the former one: the names are the same, the transactions are not.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stranger_with_the_same_gtids_is_refused() -> Result<()> {

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{CheckItem, CheckRequest, MetaStage};
-use dm_tests::Flavor;
+use dm_tests::{DatabaseOptions, Flavor};
 
 use crate::{
     leader::check,
@@ -29,67 +29,120 @@ async fn column_check_of(scene: &Scene, begins_anew: bool) -> Result<CheckItem> 
     item.cloned().context(format!("{:?}", answer.items))
 }
 
-/// What the servers would cut without an error: digits of a DECIMAL and of a time.
+/// What the servers would cut, some of it without an error: a value that fits flows, the first one that does not stops the task.
 async fn narrower(flavor: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, flavor, true).await?;
+    // MariaDB does not say by itself in which character sets rows are, and then only ASCII is sure to fit another one.
+    let options = match flavor {
+        Flavor::MySql => DatabaseOptions::default(),
+        Flavor::MariaDb => DatabaseOptions::default().line("binlog-row-metadata=MINIMAL"),
+    };
+    let mut scene = Scene::start_with(flavor, options, flavor).await?;
     scene
         .source
         .run(&[
             "CREATE DATABASE shop",
-            "CREATE TABLE shop.d (id INT PRIMARY KEY, price DECIMAL(10,4), at DATETIME(6), w VARCHAR(9))",
+            "CREATE TABLE shop.d (id INT PRIMARY KEY, price DECIMAL(10,4), at DATETIME(6), w VARCHAR(20), n INT, f DOUBLE) CHARSET=utf8mb4",
             "CREATE TABLE shop.ok (id INT PRIMARY KEY, v INT)",
+            "INSERT INTO shop.d VALUES (1, 1.25, '2024-01-01', 'Müller', 1, 0.5), (2, NULL, NULL, NULL, 127, NULL)",
         ])
         .await?;
     scene
         .target
         .run(&[
             "CREATE DATABASE shop",
-            "CREATE TABLE shop.d (id INT PRIMARY KEY, price DECIMAL(10,2), at DATETIME, w VARCHAR(20))",
+            "CREATE TABLE shop.d (id SMALLINT PRIMARY KEY, price DECIMAL(10,2), at DATETIME, w CHAR(6), n VARCHAR(3) NOT NULL, f FLOAT) CHARSET=latin1",
             "CREATE TABLE shop.ok (id BIGINT PRIMARY KEY, v BIGINT)",
         ])
         .await?;
-    scene.mark_start().await?;
+    scene.load_first();
     let item = column_check(&scene).await?;
-    assert_eq!(item.state, "failure", "{item:?}");
-    for part in ["price", "DECIMAL(10,4)", "DECIMAL(10,2)", "`shop`.`d`", "DATETIME(6)"] {
+    assert_eq!(item.state, "warning", "{item:?}");
+    for part in ["price", "DECIMAL(10,4)", "DECIMAL(10,2)", "`shop`.`d`", "DATETIME(6)", "column n"] {
         assert!(item.message.contains(part), "{part}: {item:?}");
     }
-    assert!(
-        !item.message.contains("VARCHAR") && !item.message.contains("`ok`"),
-        "wider columns pass: {item:?}"
-    );
+    assert!(!item.message.contains("`ok`"), "wider columns pass: {item:?}");
     let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
     scene
         .source
         .run(&[
             "INSERT INTO shop.ok VALUES (1, 1)",
-            "INSERT INTO shop.d VALUES (1, 1.2345, '2024-01-01', 'x')",
+            "INSERT INTO shop.d VALUES (3, 2.5, '2024-01-01 10:00:00', 'é', -12, -3)",
+            "UPDATE shop.d SET price = price + 0.01, n = 5 WHERE id IN (1, 3)",
+            "UPDATE shop.d SET id = id + 10 WHERE id = 1",
+            "DELETE FROM shop.d WHERE id = 2",
         ])
         .await?;
-    let seen = leader.until("the column is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
-    let error = format!("{:?}", seen.errors[0]);
-    assert_eq!(seen.errors[0].code, 51013, "{error}");
-    assert!(
-        error.contains("price") && error.contains("DECIMAL(10,2)") && error.contains("startLocation"),
-        "{error}"
-    );
-    assert!(rows(&scene.target, "SELECT * FROM shop.d").await?.is_empty());
-    // As the message says.
-    scene.target.run(&["ALTER TABLE shop.d MODIFY price DECIMAL(12,4), MODIFY at DATETIME(6)"]).await?;
-    assert_eq!(column_check(&scene).await?.state, "success");
-    leader.change(|s| s.resume_serial += 1).await?;
     scene.caught_up().await?;
+    const ROWS: &str = "SELECT id, CAST(price AS DECIMAL(10,4)), CAST(at AS DATETIME), CONVERT(w USING utf8mb4), CAST(n AS CHAR), f FROM shop.d";
+    same(&scene, ROWS, ROWS).await?;
+    let mut widened = Vec::new();
+    for (statement, column, wider) in [
+        ("UPDATE shop.d SET price = 1.2345 WHERE id = 3", "price", "DECIMAL(12,4)"),
+        ("UPDATE shop.d SET at = '2024-01-01 10:00:00.5' WHERE id = 3", "at", "DATETIME(6)"),
+        ("INSERT INTO shop.d VALUES (4, 1, NULL, 'a ', 1, 1)", "w", "VARCHAR(20) CHARACTER SET utf8mb4"),
+        ("INSERT INTO shop.d VALUES (5, 1, NULL, 'b', NULL, 1)", "n", "INT"),
+        ("UPDATE shop.d SET f = 0.1 WHERE id = 3", "f", "DOUBLE"),
+        ("INSERT INTO shop.d VALUES (70000, 1, NULL, 'b', 1, 1)", "id", "INT"),
+    ] {
+        scene.source.run(&[statement]).await?;
+        let named = format!("column {column} (");
+        let stops = |s: &dm_proto::worker::SubtaskReport| {
+            s.errors.first().is_some_and(|e| format!("{e:?}").contains(&named))
+        };
+        let seen = leader.until(&format!("{column} is refused"), DEADLINE, stops).await?;
+        let error = format!("{:?}", seen.errors[0]);
+        assert_eq!(seen.errors[0].code, 51013, "{error}");
+        assert!(error.contains("`shop`.`d`") && error.contains("startLocation"), "{error}");
+        // As the message says.
+        scene.target.run(&[&format!("ALTER TABLE shop.d MODIFY {column} {wider}")]).await?;
+        widened.push(column);
+        leader.change(|s| s.resume_serial += 1).await?;
+        scene.caught_up().await?;
+    }
+    assert_eq!(widened.len(), 6);
     same(&scene, "SELECT * FROM shop.d", "SELECT * FROM shop.d").await?;
     same(&scene, "SELECT * FROM shop.ok", "SELECT * FROM shop.ok").await
 }
 
+/// The load names the row by its key.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_narrower_column_is_refused_on_mariadb() -> Result<()> {
+async fn a_loaded_value_that_does_not_fit_is_named() -> Result<()> {
+    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    scene
+        .source
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(9)) CHARSET=utf8mb4",
+            "INSERT INTO shop.t VALUES (7, 'abc'), (8, 'abcd')",
+        ])
+        .await?;
+    scene
+        .target
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(3)) CHARSET=utf8mb4",
+        ])
+        .await?;
+    scene.load_first();
+    let leader = scene.leader(1).await?;
+    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
+    let error = format!("{:?}", seen.errors[0]);
+    assert_eq!(seen.errors[0].code, 51013, "{error}");
+    assert!(error.contains("the row with id = 8") && error.contains("column v ("), "{error}");
+    scene.target.run(&["ALTER TABLE shop.t MODIFY v VARCHAR(9)"]).await?;
+    leader.change(|s| s.resume_serial += 1).await?;
+    scene.caught_up().await?;
+    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_narrower_column_takes_what_fits_on_mariadb() -> Result<()> {
     narrower(Flavor::MariaDb).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_narrower_column_is_refused_on_mysql() -> Result<()> {
+async fn a_narrower_column_takes_what_fits_on_mysql() -> Result<()> {
     narrower(Flavor::MySql).await
 }
 
@@ -112,7 +165,10 @@ async fn a_stopped_task_is_not_measured_by_what_its_source_has_changed_since() -
     let item = column_check(&scene).await?;
     assert!(item.state == "warning" && item.message.contains("VARCHAR(50)"), "{item:?}");
     let item = column_check_of(&scene, true).await?;
-    assert_eq!(item.state, "failure", "without its checkpoint it would not see the statement: {item:?}");
+    assert!(
+        item.message.contains("VARCHAR(50)"),
+        "without its checkpoint it would not see the statement: {item:?}"
+    );
     scene.start_anew(&leader, 2, |_| {}).await?;
     scene.caught_up().await?;
     same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
@@ -301,11 +357,15 @@ async fn types_that_the_target_lacks_fail_the_check() -> Result<()> {
             "DROP TABLE shop.u",
             "CREATE TABLE shop.past (id INT PRIMARY KEY) WITH SYSTEM VERSIONING",
             "CREATE TABLE shop.old (id INT PRIMARY KEY) ENGINE=MyISAM",
+            "CREATE TABLE shop.both (id INT PRIMARY KEY) ENGINE=MERGE UNION=(shop.old)",
         ])
         .await?;
     let item = column_check(&scene).await?;
     assert_eq!(item.state, "failure", "{item:?}");
     assert!(item.message.contains("`past` can't be replicated: it is system-versioned"), "{item:?}");
-    assert!(item.message.contains("`old` can't be replicated: its engine MyISAM"), "{item:?}");
+    assert!(
+        item.message.contains("`both` can't be replicated: the rows of its engine MRG_MyISAM"),
+        "{item:?}"
+    );
     Ok(())
 }

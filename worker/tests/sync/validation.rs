@@ -90,12 +90,12 @@ async fn altered_rows_are_found(flavor: Flavor) -> Result<()> {
         revision,
         ..Validation::default()
     };
-    let wish = start("fast", 1, &since);
-    leader.change(|s| s.validation = Some(wish)).await?;
+    let desired = start("fast", 1, &since);
+    leader.change(|s| s.validation = Some(desired)).await?;
     let fast = errors(&leader, 2).await?;
     assert_eq!((fast.mode.as_str(), fast.stage()), ("fast", Stage::Running));
-    let wish = start("full", 2, &since);
-    leader.change(|s| s.validation = Some(wish)).await?;
+    let desired = start("full", 2, &since);
+    leader.change(|s| s.validation = Some(desired)).await?;
     let full = errors(&leader, 3).await?;
     let mut found: Vec<_> =
         full.rows.iter().map(|r| (r.kind(), r.source_data.as_str(), r.target_data.as_str())).collect();

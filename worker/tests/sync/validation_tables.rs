@@ -98,3 +98,28 @@ async fn a_key_is_enough() -> Result<()> {
     }
     Ok(())
 }
+
+/// What a server without strict mode stores for what is no member reads as `''`, which may be a member too.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_enum_value_of_index_0_is_told_from_an_empty_member() -> Result<()> {
+    // A whole image would write the value again.
+    let options = DatabaseOptions::default().line("binlog-row-image=MINIMAL");
+    let mut scene = Scene::start_with(Flavor::MariaDb, options, Flavor::MySql).await?;
+    validated(&mut scene, "full");
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene
+        .source
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (id INT, e ENUM('x', ''), k ENUM('a') NOT NULL, v INT, PRIMARY KEY (k, id))",
+            "SET sql_mode = ''",
+            "INSERT INTO shop.t VALUES (1, 'no member', 'no member', 1), (2, '', 'a', 1)",
+            "UPDATE shop.t SET v = 2",
+        ])
+        .await?;
+    assert_eq!(compared(&scene, &leader).await?.errors_new, 0);
+    scene.target.run(&["UPDATE shop.t SET e = '' WHERE id = 1"]).await?;
+    scene.source.run(&["UPDATE shop.t SET v = 3"]).await?;
+    errors(&leader, 1).await?;
+    Ok(())
+}

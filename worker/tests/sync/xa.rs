@@ -41,7 +41,7 @@ pub async fn decide(scene: &Scene, sql: &str) -> Result<()> {
     .await
 }
 
-pub async fn undecided(leader: &Leader, wanted: &str) -> Result<()> {
+pub async fn prepared(leader: &Leader, wanted: &str) -> Result<()> {
     let what = format!("the status shows {wanted:?}");
     let report = leader.until(&what, SHORT, |s| {
         s.sync.as_ref().is_some_and(|p| match wanted {
@@ -81,8 +81,8 @@ async fn decided_after_restarts(flavor: Flavor, gtid: bool) -> Result<()> {
         .run(&["INSERT INTO shop.n VALUES (3), (3)", "UPDATE shop.k SET v = 20 WHERE id = 2"])
         .await?;
     scene.caught_up().await?;
-    undecided(&leader, "X'6f6e65',X'62',7").await?;
-    undecided(&leader, "X'74776f',X'',1").await?;
+    prepared(&leader, "X'6f6e65',X'62',7").await?;
+    prepared(&leader, "X'74776f',X'',1").await?;
     assert_eq!(rows(&scene.target, KEYLESS).await?.len(), 2);
     for epoch in 2..4 {
         scene.worker().kill9()?;
@@ -92,7 +92,7 @@ async fn decided_after_restarts(flavor: Flavor, gtid: bool) -> Result<()> {
         scene.source.run(&["INSERT INTO shop.n VALUES (4), (4)"]).await?;
         scene.caught_up().await?;
         same(&scene, KEYLESS, KEYLESS).await?;
-        undecided(&leader, "X'6f6e65',X'62',7").await?;
+        prepared(&leader, "X'6f6e65',X'62',7").await?;
     }
     decide(&scene, "XA ROLLBACK 'two'").await?;
     scene.source.run(&["INSERT INTO shop.n VALUES (5), (5)"]).await?;
@@ -102,7 +102,7 @@ async fn decided_after_restarts(flavor: Flavor, gtid: bool) -> Result<()> {
     // The same row, after it.
     scene.source.run(&["UPDATE shop.k SET v = v + 1 WHERE id = 1"]).await?;
     scene.caught_up().await?;
-    undecided(&leader, "").await?;
+    prepared(&leader, "").await?;
     same(&scene, KEYLESS, KEYLESS).await?;
     same(&scene, KEYED, KEYED).await?;
     assert!(
@@ -202,7 +202,7 @@ async fn a_large_xa_transaction_is_killed_in_the_middle_of_its_parts() -> Result
     scene.caught_up().await?;
     let sums = "SELECT COUNT(*), SUM(CRC32(v)) FROM shop.b";
     same(&scene, sums, sums).await?;
-    undecided(&leader, "").await?;
+    prepared(&leader, "").await?;
     leader.until("the disk is free", SHORT, |s| s.sync.as_ref().is_some_and(|p| p.spool_bytes == 0)).await?;
     Ok(())
 }

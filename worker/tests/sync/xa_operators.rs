@@ -7,7 +7,7 @@ use crate::{
     leader::Leader,
     operators::{consumed, forget, operator, set, stopped},
     scene::{Scene, rows, same},
-    xa::{SHORT, decide, prepare, undecided},
+    xa::{SHORT, decide, prepare, prepared},
 };
 
 const T: &str = "SELECT * FROM shop.t";
@@ -53,17 +53,17 @@ async fn goes_on(scene: &mut Scene, leader: Leader, n: &str) -> Result<()> {
     scene.caught_up().await?;
     same(scene, BUT_50, BUT_50).await?;
     same(scene, n, N).await?;
-    undecided(&leader, "X'7374617973',X'',1").await?;
+    prepared(&leader, "X'7374617973',X'',1").await?;
     scene.worker().kill9()?;
     drop(leader);
     scene.start_worker()?;
     let leader = scene.sync(8, 8, MetaStage::MetaCreated).await?;
     scene.source.run(&["UPDATE shop.t SET v = v + 1 WHERE id < 50"]).await?;
     scene.caught_up().await?;
-    undecided(&leader, "X'7374617973',X'',1").await?;
+    prepared(&leader, "X'7374617973',X'',1").await?;
     decide(scene, "XA COMMIT 'stays'").await?;
     scene.caught_up().await?;
-    undecided(&leader, "").await?;
+    prepared(&leader, "").await?;
     same(scene, BUT_50, BUT_50).await?;
     same(scene, n, N).await?;
     let report = leader.until("it runs", SHORT, |s| s.sync.is_some()).await?;
@@ -182,7 +182,7 @@ async fn at_the_prepare(flavor: Flavor, gtid: bool) -> Result<()> {
     consumed(&leader, 2).await?;
     forget(&leader).await?;
     scene.caught_up().await?;
-    undecided(&leader, "").await?;
+    prepared(&leader, "").await?;
     assert_eq!(rows(&scene.target, N).await?.len(), 2);
     decide(&scene, "XA COMMIT 'x'").await?;
     scene.source.run(&["INSERT INTO shop.n VALUES (40), (40)"]).await?;
@@ -223,19 +223,19 @@ async fn many(flavor: Flavor) -> Result<()> {
         scene.source.run(&["UPDATE shop.t SET v = v + 1 WHERE id = 1"]).await?;
     }
     scene.caught_up().await?;
-    undecided(&leader, &format!("and {} more", MANY - 4)).await?;
+    prepared(&leader, &format!("and {} more", MANY - 4)).await?;
     assert_eq!(rows(&scene.target, N).await?.len(), 0);
     scene.worker().kill9()?;
     drop(leader);
     scene.start_worker()?;
     let leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
     scene.caught_up().await?;
-    undecided(&leader, &format!("and {} more", MANY - 4)).await?;
+    prepared(&leader, &format!("and {} more", MANY - 4)).await?;
     for n in 0..MANY {
         decide(&scene, &format!("XA {} 'x{n}'", if n % 2 == 0 { "COMMIT" } else { "ROLLBACK" })).await?;
     }
     scene.caught_up().await?;
-    undecided(&leader, "").await?;
+    prepared(&leader, "").await?;
     same(&scene, T, T).await?;
     same(&scene, N, N).await?;
     assert_eq!(rows(&scene.target, N).await?.len(), MANY as usize / 2);

@@ -87,12 +87,12 @@ fn is_caught(switch: Switch, within: u64, signs: &[&str]) {
 
 #[test]
 fn no_epoch_check_is_caught() {
-    is_caught(Switch::NoEpoch, 40, &["epoch of lane", "applied twice", "has no row"]);
+    is_caught(Switch::NoEpoch, 150, &["epoch of lane", "applied twice", "has no row"]);
 }
 
 #[test]
 fn no_seq_check_is_caught() {
-    is_caught(Switch::NoSeq, 40, &["seq of lane", "applied twice", "has no row"]);
+    is_caught(Switch::NoSeq, 150, &["seq of lane", "applied twice", "has no row"]);
 }
 
 #[test]

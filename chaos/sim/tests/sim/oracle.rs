@@ -190,7 +190,7 @@ impl Oracle {
                 }
             }
         }
-        let leader = windows.iter().filter_map(Window::node).find(|node| node.tenure().is_some());
+        let leader = windows.iter().filter_map(Window::node).find(|node| node.leader().is_some());
         let leader = leader.ok_or("nobody leads at the end")?;
         let lost = leader
             .state(|state, _| acknowledged.iter().find(|name| !state.sources.contains_key(*name)).cloned());

@@ -7,11 +7,10 @@ use std::{
 
 use dm_consensus::{Consensus, ConsensusConfig, MemoryLog};
 use dm_master::{
-    leader::Pace,
     machine::ClusterMachine,
     node::Node,
     server::Server,
-    settings::{Settings, Timing},
+    settings::{LivenessTimeouts, Settings, Timing},
     vault::Vault,
 };
 use dm_proto::{
@@ -19,7 +18,7 @@ use dm_proto::{
     raft::{PutSource, SetStage, StartTask, command::Body},
     worker::Stage,
 };
-use dm_worker::runtime::{AuthorityStore, run_on};
+use dm_worker::{context::AuthorityStore, runtime::run_on};
 use tokio_util::sync::CancellationToken;
 
 use crate::net::Listener;
@@ -93,12 +92,16 @@ impl Master {
             data_dir: self.dir.clone(),
             consensus: consensus.clone(),
             timing: Timing {
-                pace: Pace { lease: self.lease, damping: self.lease.min(Duration::from_millis(300)) },
+                liveness: LivenessTimeouts {
+                    lease: self.lease,
+                    restart_grace: self.lease.min(Duration::from_millis(300)),
+                },
                 moves_per_minute: 600,
                 ..Timing::default()
             },
             security: Default::default(),
             openapi: false,
+            allowed_origins: Vec::new(),
             vault: Vault::default(),
             file: String::new(),
         };
@@ -138,7 +141,7 @@ async fn operate(node: Arc<Node>, told: Arc<Mutex<Told>>) {
     let lock = || told.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
         tokio::time::sleep(Duration::from_millis(300)).await;
-        if node.tenure().is_none() {
+        if node.leader().is_none() {
             continue;
         }
         let (missing, has_task) = node.state(|state, _| {

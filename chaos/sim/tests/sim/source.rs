@@ -11,8 +11,8 @@ use dm_binlog::{Flavor, GtidSet};
 use dm_proto::error::Code;
 use dm_target::{Attachment, Batch, CheckpointUpdate, ExecutedSet, Mode, Resume, StartPoint, TxnId};
 use dm_worker::{
+    context::SubtaskContext,
     failure::{Failure, Next},
-    subtask::SubtaskContext,
     unit::{Unit, UnitEnd, target_failure},
     upstream::SourceIdentity,
 };
@@ -166,6 +166,7 @@ impl Unit for SimulatedSync {
                 position_proof: String::new(),
                 schemas: Vec::new(),
                 windows: String::new(),
+                rules: Vec::new(),
                 beside: Vec::new(),
             };
             attachment.begin(start).await.map_err(|e| failed(&e))?;

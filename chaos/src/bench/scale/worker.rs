@@ -13,8 +13,8 @@ use dm_proto::{
     pb::{RegisterWorkerRequest, master_client::MasterClient},
     worker::{
         Assignment, Authority, CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse, Down,
-        Hello, MetaStage, Pong, PurgeRelayAnswer, PurgeRelayOrder, Report, SourceReport, SubtaskReport,
-        SyncProgress, TablesRequest, TablesResponse, Up, down, up,
+        Hello, MetaStage, Pong, PurgeRelayAnswer, PurgeRelayOrder, Report, SourceEnd, SourceReport,
+        SubtaskReport, SyncProgress, TablesRequest, TablesResponse, Up, down, up,
         worker_session_server::{WorkerSession, WorkerSessionServer},
     },
 };
@@ -44,6 +44,8 @@ impl Traffic {
 struct Taken {
     authority: Authority,
     assignment: Assignment,
+    /// The last question about the ends of sources.
+    question: u64,
 }
 
 #[derive(Clone)]
@@ -127,6 +129,7 @@ impl Service {
             source_id: source.source_id.clone(),
             epoch: source.epoch,
             subtasks: source.subtasks.iter().map(subtask).collect(),
+            end: Some(SourceEnd { question: taken.question, known: true, ..SourceEnd::default() }),
             ..SourceReport::default()
         });
         Report { obeyed: Some(taken.authority.clone()), sources: sources.collect(), leaving: false }
@@ -139,7 +142,14 @@ impl Service {
             up.send(Ok(message)).await.context("the leader has gone")
         };
         let seen = Some(self.taken().authority.clone());
-        say(up::Body::Hello(Hello { worker: self.name.clone(), seen, keeps_configs: true })).await?;
+        say(up::Body::Hello(Hello {
+            worker: self.name.clone(),
+            seen,
+            keeps_configs: true,
+            answers_questions: true,
+            uptime_ms: 1,
+        }))
+        .await?;
         let mut tick = tokio::time::interval(REPORT_EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -159,8 +169,10 @@ impl Service {
                     continue;
                 }
                 Some((authority, Some(down::Body::Assignment(assignment)))) => {
-                    *self.taken() = Taken { authority, assignment };
+                    let mut taken = self.taken();
+                    (taken.authority, taken.assignment) = (authority, assignment);
                 }
+                Some((_, Some(down::Body::Question(question)))) => self.taken().question = question.id,
                 _ => {}
             }
             say(up::Body::Report(self.report())).await?;
@@ -184,6 +196,7 @@ fn subtask(wanted: &dm_proto::worker::Subtask) -> SubtaskReport {
         total_events: 123_456_789,
         total_rows: 123_456_789,
         synced: true,
+        reached_end: true,
         transactions: 12_345_678,
         ..Default::default()
     };

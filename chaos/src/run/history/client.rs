@@ -11,10 +11,10 @@ use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 use tonic::transport::Channel;
 
 use super::{
-    Shared,
     check::{Action, Operation},
+    shared::Shared,
 };
-use crate::run::{house::CALM, members};
+use crate::run::{masters, patience::CALM};
 
 /// How long a client waits for an answer. A master gives up earlier, unless it is frozen.
 const PATIENCE: Duration = Duration::from_secs(8);
@@ -50,7 +50,7 @@ enum Told {
 
 impl Client {
     pub fn new(masters: &str, file: SourceFile, random: StdRng, shared: Arc<Shared>) -> Result<Self> {
-        Ok(Self { masters: members::clients(&Security::default(), masters, PATIENCE)?, file, random, shared })
+        Ok(Self { masters: masters::clients(&Security::default(), masters, PATIENCE)?, file, random, shared })
     }
 
     pub async fn rest(&mut self) {

@@ -1,6 +1,7 @@
 //! Clients of the control plane, at every master at once, and whether what they were told is one history.
 mod check;
 mod client;
+mod shared;
 mod tasks;
 mod transfers;
 
@@ -22,41 +23,15 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use self::{
     check::{Operation, is_linearizable, last_before_contradiction},
     client::Client,
+    shared::Shared,
 };
-use super::house::{CALM, House};
+use super::{patience::CALM, system::System};
 
 pub use tasks::{ASIDE, Tasks, create_table};
 
 const CLIENTS: usize = 3;
 /// Operations that a finding shows.
 const STORY: usize = 12;
-
-/// What all clients share.
-struct Shared {
-    began: Instant,
-    /// The source that they create, remove and look for; another one after an operation without an answer, since nobody knows
-    /// when that has its effect.
-    current: AtomicU64,
-    operations: Mutex<BTreeMap<u64, Vec<Operation>>>,
-}
-
-impl Shared {
-    fn now(&self) -> u64 {
-        u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX)
-    }
-
-    fn note(&self, number: u64, operation: Operation) {
-        if operation.ended.is_none() {
-            self.current.fetch_max(number + 1, Ordering::AcqRel);
-        }
-        self.operations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .entry(number)
-            .or_default()
-            .push(operation);
-    }
-}
 
 /// A source of the operators, which no task uses.
 pub fn is_operators(source: &str) -> bool {
@@ -76,7 +51,7 @@ pub struct History {
 }
 
 impl Operators {
-    pub fn start(house: &House, random: &mut StdRng) -> Result<Self> {
+    pub fn start(system: &System, random: &mut StdRng) -> Result<Self> {
         let shared = Arc::new(Shared {
             began: Instant::now(),
             current: AtomicU64::new(0),
@@ -85,9 +60,9 @@ impl Operators {
         let stop = CancellationToken::new();
         let mut clients = Vec::new();
         for _ in 0..CLIENTS {
-            let file = SourceFile::new("", &house.origins[0].database);
+            let file = SourceFile::new("", &system.origins[0].database);
             let random = StdRng::seed_from_u64(random.random());
-            let mut client = Client::new(&house.cluster.master_addrs(), file, random, Arc::clone(&shared))?;
+            let mut client = Client::new(&system.cluster.master_addrs(), file, random, Arc::clone(&shared))?;
             let stop = stop.clone();
             clients.push(AbortOnDropHandle::new(tokio::spawn(async move {
                 while stop.run_until_cancelled(client.rest()).await.is_some() {

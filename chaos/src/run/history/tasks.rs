@@ -14,7 +14,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::transport::Channel;
 
 use super::transfers::Transfers;
-use crate::run::{house::CALM, members};
+use crate::run::{masters, patience::CALM};
 
 /// The task, and the schema that it migrates.
 pub const ASIDE: &str = "aside";
@@ -66,7 +66,7 @@ impl Tasks {
         let stop = CancellationToken::new();
         let transfers = Transfers::start(masters, members, StdRng::seed_from_u64(random.random()))?;
         let operator = Operator {
-            masters: members::clients(&Security::default(), masters, PATIENCE)?,
+            masters: masters::clients(&Security::default(), masters, PATIENCE)?,
             yaml,
             target,
             random,

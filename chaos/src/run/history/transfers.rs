@@ -9,7 +9,7 @@ use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::transport::Channel;
 
-use crate::run::{house::CALM, members};
+use crate::run::{masters, patience::CALM};
 
 /// How long an answer may take: the former worker ends its tasks in order first.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ impl Transfers {
     ) -> Result<Self> {
         let stop = CancellationToken::new();
         let operator = Operator {
-            masters: members::clients(&Security::default(), masters, PATIENCE)?,
+            masters: masters::clients(&Security::default(), masters, PATIENCE)?,
             sources,
             workers,
             random,

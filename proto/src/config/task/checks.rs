@@ -9,7 +9,7 @@ use super::{ShardMode, TaskMode};
 const NAME_MAX_CHARS: usize = 53;
 
 /// Names that `ignore-checking-items` may hold.
-const CHECK_ITEMS: [&str; 23] = [
+pub(super) const CHECK_ITEMS: [&str; 24] = [
     "all",
     "dump_privilege",
     "replication_privilege",
@@ -33,6 +33,7 @@ const CHECK_ITEMS: [&str; 23] = [
     "downstream_mutex_features",
     "downstream_table_empty",
     "primary_key",
+    "added_tables",
 ];
 
 pub(super) fn name(name: Option<String>) -> Result<String, Error> {

@@ -1,19 +1,33 @@
 //! One entry of `mysql-instances` with the named blocks that it refers to.
 
 use super::typed::{InstanceYaml, MetaYaml, TaskYaml};
-use super::validate::Common;
-use super::{StartPosition, SubtaskConfig, TaskMode, foreign_key_checks};
+use super::{OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskMode, foreign_key_checks};
 use crate::config::rules::BlockAllowYaml;
+use crate::config::source::without_zeros;
 use crate::config::units::{LoaderYaml, MydumperYaml, SyncerYaml};
 use crate::config::validator::ValidatorConfig;
-use crate::config::{BlockAllowConfig, ExpressionFilterConfig, FilterConfig, RouteConfig, filled};
+use crate::config::{BlockAllowConfig, Endpoint, ExpressionFilterConfig, FilterConfig, RouteConfig, filled};
 use crate::error::{Code, Error};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Longest source id.
 const SOURCE_ID_MAX_CHARS: usize = 32;
 
-/// One kind of named block, and which of them somebody refers to.
+/// What all instances of a task share.
+pub(super) struct Common {
+    pub name: String,
+    pub mode: TaskMode,
+    pub meta_schema: String,
+    pub case_sensitive: bool,
+    pub target: Endpoint,
+    pub session: BTreeMap<String, String>,
+    pub timezone: Option<String>,
+    pub ignore_checks: BTreeSet<String>,
+    pub online_ddl: Option<OnlineDdlConfig>,
+    pub shard_mode: Option<ShardMode>,
+}
+
+/// One kind of named block, and which of them an instance uses.
 struct Named<T> {
     section: &'static str,
     unknown: Code,
@@ -90,8 +104,8 @@ impl Sections {
         })
     }
 
-    /// A rule nobody refers to is refused as in DM, since it was meant to change what is replicated; an unused block of
-    /// a unit is only mentioned.
+    /// A rule that no instance uses is refused, as in DM, since it was meant to change what is replicated. An unused block of
+    /// settings is a warning.
     pub(super) fn refuse_unused(&self, warnings: &mut Vec<String>) -> Result<(), Error> {
         let rules = [self.routes.unused(), self.filters.unused(), self.expressions.unused()].concat();
         if !rules.is_empty() {
@@ -215,7 +229,8 @@ fn unit<T: Clone + Default>(
 ) -> Result<T, Error> {
     match (filled(name), inline) {
         (Some(_), Some(_)) => {
-            Err(twice.error(format!("source `{source}`: a named and an inline block are set")))
+            let unit = named.section.trim_end_matches('s');
+            Err(twice.error(format!("source `{source}`: `{unit}-config-name` and `{unit}` are both set")))
         }
         (Some(name), None) => named.get(&name, source),
         (None, inline) => Ok(inline.unwrap_or_default()),
@@ -233,6 +248,7 @@ fn distinct(key: &str, names: Option<Vec<String>>, source: &str) -> Result<Vec<S
     }
 }
 
+/// `None` for a task without `meta`. Whether an empty one will do is known only where the task starts: with `--start-time` it does.
 fn start(
     meta: Option<MetaYaml>,
     common: &Common,
@@ -246,10 +262,7 @@ fn start(
             .push(format!("source `{source}`: `meta` has no effect in task-mode `{}`", common.mode.as_str()));
         return Ok(None);
     }
-    if file.is_none() && gtid.is_none() {
-        let message = format!("source `{source}`: `meta` needs `binlog-name` or `binlog-gtid`");
-        return Err(Code::MetaIncomplete.error(message));
-    }
+    let gtid = gtid.map(|set| without_zeros(&set));
     let pos = u64::from(meta.binlog_pos.unwrap_or(0)).max(4);
     Ok(Some(StartPosition { file, pos, gtid }))
 }

@@ -11,13 +11,15 @@ mod validate;
 mod tests;
 #[cfg(test)]
 mod tests_bad;
+#[cfg(test)]
+mod tests_keys;
 
 pub use session::{MODES_LEFT_OUT, foreign_key_checks};
 
 use super::units::{LoaderConfig, MydumperConfig, SyncerConfig};
 use super::validator::ValidatorConfig;
 use super::{BlockAllowConfig, Endpoint, ExpressionFilterConfig, FilterConfig, RouteConfig, SourceConfig};
-use crate::error::Error;
+use crate::error::{Code, Error};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A task as meant: every rule of every source resolved.
@@ -104,7 +106,7 @@ impl SubtaskConfig {
 pub struct OnlineDdlConfig {
     /// Tables that take the place of the changed one.
     pub shadow: Vec<String>,
-    /// Tables that nobody needs: the tool's notes, and the changed table after the swap.
+    /// Tables that the target does not need: the tool's notes, and the changed table after the swap.
     pub trash: Vec<String>,
 }
 
@@ -176,7 +178,7 @@ impl TaskMode {
     }
 }
 
-/// Where an incremental task begins. The GTID set counts where the source's `enable-gtid` is set, or where
+/// Where an incremental task begins; with neither file nor set `--start-time` has to say it. The GTID set counts where the source's `enable-gtid` is set, or where
 /// no file is given.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartPosition {
@@ -188,21 +190,18 @@ pub struct StartPosition {
     pub gtid: Option<String>,
 }
 
+impl StartPosition {
+    /// Refuses a `meta` that says nothing.
+    pub fn given(&self, source_id: &str) -> Result<(), Error> {
+        if self.file.is_some() || self.gtid.is_some() {
+            return Ok(());
+        }
+        let message = format!("source `{source_id}`: `meta` needs `binlog-name` or `binlog-gtid`");
+        Err(Code::MetaIncomplete.error(message))
+    }
+}
+
 impl TaskConfig {
-    /// Reads and validates a task file.
-    pub fn parse(yaml: &str) -> Result<Self, Error> {
-        validate::validate(Self::decode(yaml)?)
-    }
-
-    /// Only what dmctl checks before it sends the file: known keys of the right types. Gives the task's name.
-    pub fn check_yaml(yaml: &str) -> Result<Option<String>, Error> {
-        Self::decode(yaml).map(|task| super::filled(task.name))
-    }
-
-    fn decode(yaml: &str) -> Result<typed::TaskYaml, Error> {
-        super::yaml::decode(yaml, "task")
-    }
-
     /// The part of one source, if the task names it.
     pub fn subtask(&self, source_id: &str) -> Option<SubtaskConfig> {
         self.subtasks.iter().find(|s| s.source_id == source_id).cloned()

@@ -98,11 +98,8 @@ fn a_file_with_everything_means_what_it_says() {
     assert_eq!(
         task.warnings,
         [
-            "`timezone` has no effect: TIMESTAMP values travel in UTC and all others as they are written, and each DDL \
-             runs in the time zone of the session that executed it at the source",
             "`is-sharding` is deprecated: use `shard-mode`",
             "source `mysql-replica-01`: `meta` has no effect in task-mode `all`",
-            "`extra-args` of a mydumper block has no effect",
             "no instance uses `spare` in `syncers`",
         ]
     );

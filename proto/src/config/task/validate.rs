@@ -1,11 +1,12 @@
 //! From the task file as written to the task as meant.
 
-use super::instance::{Sections, resolve};
+use super::instance::{Common, Sections, resolve};
 use super::typed::TaskYaml;
 use super::{OnlineDdlConfig, TaskConfig, checks};
-use crate::config::{filled, not_yet};
+use crate::config::{filled, yaml};
 use crate::error::{Code, Error};
-use std::collections::{BTreeMap, BTreeSet};
+use schemars::{Schema, schema_for};
+use std::collections::BTreeSet;
 
 /// Meta schema of a task that names none.
 const META_SCHEMA: &str = "dm_meta";
@@ -13,21 +14,28 @@ const META_SCHEMA: &str = "dm_meta";
 const SHADOW_TABLES: &str = "^_(.+)_(?:new|gho)$";
 const TRASH_TABLES: &str = "^_(.+)_(?:ghc|del|old)$";
 
-/// What all instances of a task share.
-pub(super) struct Common {
-    pub name: String,
-    pub mode: super::TaskMode,
-    pub meta_schema: String,
-    pub case_sensitive: bool,
-    pub target: crate::config::Endpoint,
-    pub session: BTreeMap<String, String>,
-    pub timezone: Option<String>,
-    pub ignore_checks: BTreeSet<String>,
-    pub online_ddl: Option<OnlineDdlConfig>,
-    pub shard_mode: Option<super::ShardMode>,
+impl TaskConfig {
+    /// Reads and validates a task file.
+    pub fn parse(yaml: &str) -> Result<Self, Error> {
+        validate(Self::decode(yaml)?)
+    }
+
+    /// Only what dmctl checks before it sends the file: known keys of the right types. Gives the task's name.
+    pub fn check_yaml(yaml: &str) -> Result<Option<String>, Error> {
+        Self::decode(yaml).map(|task| filled(task.name))
+    }
+
+    /// Every key that a task file may have, with its meaning.
+    pub fn schema() -> Schema {
+        schema_for!(TaskYaml)
+    }
+
+    fn decode(yaml: &str) -> Result<TaskYaml, Error> {
+        yaml::decode(yaml, "task")
+    }
 }
 
-pub(super) fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
+fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
     let mut warnings = Vec::new();
     let name = checks::name(task.name.take())?;
     let mode = checks::mode(task.task_mode.take())?;
@@ -36,16 +44,9 @@ pub(super) fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
     let items = task.ignore_checking_items.take().unwrap_or_default();
     checks::ignored_items(&items)?;
     let timezone = checks::timezone(task.timezone.take())?;
-    if timezone.is_some() {
-        warnings.push(
-            "`timezone` has no effect: TIMESTAMP values travel in UTC and all others as they are written, and each DDL \
-             runs in the time zone of the session that executed it at the source"
-                .to_owned(),
-        );
-    }
     match task.collation_compatible.as_deref().unwrap_or("loose") {
-        "loose" | "" => {}
-        "strict" => return Err(not_yet("collation_compatible `strict`")),
+        // Both: definitions come with the collations that they have at the source.
+        "loose" | "strict" | "" => {}
         other => {
             let message = format!("collation_compatible `{other}` is not known");
             return Err(Code::CollationModeInvalid.error(message));

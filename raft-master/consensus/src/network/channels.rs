@@ -25,46 +25,45 @@ pub enum Purpose {
 
 /// Longest wait for a connection.
 pub const CONNECT: Duration = Duration::from_secs(1);
-/// Connections are few, but addresses of former members must not pile up.
-const KEPT: usize = 128;
+/// Connections that are kept: a bound for those to former addresses.
+const MAX_OPEN: usize = 128;
 
-/// Connections in use.
+/// The open connections, and the addresses of the members.
 #[derive(Debug)]
 pub struct Channels {
     security: Security,
     open: Mutex<HashMap<(String, Purpose), Channel>>,
-    /// Where members are by the newest membership: the engine keeps its clients when only an address changes.
+    /// Addresses by the newest membership: the engine keeps its clients when only an address changes.
     addresses: Mutex<HashMap<u64, String>>,
-    /// Members that were found elsewhere than the membership says: from where, and whereto.
+    /// Members that were found at another address than the membership has: that address, and the present one.
     moved: Mutex<HashMap<u64, (String, String)>>,
 }
 
 impl Channels {
-    /// None yet.
+    /// Without connections.
     pub fn new(security: Security) -> Self {
         Self { security, open: Mutex::default(), addresses: Mutex::default(), moved: Mutex::default() }
     }
 
-    /// Takes note of where all members are.
-    pub fn locate(&self, members: &[Member]) {
+    /// Takes the addresses of a new membership.
+    pub fn set_members(&self, members: &[Member]) {
         let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
         *addresses = members.iter().map(|member| (member.id, member.peer_addr.clone())).collect();
-        // Who has another address now may come back to the former one.
+        // A member that has another address in the membership is found there.
         let mut moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner);
         moved.retain(|id, (from, _)| addresses.get(id) == Some(&*from));
     }
 
-    /// Takes note of a member that is not where the membership has it.
+    /// A member was found at another address than the membership has.
     pub fn moved(&self, id: u64, from: &str, to: &str) {
         let mut moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner);
         moved.insert(id, (from.to_owned(), to.to_owned()));
     }
 
-    /// Where a member is, if it is in the newest membership.
+    /// The address of a member, if it is in the newest membership.
     pub fn address(&self, id: u64) -> Option<String> {
         let known = self.addresses.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()?;
         let moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner);
-        // Until the membership has another address for it.
         let found = moved.get(&id).filter(|(from, _)| *from == known);
         Some(found.map_or(known, |(_, to)| to.clone()))
     }
@@ -80,12 +79,12 @@ impl Channels {
             .connect_timeout(CONNECT)
             .tcp_nodelay(true)
             .tcp_keepalive(Some(Duration::from_secs(5)))
-            // A black-holed connection looks alive for ever without these.
+            // Without these a connection whose packets are dropped looks alive for ever.
             .http2_keep_alive_interval(Duration::from_secs(1))
             .keep_alive_timeout(Duration::from_secs(2))
             .keep_alive_while_idle(true);
         let channel = self.security.connect_lazy(channel);
-        if open.len() >= KEPT {
+        if open.len() >= MAX_OPEN {
             open.clear();
         }
         open.insert(key, channel.clone());
@@ -105,15 +104,21 @@ mod tests {
     #[test]
     fn a_member_is_found_where_it_was_before() {
         let channels = Channels::new(Security::default());
-        let locate = |peer_addr: &str| {
+        let set_members = |peer_addr: &str| {
             let (name, client_addr) = ("m1".to_owned(), String::new());
-            channels.locate(&[Member { id: 1, name, peer_addr: peer_addr.into(), client_addr, voter: true }]);
+            channels.set_members(&[Member {
+                id: 1,
+                name,
+                peer_addr: peer_addr.into(),
+                client_addr,
+                voter: true,
+            }]);
         };
-        locate("a:1");
+        set_members("a:1");
         channels.moved(1, "a:1", "b:1");
         assert_eq!(channels.address(1).as_deref(), Some("b:1"));
         for now in ["b:1", "a:1"] {
-            locate(now);
+            set_members(now);
             assert_eq!(channels.address(1).as_deref(), Some(now));
         }
     }

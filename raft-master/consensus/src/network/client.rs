@@ -74,7 +74,6 @@ fn malformed(error: Malformed) -> RPCError<TypeConfig> {
 
 impl Client {
     fn header(&self) -> Rpc<Option<pb::Header>> {
-        // Before this member belongs to a cluster it has nothing to say.
         match self.factory.identity.header(self.target) {
             Some(header) => Ok(Some(header)),
             None => Err(unreachable(&Malformed("this member does not belong to a cluster yet"))),
@@ -101,7 +100,7 @@ impl Client {
                 if status.code() == Code::FailedPrecondition {
                     tracing::warn!(%addr, message = status.message(), "a peer refused a call");
                 }
-                // With back-off whatever it was: a refusal is not cured by repeating it at once.
+                // Also a refusal counts as unreachable, so that the engine repeats the call with a back-off.
                 Err(unreachable(&status))
             }
         }
@@ -253,7 +252,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         }
     }
 
-    /// Short: a member that comes back must not wait long for its leader.
+    /// Short, so that a member that comes back does not wait long for its leader.
     fn backoff(&self) -> Option<Backoff> {
         let steps = [50, 100, 200].into_iter().chain(std::iter::repeat(300));
         Some(Backoff::new(steps.map(Duration::from_millis)))

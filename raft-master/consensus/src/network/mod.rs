@@ -1,11 +1,13 @@
-//! Members among themselves: gRPC on a port of their own.
+//! Calls between members: gRPC on a port of its own.
 
 mod channels;
 mod client;
+mod hello;
 mod server;
 
 pub use channels::{CONNECT, Channels, Purpose, peer_client};
 pub use client::NetworkFactory;
+pub use hello::hello;
 pub use server::{PeerService, serve};
 
 /// Bound of one message: a megabyte of entries, one more entry, and what is around them.

@@ -9,14 +9,14 @@ use std::{
     time::Duration,
 };
 
-use dm_net::{Peer as Caller, Security};
+use dm_net::{Peer as Caller, Security, unknown_path};
 use dm_proto::peer::{
     self as pb,
     peer_server::{Peer, PeerServer},
 };
 use futures::{Stream, StreamExt};
 use openraft::{
-    Raft,
+    Instant, Raft,
     async_runtime::watch::WatchReceiver,
     raft::{
         AppendEntriesRequest, AppendEntriesResponse, TransferLeaderError, TransferLeaderRequest, VoteRequest,
@@ -26,13 +26,14 @@ use openraft::{
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 use tonic::{
-    Request, Response, Status, Streaming, service::interceptor::InterceptedService,
+    Request, Response, Status, Streaming,
+    service::{Routes, interceptor::InterceptedService},
     transport::server::Connected,
 };
 
 use super::{Channels, MAX_MESSAGE, MAX_SNAPSHOT};
 use crate::{
-    Machine, bootstrap,
+    Machine, admission,
     codec::{self, Malformed},
     identity::Identity,
     snapshot,
@@ -51,11 +52,11 @@ pub struct PeerService<M: Machine> {
     pub channels: Arc<Channels>,
     /// Deadline of a call to another member.
     pub timeout: Duration,
-    /// Deadline of an admission.
+    /// Deadline of a join.
     pub admission: Duration,
-    /// Of the machine.
+    /// Newest version of the commands that the machine applies.
     pub version: u64,
-    /// It does not stand for election.
+    /// Whether an operator has told this member not to stand for election.
     pub evicted: Arc<AtomicBool>,
 }
 
@@ -76,18 +77,19 @@ where
         security.only_nodes(request.extensions().get::<Caller>())?;
         Ok(request)
     };
-    let service = InterceptedService::new(service, only_nodes);
+    let service = Routes::new(InterceptedService::new(service, only_nodes));
+    let service = Routes::from(service.into_axum_router().fallback(unknown_path));
     let server = tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(5)))
         .http2_keepalive_timeout(Some(Duration::from_secs(5)))
-        .add_service(service)
+        .add_routes(service)
         .serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned());
     let mut server = pin!(server);
     tokio::select! {
         result = &mut server => return result,
         () = stop.cancelled() => {}
     }
-    // Idle connections of peers close at once; a call that does not end is cut off.
+    // Idle connections close at once. A call that does not end is aborted.
     match tokio::time::timeout(Duration::from_secs(1), server).await {
         Ok(result) => result,
         Err(_) => Ok(()),
@@ -118,6 +120,15 @@ fn vote_response(response: VoteResponse<TypeConfig>) -> Response<pb::VoteRespons
     })
 }
 
+impl<M: Machine> PeerService<M> {
+    /// Whether this member leads and a majority has confirmed it recently.
+    fn leads(&self) -> bool {
+        let Ok(leader) = self.raft.as_leader() else { return false };
+        let alone = self.raft.voter_ids().all(|id| id == self.identity.node_id);
+        alone || leader.last_quorum_acked().is_some_and(|at| at.elapsed() < self.timeout)
+    }
+}
+
 #[tonic::async_trait]
 impl<M: Machine> Peer for PeerService<M> {
     async fn hello(&self, request: Request<pb::HelloRequest>) -> Result<Response<pb::HelloResponse>, Status> {
@@ -133,13 +144,14 @@ impl<M: Machine> Peer for PeerService<M> {
             knows_you: membership.get_node(&from).is_some(),
             version: self.version,
             evicted: self.evicted.load(Ordering::Relaxed),
+            leads: self.leads(),
         }))
     }
 
     async fn join(&self, request: Request<pb::JoinRequest>) -> Result<Response<pb::JoinResponse>, Status> {
         let (channels, timeout) = (&self.channels, self.timeout);
         let request = request.into_inner();
-        let admission = bootstrap::admit_member(&self.raft, &self.identity, channels, timeout, request);
+        let admission = admission::admit_member(&self.raft, &self.identity, channels, timeout, request);
         match tokio::time::timeout(self.admission, admission).await {
             Ok(response) => response.map(Response::new),
             Err(_) => {
@@ -169,6 +181,7 @@ impl<M: Machine> Peer for PeerService<M> {
     ) -> Result<Response<pb::AppendResponse>, Status> {
         let request = request.into_inner();
         self.identity.admit(request.header).await?;
+        self.identity.leader_called();
         let entries: Result<Vec<_>, _> = request.entries.into_iter().map(codec::entry_from_pb).collect();
         let request = AppendEntriesRequest {
             vote: codec::vote_from_pb(request.vote).map_err(malformed)?,

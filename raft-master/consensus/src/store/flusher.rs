@@ -1,4 +1,4 @@
-//! Group commit: one thread makes whatever has been written durable, then tells everybody in order.
+//! Group commit: one thread makes everything that has been written durable, then calls those who wait, in order.
 use std::{
     fs::File,
     io,
@@ -11,19 +11,19 @@ use dm_failpoints::{Failpoint, hold};
 use openraft::storage::IOFlushed;
 use tokio::sync::oneshot;
 
-use super::{Sentinel, Watch};
+use super::{Sentinel, WriteTimer};
 use crate::{
     FatalError,
-    fatal::Fatality,
+    fatal::FatalFlag,
     types::{LogId, TypeConfig},
 };
 
-/// Jobs that wait for the disk; the engine itself bounds the bytes behind them.
+/// Jobs that may wait for the disk. The engine bounds their bytes.
 const QUEUE: usize = 16 * 1024;
 /// Jobs made durable by one flush.
 const GROUP: usize = 1024;
 
-/// What to do once everything written so far is durable.
+/// What waits until everything that was written before is durable.
 pub enum Job {
     /// Entries up to `tail` were written.
     Append { callback: IOFlushed<TypeConfig>, tail: LogId },
@@ -33,14 +33,14 @@ pub enum Job {
     Stop,
 }
 
-/// The thread's parts.
+/// What the thread works with.
 pub struct Durable {
     pub db: sled::Db,
-    /// sled's file, opened by ourselves: its own flush does not reach the disk on Linux.
+    /// sled's file, opened once more: sled's own flush does not reach the disk on Linux.
     pub file: File,
     pub sentinel: Arc<Mutex<Sentinel>>,
-    pub watch: Watch,
-    pub fatality: Fatality,
+    pub timer: WriteTimer,
+    pub fatal_flag: FatalFlag,
 }
 
 impl Durable {
@@ -63,7 +63,7 @@ impl Durable {
         if tail.is_some() {
             hold(Failpoint::BeforeFlush);
         }
-        self.watch.time(|| {
+        self.timer.time(|| {
             self.flush()?;
             let Some(tail) = tail else { return Ok(()) };
             hold(Failpoint::AfterFlush);
@@ -74,7 +74,7 @@ impl Durable {
     }
 
     fn run(self, jobs: &mpsc::Receiver<Job>) {
-        // Once a sync failed nothing is known about the disk any more: it is never tried again.
+        // After a failed sync the kernel may have dropped the written pages: nothing is synced any more.
         let mut failed: Option<(io::ErrorKind, String)> = None;
         loop {
             let Ok(first) = jobs.recv() else { return };
@@ -85,7 +85,7 @@ impl Durable {
                     _ => None,
                 });
                 if let Err(error) = self.commit(tail) {
-                    self.fatality.raise(FatalError::Storage(format!("making the log durable: {error}")));
+                    self.fatal_flag.raise(FatalError::Storage(format!("making the log durable: {error}")));
                     failed = Some((error.kind(), error.to_string()));
                 }
             }
@@ -97,7 +97,7 @@ impl Durable {
             for job in group {
                 match job {
                     Job::Append { callback, .. } => callback.io_completed(result()),
-                    // A receiver that is gone does not care.
+                    // The receiver may be gone.
                     Job::Sync(done) => drop(done.send(result())),
                     Job::Stop => stop = true,
                 }
@@ -142,7 +142,7 @@ impl Flusher {
     pub fn stop(&self) {
         let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread {
-            // Blocking is right here: the queue may be full. An error says that the thread has ended.
+            // It waits while the queue is full. An error means that the thread has ended.
             self.jobs.send(Job::Stop).ok();
             if thread.join().is_err() {
                 tracing::error!("the log's flush thread had panicked");

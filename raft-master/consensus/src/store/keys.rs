@@ -1,4 +1,4 @@
-//! How an entry lies in the tree: several values of at most 4 KiB under `(index, part)`.
+//! How a log entry is stored in the tree: as values of at most 4 KiB under the keys `(index, part)`.
 //!
 //! sled moves a page above 128 KiB to a file of its own that it never syncs. A leaf page holds up to 16 values,
 //! so small values keep every page inside the log file that we sync.
@@ -46,8 +46,8 @@ pub fn insert(batch: &mut sled::Batch, entry: &Entry) -> Result<(), std::io::Err
 /// Why the log in the store can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LogDamage {
-    /// A key of another shape.
-    #[error("a key that is none of ours")]
+    /// A key of another length.
+    #[error("a key that is not the index and part of a log entry")]
     Key,
     /// A value that is damaged.
     #[error("log entry {index}: {damage}")]
@@ -57,7 +57,7 @@ pub enum LogDamage {
         /// What is wrong with it.
         damage: Damage,
     },
-    /// An entry whose parts don't add up.
+    /// An entry whose parts don't fit together.
     #[error("log entry {index}: {what}")]
     Entry {
         /// Of the entry.

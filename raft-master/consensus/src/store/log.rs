@@ -15,15 +15,17 @@ use openraft::{
 use prost::Message;
 
 use super::{
-    Sentinel, Watch,
+    Sentinel, WriteTimer,
     flusher::{Durable, Flusher, Job},
     keys::{self, Assembler},
-    open::{self, COMMITTED, Found, PURGED, Trees, VOTE},
+    open,
+    trees::{COMMITTED, Found, PURGED, Trees, VOTE},
 };
 use crate::{
-    StartError, codec, envelope,
-    fatal::Fatality,
-    stamp::DataDir,
+    StartError, codec,
+    data_dir::DataDir,
+    envelope,
+    fatal::FatalFlag,
     types::{Entry, LogId, TypeConfig, Vote},
 };
 
@@ -44,15 +46,15 @@ struct Shared {
     sentinel: Arc<Mutex<Sentinel>>,
     state: Mutex<Found>,
     flusher: Flusher,
-    watches: [Watch; 2],
+    write_timers: [WriteTimer; 2],
 }
 
 impl LogStore {
     /// Opens and checks the store of a data directory.
-    pub fn open(dir: &DataDir, fatality: Fatality) -> Result<Self, StartError> {
+    pub fn open(dir: &DataDir, fatal_flag: FatalFlag) -> Result<Self, StartError> {
         let (trees, mut sentinel, file, found) = open::open(dir)?;
         let io = |error| StartError::io("making the log durable", error);
-        if let Some(cluster_id) = &dir.stamp().cluster_id
+        if let Some(cluster_id) = &dir.member().cluster_id
             && sentinel.cluster_id().is_none()
         {
             sentinel.save_cluster(cluster_id).map_err(io)?;
@@ -63,33 +65,34 @@ impl LogStore {
             sentinel.save_vote(vote).map_err(io)?;
         }
         let sentinel = Arc::new(Mutex::new(sentinel));
-        let watches = [Watch::default(), Watch::default()];
+        let write_timers = [WriteTimer::default(), WriteTimer::default()];
         let durable = Durable {
             db: trees.db.clone(),
             file,
             sentinel: sentinel.clone(),
-            watch: watches[0].clone(),
-            fatality,
+            timer: write_timers[0].clone(),
+            fatal_flag,
         };
-        // Entries that a former life wrote but never acknowledged count as durable from now on.
+        // Entries that were written before a restart and never acknowledged count as durable from now on.
         durable.flush().map_err(io)?;
         if let Some(last) = found.last {
             durable.sentinel().found_tail(last).map_err(io)?;
         }
         let flusher = Flusher::start(durable).map_err(io)?;
-        let store =
-            Self { shared: Arc::new(Shared { trees, sentinel, state: Mutex::new(found), flusher, watches }) };
+        let store = Self {
+            shared: Arc::new(Shared { trees, sentinel, state: Mutex::new(found), flusher, write_timers }),
+        };
         let left_over = store.state().purged.map_or(0, |purged| purged.index + 1);
         store.remove(0, left_over).map_err(|error| StartError::io("removing purged entries", error))?;
         Ok(store)
     }
 
-    /// For the watchdog: the writes of engine and flusher.
-    pub fn watches(&self) -> Vec<Watch> {
-        self.shared.watches.to_vec()
+    /// The timers of the writes of engine and flusher, for the watchdog.
+    pub fn write_timers(&self) -> Vec<WriteTimer> {
+        self.shared.write_timers.to_vec()
     }
 
-    /// Notes the cluster in the sentinel, durably.
+    /// Writes the cluster id to the sentinel file.
     pub fn save_cluster(&self, cluster_id: &str) -> io::Result<()> {
         self.sentinel().save_cluster(cluster_id)
     }
@@ -114,7 +117,7 @@ impl LogStore {
     }
 
     fn timed<R>(&self, write: impl FnOnce() -> io::Result<R>) -> io::Result<R> {
-        self.shared.watches[1].time(write)
+        self.shared.write_timers[1].time(write)
     }
 
     fn put<T: Message>(&self, key: &[u8], message: &T) -> io::Result<()> {
@@ -218,7 +221,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Not flushed: it rides on the next flush, and a restarted member learns the rest from the leader.
+    /// Not flushed: the next flush makes it durable, and a restarted member learns a later value from the leader.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         match committed {
             Some(committed) => {
@@ -233,7 +236,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         let committed = self.shared.trees.meta::<pb::LogId>(COMMITTED)?.map(codec::log_id_from_pb);
-        // After a crash during the installation of a snapshot the log may be behind; the snapshot covers that.
+        // After a crash during the installation of a snapshot the log may end earlier. The snapshot has these entries.
         Ok(committed.filter(|committed| Some(*committed) <= self.state().last))
     }
 

@@ -1,4 +1,4 @@
-//! Log, vote and metadata on sled, and the sentinel that does not trust it.
+//! Log, vote and metadata in sled, and the sentinel file against which they are checked.
 
 mod flusher;
 mod keys;
@@ -7,6 +7,7 @@ mod log;
 mod memory;
 mod open;
 mod sentinel;
+mod trees;
 mod watchdog;
 
 pub use log::LogStore;
@@ -14,6 +15,6 @@ pub use log::LogStore;
 pub use log::LogStore as Log;
 #[cfg(feature = "simulation")]
 pub use memory::{Log, MemoryLog};
-pub use open::{create, entries_after};
 pub use sentinel::Sentinel;
-pub use watchdog::{Watch, Watchdog};
+pub use trees::{create, entries_after};
+pub use watchdog::{Watchdog, WriteTimer};

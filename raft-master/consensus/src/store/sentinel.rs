@@ -1,6 +1,6 @@
 //! A small file beside the log store that knows the newest vote and the durable tail of the log.
 //!
-//! The log store may drop a damaged suffix without saying so; this file is how that is noticed. Four slots of
+//! sled may drop the damaged end of the log without an error. This file is how a member notices that. Four slots of
 //! 4 KiB: vote A/B and tail A/B. A vote is durable before it counts. The tail is written after the log is
 //! durable, so it never runs ahead of it; it is synced once a second and before it is lowered. Between two
 //! syncs only one slot of a pair is written, so at most one can be torn.

@@ -1,4 +1,4 @@
-//! Times writes to the log: a leader that can't write its disk must not stay leader, nor stay at all.
+//! Measures writes to the log. A member whose disk hangs must end, so that another one can lead.
 use std::{
     io,
     sync::{
@@ -10,24 +10,24 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::{FatalError, fatal::Fatality};
+use crate::{FatalError, fatal::FatalFlag};
 
-/// Since when a write is going on, if one is.
+/// Measures the write that is going on, if there is one. Clones share it.
 #[derive(Debug, Clone)]
-pub struct Watch {
+pub struct WriteTimer {
     base: Instant,
     /// Milliseconds after `base`, plus one; zero while nothing is being written.
     since: Arc<AtomicU64>,
 }
 
-impl Default for Watch {
+impl Default for WriteTimer {
     fn default() -> Self {
         Self { base: Instant::now(), since: Arc::default() }
     }
 }
 
-impl Watch {
-    /// Runs `write` under observation.
+impl WriteTimer {
+    /// Runs `write` and measures it meanwhile.
     pub fn time<R>(&self, write: impl FnOnce() -> R) -> R {
         let now = u64::try_from(self.base.elapsed().as_millis()).unwrap_or(u64::MAX - 1);
         self.since.store(now + 1, Ordering::Release);
@@ -45,11 +45,11 @@ impl Watch {
     }
 }
 
-/// A process that must end has this long to do it by itself.
+/// Time that a process has to end by itself after a fatal error.
 const LAST_RESORT_AFTER: Duration = Duration::from_secs(5);
 
-/// A thread of its own, because a hung disk may block the runtime's threads. It writes no log lines, because they may go
-/// to the disk that hangs.
+/// A thread that ends the process when a write to the log hangs. It is no task, because the disk may block the runtime's threads, and it
+/// writes no log lines, because the log file may be on that disk.
 #[derive(Debug)]
 pub struct Watchdog {
     stop: mpsc::Sender<()>,
@@ -57,12 +57,12 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// Raises a fatal error once one of `watches` has been pending for longer than `bound`. Calls `last_resort` with
+    /// Raises a fatal error once one of `write_timers` has been pending for longer than `bound`. Calls `last_resort` with
     /// the exit code when the watchdog still runs a while after any fatal error.
     pub fn start(
-        watches: Vec<Watch>,
+        write_timers: Vec<WriteTimer>,
         bound: Duration,
-        fatality: Fatality,
+        fatal_flag: FatalFlag,
         last_resort: Option<fn(u8)>,
     ) -> io::Result<Self> {
         let (stop, stopped) = mpsc::channel::<()>();
@@ -70,7 +70,7 @@ impl Watchdog {
         let watch = move || {
             let mut since: Option<Instant> = None;
             while let Err(mpsc::RecvTimeoutError::Timeout) = stopped.recv_timeout(tick) {
-                if let Some(fatal) = fatality.get() {
+                if let Some(fatal) = fatal_flag.get() {
                     if since.get_or_insert_with(Instant::now).elapsed() < LAST_RESORT_AFTER {
                         continue;
                     }
@@ -79,8 +79,10 @@ impl Watchdog {
                     }
                     return;
                 }
-                if let Some(pending) = watches.iter().map(Watch::pending).find(|pending| *pending > bound) {
-                    fatality.raise(FatalError::Storage(format!(
+                if let Some(pending) =
+                    write_timers.iter().map(WriteTimer::pending).find(|pending| *pending > bound)
+                {
+                    fatal_flag.raise(FatalError::Storage(format!(
                         "a write to the log has been hanging for {} ms, longer than the bound of {} ms; \
                          check the disk of the data directory",
                         pending.as_millis(),
@@ -110,20 +112,20 @@ mod tests {
 
     #[test]
     fn a_hanging_write_is_fatal_and_a_quick_one_is_not() {
-        let fatality = Fatality::new();
-        let watch = Watch::default();
-        let dog =
-            Watchdog::start(vec![watch.clone()], Duration::from_millis(100), fatality.clone(), None).unwrap();
-        watch.time(|| ());
-        assert_eq!(watch.pending(), Duration::ZERO);
-        assert_eq!(fatality.get(), None);
+        let fatal_flag = FatalFlag::new();
+        let timer = WriteTimer::default();
+        let dog = Watchdog::start(vec![timer.clone()], Duration::from_millis(100), fatal_flag.clone(), None)
+            .unwrap();
+        timer.time(|| ());
+        assert_eq!(timer.pending(), Duration::ZERO);
+        assert_eq!(fatal_flag.get(), None);
         let deadline = Instant::now() + Duration::from_secs(20);
-        watch.time(|| {
-            while fatality.get().is_none() && Instant::now() < deadline {
+        timer.time(|| {
+            while fatal_flag.get().is_none() && Instant::now() < deadline {
                 std::thread::yield_now();
             }
         });
-        assert!(matches!(fatality.get(), Some(FatalError::Storage(_))));
+        assert!(matches!(fatal_flag.get(), Some(FatalError::Storage(_))));
         drop(dog);
     }
 
@@ -134,13 +136,13 @@ mod tests {
         fn end(code: u8) {
             ENDED_WITH.store(code.into(), Ordering::Release);
         }
-        let fatality = Fatality::new();
+        let fatal_flag = FatalFlag::new();
         let bound = Duration::from_secs(60);
         // One that ends in order in time, although it must end.
-        fatality.raise(FatalError::Refused("x".into()));
-        drop(Watchdog::start(Vec::new(), bound, fatality.clone(), Some(end)).unwrap());
+        fatal_flag.raise(FatalError::Refused("x".into()));
+        drop(Watchdog::start(Vec::new(), bound, fatal_flag.clone(), Some(end)).unwrap());
         assert_eq!(ENDED_WITH.load(Ordering::Acquire), 0);
-        let dog = Watchdog::start(Vec::new(), bound, fatality, Some(end)).unwrap();
+        let dog = Watchdog::start(Vec::new(), bound, fatal_flag, Some(end)).unwrap();
         let begun = Instant::now();
         while ENDED_WITH.load(Ordering::Acquire) == 0 && begun.elapsed() < Duration::from_secs(30) {
             std::thread::sleep(Duration::from_millis(10));

@@ -3,7 +3,7 @@ use std::{collections::BTreeMap, fs, os::unix::fs::FileExt, path::Path};
 
 use dm_consensus::{
     StartError,
-    internals::{DataDir, Entry, Fatality, LogStore, Vote, log_id},
+    internals::{DataDir, Entry, FatalFlag, LogStore, Vote, log_id},
 };
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -15,7 +15,7 @@ const PURGED: u64 = 99;
 
 async fn fill(path: &Path) {
     let dir = DataDir::open(path, "m1").unwrap();
-    let mut store = LogStore::open(&dir, Fatality::new()).unwrap();
+    let mut store = LogStore::open(&dir, FatalFlag::new()).unwrap();
     store.save_vote(&Vote::new(1, 1)).await.unwrap();
     for start in (0..ENTRIES).step_by(50) {
         store
@@ -33,7 +33,7 @@ async fn fill(path: &Path) {
 /// Whether the store still has everything; panics when it opened without.
 async fn check(path: &Path, expected: &[Entry]) -> Result<(), String> {
     let dir = DataDir::open(path, "m1").unwrap();
-    let mut store = match LogStore::open(&dir, Fatality::new()) {
+    let mut store = match LogStore::open(&dir, FatalFlag::new()) {
         Ok(store) => store,
         Err(StartError::Refused(why)) => return Err(why),
         Err(other) => panic!("neither fine nor refused: {other}"),
@@ -107,7 +107,7 @@ async fn a_shortened_or_foreign_log_is_refused() {
     let dir = DataDir::open(&original, "m1").unwrap();
     let aged = temp.path().join("aged");
     copy_dir(&original.join("log"), &aged);
-    let mut store = LogStore::open(&dir, Fatality::new()).unwrap();
+    let mut store = LogStore::open(&dir, FatalFlag::new()).unwrap();
     store.blocking_append([entry(2, ENTRIES, 10)]).await.unwrap();
     store.close();
     drop((store, dir));

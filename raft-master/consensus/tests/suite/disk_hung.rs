@@ -11,6 +11,9 @@ use dm_consensus::{Consensus, FatalError, StartError};
 use crate::ledger::Ledger;
 use crate::nodes::{Node, PATIENCE, configs, eventually, holds, leader, put, start};
 
+/// One test looks for what hangs in the whole process.
+static ONE_BY_ONE: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 /// A file system in a file, which can be frozen: writers hang until it thaws.
 struct Disk(PathBuf);
 
@@ -74,6 +77,7 @@ async fn proposing_to_a_frozen_disk(node: &Node, disk: &Disk) -> tokio::task::Jo
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_stop_does_not_wait_for_a_hung_disk() {
+    let _alone = ONE_BY_ONE.lock().await;
     let temp = tempfile::tempdir().unwrap();
     let Some(disk) = Disk::mount(temp.path()) else { return };
     let config = configs(&disk.0, &["m1"]).remove(0);
@@ -105,6 +109,7 @@ static ENDED_WITH: AtomicU8 = AtomicU8::new(0);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn a_hung_disk_ends_the_process_by_force_when_it_does_not_end_by_itself() {
+    let _alone = ONE_BY_ONE.lock().await;
     let temp = tempfile::tempdir().unwrap();
     let Some(disk) = Disk::mount(temp.path()) else { return };
     let mut config = configs(&disk.0, &["m1"]).remove(0);

@@ -1,4 +1,6 @@
 //! Members that lag, come, move and go.
+use std::time::Duration;
+
 use dm_consensus::{ConsensusConfig, FatalError};
 use dm_proto::peer::{Header, VoteRequest, peer_client::PeerClient};
 
@@ -47,16 +49,16 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
     let mut fourth = config("m4", &temp.path().join("m4"));
     // Any member may be asked; followers name the leader.
     fourth.join = vec!["127.0.0.1:1".into(), configs[1].advertise_peer.clone()];
-    let joined = start(&fourth).await;
-    let id = joined.node_id();
+    let was_voter = start(&fourth).await;
+    let id = was_voter.node_id();
     eventually("a fourth voter", async || {
-        joined.members().into_iter().find(|member| member.id == id && member.voter)
+        was_voter.members().into_iter().find(|member| member.id == id && member.voter)
     })
     .await;
     let index = put(&nodes, b"after").await;
-    applied(&joined, index).await;
-    assert_eq!(joined.cluster_id(), nodes[0].cluster_id());
-    assert_eq!(ledger(&joined).entries.len(), 2);
+    applied(&was_voter, index).await;
+    assert_eq!(was_voter.cluster_id(), nodes[0].cluster_id());
+    assert_eq!(ledger(&was_voter).entries.len(), 2);
 
     // A name that is taken is refused for good.
     let mut twin = config("m4", &temp.path().join("twin"));
@@ -67,12 +69,12 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
     node.shutdown().await;
 
     // It comes back at another address, which all the others learn.
-    joined.shutdown().await;
-    drop(joined);
+    was_voter.shutdown().await;
+    drop(was_voter);
     fourth.peer_listen = free_addr();
     fourth.advertise_peer = fourth.peer_listen.clone();
-    let joined = start(&fourth).await;
-    assert_eq!(joined.node_id(), id);
+    let was_voter = start(&fourth).await;
+    assert_eq!(was_voter.node_id(), id);
     eventually("the new address is known", async || {
         nodes[0]
             .members()
@@ -81,10 +83,10 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
     })
     .await;
     let index = put(&nodes, b"moved").await;
-    applied(&joined, index).await;
+    applied(&was_voter, index).await;
 
     // Removed for good.
-    let first = leader(&[nodes.clone(), vec![joined.clone()]].concat()).await;
+    let first = leader(&[nodes.clone(), vec![was_voter.clone()]].concat()).await;
     let first = if first.node_id() == id {
         first.transfer_leader(None).await.unwrap();
         leader(&nodes).await
@@ -94,7 +96,69 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
     first.remove_member(id).await.unwrap();
     assert_eq!(first.members().len(), 3);
     put(&nodes, b"without").await;
-    nodes.push(joined);
+    says_that_it_was_removed(&was_voter).await;
+    nodes.push(was_voter);
+    stop_all(nodes).await;
+}
+
+async fn says_that_it_was_removed(node: &crate::nodes::Node) {
+    let fatal = tokio::time::timeout(PATIENCE, node.fatal()).await.unwrap();
+    let name = node.name();
+    let removed = format!("`{name}` was removed from cluster");
+    assert!(matches!(&fatal, FatalError::Refused(text) if text.contains(&removed)), "{fatal}");
+    assert_eq!(fatal.exit_code(), 78);
+}
+
+/// Its own log still says that it is a member, and its vote names a leader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_member_that_was_removed_while_it_was_down_says_so_and_ends() {
+    let temp = tempfile::tempdir().unwrap();
+    let configs = configs(temp.path(), &["m1", "m2", "m3"]);
+    let mut nodes = start_all(&configs).await;
+    put(&nodes, b"before").await;
+    let first = leader(&nodes).await;
+    let removed = configs.iter().position(|c| c.name != first.name()).unwrap();
+    let down = nodes.remove(removed);
+    let id = down.node_id();
+    down.shutdown().await;
+    drop(down);
+    first.remove_member(id).await.unwrap();
+    let back = start(&configs[removed]).await;
+    assert!(!back.hears_leader(PATIENCE), "nobody calls it");
+    says_that_it_was_removed(&back).await;
+    back.shutdown().await;
+    drop(back);
+    // Where nobody can say it, it waits.
+    for node in &nodes {
+        node.shutdown().await;
+    }
+    let back = start(&configs[removed]).await;
+    assert!(tokio::time::timeout(Duration::from_secs(4), back.fatal()).await.is_err());
+    assert!(!back.hears_leader(PATIENCE));
+    back.shutdown().await;
+}
+
+/// `data-dir` is relative, and the working directory another one.
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_member_started_elsewhere_is_told_so_before_anything_is_removed() {
+    let temp = tempfile::tempdir().unwrap();
+    let configs = configs(temp.path(), &["m1", "m2", "m3"]);
+    let mut nodes = start_all(&configs).await;
+    put(&nodes, b"before").await;
+    nodes.remove(2).shutdown().await;
+    let mut new_directory_hint = configs[2].clone();
+    new_directory_hint.data_dir = temp.path().join("other").join("m3");
+    let node = start(&new_directory_hint).await;
+    let fatal = tokio::time::timeout(PATIENCE, node.fatal()).await.unwrap().to_string();
+    let question = fatal.find("started elsewhere before?").unwrap_or_else(|| panic!("{fatal}"));
+    assert!(fatal.contains(new_directory_hint.data_dir.to_str().unwrap()), "{fatal}");
+    assert!(fatal.find("offline-member").is_some_and(|advice| advice > question), "{fatal}");
+    node.shutdown().await;
+    // Started where it was, it goes on.
+    let back = start(&configs[2]).await;
+    let index = put(&nodes, b"after").await;
+    applied(&back, index).await;
+    nodes.push(back);
     stop_all(nodes).await;
 }
 
@@ -163,7 +227,7 @@ async fn a_first_member_whose_address_was_wrong_is_found_under_the_right_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 3)]
 async fn members_find_each_other_when_all_have_moved() {
-    let (temp, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (temp, new_directory_hint) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let names = ["m1", "m2", "m3"];
     let before = configs(temp.path(), &names);
     let nodes = start_all(&before).await;
@@ -172,7 +236,7 @@ async fn members_find_each_other_when_all_have_moved() {
         applied(node, index).await;
     }
     stop_all(nodes).await;
-    let mut after = configs(elsewhere.path(), &names);
+    let mut after = configs(new_directory_hint.path(), &names);
     for (config, before) in after.iter_mut().zip(before) {
         config.data_dir = before.data_dir;
     }

@@ -1,6 +1,6 @@
 //! openraft's own suite on our store, and what it leaves out: opening again.
 use dm_consensus::internals::{
-    AppliedState, Command, DataDir, Entry, Fatality, LogStore, SnapshotFolder, TypeConfig, Vote, log_id,
+    AppliedState, Command, DataDir, Entry, FatalFlag, LogStore, SnapshotFolder, TypeConfig, Vote, log_id,
 };
 use openraft::{
     EntryPayload, StorageError,
@@ -21,10 +21,10 @@ impl StoreBuilder<TypeConfig, LogStore, AppliedState<Ledger>, Guard> for Builder
     async fn build(&self) -> Result<(Guard, LogStore, AppliedState<Ledger>), StorageError<TypeConfig>> {
         let temp = tempfile::tempdir().unwrap();
         let dir = DataDir::open(temp.path(), "m1").unwrap();
-        let store = LogStore::open(&dir, Fatality::new()).unwrap();
+        let store = LogStore::open(&dir, FatalFlag::new()).unwrap();
         let folder = SnapshotFolder::new(temp.path().join("snapshots"));
         let cluster = watch::channel(None).1;
-        let state = AppliedState::open(folder, Ledger::default(), None, cluster, Fatality::new()).unwrap();
+        let state = AppliedState::open(folder, Ledger::default(), None, cluster, FatalFlag::new()).unwrap();
         Ok((Guard(temp, dir), store, state))
     }
 }
@@ -44,7 +44,7 @@ async fn a_reopened_store_has_everything_that_was_acknowledged() {
     let vote = Vote::new_committed(7, 3);
     {
         let dir = DataDir::open(temp.path(), "m1").unwrap();
-        let mut store = LogStore::open(&dir, Fatality::new()).unwrap();
+        let mut store = LogStore::open(&dir, FatalFlag::new()).unwrap();
         store.save_vote(&Vote::new(7, 3)).await.unwrap();
         store.save_vote(&vote).await.unwrap();
         store.blocking_append((0..50).map(|index| entry(1, index, 100))).await.unwrap();
@@ -58,7 +58,7 @@ async fn a_reopened_store_has_everything_that_was_acknowledged() {
         assert!(store.blocking_append([entry(2, 61, 10)]).await.is_err(), "closed");
     }
     let dir = DataDir::open(temp.path(), "m1").unwrap();
-    let mut store = LogStore::open(&dir, Fatality::new()).unwrap();
+    let mut store = LogStore::open(&dir, FatalFlag::new()).unwrap();
     let state = store.get_log_state().await.unwrap();
     assert_eq!(state.last_purged_log_id, Some(log_id(1, 9)));
     assert!(state.last_log_id >= Some(log_id(2, 60)));
@@ -95,7 +95,7 @@ async fn entries_found_at_a_start_may_not_be_lost_later() {
     let held_back = temp.path().join("sentinel");
     {
         let dir = DataDir::open(&path, "m1").unwrap();
-        let mut store = LogStore::open(&dir, Fatality::new()).unwrap();
+        let mut store = LogStore::open(&dir, FatalFlag::new()).unwrap();
         store.blocking_append((0..10).map(|index| entry(1, index, 100))).await.unwrap();
         std::fs::copy(path.join("sentinel"), &held_back).unwrap();
         store.blocking_append((10..20).map(|index| entry(1, index, 100))).await.unwrap();
@@ -105,13 +105,13 @@ async fn entries_found_at_a_start_may_not_be_lost_later() {
     std::fs::copy(&held_back, path.join("sentinel")).unwrap();
     {
         let dir = DataDir::open(&path, "m1").unwrap();
-        let mut store = LogStore::open(&dir, Fatality::new()).unwrap();
+        let mut store = LogStore::open(&dir, FatalFlag::new()).unwrap();
         // From here on the engine tells others that it has these.
         assert_eq!(store.get_log_state().await.unwrap().last_log_id, Some(log_id(1, 19)));
         store.close();
     }
     drop_behind(&path, 14).await;
     let dir = DataDir::open(&path, "m1").unwrap();
-    let refused = LogStore::open(&dir, Fatality::new()).map(drop).unwrap_err();
+    let refused = LogStore::open(&dir, FatalFlag::new()).map(drop).unwrap_err();
     assert!(refused.to_string().contains("entry 19 was acknowledged"), "{refused}");
 }

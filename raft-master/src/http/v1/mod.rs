@@ -1,13 +1,13 @@
-//! `/api/v1`: DM's HTTP API, a thin translation to the gRPC service.
+//! `/api/v1`: DM's HTTP API. It translates requests to calls of the gRPC service.
 
-mod ask;
-mod book;
+mod api_error;
+mod bodies;
+mod client;
 mod cluster;
-mod failure;
-mod forms;
-mod masters;
+mod operations;
 mod origin;
 mod page;
+mod parameters;
 mod schema;
 mod sources;
 mod strict;
@@ -21,27 +21,28 @@ use std::sync::Arc;
 use axum::{Json, Router, response::Html, routing::get};
 
 use crate::{api::MasterService, node::Node};
-use book::Book;
-pub(super) use book::MAX_BODY_BYTES;
-use masters::Masters;
+use client::Client;
+pub(super) use operations::MAX_BODY_BYTES;
+use operations::Operations;
+pub(super) use origin::has_own_host;
 
-/// The operations, the document about them, and the page for people; paths are below `/api/v1`.
+/// The operations, the OpenAPI document, and the same as a page for people. Paths are below `/api/v1`.
 pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router<Arc<Node>> {
-    let (router, document) = book().close();
+    let (router, document) = operations().finish();
     let page = page::page(&document);
     router
         .route("/dm.json", get(move || std::future::ready(Json(document.clone()))))
         .route("/docs", get(move || std::future::ready(Html(page.clone()))))
-        .fallback(book::nowhere)
-        .with_state(Arc::new(Masters::new(node, service)))
+        .fallback(operations::unknown_operation)
+        .with_state(Arc::new(Client::new(node, service)))
 }
 
-fn book() -> Book {
-    let mut book = Book::new();
-    sources::add(&mut book);
-    tasks::add(&mut book);
-    templates::add(&mut book);
-    tables::add(&mut book);
-    cluster::add(&mut book);
-    book
+fn operations() -> Operations {
+    let mut operations = Operations::new();
+    sources::add(&mut operations);
+    tasks::add(&mut operations);
+    templates::add(&mut operations);
+    tables::add(&mut operations);
+    cluster::add(&mut operations);
+    operations
 }

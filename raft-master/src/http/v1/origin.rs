@@ -1,21 +1,52 @@
-//! Which pages a browser may ask for.
+//! Recognizes requests that a browser makes for a page of another host.
 use std::net::IpAddr;
 
 use axum::http::{request::Parts, uri::Authority};
 
-/// Whether a browser sends this for a page that did not come from here. `advertised` is this master's `host:port`; `None` where it has
-/// certificates: no browser takes them for those of another name.
-pub fn from_elsewhere(parts: &Parts, advertised: Option<&str>) -> bool {
+/// Whether a browser sends the request for a page that this master has not served. `advertised` is this master's `host:port`; `None` where it
+/// has certificates, because a browser accepts them for this master's names only. Pages of the `allowed` origins count as its own: a proxy
+/// in front of it has another name, and may change `Host`.
+pub fn is_cross_origin(parts: &Parts, advertised: Option<&str>, allowed: &[String]) -> bool {
     let text = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
     let site = text("sec-fetch-site").is_some_and(|site| !["same-origin", "none"].contains(&site));
     let Some(origin) = text("origin") else { return site };
+    if allowed.iter().any(|allowed| allowed.eq_ignore_ascii_case(origin)) {
+        return false;
+    }
     // HTTP/2 has the host in the address.
     let host = text("host").or_else(|| parts.uri.authority().map(Authority::as_str)).unwrap_or_default();
     let same = origin.split_once("://").is_some_and(|(_, from)| from.eq_ignore_ascii_case(host));
     site || !same || advertised.is_some_and(|advertised| !is_ours(host, advertised))
 }
 
-/// Whether this can't be a name that somebody else has pointed at our address.
+/// Why the request is refused, and what allows it.
+pub fn refusal(parts: &Parts) -> String {
+    let origin = parts.headers.get("origin").and_then(|value| value.to_str().ok());
+    match origin.filter(|origin| origin.starts_with("http") && !origin.contains(['"', '\'', '\\'])) {
+        Some(origin) => format!(
+            "a page of {origin} may not change anything here: it does not come from this master's own address. If that is a proxy of \
+             yours in front of the masters, write `allowed-origins = [\"{origin}\"]` into the file of each dm-master and start it again"
+        ),
+        None => "a page of another host may not change anything here".to_owned(),
+    }
+}
+
+/// Whether a request without an origin asks for this master under a name that nobody else can have given its address: for answers that a
+/// page in a browser must not read. A browser names no origin when it reads what it takes for the page's own server.
+pub fn has_own_host(parts: &Parts, advertised: Option<&str>, allowed: &[String]) -> bool {
+    let Some(advertised) = advertised else { return true };
+    let named = parts.headers.get("host").and_then(|value| value.to_str().ok());
+    let host = named.or_else(|| parts.uri.authority().map(Authority::as_str)).unwrap_or_default();
+    let name = host.parse::<Authority>().map(|a| a.host().to_lowercase()).unwrap_or_default();
+    let is_allowed = |origin: &String| {
+        let authority = origin.split_once("://").and_then(|(_, host)| host.parse::<Authority>().ok());
+        authority.is_some_and(|a| a.host().eq_ignore_ascii_case(&name))
+    };
+    // A name without a dot is one of the own network.
+    is_ours(host, advertised) || (!name.is_empty() && !name.contains('.')) || allowed.iter().any(is_allowed)
+}
+
+/// Whether a host name belongs to this master. Any other name could be pointed at its address by someone else.
 fn is_ours(host: &str, advertised: &str) -> bool {
     let name = |text: &str| text.parse::<Authority>().map(|a| a.host().to_lowercase()).unwrap_or_default();
     let host = name(host);
@@ -51,7 +82,42 @@ mod tests {
             let request =
                 headers.iter().fold(Request::builder().header("host", host), |r, (k, v)| r.header(*k, *v));
             let parts = request.body(()).unwrap().into_parts().0;
-            assert_eq!(from_elsewhere(&parts, Some("dm.example:8261")), elsewhere, "{host} {headers:?}");
+            assert_eq!(
+                is_cross_origin(&parts, Some("dm.example:8261"), &[]),
+                elsewhere,
+                "{host} {headers:?}"
+            );
+        }
+    }
+
+    /// It hands requests on with the master's address as `Host`, or with its own name.
+    #[test]
+    fn pages_behind_a_proxy_are_allowed_by_a_setting_that_the_refusal_names() {
+        for host in ["10.0.0.1:8261", "ui.example"] {
+            let request = Request::builder().header("host", host).header("origin", "https://ui.example");
+            let parts = request.header("sec-fetch-site", "same-origin").body(()).unwrap().into_parts().0;
+            let refused = |allowed: &[String]| is_cross_origin(&parts, Some("m1:8261"), allowed);
+            assert!(refused(&[]) && refused(&["https://other.example".into()]));
+            assert!(refusal(&parts).contains("allowed-origins = [\"https://ui.example\"]"));
+            assert!(!refused(&["https://ui.example".into()]));
+        }
+    }
+
+    #[test]
+    fn a_page_under_a_foreign_name_reads_no_secret() {
+        for (host, allowed, own) in [
+            ("10.0.0.1:8261", "", true),
+            ("dm-master:8261", "", true),
+            ("m1.example:8261", "", true),
+            ("evil.example:8261", "", false),
+            ("evil.example:8261", "http://dm.example", false),
+            ("dm.example:8261", "http://dm.example", true),
+            ("", "", false),
+        ] {
+            let parts = Request::builder().header("host", host).body(()).unwrap().into_parts().0;
+            let allowed = [allowed.to_owned()];
+            assert_eq!(has_own_host(&parts, Some("m1.example:8261"), &allowed), own, "{host}");
+            assert!(has_own_host(&parts, None, &[]), "its certificate would not fit");
         }
     }
 
@@ -60,7 +126,7 @@ mod tests {
         for (origin, elsewhere) in [("https://dm-ui.example", false), ("https://evil.example", true)] {
             let request = Request::builder().header("host", "dm-ui.example").header("origin", origin);
             let parts = request.body(()).unwrap().into_parts().0;
-            assert_eq!(from_elsewhere(&parts, None), elsewhere, "{origin}");
+            assert_eq!(is_cross_origin(&parts, None, &[]), elsewhere, "{origin}");
         }
     }
 }

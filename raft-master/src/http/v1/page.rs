@@ -1,4 +1,4 @@
-//! The document as a page for people. It needs nothing from any other host.
+//! The OpenAPI document as an HTML page, without anything from another host.
 use std::fmt::Write;
 
 use serde_json::Value;

@@ -1,4 +1,6 @@
-//! JSON as the document means it: serde takes a list for an object whose fields come in order, and nobody else does.
+//! Reads JSON as the OpenAPI document describes it. serde alone would accept a list of values in place of an object.
+use std::cell::RefCell;
+
 use serde::{
     Deserializer,
     de::{
@@ -10,16 +12,18 @@ use serde::{
 use serde_json::{Error, Value};
 
 /// A value that is read as a struct only where it is an object. Its errors name the field and never a value.
-pub struct Strict {
+pub struct Strict<'a> {
     value: Value,
-    /// Where it stands.
+    /// Name of the field that has it.
     field: String,
+    /// Names of fields that nothing reads.
+    unknown: &'a RefCell<Vec<String>>,
 }
 
-impl Strict {
-    /// A whole body.
-    pub fn new(value: Value) -> Self {
-        Self { value, field: "body".to_owned() }
+impl<'a> Strict<'a> {
+    /// A whole body. `unknown` gets the names of fields that the type does not have: they are passed over, as in DM.
+    pub fn new(value: Value, unknown: &'a RefCell<Vec<String>>) -> Self {
+        Self { value, field: "body".to_owned(), unknown }
     }
 
     fn read<T>(self, read: impl FnOnce(Value) -> Result<T, Error>) -> Result<T, Error> {
@@ -32,9 +36,9 @@ impl Strict {
 }
 
 /// Beginnings of errors that name a field.
-const NAMED: [&str; 3] = ["missing field `", "unknown field `", "unfit value of `"];
+const NAMED: [&str; 2] = ["missing field `", "unfit value of `"];
 
-impl IntoDeserializer<'_, Error> for Strict {
+impl IntoDeserializer<'_, Error> for Strict<'_> {
     type Deserializer = Self;
 
     fn into_deserializer(self) -> Self {
@@ -42,18 +46,19 @@ impl IntoDeserializer<'_, Error> for Strict {
     }
 }
 
-impl<'de> Deserializer<'de> for Strict {
+impl<'de> Deserializer<'de> for Strict<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        let field = self.field.clone();
+        let (field, unknown) = (self.field.clone(), self.unknown);
         self.read(|value| match value {
             Value::Array(items) => {
-                let item = |value| Strict { value, field: field.clone() };
+                let item = |value| Strict { value, field: field.clone(), unknown };
                 visitor.visit_seq(SeqDeserializer::new(items.into_iter().map(item)))
             }
             Value::Object(items) => {
-                let item = |(field, value): (String, Value)| (field.clone(), Strict { value, field });
+                let item =
+                    |(field, value): (String, Value)| (field.clone(), Strict { value, field, unknown });
                 visitor.visit_map(MapDeserializer::new(items.into_iter().map(item)))
             }
             value => value.deserialize_any(visitor),
@@ -85,9 +90,15 @@ impl<'de> Deserializer<'de> for Strict {
         self.read(|value| value.deserialize_enum(name, variants, visitor))
     }
 
+    /// serde asks for this where a struct has no such field.
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        self.unknown.borrow_mut().push(self.field);
+        visitor.visit_unit()
+    }
+
     forward_to_deserialize_any! {
         bool i8 i16 i32 i64 i128 u8 u16 u32 u64 u128 f32 f64 char str string bytes byte_buf unit unit_struct newtype_struct seq tuple
-        tuple_struct map identifier ignored_any
+        tuple_struct map identifier
     }
 }
 
@@ -101,8 +112,9 @@ mod tests {
 
     #[test]
     fn a_list_is_no_object_at_any_depth() {
-        assert!(StartTaskRequest::deserialize(Strict::new(json!([null, null]))).is_err());
-        assert!(StartTaskRequest::deserialize(Strict::new(json!({ "remove_meta": null }))).is_ok());
+        let unknown = RefCell::default();
+        assert!(StartTaskRequest::deserialize(Strict::new(json!([null, null]), &unknown)).is_err());
+        assert!(StartTaskRequest::deserialize(Strict::new(json!({ "remove_meta": null }), &unknown)).is_ok());
         let task = |session: Value| {
             json!({ "task": {
                 "name": "t", "task_mode": "load&sync", "enhance_online_schema_change": true, "on_duplicate": "error",
@@ -110,10 +122,13 @@ mod tests {
                 "table_migrate_rule": [], "source_config": { "source_conf": [{ "source_name": "s" }] },
             } })
         };
-        assert!(TaskRequest::deserialize(Strict::new(task(json!({ "foreign_key_checks": "0" })))).is_ok());
+        let read = |session| TaskRequest::deserialize(Strict::new(task(session), &unknown));
+        assert!(read(json!({ "foreign_key_checks": "0" })).is_ok() && unknown.borrow().is_empty());
         for bad in [json!(["0"]), json!("hunter2"), json!({ "foreign_key_checks": "hunter2" })] {
-            let error = TaskRequest::deserialize(Strict::new(task(bad))).unwrap_err().to_string();
+            let error = read(bad).unwrap_err().to_string();
             assert!(error.starts_with("unfit value of `") && !error.contains("hunter2"), "{error}");
         }
+        assert!(read(json!({ "sql_mode": { "more": ["hunter2"] } })).is_ok());
+        assert_eq!(*unknown.borrow(), ["sql_mode"]);
     }
 }

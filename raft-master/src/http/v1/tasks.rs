@@ -5,11 +5,11 @@ use axum::http::Method;
 use dm_proto::pb::{self, QueryStatusResponse, Stage, TaskOp, UpdateTaskRequest, master_server::Master};
 
 use super::{
-    ask::{Ask, Query},
-    book::{About, Book},
-    failure::Failure,
-    forms::{Body, Created, Done, Found, Gone, Nothing, Perhaps},
-    masters::{Masters, done, no_task},
+    api_error::ApiError,
+    bodies::{Body, Created, Done, Found, Nothing, OptionalBody, Removed},
+    client::{Client, done, no_task},
+    operations::{Description, Operations},
+    parameters::{Parameters, Query},
     schema::{
         List, OperateTaskResponse, StartTaskRequest, StopTaskRequest, SubTaskStatus, Task, TaskRequest,
     },
@@ -22,64 +22,79 @@ const STAGES: &[&str] =
     &["Stopped", "New", "Running", "Finished", "Paused", "Pausing", "Resuming", "Stopping"];
 
 /// Adds the operations.
-pub fn add(book: &mut Book) {
-    let about = |id, says, query, errors| About { id, says, query, errors };
+pub fn add(operations: &mut Operations) {
+    let about = |id, says, query, errors| Description { id, says, query, errors };
     let one = "/tasks/{task-name}";
     let says = "Checks a task and keeps it; it does not start.";
-    book.add(Method::POST, "/tasks", about("createTask", says, &[], &[404, 409, 501]), create);
+    operations.add(Method::POST, "/tasks", about("createTask", says, &[], &[404, 409, 501]), create);
     const OF_LIST: &[Query] =
         &[WITH_STATUS, Query::Choice("stage", "Only those with a subtask in this stage.", STAGES), SOURCES];
-    book.add(Method::GET, "/tasks", about("listTasks", "Lists tasks.", OF_LIST, &[]), list);
-    book.add(Method::GET, one, about("getTask", "Shows a task.", &[WITH_STATUS], &[404]), get);
+    operations.add(Method::GET, "/tasks", about("listTasks", "Lists tasks.", OF_LIST, &[]), list);
+    operations.add(Method::GET, one, about("getTask", "Shows a task.", &[WITH_STATUS], &[404]), get);
     let says = "Changes a task that does not run; it goes on where it stood when it is started.";
-    book.add(Method::PUT, one, about("updateTask", says, &[], &[404, 409, 501]), update);
+    operations.add(Method::PUT, one, about("updateTask", says, &[], &[404, 409, 501]), update);
     const OF_REMOVE: &[Query] = &[
         Query::Flag("force", "Also while it runs."),
         Query::Flag("keep_meta", "A task of this name goes on where this one stood; else it begins anew."),
     ];
-    book.add(Method::DELETE, one, about("deleteTask", "Removes a task.", OF_REMOVE, &[404, 409]), remove);
+    operations.add(
+        Method::DELETE,
+        one,
+        about("deleteTask", "Removes a task.", OF_REMOVE, &[404, 409]),
+        remove,
+    );
     let at = "/tasks/{task-name}/status";
-    book.add(Method::GET, at, about("getTaskStatus", "Shows how a task does.", &[SOURCES], &[404]), status);
+    operations.add(
+        Method::GET,
+        at,
+        about("getTaskStatus", "Shows how a task does.", &[SOURCES], &[404]),
+        status,
+    );
     let at = "/tasks/{task-name}/start";
-    book.add(Method::POST, at, about("startTask", "Starts or resumes a task.", &[], &[404, 409, 501]), start);
+    operations.add(
+        Method::POST,
+        at,
+        about("startTask", "Starts or resumes a task.", &[], &[404, 409, 501]),
+        start,
+    );
     let at = "/tasks/{task-name}/stop";
-    book.add(Method::POST, at, about("stopTask", "Pauses a task.", &[], &[404, 409]), stop);
+    operations.add(Method::POST, at, about("stopTask", "Pauses a task.", &[], &[404, 409]), stop);
 }
 
 async fn create(
-    masters: Masters,
-    _: Ask,
+    client: Client,
+    _: Parameters,
     body: Body<TaskRequest>,
-) -> Result<Created<OperateTaskResponse>, Failure> {
+) -> Result<Created<OperateTaskResponse>, ApiError> {
     let task = body.0.task;
     let request = pb::StartTaskRequest { task: task_file(&task)?, stopped: true, ..Default::default() };
-    let answer = masters.service.start_task(masters.ask(request)).await?.into_inner();
+    let answer = client.service.start_task(client.request(request)).await?.into_inner();
     checked(answer.result, &answer.msg, &answer.check_result, &answer.sources)?;
-    let task = masters.task(&task.name).await?;
+    let task = client.task(&task.name).await?;
     Ok(Created(OperateTaskResponse { task, check_result: answer.check_result }))
 }
 
 /// A failed pre-check has no message of its own.
-fn checked(result: bool, msg: &str, check: &str, rows: &[pb::CommonWorkerResponse]) -> Result<(), Failure> {
+fn checked(result: bool, msg: &str, check: &str, rows: &[pb::CommonWorkerResponse]) -> Result<(), ApiError> {
     let msg = if !result && msg.is_empty() && rows.is_empty() { check } else { msg };
     done(result, msg, rows)
 }
 
 async fn update(
-    masters: Masters,
-    ask: Ask,
+    client: Client,
+    parameters: Parameters,
     body: Body<TaskRequest>,
-) -> Result<Found<OperateTaskResponse>, Failure> {
-    let (name, task) = (ask.name("task-name"), body.0.task);
-    masters.task(name).await?;
+) -> Result<Found<OperateTaskResponse>, ApiError> {
+    let (name, task) = (parameters.name("task-name"), body.0.task);
+    client.task(name).await?;
     if task.name != name {
-        return Err(Failure::other_name(name, &task.name));
+        return Err(ApiError::other_name(name, &task.name));
     }
-    let file = masters.in_place_of_task(name, &task_file(&task)?).await?;
+    let file = client.changed_task_file(name, &task).await?;
     let request = UpdateTaskRequest { task: file, sources: Vec::new() };
-    let answer = masters.service.update_task(masters.ask(request)).await?.into_inner();
+    let answer = client.service.update_task(client.request(request)).await?.into_inner();
     checked(answer.result, &answer.msg, &answer.check_result, &answer.sources)?;
-    let task = masters.task(name).await?;
+    let task = client.task(name).await?;
     Ok(Found(OperateTaskResponse { task, check_result: answer.check_result }))
 }
 
@@ -92,13 +107,14 @@ fn by_task(rows: &[QueryStatusResponse]) -> BTreeMap<String, Vec<SubTaskStatus>>
     found
 }
 
-async fn list(masters: Masters, ask: Ask, _: Nothing) -> Result<Found<List<Task>>, Failure> {
-    let (with_status, sources) = (ask.flag("with_status") == Some(true), ask.list("source_name_list"));
-    let mut tasks = masters.tasks().await?;
+async fn list(client: Client, parameters: Parameters, _: Nothing) -> Result<Found<List<Task>>, ApiError> {
+    let (with_status, sources) =
+        (parameters.flag("with_status") == Some(true), parameters.list("source_name_list"));
+    let mut tasks = client.tasks().await?;
     tasks.retain(|_, task| sources.is_empty() || task.sources().any(|id| sources.iter().any(|s| s == id)));
-    let stage = ask.text("stage");
+    let stage = parameters.text("stage");
     let mut found = match with_status || stage.is_some() {
-        true => by_task(&masters.status("", Vec::new()).await?),
+        true => by_task(&client.status("", Vec::new()).await?),
         false => BTreeMap::new(),
     };
     let shown = tasks.iter().filter_map(|(name, config)| {
@@ -112,42 +128,50 @@ async fn list(masters: Masters, ask: Ask, _: Nothing) -> Result<Found<List<Task>
     Ok(Found(shown.collect::<Vec<_>>().into()))
 }
 
-async fn get(masters: Masters, ask: Ask, _: Nothing) -> Result<Found<Task>, Failure> {
-    let name = ask.name("task-name");
-    let mut task = masters.task(name).await?;
-    if ask.flag("with_status") == Some(true) {
-        task.status_list = by_task(&masters.status(name, Vec::new()).await?).remove(name);
+async fn get(client: Client, parameters: Parameters, _: Nothing) -> Result<Found<Task>, ApiError> {
+    let name = parameters.name("task-name");
+    let mut task = client.task(name).await?;
+    if parameters.flag("with_status") == Some(true) {
+        task.status_list = by_task(&client.status(name, Vec::new()).await?).remove(name);
     }
     Ok(Found(task))
 }
 
-async fn status(masters: Masters, ask: Ask, _: Nothing) -> Result<Found<List<SubTaskStatus>>, Failure> {
-    let (name, sources) = (ask.name("task-name"), ask.list("source_name_list"));
-    let mut found = by_task(&masters.status(name, Vec::new()).await?).remove(name).unwrap_or_default();
+async fn status(
+    client: Client,
+    parameters: Parameters,
+    _: Nothing,
+) -> Result<Found<List<SubTaskStatus>>, ApiError> {
+    let (name, sources) = (parameters.name("task-name"), parameters.list("source_name_list"));
+    let mut found = by_task(&client.status(name, Vec::new()).await?).remove(name).unwrap_or_default();
     found.retain(|status| sources.is_empty() || sources.contains(&status.source_name));
     Ok(Found(found.into()))
 }
 
-async fn remove(masters: Masters, ask: Ask, _: Nothing) -> Result<Gone, Failure> {
-    let name = ask.name("task-name");
-    let rows = masters.status(name, Vec::new()).await?;
+async fn remove(client: Client, parameters: Parameters, _: Nothing) -> Result<Removed, ApiError> {
+    let name = parameters.name("task-name");
+    let rows = client.status(name, Vec::new()).await?;
     let mut subtasks = rows.iter().flat_map(|row| &row.sub_task_status);
     let idle = |stage| matches!(stage, Stage::Stopped | Stage::Paused | Stage::Finished);
-    if ask.flag("force") != Some(true) && !subtasks.all(|s| idle(s.stage())) {
+    if parameters.flag("force") != Some(true) && !subtasks.all(|s| idle(s.stage())) {
         let message = format!("task {name} runs: stop it first, or say `force=true`");
         return Err(dm_proto::error::Code::InvalidOperation.error(message).into());
     }
-    let forget = ask.flag("keep_meta") != Some(true);
-    masters.operate_task(TaskOp::Delete, name, Vec::new(), forget).await?;
-    Ok(Gone)
+    let forget = parameters.flag("keep_meta") != Some(true);
+    client.operate_task(TaskOp::Delete, name, Vec::new(), forget).await?;
+    Ok(Removed)
 }
 
-async fn start(masters: Masters, ask: Ask, body: Perhaps<StartTaskRequest>) -> Result<Done, Failure> {
-    let name = ask.name("task-name");
+async fn start(
+    client: Client,
+    parameters: Parameters,
+    body: OptionalBody<StartTaskRequest>,
+) -> Result<Done, ApiError> {
+    let name = parameters.name("task-name");
     if name.is_empty() {
         return Err(no_task(name));
     }
-    let Perhaps(wanted) = body;
+    let OptionalBody(wanted) = body;
     let request = pb::StartTaskRequest {
         stored: name.to_owned(),
         sources: wanted.source_name_list.unwrap_or_default(),
@@ -155,11 +179,17 @@ async fn start(masters: Masters, ask: Ask, body: Perhaps<StartTaskRequest>) -> R
         start_time: wanted.start_time.unwrap_or_default(),
         ..Default::default()
     };
-    let answer = masters.service.start_task(masters.ask(request)).await?.into_inner();
-    checked(answer.result, &answer.msg, &answer.check_result, &answer.sources).map(|()| Done)
+    let answer = client.service.start_task(client.request(request)).await?.into_inner();
+    // As in DM: it is started, and an error that it meets comes with its status.
+    let rows = if answer.result { &[][..] } else { &answer.sources };
+    checked(answer.result, &answer.msg, &answer.check_result, rows).map(|()| Done)
 }
 
-async fn stop(masters: Masters, ask: Ask, body: Perhaps<StopTaskRequest>) -> Result<Done, Failure> {
+async fn stop(
+    client: Client,
+    parameters: Parameters,
+    body: OptionalBody<StopTaskRequest>,
+) -> Result<Done, ApiError> {
     let sources = body.0.source_name_list.unwrap_or_default();
-    masters.operate_task(TaskOp::Pause, ask.name("task-name"), sources, false).await.map(|()| Done)
+    client.operate_task(TaskOp::Pause, parameters.name("task-name"), sources, false).await.map(|()| Done)
 }

@@ -40,7 +40,7 @@ fn walk(payload: &PayloadEvent<'_>) -> Result<(Vec<u8>, Vec<Vec<u8>>), DecodeErr
         raws.push(item.raw.to_vec());
         if let Event::Rows(rows) = &item.event {
             assert_eq!(rows.kind, RowsKind::Write);
-            assert_eq!(rows.rows(&[]).map(Result::unwrap).count(), 2);
+            assert_eq!(rows.rows(&[]).collect::<Result<Vec<_>, _>>()?.len(), 2);
         }
     }
     Ok((types, raws))

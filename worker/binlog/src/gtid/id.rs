@@ -2,12 +2,10 @@
 
 use std::fmt;
 
-use super::parse::{number, number_u32, uuid, write_uuid};
+use super::parse::{number, number_u32};
+use super::sid::{Sid, parse_uuid, write_uuid};
 use super::{GtidParseError, Tag};
 use crate::Flavor;
-
-/// The source id of a MySQL GTID: the `server_uuid` of the server where the transaction began.
-pub type Sid = [u8; 16];
 
 /// One global transaction id.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -47,7 +45,7 @@ impl Gtid {
         match flavor {
             Flavor::MySql => {
                 let mut parts = text.split(':').map(str::trim);
-                let sid = uuid(parts.next().unwrap_or_default())?;
+                let sid = parse_uuid(parts.next().unwrap_or_default())?;
                 let second = parts
                     .next()
                     .ok_or_else(|| GtidParseError::new(text, "the sequence number is missing"))?;

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::parse::{number, uuid, write_uuid};
+use super::parse::number;
+use super::sid::{parse_uuid, write_uuid};
 use super::{GtidParseError, Sid, Tag};
 
 /// Largest sequence number MySQL gives out (`GNO_END - 1`).
@@ -24,7 +25,7 @@ impl MySqlGtidSet {
         let mut set = Self::default();
         for block in text.split(',').map(str::trim).filter(|b| !b.is_empty()) {
             let mut parts = block.split(':').map(str::trim);
-            let sid = uuid(parts.next().unwrap_or_default())?;
+            let sid = parse_uuid(parts.next().unwrap_or_default())?;
             let mut tag = Tag::NONE;
             let mut intervals = 0usize;
             for part in parts {

@@ -45,7 +45,7 @@ fn one_id_both_ways() {
 #[test]
 fn tags_are_separate_sources() {
     let s = set(&format!("{A}:1-3:t:5"));
-    let sid = parse::uuid(A).unwrap();
+    let sid = sid::parse_uuid(A).unwrap();
     assert!(s.contains(&sid, &Tag::NONE, 3) && !s.contains(&sid, &Tag::NONE, 5));
     assert!(s.contains(&sid, &Tag::new("t").unwrap(), 5));
     assert_eq!(s.count(), 4);

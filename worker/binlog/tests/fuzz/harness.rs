@@ -6,24 +6,15 @@
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use peak_alloc::PeakAlloc;
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
-
-#[global_allocator]
-static ALLOCATED: PeakAlloc = PeakAlloc;
-
-/// What is allocated is counted for the whole process: one target at a time.
-static ALONE: Mutex<()> = Mutex::new(());
 
 const STEP: u64 = 1000;
 
 /// Runs `case` with one seed after the other; `target` is the name of the test, `package` where it is. No case may have
-/// more than `bound` bytes at once.
+/// more than `bound` bytes at once; what is allocated is counted for its own thread, whatever runs beside it.
 pub fn fuzz(package: &str, target: &str, bound: usize, mut case: impl FnMut(&mut StdRng)) {
-    let _alone = ALONE.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
     let seconds = std::env::var("RAFT_DM_FUZZ_SECONDS").ok().map_or(8, |s| s.parse().unwrap());
     let end = Instant::now() + Duration::from_secs(seconds);
     let (seeds, told) = match std::env::var("RAFT_DM_FUZZ_SEED") {
@@ -41,10 +32,11 @@ pub fn fuzz(package: &str, target: &str, bound: usize, mut case: impl FnMut(&mut
             }
             eprintln!("seeds {seed}..{}", seed + STEP);
         }
-        let before = ALLOCATED.current_usage();
-        ALLOCATED.reset_peak_usage();
-        let outcome = catch_unwind(AssertUnwindSafe(|| case(&mut StdRng::seed_from_u64(seed))));
-        let used = ALLOCATED.peak_usage().saturating_sub(before);
+        let mut outcome = Ok(());
+        let allocated = allocation_counter::measure(|| {
+            outcome = catch_unwind(AssertUnwindSafe(|| case(&mut StdRng::seed_from_u64(seed))));
+        });
+        let used = usize::try_from(allocated.bytes_max).unwrap();
         highest = highest.max(used);
         ran += 1;
         if outcome.is_err() || used > bound {

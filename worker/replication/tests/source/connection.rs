@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use dm_binlog::GtidSet;
+use dm_binlog::{BinlogPosition, GtidSet};
 use dm_replication::{BinlogClient, Connection, Password, ReplicationErrorKind, StartAt, Verdict};
 use dm_tests::{DatabaseOptions, Flavor, Proxy};
 
@@ -60,6 +60,23 @@ async fn passwords_of_every_kind() {
     }
 }
 
+/// MySQL's before `caching_sha2_password`.
+#[tokio::test]
+async fn accounts_with_sha256_password() {
+    let db = source(Flavor::MySql, DatabaseOptions::default()).await;
+    let start = StartAt::Gtid(executed(&db).await);
+    for (user, password) in [("old", "secret"), ("bare", "")] {
+        let create = format!("CREATE USER {user} IDENTIFIED WITH sha256_password BY '{password}'");
+        db.run(&[&create, &format!("GRANT REPLICATION SLAVE ON *.* TO {user}")]).await.unwrap();
+        let mut config = config(&db, start.clone());
+        config.user = user.to_owned();
+        config.password = Password::from(password);
+        BinlogClient::connect(&config).await.unwrap().next().await.unwrap();
+        config.password = Password::from("wrong");
+        assert_eq!(BinlogClient::connect(&config).await.unwrap_err().kind, ReplicationErrorKind::Auth);
+    }
+}
+
 /// MariaDB's own; those before 11.6 have no parsec.
 #[tokio::test]
 async fn accounts_of_mariadb() {
@@ -71,7 +88,7 @@ async fn accounts_of_mariadb() {
         }
         let user = format!("CREATE USER {plugin} IDENTIFIED VIA {plugin} USING PASSWORD('p@ss')");
         db.run(&[&user, &format!("GRANT REPLICATION SLAVE ON *.* TO {plugin}")]).await.unwrap();
-        let mut config = config(&db, StartAt::Position { file: "binlog.000001".into(), pos: 4 });
+        let mut config = config(&db, StartAt::Position(BinlogPosition::new("binlog.000001", 4)));
         config.user = plugin.to_owned();
         config.password = Password::from("p@ss");
         BinlogClient::connect(&config).await.unwrap().next().await.unwrap();
@@ -144,8 +161,8 @@ async fn what_the_source_refuses() {
             assert_eq!(e.kind, kind, "{flavor:?}: {e}");
         };
         use ReplicationErrorKind as K;
-        refused(StartAt::Position { file: "binlog.000099".into(), pos: 4 }, K::Purged).await;
-        refused(StartAt::Position { file: "binlog.000001".into(), pos: 1 << 30 }, K::BadPosition).await;
+        refused(StartAt::Position(BinlogPosition::new("binlog.000099", 4)), K::Purged).await;
+        refused(StartAt::Position(BinlogPosition::new("binlog.000001", 1 << 30)), K::BadPosition).await;
         let ahead = match flavor {
             Flavor::MySql => {
                 let uuid: String = {
@@ -182,7 +199,7 @@ async fn what_the_source_refuses() {
         db.run(&["FLUSH BINARY LOGS"]).await.unwrap();
         db.run(&["PURGE BINARY LOGS TO 'binlog.000003'"]).await.unwrap();
         refused(StartAt::Gtid(before), K::Purged).await;
-        refused(StartAt::Position { file: "binlog.000001".into(), pos: 4 }, K::Purged).await;
+        refused(StartAt::Position(BinlogPosition::new("binlog.000001", 4)), K::Purged).await;
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use dm_binlog::{KeyPart, type_code as code};
+use dm_binlog::{BinlogPosition, KeyPart, type_code as code};
 use dm_replication::StartAt;
 use dm_tests::{Database, DatabaseOptions, Flavor};
 use mysql_async::prelude::Queryable as _;
@@ -92,7 +92,7 @@ async fn identical(flavor: Flavor) {
     let (file, path) = present_file(&db).await;
     db.run(&history(flavor)).await.unwrap();
     let written = std::fs::read(&path).unwrap();
-    let mut stream = Stream::open(&db, StartAt::Position { file, pos: 4 }).await.unwrap();
+    let mut stream = Stream::open(&db, StartAt::Position(BinlogPosition::new(file, 4))).await.unwrap();
     let mut seen = b"\xFEbin".to_vec();
     let mut types = Vec::new();
     // Until the source is idle: its heartbeat comes in the form that every version knows.
@@ -157,7 +157,7 @@ async fn composite_keys_keep_their_order() {
         ])
         .await
         .unwrap();
-        let mut stream = Stream::open(&db, StartAt::Position { file, pos: 4 }).await.unwrap();
+        let mut stream = Stream::open(&db, StartAt::Position(BinlogPosition::new(file, 4))).await.unwrap();
         stream.until("done_1").await.unwrap();
         let key = |table: &[u8]| {
             let map = stream.tables.iter().find(|t| *t.table == *table).unwrap();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dm_binlog::{ColumnHint, Decoder, Event, Gtid, GtidSet, RowsKind, TableMap};
+use dm_binlog::{BinlogPosition, ColumnHint, Decoder, Event, Gtid, GtidSet, RowsKind, TableMap};
 use dm_replication::{BinlogClient, Password, ReplicationConfig, ReplicationError, StartAt};
 use dm_tests::{Database, DatabaseOptions, Flavor};
 use mysql_async::prelude::Queryable as _;
@@ -51,7 +51,7 @@ pub async fn position(db: &Database) -> StartAt {
         Flavor::MariaDb => "SHOW MASTER STATUS",
     };
     let row: mysql_async::Row = db.conn().await.unwrap().query_first(sql).await.unwrap().unwrap();
-    StartAt::Position { file: row.get(0).unwrap(), pos: row.get(1).unwrap() }
+    StartAt::Position(BinlogPosition { file: row.get(0).unwrap(), pos: row.get(1).unwrap() })
 }
 
 /// One change: what, table, before and after as text by column.

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use dm_binlog::BinlogPosition;
 use dm_dial::Tls;
 use dm_proto::config::SourceConfig;
 use dm_replication::{BinlogClient, Password, ReplicationErrorKind, StartAt};
@@ -16,7 +17,7 @@ fn tls(authority: &Authority, own: Option<&Certificate>) -> Tls {
 }
 
 fn beginning() -> StartAt {
-    StartAt::Position { file: String::new(), pos: 4 }
+    StartAt::Position(BinlogPosition::new("", 4))
 }
 
 async fn secure_source(flavor: Flavor, authority: &Authority, extra: &str) -> Database {

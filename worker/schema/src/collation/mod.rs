@@ -5,10 +5,12 @@
 //! other, so equal strings lose the same and keep the same. Nothing here is known by heart: `folds.tsv` was asked of the
 //! servers, and `tests/oracle/collations.rs` asks them again, character by character and for every collation of the list.
 
+mod known;
 mod text;
 
 use std::sync::OnceLock;
 
+pub use known::{KnownCollations, same_rules};
 pub use text::{Coding, InvalidText};
 
 /// Collations that give the same weights to whatever is kept; the columns of `folds.tsv`.

@@ -38,6 +38,15 @@ impl Coding {
         })
     }
 
+    /// A text in these bytes; `None` where it has none, or they are not known.
+    pub fn encode(self, text: &str) -> Option<Vec<u8>> {
+        match self {
+            Coding::Utf8 | Coding::Bytes => Some(text.as_bytes().to_vec()),
+            Coding::Latin1 => text.chars().map(latin1).collect(),
+            Coding::Gbk => text.is_ascii().then(|| text.as_bytes().to_vec()),
+        }
+    }
+
     /// The first `count` characters.
     pub fn first(self, bytes: &[u8], count: usize) -> Result<&[u8], InvalidText> {
         // No character is shorter than a byte.
@@ -60,6 +69,16 @@ impl Coding {
         };
         bytes.get(..end).ok_or(InvalidText)
     }
+}
+
+/// The byte of a character in latin1.
+fn latin1(c: char) -> Option<u8> {
+    let code = u32::from(c);
+    let special = CP1252.iter().zip(0x80_u8..).find(|(own, _)| u32::from(**own) == code);
+    special.map(|(_, byte)| byte).or_else(|| {
+        let plain = code < 0x80 || (0xa0..0x100).contains(&code);
+        u8::try_from(code).ok().filter(|_| plain)
+    })
 }
 
 impl Fold {

@@ -2,8 +2,8 @@
 
 use super::canonical::{Splicer, plain};
 use super::names::table_name;
-use super::parse::Source;
-use super::statement::{DdlClass, DdlKind, DdlStatement};
+use super::source::Source;
+use super::statement::{DdlClass, DdlKind, DdlStatement, Sequences};
 use crate::lex::{Cursor, Token};
 
 /// Kinds of objects that are not replicated (DM's list and what newer servers added), by the word that names them.
@@ -60,18 +60,22 @@ pub(super) fn unknown(source: &Source<'_, '_>) -> DdlStatement {
     Splicer::new(source.sql, source.tokens).build(DdlKind::Unknown, DdlClass::Neither)
 }
 
-/// A sequence's values arrive as row events of a table that is none, so it stops the task unless it is filtered:
-/// its name is given for that.
+/// CREATE or ALTER SEQUENCE. Its values arrive as row events of a table.
 fn sequence(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, verb: &str) -> DdlStatement {
-    let mut statement = plain(DdlKind::Unsupported("sequence"), source.sql);
-    if verb == "CREATE" {
-        c.eat_words(&["IF", "NOT", "EXISTS"]);
-    } else {
-        c.eat_words(&["IF", "EXISTS"]);
-    }
-    if let Ok(named) = table_name(c, source.default_schema) {
-        statement.tables.push(named.name);
-    }
+    let creates = verb == "CREATE";
+    let replaces = source.tokens.get(1).is_some_and(|t| t.is_word("OR"));
+    let if_exists = !creates && c.eat_words(&["IF", "EXISTS"]);
+    let if_not_exists = creates && c.eat_words(&["IF", "NOT", "EXISTS"]);
+    let Ok(named) = table_name(c, source.default_schema) else { return unknown(source) };
+    let mut splicer = Splicer::new(source.sql, source.tokens);
+    splicer.name(named.start, named.end, named.name);
+    let mut statement = match creates {
+        true if replaces => splicer.build(DdlKind::CreateTable, DdlClass::Repeatable),
+        true => splicer.build(DdlKind::CreateTable, DdlClass::Decidable),
+        false => splicer.build(DdlKind::AlterTable, DdlClass::Repeatable),
+    };
+    (statement.if_exists, statement.if_not_exists) = (if_exists, if_not_exists);
+    statement.sequences = Sequences::Subject;
     statement
 }
 

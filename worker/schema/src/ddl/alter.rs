@@ -1,10 +1,10 @@
 //! ALTER TABLE and ALTER DATABASE.
 
 use super::canonical::Splicer;
-use super::create::names_sequence;
+use super::create::{before_sequence, is_oracle_value};
 use super::names::{schema_name, table_name};
-use super::parse::{DdlError, Source, skip_wait};
-use super::statement::{DdlClass, DdlKind, DdlStatement, NewName};
+use super::source::{DdlError, Source, skip_wait};
+use super::statement::{DdlClass, DdlKind, DdlStatement, NewName, Sequences};
 use crate::lex::Cursor;
 use crate::name::TableName;
 
@@ -37,9 +37,10 @@ pub(super) fn alter_table(
     let if_exists = c.eat_words(&["IF", "EXISTS"]);
     let subject = table_name(c, source.default_schema)?;
     let mut splicer = Splicer::new(source.sql, source.tokens);
+    let mut facts = Facts { schema: subject.name.schema.clone(), ..Facts::default() };
+    splicer.defines(subject.name.clone());
     splicer.name(subject.start, subject.end, subject.name);
     skip_wait(c);
-    let mut facts = Facts::default();
     while !c.at_end() {
         facts.specifications += 1;
         specification(source, c, &mut splicer, &mut facts)?;
@@ -51,6 +52,7 @@ pub(super) fn alter_table(
     let kind = facts.unsupported.map_or(DdlKind::AlterTable, DdlKind::Unsupported);
     let mut statement = splicer.build(kind, facts.class());
     statement.if_exists = if_exists;
+    statement.sequences = facts.sequences;
     let only = facts.specifications == 1;
     statement.new_name = facts.new_name.map(|name| NewName { name, only });
     Ok(vec![statement])
@@ -59,10 +61,13 @@ pub(super) fn alter_table(
 /// What the specifications say about settling an unknown outcome.
 #[derive(Default)]
 struct Facts {
+    /// The table's, where parents of its foreign keys are looked for.
+    schema: String,
     neither: bool,
     repeatable: bool,
     unsupported: Option<&'static str>,
     specifications: usize,
+    sequences: Sequences,
     /// The table's.
     new_name: Option<TableName>,
     /// (old, new) of renamed columns, lower case.
@@ -171,8 +176,15 @@ fn names_in_item(
                 .ok_or_else(|| DdlError::syntax(token.start, "unbalanced parenthesis"))?;
         } else if token.is_punct(',') && depth == 0 {
             return Ok(());
-        } else if names_sequence(c) {
-            facts.unsupported = Some("default from a sequence");
+        } else if let Some((words, opened)) = before_sequence(c) {
+            c.go_to(c.index() + words);
+            depth += opened;
+            let sequence = table_name(c, source.default_schema)?;
+            splicer.sequence(token, sequence);
+            facts.sequences = Sequences::Default;
+            continue;
+        } else if is_oracle_value(c) {
+            facts.unsupported = Some("default from a sequence in Oracle's words");
         } else {
             let words: Option<usize> = if c.is_word("REFERENCES") {
                 Some(1)
@@ -185,8 +197,9 @@ fn names_in_item(
                 None
             };
             if let Some(words) = words {
+                let schema = if words == 1 { &facts.schema } else { source.default_schema };
                 c.go_to(c.index() + words);
-                let name = table_name(c, source.default_schema)?;
+                let name = table_name(c, schema)?;
                 splicer.name(name.start, name.end, name.name);
                 continue;
             }

@@ -2,8 +2,8 @@
 
 use super::canonical::Splicer;
 use super::names::{schema_name, table_name};
-use super::parse::{DdlError, Source, expect_end};
-use super::statement::{DdlClass, DdlKind, DdlStatement};
+use super::source::{DdlError, Source, expect_end};
+use super::statement::{DdlClass, DdlKind, DdlStatement, Sequences};
 use crate::lex::Cursor;
 
 pub(super) fn create_database(
@@ -30,6 +30,9 @@ pub(super) fn create_table(
     let if_not_exists = c.eat_words(&["IF", "NOT", "EXISTS"]);
     let subject = table_name(c, source.default_schema)?;
     let mut splicer = Splicer::new(source.sql, source.tokens);
+    // Parents of its foreign keys are beside it.
+    let schema = subject.name.schema.clone();
+    splicer.defines(subject.name.clone());
     splicer.name(subject.start, subject.end, subject.name);
     let class = if replace { DdlClass::Repeatable } else { DdlClass::Decidable };
 
@@ -49,6 +52,7 @@ pub(super) fn create_table(
     let mut kind = DdlKind::CreateTable;
     let mut rows_follow = false;
     let mut depth = 0usize;
+    let mut sequences = Sequences::None;
     while let Some(token) = c.peek() {
         if token.is_punct('(') {
             depth += 1;
@@ -63,7 +67,7 @@ pub(super) fn create_table(
             kind = DdlKind::CreateTableSelect;
         } else if token.is_word("REFERENCES") {
             c.take();
-            let parent = table_name(c, source.default_schema)?;
+            let parent = table_name(c, &schema)?;
             splicer.name(parent.start, parent.end, parent.name);
             continue;
         } else if depth == 0 && c.is_words(&["START", "TRANSACTION"]) {
@@ -73,8 +77,15 @@ pub(super) fn create_table(
             c.take();
         } else if depth == 0 && token.is_word("UNION") && kind == DdlKind::CreateTable {
             kind = DdlKind::Unsupported("MERGE table");
-        } else if names_sequence(c) {
-            kind = DdlKind::Unsupported("default from a sequence");
+        } else if let Some((words, opened)) = before_sequence(c) {
+            c.go_to(c.index() + words);
+            depth += opened;
+            let sequence = table_name(c, source.default_schema)?;
+            splicer.sequence(token, sequence);
+            sequences = Sequences::Default;
+            continue;
+        } else if is_oracle_value(c) {
+            kind = DdlKind::Unsupported("default from a sequence in Oracle's words");
         }
         c.take();
     }
@@ -84,13 +95,23 @@ pub(super) fn create_table(
     let mut statement = splicer.build(kind, class);
     statement.if_not_exists = if_not_exists;
     statement.rows_follow = rows_follow;
+    statement.sequences = sequences;
     Ok(vec![statement])
 }
 
-/// `NEXTVAL(..)`, `NEXT VALUE FOR ..`: names that routing would not reach.
-pub(super) fn names_sequence(c: &Cursor<'_, '_>) -> bool {
-    c.is_words(&["NEXT", "VALUE", "FOR"])
-        || (c.is_any_word(&["NEXTVAL", "LASTVAL"]) && c.peek_at(1).is_some_and(|t| t.is_punct('(')))
+/// `NEXTVAL(s)`, `NEXT VALUE FOR s` and the like: how many tokens stand before the name, and how many of them open a parenthesis.
+pub(super) fn before_sequence(c: &Cursor<'_, '_>) -> Option<(usize, usize)> {
+    let spoken = c.is_words(&["NEXT", "VALUE", "FOR"]) || c.is_words(&["PREVIOUS", "VALUE", "FOR"]);
+    let called =
+        c.is_any_word(&["NEXTVAL", "LASTVAL", "SETVAL"]) && c.peek_at(1).is_some_and(|t| t.is_punct('('));
+    if spoken { Some((3, 0)) } else { called.then_some((2, 1)) }
+}
+
+/// `s.NEXTVAL`, as sessions with `sql_mode=ORACLE` take it.
+pub(super) fn is_oracle_value(c: &Cursor<'_, '_>) -> bool {
+    c.is_punct('.')
+        && c.peek_at(1).is_some_and(|t| t.is_word("NEXTVAL") || t.is_word("CURRVAL"))
+        && !c.peek_at(2).is_some_and(|t| t.is_punct('('))
 }
 
 pub(super) fn create_index(

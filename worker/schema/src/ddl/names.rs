@@ -1,6 +1,6 @@
 //! Reading table names.
 
-use super::parse::DdlError;
+use super::source::DdlError;
 use crate::lex::Cursor;
 use crate::name::TableName;
 
@@ -12,9 +12,10 @@ pub(super) struct Named {
     pub end: usize,
 }
 
-/// Reads `[schema.]table`, with the default schema where none is written.
+/// Reads `[schema.]table`, with the default schema where none is written. MariaDB takes `.table` for the same.
 pub(super) fn table_name(cursor: &mut Cursor<'_, '_>, default_schema: &str) -> Result<Named, DdlError> {
     let start = cursor.offset();
+    cursor.eat_punct('.');
     let first =
         cursor.eat_identifier().ok_or_else(|| DdlError::syntax(start, "a table name was expected"))?;
     let mut end = end_of_previous(cursor);

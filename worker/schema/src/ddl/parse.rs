@@ -5,39 +5,11 @@ use super::alter::{alter_database, alter_table};
 use super::canonical::{compose, plain};
 use super::create::{create_database, create_index, create_table};
 use super::names::{schema_name, table_name};
-use super::statement::{DdlClass, DdlKind, DdlStatement, NewName, XaVerb};
-use crate::lex::{Cursor, LexError, Token, tokenize};
+use super::source::{DdlError, Source, expect_end, skip_wait};
+use super::statement::{DdlClass, DdlKind, DdlStatement, NewName, Sequences, XaVerb};
+use crate::lex::{Cursor, Token, tokenize};
 use crate::name::TableName;
 use crate::sql_mode::SqlMode;
-
-/// Text that is not a statement we can place.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum DdlError {
-    /// It cannot be cut into tokens.
-    #[error("the statement cannot be read {0}")]
-    Lex(#[from] LexError),
-    /// A part that must be there is missing.
-    #[error("the statement cannot be read at byte {offset}: {what}")]
-    Syntax {
-        /// Byte offset in the statement.
-        offset: usize,
-        /// What is wrong there.
-        what: &'static str,
-    },
-}
-
-impl DdlError {
-    pub(super) fn syntax(offset: usize, what: &'static str) -> Self {
-        DdlError::Syntax { offset, what }
-    }
-}
-
-/// Text, tokens and default schema of the statement in hand.
-pub(super) struct Source<'t, 'a> {
-    pub sql: &'a str,
-    pub tokens: &'t [Token<'a>],
-    pub default_schema: &'t str,
-}
 
 /// Classifies one statement of the binlog and splits it into one statement per table where it names several.
 ///
@@ -94,6 +66,11 @@ fn statement(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<DdlS
         "XA" => one(xa(c)),
         _ => match admin::other(first, c) {
             DdlKind::Unknown => Ok(vec![admin::unknown(source)]),
+            DdlKind::StatementDml => {
+                let mut statement = plain(DdlKind::StatementDml, source.sql);
+                statement.tables = super::dml::changed(source, &mut Cursor::new(source.tokens));
+                Ok(vec![statement])
+            }
             kind => one(kind),
         },
     }
@@ -161,10 +138,16 @@ fn drop_object(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<Dd
         statement.if_exists = if_exists;
         return Ok(vec![statement]);
     }
-    if c.eat_any_word(&["TABLE", "TABLES"]) {
+    let sequence = c.eat_word("SEQUENCE");
+    if sequence || c.eat_any_word(&["TABLE", "TABLES"]) {
         let if_exists = c.eat_words(&["IF", "EXISTS"]);
         let class = if if_exists { DdlClass::Repeatable } else { DdlClass::Decidable };
-        let text = if if_exists { "DROP TABLE IF EXISTS " } else { "DROP TABLE " };
+        let text = match (sequence, if_exists) {
+            (false, false) => "DROP TABLE ",
+            (false, true) => "DROP TABLE IF EXISTS ",
+            (true, false) => "DROP SEQUENCE ",
+            (true, true) => "DROP SEQUENCE IF EXISTS ",
+        };
         let names = name_list(source, c)?;
         c.eat_any_word(&["RESTRICT", "CASCADE"]);
         skip_wait(c);
@@ -174,6 +157,7 @@ fn drop_object(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<Dd
             .map(|name| {
                 let mut statement = compose(DdlKind::DropTable, class, &[text], vec![name]);
                 statement.if_exists = if_exists;
+                statement.sequences = if sequence { Sequences::Subject } else { Sequences::None };
                 statement
             })
             .collect());
@@ -232,21 +216,4 @@ fn name_list(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>) -> Result<Vec<Tabl
         names.push(table_name(c, source.default_schema)?.name);
     }
     Ok(names)
-}
-
-/// MariaDB's `WAIT n` and `NOWAIT`.
-pub(super) fn skip_wait(c: &mut Cursor<'_, '_>) {
-    if c.eat_word("WAIT") {
-        c.take();
-    } else {
-        c.eat_word("NOWAIT");
-    }
-}
-
-pub(super) fn expect_end(c: &Cursor<'_, '_>) -> Result<(), DdlError> {
-    if c.at_end() {
-        Ok(())
-    } else {
-        Err(DdlError::syntax(c.offset(), "the end of the statement was expected"))
-    }
 }

@@ -1,7 +1,8 @@
 //! One classified statement.
 
-use super::canonical::NameSpan;
+use crate::lex::{Cursor, tokenize};
 use crate::name::TableName;
+use crate::sql_mode::SqlMode;
 
 /// Verb of an XA statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +56,8 @@ pub enum DdlKind {
     Savepoint,
     /// `XA ..`.
     Xa(XaVerb),
-    /// INSERT, UPDATE, DELETE and the like as text: the source does not log in ROW format. Must stop the task.
+    /// INSERT, UPDATE, DELETE and the like as text: the source does not log in ROW format. The tables are those that it changes,
+    /// none where that can't be told. Must stop the task unless none of them is replicated.
     StatementDml,
     /// Not replicated, as DM does it; the string names the kind of object.
     Skip(&'static str),
@@ -87,7 +89,7 @@ impl DdlKind {
     }
 }
 
-/// How an undecided execution (sent, answer unknown) is settled.
+/// How an unfinished execution (sent, answer unknown) is settled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlClass {
     /// The definitions before and after differ, or running again changes nothing: compare the definitions with those
@@ -108,6 +110,27 @@ pub struct NewName {
     pub only: bool,
 }
 
+/// What a statement has to do with sequences, which only MariaDB has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub enum Sequences {
+    /// Nothing.
+    #[default]
+    None,
+    /// A column takes its default from one.
+    Default,
+    /// It makes, alters or drops one, as if that were a table. The server knows it as one, with a single row.
+    Subject,
+}
+
+/// A name in a canonical text.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct NameSpan {
+    pub start: usize,
+    pub end: usize,
+    /// Index in the statement's tables.
+    pub table: usize,
+}
+
 /// One statement, after splitting: DROP, RENAME and TRUNCATE of several tables give one each.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DdlStatement {
@@ -121,16 +144,43 @@ pub struct DdlStatement {
     pub if_exists: bool,
     /// `IF NOT EXISTS` of the statement.
     pub if_not_exists: bool,
+    /// It is known to have made what was not there, in spite of `IF NOT EXISTS`.
+    pub makes: bool,
     /// MySQL's atomic CREATE TABLE .. SELECT: the rows follow as row events in the same transaction. The canonical
     /// text is without the `START TRANSACTION` clause, which only a replica may use.
     pub rows_follow: bool,
     /// The name that a RENAME TABLE, or an ALTER TABLE with RENAME TO, gives to the subject.
     pub new_name: Option<NewName>,
+    /// What it has to do with sequences.
+    pub sequences: Sequences,
     pub(super) text: String,
     pub(super) names: Vec<NameSpan>,
 }
 
 impl DdlStatement {
+    /// Only kind, class, names and text; nothing else holds of it yet.
+    pub(super) fn new(
+        kind: DdlKind,
+        class: DdlClass,
+        tables: Vec<TableName>,
+        text: String,
+        names: Vec<NameSpan>,
+    ) -> Self {
+        Self {
+            kind,
+            tables,
+            class,
+            if_exists: false,
+            if_not_exists: false,
+            makes: false,
+            rows_follow: false,
+            new_name: None,
+            sequences: Sequences::None,
+            text,
+            names,
+        }
+    }
+
     /// The statement with back-quoted, schema-qualified table names, readable without ANSI_QUOTES and
     /// NO_BACKSLASH_ESCAPES whatever the event's sql_mode was.
     pub fn canonical(&self) -> &str {
@@ -178,6 +228,22 @@ impl DdlStatement {
                 (span.start, span.end) = (span.start + new.len(), span.end + new.len());
             }
         }
+    }
+
+    /// `CREATE OR REPLACE`: what was there under the name goes.
+    pub fn replaces(&self) -> bool {
+        let tokens = tokenize(&self.text, SqlMode::default()).unwrap_or_default();
+        Cursor::new(&tokens).eat_words(&["CREATE", "OR", "REPLACE"])
+    }
+
+    /// Takes a part out of the canonical text, with the names in it.
+    pub fn cut(&mut self, part: std::ops::Range<usize>) {
+        let length = part.len();
+        self.names.retain(|span| span.end <= part.start || span.start >= part.end);
+        for span in self.names.iter_mut().filter(|span| span.start >= part.end) {
+            (span.start, span.end) = (span.start - length, span.end - length);
+        }
+        self.text.replace_range(part, "");
     }
 
     /// The table or schema that the statement is about.

@@ -188,6 +188,10 @@ proptest! {
                 prop_assert_eq!(again.len(), 1, "{}", text);
                 prop_assert_eq!(again[0].canonical(), text.as_str());
             }
+            // Names in quotes are the same names.
+            let quoted = super::quote_names(&statement.rewrite(to)).into_owned();
+            prop_assert_eq!(parse(&quoted, SqlMode::default(), "other").unwrap()[0].tables.len(), statement.tables.len());
+            prop_assert_eq!(super::quote_names(&quoted), quoted.as_str());
             let once = statement.rewrite(to);
             let twice = parse(&once, SqlMode::default(), "other").unwrap().remove(0).rewrite(to);
             prop_assert_eq!(once, twice);

@@ -1,13 +1,18 @@
 //! An expression about the columns of one table.
+use std::cell::RefCell;
+use std::ops::Range;
+use std::sync::Arc;
+
 use crate::model::TableModel;
 use crate::row::RowImage;
 
-use super::call::What;
-use super::error::{ExpressionError, Undecided};
+use super::error::{EvaluationError, ExpressionError};
 use super::like::Pattern;
 use super::node::Node;
+use super::now::Clock;
 use super::number::Exact;
 use super::operand::{How, Sort, Taken, literal, pair};
+use super::operation::Operation;
 use super::scalar::Scalar;
 use super::tree::{Is, Kind, Logic, Op, Tree};
 
@@ -15,23 +20,45 @@ use super::tree::{Is, Kind, Logic, Op, Tree};
 #[derive(Debug, Clone)]
 pub struct BoundExpression {
     root: Node,
+    clock: Arc<Clock>,
+    asks_time: bool,
+    /// Bytes of the text in which it asks for local time.
+    local: Vec<Range<usize>>,
 }
 
 impl BoundExpression {
     pub(super) fn new(text: &str, tree: &Tree, table: &TableModel) -> Result<Self, ExpressionError> {
-        let binder = Binder { text, table };
+        let binder = Binder { text, table, clock: Arc::default(), local: RefCell::default() };
         if matches!(tree.kind, Kind::Column(_) | Kind::Number(_) | Kind::Text(_) | Kind::Null) {
             let what = "the expression is neither true nor false; compare it with a literal".to_owned();
             return Err(ExpressionError { at: tree.start, what });
         }
-        Ok(Self { root: binder.truth(tree)? })
+        let root = binder.truth(tree)?;
+        // Each `NOW()` holds it too.
+        let asks_time = Arc::strong_count(&binder.clock) > 1;
+        Ok(Self { root, clock: binder.clock, asks_time, local: binder.local.into_inner() })
+    }
+
+    /// It has `NOW()` in it: [`Self::set_now`] has to come before each change.
+    pub fn asks_time(&self) -> bool {
+        self.asks_time
+    }
+
+    /// The moment of the next change in seconds since 1970, and what local time is ahead of it in seconds.
+    pub fn set_now(&self, utc: i64, ahead: i64) {
+        self.clock.set(utc, ahead);
+    }
+
+    /// Where its text asks for local time, first place first.
+    pub fn local_times(&self) -> &[Range<usize>] {
+        &self.local
     }
 
     /// Whether the expression is true for a row; NULL is not true.
     ///
     /// # Errors
     /// The part that can't be decided exactly.
-    pub fn is_true(&self, row: RowImage<'_, '_>) -> Result<bool, Undecided> {
+    pub fn is_true(&self, row: RowImage<'_, '_>) -> Result<bool, EvaluationError> {
         Ok(self.value(row)? == Some(true))
     }
 
@@ -39,14 +66,19 @@ impl BoundExpression {
     ///
     /// # Errors
     /// The part that can't be decided exactly.
-    pub fn value(&self, row: RowImage<'_, '_>) -> Result<Option<bool>, Undecided> {
+    pub fn value(&self, row: RowImage<'_, '_>) -> Result<Option<bool>, EvaluationError> {
         self.root.truth(row)
     }
 }
 
+/// A part of the expression, and what its values are.
+pub(super) type Bound = Result<(Node, Sort), ExpressionError>;
+
 pub(super) struct Binder<'a> {
     text: &'a str,
     table: &'a TableModel,
+    clock: Arc<Clock>,
+    local: RefCell<Vec<Range<usize>>>,
 }
 
 impl Binder<'_> {
@@ -79,6 +111,9 @@ impl Binder<'_> {
             Kind::Arithmetic(what, left, right) => self.arithmetic(tree, *what, left, right),
             Kind::Minus(of) => self.minus(tree, of),
             Kind::Call(function, list) => self.call(tree, *function, list),
+            Kind::Now(now) => {
+                Ok((Node::Now { now: now.clone(), clock: self.clock.clone(), utc: false }, Sort::Now))
+            }
             Kind::Null => Ok((Node::Literal(Scalar::Null), Sort::Null)),
             Kind::Bool(value) => {
                 Ok((Node::Literal(Scalar::Int((*value).into())), Sort::Number(Exact::of((*value).into()))))
@@ -196,6 +231,18 @@ impl Binder<'_> {
         self.node(of)
     }
 
+    /// The present moment as the other side has it.
+    fn timed(&self, node: Node, with_timestamp: bool) -> Result<Node, String> {
+        let Node::Now { now, clock, .. } = node else { return Ok(node) };
+        if with_timestamp && now.day {
+            return Err("a TIMESTAMP is compared with NOW(), and not with a day".to_owned());
+        }
+        if !with_timestamp {
+            self.local.borrow_mut().push(now.start..now.end);
+        }
+        Ok(Node::Now { now, clock, utc: with_timestamp })
+    }
+
     fn compare(
         &self,
         tree: &Tree,
@@ -216,7 +263,11 @@ impl Binder<'_> {
             ((_, Sort::Literal(_)), _) | (_, (_, Sort::Literal(_))) => {
                 return Err(fail("a string literal is compared with columns only".to_owned()));
             }
-            ((a, one), (b, two)) => (pair(&one, &two).map_err(fail)?, [a, b]),
+            ((a, one), (b, two)) => {
+                let how = pair(&one, &two).map_err(fail)?;
+                let utc = [&one, &two].iter().any(|sort| matches!(sort, Sort::Timestamp(_)));
+                (how, [self.timed(a, utc).map_err(fail)?, self.timed(b, utc).map_err(fail)?])
+            }
         };
         Ok(Node::Compare { op, how, sides: Box::new(sides), part: self.part(tree) })
     }
@@ -234,7 +285,9 @@ pub(super) fn scalar(taken: Taken) -> Scalar<'static> {
 fn takes_strings(node: &Node, sort: &Sort) -> bool {
     match node {
         Node::Column { .. } => true,
-        Node::Call(call) => matches!(sort, Sort::Text { .. } | Sort::Bytes(_)) || call.what == What::Date,
+        Node::Call(call) => {
+            matches!(sort, Sort::Text { .. } | Sort::Bytes(_)) || call.what == Operation::Date
+        }
         _ => false,
     }
 }

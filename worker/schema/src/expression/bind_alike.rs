@@ -41,9 +41,7 @@ impl Binder<'_> {
                     }
                     true
                 }
-                (Sort::Text { collation: one, utf8: a }, Sort::Text { collation: two, utf8: b }) => {
-                    one == two && a == b && !member
-                }
+                (Sort::Text { collation: one }, Sort::Text { collation: two }) => one == two && !member,
                 (a, b) => a == b && *a != Sort::Year,
             };
             if !fits || matches!(sort, Sort::Literal(_)) {

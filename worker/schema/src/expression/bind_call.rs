@@ -4,19 +4,17 @@ use std::cmp::Ordering;
 use crate::collation::Coding;
 
 use super::arithmetic::Rounding;
-use super::bind::Binder;
+use super::bind::{Binder, Bound};
 use super::bind_number::{MOST_SCALE, form};
-use super::call::{Call, What};
 use super::error::ExpressionError;
 use super::function::{Function, Part};
-use super::node::Node;
+use super::node::{Call, Node};
 use super::operand::{How, Sort, pair};
+use super::operation::Operation;
 use super::tree::{Arithmetic, Kind, Tree};
 
-pub(super) type Bound = Result<(Node, Sort), ExpressionError>;
-
 impl Binder<'_> {
-    pub(super) fn made(&self, tree: &Tree, what: What, list: Vec<Node>, sort: Sort) -> Bound {
+    pub(super) fn made(&self, tree: &Tree, what: Operation, list: Vec<Node>, sort: Sort) -> Bound {
         Ok((Node::Call(Box::new(Call { what, list, part: self.part(tree) })), sort))
     }
 
@@ -26,48 +24,51 @@ impl Binder<'_> {
             (Function::Remainder, [a, b]) => self.arithmetic(tree, Arithmetic::Remainder, a, b),
             (Function::Absolute, [of]) => {
                 let (node, sort) = self.number(of)?;
-                self.made(tree, What::Absolute(form(&sort)), vec![node], sort)
+                self.made(tree, Operation::Absolute(form(&sort)), vec![node], sort)
             }
             (Function::Floor | Function::Ceiling, [of]) => {
                 let rounding = if function == Function::Floor { Rounding::Down } else { Rounding::Up };
                 let (node, sort) = self.rounds(of)?;
                 let sort = if sort == Sort::Double { sort } else { Sort::Exact };
-                self.made(tree, What::Rounded(rounding), vec![node], sort)
+                self.made(tree, Operation::Rounded(rounding), vec![node], sort)
             }
             (Function::Round, [of, rest @ ..]) => {
                 let digits = rest.first().map_or(Ok(0), |t| self.whole(t))?;
                 let (node, sort) = self.rounds(of)?;
                 match usize::try_from(digits) {
-                    Ok(digits) if digits <= MOST_SCALE as usize && sort != Sort::Double => {
-                        self.made(tree, What::Rounded(Rounding::Nearest(digits)), vec![node], Sort::Exact)
-                    }
+                    Ok(digits) if digits <= MOST_SCALE as usize && sort != Sort::Double => self.made(
+                        tree,
+                        Operation::Rounded(Rounding::Nearest(digits)),
+                        vec![node],
+                        Sort::Exact,
+                    ),
                     _ => Self::fail(tree, "ROUND is of exact numbers, to 0 to 30 digits".to_owned()),
                 }
             }
             (Function::Length, [of]) => {
                 let (node, ..) = self.string(of)?;
-                self.made(tree, What::Bytes, vec![node], count)
+                self.made(tree, Operation::Bytes, vec![node], count)
             }
             (Function::CharLength, [of]) => {
                 let (node, _, coding) = self.string(of)?;
-                self.made(tree, What::Characters(coding), vec![node], count)
+                self.made(tree, Operation::Characters(coding), vec![node], count)
             }
             (Function::Concat, list) => self.concat(tree, list),
             (Function::If, [test, yes, no]) => {
                 let (mut nodes, sort) = self.alike(tree, &[yes, no])?;
                 nodes.insert(0, self.truth(test)?);
-                self.made(tree, What::If, nodes, sort)
+                self.made(tree, Operation::If, nodes, sort)
             }
             (Function::First, list) => {
                 let (nodes, sort) = self.alike(tree, &list.iter().collect::<Vec<_>>())?;
-                self.made(tree, What::First, nodes, sort)
+                self.made(tree, Operation::First, nodes, sort)
             }
             (Function::NullIf, [a, b]) => {
                 let (nodes, sort) = self.alike(tree, &[a, b])?;
                 let how = pair(&sort, &sort).map_err(|what| ExpressionError { at: tree.start, what })?;
-                self.made(tree, What::NullIf(how), nodes, sort)
+                self.made(tree, Operation::NullIf(how), nodes, sort)
             }
-            (Function::IsNull, [of]) => self.made(tree, What::IsNull, vec![self.any(of)?], count),
+            (Function::IsNull, [of]) => self.made(tree, Operation::IsNull, vec![self.any(of)?], count),
             (Function::Greatest | Function::Least, list) => {
                 let (nodes, sort) = self.alike(tree, &list.iter().collect::<Vec<_>>())?;
                 let how = match sort {
@@ -76,7 +77,7 @@ impl Binder<'_> {
                     _ => return Self::fail(tree, "GREATEST and LEAST are of numbers only".to_owned()),
                 };
                 let side = if function == Function::Least { Ordering::Less } else { Ordering::Greater };
-                self.made(tree, What::Extreme(side, how), nodes, sort)
+                self.made(tree, Operation::Extreme(side, how), nodes, sort)
             }
             (Function::Part(part), [of]) => {
                 let (node, sort) = self.node(of)?;
@@ -93,10 +94,10 @@ impl Binder<'_> {
                         );
                     }
                 };
-                self.made(tree, What::Part(part), vec![node], Sort::Exact)
+                self.made(tree, Operation::Part(part), vec![node], Sort::Exact)
             }
             (Function::Date, [of]) => match self.node(of)? {
-                (node, Sort::DateTime(_)) => self.made(tree, What::Date, vec![node], Sort::Date),
+                (node, Sort::DateTime(_)) => self.made(tree, Operation::Date, vec![node], Sort::Date),
                 _ => Self::fail(of, "DATE() is of a DATETIME".to_owned()),
             },
             (_, [of, rest @ ..]) => self.text_call(tree, function, of, rest),
@@ -110,16 +111,17 @@ impl Binder<'_> {
         let numbers = rest.iter().map(|t| self.whole(t)).collect::<Result<Vec<_>, _>>()?;
         let what = match (function, numbers.as_slice()) {
             (Function::Lower | Function::Upper, []) if text => {
-                What::Case { upper: function == Function::Upper, coding }
+                Operation::Case { upper: function == Function::Upper, coding }
             }
-            (Function::Trim | Function::TrimLeft | Function::TrimRight, []) if text => {
-                What::Trim { left: function != Function::TrimRight, right: function != Function::TrimLeft }
-            }
-            (Function::Left, [length]) => What::Slice { coding, from: 0, length: Some(*length) },
-            (Function::Right, [length]) => What::Last { coding, length: *length },
+            (Function::Trim | Function::TrimLeft | Function::TrimRight, []) if text => Operation::Trim {
+                left: function != Function::TrimRight,
+                right: function != Function::TrimLeft,
+            },
+            (Function::Left, [length]) => Operation::Slice { coding, from: 0, length: Some(*length) },
+            (Function::Right, [length]) => Operation::Last { coding, length: *length },
             // Places count from 1; nothing is at 0.
-            (Function::Substring, [0, ..]) => What::Slice { coding, from: 0, length: Some(0) },
-            (Function::Substring, [from, length @ ..]) => What::Slice {
+            (Function::Substring, [0, ..]) => Operation::Slice { coding, from: 0, length: Some(0) },
+            (Function::Substring, [from, length @ ..]) => Operation::Slice {
                 coding,
                 from: if *from > 0 { from - 1 } else { *from },
                 length: length.first().copied(),
@@ -166,6 +168,6 @@ impl Binder<'_> {
             }
         }
         let (nodes, sort) = self.alike(tree, &list.iter().collect::<Vec<_>>())?;
-        self.made(tree, What::Concat, nodes, sort)
+        self.made(tree, Operation::Concat, nodes, sort)
     }
 }

@@ -1,10 +1,9 @@
 //! Arithmetic about the columns of one table.
 use super::arithmetic::Form;
-use super::bind::Binder;
-use super::bind_call::Bound;
-use super::call::What;
+use super::bind::{Binder, Bound};
 use super::node::Node;
 use super::operand::Sort;
+use super::operation::Operation;
 use super::scalar::Scalar;
 use super::tree::{Arithmetic, Kind, Tree};
 
@@ -78,7 +77,7 @@ impl Binder<'_> {
                 (Form::Decimal { scales: scales.map(|s| s as usize) }, Sort::Decimal { whole, scale })
             }
         };
-        self.made(tree, What::Arithmetic(what, form), vec![a, b], sort)
+        self.made(tree, Operation::Arithmetic(what, form), vec![a, b], sort)
     }
 
     /// `-x` is `0 - x`; only the result's type differs.
@@ -89,7 +88,7 @@ impl Binder<'_> {
             other => (form(&other), other),
         };
         let zero = Node::Literal(Scalar::Int(0));
-        self.made(tree, What::Arithmetic(Arithmetic::Subtract, form), vec![zero, node], sort)
+        self.made(tree, Operation::Arithmetic(Arithmetic::Subtract, form), vec![zero, node], sort)
     }
 
     /// A number that is rounded.

@@ -12,8 +12,8 @@ pub struct ExpressionError {
 
 /// An expression that we can't decide for a row exactly as the source would.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("`{part}` is undecided: {why}")]
-pub struct Undecided {
+#[error("`{part}` can't be evaluated as the source would: {why}")]
+pub struct EvaluationError {
     /// The part of the expression.
     pub part: String,
     /// Why.

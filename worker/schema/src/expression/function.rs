@@ -53,6 +53,17 @@ pub(super) fn changes(name: &str) -> bool {
     CHANGING.split(' ').any(|word| word.eq_ignore_ascii_case(name))
 }
 
+/// The present moment, or (`true`) its day; with the words that need no parentheses.
+pub(super) fn now(name: &str, called: bool) -> Option<bool> {
+    match name.to_ascii_uppercase().as_str() {
+        "CURRENT_TIMESTAMP" | "LOCALTIME" | "LOCALTIMESTAMP" => Some(false),
+        "CURRENT_DATE" => Some(true),
+        "NOW" if called => Some(false),
+        "CURDATE" if called => Some(true),
+        _ => None,
+    }
+}
+
 impl Function {
     /// By its name in any letter case, with the least and the most arguments that it takes.
     pub fn of(name: &str) -> Option<(Self, usize, usize)> {

@@ -57,7 +57,8 @@ impl Pattern {
                 }
                 c => c,
             };
-            let bytes = c.to_string().into_bytes();
+            let bytes = collation.encoded(c.encode_utf8(&mut [0; 4]));
+            let bytes = bytes.ok_or_else(|| format!("the column's character set does not have `{c}`"))?;
             match coding {
                 // Each byte counts there.
                 Coding::Bytes => items.extend(bytes.into_iter().map(|b| Item::Char(vec![b]))),

@@ -13,8 +13,10 @@ mod error;
 mod function;
 mod like;
 mod node;
+mod now;
 mod number;
 mod operand;
+mod operation;
 mod scalar;
 mod syntax;
 mod syntax_call;
@@ -25,14 +27,14 @@ mod text;
 mod tree;
 
 pub use bind::BoundExpression;
-pub use error::{ExpressionError, Undecided};
+pub use error::{EvaluationError, ExpressionError};
 
 use crate::model::TableModel;
 
 /// What an expression may consist of, for messages.
 pub const SUPPORTED_EXPRESSIONS: &str = "columns, numbers, strings, NULL, TRUE, FALSE, = <> != < <= > >= <=>, AND, OR, XOR, NOT, IS [NOT] \
      NULL/TRUE/FALSE, [NOT] IN (literals), [NOT] BETWEEN literal AND literal, [NOT] LIKE 'pattern' [ESCAPE 'c'], parentheses, + - * DIV % MOD, and the functions ABS, CEIL, CHAR_LENGTH, COALESCE, CONCAT, DATE, DAY, FLOOR, \
-     GREATEST, HOUR, IF, IFNULL, ISNULL, LEAST, LEFT, LENGTH, LOWER, LTRIM, MINUTE, MOD, MONTH, NULLIF, RIGHT, ROUND, RTRIM, SECOND, \
+     GREATEST, HOUR, IF, IFNULL, ISNULL, LEAST, LEFT, LENGTH, LOWER, LTRIM, MINUTE, MOD, MONTH, NOW() [+- INTERVAL n unit], NULLIF, RIGHT, ROUND, RTRIM, SECOND, \
      SUBSTRING, TRIM, UPPER, YEAR";
 
 /// A parsed expression; its columns are names.

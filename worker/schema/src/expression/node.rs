@@ -1,12 +1,14 @@
 //! The value of an expression for one row.
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use crate::row::RowImage;
 
-use super::call::Call;
-use super::error::Undecided;
+use super::error::EvaluationError;
 use super::like::Pattern;
+use super::now::{Clock, Now};
 use super::operand::{How, Sort};
+use super::operation::Operation;
 use super::scalar::Scalar;
 use super::tree::{Is, Logic, Op};
 
@@ -20,6 +22,12 @@ pub(super) enum Node {
         labels: Vec<String>,
     },
     Literal(Scalar<'static>),
+    Now {
+        now: Now,
+        clock: Arc<Clock>,
+        /// It is compared with a TIMESTAMP.
+        utc: bool,
+    },
     Call(Box<Call>),
     Compare {
         op: Op,
@@ -47,13 +55,21 @@ pub(super) enum Node {
     },
 }
 
+/// A call with its arguments.
+#[derive(Debug, Clone)]
+pub(super) struct Call {
+    pub what: Operation,
+    pub list: Vec<Node>,
+    pub part: String,
+}
+
 impl Node {
-    pub fn value<'v>(&'v self, row: RowImage<'_, 'v>) -> Result<Scalar<'v>, Undecided> {
+    pub fn value<'v>(&'v self, row: RowImage<'_, 'v>) -> Result<Scalar<'v>, EvaluationError> {
         match self {
             Node::Column { index, name, sort, labels } => {
-                let undecided = |why| Undecided { part: name.clone(), why };
+                let inexact = |why| EvaluationError { part: name.clone(), why };
                 match row.get(*index).and_then(Option::as_ref) {
-                    None => Err(undecided(
+                    None => Err(inexact(
                         "the row image lacks the column; set binlog_row_image=FULL at the source",
                     )),
                     // Only whether it is NULL is asked.
@@ -61,10 +77,11 @@ impl Node {
                         dm_binlog::Value::Null => Scalar::Null,
                         _ => Scalar::Int(1),
                     }),
-                    Some(value) => Scalar::of(sort, labels, value).map_err(undecided),
+                    Some(value) => Scalar::of(sort, labels, value).map_err(inexact),
                 }
             }
             Node::Literal(scalar) => Ok(scalar.clone()),
+            Node::Now { now, clock, utc } => Ok(Scalar::Packed(now.value(clock, *utc))),
             Node::Call(call) => call.value(row),
             _ => Ok(match self.truth(row)? {
                 None => Scalar::Null,
@@ -74,15 +91,15 @@ impl Node {
     }
 
     /// True, false, or NULL.
-    pub fn truth(&self, row: RowImage<'_, '_>) -> Result<Option<bool>, Undecided> {
+    pub fn truth(&self, row: RowImage<'_, '_>) -> Result<Option<bool>, EvaluationError> {
         match self {
-            Node::Column { .. } | Node::Literal(_) | Node::Call(_) => {
+            Node::Column { .. } | Node::Literal(_) | Node::Now { .. } | Node::Call(_) => {
                 let value = self.value(row)?;
-                value.truth().map_err(|why| Undecided { part: "a value".to_owned(), why })
+                value.truth().map_err(|why| EvaluationError { part: "a value".to_owned(), why })
             }
             Node::Compare { op, how, sides, part } => {
                 let (a, b) = (sides[0].value(row)?, sides[1].value(row)?);
-                compare(*op, *how, &a, &b).map_err(|why| Undecided { part: part.clone(), why })
+                compare(*op, *how, &a, &b).map_err(|why| EvaluationError { part: part.clone(), why })
             }
             Node::In { of, list, part } => {
                 let value = of.value(row)?;
@@ -92,7 +109,7 @@ impl Node {
                         Ok(Some(true)) => return Ok(Some(true)),
                         Ok(Some(false)) => {}
                         Ok(None) => result = None,
-                        Err(why) => return Err(Undecided { part: part.clone(), why }),
+                        Err(why) => return Err(EvaluationError { part: part.clone(), why }),
                     }
                 }
                 Ok(result)
@@ -101,9 +118,9 @@ impl Node {
                 Scalar::Null => Ok(None),
                 Scalar::Bytes(bytes) => {
                     let found = pattern.matches(&bytes);
-                    found.map(Some).map_err(|why| Undecided { part: part.clone(), why })
+                    found.map(Some).map_err(|why| EvaluationError { part: part.clone(), why })
                 }
-                _ => Err(Undecided { part: part.clone(), why: "the value is no string" }),
+                _ => Err(EvaluationError { part: part.clone(), why: "the value is no string" }),
             },
             Node::Logic(logic, sides) => logic_of(*logic, &sides[0], &sides[1], row),
             Node::Not(of) => Ok(of.truth(row)?.map(|v| !v)),
@@ -139,7 +156,7 @@ fn logic_of(
     left: &Node,
     right: &Node,
     row: RowImage<'_, '_>,
-) -> Result<Option<bool>, Undecided> {
+) -> Result<Option<bool>, EvaluationError> {
     let decides = match logic {
         Logic::And => Some(false),
         Logic::Or => Some(true),

@@ -27,7 +27,6 @@ pub(super) enum Sort {
     Double,
     Text {
         collation: Collation,
-        utf8: bool,
     },
     /// BINARY, VARBINARY and BLOB; BINARY is filled up with zeros to so many bytes.
     Bytes(usize),
@@ -35,6 +34,9 @@ pub(super) enum Sort {
     /// With so many digits of a fraction.
     DateTime(u32),
     Time(u32),
+    /// Only compared with the present moment: of a literal it depends on a session's zone which moment it is.
+    Timestamp(String),
+    Now,
     Year,
     /// A string literal, which is what the other side makes of it.
     Literal(String),
@@ -78,11 +80,11 @@ impl Sort {
             Float | Double => Sort::Double,
             Char | VarChar | TinyText | Text | MediumText | LongText => {
                 let collation = Collation::of(column).map_err(|e| format!("column {}: {e}", column.name))?;
-                Sort::Text { collation, utf8: collation.takes_utf8(column) }
+                Sort::Text { collation }
             }
             Enum => {
                 let collation = Collation::of(column).map_err(|e| format!("column {}: {e}", column.name))?;
-                Sort::Text { collation: collation.of_members(), utf8: collation.takes_utf8(column) }
+                Sort::Text { collation: collation.of_members() }
             }
             Binary => Sort::Bytes(column.ty.length.unwrap_or(1) as usize),
             VarBinary | TinyBlob | Blob | MediumBlob | LongBlob => Sort::Bytes(0),
@@ -90,6 +92,7 @@ impl Sort {
             DateTime => Sort::DateTime(column.ty.length.unwrap_or(0)),
             Time => Sort::Time(column.ty.length.unwrap_or(0)),
             Year => Sort::Year,
+            Timestamp => Sort::Timestamp(column.name.clone()),
             _ => return refuse(),
         })
     }
@@ -122,12 +125,12 @@ pub(super) fn literal(sort: &Sort, text: &str) -> Result<(How, Taken), String> {
                 None => no("of a number with at most 15 digits"),
             }
         }
-        Sort::Text { collation, utf8 } if *utf8 || text.is_ascii() => {
-            Ok((How::Text(*collation), Taken::Bytes(text.as_bytes().to_vec())))
-        }
-        Sort::Text { .. } => {
-            Err(format!("`{text}`: only ASCII is compared with a column that is not utf8mb4"))
-        }
+        Sort::Text { collation } => match collation.encoded(text) {
+            Some(bytes) => Ok((How::Text(*collation), Taken::Bytes(bytes))),
+            None => Err(format!(
+                "`{text}`: the column's character set does not have it, or is not supported for it"
+            )),
+        },
         Sort::Bytes(_) => Ok((How::Text(Collation::BINARY), Taken::Bytes(text.as_bytes().to_vec()))),
         Sort::Date => match moment_literal(text, None) {
             Some(n) => Ok((How::Packed, Taken::Packed(n))),
@@ -141,8 +144,11 @@ pub(super) fn literal(sort: &Sort, text: &str) -> Result<(How, Taken), String> {
             Some(n) => Ok((How::Packed, Taken::Packed(n))),
             None => no("hh:mm:ss, with no more digits behind the seconds than the column has"),
         },
+        Sort::Timestamp(name) => {
+            Err(format!("column {name} of type Timestamp is not supported, but for a comparison with NOW()"))
+        }
         Sort::Year => Err("compare a YEAR with a number, such as 2024".to_owned()),
-        Sort::Literal(_) | Sort::Number(_) | Sort::Null => {
+        Sort::Literal(_) | Sort::Number(_) | Sort::Now | Sort::Null => {
             Err("a string literal is compared with columns only".to_owned())
         }
     }
@@ -165,6 +171,8 @@ pub(super) fn pair(a: &Sort, b: &Sort) -> Result<How, String> {
         (Sort::Bytes(_), Sort::Bytes(_)) => Ok(How::Text(Collation::BINARY)),
         (Sort::Date | Sort::DateTime(_), Sort::Date | Sort::DateTime(_)) => Ok(How::Packed),
         (Sort::Time(_), Sort::Time(_)) => Ok(How::Packed),
+        (Sort::Date | Sort::DateTime(_) | Sort::Timestamp(_), Sort::Now)
+        | (Sort::Now, Sort::Date | Sort::DateTime(_) | Sort::Timestamp(_)) => Ok(How::Packed),
         _ => Err("these two are not comparable here without a conversion".to_owned()),
     }
 }

@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 
 use dm_binlog::{Value, inflate_column};
 
+use super::now::moment_of;
 use super::number::Exact;
 use super::operand::{How, Sort, is_short};
 use super::temporal::{moment, time};
@@ -48,6 +49,9 @@ impl<'a> Scalar<'a> {
                 Scalar::Bytes(label.as_bytes().into())
             }
             Value::Date { .. } | Value::DateTime { .. } => Scalar::Packed(moment(value).ok_or(DAMAGED)?),
+            Value::Timestamp { secs, micros, .. } => {
+                Scalar::Packed(moment_of(i64::from(secs), i64::from(micros)))
+            }
             Value::Time { .. } => Scalar::Packed(time(value).ok_or(DAMAGED)?),
             _ => return Err(DAMAGED),
         })

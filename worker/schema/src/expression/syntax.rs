@@ -289,6 +289,9 @@ impl Parser<'_, '_> {
             TokenKind::Word if token.is_word("NULL") => Kind::Null,
             TokenKind::Word if token.is_word("TRUE") => Kind::Bool(true),
             TokenKind::Word if token.is_word("FALSE") => Kind::Bool(false),
+            TokenKind::Word if function::now(token.text, self.c.is_punct('(')).is_some() => {
+                self.now(token)?
+            }
             TokenKind::Word if self.c.is_punct('(') => self.call(token)?,
             TokenKind::Word if function::changes(token.text) => return Err(Self::changing(token)),
             TokenKind::Word if NO_COLUMNS.split(' ').any(|w| token.is_word(w)) => {

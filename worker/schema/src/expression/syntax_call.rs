@@ -3,6 +3,7 @@ use crate::lex::Token;
 
 use super::error::ExpressionError;
 use super::function::{self, Function};
+use super::now::{Now, Unit};
 use super::syntax::{Parsed, Parser};
 use super::tree::{Arithmetic, Kind, Tree};
 
@@ -15,9 +16,50 @@ impl Parser<'_, '_> {
                 () if self.c.eat_punct('-') => Arithmetic::Subtract,
                 () => return Ok(left),
             };
+            if self.c.is_word("INTERVAL") {
+                left = self.interval(what == Arithmetic::Subtract, left)?;
+                continue;
+            }
             let right = self.product()?;
             left = self.arithmetic(what, left, right)?;
         }
+    }
+
+    /// `INTERVAL number unit`, behind a sign.
+    fn interval(&mut self, less: bool, left: Tree) -> Parsed {
+        let fail = |at, what: &str| ExpressionError { at, what: what.to_owned() };
+        let at = self.c.offset();
+        self.c.take();
+        self.count()?;
+        let Kind::Now(mut now) = left.kind else {
+            return Err(fail(at, "an INTERVAL is added to NOW() only"));
+        };
+        let amount = match self.operand()?.kind {
+            Kind::Number(text) | Kind::Text(text) => text.parse::<i32>().ok(),
+            _ => None,
+        };
+        let amount = amount.ok_or_else(|| fail(at, "an INTERVAL is of a whole number here"))?;
+        let unit = self.c.take().and_then(|token| Unit::of(token.text));
+        let unit = unit.ok_or_else(|| {
+            fail(at, "an INTERVAL is of SECOND, MINUTE, HOUR, DAY, WEEK, MONTH, QUARTER or YEAR here")
+        })?;
+        now.shifts.push((if less { -i64::from(amount) } else { i64::from(amount) }, unit));
+        let start = left.start;
+        Ok(self.tree(Kind::Now(now), start))
+    }
+
+    /// The present moment; its word has been taken.
+    pub(super) fn now(&mut self, name: &Token<'_>) -> Result<Kind, ExpressionError> {
+        if self.c.eat_punct('(') {
+            // Digits of a fraction: changes have none in the binlog.
+            if !self.c.is_punct(')') {
+                self.operand()?;
+            }
+            self.close()?;
+        }
+        let day = function::now(name.text, true) == Some(true);
+        let end = self.tree(Kind::Null, name.start).end;
+        Ok(Kind::Now(Now { day, shifts: Vec::new(), start: name.start, end }))
     }
 
     fn product(&mut self) -> Parsed {

@@ -4,7 +4,7 @@ use dm_binlog::Value;
 use super::function::Part;
 
 /// Microseconds, with each part at a fixed place: not a duration, but in the order of the calendar, zero dates included.
-fn packed(date: [i64; 3], time: [i64; 3], micros: i64) -> i64 {
+pub(super) fn packed(date: [i64; 3], time: [i64; 3], micros: i64) -> i64 {
     let days = (date[0] * 16 + date[1]) * 32 + date[2];
     ((days * 24 + time[0]) * 3600 + time[1] * 60 + time[2]) * 1_000_000 + micros
 }

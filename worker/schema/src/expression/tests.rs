@@ -28,7 +28,7 @@ fn row() -> Vec<Option<Value<'static>>> {
     ]
 }
 
-fn value(text: &str) -> Result<Option<bool>, Undecided> {
+fn value(text: &str) -> Result<Option<bool>, EvaluationError> {
     Expression::parse(text).unwrap().bind(&table()).unwrap_or_else(|e| panic!("{text}: {e}")).value(&row())
 }
 
@@ -71,6 +71,55 @@ fn three_valued_logic_and_precedence() {
     ] {
         assert_eq!(value(text), Ok(expected), "{text}");
     }
+}
+
+/// At 2024-03-31 23:30:00 in UTC, where it is the next day already.
+#[test]
+fn now_is_the_moment_that_was_set() {
+    const AT: i64 = 1_711_927_800;
+    let create = "CREATE TABLE t (d DATE, at DATETIME, ts TIMESTAMP NULL)";
+    let table = TableModel::parse_create(create, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
+    let row = [
+        Some(Value::Date { y: 2024, m: 4, d: 1 }),
+        Some(Value::DateTime { y: 2024, mo: 4, d: 1, h: 1, mi: 30, s: 0, micros: 0, fsp: 0 }),
+        Some(Value::Timestamp { secs: u32::try_from(AT).unwrap(), micros: 0, fsp: 0 }),
+    ];
+    for (text, expected, local) in [
+        ("at = NOW()", true, vec!["NOW()"]),
+        ("at < CURRENT_TIMESTAMP", false, vec!["CURRENT_TIMESTAMP"]),
+        ("ts = NOW(6)", true, vec![]),
+        ("d = CURDATE()", true, vec!["CURDATE()"]),
+        ("d < NOW()", true, vec!["NOW()"]),
+        ("at > now() - interval 1 second", true, vec!["now()"]),
+        ("d = CURRENT_DATE() + INTERVAL 1 MONTH - INTERVAL 30 DAY", true, vec!["CURRENT_DATE()"]),
+        ("ts < NOW() + INTERVAL '1' WEEK AND at <= NOW()", true, vec!["NOW()"]),
+    ] {
+        let bound = Expression::parse(text).unwrap().bind(&table).unwrap_or_else(|e| panic!("{text}: {e}"));
+        assert!(bound.asks_time());
+        bound.set_now(AT, 7200);
+        assert_eq!(bound.value(&row), Ok(Some(expected)), "{text}");
+        assert_eq!(bound.local_times().iter().map(|r| &text[r.clone()]).collect::<Vec<_>>(), local);
+    }
+    assert!(!Expression::parse("d IS NULL").unwrap().bind(&table).unwrap().asks_time());
+}
+
+/// Characters of latin1 as the column stores them.
+#[test]
+fn text_is_compared_in_the_columns_own_bytes() {
+    let create = "CREATE TABLE t (s VARCHAR(9) COLLATE latin1_swedish_ci, e ENUM('ö') ) CHARSET latin1";
+    let table = TableModel::parse_create(create, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
+    let row = [Some(Value::Bytes(b"M\xfcller")), Some(Value::Enum(1))];
+    for (text, expected) in [
+        ("s = 'Müller'", true),
+        ("s <> 'Maier'", true),
+        ("s LIKE 'M_ller'", true),
+        ("s LIKE '%ü%'", true),
+        ("s = '€'", false),
+    ] {
+        let bound = Expression::parse(text).unwrap().bind(&table).unwrap_or_else(|e| panic!("{text}: {e}"));
+        assert_eq!(bound.value(&row), Ok(Some(expected)), "{text}");
+    }
+    assert!(Expression::parse("s = '中'").unwrap().bind(&table).is_err());
 }
 
 #[test]
@@ -127,8 +176,11 @@ fn what_is_not_supported_is_refused_with_its_place() {
         ("y - 1 = 2", 0, "computing with `y`"),
         ("f DIV 2 = 2", 0, "integers only"),
         ("i * 1.000000000000000000001 * i * 1.000000000000000000001 > 1", 0, "are supported"),
-        ("at < NOW()", 5, "`NOW` gives another value"),
-        ("at < CURRENT_DATE", 5, "`CURRENT_DATE` gives another value"),
+        ("at < SYSDATE()", 5, "`SYSDATE` gives another value"),
+        ("at < UTC_DATE", 5, "`UTC_DATE` gives another value"),
+        ("d < d + INTERVAL 1 DAY", 8, "added to NOW()"),
+        ("d < NOW() - INTERVAL 1 LIGHTYEAR", 12, "MONTH, QUARTER or YEAR"),
+        ("ts < CURDATE()", 0, "not with a day"),
         ("RAND() < 0.5", 0, "depend on the row alone"),
         ("LENGTH() = 1", 7, "not supported"),
         ("LENGTH(s, 1) = 1", 0, "2 arguments"),

@@ -75,9 +75,12 @@ impl Collation {
         self
     }
 
-    /// Whether characters above ASCII of a literal are the column's own bytes.
-    pub fn takes_utf8(&self, column: &Column) -> bool {
-        self.coding == Some(Coding::Bytes) || column.charset.as_deref() == Some("utf8mb4")
+    /// A literal as the column would store it.
+    pub fn encoded(&self, text: &str) -> Option<Vec<u8>> {
+        match self.coding {
+            Some(coding) => coding.encode(text),
+            None => text.is_ascii().then(|| text.as_bytes().to_vec()),
+        }
     }
 
     pub fn equal(&self, a: &[u8], b: &[u8]) -> Result<bool, &'static str> {

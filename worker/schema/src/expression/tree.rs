@@ -1,5 +1,6 @@
 //! An expression as a tree; columns are names here.
 use super::function::Function;
+use super::now::Now;
 
 /// What stands between two operands.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +61,7 @@ pub(super) enum Kind {
     Arithmetic(Arithmetic, Box<Tree>, Box<Tree>),
     Minus(Box<Tree>),
     Call(Function, Vec<Tree>),
+    Now(Now),
     Compare(Op, Box<Tree>, Box<Tree>),
     Logic(Logic, Box<Tree>, Box<Tree>),
     Not(Box<Tree>),

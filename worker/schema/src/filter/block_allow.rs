@@ -109,7 +109,8 @@ impl BlockAllowList {
         })
     }
 
-    /// Is anything of this schema copied? Decides CREATE, ALTER and DROP DATABASE.
+    /// Do the lists of schemas let it pass? Of its tables [`BlockAllowList::allows_table`] decides, and of statements about the
+    /// schema itself [`super::databases`].
     pub fn allows_schema(&self, schema: &str) -> bool {
         if is_system_schema(schema) {
             return false;
@@ -124,6 +125,12 @@ impl BlockAllowList {
     /// Is this table copied?
     pub fn allows_table(&self, schema: &str, table: &str) -> bool {
         self.reason(schema, table).allows()
+    }
+
+    /// Names of tables of a schema that the lists may be thinking of.
+    pub(super) fn samples(&self, schema: &str) -> impl Iterator<Item = String> {
+        let lists = self.do_tables.iter().chain(&self.ignore_tables);
+        lists.filter(move |(s, _)| s.matches(schema)).filter_map(|(_, table)| table.sample())
     }
 
     /// Entries that decide about none of these tables of the source.

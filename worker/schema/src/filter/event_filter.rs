@@ -2,8 +2,10 @@
 
 use regex::{RegexSet, RegexSetBuilder};
 
+use super::databases::is_about_all;
 use super::events::{COMPARED, EVENT_NAMES, EventTypes};
 use super::pattern::{FilterError, Pattern};
+use crate::ddl::DdlKind;
 
 /// What a rule does with the events that it covers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -114,36 +116,82 @@ impl EventFilter {
         event: Option<&EventTypes>,
         texts: &[&str],
     ) -> Verdict<'_> {
-        for compiled in self.matching(schema, table) {
-            let (rule, name) = (&compiled.rule, compiled.rule.name.as_str());
-            let covered = match event {
-                Some(event) => {
-                    let hit = rule.events.iter().find_map(|entry| event.covered_by(entry));
-                    if hit.is_none()
-                        && event.uncompared
-                        && rule.events.iter().any(|e| COMPARED.contains(&e.as_str()))
-                    {
-                        return Verdict::Unknown(name);
-                    }
-                    Some(hit.unwrap_or(false))
+        let verdict = self.matching(schema, table).find_map(|rule| rule.verdict(event, texts));
+        verdict.unwrap_or(Verdict::Keep)
+    }
+
+    /// Decides about a statement on a whole schema. A rule with a `table-pattern` counts too where a person can have meant it: one about
+    /// every table, or one that names statements on schemas.
+    pub fn decide_schema(&self, schema: &str, kind: DdlKind, texts: &[&str]) -> Verdict<'_> {
+        let event = |name| EventTypes::ddl(&[name]);
+        let (event, of_tables) = match kind {
+            DdlKind::CreateDatabase => {
+                (event("create database"), Some((event("create table"), "CREATE TABLE")))
+            }
+            DdlKind::DropDatabase => (event("drop database"), Some((event("drop table"), "DROP TABLE"))),
+            _ => (EventTypes::ddl(&["alter database", "modify schema charset and collation"]), None),
+        };
+        for rule in self.rules.iter().filter(|rule| rule.schema.matches(schema) && rule.is_about_schemas()) {
+            let verdict = rule.verdict(Some(&event), texts);
+            let of_tables = of_tables.as_ref().filter(|_| match rule.rule.action {
+                // Whoever lets tables be made needs their schema.
+                FilterAction::Do => kind == DdlKind::CreateDatabase && verdict.is_some(),
+                // Whoever keeps tables does not want to lose them with their schema.
+                FilterAction::Ignore | FilterAction::Error => {
+                    kind == DdlKind::DropDatabase && verdict.is_none()
                 }
-                None => None,
+            });
+            let verdict = match of_tables {
+                Some((event, text)) => rule.verdict(Some(event), &[*text]),
+                None => verdict,
             };
-            let by_text = compiled
-                .sql
-                .as_ref()
-                .filter(|_| !texts.is_empty())
-                .map(|set| texts.iter().any(|text| set.is_match(text)));
-            let hit = [covered, by_text].contains(&Some(true));
-            let missed = [covered, by_text].contains(&Some(false));
-            match rule.action {
-                FilterAction::Ignore if hit => return Verdict::Skip(name),
-                FilterAction::Error if hit => return Verdict::Refuse(name),
-                FilterAction::Do if missed => return Verdict::Skip(name),
-                _ => {}
+            if let Some(verdict) = verdict {
+                return verdict;
             }
         }
         Verdict::Keep
+    }
+}
+
+impl Compiled {
+    fn is_about_schemas(&self) -> bool {
+        let names = |text: &String| {
+            let text = text.to_lowercase();
+            text.contains("database") || text.contains("schema")
+        };
+        self.table.as_ref().is_none_or(is_about_all)
+            || self.rule.events.iter().chain(&self.rule.sql_patterns).any(names)
+    }
+
+    /// `None`: it has nothing against the change, and the next rule is asked.
+    fn verdict(&self, event: Option<&EventTypes>, texts: &[&str]) -> Option<Verdict<'_>> {
+        let (rule, name) = (&self.rule, self.rule.name.as_str());
+        let covered = match event {
+            Some(event) => {
+                let hit = rule.events.iter().find_map(|entry| event.covered_by(entry));
+                if hit.is_none()
+                    && event.uncompared
+                    && rule.events.iter().any(|e| COMPARED.contains(&e.as_str()))
+                {
+                    return Some(Verdict::Unknown(name));
+                }
+                Some(hit.unwrap_or(false))
+            }
+            None => None,
+        };
+        let by_text = self
+            .sql
+            .as_ref()
+            .filter(|_| !texts.is_empty())
+            .map(|set| texts.iter().any(|text| set.is_match(text)));
+        let hit = [covered, by_text].contains(&Some(true));
+        let missed = [covered, by_text].contains(&Some(false));
+        match rule.action {
+            FilterAction::Ignore if hit => Some(Verdict::Skip(name)),
+            FilterAction::Error if hit => Some(Verdict::Refuse(name)),
+            FilterAction::Do if missed => Some(Verdict::Skip(name)),
+            _ => None,
+        }
     }
 }
 

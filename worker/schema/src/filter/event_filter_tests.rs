@@ -112,6 +112,36 @@ fn the_first_entry_and_the_first_rule_decide() {
 }
 
 #[test]
+fn statements_on_a_schema_obey_every_rule_that_can_be_meant_for_them() {
+    use DdlKind::{AlterDatabase as Alter, CreateDatabase as Create, DropDatabase as Drop};
+    use FilterAction::*;
+    // Which of CREATE, ALTER and DROP DATABASE run.
+    let runs = |table: &str, events: &[&str], sql: &[&str], action| {
+        let filter = EventFilter::new(&[rule("zoo", table, events, sql, action)], false).unwrap();
+        let kinds = [(Create, "CREATE"), (Alter, "ALTER"), (Drop, "DROP")];
+        let kept = kinds.iter().filter(|(kind, verb)| {
+            let text = format!("{verb} DATABASE `zoo`");
+            assert_eq!(filter.decide_schema("other", *kind, &[&text]), Verdict::Keep);
+            filter.decide_schema("zoo", *kind, &[&text]) == Verdict::Keep
+        });
+        kept.map(|(_, verb)| *verb).collect::<Vec<_>>().join(" ")
+    };
+    for table in ["", "*", "~.*"] {
+        assert_eq!(runs(table, &["drop database"], &[], Ignore), "CREATE ALTER", "{table}");
+        assert_eq!(runs(table, &[], &["^DROP\\s+DATABASE"], Ignore), "CREATE ALTER", "{table}");
+        assert_eq!(runs(table, &["drop table"], &[], Ignore), "CREATE ALTER", "tables are kept");
+        assert_eq!(runs(table, &[], &["^drop table"], Ignore), "CREATE ALTER", "tables are kept");
+        assert_eq!(runs(table, &["all dml"], &[], Do), "", "{table}");
+        assert_eq!(runs(table, &["all dml", "create table"], &[], Do), "CREATE", "{table}");
+        assert_eq!(runs(table, &["all ddl"], &[], Ignore), "", "{table}");
+        assert_eq!(runs(table, &["all dml"], &[], Ignore), "CREATE ALTER DROP", "{table}");
+        assert_eq!(runs(table, &["incompatible ddl changes"], &[], Error), "CREATE", "{table}");
+    }
+    assert_eq!(runs("t1", &["all ddl"], &[], Ignore), "CREATE ALTER DROP", "it is about one table");
+    assert_eq!(runs("t1", &["drop schema"], &[], Ignore), "CREATE ALTER", "it can mean nothing else");
+}
+
+#[test]
 fn what_only_the_definition_could_tell_is_not_guessed() {
     let modify = statement("ALTER TABLE t MODIFY b VARCHAR(10)");
     let event = EventTypes::of_statement(&modify, None).remove(0);

@@ -143,7 +143,7 @@ impl EventTypes {
         EventTypes { ddl: false, names: vec![name], uncompared: false }
     }
 
-    fn ddl(names: &[&'static str]) -> Self {
+    pub(super) fn ddl(names: &[&'static str]) -> Self {
         EventTypes { ddl: true, names: names.to_vec(), uncompared: false }
     }
 

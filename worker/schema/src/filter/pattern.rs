@@ -1,6 +1,7 @@
 //! DM's name patterns.
 
 use regex::{Regex, RegexBuilder};
+use regex_syntax::hir::{Class, Hir, HirKind};
 
 /// A rule that cannot be used, or a table that several rules claim.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -73,6 +74,39 @@ impl Pattern {
             Kind::Exact(exact) => *exact == name.to_lowercase(),
             Kind::Regex(regex) => regex.is_match(name),
         }
+    }
+}
+
+impl Pattern {
+    /// A name that matches, to try what other rules say of it; `None` where none was found.
+    pub fn sample(&self) -> Option<String> {
+        let name = match &self.kind {
+            Kind::Exact(exact) => exact.clone(),
+            Kind::Regex(regex) => sample(&regex_syntax::parse(regex.as_str()).ok()?),
+        };
+        (!name.is_empty() && self.matches(&name)).then_some(name)
+    }
+}
+
+fn sample(hir: &Hir) -> String {
+    /// Names of databases and tables are no longer.
+    const LONGEST: u32 = 64;
+    match hir.kind() {
+        HirKind::Empty | HirKind::Look(_) => String::new(),
+        HirKind::Literal(literal) => String::from_utf8_lossy(&literal.0).into_owned(),
+        HirKind::Class(Class::Unicode(class)) => {
+            let has = |c: &char| class.iter().any(|range| (range.start()..=range.end()).contains(c));
+            let first = || class.iter().next().map(|range| range.start());
+            ['x', 'X', '1', '_'].into_iter().find(has).or_else(first).into_iter().collect()
+        }
+        HirKind::Class(Class::Bytes(_)) => String::new(),
+        HirKind::Repetition(part) => {
+            let times = part.min.max(part.max.unwrap_or(1).min(1)).min(LONGEST);
+            sample(&part.sub).repeat(times as usize)
+        }
+        HirKind::Capture(part) => sample(&part.sub),
+        HirKind::Concat(parts) => parts.iter().map(sample).collect(),
+        HirKind::Alternation(parts) => parts.first().map(sample).unwrap_or_default(),
     }
 }
 

@@ -62,7 +62,7 @@ impl Router {
         })
     }
 
-    /// The target name of a source table; with an empty table the target schema of a source schema.
+    /// The target name of a source table; with an empty table what a rule about whole schemas makes of it.
     ///
     /// Table rules win over schema rules. Without a match the name stays. Two matches of one level are an error.
     pub fn route(&self, schema: &str, table: &str) -> Result<TableName, FilterError> {
@@ -107,6 +107,12 @@ impl Router {
             }
         }
         Ok(best.map(|(index, _)| index))
+    }
+
+    /// Names of tables of a schema that the rules may be thinking of.
+    pub(super) fn samples(&self, schema: &str) -> impl Iterator<Item = String> {
+        let of_schema = self.rules.iter().filter(move |(s, ..)| s.matches(schema));
+        of_schema.filter_map(|(_, table, _)| table.as_ref().and_then(Pattern::sample))
     }
 
     /// Columns that the rule of a table adds at the target; `source` is the source's id.

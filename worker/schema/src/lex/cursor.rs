@@ -171,6 +171,24 @@ impl<'t, 'a> Cursor<'t, 'a> {
         }
     }
 
+    /// End of the token that was taken last, in bytes.
+    pub fn end_of_last(&self) -> usize {
+        self.at.checked_sub(1).and_then(|i| self.tokens.get(i)).map_or(0, |t| t.end)
+    }
+
+    /// The tokens from one index up to another as text on one line.
+    pub fn text(&self, from: usize, to: usize) -> String {
+        let tokens = self.tokens.get(from..to).unwrap_or_default();
+        let mut out = String::new();
+        for (i, token) in tokens.iter().enumerate() {
+            if i > 0 && tokens[i - 1].end < token.start {
+                out.push(' ');
+            }
+            out.push_str(token.text);
+        }
+        out
+    }
+
     /// Byte offset of the next token, or of the end of the last.
     pub fn offset(&self) -> usize {
         self.peek().map(|t| t.start).or_else(|| self.tokens.last().map(|t| t.end)).unwrap_or(0)

@@ -6,12 +6,18 @@
 
 mod holds;
 mod keys;
+mod notes;
 mod parts;
+mod present;
+mod renames;
 mod shape;
 mod start;
 #[cfg(test)]
 mod tests;
 mod verdict;
 
+pub use notes::{MergeNotes, MergeTurn};
+pub use present::{Differs, Left, left_of, same_table};
+pub use renames::renames_of;
 pub(crate) use start::is_left_out;
-pub use verdict::{Merge, MergeNotes, MergeTurn, Other};
+pub use verdict::{Merge, Other, SourceOf};

@@ -1,8 +1,6 @@
 //! An ALTER TABLE, or a statement about one index, in its parts.
 
-use super::verdict::{MergeNotes, MergeTurn};
 use crate::lex::{Cursor, Token, TokenKind, tokenize};
-use crate::model::TableModel;
 use crate::sql_mode::SqlMode;
 
 /// What one part changes.
@@ -117,51 +115,6 @@ impl Alter {
     pub fn statement(&self, parts: &[String]) -> String {
         if self.head.is_empty() { parts.join("; ") } else { format!("{} {}", self.head, parts.join(", ")) }
     }
-}
-
-impl MergeNotes {
-    /// A statement of the shard is not executed at the target, which is as it was.
-    pub fn skip(&mut self, sql: &str, turn: &MergeTurn) {
-        let (mut made, mut gone) = (Vec::new(), Vec::new());
-        for change in changes(sql) {
-            match change {
-                Change::AddColumn(name) => made.push(name.to_lowercase()),
-                Change::DropColumn(name) => gone.push(name.to_lowercase()),
-                Change::Column(from, to) => {
-                    gone.push(from.to_lowercase());
-                    made.push(to.to_lowercase());
-                }
-                _ => {}
-            }
-        }
-        self.left.retain(|name, _| !made.contains(name));
-        self.left.extend(gone.into_iter().filter(|name| !made.contains(name)).map(|name| (name, turn.seen)));
-        self.loose.extend(made);
-    }
-
-    /// The shard's definition after a statement at which it stands, as text. Columns that it makes anew are not there: others may drop the
-    /// former ones.
-    pub fn standing(&self, after: &TableModel, sql: &str) -> String {
-        let changes = changes(sql);
-        let drops = |name: &str| {
-            let dropped = |change: &Change| matches!(change, Change::DropColumn(gone) if gone.eq_ignore_ascii_case(name));
-            self.left.contains_key(&name.to_lowercase()) || changes.iter().any(dropped)
-        };
-        let anew = changes.iter().filter_map(|change| match change {
-            Change::AddColumn(name) if drops(name) => Some(name.as_str()),
-            _ => None,
-        });
-        after.without_columns(anew).shape()
-    }
-}
-
-fn changes(sql: &str) -> Vec<Change> {
-    Alter::parse(sql)
-        .map(|alter| alter.parts)
-        .unwrap_or_default()
-        .into_iter()
-        .map(|part| part.change)
-        .collect()
 }
 
 /// `CREATE INDEX` and `DROP INDEX`.

@@ -1,7 +1,7 @@
 //! A definition as far as merging depends on it, as text that is the same for the same columns and keys.
 
 use crate::model::{Column, Generated, Key, KeyPart, TableModel, TypeKind};
-use crate::quote::{quote_identifier, quote_string};
+use crate::quote::quote_identifier;
 
 impl TableModel {
     /// A `CREATE TABLE` without names of its own, with columns and keys in a fixed order and without defaults, so that shards that are
@@ -22,14 +22,7 @@ fn column(column: &Column) -> String {
     if column.ty.unsigned {
         text.push_str(" UNSIGNED");
     }
-    if column.ty.kind.has_charset() {
-        if let Some(charset) = &column.charset {
-            text.push_str(&format!(" CHARACTER SET {charset}"));
-        }
-        if let Some(collation) = &column.collation {
-            text.push_str(&format!(" COLLATE {collation}"));
-        }
-    }
+    column.push_charset(&mut text);
     match column.generated {
         Generated::No => {}
         Generated::Virtual => text.push_str(" AS (1) VIRTUAL"),
@@ -39,56 +32,12 @@ fn column(column: &Column) -> String {
     text
 }
 
+/// The type without what is only shown: the width of a number.
 fn type_of(column: &Column) -> String {
     use TypeKind::*;
     let ty = &column.ty;
-    let sized = |name: &str| match (ty.length, ty.decimals) {
-        (Some(n), Some(d)) => format!("{name}({n},{d})"),
-        (Some(n), None) => format!("{name}({n})"),
-        _ => name.to_owned(),
-    };
-    let listed = |name: &str| {
-        let labels: Vec<String> = ty.labels.iter().map(|l| quote_string(l)).collect();
-        format!("{name}({})", labels.join(","))
-    };
-    match ty.kind {
-        // The width of a number is how it is shown.
-        TinyInt => "TINYINT".to_owned(),
-        SmallInt => "SMALLINT".to_owned(),
-        MediumInt => "MEDIUMINT".to_owned(),
-        Int => "INT".to_owned(),
-        BigInt => "BIGINT".to_owned(),
-        Year => "YEAR".to_owned(),
-        Date => "DATE".to_owned(),
-        Decimal => sized("DECIMAL"),
-        Float => sized("FLOAT"),
-        Double => sized("DOUBLE"),
-        Bit => sized("BIT"),
-        Time => sized("TIME"),
-        DateTime => sized("DATETIME"),
-        Timestamp => sized("TIMESTAMP"),
-        Char => sized("CHAR"),
-        VarChar => sized("VARCHAR"),
-        Binary => sized("BINARY"),
-        VarBinary => sized("VARBINARY"),
-        Vector => sized("VECTOR"),
-        TinyBlob => "TINYBLOB".to_owned(),
-        Blob => "BLOB".to_owned(),
-        MediumBlob => "MEDIUMBLOB".to_owned(),
-        LongBlob => "LONGBLOB".to_owned(),
-        TinyText => "TINYTEXT".to_owned(),
-        Text => "TEXT".to_owned(),
-        MediumText => "MEDIUMTEXT".to_owned(),
-        LongText => "LONGTEXT".to_owned(),
-        Enum => listed("ENUM"),
-        Set => listed("SET"),
-        Json => "JSON".to_owned(),
-        Geometry => "GEOMETRY".to_owned(),
-        Inet4 => "INET4".to_owned(),
-        Inet6 => "INET6".to_owned(),
-        Uuid => "UUID".to_owned(),
-        Xml => "XMLTYPE".to_owned(),
-    }
+    let is_shown = matches!(ty.kind, TinyInt | SmallInt | MediumInt | Int | BigInt | Year | Date);
+    format!("{}{}", ty.kind.name(), if is_shown { String::new() } else { ty.parameters() })
 }
 
 fn key(key: &Key) -> String {

@@ -10,7 +10,13 @@ fn table(sql: &str) -> TableModel {
 }
 
 fn other(create: &str) -> Other {
-    Other { name: "`s2`".to_owned(), shape: Some(table(create)), stopped: false, ours: false }
+    Other {
+        name: "`s2`".to_owned(),
+        shape: Some(table(create)),
+        stopped: false,
+        ours: false,
+        source: SourceOf::Goes,
+    }
 }
 
 const PLAIN: &str = "CREATE TABLE t (id INT NOT NULL, a INT DEFAULT NULL, PRIMARY KEY (id))";
@@ -86,7 +92,7 @@ fn what_would_give_rows_other_values_waits() {
     );
     assert_eq!(merge.into_notes(), notes);
     let renames = "CHANGE a z INT";
-    assert!(waits(PLAIN, &[PLAIN], renames).contains("has not come as far"));
+    assert!(waits(PLAIN, &[PLAIN], renames).contains("has not reached this change yet"));
     let renamed = "CREATE TABLE t (id INT NOT NULL, z INT DEFAULT NULL, PRIMARY KEY (id))";
     let stopped = Other { stopped: true, ..other(renamed) };
     let mut merge = Merge::new(table(PLAIN), PLAIN, vec![stopped], Vec::new(), MergeNotes::default());
@@ -208,6 +214,48 @@ fn alike_tables_have_one_shape_which_reads_back() {
     assert!(lacks(&a, &read).is_empty() && lacks(&read, &a).is_empty(), "{}", a.shape());
 }
 
+/// They stand behind one another in one binlog, so that none may wait for a later one.
+#[test]
+fn a_column_is_renamed_with_the_first_shard_of_a_source() {
+    let own = |create: &str| Other { ours: true, source: SourceOf::Same, ..other(create) };
+    let asked = |target: &str, others: Vec<Other>, notes: &MergeNotes, sql: &str| {
+        let mut merge = Merge::new(table(target), target, others, Vec::new(), notes.clone());
+        let run = merge.alter(&format!("ALTER TABLE `d`.`t` {sql}"));
+        (run, merge.renames().to_vec(), merge.into_notes())
+    };
+    let none = MergeNotes::default();
+    let (run, renames, notes) = asked(PLAIN, vec![own(PLAIN), own(PLAIN)], &none, "CHANGE a z BIGINT");
+    assert_eq!(run.unwrap().unwrap(), "ALTER TABLE `d`.`t` CHANGE a z BIGINT");
+    assert_eq!((renames, notes.renamed.len()), (vec![("a".to_owned(), "z".to_owned())], 0));
+    // Those that are behind have it under its new name, whatever is done to it.
+    let target = "CREATE TABLE t (id INT NOT NULL, z BIGINT DEFAULT NULL, PRIMARY KEY (id))";
+    let behind = MergeNotes { renamed: BTreeMap::from([("a".into(), "z".into())]), ..none.clone() };
+    let shape = behind.standing(&table(PLAIN), "ALTER TABLE t ADD c INT");
+    assert!(shape.contains("`z` INT") && !shape.contains("`a`"), "{shape}");
+    for (sql, runs, left) in [
+        ("CHANGE a z BIGINT", None, None),
+        ("RENAME COLUMN a TO z", None, None),
+        ("CHANGE a y INT", None, Some(("y", "z"))),
+        ("ADD INDEX i (a, id)", Some("ADD INDEX i (`z`, id)"), Some(("a", "z"))),
+        ("CHANGE a a BIGINT", Some("CHANGE `z` `z` BIGINT"), Some(("a", "z"))),
+        ("MODIFY COLUMN a BIGINT", Some("MODIFY COLUMN `z` BIGINT"), Some(("a", "z"))),
+        ("DROP COLUMN a", None, None),
+    ] {
+        let (run, renames, notes) = asked(target, vec![own(target)], &behind, sql);
+        assert_eq!(run.unwrap(), runs.map(|sql| format!("ALTER TABLE `d`.`t` {sql}")), "{sql}");
+        let left = left.map(|(from, to)| (from.to_owned(), to.to_owned()));
+        assert_eq!((notes.renamed.into_iter().next(), renames.len()), (left, 0), "{sql}");
+    }
+    // Another source has to stand at the same change.
+    let theirs = |source: SourceOf| Other { ours: true, source, ..other(PLAIN) };
+    let rename = "CHANGE a z INT";
+    assert!(asked(PLAIN, vec![theirs(SourceOf::Goes)], &none, rename).0.is_err());
+    assert!(asked(PLAIN, vec![theirs(SourceOf::Stands(table(PLAIN)))], &none, rename).0.is_err());
+    assert!(asked(PLAIN, vec![theirs(SourceOf::Stands(table(target)))], &none, rename).0.is_ok());
+    // It has been executed then, and its own other shards learn of it now.
+    assert_eq!(asked(target, vec![own(PLAIN)], &none, rename).1.len(), 1);
+}
+
 mod histories {
     use std::collections::BTreeSet;
 
@@ -282,7 +330,13 @@ mod histories {
                         shape = s.notes.standing(&after, &script[s.done]);
                     }
                     let shape = Some(table(&shape)).filter(|_| random.random_bool(0.95));
-                    Other { name: i.to_string(), shape, stopped: s.waits, ours: false }
+                    Other {
+                        name: i.to_string(),
+                        shape,
+                        stopped: s.waits,
+                        ours: false,
+                        source: SourceOf::Goes,
+                    }
                 });
                 let others: Vec<Other> = others.collect();
                 if !shards[n].waits {

@@ -1,8 +1,7 @@
 //! What of a shard's statement is executed at the target, and when.
 
-use std::collections::BTreeMap;
-
 use super::holds::{disturbs, lacks, takes_absence};
+use super::notes::{MergeNotes, MergeTurn};
 use super::parts::{Alter, Change, Part, as_modify, with_default, without_place};
 use super::start::{Start, implicit, stand_in};
 use crate::model::{Column, TableModel};
@@ -19,30 +18,22 @@ pub struct Other {
     pub shape: Option<TableModel>,
     /// It stands at a statement about the table, and has the shape after it.
     pub stopped: bool,
-    /// Of the same source: whoever writes its rows knows of the change.
+    /// Whoever writes its rows knows of the change.
     pub ours: bool,
+    /// What its source does with its next statement about the table, at which it stands.
+    pub source: SourceOf,
 }
 
-/// What has to be remembered of a shard; names in lower case.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct MergeNotes {
-    /// Columns whose values at the target may differ from the source's in rows that have not changed since.
-    pub loose: Vec<String>,
-    /// Columns that the shard has dropped and the target still has, with its former values; with [`MergeTurn::seen`] of then.
-    pub left: BTreeMap<String, u64>,
-    /// Columns that its statements have brought to the target; the same.
-    pub made: BTreeMap<String, u64>,
-}
-
-/// What happens at the target is counted by the sources that have come to a statement.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct MergeTurn {
-    /// The number of this one.
-    pub since: u64,
-    /// The last one that has come.
-    pub seen: u64,
-    /// [`MergeNotes::made`] of all shards.
-    pub made: BTreeMap<String, u64>,
+/// The source of another shard.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub enum SourceOf {
+    /// Not known, or it does not stand still.
+    #[default]
+    Goes,
+    /// It stands at a statement that leaves one of its shards so.
+    Stands(TableModel),
+    /// It is that of the shard whose statement is looked at.
+    Same,
 }
 
 /// The target's table, and everybody whose rows it has to take.
@@ -50,12 +41,13 @@ pub struct MergeTurn {
 pub struct Merge {
     pub(super) target: TableModel,
     /// Its definition as the server shows it.
-    create: String,
-    others: Vec<Other>,
+    pub(super) create: String,
+    pub(super) others: Vec<Other>,
     /// Columns that a route fills: a person has made the table, and its keys.
     filled: Vec<String>,
-    notes: MergeNotes,
+    pub(super) notes: MergeNotes,
     turn: MergeTurn,
+    pub(super) renames: Vec<(String, String)>,
 }
 
 impl Merge {
@@ -67,7 +59,8 @@ impl Merge {
         filled: Vec<String>,
         notes: MergeNotes,
     ) -> Self {
-        Self { target, create: create.to_owned(), others, filled, notes, turn: MergeTurn::default() }
+        let (create, turn) = (create.to_owned(), MergeTurn::default());
+        Self { target, create, others, filled, notes, turn, renames: Vec::new() }
     }
 
     /// Columns that have come to the target anew have no former values.
@@ -99,7 +92,7 @@ impl Merge {
     }
 
     fn parts(&mut self, sql: &str) -> Result<Option<String>, String> {
-        let mut alter = Alter::parse(sql).ok_or("it is no change of a table that can be taken apart")?;
+        let mut alter = Alter::parse(sql).ok_or("it can't be split into single changes of a table")?;
         // A key may stand before its column.
         alter.parts.sort_by_key(|part| match part.change {
             Change::DropKey(_) | Change::DropConstraint(_) => 0,
@@ -122,6 +115,7 @@ impl Merge {
     }
 
     fn part(&mut self, alter: &Alter, part: &Part) -> Result<Option<String>, String> {
+        let part = &part.at_target(&self.notes.renamed);
         let text = &part.text;
         match &part.change {
             Change::AddColumn(name) => self.add_column(alter, text, name),
@@ -147,7 +141,7 @@ impl Merge {
             }
             Change::Partitions => Ok(None),
             Change::Option => self.option(alter, text),
-            Change::Other => Err(format!("`{text}` can't be taken apart")),
+            Change::Other => Err(format!("`{text}` can't be split from the rest of the statement")),
         }
     }
 
@@ -173,7 +167,7 @@ impl Merge {
         let shape = other.shape.as_ref().unwrap_or(&self.target);
         let before = lacks(&self.target, shape);
         if let Some(what) = lacks(next, shape).into_iter().find(|what| !before.contains(what)) {
-            return Err(format!("{} would find {what}", other.name));
+            return Err(format!("the rows of {} would find {what}", other.name));
         }
         // What is not known of may lack any of them, and who stands at a statement is about to get them.
         let lacks = |c: &&Column| other.shape.as_ref().is_none_or(|shape| shape.column(&c.name).is_none());
@@ -192,7 +186,7 @@ impl Merge {
     }
 
     /// The part as it is, or without the place of its column where the target does not know that.
-    fn placed(&self, alter: &Alter, text: &str) -> String {
+    pub(super) fn placed(&self, alter: &Alter, text: &str) -> String {
         let bare = without_place(text);
         let lost = self.after(alter, text).is_err() && self.after(alter, &bare).is_ok();
         if lost { bare } else { text.to_owned() }
@@ -253,6 +247,7 @@ impl Merge {
     fn drop_column(&mut self, alter: &Alter, text: &str, name: &str) -> Result<Option<String>, String> {
         let lower = name.to_lowercase();
         self.notes.loose.retain(|n| *n != lower);
+        self.notes.renamed.retain(|_, there| !there.eq_ignore_ascii_case(name));
         if self.turn.made.get(&lower).is_some_and(|made| *made >= self.turn.since) {
             // While the shard stood here, another one has dropped the column for both, and made it anew.
             return Ok(None);
@@ -289,10 +284,24 @@ impl Merge {
         Ok(kept)
     }
 
-    fn change_column(&mut self, alter: &Alter, text: &str, name: &str) -> Result<Option<String>, String> {
+    pub(super) fn change_column(
+        &mut self,
+        alter: &Alter,
+        text: &str,
+        name: &str,
+    ) -> Result<Option<String>, String> {
         let there = self.column(name)?;
         let text = self.placed(alter, text);
         let asked = self.after(alter, &text)?.column(name).cloned().ok_or("the column can't be found")?;
+        if there.ty.kind.is_integer()
+            && asked.ty.kind.is_text()
+            && self.create.to_lowercase().contains("zerofill")
+        {
+            return Err(format!(
+                "column {} may have leading zeros, which only a text keeps",
+                name.to_lowercase()
+            ));
+        }
         if Fit::of(&there, &asked).is_err() && Fit::of(&asked, &there).is_err() {
             self.all_have(name)?;
         }
@@ -311,47 +320,17 @@ impl Merge {
         }
     }
 
-    fn rename_column(
-        &mut self,
-        alter: &Alter,
-        text: &str,
-        from: &str,
-        to: &str,
-    ) -> Result<Option<String>, String> {
-        match (self.target.column(from).is_some(), self.target.column(to).cloned()) {
-            (true, None) => {
-                self.all_have(to)?;
-                let text = self.take(alter, self.placed(alter, text))?;
-                self.has_made(to);
-                Ok(Some(text))
-            }
-            (true, Some(_)) => Err(format!("the target's table has both {from} and {to}")),
-            (false, None) => Err(format!("the target's table has neither {from} nor {to}")),
-            (false, Some(there)) => {
-                // Another shard has brought it, while all stood still.
-                let mut before = self.clone();
-                let back = format!("CHANGE COLUMN {} {} INT", quote_identifier(to), quote_identifier(from));
-                before.target = before.after(alter, &back)?;
-                if let Some(column) = before.target.columns.iter_mut().find(|c| c.is_named(from)) {
-                    *column = Column { name: from.to_owned(), ..there.clone() };
-                }
-                let asked = before.after(alter, &without_place(text))?.column(to).cloned();
-                Fit::of(&asked.ok_or("the column can't be found")?, &there).map(|_| None)
-            }
-        }
-    }
-
-    fn has_made(&mut self, column: &str) {
+    pub(super) fn has_made(&mut self, column: &str) {
         let lower = column.to_lowercase();
         self.notes.left.remove(&lower);
         self.notes.made.insert(lower, self.turn.seen);
     }
 
     /// Whoever lacks a column that has become another one may still be about to make the former.
-    fn all_have(&self, column: &str) -> Result<(), String> {
+    pub(super) fn all_have(&self, column: &str) -> Result<(), String> {
         let lacks = |other: &&Other| other.shape.as_ref().is_none_or(|shape| shape.column(column).is_none());
         let behind = self.others.iter().find(lacks);
-        behind.map_or(Ok(()), |other| Err(format!("{} has not come as far", other.name)))
+        behind.map_or(Ok(()), |other| Err(format!("{} has not reached this change yet", other.name)))
     }
 
     fn option(&mut self, alter: &Alter, text: &str) -> Result<Option<String>, String> {
@@ -372,7 +351,7 @@ impl Merge {
         Ok(None)
     }
 
-    fn column(&self, name: &str) -> Result<Column, String> {
+    pub(super) fn column(&self, name: &str) -> Result<Column, String> {
         self.target.column(name).cloned().ok_or_else(|| format!("the target's table has no column {name}"))
     }
 

@@ -1,11 +1,13 @@
 //! Changes to a model: ALTER TABLE, CREATE INDEX, DROP INDEX.
 
+use super::alter_columns::{Changes, Outcome};
 use super::column::Column;
-use super::column_parser::{charset_word, name, syntax};
 use super::error::ModelError;
+use super::pieces::{charset_word, name, syntax};
+use super::string_size::{by_length, converted};
 use super::table::TableModel;
 use super::types_parser::to_binary;
-use crate::charset::{charset_of_collation, longest_character, normalise_charset, normalise_collation};
+use crate::charset::{charset_of_collation, normalise_charset, normalise_collation};
 use crate::lex::{Cursor, tokenize};
 use crate::name::TableName;
 use crate::sql_mode::SqlMode;
@@ -123,14 +125,21 @@ impl TableModel {
     pub fn columns_added(&self, sql: &str, mode: SqlMode) -> Result<Vec<Column>, ModelError> {
         let tokens = tokenize(sql, mode)?;
         let mut next = self.clone();
-        let added = next.apply(sql, &mut Cursor::new(&tokens), mode)?;
+        let added = next.apply(sql, &mut Cursor::new(&tokens), mode)?.added;
         Ok(added.iter().filter_map(|name| next.column(name)).cloned().collect())
     }
 
-    /// Gives the names of new columns.
-    fn apply(&mut self, sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<Vec<String>, ModelError> {
+    /// Keys of this table whose names a statement gives to others, and which it does not drop. At the server where it was
+    /// executed they were made for foreign keys, and had given way to others.
+    pub(super) fn keys_in_the_way(&self, sql: &str, mode: SqlMode) -> Result<Vec<String>, ModelError> {
+        let tokens = tokenize(sql, mode)?;
+        Ok(self.clone().apply(sql, &mut Cursor::new(&tokens), mode)?.gave_way)
+    }
+
+    fn apply(&mut self, sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<Outcome, ModelError> {
         if c.eat_word("CREATE") {
-            return self.create_index(c).map(|()| Vec::new());
+            let gave_way = self.create_index(c)?.into_iter().collect();
+            return Ok(Outcome { gave_way, ..Outcome::default() });
         }
         if c.eat_word("DROP") {
             c.eat_any_word(&["ONLINE", "OFFLINE"]);
@@ -139,28 +148,11 @@ impl TableModel {
             }
             let if_exists = c.eat_words(&["IF", "EXISTS"]);
             let key = name(c)?;
-            return self.drop_key(&key, if_exists).map(|()| Vec::new());
+            return self.drop_key(&key, if_exists).map(|()| Outcome::default());
         }
-        if !c.eat_word("ALTER") {
-            return Err(syntax(c, "ALTER TABLE was expected"));
-        }
-        c.eat_any_word(&["ONLINE", "OFFLINE"]);
-        c.eat_word("IGNORE");
-        if !c.eat_word("TABLE") {
-            return Err(syntax(c, "ALTER TABLE was expected"));
-        }
-        c.eat_words(&["IF", "EXISTS"]);
-        name(c)?;
-        if c.eat_punct('.') {
-            name(c)?;
-        }
-        if c.eat_word("WAIT") {
-            c.take();
-        } else {
-            c.eat_word("NOWAIT");
-        }
+        head(c)?;
         let start = c.index();
-        let mut changes = super::alter_columns::Changes::of(self);
+        let mut changes = Changes::of(self, mode);
         for pass in Pass::ALL {
             if pass == Pass::Places {
                 changes.settle(self)?;
@@ -177,7 +169,7 @@ impl TableModel {
                 }
             }
         }
-        Ok(changes.added)
+        Ok(changes.outcome)
     }
 
     fn specification(
@@ -186,7 +178,7 @@ impl TableModel {
         c: &mut Cursor<'_, '_>,
         mode: SqlMode,
         pass: Pass,
-        changes: &mut super::alter_columns::Changes,
+        changes: &mut Changes,
     ) -> Result<(), ModelError> {
         let own = Pass::of(c);
         match pass {
@@ -195,7 +187,10 @@ impl TableModel {
                 c.take();
                 self.drop_named(c)
             }
-            Pass::Options => self.options_changed(c),
+            Pass::Options => {
+                changes.converts |= c.is_words(&["CONVERT", "TO"]);
+                self.options_changed(c)
+            }
             Pass::Columns if own == pass => changes.existing(self, sql, c, mode),
             Pass::Places if c.is_any_word(&["MODIFY", "CHANGE"]) => changes.place(self, c),
             Pass::Places if c.is_word("ADD") => changes.add(self, sql, c, mode),
@@ -243,7 +238,7 @@ impl TableModel {
         if c.eat_punct('.') {
             target = TableName::new(target.table, name(c)?);
         }
-        self.name = target;
+        self.rename(target);
         Ok(())
     }
 
@@ -265,12 +260,16 @@ impl TableModel {
             (None, "default") => None,
             (None, _) => Some(charset),
         };
-        for column in self.columns.iter_mut().filter(|c| c.ty.kind.has_charset()) {
+        let is_text = |c: &&mut Column| c.ty.kind.has_charset() && c.charset.as_deref() != Some("binary");
+        for column in self.columns.iter_mut().filter(is_text) {
             if let (Some(old), Some(new)) = (&column.charset, &charset) {
-                column.ty.kind = column.ty.kind.converted(longest_character(old), longest_character(new));
+                column.ty.kind = converted(column.ty.kind, old, new);
+                // It told the size that the type had before.
+                column.ty.length.take_if(|_| column.ty.kind.is_sized_text());
             }
             column.charset.clone_from(&charset);
             column.collation.clone_from(&collation);
+            by_length(column);
             if charset.as_deref() == Some("binary") {
                 to_binary(column);
             }
@@ -281,8 +280,31 @@ impl TableModel {
     }
 }
 
+/// Everything before the first specification of an ALTER TABLE.
+pub(super) fn head(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+    if !c.eat_word("ALTER") {
+        return Err(syntax(c, "ALTER TABLE was expected"));
+    }
+    c.eat_any_word(&["ONLINE", "OFFLINE"]);
+    c.eat_word("IGNORE");
+    if !c.eat_word("TABLE") {
+        return Err(syntax(c, "ALTER TABLE was expected"));
+    }
+    c.eat_words(&["IF", "EXISTS"]);
+    name(c)?;
+    if c.eat_punct('.') {
+        name(c)?;
+    }
+    if c.eat_word("WAIT") {
+        c.take();
+    } else {
+        c.eat_word("NOWAIT");
+    }
+    Ok(())
+}
+
 /// Operations on partitions, and ORDER BY, go on to the end with lists of their own and change nothing here.
-fn names_list(c: &Cursor<'_, '_>) -> bool {
+pub(super) fn names_list(c: &Cursor<'_, '_>) -> bool {
     const VERBS: [&str; 13] = [
         "ADD",
         "DROP",

@@ -1,12 +1,16 @@
 //! Columns of one ALTER TABLE. It is one change: columns are named as they were before it, so that names may be swapped.
 
 use super::column::{Column, same_name};
-use super::column_parser::{ColumnDefinition, Place, column, expect_punct, name};
+use super::column_parser::{ColumnDefinition, Place, column};
 use super::create::primary_of;
 use super::error::ModelError;
+use super::foreign::ForeignNames;
 use super::key::Key;
 use super::key_parser::{Element, NewForeignKey, element};
-use super::table::TableModel;
+use super::pieces::{expect_punct, name};
+use super::string_size::as_before;
+use super::table::{INVISIBLE_KEY, TableModel};
+use super::types_parser::BINARY_COLLATION;
 use crate::lex::Cursor;
 use crate::sql_mode::SqlMode;
 
@@ -25,17 +29,35 @@ pub(super) struct Changes {
     fates: Vec<Fate>,
     keys: Vec<Key>,
     foreign: Vec<NewForeignKey>,
+    names: ForeignNames,
+    mariadb: bool,
+    /// The first column is MySQL's invisible primary key, and stays the first.
+    invisible_key: bool,
+    /// CONVERT TO gives all its character set, whatever they say themselves.
+    pub converts: bool,
+    pub outcome: Outcome,
+}
+
+/// What a statement has done besides.
+#[derive(Default)]
+pub(super) struct Outcome {
     /// Names of new columns.
     pub added: Vec<String>,
+    /// Names of keys that were there under the name of a new one.
+    pub gave_way: Vec<String>,
 }
 
 impl Changes {
-    pub fn of(model: &TableModel) -> Self {
+    pub fn of(model: &TableModel, mode: SqlMode) -> Self {
         Changes {
+            names: ForeignNames::after(model, mode),
+            mariadb: mode.is_mariadb(),
+            invisible_key: !mode.is_mariadb() && model.has_invisible_key(),
+            converts: false,
             fates: model.columns.iter().map(|_| Fate::Stays).collect(),
             keys: Vec::new(),
             foreign: Vec::new(),
-            added: Vec::new(),
+            outcome: Outcome::default(),
         }
     }
 
@@ -77,7 +99,7 @@ impl Changes {
                     c.go_to(before_name);
                 }
                 let mut definition = column(sql, c, mode)?;
-                model.settle(&mut definition.column);
+                self.define(model, &mut definition.column, Some(index));
                 self.keys_of(&mut definition);
                 match definition.place {
                     Place::Unsaid => Fate::Changed(Box::new(definition.column)),
@@ -86,6 +108,18 @@ impl Changes {
             }
         };
         Ok(())
+    }
+
+    /// What the server makes of a definition.
+    fn define(&self, model: &TableModel, column: &mut Column, before: Option<usize>) {
+        if self.converts && column.ty.kind.has_charset() && column.charset.as_deref() != Some("binary") {
+            column.charset = None;
+            column.collation.take_if(|c| c != BINARY_COLLATION);
+        }
+        model.settle(column);
+        if let Some(before) = before.filter(|_| self.converts && !self.mariadb) {
+            as_before(column, &model.columns[before]);
+        }
     }
 
     /// Puts the fates into the model; columns that move are out of it until [`Changes::place`].
@@ -112,6 +146,8 @@ impl Changes {
             columns.push(old);
         }
         model.columns = columns;
+        // It goes, or finds its own place.
+        self.invisible_key &= !matches!(self.fates.first(), Some(Fate::Moved(..) | Fate::Dropped));
         let fate_of = |name: &str| renames.iter().find(|(old, _)| same_name(old, name)).map(|(_, new)| new);
         for key in &mut model.keys {
             key.parts.retain(|p| p.column.as_deref().is_none_or(|c| fate_of(c) != Some(&None)));
@@ -154,7 +190,7 @@ impl Changes {
             if let Fate::Moved(column, place, token) = fate
                 && *token == at
             {
-                insert(model, Column::clone(column), place)?;
+                self.insert(model, Column::clone(column), place)?;
                 self.not_null(model);
                 break;
             }
@@ -203,8 +239,15 @@ impl Changes {
 
     fn element(&mut self, model: &TableModel, element: Element, if_not_exists: bool) {
         let exists = |name: &str| model.keys.iter().any(|k| same_name(&k.name, name));
+        let joined = |name: Option<&String>| {
+            name.is_some_and(|n| {
+                model.foreign_keys.iter().any(|f| f.name.as_deref().is_some_and(|f| same_name(f, n)))
+            })
+        };
         match element {
             Element::Key(key) if if_not_exists && exists(&key.name) => {}
+            Element::Foreign(new)
+                if if_not_exists && joined(new.key.name.as_ref().or(new.index_name.as_ref())) => {}
             Element::Key(key) => self.keys.push(key),
             Element::Foreign(key) => self.foreign.push(key),
             Element::Period(_) | Element::Other => {}
@@ -220,10 +263,20 @@ impl Changes {
         if model.column_index(&definition.column.name).is_some() {
             return if if_not_exists { Ok(()) } else { Err(duplicate(model, &definition.column.name)) };
         }
-        model.settle(&mut definition.column);
+        self.define(model, &mut definition.column, None);
         self.keys_of(&mut definition);
-        self.added.push(definition.column.name.clone());
-        insert(model, definition.column, &definition.place)
+        self.outcome.added.push(definition.column.name.clone());
+        self.insert(model, definition.column, &definition.place)
+    }
+
+    fn insert(&self, model: &mut TableModel, column: Column, place: &Place) -> Result<(), ModelError> {
+        let at = match place {
+            Place::Unsaid => model.columns.len(),
+            Place::First => 0,
+            Place::After(other) => model.require_column(other)? + 1,
+        };
+        model.columns.insert(at, column);
+        Ok(())
     }
 
     /// What a column's definition says about keys.
@@ -237,21 +290,21 @@ impl Changes {
 
     /// Adds the keys, or the foreign keys, once.
     pub fn keys(&mut self, model: &mut TableModel, foreign: bool) -> Result<(), ModelError> {
-        if foreign {
-            return self.foreign.drain(..).try_for_each(|key| model.add_foreign(key));
+        if let Some(at) = model.column_index(INVISIBLE_KEY).filter(|_| self.invisible_key) {
+            model.columns[..=at].rotate_right(1);
         }
-        self.keys.drain(..).try_for_each(|key| model.add_key(key))
+        let gave_way = &mut self.outcome.gave_way;
+        if foreign {
+            for key in self.foreign.drain(..) {
+                gave_way.extend(model.add_foreign(key, &mut self.names)?);
+            }
+            return Ok(());
+        }
+        for key in self.keys.drain(..) {
+            gave_way.extend(model.add_key(key)?);
+        }
+        Ok(())
     }
-}
-
-fn insert(model: &mut TableModel, column: Column, place: &Place) -> Result<(), ModelError> {
-    let at = match place {
-        Place::Unsaid => model.columns.len(),
-        Place::First => 0,
-        Place::After(other) => model.require_column(other)? + 1,
-    };
-    model.columns.insert(at, column);
-    Ok(())
 }
 
 fn duplicate(model: &TableModel, column: &str) -> ModelError {

@@ -1,18 +1,20 @@
 //! Keys of a model that change: CREATE INDEX, DROP INDEX, and the clauses of ALTER TABLE.
 
 use super::column::same_name;
-use super::column_parser::{name, syntax};
 use super::error::ModelError;
 use super::key::Key;
 use super::key_parser::key_parts;
+use super::pieces::{name, syntax};
 use super::table::TableModel;
+use super::wording::Wording;
 use crate::lex::Cursor;
 
 impl TableModel {
-    pub(super) fn create_index(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
+    pub(super) fn create_index(&mut self, c: &mut Cursor<'_, '_>) -> Result<Option<String>, ModelError> {
         let replace = c.eat_words(&["OR", "REPLACE"]);
         c.eat_any_word(&["ONLINE", "OFFLINE"]);
         let unique = c.eat_word("UNIQUE");
+        let word = Wording(c.peek().map(|t| t.text.to_owned()).unwrap_or_default());
         let special = !unique && c.eat_any_word(&["FULLTEXT", "SPATIAL", "VECTOR"]);
         if !c.eat_word("INDEX") {
             return Err(syntax(c, "CREATE INDEX was expected"));
@@ -34,10 +36,10 @@ impl TableModel {
             if replace {
                 self.drop_key(&key_name, true)?;
             } else if if_not_exists {
-                return Ok(());
+                return Ok(None);
             }
         }
-        self.add_key(Key { name: key_name, unique, primary: false, special, parts })
+        self.add_key(Key { name: key_name, unique, primary: false, special, word, parts, generated: false })
     }
 
     pub(super) fn drop_key(&mut self, key: &str, if_exists: bool) -> Result<(), ModelError> {
@@ -66,7 +68,7 @@ impl TableModel {
         }
         c.eat_words(&["IF", "EXISTS"]);
         let key = name(c)?;
-        self.foreign_keys.retain(|f| !f.name.as_deref().is_some_and(|n| same_name(n, &key)));
+        self.drop_foreign(&key);
         if constraint {
             // DROP CONSTRAINT also drops a unique key of that name.
             self.keys.retain(|k| !(k.unique && same_name(&k.name, &key)));
@@ -85,6 +87,8 @@ impl TableModel {
         match self.keys.iter_mut().find(|k| same_name(&k.name, &old)) {
             Some(key) => {
                 key.name = new;
+                // It is a person's from now on.
+                key.generated = false;
                 Ok(())
             }
             None if if_exists || !self.foreign_keys.is_empty() => Ok(()),

@@ -1,6 +1,7 @@
 //! One column.
 
 use super::types::ColumnType;
+use super::wording::Wording;
 
 /// How a generated column is kept.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,9 +39,26 @@ pub struct Column {
     pub on_update_now: bool,
     /// Text of the default as written; None without one.
     pub default: Option<String>,
+    /// How a generated one is computed.
+    pub expression: Wording,
+    /// Name of a spatial type.
+    pub type_word: Wording,
 }
 
 impl Column {
+    /// Appends the character set and collation of a type that has them.
+    pub(crate) fn push_charset(&self, text: &mut String) {
+        if !self.ty.kind.has_charset() {
+            return;
+        }
+        if let Some(charset) = &self.charset {
+            text.push_str(&format!(" CHARACTER SET {charset}"));
+        }
+        if let Some(collation) = &self.collation {
+            text.push_str(&format!(" COLLATE {collation}"));
+        }
+    }
+
     /// Column names compare without case on both servers.
     pub fn is_named(&self, name: &str) -> bool {
         same_name(&self.name, name)

@@ -2,9 +2,11 @@
 
 use super::column::{Column, Generated};
 use super::error::ModelError;
-use super::key::{Key, KeyPart};
+use super::key::Key;
 use super::key_parser::NewForeignKey;
+use super::pieces::{charset_word, name, syntax};
 use super::types::{ColumnType, TypeKind};
+use super::wording::Wording;
 use crate::charset::{normalise_charset, normalise_collation};
 use crate::lex::{Cursor, TokenKind};
 use crate::sql_mode::SqlMode;
@@ -27,19 +29,6 @@ pub(super) enum Place {
     After(String),
 }
 
-pub(super) fn syntax(c: &Cursor<'_, '_>, what: &'static str) -> ModelError {
-    let near = c.peek().map_or_else(String::new, |t| t.text.chars().take(40).collect());
-    ModelError::Syntax { offset: c.offset(), near, what }
-}
-
-pub(super) fn name(c: &mut Cursor<'_, '_>) -> Result<String, ModelError> {
-    c.eat_identifier().map(|n| n.into_owned()).ok_or_else(|| syntax(c, "a name was expected"))
-}
-
-pub(super) fn expect_punct(c: &mut Cursor<'_, '_>, punct: char) -> Result<(), ModelError> {
-    if c.eat_punct(punct) { Ok(()) } else { Err(syntax(c, "a parenthesis was expected")) }
-}
-
 /// Reads `name type attributes ..` up to the comma or parenthesis after it.
 pub(super) fn column(
     sql: &str,
@@ -58,6 +47,8 @@ pub(super) fn column(
         auto_increment: false,
         on_update_now: false,
         default: None,
+        expression: Wording::default(),
+        type_word: Wording(c.peek().map(|t| t.text.to_owned()).unwrap_or_default()),
     };
     let serial = super::types_parser::column_type(c, mode, &mut column)?;
     let mut definition =
@@ -73,14 +64,13 @@ pub(super) fn column(
     while !c.at_end() && !c.is_punct(',') && !c.is_punct(')') && !partitions(c) {
         definition.attribute(sql, c)?;
     }
-    definition.column.nullable &= !definition.column.auto_increment;
     Ok(definition)
 }
 
 impl ColumnDefinition {
     fn unique(&mut self) {
-        let parts = vec![KeyPart { column: Some(self.column.name.clone()), prefix: None, descending: false }];
-        self.key = Some(Key { name: String::new(), unique: true, primary: false, special: false, parts });
+        let key = Key::of_columns(String::new(), std::slice::from_ref(&self.column.name));
+        self.key = Some(Key { unique: true, ..key });
     }
 
     fn attribute(&mut self, sql: &str, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
@@ -102,6 +92,8 @@ impl ColumnDefinition {
             column.on_update_now = true;
             expression(c)?;
         } else if c.eat_word("AUTO_INCREMENT") {
+            // A NULL that comes later counts.
+            column.nullable = false;
             column.auto_increment = true;
         } else if c.eat_words(&["PRIMARY", "KEY"]) || c.is_word("KEY") {
             c.eat_word("KEY");
@@ -121,6 +113,7 @@ impl ColumnDefinition {
             column.invisible = true;
         } else if c.eat_words(&["GENERATED", "ALWAYS"]) || c.is_word("AS") {
             c.eat_word("AS");
+            let start = c.index();
             if c.eat_word("ROW") {
                 c.take();
                 column.generated = Generated::RowPeriod;
@@ -128,6 +121,7 @@ impl ColumnDefinition {
                 column.generated = Generated::Virtual;
                 parenthesised(c)?;
             }
+            column.expression = Wording(c.text(start, c.index()));
         } else if c.eat_any_word(&["STORED", "PERSISTENT"]) {
             column.generated = Generated::Stored;
         } else if c.is_word("REFERENCES") {
@@ -191,15 +185,6 @@ fn irrelevant_attribute(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
 
 /// Words that are values of COLUMN_FORMAT and STORAGE.
 const VALUE_WORDS: [&str; 5] = ["FIXED", "DYNAMIC", "DEFAULT", "DISK", "MEMORY"];
-
-/// Name of a charset or collation: a word, a quoted name or a string.
-pub(super) fn charset_word(c: &mut Cursor<'_, '_>) -> Result<String, ModelError> {
-    if let Some(value) = c.peek().and_then(|t| t.string_value()) {
-        c.take();
-        return Ok(value.into_owned());
-    }
-    name(c)
-}
 
 fn parenthesised(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
     if c.is_punct('(') && c.skip_parens() { Ok(()) } else { Err(syntax(c, "a parenthesis was expected")) }

@@ -1,9 +1,11 @@
 //! CREATE TABLE to model.
 
-use super::column_parser::{charset_word, column, expect_punct, name, syntax};
+use super::column_parser::column;
 use super::error::ModelError;
-use super::key::{Key, KeyPart};
-use super::key_parser::{Element, NewForeignKey, element};
+use super::foreign::ForeignNames;
+use super::key::Key;
+use super::key_parser::{Element, element};
+use super::pieces::{charset_word, expect_punct, name, syntax};
 use super::table::{TableDefaults, TableModel};
 use crate::charset::{charset_of_collation, normalise_charset, normalise_collation};
 use crate::lex::{Cursor, tokenize};
@@ -44,6 +46,7 @@ impl TableModel {
             charset: None,
             collation: None,
             engine: None,
+            sequence: false,
             system_versioned: false,
         };
         // Options stand after the columns, but columns inherit from them.
@@ -90,7 +93,8 @@ impl TableModel {
         c.eat_word("DEFAULT");
         if c.eat_words(&["CHARACTER", "SET"]) || c.eat_word("CHARSET") {
             c.eat_punct('=');
-            self.charset = Some(normalise_charset(&charset_word(c)?));
+            // DEFAULT is the schema's.
+            self.charset = Some(normalise_charset(&charset_word(c)?)).filter(|charset| charset != "default");
             self.collation = None;
         } else if c.eat_word("COLLATE") {
             c.eat_punct('=');
@@ -102,6 +106,9 @@ impl TableModel {
         } else if c.eat_word("ENGINE") {
             c.eat_punct('=');
             self.engine = Some(charset_word(c)?);
+        } else if c.is_word("SEQUENCE") && c.peek_at(1).is_some_and(|t| t.is_punct('=')) {
+            c.go_to(c.index() + 2);
+            self.sequence = c.eat_number() == Some(1);
         } else if c.eat_words(&["WITH", "SYSTEM", "VERSIONING"]) {
             self.system_versioned = true;
         } else {
@@ -141,10 +148,11 @@ impl TableModel {
         // A foreign key makes an index only where no key serves it, wherever that stands.
         let (foreign, others): (Vec<_>, Vec<_>) =
             elements.into_iter().partition(|e| matches!(e, Element::Foreign(_)));
-        others.into_iter().chain(foreign).try_for_each(|element| self.add_element(element))
+        let mut names = ForeignNames::after(self, mode);
+        others.into_iter().chain(foreign).try_for_each(|element| self.add_element(element, &mut names))
     }
 
-    fn add_element(&mut self, element: Element) -> Result<(), ModelError> {
+    fn add_element(&mut self, element: Element, names: &mut ForeignNames) -> Result<(), ModelError> {
         match element {
             Element::Other => Ok(()),
             Element::Period(columns) => {
@@ -154,38 +162,14 @@ impl TableModel {
                 }
                 Ok(())
             }
-            Element::Key(key) => self.add_key(key),
-            Element::Foreign(key) => self.add_foreign(key),
+            Element::Key(key) => self.add_key(key).map(drop),
+            Element::Foreign(key) => self.add_foreign(key, names).map(drop),
         }
-    }
-
-    /// The server adds an index for a foreign key that no key's first columns cover.
-    pub(super) fn add_foreign(&mut self, foreign: NewForeignKey) -> Result<(), ModelError> {
-        let NewForeignKey { key: foreign, index_name } = foreign;
-        let covered = self.keys.iter().any(|key| {
-            key.parts.len() >= foreign.columns.len()
-                && foreign.columns.iter().zip(&key.parts).all(|(column, part)| {
-                    part.prefix.is_none()
-                        && part.column.as_deref().is_some_and(|c| super::column::same_name(c, column))
-                })
-        });
-        if covered {
-            self.foreign_keys.push(foreign);
-            return Ok(());
-        }
-        let parts = foreign
-            .columns
-            .iter()
-            .map(|c| KeyPart { column: Some(c.clone()), prefix: None, descending: false })
-            .collect();
-        let name = foreign.name.clone().or(index_name).unwrap_or_default();
-        self.foreign_keys.push(foreign);
-        self.add_key(Key { name, unique: false, primary: false, special: false, parts })
     }
 }
 
 /// The primary key of a column that says so itself.
 pub(super) fn primary_of(column: &str) -> Key {
-    let parts = vec![KeyPart { column: Some(column.to_owned()), prefix: None, descending: false }];
-    Key { name: "PRIMARY".to_owned(), unique: true, primary: true, special: false, parts }
+    let name = "PRIMARY".to_owned();
+    Key { unique: true, primary: true, ..Key::of_columns(name, &[column.to_owned()]) }
 }

@@ -1,8 +1,9 @@
 //! Keys and constraints of CREATE and ALTER TABLE.
 
-use super::column_parser::{expect_punct, name, syntax};
 use super::error::ModelError;
 use super::key::{ForeignKey, Key, KeyPart};
+use super::pieces::{expect_punct, name, syntax};
+use super::wording::Wording;
 use crate::lex::{Cursor, TokenKind};
 
 /// A table element that is no column.
@@ -48,6 +49,7 @@ pub(super) fn element(c: &mut Cursor<'_, '_>) -> Result<Option<Element>, ModelEr
     }
     let primary = c.eat_words(&["PRIMARY", "KEY"]);
     let unique = primary || c.eat_word("UNIQUE");
+    let word = Wording(c.peek().map(|t| t.text.to_owned()).unwrap_or_default());
     let special = !unique && c.eat_any_word(&["FULLTEXT", "SPATIAL", "VECTOR"]);
     if !primary {
         c.eat_any_word(&["KEY", "INDEX"]);
@@ -63,7 +65,7 @@ pub(super) fn element(c: &mut Cursor<'_, '_>) -> Result<Option<Element>, ModelEr
     let parts = key_parts(c)?;
     c.skip_item();
     let name = index_name.or(constraint).unwrap_or_default();
-    Ok(Some(Element::Key(Key { name, unique, primary, special, parts })))
+    Ok(Some(Element::Key(Key { name, unique, primary, special, word, parts, generated: false })))
 }
 
 fn is_using(c: &Cursor<'_, '_>) -> bool {
@@ -82,7 +84,9 @@ pub(super) fn key_parts(c: &mut Cursor<'_, '_>) -> Result<Vec<KeyPart>, ModelErr
     expect_punct(c, '(')?;
     let mut parts = Vec::new();
     loop {
-        let mut part = KeyPart { column: None, prefix: None, descending: false };
+        let start = c.index();
+        let mut part =
+            KeyPart { column: None, prefix: None, descending: false, expression: Wording::default() };
         if c.is_punct('(') {
             c.skip_parens();
         } else {
@@ -95,11 +99,13 @@ pub(super) fn key_parts(c: &mut Cursor<'_, '_>) -> Result<Vec<KeyPart>, ModelErr
                 expect_punct(c, ')')?;
             }
         }
+        part.expression = Wording(c.text(start, c.index()));
         if !c.eat_word("ASC") {
             part.descending = c.eat_word("DESC");
         }
         if c.eat_words(&["WITHOUT", "OVERLAPS"]) {
             part.column = None;
+            part.expression = Wording(c.text(start, c.index()));
         }
         parts.push(part);
         if !c.eat_punct(',') {
@@ -132,10 +138,12 @@ pub(super) fn references(c: &mut Cursor<'_, '_>) -> Result<ForeignKey, ModelErro
         parent_schema: None,
         parent_table: name(c)?,
         cascades: false,
+        rest: Wording::default(),
     };
     if c.eat_punct('.') {
         key.parent_schema = Some(std::mem::replace(&mut key.parent_table, name(c)?));
     }
+    let start = c.index();
     c.skip_parens();
     if c.eat_word("MATCH") {
         c.take();
@@ -148,5 +156,6 @@ pub(super) fn references(c: &mut Cursor<'_, '_>) -> Result<ForeignKey, ModelErro
             return Err(syntax(c, "an action was expected"));
         }
     }
+    key.rest = Wording(c.text(start, c.index()));
     Ok(key)
 }

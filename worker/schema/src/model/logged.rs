@@ -15,7 +15,7 @@ pub fn create_from_events(
 ) -> Option<String> {
     let names =
         map.columns.iter().map(|c| std::str::from_utf8(c.name.as_deref()?).ok().map(quote_identifier));
-    let names: Vec<String> = names.collect::<Option<_>>()?;
+    let names: Vec<String> = names.collect::<Option<Vec<_>>>().filter(|names| !names.is_empty())?;
     let mut lines = Vec::with_capacity(names.len() + 1);
     for (name, column) in names.iter().zip(&map.columns) {
         let null = if column.nullable { "NULL" } else { "NOT NULL" };

@@ -35,6 +35,21 @@ fn keys(model: &TableModel) -> Vec<String> {
 }
 
 #[test]
+fn what_is_left_to_the_schema_is_the_schemas() {
+    let defaults = TableDefaults { charset: Some("latin1".to_owned()), collation: None };
+    let sql = "CREATE TABLE t (a VARCHAR(5), b TEXT CHARACTER SET utf8mb4) DEFAULT CHARACTER SET DEFAULT";
+    let mut model = TableModel::parse_create(sql, SqlMode::default(), "d", &defaults).unwrap();
+    let charsets =
+        |model: &TableModel| -> Vec<_> { model.columns.iter().map(|c| c.charset.clone().unwrap()).collect() };
+    assert_eq!(charsets(&model), ["latin1", "utf8mb4"]);
+    model
+        .apply_alter("ALTER TABLE t CONVERT TO CHARACTER SET DEFAULT, ADD c TEXT", SqlMode::default())
+        .unwrap();
+    model.inherit(&defaults);
+    assert_eq!(charsets(&model), ["latin1"; 3]);
+}
+
+#[test]
 fn mysql_show_create() {
     let m = create(
         "CREATE TABLE `t` (
@@ -179,6 +194,50 @@ fn alters() {
     alter(&mut m, "ALTER TABLE u DROP PARTITION p0, p1");
     alter(&mut m, "ALTER TABLE u ADD COLUMN IF NOT EXISTS n INT, DROP COLUMN IF EXISTS nope");
     assert_eq!(m.column("n").unwrap().ty.kind, TypeKind::Char);
+}
+
+#[test]
+fn a_foreign_key_is_made_again_with_more_columns() {
+    // As a load has read it: who made the key is not known.
+    let mut m =
+        create("CREATE TABLE t (a INT, b INT, KEY f (a), CONSTRAINT f FOREIGN KEY (a) REFERENCES p (a))");
+    alter(&mut m, "ALTER TABLE t DROP FOREIGN KEY f");
+    let again = "ALTER TABLE t ADD CONSTRAINT f FOREIGN KEY (a, b) REFERENCES p (a, b)";
+    assert_eq!(m.keys_in_the_way(again, SqlMode::default()).unwrap(), ["f"]);
+    let dropped = format!("{again}, DROP KEY f");
+    assert!(m.keys_in_the_way(&dropped, SqlMode::default()).unwrap().is_empty());
+    alter(&mut m, again);
+    assert_eq!(keys(&m), ["f a,b"]);
+    assert_eq!(m.foreign_keys.len(), 1);
+    // A unique key is nobody's but a person's.
+    let unique = create("CREATE TABLE t (a INT, UNIQUE KEY f (a))");
+    assert!(unique.keys_in_the_way("ALTER TABLE t ADD KEY f (a)", SqlMode::default()).is_err());
+}
+
+#[test]
+fn names_that_the_server_makes_up_follow_the_table() {
+    let mut m = create("CREATE TABLE t (a INT, b INT, FOREIGN KEY (a) REFERENCES p (a))");
+    alter(&mut m, "ALTER TABLE t RENAME TO u");
+    alter(&mut m, "ALTER TABLE u ADD FOREIGN KEY (b) REFERENCES p (a)");
+    let names = |m: &TableModel| m.foreign_keys.iter().filter_map(|f| f.name.clone()).collect::<Vec<_>>();
+    assert_eq!(names(&m), ["u_ibfk_1", "u_ibfk_2"]);
+    alter(&mut m, "ALTER TABLE u DROP FOREIGN KEY u_ibfk_1");
+    assert_eq!(names(&m), ["u_ibfk_2"]);
+}
+
+#[test]
+fn what_a_schema_gives_comes_later() {
+    let mut m = create(
+        "CREATE TABLE t (a VARCHAR(20000), b CHAR(3), c TEXT, d ENUM('x'), e VARCHAR(9) CHARSET latin1)",
+    );
+    let kinds = |m: &TableModel| m.columns.iter().map(|c| c.ty.kind).collect::<Vec<_>>();
+    use TypeKind::*;
+    let mut bytes = m.clone();
+    bytes.inherit_charsets(|_| Some("binary".to_owned()));
+    assert_eq!(kinds(&bytes), [VarBinary, Binary, Blob, Enum, VarChar]);
+    m.inherit_charsets(|_| Some("utf8mb4".to_owned()));
+    assert_eq!(kinds(&m), [MediumText, Char, Text, Enum, VarChar]);
+    assert_eq!(m.column("e").unwrap().charset.as_deref(), Some("latin1"));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Column types.
 
+use crate::quote::quote_string;
+
 /// Families of column types, as the binlog distinguishes them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[allow(missing_docs)]
@@ -45,6 +47,48 @@ pub enum TypeKind {
 }
 
 impl TypeKind {
+    /// The word that definitions have for it.
+    pub fn name(self) -> &'static str {
+        use TypeKind::*;
+        match self {
+            TinyInt => "TINYINT",
+            SmallInt => "SMALLINT",
+            MediumInt => "MEDIUMINT",
+            Int => "INT",
+            BigInt => "BIGINT",
+            Decimal => "DECIMAL",
+            Float => "FLOAT",
+            Double => "DOUBLE",
+            Bit => "BIT",
+            Year => "YEAR",
+            Date => "DATE",
+            Time => "TIME",
+            DateTime => "DATETIME",
+            Timestamp => "TIMESTAMP",
+            Char => "CHAR",
+            VarChar => "VARCHAR",
+            Binary => "BINARY",
+            VarBinary => "VARBINARY",
+            TinyBlob => "TINYBLOB",
+            Blob => "BLOB",
+            MediumBlob => "MEDIUMBLOB",
+            LongBlob => "LONGBLOB",
+            TinyText => "TINYTEXT",
+            Text => "TEXT",
+            MediumText => "MEDIUMTEXT",
+            LongText => "LONGTEXT",
+            Enum => "ENUM",
+            Set => "SET",
+            Json => "JSON",
+            Geometry => "GEOMETRY",
+            Vector => "VECTOR",
+            Inet4 => "INET4",
+            Inet6 => "INET6",
+            Uuid => "UUID",
+            Xml => "XMLTYPE",
+        }
+    }
+
     /// TINYINT to BIGINT.
     pub fn is_integer(self) -> bool {
         use TypeKind::*;
@@ -63,16 +107,10 @@ impl TypeKind {
         matches!(self, TinyText | Text | MediumText | LongText)
     }
 
-    /// The family that holds as many characters in another charset; the servers change the TEXT types so.
-    pub(super) fn converted(self, old_longest: u64, new_longest: u64) -> TypeKind {
+    /// TEXT and BLOB, whose sizes are families of their own.
+    pub(super) fn is_sized(self) -> bool {
         use TypeKind::*;
-        let bytes: u64 = match self {
-            TinyText => 0xff,
-            Text => 0xffff,
-            MediumText => 0xff_ffff,
-            _ => return self,
-        };
-        if new_longest <= old_longest { self } else { Self::by_size(bytes / old_longest * new_longest, true) }
+        self.is_sized_text() || matches!(self, TinyBlob | Blob | MediumBlob | LongBlob)
     }
 
     /// A charset is part of the definition (strings, ENUM, SET).
@@ -123,6 +161,21 @@ pub struct ColumnType {
 }
 
 impl ColumnType {
+    /// What stands in parentheses behind the type's name, with them; empty where nothing does.
+    pub(crate) fn parameters(&self) -> String {
+        match self {
+            Self { kind: TypeKind::Enum | TypeKind::Set, labels, .. } => {
+                let labels: Vec<String> = labels.iter().map(|l| quote_string(l)).collect();
+                format!("({})", labels.join(","))
+            }
+            // The family tells the size.
+            Self { kind, .. } if kind.is_sized() => String::new(),
+            Self { length: Some(n), decimals: Some(d), .. } => format!("({n},{d})"),
+            Self { length: Some(n), .. } => format!("({n})"),
+            _ => String::new(),
+        }
+    }
+
     /// A type without parameters.
     pub fn plain(kind: TypeKind) -> Self {
         ColumnType { kind, length: None, decimals: None, unsigned: false, labels: Vec::new() }

@@ -1,8 +1,8 @@
 //! Data types as text, with all their old names.
 
 use super::column::Column;
-use super::column_parser::{charset_word, expect_punct, syntax};
 use super::error::ModelError;
+use super::pieces::{charset_word, expect_punct, syntax};
 use super::types::TypeKind;
 use crate::charset::{normalise_charset, normalise_collation};
 use crate::lex::Cursor;
@@ -84,6 +84,10 @@ pub(super) fn column_type(
     mode: SqlMode,
     column: &mut Column,
 ) -> Result<bool, ModelError> {
+    // MariaDB's `mariadb_schema.date`.
+    if c.peek_at(1).is_some_and(|t| t.is_punct('.')) {
+        c.go_to(c.index() + 2);
+    }
     let national = c.eat_word("NATIONAL") || c.is_any_word(&["NCHAR", "NVARCHAR"]);
     if c.eat_word("SERIAL") {
         column.ty.kind = TypeKind::BigInt;

@@ -4,6 +4,7 @@ use dm_binlog::{ColumnHint, ColumnMeta, ColumnType as BinlogType, TableMap};
 
 use super::column::Column;
 use super::error::ModelError;
+use super::string_size::may_be_text;
 use super::table::TableModel;
 use super::types::TypeKind;
 use crate::charset::{char_bytes, is_wide};
@@ -144,6 +145,9 @@ fn types_fit(column: &Column, logged: BinlogType) -> bool {
             matches!(logged, B::Timestamp { fsp: n } if u32::from(n) == fsp) || logged == B::OldTimestamp
         }
         T::Char | T::Binary | T::Uuid | T::Inet4 | T::Inet6 => matches!(logged, B::Char { .. }),
+        T::VarChar if may_be_text(column) && matches!(logged, B::Blob { .. } | B::BlobCompressed { .. }) => {
+            true
+        }
         T::VarChar | T::VarBinary => matches!(logged, B::VarChar { .. } | B::VarCharCompressed { .. }),
         T::TinyBlob
         | T::Blob

@@ -1,8 +1,12 @@
 //! Columns that the image of an INSERT leaves out: under `binlog_row_image=MINIMAL` only what the statement named is
 //! logged, and the rest took the source's defaults, which the target's need not be.
 
-use crate::charset::is_wide;
+use super::byte_literal::{introducer, push_binary, push_characters};
+use crate::charset::{is_wide, normalise_charset};
+use crate::lex::{Token, TokenKind, tokenize};
 use crate::model::{Column, TypeKind};
+use crate::quote::push_quoted_bytes;
+use crate::sql_mode::SqlMode;
 
 /// What to write for such a column.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,29 +41,80 @@ impl Absent {
         // A definition shows it in the time zone of whoever asked.
         let moves =
             source.ty.kind == TypeKind::Timestamp && !text.trim_matches('\'').starts_with("0000-00-00");
-        let wide = [source, target].iter().any(|c| c.charset.as_deref().is_some_and(is_wide));
-        if moves || wide || !is_plain_literal(text) {
-            return Absent::Unknown;
-        }
-        Absent::Default(text.as_bytes().to_vec())
+        if moves { None } else { literal(source, text) }.map_or(Absent::Unknown, Absent::Default)
     }
 }
 
-/// A number, `b'01'`, or a string in ASCII without escapes: the same for every session and character set.
-fn is_plain_literal(text: &str) -> bool {
-    let number = |text: &str| {
-        let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
-        digits.starts_with(|c: char| c.is_ascii_digit() || c == '.')
-            && digits.chars().all(|c| c.is_ascii_digit() || matches!(c, '.' | 'e' | 'E' | '-' | '+'))
+/// The value that a literal gives to the column, as every session and every character set understands it.
+fn literal(column: &Column, text: &str) -> Option<Vec<u8>> {
+    let tokens = tokenize(text, SqlMode::default()).ok()?;
+    let (charset, tokens) = match tokens.as_slice() {
+        [first, rest @ ..] if first.kind == TokenKind::Introducer => {
+            (first.text.strip_prefix('_').map(normalise_charset), rest)
+        }
+        all => (None, all),
     };
-    let quoted = |text: &str| {
-        text.strip_prefix('\'')
-            .and_then(|t| t.strip_suffix('\''))
-            .is_some_and(|t| t.chars().all(|c| matches!(c, ' '..='~') && c != '\'' && c != '\\'))
+    let is_string = tokens.iter().all(|t| matches!(t.kind, TokenKind::Str { .. }));
+    let value = match tokens {
+        [] => return None,
+        _ if is_string => Given::Text(tokens.iter().filter_map(Token::string_value).collect()),
+        [one] if one.is_word("TRUE") || one.is_word("FALSE") => Given::Number,
+        [one] if matches!(one.kind, TokenKind::Hex | TokenKind::Bit) => Given::Bytes(bytes_of(one)?),
+        [.., last] if last.kind == TokenKind::Number && tokens.len() <= 2 => {
+            let signed = tokens.len() == 2;
+            (!signed || tokens[0].is_punct('-') || tokens[0].is_punct('+')).then_some(Given::Number)?
+        }
+        _ => return None,
     };
-    let bits =
-        text.strip_prefix(['b', 'B']).is_some_and(|t| quoted(t) && !t.contains(|c: char| !"'01".contains(c)));
-    number(text) || quoted(text) || bits
+    let mut out = Vec::new();
+    let kind = column.ty.kind;
+    match value {
+        Given::Number if kind == TypeKind::Binary => push_binary(&mut out, text.as_bytes(), width(column)),
+        Given::Number => out.extend_from_slice(text.as_bytes()),
+        Given::Text(value) if kind.is_binary() => {
+            // Other characters are bytes of a character set that is not known, and MariaDB shows them as question marks.
+            let sure = value.is_ascii() && !value.contains('?');
+            sure.then(|| push_binary(&mut out, value.as_bytes(), width(column)))?;
+        }
+        Given::Text(value) => {
+            let wide = column.charset.as_deref().is_some_and(is_wide);
+            if value.is_ascii() && !wide {
+                push_quoted_bytes(&mut out, value.as_bytes());
+            } else {
+                push_characters(&mut out, value.as_bytes());
+            }
+        }
+        Given::Bytes(bytes) if kind.is_binary() => push_binary(&mut out, &bytes, width(column)),
+        Given::Bytes(bytes) if kind.has_charset() => {
+            out.extend_from_slice(introducer(charset.as_deref().or(column.charset.as_deref())?).as_bytes());
+            push_quoted_bytes(&mut out, &bytes);
+        }
+        // A number.
+        Given::Bytes(_) => out.extend_from_slice(text.as_bytes()),
+    }
+    Some(out)
+}
+
+/// What stands in a definition as a default.
+enum Given {
+    Text(String),
+    Bytes(Vec<u8>),
+    Number,
+}
+
+fn width(column: &Column) -> usize {
+    if column.ty.kind == TypeKind::Binary { column.ty.length.unwrap_or(1) as usize } else { 0 }
+}
+
+/// The bytes of `x'..'`, `0x..`, `b'..'` and `0b..`; digits that are missing at the front are 0.
+fn bytes_of(token: &Token<'_>) -> Option<Vec<u8>> {
+    let digits = token.text.get(2..)?.trim_end_matches('\'');
+    let (size, radix) = if token.kind == TokenKind::Hex { (2, 16) } else { (8, 2) };
+    let missing = (size - digits.len() % size) % size;
+    let digits = format!("{}{digits}", "0".repeat(missing));
+    (0..digits.len() / size)
+        .map(|i| u8::from_str_radix(digits.get(i * size..(i + 1) * size)?, radix).ok())
+        .collect()
 }
 
 #[cfg(test)]
@@ -68,25 +123,26 @@ mod tests {
     use crate::model::{TableDefaults, TableModel};
     use crate::sql_mode::SqlMode;
 
+    fn written(columns: &str) -> Vec<String> {
+        let sql = format!("CREATE TABLE t ({columns}) CHARSET utf8mb4");
+        let model =
+            TableModel::parse_create(&sql, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
+        let text = |c: &Column| match Absent::of(c, c) {
+            Absent::Default(text) => String::from_utf8_lossy(&text).into_owned(),
+            Absent::Null => "null".to_owned(),
+            Absent::LeaveOut => "-".to_owned(),
+            Absent::Unknown => "?".to_owned(),
+        };
+        model.columns.iter().map(text).collect()
+    }
+
     #[test]
     fn only_a_default_that_is_the_same_everywhere_is_written() {
-        let sql = "CREATE TABLE t (a INT DEFAULT 7, b INT NOT NULL DEFAULT '-5', c VARCHAR(9) DEFAULT 'it', d INT, \
+        let columns = "a INT DEFAULT 7, b INT NOT NULL DEFAULT '-5', c VARCHAR(9) DEFAULT 'it', d INT, \
             e INT NOT NULL, f DATETIME DEFAULT CURRENT_TIMESTAMP, g VARCHAR(9) DEFAULT 'ä', h BIT(3) DEFAULT b'101', \
             i TIMESTAMP NOT NULL DEFAULT '2020-01-01 00:00:00', j INT DEFAULT (1+1), k INT DEFAULT NULL, \
-            l DECIMAL(5,2) DEFAULT 1.50, m TIMESTAMP NOT NULL DEFAULT '0000-00-00 00:00:00', n VARCHAR(9) DEFAULT 'it''s', \
-            o VARCHAR(9) CHARACTER SET ucs2 DEFAULT 'x', p INT AS (a + 1))";
-        let model =
-            TableModel::parse_create(sql, SqlMode::default(), "d", &TableDefaults::default()).unwrap();
-        let found: Vec<String> = model
-            .columns
-            .iter()
-            .map(|c| match Absent::of(c, c) {
-                Absent::Default(text) => String::from_utf8(text).unwrap(),
-                Absent::Null => "null".to_owned(),
-                Absent::LeaveOut => "-".to_owned(),
-                Absent::Unknown => "?".to_owned(),
-            })
-            .collect();
+            l DECIMAL(5,2) DEFAULT -1.50, m TIMESTAMP NOT NULL DEFAULT '0000-00-00 00:00:00', n VARCHAR(9) DEFAULT 'it''s', \
+            o VARCHAR(9) CHARACTER SET ucs2 DEFAULT 'x', p INT AS (a + 1), q INT DEFAULT 1 + 1, r CHAR(9) DEFAULT UUID(), s BOOL DEFAULT TRUE";
         let wanted = [
             "7",
             "'-5'",
@@ -94,17 +150,47 @@ mod tests {
             "null",
             "?",
             "?",
-            "?",
+            "_utf8mb4'ä'",
             "b'101'",
             "?",
             "?",
             "null",
-            "1.50",
+            "-1.50",
             "'0000-00-00 00:00:00'",
-            "?",
-            "?",
+            "'it\\'s'",
+            "_utf8mb4'x'",
             "-",
+            "?",
+            "?",
+            "TRUE",
         ];
-        assert_eq!(found, wanted);
+        assert_eq!(written(columns), wanted);
+    }
+
+    #[test]
+    fn literals_in_digits_are_bytes_of_strings_and_values_of_numbers() {
+        let columns = "a BINARY(3) DEFAULT 0x41, b BINARY(3) DEFAULT 'A\\0\\0', c BINARY(2) DEFAULT b'1000001', d VARBINARY(3) DEFAULT x'4100', \
+            e BINARY(2) DEFAULT 5, f VARBINARY(3) DEFAULT '?', g CHAR(3) DEFAULT 0x41, h VARCHAR(3) CHARACTER SET latin1 DEFAULT 0xE9, \
+            i VARCHAR(3) DEFAULT _latin1 0x41, j VARCHAR(3) DEFAULT _latin1'abc', k INT DEFAULT 0x41, l BIT(8) DEFAULT 0b101, \
+            m VARCHAR(3) DEFAULT N'abc', n VARBINARY(3) DEFAULT 0x123, o BINARY(3) DEFAULT 0xFF0000, p VARCHAR(9) DEFAULT 'a' 'b'";
+        let wanted = [
+            "_binary'A\\0\\0'",
+            "_binary'A\\0\\0'",
+            "_binary'A\\0'",
+            "_binary'A\\0'",
+            "_binary'5\\0'",
+            "?",
+            "_utf8mb4'A'",
+            "_latin1'\u{fffd}'",
+            "_latin1'A'",
+            "'abc'",
+            "0x41",
+            "0b101",
+            "'abc'",
+            "_binary'\u{1}#'",
+            "_binary'\u{fffd}\\0\\0'",
+            "'ab'",
+        ];
+        assert_eq!(written(columns), wanted);
     }
 }

@@ -41,6 +41,7 @@ pub struct RowComparer {
     /// What finds this source's row at the target beside its key.
     rest: Vec<u8>,
     columns: Vec<(usize, Alike)>,
+    names: Vec<String>,
 }
 
 impl RowComparer {
@@ -62,7 +63,7 @@ impl RowComparer {
             push_exact_condition(&mut rest, plan, &value.value())
                 .map_err(|e| Incomparable::Definitions(e.to_string()))?;
         }
-        let (mut here, mut there, mut columns) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut here, mut there, mut columns, mut names) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for (index, column) in source.columns.iter().enumerate().filter(|_| whole) {
             let Some(other) = target.column(&column.name) else { continue };
             // What is computed follows from the rest.
@@ -72,12 +73,13 @@ impl RowComparer {
             here.push(read_as(column, other));
             there.push(read_as(other, column));
             columns.push((index, Alike::of(column.ty.kind, other.ty.kind)));
+            names.push(column.name.clone());
         }
         let select = |list: Vec<String>, table: &TableModel| {
             let list = if list.is_empty() { "1".to_owned() } else { list.join(",") };
             format!("SELECT {list} FROM {} WHERE ", table.name.quoted()).into_bytes()
         };
-        Ok(Self { source: select(here, source), target: select(there, target), rest, columns })
+        Ok(Self { source: select(here, source), target: select(there, target), rest, columns, names })
     }
 
     /// Appends the question to the source, about the row of a condition.
@@ -95,18 +97,28 @@ impl RowComparer {
 
     /// Bits of the columns whose values differ; 0 where the row is the same.
     pub fn differences<B: AsRef<[u8]>>(&self, source: &[Option<B>], target: &[Option<B>]) -> u64 {
-        let mut bits = 0;
-        for ((column, alike), (a, b)) in self.columns.iter().zip(source.iter().zip(target)) {
+        self.misfits(source, target).fold(0, |bits, n| bits | column_bit(self.columns[n].0))
+    }
+
+    /// Names of these columns.
+    pub fn differing<B: AsRef<[u8]>>(&self, source: &[Option<B>], target: &[Option<B>]) -> Vec<&str> {
+        self.misfits(source, target).map(|n| self.names[n].as_str()).collect()
+    }
+
+    fn misfits<'a, B: AsRef<[u8]>>(
+        &'a self,
+        source: &'a [Option<B>],
+        target: &'a [Option<B>],
+    ) -> impl Iterator<Item = usize> + 'a {
+        let pairs = self.columns.iter().zip(source.iter().zip(target)).enumerate();
+        pairs.filter_map(|(n, ((_, alike), (a, b)))| {
             let same = match (a, b) {
                 (None, None) => true,
                 (Some(a), Some(b)) => alike.same(a.as_ref(), b.as_ref()),
                 _ => false,
             };
-            if !same {
-                bits |= column_bit(*column);
-            }
-        }
-        bits
+            (!same).then_some(n)
+        })
     }
 
     /// Bits of the columns whose values at the source are other ones in a second answer.
@@ -154,7 +166,12 @@ fn read_as(column: &Column, other: &Column) -> String {
         }
         _ => name,
     };
+    let is_empty = |column: &Column| column.ty.labels.iter().any(|label| label.trim_end().is_empty());
     match kind {
+        // The value of index 0 reads as a member '' does.
+        TypeKind::Enum if is_empty(column) || is_empty(other) => {
+            format!("CONCAT(IF({name}=0,'0','1'),{text})", name = quote_identifier(&column.name))
+        }
         TypeKind::TinyText
         | TypeKind::Text
         | TypeKind::MediumText

@@ -6,7 +6,9 @@ use dm_binlog::DecodeError;
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum WriteError {
     /// A column of the source is missing at the target.
-    #[error("target table {table} has no column {column}")]
+    #[error(
+        "target table {table} has no column {column}, and would answer: Error 1054 (42S22): Unknown column '{column}' in 'field list'"
+    )]
     NoTargetColumn {
         /// Target table, quoted.
         table: String,
@@ -17,7 +19,7 @@ pub enum WriteError {
     #[error("{0}")]
     DoesNotFit(Box<Misfit>),
     /// A column that a route fills can't be.
-    #[error("column {column} of {table}, which a route fills, can't be: {why}")]
+    #[error("a route can't fill column {column} of {table}: {why}")]
     Extracted {
         /// Target table, quoted.
         table: String,
@@ -55,7 +57,7 @@ pub enum WriteError {
     },
     /// A change that may have been carried out before, in rows of other tables too.
     #[error(
-        "a key of {table} changes to which foreign keys with rules may refer, and the rules can't be carried out again"
+        "a key of {table} changes, and foreign keys with ON UPDATE or ON DELETE rules may refer to it: the change can't be repeated safely"
     )]
     CascadingKey {
         /// Target table, quoted.
@@ -77,7 +79,7 @@ pub enum WriteError {
 }
 
 /// Two columns, and what would get lost between them.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, thiserror::Error)]
 #[error(
     "column {column} ({source_type}) of {source_table} does not fit into column {target_column} ({target_type}) of {table}: {why}"
 )]

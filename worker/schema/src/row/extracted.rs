@@ -1,6 +1,6 @@
 //! Columns that only the target has, each with one value for all rows of a source table.
 //!
-//! To the rest of this room they are columns of the source at the end of its table: keys that hold them order and find
+//! To the other files here they are columns of the source at the end of its table: keys that hold them order and find
 //! rows by them as by any other.
 
 use dm_binlog::Value;
@@ -8,7 +8,6 @@ use dm_binlog::Value;
 use super::error::WriteError;
 use super::literal::push_value;
 use super::plan::ColumnPlan;
-use super::writer::{RowImage, RowWriter};
 use crate::charset::{char_bytes, is_wide};
 use crate::filter::Extracted;
 use crate::model::{Column, TableModel, TypeKind};
@@ -137,24 +136,12 @@ fn integer_in(column: &Column, text: &str) -> Result<Fixed, String> {
     fixed.map_err(|_| format!("the column holds {least} to {greatest}"))
 }
 
-impl RowWriter {
-    /// Images need [`Self::extended`] before they are written.
-    pub fn adds_columns(&self) -> bool {
-        !self.added.is_empty()
-    }
-
-    /// The image with the values of the columns that only the target has.
-    pub fn extended<'a>(&'a self, image: RowImage<'_, 'a>) -> Vec<Option<Value<'a>>> {
-        image.iter().copied().chain(self.added.iter().map(|fixed| Some(fixed.value()))).collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::model::TableDefaults;
     use crate::sql_mode::SqlMode;
-    use crate::{LoadWriter, RowChange, RowWriterOptions, TokenMode};
+    use crate::{LoadWriter, RowChange, RowWriter, RowWriterOptions, Terms, TokenMode};
 
     fn model(sql: &str) -> TableModel {
         TableModel::parse_create(sql, SqlMode::default(), "d", &TableDefaults::default()).unwrap()
@@ -230,7 +217,7 @@ mod tests {
             String::from_utf8(out).unwrap(),
             "INSERT INTO `d`.`t` (`id`,`v`,`shard`,`src`) VALUES (1,NULL,-3,'it\\'s')"
         );
-        assert!(!load.no_warnings());
+        assert_eq!(load.terms(load.needs(&[Some("1"), None])), Terms::default());
     }
 
     #[test]

@@ -2,11 +2,12 @@
 
 use dm_binlog::{ColumnHint, TableMap, Value};
 
+use super::byte_literal::introducer;
+use super::change::RowImage;
 use super::error::WriteError;
 use super::pieces::same;
-use super::plan::{Bytes, ColumnPlan, introducer, plans};
+use super::plan::{Bytes, ColumnPlan, plans};
 use super::predicate::push_key_condition;
-use super::writer::RowImage;
 use crate::model::{TableModel, TypeKind};
 use crate::quote::quote_identifier;
 

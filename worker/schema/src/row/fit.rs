@@ -37,6 +37,7 @@ impl Fit {
             (a, b) if a == b => same_kind(from, to),
             (a, b) if a.is_integer() && b.is_integer() => range(from, to),
             (a, TypeKind::Decimal) if a.is_integer() => integer_as_decimal(from, to),
+            (a, b) if a.is_integer() && b.is_text() => integer_as_text(from, to),
             (a, b) if a.is_integer() && b.is_float() => integer_as_float(from, to),
             (TypeKind::Float, TypeKind::Double) => floats(from, to),
             (TypeKind::Date, TypeKind::DateTime) => Ok(Fit::Wider),
@@ -99,7 +100,7 @@ fn range(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
 }
 
 /// (digits before the point, digits after it)
-fn digits(ty: &ColumnType) -> (u32, u32) {
+pub(super) fn digits(ty: &ColumnType) -> (u32, u32) {
     let scale = ty.decimals.unwrap_or(0);
     (ty.length.filter(|n| *n > 0).unwrap_or(10).saturating_sub(scale), scale)
 }
@@ -121,6 +122,16 @@ fn integer_as_decimal(from: &ColumnType, to: &ColumnType) -> Result<Fit, String>
     }
     let needed = u32::try_from(greatest.to_string().len()).unwrap_or(u32::MAX);
     at_least("digits before the point", needed, digits(to).0).map(|_| Fit::Wider)
+}
+
+fn integer_as_text(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
+    let (least, greatest) = bounds(from);
+    let longest = least.to_string().len().max(greatest.to_string().len()) as u64;
+    if text_fits(to, longest, longest * 4) {
+        Ok(Fit::Wider)
+    } else {
+        Err("the target's column is shorter".to_owned())
+    }
 }
 
 fn integer_as_float(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {

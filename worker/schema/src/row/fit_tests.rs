@@ -54,7 +54,7 @@ fn only_a_column_that_holds_every_value_passes() {
         ("SET('a','b')", "SET('a')"),
         ("ENUM('a')", "VARCHAR(10)"),
         ("VECTOR(4)", "VECTOR(3)"),
-        ("INT", "VARCHAR(20)"),
+        ("INT", "VARCHAR(10)"),
         ("YEAR", "DATE"),
     ] {
         assert!(fit(from, to).is_err(), "{from} does not fit into {to}");
@@ -72,6 +72,8 @@ fn only_a_column_that_holds_every_value_passes() {
         ("BIT(7)", "BIT(8)"),
         ("DATETIME", "DATETIME(6)"),
         ("DATE", "DATETIME"),
+        ("INT", "VARCHAR(11)"),
+        ("BIGINT UNSIGNED", "TEXT"),
         ("CHAR(5)", "VARCHAR(5)"),
         ("VARCHAR(100)", "TEXT"),
         ("TEXT CHARACTER SET latin1", "TEXT CHARACTER SET utf8mb4"),

@@ -21,8 +21,8 @@ pub struct LineWriter {
 impl LineWriter {
     /// `assigned`: what the target's own columns get. `None` where the server would misread lines, or warn of good ones.
     pub(super) fn new(target: &TableName, columns: &[ColumnPlan], assigned: &[String]) -> Option<Self> {
-        // An empty line says nothing of its only column.
-        if columns.len() < 2 {
+        // An empty line says nothing of its only column, and a number's text may begin with zeros.
+        if columns.len() < 2 || columns.iter().any(|plan| plan.quoted_value) {
             return None;
         }
         let (mut fields, mut assigned) = (Vec::new(), assigned.to_vec());
@@ -63,7 +63,7 @@ impl LineWriter {
                 None => out.extend_from_slice(b"\\N"),
                 Some(text) => match renumbered(plan, text.as_ref()) {
                     Some(number) => out.extend_from_slice(number.to_string().as_bytes()),
-                    None => push_field(out, text.as_ref()),
+                    None => push_field(out, plan.without_idle_zeros(text.as_ref())),
                 },
             }
         }
@@ -72,7 +72,7 @@ impl LineWriter {
     }
 }
 
-/// Refuses what no statement can write.
+/// Refuses a row that is another table's, and one with a value that would be cut.
 pub(super) fn check_row<B: AsRef<[u8]>>(
     table: &TableName,
     columns: &[ColumnPlan],
@@ -85,17 +85,10 @@ pub(super) fn check_row<B: AsRef<[u8]>>(
             got: values.len(),
         });
     }
-    let bad = columns.iter().zip(values).find(|(plan, value)| {
-        plan.source_kind == TypeKind::Enum && value.as_ref().is_some_and(|text| text.as_ref() == b"0")
-    });
-    match bad {
-        None => Ok(()),
-        Some((plan, _)) => Err(WriteError::Value {
-            table: table.quoted(),
-            column: plan.name.clone(),
-            what: "the ENUM value of index 0 (an invalid value stored without strict mode)".to_owned(),
-        }),
+    for (plan, value) in columns.iter().zip(values) {
+        plan.check_text(value.as_ref().map(AsRef::as_ref))?;
     }
+    Ok(())
 }
 
 /// How a column gets its value from a field: as it is (`Some(None)`), or by an expression. `None`: not from a line.

@@ -4,6 +4,8 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use dm_binlog::{DecodeError, Value, inflate_column};
 
+use super::byte_literal::{push_binary, push_characters};
+use super::digits::without_zeros;
 use super::fit::Fit;
 use super::plan::{Bytes, ColumnPlan};
 use crate::model::TypeKind;
@@ -11,6 +13,13 @@ use crate::quote::push_quoted_bytes;
 
 /// Appends the literal of a value of the binlog.
 pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
+    // Else it would be compared as a number, by no key.
+    if plan.quoted_value && matches!(value, Value::Int(_) | Value::UInt(_) | Value::Decimal(_)) {
+        let mut text = Vec::new();
+        value.write_text(&mut text)?;
+        push_characters(out, &text);
+        return Ok(());
+    }
     match value {
         Value::Null => out.extend_from_slice(b"NULL"),
         Value::Bytes(bytes) => push_bytes(out, plan, bytes),
@@ -28,7 +37,7 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
         | Value::Timestamp { .. } => {
             // Digits, signs, points, colons and blanks: nothing to escape.
             out.push(b'\'');
-            value.write_text(out)?;
+            push_digits(out, plan, value)?;
             out.push(b'\'');
         }
         Value::Enum(index) => out.extend_from_slice(enum_index(&plan.fit, *index).to_string().as_bytes()),
@@ -43,15 +52,23 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
         | Value::Float(_)
         | Value::Double(_)
         | Value::Decimal(_)
-        | Value::Bit(_) => value.write_text(out)?,
+        | Value::Bit(_) => push_digits(out, plan, value)?,
     }
+    Ok(())
+}
+
+fn push_digits(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
+    let from = out.len();
+    value.write_text(out)?;
+    let kept = plan.without_idle_zeros(out.get(from..).unwrap_or_default()).len();
+    out.truncate(from + kept);
     Ok(())
 }
 
 /// A member's index (from 1) in the target's list; 0 is the error value.
 fn enum_index(fit: &Fit, index: u16) -> u16 {
     match (fit, index.checked_sub(1)) {
-        (Fit::Members(map), Some(n)) => map.get(usize::from(n)).map_or(index, |to| to + 1),
+        (Fit::Members(map), Some(n)) => map.get(usize::from(n)).map_or(index, |to| to.saturating_add(1)),
         _ => index,
     }
 }
@@ -60,7 +77,8 @@ fn enum_index(fit: &Fit, index: u16) -> u16 {
 fn set_mask(fit: &Fit, mask: u64) -> u64 {
     let Fit::Members(map) = fit else { return mask };
     let bits = map.iter().enumerate().filter(|(n, _)| mask >> n & 1 == 1);
-    bits.fold(0, |out, (_, to)| out | 1 << to)
+    // A row with a member that the target lacks is not there.
+    bits.fold(0, |out, (_, to)| out | 1_u64.checked_shl(u32::from(*to)).unwrap_or(u64::MAX))
 }
 
 /// Appends the literal of stored bytes.
@@ -82,6 +100,7 @@ pub(super) fn push_bytes(out: &mut Vec<u8>, plan: &ColumnPlan, bytes: &[u8]) {
 /// Appends the literal of a column's text as SELECT returned it (see [`super::LoadWriter`]).
 pub(super) fn push_selected(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8]) {
     let kind = plan.source_kind;
+    let text = plan.without_idle_zeros(text);
     if kind.is_float() {
         out.extend_from_slice(text);
         if !text.iter().any(|b| matches!(b, b'e' | b'E')) {
@@ -89,6 +108,8 @@ pub(super) fn push_selected(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8]) {
         }
     } else if let Some(n) = renumbered(plan, text) {
         out.extend_from_slice(n.to_string().as_bytes());
+    } else if plan.quoted_value && !is_temporal(kind) {
+        push_characters(out, without_zeros(text));
     } else if kind.is_integer()
         || matches!(kind, TypeKind::Decimal | TypeKind::Bit | TypeKind::Enum | TypeKind::Set)
     {
@@ -118,24 +139,6 @@ pub(super) fn renumbered(plan: &ColumnPlan, text: &[u8]) -> Option<u64> {
 fn is_temporal(kind: TypeKind) -> bool {
     use TypeKind::*;
     matches!(kind, Year | Date | Time | DateTime | Timestamp)
-}
-
-/// Text where the servers refuse a byte string.
-fn push_characters(out: &mut Vec<u8>, text: &[u8]) {
-    out.extend_from_slice(b"_utf8mb4");
-    push_quoted_bytes(out, text);
-}
-
-fn push_binary(out: &mut Vec<u8>, bytes: &[u8], length: usize) {
-    out.extend_from_slice(b"_binary");
-    push_quoted_bytes(out, bytes);
-    if bytes.len() < length {
-        out.pop();
-        for _ in bytes.len()..length {
-            out.extend_from_slice(b"\\0");
-        }
-        out.push(b'\'');
-    }
 }
 
 /// Trailing zero bytes may be left out in the binlog.

@@ -4,7 +4,9 @@ use super::error::WriteError;
 use super::extracted::extend;
 use super::lines::{LineWriter, check_row};
 use super::literal::push_selected;
-use super::plan::{ColumnPlan, plans, warnings_count};
+use super::own_times::OwnTimes;
+use super::plan::{ColumnPlan, plans};
+use super::strict_mode::{RowNeeds, StrictMode, Terms};
 use crate::filter::Extracted;
 use crate::model::{TableModel, TypeKind};
 use crate::name::TableName;
@@ -24,9 +26,31 @@ pub struct LoadWriter {
     rest: Vec<u8>,
     /// The same as assignments.
     assigned: Vec<String>,
+    strict_mode: StrictMode,
+    own_times: OwnTimes,
 }
 
 impl LoadWriter {
+    /// The target has columns of its own that get the present time, see [`Self::at_time_zone`].
+    pub fn has_own_times(&self) -> bool {
+        !self.own_times.is_empty()
+    }
+
+    /// They get it in this zone, whose name the target has to know.
+    pub fn at_time_zone(mut self, zone: &str) -> Self {
+        const VALUES: &[u8] = b") VALUES ";
+        self.own_times.set_zone(zone);
+        let names = self.insert.len().saturating_sub(VALUES.len());
+        self.insert.truncate(names);
+        for (name, now) in self.own_times.inserted() {
+            self.insert.extend_from_slice(format!(",{name}").as_bytes());
+            self.rest.extend_from_slice(format!(",{now}").as_bytes());
+            self.assigned.push(format!("{name}={now}"));
+        }
+        self.insert.extend_from_slice(VALUES);
+        self
+    }
+
     /// The same, for rows that may be there already, or others in their place: REPLACE.
     pub fn replacing(&self) -> Self {
         let rest = self.insert.strip_prefix(b"INSERT").unwrap_or(&self.insert);
@@ -60,6 +84,7 @@ impl LoadWriter {
                 (String::from_utf8_lossy(&plan.quoted), String::from_utf8_lossy(&rest[from..]));
             assigned.push(format!("{column}={value}"));
         }
+        let strict_mode = StrictMode::of(&extended, target, &columns);
         columns.retain(|p| !p.generated);
         let read = columns.len() - added.len();
         let select = columns.iter().take(read).map(select_expression).collect::<Vec<_>>().join(",");
@@ -68,7 +93,9 @@ impl LoadWriter {
         insert.extend_from_slice(&names.join(&b','));
         insert.extend_from_slice(b") VALUES ");
         columns.truncate(read);
-        Ok(LoadWriter { target: target.name.clone(), columns, select, insert, rest, assigned })
+        let own_times = OwnTimes::of(&extended, target);
+        let target = target.name.clone();
+        Ok(LoadWriter { target, columns, select, insert, rest, assigned, strict_mode, own_times })
     }
 
     /// The select list, such as `` `id`,`f`*1e0 ``; rows must come with exactly these columns.
@@ -76,9 +103,37 @@ impl LoadWriter {
         &self.select
     }
 
-    /// A warning at a statement means that a value was cut: it must stop the load.
-    pub fn no_warnings(&self) -> bool {
-        warnings_count(&self.columns)
+    /// What a row asks of the session that writes it.
+    pub fn needs<B: AsRef<[u8]>>(&self, values: &[Option<B>]) -> RowNeeds {
+        let mut needs = RowNeeds::default();
+        for (plan, text) in self.columns.iter().zip(values) {
+            if let Some(text) = text {
+                needs += self.strict_mode.of_selected(plan, text.as_ref());
+            }
+        }
+        needs
+    }
+
+    /// The same of a whole statement that a dump has for this table, with so many ENUM values of index 0.
+    pub fn needs_of_text(&self, text: &[u8], zeros: u64) -> RowNeeds {
+        self.strict_mode.of_text(&self.columns, text, zeros)
+    }
+
+    /// How a statement for such rows has to be run; another number of warnings must stop the load.
+    pub fn terms(&self, needs: RowNeeds) -> Terms {
+        self.strict_mode.terms(needs)
+    }
+
+    /// These columns of a row, for people.
+    pub fn shown<B: AsRef<[u8]>>(&self, names: &[&str], values: &[Option<B>]) -> String {
+        const LONGEST: usize = 40;
+        let value = |value: &Option<B>| match value {
+            None => "NULL".to_owned(),
+            Some(text) => String::from_utf8_lossy(text.as_ref()).chars().take(LONGEST).collect(),
+        };
+        let columns = self.columns.iter().zip(values);
+        let wanted = columns.filter(|(plan, _)| names.iter().any(|n| n.eq_ignore_ascii_case(&plan.name)));
+        wanted.map(|(plan, v)| format!("{} = {}", plan.name, value(v))).collect::<Vec<_>>().join(", ")
     }
 
     /// Columns of the select list.

@@ -2,8 +2,11 @@
 
 mod absent;
 mod alike;
+mod byte_literal;
 mod capacity;
+mod change;
 mod comparer;
+mod digits;
 mod equality;
 mod error;
 mod extracted;
@@ -12,16 +15,23 @@ mod fit;
 mod lines;
 mod literal;
 mod load;
+mod narrow;
+mod own_times;
 mod pieces;
 mod plan;
 mod predicate;
 mod safe;
+mod safe_keys;
 mod statement;
+mod strict_mode;
 #[cfg(test)]
 mod tests;
 mod tokens;
 mod writer;
+mod writer_pieces;
+mod writer_tokens;
 
+pub use change::{RowChange, RowImage};
 pub use comparer::{Incomparable, RowComparer};
 pub use error::{Misfit, WriteError};
 pub use extracted::extract_misfits;
@@ -30,8 +40,9 @@ pub use fit::Fit;
 pub use lines::LineWriter;
 pub use load::LoadWriter;
 pub use pieces::{Pieces, RowKind, RowPieces};
-pub use plan::misfits;
+pub use plan::{misfits, narrower};
+pub use strict_mode::{RowNeeds, Terms};
 #[cfg(feature = "broken")]
 pub use tokens::BrokenTokens;
 pub use tokens::{TableTokenReason, TokenMode};
-pub use writer::{Expect, RowChange, RowImage, RowWriter, RowWriterOptions};
+pub use writer::{Expect, RowWriter, RowWriterOptions};

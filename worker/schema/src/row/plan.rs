@@ -1,8 +1,15 @@
 //! What is decided once per table: how each column is written.
 
+use std::sync::Arc;
+
+use dm_binlog::Value;
+
 use super::absent::Absent;
+use super::byte_literal::introducer;
+use super::digits::{split, trimmed, without_zeros};
 use super::error::{Misfit, WriteError};
 use super::fit::{Fit, describe};
+use super::narrow::{Narrow, becomes_text};
 use crate::charset::normalise_charset;
 use crate::model::{Column, TableModel, TypeKind};
 use crate::quote::quote_identifier;
@@ -37,6 +44,10 @@ pub(super) struct ColumnPlan {
     pub target_charset: Option<String>,
     pub bytes: Bytes,
     pub fit: Fit,
+    /// The target can't hold every value.
+    pub narrow: Option<Arc<Narrow>>,
+    /// A number that becomes text.
+    pub quoted_value: bool,
     /// The target computes the value: never written.
     pub generated: bool,
     /// For an INSERT whose image leaves the column out.
@@ -52,9 +63,49 @@ pub(super) fn plans(source: &TableModel, target: &TableModel) -> Result<Vec<Colu
     source.columns.iter().map(|column| plan(source, column, target)).collect()
 }
 
-/// Every column of the source that the target lacks, or whose values it can't all hold.
+/// Every column of the source that the target lacks, or whose values have no place there.
 pub fn misfits(source: &TableModel, target: &TableModel) -> Vec<WriteError> {
     source.columns.iter().filter_map(|column| plan(source, column, target).err()).collect()
+}
+
+/// Every column of which the target holds some values and not all.
+pub fn narrower(source: &TableModel, target: &TableModel) -> Vec<Misfit> {
+    let plans = source.columns.iter().filter_map(|column| plan(source, column, target).ok());
+    plans.filter_map(|plan| Some(plan.narrow?.misfit.clone())).collect()
+}
+
+impl ColumnPlan {
+    /// Refuses a value that the target would cut.
+    pub fn check(&self, value: &Value<'_>) -> Result<(), WriteError> {
+        refuse(self.narrow.as_ref().and_then(|narrow| narrow.refuses(value)))
+    }
+
+    /// The same of a text as SELECT returned it.
+    pub fn check_text(&self, text: Option<&[u8]>) -> Result<(), WriteError> {
+        let Some(narrow) = &self.narrow else { return Ok(()) };
+        let number = self.source_kind.is_integer() || self.source_kind == TypeKind::Decimal;
+        refuse(narrow.refuses_text(if number { text.map(without_zeros) } else { text }))
+    }
+
+    /// A value without the zeros for which the target has no digits: some servers warn that they cut them.
+    pub fn without_idle_zeros<'t>(&self, text: &'t [u8]) -> &'t [u8] {
+        use TypeKind::*;
+        let digits = matches!(self.source_kind, Decimal | Time | DateTime | Timestamp);
+        if self.narrow.is_none() || !digits || self.target_kind.is_text() {
+            return text;
+        }
+        let (whole, fraction) = split(text, b'.');
+        let text = match trimmed(fraction).len() {
+            0 => whole,
+            digits => &text[..whole.len() + 1 + digits],
+        };
+        let day = text.strip_suffix(b" 00:00:00").filter(|_| self.target_kind == Date);
+        day.unwrap_or(text)
+    }
+}
+
+fn refuse(misfit: Option<Misfit>) -> Result<(), WriteError> {
+    misfit.map_or(Ok(()), |misfit| Err(WriteError::DoesNotFit(Box::new(misfit))))
 }
 
 fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<ColumnPlan, WriteError> {
@@ -62,17 +113,23 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         table: target.name.quoted(),
         column: column.name.clone(),
     })?;
-    let fit = Fit::of(column, other).map_err(|why| {
-        WriteError::DoesNotFit(Box::new(Misfit {
-            source_table: source.name.quoted(),
-            column: column.name.clone(),
-            source_type: describe(column),
-            table: target.name.quoted(),
-            target_column: other.name.clone(),
-            target_type: describe(other),
-            why,
-        }))
-    })?;
+    let (fit, narrow) = match Fit::of(column, other) {
+        Ok(fit) => (fit, None),
+        Err(why) => {
+            let misfit = Misfit {
+                source_table: source.name.quoted(),
+                column: column.name.clone(),
+                source_type: describe(column),
+                table: target.name.quoted(),
+                target_column: other.name.clone(),
+                target_type: describe(other),
+                why,
+            };
+            let narrow = Narrow::of(column, other, misfit.clone());
+            let (fit, narrow) = narrow.ok_or_else(|| WriteError::DoesNotFit(Box::new(misfit)))?;
+            (fit, Some(Arc::new(narrow)))
+        }
+    };
     Ok(ColumnPlan {
         name: column.name.clone(),
         quoted: quote_identifier(&other.name).into_bytes(),
@@ -81,6 +138,8 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         target_charset: other.charset.clone(),
         bytes: bytes_of(column, other),
         fit,
+        narrow,
+        quoted_value: !column.ty.kind.is_text() && becomes_text(column.ty.kind) && other.ty.kind.is_text(),
         generated: other.is_generated(),
         absent: Absent::of(column, other),
         on_update_now: other.on_update_now,
@@ -97,14 +156,6 @@ pub(super) fn warnings_count(plans: &[ColumnPlan]) -> bool {
     let written = || plans.iter().filter(|p| !p.generated);
     written().any(|p| p.fit != Fit::Same)
         && !written().any(|p| matches!(&p.bytes, Bytes::Introduced(i) if WARNED_OF.contains(&i.as_str())))
-}
-
-/// The introducer of a character set. What is in utf8mb3 is the same in utf8mb4, whose name is not deprecated.
-pub(super) fn introducer(charset: &str) -> String {
-    match normalise_charset(charset).as_str() {
-        "utf8mb3" => "_utf8mb4".to_owned(),
-        other => format!("_{other}"),
-    }
 }
 
 fn bytes_of(source: &Column, target: &Column) -> Bytes {

@@ -1,53 +1,9 @@
 //! Statements that may be run again over rows that have them already.
 
+use super::change::{RowChange, RowImage};
 use super::error::WriteError;
 use super::pieces::{Pieces, RowPieces};
-use super::writer::{RowChange, RowImage, RowWriter};
-use crate::model::TableModel;
-
-/// What a table's keys allow when a change may have been applied before.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Safe {
-    /// Source columns of all unique keys of the target; None where a key holds an expression, or a column that the
-    /// source does not have: then no two images are known to agree in it.
-    unique: Option<Vec<usize>>,
-    /// The same for all keys, to which foreign keys may refer.
-    keys: Option<Vec<usize>>,
-    /// A column that only the target has: REPLACE would write its default over what is in it.
-    extra: Option<String>,
-    /// A test's doing: an image that leaves columns out passes for a whole one.
-    #[cfg(feature = "broken")]
-    partial: bool,
-}
-
-impl Safe {
-    pub(super) fn of(source: &TableModel, target: &TableModel) -> Self {
-        let columns = |unique: bool| {
-            let parts = target.keys.iter().filter(|k| k.unique || !unique).flat_map(|k| &k.parts);
-            parts.map(|p| source.column_index(p.column.as_ref()?)).collect::<Option<Vec<_>>>()
-        };
-        let extra =
-            target.columns.iter().find(|c| !c.is_generated() && source.column_index(&c.name).is_none());
-        Self {
-            unique: columns(true),
-            keys: columns(false),
-            extra: extra.map(|c| c.name.clone()),
-            #[cfg(feature = "broken")]
-            partial: false,
-        }
-    }
-
-    #[cfg(feature = "broken")]
-    fn takes_partial(&self) -> bool {
-        self.partial
-    }
-
-    #[cfg(not(feature = "broken"))]
-    #[allow(clippy::unused_self)] // the test-only variant reads it
-    fn takes_partial(&self) -> bool {
-        false
-    }
-}
+use super::writer::RowWriter;
 
 impl RowWriter {
     /// Appends the pieces of a change that may have been carried out before: a REPLACE, which removes whatever has an equal

@@ -1,6 +1,7 @@
 //! Pieces of row changes put together to statements.
 
 use super::pieces::{Pieces, RowKind, RowPieces, has};
+use super::strict_mode::RowNeeds;
 use super::writer::{Expect, RowWriter};
 
 /// Rows of one INSERT or DELETE. Beyond it a statement gains nothing.
@@ -34,7 +35,9 @@ impl RowWriter {
     pub fn statement(&self, out: &mut Vec<u8>, pieces: &Pieces, changes: &[RowPieces]) -> Expect {
         let rows = changes.len() as u64;
         let any = changes.first().is_some_and(|c| c.again);
-        let expect = Expect { rows, any, keyless: self.is_keyless(), no_warnings: self.no_warnings };
+        let mut needs = RowNeeds::default();
+        changes.iter().for_each(|change| needs += change.needs);
+        let expect = Expect { rows, any, keyless: self.is_keyless(), terms: self.strict_mode.terms(needs) };
         match changes {
             [] => {}
             [first, ..] if first.kind == RowKind::Insert => {
@@ -61,11 +64,13 @@ impl RowWriter {
         self.begin_insert(out, |i| has(included, i));
         for (n, change) in changes.iter().enumerate() {
             out.extend_from_slice(if n == 0 { b"(" } else { b",(" });
-            for (n, (_, piece)) in self.written(pieces, change).enumerate() {
+            let values = self.written(pieces, change).map(|(_, piece)| pieces.get(piece));
+            let times = self.own_times.inserted().map(|(_, now)| now.as_bytes());
+            for (n, value) in values.chain(times).enumerate() {
                 if n > 0 {
                     out.push(b',');
                 }
-                out.extend_from_slice(pieces.get(piece));
+                out.extend_from_slice(value);
             }
             out.push(b')');
         }
@@ -103,6 +108,7 @@ impl RowWriter {
                 out.push(b'=');
                 out.extend_from_slice(value.map_or(&plan.quoted, |(_, piece)| pieces.get(piece)));
             }
+            self.set_times(out, comma);
         }
         out.extend_from_slice(b" WHERE ");
         self.condition(out, pieces, change);
@@ -154,7 +160,15 @@ impl RowWriter {
             }
             out.extend_from_slice(b" END");
         }
+        self.set_times(out, comma);
         self.conditions(out, pieces, changes);
+    }
+
+    /// Behind the other assignments, of which there are some.
+    fn set_times(&self, out: &mut Vec<u8>, some: bool) {
+        for (name, now) in self.own_times.updated().filter(|_| some) {
+            out.extend_from_slice(format!(",{name}={now}").as_bytes());
+        }
     }
 
     /// The column of an identity key that is one number: compared without a comparison's text for each row.

@@ -1,11 +1,8 @@
 //! Conflict tokens: equal keys always have equal tokens.
 
-use dm_binlog::Value;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::equality::{KeyColumn, NoKeyColumn};
-use super::error::WriteError;
-use super::writer::{RowImage, RowWriter};
 use crate::model::TableModel;
 
 /// Why a table's changes are ordered as a whole.
@@ -49,9 +46,9 @@ pub enum BrokenTokens {
 
 /// A unique key of the target.
 #[derive(Debug, Clone)]
-struct KeyTokens {
-    seed: u64,
-    columns: Vec<KeyColumn>,
+pub(super) struct KeyTokens {
+    pub seed: u64,
+    pub columns: Vec<KeyColumn>,
 }
 
 /// Computes tokens for one table.
@@ -59,7 +56,7 @@ struct KeyTokens {
 pub(super) struct Tokens {
     mode: TokenMode,
     table: u64,
-    keys: Vec<KeyTokens>,
+    pub(super) keys: Vec<KeyTokens>,
 }
 
 impl Tokens {
@@ -99,53 +96,6 @@ impl Tokens {
     /// Whether every column of every key is one of these.
     pub fn all_columns(&self, has: impl Fn(usize) -> bool) -> bool {
         self.keys.iter().flat_map(|k| &k.columns).all(|c| has(c.index))
-    }
-
-    /// Tokens of one image; columns that it leaves out are taken from `fallback`, or are NULL where `is_null` says so.
-    pub fn of_image(
-        &self,
-        writer: &RowWriter,
-        image: RowImage<'_, '_>,
-        fallback: Option<RowImage<'_, '_>>,
-        is_null: impl Fn(usize) -> bool,
-        out: &mut Vec<u64>,
-    ) -> Result<(), WriteError> {
-        if let TokenMode::Table { token, .. } = &self.mode {
-            push(out, *token, 1);
-            return Ok(());
-        }
-        let mut bytes = Vec::with_capacity(64);
-        for key in &self.keys {
-            bytes.clear();
-            let mut has_null = false;
-            for column in &key.columns {
-                let index = column.index;
-                let value = image[index].as_ref().or_else(|| fallback.and_then(|f| f[index].as_ref()));
-                match value {
-                    None if is_null(index) => has_null = true,
-                    None => return Err(writer.not_full(index)),
-                    Some(Value::Null) => has_null = true,
-                    Some(value) => {
-                        if !column.push(&mut bytes, value)? {
-                            return Err(writer.no_text(index));
-                        }
-                    }
-                }
-            }
-            // NULLs are never duplicates of one another.
-            if !has_null {
-                push(out, xxh3_64_with_seed(&bytes, key.seed), 2 * self.keys.len());
-            }
-        }
-        Ok(())
-    }
-}
-
-/// Repeated tokens are harmless. Those of the same row change are left out (the `recent` last ones): looking through all of
-/// a large transaction's would take longer than everything else.
-fn push(out: &mut Vec<u64>, token: u64, recent: usize) {
-    if !out[out.len().saturating_sub(recent)..].contains(&token) {
-        out.push(token);
     }
 }
 

@@ -1,45 +1,23 @@
 //! Row changes to statements.
 
-use dm_binlog::{ColumnSet, Value};
+use std::sync::Arc;
 
-use super::absent::Absent;
+use dm_binlog::Value;
+
+use super::change::{RowChange, RowImage};
 use super::error::WriteError;
 use super::extracted::{Fixed, extend};
-use super::literal::push_value;
+use super::own_times::OwnTimes;
 use super::pieces::Pieces;
-use super::plan::{ColumnPlan, plans, warnings_count};
-use super::safe::Safe;
+use super::plan::{ColumnPlan, plans};
+use super::safe_keys::SafeKeys;
+use super::strict_mode::{StrictMode, Terms};
 use super::tokens::{TableTokenReason, TokenMode, Tokens};
 use crate::filter::Extracted;
 use crate::merge::is_left_out;
 use crate::model::{Column, TableModel};
 use crate::name::TableName;
 use crate::quote::quote_identifier;
-
-/// One row image: a value per column of the source table, None where the image leaves the column out.
-pub type RowImage<'r, 'v> = &'r [Option<Value<'v>>];
-
-/// A change of one row.
-#[derive(Debug, Clone, Copy)]
-pub enum RowChange<'r, 'v> {
-    /// A new row.
-    Insert {
-        /// The row.
-        after: RowImage<'r, 'v>,
-    },
-    /// A changed row.
-    Update {
-        /// The row as it was.
-        before: RowImage<'r, 'v>,
-        /// The row as it is.
-        after: RowImage<'r, 'v>,
-    },
-    /// A row that is gone.
-    Delete {
-        /// The row as it was.
-        before: RowImage<'r, 'v>,
-    },
-}
 
 /// What an appended statement must do at the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,8 +26,8 @@ pub struct Expect {
     pub rows: u64,
     /// The row is found by all its values, for want of a key: a miss must always stop the task.
     pub keyless: bool,
-    /// A warning means that a value was cut: it must stop the task.
-    pub no_warnings: bool,
+    /// How it has to be run; another number of warnings must stop the task.
+    pub terms: Terms,
     /// How many rows are found says nothing: the change may have been applied before.
     pub any: bool,
 }
@@ -78,13 +56,14 @@ pub struct RowWriter {
     /// Columns of all unique keys.
     pub(super) key_columns: Vec<usize>,
     pub(super) whole_row: bool,
-    pub(super) no_warnings: bool,
-    tokens: Tokens,
-    pub(super) safe: Safe,
+    pub(super) strict_mode: StrictMode,
+    pub(super) tokens: Tokens,
+    pub(super) safe: SafeKeys,
     /// Values of the last columns, which only the target has.
     pub(super) added: Vec<Fixed>,
     /// What else holds of its rows where no key finds them.
     pub(super) left_out: Vec<String>,
+    pub(super) own_times: OwnTimes,
 }
 
 impl RowWriter {
@@ -120,8 +99,8 @@ impl RowWriter {
         let index = index.map(|(key, _)| quote_identifier(&key.name).into_bytes());
         let identity = identity.map(|(_, columns)| columns);
         Ok(RowWriter {
-            no_warnings: warnings_count(&columns),
-            safe: Safe::of(source, target),
+            strict_mode: StrictMode::of(source, target, &columns),
+            safe: SafeKeys::of(source, target),
             name: target.name.clone(),
             table: target.name.quoted().into_bytes(),
             columns,
@@ -132,7 +111,18 @@ impl RowWriter {
             key_columns,
             added,
             left_out: Vec::new(),
+            own_times: OwnTimes::of(source, target),
         })
+    }
+
+    /// The target has columns of its own that get the present time, see [`Self::set_time_zone`].
+    pub fn has_own_times(&self) -> bool {
+        !self.own_times.is_empty()
+    }
+
+    /// In which zone they get it: the target has to know its name.
+    pub fn set_time_zone(&mut self, zone: &str) {
+        self.own_times.set_zone(zone);
     }
 
     /// Columns whose values at the target may be others than the source's before an image says so; names in any case.
@@ -174,6 +164,24 @@ impl RowWriter {
         Ok(())
     }
 
+    /// The source does not log character sets, and rows may be older than the definition: where the target's set is smaller, only what
+    /// is the same in all of them is written. Says whether there is such a column.
+    pub fn doubt_charsets(&mut self) -> bool {
+        let narrow = self.columns.iter_mut().filter_map(|plan| plan.narrow.as_mut());
+        // All of them: not only up to the first.
+        narrow.map(|narrow| Arc::make_mut(narrow).doubt()).filter(|found| *found).count() > 0
+    }
+
+    /// Images need [`Self::extended`] before they are written.
+    pub fn adds_columns(&self) -> bool {
+        !self.added.is_empty()
+    }
+
+    /// The image with the values of the columns that only the target has.
+    pub fn extended<'a>(&'a self, image: RowImage<'_, 'a>) -> Vec<Option<Value<'a>>> {
+        image.iter().copied().chain(self.added.iter().map(|fixed| Some(fixed.value()))).collect()
+    }
+
     /// Target table.
     pub fn target(&self) -> &TableName {
         &self.name
@@ -202,51 +210,6 @@ impl RowWriter {
         self.tokens.break_promise(broken);
     }
 
-    /// Whether images of these columns have what the tokens of every unique key need. Where they have not, the table has
-    /// to be ordered as a whole first, see [`Self::use_table_token`].
-    pub fn has_key_columns(&self, before: Option<&ColumnSet>, after: Option<&ColumnSet>) -> bool {
-        let logged = self.columns.len() - self.added.len();
-        let has = |image: &ColumnSet, i: usize| i >= logged || image.contains(i);
-        // What an UPDATE's after image leaves out, the before image has.
-        match (before, after) {
-            (Some(before), _) => before.is_full() || self.tokens.all_columns(|i| has(before, i)),
-            (None, Some(after)) if !after.is_full() => {
-                self.tokens.all_columns(|i| has(after, i) || self.columns[i].absent == Absent::Null)
-            }
-            (None, _) => true,
-        }
-    }
-
-    /// Appends the conflict tokens of a change: two changes that touch an equal unique key share at least one.
-    pub fn tokens(&self, change: RowChange<'_, '_>, out: &mut Vec<u64>) -> Result<(), WriteError> {
-        let start = out.len();
-        let found = self.push_tokens(change, out);
-        if found.is_err() {
-            out.truncate(start);
-        }
-        found
-    }
-
-    fn push_tokens(&self, change: RowChange<'_, '_>, out: &mut Vec<u64>) -> Result<(), WriteError> {
-        match change {
-            RowChange::Insert { after } => {
-                self.check(after)?;
-                self.tokens.of_image(self, after, None, |i| self.columns[i].absent == Absent::Null, out)
-            }
-            RowChange::Delete { before } => {
-                self.check(before)?;
-                self.tokens.of_image(self, before, None, |_| false, out)
-            }
-            RowChange::Update { before, after } => {
-                self.check(before)?;
-                self.check(after)?;
-                self.tokens.of_image(self, before, None, |_| false, out)?;
-                // A column that the after image leaves out has not changed.
-                self.tokens.of_image(self, after, Some(before), |_| false, out)
-            }
-        }
-    }
-
     /// Appends any change as one statement.
     pub fn write(&self, out: &mut Vec<u8>, change: RowChange<'_, '_>) -> Result<Expect, WriteError> {
         let mut pieces = Pieces::default();
@@ -269,23 +232,13 @@ impl RowWriter {
             comma = true;
             out.extend_from_slice(&plan.quoted);
         }
-        out.extend_from_slice(b") VALUES ");
-    }
-
-    pub(super) fn value(
-        &self,
-        out: &mut Vec<u8>,
-        plan: &ColumnPlan,
-        value: &Value<'_>,
-    ) -> Result<(), WriteError> {
-        if matches!(value, Value::Enum(0)) {
-            return Err(WriteError::Value {
-                table: self.name.quoted(),
-                column: plan.name.clone(),
-                what: "the ENUM value of index 0 (an invalid value stored without strict mode)".to_owned(),
-            });
+        for (name, _) in self.own_times.inserted() {
+            if std::mem::replace(&mut comma, true) {
+                out.push(b',');
+            }
+            out.extend_from_slice(name.as_bytes());
         }
-        Ok(push_value(out, plan, value)?)
+        out.extend_from_slice(b") VALUES ");
     }
 
     /// A column that is written and that the image leaves out.

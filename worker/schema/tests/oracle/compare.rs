@@ -70,6 +70,7 @@ fn keys(model: &TableModel) -> Vec<Key> {
     keys.sort_by_key(|k| k.name.to_lowercase());
     for key in &mut keys {
         key.name = key.name.to_lowercase();
+        key.generated = false;
         for part in &mut key.parts {
             part.column = part.column.as_ref().map(|c| c.to_lowercase());
         }
@@ -77,14 +78,13 @@ fn keys(model: &TableModel) -> Vec<Key> {
     keys
 }
 
-/// Names are made up by the server where the statement has none.
 fn foreign(model: &TableModel) -> Vec<String> {
     let mut all: Vec<String> = model
         .foreign_keys
         .iter()
         .map(|f| {
             let schema = f.parent_schema.as_deref().unwrap_or(&model.name.schema);
-            format!("{:?} {schema}.{} {}", f.columns, f.parent_table, f.cascades)
+            format!("{:?} {:?} {schema}.{} {}", f.name, f.columns, f.parent_table, f.cascades)
         })
         .collect();
     all.sort();
@@ -131,6 +131,10 @@ impl Value {
                 let value = last.string_value().unwrap_or_default().into_owned();
                 match value.parse() {
                     Ok(number) if numeric => Value::Number(number),
+                    // The server fills it up.
+                    _ if column.ty.kind == TypeKind::Binary => {
+                        Value::Text(value.trim_end_matches('\0').to_owned())
+                    }
                     _ => Value::Text(value),
                 }
             }

@@ -9,14 +9,15 @@ mod expression_computed;
 mod expression_corpus;
 mod expression_draw;
 mod expressions;
+mod reserved;
 mod weights;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use dm_schema::ddl::{DdlKind, DdlStatement, parse};
-use dm_schema::{SqlMode, TableDefaults, TableModel, TableName};
+use dm_schema::ddl::{DdlKind, DdlStatement, Sequences, parse, quote_names};
+use dm_schema::{Key, SqlMode, TableDefaults, TableModel, TableName, shown};
 use dm_tests::{Database, DatabaseOptions, Flavor};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Row};
@@ -163,14 +164,16 @@ impl Judge {
         }
         let statements = parsed.context("the server accepts it, we do not")?;
         for statement in &statements {
-            let sql = statement.rewrite(moved);
+            let sql = quote_names(&statement.rewrite(moved)).into_owned();
             self.drop(&sql).await.with_context(|| format!("refused under other names: {sql}"))?;
         }
         for name in statements.iter().flat_map(|s| &s.tables) {
             self.same(name).await?;
         }
-        if let [statement] = statements.as_slice() {
-            self.model(statement, before).await?;
+        if let [statement] = statements.as_slice()
+            && statement.sequences != Sequences::Subject
+        {
+            self.model(statement, before, case).await?;
         }
         Ok(true)
     }
@@ -217,36 +220,87 @@ impl Judge {
         Ok(())
     }
 
-    /// Our model after the statement is what the server shows.
-    async fn model(&mut self, statement: &DdlStatement, before: Option<String>) -> Result<()> {
+    /// Our model after the statement is what the server shows, whether it began with what the server showed or with the
+    /// statements that made the table.
+    async fn model(&mut self, statement: &DdlStatement, before: Option<String>, case: &Case) -> Result<()> {
         let subject = statement.subject().context("no subject")?;
-        let read = |sql: &str, schema: &str, defaults: &TableDefaults| {
-            TableModel::parse_create(sql, SqlMode::default(), schema, defaults)
-                .with_context(|| sql.to_owned())
-        };
-        let none = TableDefaults::default();
-        let ours = match (statement.kind, before) {
-            (DdlKind::CreateTable, None) => {
-                let row: Option<(String, String)> =
-                    self.conn.query_first("SELECT @@character_set_database, @@collation_database").await?;
-                let (charset, collation) = row.context("no answer")?;
-                let defaults = TableDefaults { charset: Some(charset), collation: Some(collation) };
-                read(statement.canonical(), &subject.schema, &defaults)?
-            }
+        let row: Option<(String, String)> =
+            self.conn.query_first("SELECT @@character_set_database, @@collation_database").await?;
+        let (charset, collation) = row.context("no answer")?;
+        let defaults = TableDefaults { charset: Some(charset), collation: Some(collation) };
+        let mode = SqlMode::default().read_by(self.flavor == Flavor::MariaDb);
+        let models = match (statement.kind, before) {
+            (DdlKind::CreateTable, None) => vec![self.read(statement.canonical(), subject, &defaults)?],
             (DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex, Some(before)) => {
-                let mut model = read(&before, &subject.schema, &none)?;
-                let change = model.apply_alter(statement.canonical(), SqlMode::default());
-                change.context("the change can't be followed")?;
-                model
+                let before = self.read(&shown(&before), subject, &TableDefaults::default())?;
+                let mut models = vec![before];
+                models.extend(self.followed(subject, case, &defaults)?);
+                for model in &mut models {
+                    model.apply_alter(statement.canonical(), mode).context("the change can't be followed")?;
+                }
+                models
             }
             _ => return Ok(()),
         };
-        let after = self.shown(Some(&ours.name)).await?.context("there is no such table after it")?;
-        let shown = read(&after, &ours.name.schema, &none)?;
-        match difference(&ours, &shown, self.flavor) {
-            Some(what) => anyhow::bail!("{what}\n    {after}"),
-            None => Ok(()),
+        let name = models.first().context("no model")?.name.clone();
+        let after = self.shown(Some(&name)).await?.context("there is no such table after it")?;
+        let shown = self.read(&shown(&after), &name, &TableDefaults::default())?;
+        for (followed, mut ours) in models.into_iter().enumerate() {
+            self.printed(&ours)?;
+            let mut shown = shown.clone();
+            if followed == 0 && statement.kind != DdlKind::CreateTable {
+                // Which keys the server made for foreign keys, and so may drop, was not shown.
+                let certain = |k: &Key| k.unique || k.special;
+                ours.keys.retain(certain);
+                shown.keys.retain(certain);
+            }
+            if let Some(what) = difference(&ours, &shown, self.flavor) {
+                anyhow::bail!("{what}\n    {after}");
+            }
         }
+        self.printed(&shown)
+    }
+
+    /// Printed and read again, it is the same.
+    fn printed(&self, model: &TableModel) -> Result<()> {
+        let text = model.to_create();
+        let again = self.read(&text, &model.name, &TableDefaults::default())?;
+        if let Some(what) = difference(model, &again, self.flavor) {
+            anyhow::bail!("{what}\n    {text}");
+        }
+        anyhow::ensure!(again.to_create() == text, "{text}\n    becomes {}", again.to_create());
+        Ok(())
+    }
+
+    fn read(&self, sql: &str, name: &TableName, defaults: &TableDefaults) -> Result<TableModel> {
+        let mode = SqlMode::default().read_by(self.flavor == Flavor::MariaDb);
+        TableModel::parse_create(sql, mode, &name.schema, defaults).with_context(|| sql.to_owned())
+    }
+
+    /// The table as the statements of the setup leave it; `None` where they make it in another way.
+    fn followed(
+        &self,
+        name: &TableName,
+        case: &Case,
+        defaults: &TableDefaults,
+    ) -> Result<Option<TableModel>> {
+        let mode = SqlMode::default().read_by(self.flavor == Flavor::MariaDb);
+        let mut model: Option<TableModel> = None;
+        for sql in &case.setup {
+            for statement in parse(sql, mode, &name.schema)? {
+                match (statement.kind, &mut model) {
+                    _ if statement.subject() != Some(name) => {}
+                    (DdlKind::CreateTable, _) => {
+                        model = Some(self.read(statement.canonical(), name, defaults)?);
+                    }
+                    (DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex, Some(model)) => {
+                        model.apply_alter(statement.canonical(), mode).with_context(|| sql.clone())?;
+                    }
+                    _ => return Ok(None),
+                }
+            }
+        }
+        Ok(model)
     }
 }
 

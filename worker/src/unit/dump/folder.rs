@@ -4,15 +4,14 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use dm_binlog::BinlogLocation;
 use dm_proto::error::Code;
 use time::{OffsetDateTime, format_description::BorrowedFormatItem, macros::format_description};
 use tokio::{fs, io::AsyncWriteExt};
 
-use super::not_written;
 use crate::{
+    context::SubtaskContext,
     failure::{Failure, Next},
-    subtask::SubtaskContext,
-    unit::load::SnapshotPosition,
 };
 
 const TIME: &[BorrowedFormatItem<'_>] = format_description!("[year]-[month]-[day] [hour]:[minute]:[second]");
@@ -33,11 +32,19 @@ fn header(names: &str) -> String {
     )
 }
 
-/// `<dir>.<task>`, as DM names it; where a task has several sources `<dir>.<task>.<source>`, since one worker may have
-/// them all.
+/// `dir` as it is written; where a task has several sources `<dir>.<source>`, since one worker may have them all.
 pub fn folder_of(context: &SubtaskContext) -> PathBuf {
-    let (task, source) = (file_name(&context.task), file_name(&context.source_id));
-    let path = format!("{}.{task}", context.subtask.loader.dir.trim_end_matches('/'));
+    folder(context, "")
+}
+
+/// The folder as earlier versions named it, with the task's name: files may lie there.
+pub fn former_folder_of(context: &SubtaskContext) -> PathBuf {
+    folder(context, &format!(".{}", file_name(&context.task)))
+}
+
+fn folder(context: &SubtaskContext, task: &str) -> PathBuf {
+    let path = format!("{}{task}", context.subtask.loader.dir.trim_end_matches('/'));
+    let source = file_name(&context.source_id);
     PathBuf::from(if context.others.is_empty() { path } else { format!("{path}.{source}") })
 }
 
@@ -93,12 +100,12 @@ impl Folder {
     }
 
     /// Everything is in: `metadata` says where the snapshot stands, and the folder gets its name.
-    pub async fn finish(self, started: &str, place: &SnapshotPosition) -> Result<PathBuf, Failure> {
+    pub async fn finish(self, started: &str, at: &BinlogLocation) -> Result<PathBuf, Failure> {
         let text = format!(
             "Started dump at: {started}\nSHOW MASTER STATUS:\n\tLog: {}\n\tPos: {}\n\tGTID:{}\n\nFinished dump at: {}\n",
-            place.file,
-            place.pos,
-            place.gtid_set,
+            at.position.file,
+            at.position.pos,
+            at.gtids,
             now()?
         );
         self.write_file(METADATA, &text).await?;
@@ -232,6 +239,16 @@ fn file_name(name: &str) -> String {
         }
     }
     out
+}
+
+/// What could not be written where; a person has to look at the disk.
+pub fn not_written(path: &std::path::Path, error: &std::io::Error) -> Failure {
+    Failure::new(Code::DumpFailed, format!("fail to write the dump file {}", path.display()))
+        .cause(error)
+        .next(Next::Person)
+        .workaround(
+            "Please make room there, or set another `dir` in the task's `loaders`, and resume the task.",
+        )
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 mod folder;
 mod table;
 
-pub use folder::{METADATA, folder_of};
+pub use folder::{METADATA, folder_of, former_folder_of};
 
 use std::time::Duration;
 
@@ -19,12 +19,12 @@ use tracing::info;
 use self::{folder::Folder, table::TableDump};
 use super::{
     UnitEnd,
-    load::{LoadTable, Plan, Progress, Snapshot, list},
+    load::{LoadTable, Plan, Progress, Snapshot, list, lock_of_all},
     rules::Rules,
 };
 use crate::{
+    context::SubtaskContext,
     failure::{Failure, Next},
-    subtask::SubtaskContext,
 };
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
@@ -54,20 +54,21 @@ async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Fail
     let folder = Folder::prepare(context).await?;
     let rules = Rules::new(&context.subtask)?;
     let flavor = context.identity.flavor;
-    let wanted = |name: &TableName| Ok(rules.allow.allows_table(&name.schema, &name.table));
-    let mut snapshot = Snapshot::open(context, 1, wanted).await?;
+    let wanted = |name: &TableName| Ok(rules.copies(name));
+    let lock = lock_of_all(context, wanted).await?;
+    let mut snapshot = Snapshot::open(context, 1, wanted, &lock).await?;
     if snapshot.until.is_some() {
-        let message =
-            "the source can't be locked, and writes all the time: files need a snapshot with an exact place";
+        let message = "the source can't be locked, and writes all the time: files need a snapshot with an exact position";
         return Err(Failure::new(Code::DumpLockRefused, message).scope(Scope::Upstream).next(Next::Person).workaround(
             "Please grant RELOAD (or FLUSH_TABLES) on the source to the account of the source configuration, then execute `resume-task`.",
         ));
     }
     let started = folder::now()?;
-    let place = snapshot.position.clone();
-    info!(task = %context.task, source = %context.source_id, file = %place.file, pos = place.pos, gtid = %place.gtid_set, method = snapshot.method, folder = %folder, "snapshot opened for a dump");
-    progress.set_snapshot(place.shown(snapshot.method));
-    let plan = plan(&mut snapshot, &rules).await?;
+    let at = snapshot.at.clone();
+    info!(file = %at.position.file, pos = at.position.pos, gtid = %at.gtids, method = snapshot.method, folder = %folder, "snapshot opened for a dump");
+    progress.set_snapshot(snapshot.shown());
+    let mut plan = plan(&mut snapshot, &rules).await?;
+    plan.tables.sort_by_key(|table| !lock.has(&table.source));
     for (database, _, create) in &plan.databases {
         folder.write_definition(database, None, create).await?;
     }
@@ -76,19 +77,27 @@ async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Fail
         .iter()
         .map(|t| progress.add_table(&t.source.schema, &t.source.table, t.rows_estimate))
         .collect();
-    for (table, index) in plan.tables.iter().zip(shown) {
-        folder.write_definition(&table.source.schema, Some(&table.source.table), &table.create).await?;
-        progress.begin(index);
-        TableDump::new(context, &folder, table)?.write(&mut snapshot.conn, flavor, progress, index).await?;
-        progress.read_whole(index);
-    }
+    let writing = async {
+        for (table, index) in plan.tables.iter().zip(shown) {
+            folder.write_definition(&table.source.schema, Some(&table.source.table), &table.create).await?;
+            progress.begin(index);
+            TableDump::new(context, &folder, table, rules.condition())?
+                .write(&mut snapshot.conn, flavor, progress, index)
+                .await?;
+            progress.read_whole(index);
+            lock.is_read(&table.source);
+        }
+        lock.all_read();
+        Ok(())
+    };
+    tokio::try_join!(writing, lock.hold())?;
     snapshot.close().await?;
-    let folder = folder.finish(&started, &place).await?;
-    info!(task = %context.task, source = %context.source_id, tables = plan.tables.len(), folder = %folder.display(), "dump finished");
+    let folder = folder.finish(&started, &at).await?;
+    info!(tables = plan.tables.len(), folder = %folder.display(), "dump finished");
     Ok(())
 }
 
-/// All tables that the block-allow-list lets pass, under their own names: routes are for whoever loads the files, and the
+/// All tables that are to be copied, under their own names: routes are for whoever loads the files, and the
 /// tables of online schema changes are tables like any other here.
 async fn plan(snapshot: &mut Snapshot, rules: &Rules) -> Result<Plan, Failure> {
     let mut plan = Plan::default();
@@ -97,27 +106,21 @@ async fn plan(snapshot: &mut Snapshot, rules: &Rules) -> Result<Plan, Failure> {
     before.are_in(&all)?;
     for listed in all {
         let name = &listed.source;
-        if rules.allow.allows_table(&name.schema, &name.table) {
+        if rules.copies(name) {
             let table = LoadTable::read(conn, before, rules, &listed, name.clone()).await?;
             plan.add(conn, table).await?;
         }
     }
     if plan.tables.is_empty() {
-        let message = "no table of the source passes the block-allow-list: there is nothing to dump";
+        let message =
+            "no table of the source passes the block-allow-list and `extra-args`: there is nothing to dump";
         return Err(Failure::new(Code::DumpFailed, message)
             .scope(Scope::Upstream)
             .next(Next::Person)
-            .workaround("Please check the patterns of the task's block-allow-list."));
+            .workaround("Please check the patterns of the task's block-allow-list, and of `extra-args` in its `mydumpers`."));
     }
+    let migrated = |schema: &str| rules.databases(&TableName::schema_only(schema)).map(|to| !to.is_empty());
+    let own_name = |schema: &str| Ok(migrated(schema)?.then(|| schema.to_owned()).into_iter().collect());
+    plan.add_databases(conn, own_name).await?;
     Ok(plan)
-}
-
-/// What could not be written where; a person has to look at the disk.
-fn not_written(path: &std::path::Path, error: &std::io::Error) -> Failure {
-    Failure::new(Code::DumpFailed, format!("fail to write the dump file {}", path.display()))
-        .cause(error)
-        .next(Next::Person)
-        .workaround(
-            "Please make room there, or set another `dir` in the task's `loaders`, and resume the task.",
-        )
 }

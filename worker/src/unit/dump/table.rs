@@ -6,9 +6,9 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use super::folder::{DataFile, Folder};
 use crate::{
+    context::SubtaskContext,
     failure::{Failure, Next, from_mysql},
-    subtask::SubtaskContext,
-    unit::load::{LoadTable, Progress, ROW_DEADLINE, no_timeout, text_values},
+    unit::load::{LoadTable, Progress, ROW_DEADLINE, WRONG_CONDITION, text_values, unhindered},
 };
 
 /// Writes a table.
@@ -16,6 +16,8 @@ pub struct TableDump<'a> {
     folder: &'a Folder,
     source: &'a TableName,
     writer: LoadWriter,
+    /// What holds for the rows that are wanted.
+    condition: Option<String>,
     /// A file that is longer gets no more statements.
     file_bytes: u64,
     /// A statement that is longer gets no more rows.
@@ -28,7 +30,12 @@ pub struct TableDump<'a> {
 }
 
 impl<'a> TableDump<'a> {
-    pub fn new(context: &SubtaskContext, folder: &'a Folder, table: &'a LoadTable) -> Result<Self, Failure> {
+    pub fn new(
+        context: &SubtaskContext,
+        folder: &'a Folder,
+        table: &'a LoadTable,
+        condition: Option<String>,
+    ) -> Result<Self, Failure> {
         // The database is that into which the file is loaded.
         let mut target = table.model.clone();
         target.name = TableName::new("", &table.source.table);
@@ -38,6 +45,7 @@ impl<'a> TableDump<'a> {
             folder,
             source: &table.source,
             writer,
+            condition,
             file_bytes: settings.file_bytes,
             statement_bytes: usize::try_from(settings.statement_size_bytes).unwrap_or(usize::MAX),
             file: None,
@@ -57,8 +65,17 @@ impl<'a> TableDump<'a> {
         index: usize,
     ) -> Result<(), Failure> {
         let source = self.source;
-        let sql = format!("SELECT {}{} FROM {source}", no_timeout(flavor), self.writer.select_list());
-        let failed = |e: &mysql_async::Error| from_mysql(e, Scope::Upstream, format!("read {source}"));
+        let wanted = self.condition.as_ref().map(|c| format!(" WHERE {c}")).unwrap_or_default();
+        let sql = format!("SELECT {}{} FROM {source}{wanted}", unhindered(flavor), self.writer.select_list());
+        let failed = |e: &mysql_async::Error| {
+            let failure = from_mysql(e, Scope::Upstream, format!("read {source}"));
+            match e {
+                mysql_async::Error::Server(e) if matches!(e.code, 1054 | 1064) => {
+                    failure.workaround(WRONG_CONDITION)
+                }
+                _ => failure,
+            }
+        };
         let asked = tokio::time::timeout(ROW_DEADLINE, conn.query_iter(sql)).await;
         let mut result = asked.map_err(|_| silent(source))?.map_err(|e| failed(&e))?;
         loop {

@@ -7,25 +7,26 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
 use dm_target::without_counter;
 use futures::future::try_join_all;
 use mysql_async::Conn;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{
-    plan::{Listed, list, show_create},
-    snapshot::reader,
-};
+use super::source_tables::{Listed, changed, list, show_create};
 use crate::{
+    context::SubtaskContext,
     failure::{Failure, Next},
-    subtask::SubtaskContext,
+    upstream::reader,
 };
 
 /// Definitions from before the snapshot, each as a hash.
 #[derive(Debug, Default)]
-pub struct Before(BTreeMap<TableName, u64>);
+pub struct Before {
+    tables: BTreeMap<TableName, u64>,
+    /// Only these were locked while it was opened: of another one it may lack what its place has.
+    pub all_locked: bool,
+}
 
 impl Before {
     /// Of the tables that `wanted` takes, over so many connections.
@@ -35,7 +36,7 @@ impl Before {
         wanted: impl Fn(&TableName) -> Result<bool, Failure> + Send,
     ) -> Result<Self, Failure> {
         // Sessions alike print definitions alike.
-        let source = &context.source.from;
+        let source = &context.source;
         let mut conn = reader(source).await?;
         let mut more = try_join_all((0..readers.max(1)).map(|_| reader(source))).await?;
         let mut tables: BTreeMap<TableName, u64> = BTreeMap::new();
@@ -55,31 +56,30 @@ impl Before {
             // It was only read from.
             drop(conn.disconnect().await);
         }
-        Ok(Self(tables))
+        Ok(Self { tables, all_locked: false })
     }
 
     /// No table has gone.
     pub fn are_in(&self, listed: &[Listed]) -> Result<(), Failure> {
         let listed: BTreeSet<&TableName> = listed.iter().map(|l| &l.source).collect();
-        self.0.keys().find(|name| !listed.contains(name)).map_or(Ok(()), |name| Err(changed(name)))
+        self.tables.keys().find(|name| !listed.contains(name)).map_or(Ok(()), |name| Err(changed(name)))
+    }
+
+    /// The tables that were there.
+    pub fn names(&self) -> impl Iterator<Item = &TableName> {
+        self.tables.keys()
     }
 
     /// Whether the table was there.
     pub fn knows(&self, name: &TableName) -> bool {
-        self.0.contains_key(name)
+        self.tables.contains_key(name)
     }
 
     /// If the table was there, it had this definition.
     pub fn has(&self, name: &TableName, create: &str) -> Result<(), Failure> {
-        let same = self.0.get(name).is_none_or(|before| *before == hash(create));
+        let same = self.tables.get(name).map_or(!self.all_locked, |before| *before == hash(create));
         if same { Ok(()) } else { Err(changed(name)) }
     }
-}
-
-/// Asks for another snapshot.
-pub fn changed(name: &TableName) -> Failure {
-    let message = format!("{name} was made, altered or dropped since the snapshot was opened");
-    Failure::new(Code::LoadFailed, message).scope(Scope::Upstream).next(Next::Retry)
 }
 
 /// Of those that are still there.
@@ -112,8 +112,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        database::root_of,
-        unit::load::{plan::LoadTable, snapshot::begin},
+        database::source_of,
+        unit::load::{session::begin, table::LoadTable},
     };
 
     #[tokio::test]
@@ -121,7 +121,7 @@ mod tests {
         for flavor in [Flavor::MariaDb, Flavor::MySql] {
             let source = Database::start(flavor, DatabaseOptions::default()).await.unwrap();
             source.run(&["CREATE DATABASE d", "CREATE TABLE d.early (id INT PRIMARY KEY)"]).await.unwrap();
-            let mut conn = reader(&root_of(&source)).await.unwrap();
+            let mut conn = reader(&source_of(&source)).await.unwrap();
             begin(&mut conn).await.unwrap();
             source.run(&["CREATE TABLE d.late (id INT PRIMARY KEY)"]).await.unwrap();
             for (table, there) in [("early", true), ("late", false), ("gone", false)] {

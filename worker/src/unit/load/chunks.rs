@@ -52,7 +52,7 @@ impl ChunkPlan {
             let after = key.after(last.as_deref()).map(|c| format!(" WHERE {c}")).unwrap_or_default();
             let sql = format!(
                 "SELECT {}{columns} FROM {source}{after} ORDER BY {columns} LIMIT 1 OFFSET {rows}",
-                no_timeout(flavor)
+                unhindered(flavor)
             );
             let doing = format!("find the chunk bounds of {source}");
             let asking = async {
@@ -79,11 +79,12 @@ fn bytes(row: &Row, index: usize) -> Option<&[u8]> {
     }
 }
 
-/// MySQL ends a statement at `max_execution_time`; a full load must not be cut by it.
-pub fn no_timeout(flavor: Flavor) -> &'static str {
+/// What stands behind SELECT where rows are read. MySQL ends a statement at `max_execution_time`; a full load must not be cut by it.
+/// Whoever waits to write to a table without transactions, perhaps for our own lock, goes last.
+pub fn unhindered(flavor: Flavor) -> &'static str {
     match flavor {
-        Flavor::MySql => "/*+ MAX_EXECUTION_TIME(0) */ ",
-        Flavor::MariaDb => "",
+        Flavor::MySql => "/*+ MAX_EXECUTION_TIME(0) */ HIGH_PRIORITY ",
+        Flavor::MariaDb => "HIGH_PRIORITY ",
     }
 }
 

@@ -1,19 +1,23 @@
 //! Databases and tables at the target.
+use dm_binlog::Flavor;
 use dm_proto::error::{Code, Scope};
-use dm_schema::{Extracted, SqlMode, TableName, Unnamed, ddl, extract_misfits};
+use dm_schema::{Dialect, Extracted, SqlMode, TableName, Unnamed, extract_misfits};
 use dm_target::{Attachment, DdlClass, DdlObject, DdlStep};
 
-use super::{dialect, late_keys::without_late, plan::Plan};
+use super::{
+    dialect,
+    late_keys::without_late,
+    plan::Plan,
+    rename::{SESSION, rename},
+    sequences,
+    sequences::{no_sequences, takes_values},
+};
 use crate::{
+    context::SubtaskContext,
     downstream::TargetDefinitions,
     failure::Failure,
-    subtask::SubtaskContext,
     unit::{rules::Rules, target_failure},
 };
-
-/// How definitions are executed that a server has printed.
-pub const SESSION: [&str; 2] =
-    ["SET SESSION sql_mode = 'NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'", "SET NAMES utf8mb4"];
 
 /// What servers leave out of the definitions that they print. Those with another default print it.
 const UNNAMED: Unnamed<'_> = Unnamed { utf8mb4: Some("utf8mb4_general_ci"), database: None };
@@ -26,6 +30,7 @@ pub async fn create(
     rules: &Rules,
 ) -> Result<(), Failure> {
     let target = dialect::look(context).await?;
+    let mut there = TargetDefinitions::new(context.subtask.target.clone());
     let mut ordinal = 0;
     let mut done: Vec<String> = Vec::new();
     let databases = plan.databases.iter().map(|(source, name, create)| {
@@ -37,14 +42,30 @@ pub async fn create(
         let object = DdlObject { schema: t.target.schema.clone(), table: Some(t.target.table.clone()) };
         (&t.create, t.source.clone(), t.target.clone(), object, Some(t))
     });
+    let mut sequences = match context.identity.flavor == Flavor::MariaDb && target.is_same() {
+        true => sequences::steps(context, rules).await?,
+        false => Vec::new(),
+    };
     for (create, source, to, object, table) in databases.chain(tables) {
+        if table.is_some() {
+            // A column may take its values from one.
+            for step in std::mem::take(&mut sequences) {
+                execute(context, attachment, DdlStep { ordinal, ..step }).await?;
+                ordinal += 1;
+            }
+        }
         let quoted = to.quoted();
         if done.contains(&quoted) {
             continue;
         }
-        let create = UNNAMED.write_into(create, SqlMode::default());
-        let renamed = rename(&create, &source, &to, rules)?;
-        let mut sql = dialect::translate(target, &renamed);
+        if table.is_some() && !target.is_same() && takes_values(create, &source) {
+            // Its defaults have no meaning there; a person may have made it without them.
+            match there.read(&to).await? {
+                Some(_) => continue,
+                None => return Err(no_sequences(&source, &to)),
+            }
+        }
+        let mut sql = as_made(create, &source, &to, rules, &target)?;
         if let Some(table) = table.filter(|t| t.keys_later) {
             sql = without_late(&sql, &table.model);
         }
@@ -60,14 +81,38 @@ pub async fn create(
             session: SESSION.iter().map(|&s| s.to_owned()).collect(),
             beside: false,
         };
-        attachment.ddl(step).await.map_err(|e| {
-            target_failure(&context.process, &context.task, &context.source_id, &e)
-                .context(format!("create {quoted} at the target"))
-        })?;
+        execute(context, attachment, step).await?;
         ordinal += 1;
         done.push(quoted);
     }
+    for step in sequences {
+        execute(context, attachment, DdlStep { ordinal, ..step }).await?;
+        ordinal += 1;
+    }
     Ok(())
+}
+
+/// The target's definition for one of the source.
+pub fn as_made(
+    create: &str,
+    source: &TableName,
+    to: &TableName,
+    rules: &Rules,
+    target: &Dialect,
+) -> Result<String, Failure> {
+    let create = UNNAMED.write_into(create, SqlMode::default());
+    Ok(dialect::translate(target, &rename(&create, source, to, rules)?))
+}
+
+async fn execute(context: &SubtaskContext, attachment: &Attachment, step: DdlStep) -> Result<(), Failure> {
+    let object = step
+        .objects
+        .first()
+        .map(|object| TableName::new(&object.schema, object.table.clone().unwrap_or_default()).quoted());
+    attachment.ddl(step).await.map_err(|e| {
+        target_failure(&context.process, &context.task, &context.source_id, &e)
+            .context(format!("create {} at the target", object.unwrap_or_default()))
+    })
 }
 
 /// Tables to which a route adds columns are made by a person: their keys usually hold these columns.
@@ -95,48 +140,4 @@ pub fn no_extract_target(source: &TableName, target: &TableName, extracted: &[Ex
     .workaround(format!(
         "Please create {target} at the target like {source}, with the columns {columns} in it and usually in its primary key, then execute `resume-task`."
     ))
-}
-
-/// The same definition with the names of the target, also those of tables that its foreign keys refer to.
-pub fn rename(
-    create: &str,
-    source: &TableName,
-    target: &TableName,
-    rules: &Rules,
-) -> Result<String, Failure> {
-    let broken = |e: String| {
-        Failure::new(Code::LoadFailed, format!("cannot rename the definition of {source} to {target}: {e}"))
-    };
-    let statements =
-        ddl::parse(create, SqlMode::default(), &source.schema).map_err(|e| broken(e.to_string()))?;
-    let [statement] = statements.as_slice() else {
-        return Err(broken(format!("{} statements in one definition", statements.len())));
-    };
-    match source.is_schema() {
-        // A route of tables may lead to another one.
-        true => Ok(statement.rewrite(|_| target.clone())),
-        false => rules.rewritten(statement),
-    }
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use dm_proto::config::TaskConfig;
-
-    use super::*;
-
-    #[test]
-    fn names_move_and_nothing_else() {
-        let task = TaskConfig::parse(
-            "name: t\ntask-mode: all\ntarget-database:\n  host: h\n  port: 1\n  user: u\nmysql-instances:\n  \
-             - source-id: s\n    route-rules: [r]\nroutes:\n  r:\n    schema-pattern: d\n    target-schema: e\n",
-        );
-        let rules = Rules::new(&task.unwrap().subtasks[0]).unwrap();
-        let create = "CREATE TABLE `t` (\n  `a` int NOT NULL COMMENT 't',\n  \
-                      CONSTRAINT `t` FOREIGN KEY (`a`) REFERENCES `p` (`id`)\n) ENGINE=InnoDB";
-        let renamed = rename(create, &TableName::new("d", "t"), &TableName::new("e", "t"), &rules).unwrap();
-        let expected = create.replacen("`t`", "`e`.`t`", 1).replace("REFERENCES `p`", "REFERENCES `e`.`p`");
-        assert_eq!(renamed, expected);
-    }
 }

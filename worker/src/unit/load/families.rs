@@ -5,12 +5,13 @@ use dm_proto::error::Code;
 use dm_schema::{TableModel, TableName};
 
 use super::{
-    Load,
+    job::Load,
     note::{Note, NotedTable},
-    plan::{Plan, parse, show_create},
-    resume::{Cut, Ends, anew},
+    plan::Plan,
+    resume::{Cut, Ends},
+    source_tables::{parse, show_create},
 };
-use crate::{failure::Failure, subtask::foreign_key_checks};
+use crate::{context::foreign_key_checks, failure::Failure};
 
 impl Load<'_> {
     /// They have to stand at one place: the source does not log what a rule did to a row, and the target only does it where
@@ -42,7 +43,7 @@ impl Load<'_> {
             let create = show_create(ends.conn, "TABLE", &name.quoted()).await?;
             families.push(family(&parse(&create, name)?, name));
         }
-        for name in joined(begun, &families) {
+        for name in with_relatives(begun, &families) {
             if let Some(cut) = cut.iter_mut().find(|c| c.table.source == name) {
                 cut.anew = true;
                 continue;
@@ -69,7 +70,7 @@ impl Load<'_> {
             "the load of task {task} from source {source} was cut, and {name} was made since: foreign keys join it to a table \
              that was being copied, and the source does not log what their rules do"
         );
-        Failure::new(Code::LoadNotRestartable, message).workaround(anew(task))
+        Failure::new(Code::LoadNotRestartable, message)
     }
 }
 
@@ -83,7 +84,7 @@ pub fn family(model: &TableModel, name: &TableName) -> Vec<TableName> {
 }
 
 /// All that foreign keys join to these, over however many tables, and those of them that have any.
-fn joined(mut names: BTreeSet<TableName>, families: &[Vec<TableName>]) -> BTreeSet<TableName> {
+fn with_relatives(mut names: BTreeSet<TableName>, families: &[Vec<TableName>]) -> BTreeSet<TableName> {
     loop {
         let reached = families.iter().filter(|f| f.iter().any(|n| names.contains(n)));
         let more: Vec<TableName> = reached.flatten().filter(|n| !names.contains(n)).cloned().collect();
@@ -110,8 +111,8 @@ mod tests {
             vec![table("other"), table("its child")],
         ];
         let names = |names: &[&str]| names.iter().map(|n| table(n)).collect::<BTreeSet<_>>();
-        let of_one = joined(names(&["grandchild", "single"]), &families);
+        let of_one = with_relatives(names(&["grandchild", "single"]), &families);
         assert_eq!(of_one, names(&["parent", "child", "grandchild"]));
-        assert!(joined(names(&["single"]), &families).is_empty());
+        assert!(with_relatives(names(&["single"]), &families).is_empty());
     }
 }

@@ -1,7 +1,6 @@
 //! Plain keys of the tables that the load makes come after their rows: sorted at once they cost the target less than row by
 //! row, and far less where a table is larger than its memory.
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 
 use dm_proto::error::Scope;
 use dm_schema::{Dialect, Key, TableModel, TableName, quote_identifier};
@@ -10,13 +9,13 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tracing::info;
 
 use super::{
-    Load,
-    definitions::{SESSION, rename},
     dialect,
+    job::Load,
     note::{Note, NotedTable},
-    plan::parse,
+    rename::{SESSION, rename},
+    source_tables::parse,
 };
-use crate::{downstream::TargetDefinitions, failure::Failure, subtask::SubtaskContext, unit::rules::Rules};
+use crate::{context::SubtaskContext, downstream::TargetDefinitions, failure::Failure, unit::rules::Rules};
 
 /// A table of which every row has been handed to the target's queue.
 pub struct Whole {
@@ -102,12 +101,12 @@ impl Load<'_> {
             if let Some(noted) = left.remove(&source) {
                 let tables = [index as u64];
                 self.attachment.settled(&tables).await.map_err(|e| self.target(&e))?;
-                self.add_keys(noted, rules, target, &mut definitions).await?;
+                self.add_keys(noted, rules, &target, &mut definitions).await?;
             }
             self.progress.has_keys(index);
         }
         for noted in left.into_values() {
-            self.add_keys(noted, rules, target, &mut definitions).await?;
+            self.add_keys(noted, rules, &target, &mut definitions).await?;
         }
         Ok(())
     }
@@ -116,7 +115,7 @@ impl Load<'_> {
         &self,
         noted: &NotedTable,
         rules: &Rules,
-        dialect: Dialect,
+        dialect: &Dialect,
         definitions: &mut TargetDefinitions,
     ) -> Result<(), Failure> {
         let (source, target) = (noted.source(), noted.target());
@@ -134,10 +133,10 @@ impl Load<'_> {
         if changes.is_empty() {
             return Ok(());
         }
-        if self.context.status.keys_by_copy.load(Ordering::Acquire) {
+        if self.context.lessons.makes_keys_by_copy() {
             changes.push("ALGORITHM=COPY".to_owned());
         }
-        info!(task = %self.context.task, source = %self.context.source_id, table = %target, changes = %changes.join(", "), "the rows are in: the table gets its keys");
+        info!(table = %target, changes = %changes.join(", "), "the rows are in: the table gets its keys");
         self.progress.set_keys_of(Some(target.to_string()));
         let step = DdlStep {
             txn: None,

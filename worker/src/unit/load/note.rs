@@ -1,20 +1,19 @@
 //! What is remembered in the target beside the chunks, to go on with a load that was cut.
 use std::{fmt, ops::Range};
 
-use dm_proto::{
-    config::{SubtaskConfig, TablePattern},
-    error::Code,
-};
+use dm_proto::error::Code;
 use dm_schema::TableName;
+use dm_target::{ChunkState, LoadState};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
 use crate::{
     failure::Failure,
     unit::{
+        anew::load_anew,
+        applied_before::{AppliedBefore, Loaded, LoadedTable},
         packed::{pack, unpack},
-        sync::{Loaded, LoadedTable, Point},
     },
+    upstream::ServerLocation,
 };
 
 /// Its field names are stored in targets.
@@ -23,13 +22,13 @@ pub struct Note {
     /// In the order in which they were taken; each has everything that the one before it has.
     pub snapshots: Vec<Taken>,
     pub tables: Vec<NotedTable>,
-    /// By which rules the tables were chosen and named, see [`rules_text`]; an older build did not say.
+    /// By which rules the tables were chosen and named, see [`crate::unit::copy_rules_text`]; an older build did not say.
     #[serde(default)]
     pub rules: Option<String>,
-    /// That the source still has its binlog since the first snapshot, see [`crate::unit::sync::SourceProof`].
+    /// That the source still has its binlog since the first snapshot, see [`SourceProof`](crate::upstream::SourceProof).
     #[serde(default)]
     pub proof: String,
-    /// Former sources of the task when the load began, see [`super::alone::strangers`].
+    /// Former sources of the task when the load began, see [`super::other_writers::former_sources`].
     #[serde(default)]
     pub strangers: Vec<String>,
 }
@@ -37,7 +36,7 @@ pub struct Note {
 /// A snapshot that chunks were read from.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, PartialEq, Eq)]
 pub struct Taken {
-    pub point: Point,
+    pub point: ServerLocation,
     /// The source logged whole rows then: changes since can be written again over what has them already.
     pub whole_rows: bool,
 }
@@ -63,6 +62,10 @@ pub struct NotedTable {
     /// The load found the target's table absent or empty, and nothing but this source table has been able to write to it: its
     /// rows may be removed, and written over.
     pub may_empty: bool,
+    /// Rows of an earlier life, or such that a person has given up, are in the target's table, and nothing but this source table has
+    /// been able to write to it since: the load's take their place, and may do so again.
+    #[serde(default)]
+    pub replaces: bool,
     /// The load made the target's table.
     pub made: bool,
     /// What is in the target's table has to go before its next row comes.
@@ -71,35 +74,9 @@ pub struct NotedTable {
     /// The load makes the table without its plain keys, and these once its rows are in.
     #[serde(default)]
     pub keys_later: bool,
-}
-
-/// What decides which tables are copied, and where to. It is compared with what an older build has stored.
-pub fn rules_text(subtask: &SubtaskConfig) -> String {
-    let list = &subtask.block_allow;
-    let tables = |patterns: &[TablePattern]| -> Vec<_> {
-        patterns.iter().map(|t| json!([t.schema, t.table])).collect()
-    };
-    let routes = subtask.routes.iter().map(|r| {
-        let added = r.extract.iter().map(|e| json!([e.from.keys().0, e.regexp, e.column]));
-        let added: Vec<_> = added.collect();
-        json!([r.schema_pattern, r.table_pattern, r.target_schema, r.target_table, added])
-    });
-    let routes: Vec<_> = routes.collect();
-    let online = subtask.online_ddl.as_ref().map(|o| json!([o.shadow, o.trash]));
-    let mut all = vec![
-        json!(subtask.case_sensitive),
-        json!([list.do_dbs, list.ignore_dbs]),
-        json!([tables(&list.do_tables), tables(&list.ignore_tables)]),
-        json!(routes),
-        json!(online),
-    ];
-    // They leave rows out.
-    let filters = subtask.expressions.iter().filter(|f| f.insert.is_some());
-    let filters: Vec<_> = filters.map(|f| json!([f.schema, f.table, f.insert])).collect();
-    if !filters.is_empty() {
-        all.push(json!(filters));
-    }
-    json!(all).to_string()
+    /// Its engine has no transactions: its rows are read while they change, from the snapshot `from` to the end of the copy.
+    #[serde(default)]
+    pub moves: bool,
 }
 
 impl NotedTable {
@@ -114,13 +91,24 @@ impl NotedTable {
     pub fn chunks(&self) -> Range<u64> {
         self.first..self.end
     }
+
+    /// What is written again can only take the place of its own rows, or of such that it may replace.
+    pub fn may_repeat(&self) -> bool {
+        self.may_empty || self.replaces
+    }
+
+    /// All its rows are at the target.
+    pub fn is_whole(&self, state: &LoadState) -> bool {
+        let own = |chunk: &&ChunkState| self.chunks().contains(&chunk.chunk.id);
+        !self.empty && state.chunks.iter().filter(own).all(|chunk| chunk.done)
+    }
 }
 
 /// The record is of another form, or damaged.
 pub fn unreadable_note(error: impl fmt::Display) -> Failure {
-    Failure::new(Code::CheckpointBroken, "the record of the load that was cut can't be read").cause(error).workaround(
-        "Please stop the task, remove the copied tables at the target, and execute `start-task --remove-meta`.",
-    )
+    Failure::new(Code::CheckpointBroken, "the record of the load that was cut can't be read")
+        .cause(error)
+        .workaround(load_anew())
 }
 
 impl Note {
@@ -132,6 +120,13 @@ impl Note {
     pub fn encode(&self, max_packet: usize) -> Result<Vec<u8>, Failure> {
         let text = serde_json::to_vec(self).map_err(|e| Failure::internal(e.to_string()))?;
         Ok(pack(text, max_packet))
+    }
+
+    /// Tables that were read while they changed may have everything up to here.
+    pub fn changed_until(&mut self, taken: Taken) {
+        let end = self.snapshots.len();
+        self.snapshots.push(taken);
+        self.tables.iter_mut().filter(|t| t.moves && !t.gone).for_each(|t| t.to = end);
     }
 
     /// What the stream has to know, which begins at the first snapshot; empty when that is the only one.
@@ -150,7 +145,7 @@ impl Note {
             return String::new();
         }
         let points = self.snapshots.iter().map(|s| s.point.clone()).collect();
-        Loaded { points, tables }.to_text()
+        AppliedBefore::Loaded(Loaded { points, tables }).to_text()
     }
 }
 
@@ -171,17 +166,5 @@ mod tests {
         assert_eq!(Note::parse(&note.encode(1 << 20).unwrap()).unwrap(), note);
         assert!(note.loaded().contains(r#""may":1"#), "{}", note.loaded());
         assert!(Note::parse(br#"{"snapshot":"an older form"}"#).is_err());
-    }
-
-    /// Another text for the same rules would stop loads that an older build has begun.
-    #[test]
-    fn rules_have_one_text() {
-        let file = "name: t\ntask-mode: all\nonline-ddl: false\ntarget-database: {host: h, port: 1, user: u}\n\
-                    mysql-instances: [{source-id: s, block-allow-list: b, route-rules: [r]}]\n\
-                    block-allow-list: {b: {do-dbs: [d], ignore-tables: [{db-name: d, tbl-name: i}]}}\n\
-                    routes: {r: {schema-pattern: d, target-schema: e}}\n";
-        let task = dm_proto::config::TaskConfig::parse(file).unwrap();
-        let golden = r#"[false,[["d"],[]],[[],[["d","i"]]],[["d",null,"e",null,[]]],null]"#;
-        assert_eq!(rules_text(&task.subtasks[0]), golden);
     }
 }

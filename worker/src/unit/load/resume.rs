@@ -12,20 +12,20 @@ use mysql_async::Conn;
 use tracing::{info, warn};
 
 use super::{
-    Load,
-    alone::{Feeders, replaceable, strangers},
     before::Before,
-    note::{Note, NotedTable, Taken, rules_text},
-    plan::{Chunk, Listed, LoadTable, Plan, list},
+    job::Load,
+    nontransactional::Nontransactional,
+    note::{Note, NotedTable, Taken},
+    other_writers::{OtherWriters, former_sources, replaceable},
+    plan::Plan,
     snapshot::Snapshot,
+    source_tables::{Listed, list},
+    table::{Chunk, LoadTable},
 };
 use crate::{
     downstream::TargetDefinitions,
     failure::{Failure, Next},
-    unit::{
-        rules::Rules,
-        sync::{Place, Point, still_has},
-    },
+    unit::{anew::load_anew, copy_rules_text, rules::Rules, verify_source::still_has},
 };
 
 /// A table that is not whole, as it is now at both ends.
@@ -57,7 +57,7 @@ impl Load<'_> {
     /// What an earlier attempt has noted, where the load may go on from there.
     pub(super) async fn remembered(&self, note: &[u8]) -> Result<Note, Failure> {
         let note = Note::parse(note)?;
-        if note.rules.as_ref().is_some_and(|rules| *rules != rules_text(&self.context.subtask)) {
+        if note.rules.as_ref().is_some_and(|rules| *rules != copy_rules_text(&self.context.subtask)) {
             return Err(self.other_rules());
         }
         if let Some(first) = note.snapshots.first() {
@@ -72,7 +72,7 @@ impl Load<'_> {
             "the load of task {task} from source {source} was cut, and its block-allow-list, routes, online-ddl rules or \
              case-sensitive are others now: tables that they add would never be copied"
         );
-        let workaround = format!("Please start the task with its former rules. Or: {}", anew(task));
+        let workaround = format!("Please start the task with its former rules. Or: {}", load_anew());
         Failure::new(Code::LoadNotRestartable, message).workaround(workaround)
     }
 
@@ -84,6 +84,7 @@ impl Load<'_> {
         taken: Vec<Taken>,
         snapshot: &mut Snapshot,
         rules: &Rules,
+        plain: &Nontransactional,
     ) -> Result<(Note, Plan), Failure> {
         if let Some(taken) = taken.first() {
             self.contains(taken, note.snapshots.last())?;
@@ -103,6 +104,10 @@ impl Load<'_> {
         let mut cut = Vec::new();
         let mut removed = unnamed(state, &note);
         for index in 0..note.tables.len() {
+            if note.tables[index].moves {
+                // Its rows may be from any moment until now.
+                note.tables[index].to = now;
+            }
             let noted = note.tables[index].clone();
             let chunks: Vec<&ChunkState> = of(state, &noted).collect();
             if noted.gone {
@@ -110,12 +115,10 @@ impl Load<'_> {
             }
             if chunks.len() as u64 != noted.end - noted.first {
                 let message = format!("records of the load of {} are missing at the target", noted.source());
-                return Err(
-                    Failure::new(Code::CheckpointBroken, message).workaround(anew(&self.context.task))
-                );
+                return Err(Failure::new(Code::CheckpointBroken, message).workaround(load_anew()));
             }
             if !noted.empty && chunks.iter().all(|c| c.done) {
-                if noted.from < noted.to && !noted.may_empty {
+                if noted.from < noted.to && !noted.may_repeat() {
                     // The stream has still to write over it.
                     return Err(self.not_alone(&noted));
                 }
@@ -127,7 +130,7 @@ impl Load<'_> {
             match read {
                 Some(table) => cut.push(table),
                 None => {
-                    warn!(task = %self.context.task, source = %self.context.source_id, table = %noted.source(), "a table is gone that was being copied");
+                    warn!(table = %noted.source(), "a table that was being copied does not exist at the source any more");
                     removed.push(noted.chunks());
                     let noted = &mut note.tables[index];
                     (noted.gone, noted.to, noted.end) = (true, now, noted.first);
@@ -147,11 +150,14 @@ impl Load<'_> {
                 return Err(self.altered(noted, &table.create));
             }
             noted.to = now;
+            noted.moves = plain.moves(&table.source);
             if anew {
-                if let Some(failure) = inexact.filter(|_| !exact) {
+                // A locked one is the same at all places of the snapshot.
+                let locked = plain.lock.has(&table.source);
+                if let Some(failure) = inexact.filter(|_| !exact && !locked) {
                     return Err(failure);
                 }
-                noted.from = since;
+                noted.from = if locked { now } else { since };
                 noted.empty |= touched || !same;
                 noted.create.clone_from(&table.create);
             }
@@ -167,9 +173,10 @@ impl Load<'_> {
                 let left = chunks.into_iter().filter(|c| !c.done);
                 table.chunks = left.map(|c| left_over(c, !anew)).collect::<Result<_, _>>()?;
             }
-            info!(task = %self.context.task, source = %self.context.source_id, table = %table.source, chunks = table.chunks.len(), anew, "the load goes on");
+            info!(table = %table.source, chunks = table.chunks.len(), anew, "the load goes on");
             plan.add(ends.conn, table).await?;
         }
+        plan.add_databases(ends.conn, |schema| rules.databases_to_make(schema)).await?;
         let encoded = note.encode(self.attachment.max_packet())?;
         self.attachment.change_load(&added, &removed, &encoded).await.map_err(|e| self.target(&e))?;
         self.remove_former(&mut note).await?;
@@ -184,20 +191,17 @@ impl Load<'_> {
             Failure::new(
                 Code::SourceIdentityChanged,
                 format!(
-                    "the load was cut at ({}, {}) of server {}, and positions of it mean nothing on {}, which is behind the source's address now",
-                    old.file, old.pos, old.server, new.server
+                    "the load was cut at {} of server {}, and positions of it mean nothing on {}, which is behind the source's address now",
+                    old.at.position.text(), old.server, new.server
                 ),
             )
-            .workaround(
-                "Please stop the task, remove the copied tables at the target, and execute `start-task --remove-meta`.",
-            )
+            .workaround(load_anew())
         };
-        if old.gtids.is_empty() != new.gtids.is_empty() {
+        if old.at.gtids.is_empty() != new.at.gtids.is_empty() {
             return Err(other());
         }
-        if new.gtids.is_empty() {
-            let place = |point: &Point| Place { file: point.file.clone(), pos: point.pos };
-            let later = place(new).key() >= place(old).key();
+        if new.at.gtids.is_empty() {
+            let later = new.at.position >= old.at.position;
             return if new.server == old.server && later { Ok(()) } else { Err(other()) };
         }
         let parse = |text: &str| {
@@ -205,14 +209,14 @@ impl Load<'_> {
                 Failure::new(Code::GtidUnparseable, format!("{text:?} is not a GTID set")).cause(e)
             })
         };
-        if parse(&old.gtids)?.is_subset_of(&parse(&new.gtids)?) {
+        if parse(&old.at.gtids)?.is_subset_of(&parse(&new.at.gtids)?) {
             return Ok(());
         }
         Err(Failure::new(
             Code::SourceLacksTransactions,
             format!(
                 "the source has {} and lacks transactions of the load's first part, which has {}",
-                new.gtids, old.gtids
+                new.at.gtids, old.at.gtids
             ),
         )
         .next(Next::Retry))
@@ -220,10 +224,12 @@ impl Load<'_> {
 
     /// Others may have begun to write to the target's tables since the load began.
     async fn look_for_others(&self, note: &mut Note, ends: &Ends<'_>) -> Result<(), Failure> {
-        let feeders = Feeders::new(self.context, ends.migrated()?)?;
-        let unknown = strangers(self.context).await?.iter().any(|s| !note.strangers.contains(s));
+        let writers = OtherWriters::new(self.context, ends.migrated()?)?;
+        let unknown = former_sources(self.context).await?.iter().any(|s| !note.strangers.contains(s));
         for noted in &mut note.tables {
-            noted.may_empty &= !unknown && feeders.only(&noted.source(), &noted.target());
+            let alone = !unknown && writers.only(&noted.source(), &noted.target());
+            noted.may_empty &= alone;
+            noted.replaces &= alone;
         }
         Ok(())
     }
@@ -240,7 +246,6 @@ impl Load<'_> {
                 noted.target()
             ),
         )
-        .workaround(anew(task))
     }
 
     /// The stream passes over what the snapshot has.
@@ -265,7 +270,6 @@ impl Load<'_> {
                 noted.target()
             ),
         )
-        .workaround(anew(task))
     }
 
     /// Tables that are copied anew lose what an earlier snapshot has left in them. Until it is noted that they have, it is done
@@ -277,7 +281,7 @@ impl Load<'_> {
         }
         for noted in &former {
             let target = noted.target();
-            warn!(task = %self.context.task, source = %self.context.source_id, table = %target, "the table is copied anew: what was copied before is removed");
+            warn!(table = %target, "the table is copied anew: what was copied before is removed");
             let removed = if noted.made {
                 let step = DdlStep {
                     txn: None,
@@ -306,7 +310,7 @@ impl Ends<'_> {
     pub fn migrated(&self) -> Result<Vec<(TableName, TableName)>, Failure> {
         let mut found = Vec::new();
         for Listed { source, .. } in &self.listed {
-            found.extend(self.rules.target_of(source)?.map(|target| (source.clone(), target)));
+            found.extend(self.rules.copied_as(source)?.map(|target| (source.clone(), target)));
         }
         Ok(found)
     }
@@ -320,7 +324,7 @@ impl Ends<'_> {
         chunks: &[&ChunkState],
         whole_rows: bool,
     ) -> Result<Option<Cut>, Failure> {
-        let target = self.rules.target_of(&noted.source())?.filter(|t| *t == noted.target());
+        let target = self.rules.copied_as(&noted.source())?.filter(|t| *t == noted.target());
         let there = self.listed.iter().find(|l| l.source == noted.source());
         let Some((there, target)) = there.zip(target) else { return Ok(None) };
         let table = LoadTable::read(self.conn, self.before, self.rules, there, target).await?;
@@ -328,7 +332,7 @@ impl Ends<'_> {
         let same = without_counter(&table.create) == without_counter(&noted.create);
         let target = self.target.model(&table.target).await?;
         let inexact = load.may_repeat(self.rules, &table, noted, target.as_ref(), whole_rows).err();
-        let able = touched && same && whole_rows && !noted.empty && noted.may_empty;
+        let able = touched && same && whole_rows && !noted.empty && noted.may_repeat();
         let able = able
             && self.rules.keeps_all_rows(&table.source)
             && target.is_some_and(|there| replaceable(&table.model, &there, noted.made));
@@ -361,11 +365,4 @@ fn left_over(state: &ChunkState, replace: bool) -> Result<Chunk, Failure> {
         Failure::new(Code::CheckpointBroken, "the bounds of a chunk of the load can't be read").cause(e)
     })?;
     Ok(Chunk { id: state.chunk.id, condition, pieces: state.pieces, replace })
-}
-
-/// The way out where a load can't go on.
-pub fn anew(task: &str) -> String {
-    format!(
-        "Please run stop-task {task}, remove the copied rows at the target, and start-task --remove-meta."
-    )
 }

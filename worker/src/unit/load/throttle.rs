@@ -18,8 +18,9 @@ use tracing::{info, warn};
 
 use super::deadline::{ANSWER, within};
 use crate::{
+    context::SubtaskContext,
+    downstream,
     failure::{Failure, Next, from_mysql},
-    subtask::SubtaskContext,
     upstream,
 };
 
@@ -82,7 +83,7 @@ impl<'a> Throttle<'a> {
 
     /// What a person has said last; before, what the task file says.
     fn limit(&self) -> LoadLimit {
-        let said = self.context.wish.borrow().as_ref().and_then(|wish| wish.load_limit);
+        let said = self.context.desired.borrow().as_ref().and_then(|desired| desired.load_limit);
         said.unwrap_or(LoadLimit {
             rows_per_second: self.context.subtask.loader.max_rows_per_second,
             bytes_per_second: self.context.subtask.loader.max_bytes_per_second,
@@ -129,7 +130,7 @@ impl<'a> Throttle<'a> {
                     Err(failure) => return failure,
                 };
                 if self.held.send_replace(slow) != slow {
-                    warn!(task = %self.context.task, source = %self.context.source_id, slow, bound = ?most, "the load heeds the target's latency");
+                    warn!(slow, bound = ?most, "the target's latency has crossed its bound: above it the load is held back");
                 }
             }
             match self.history().await {
@@ -139,7 +140,7 @@ impl<'a> Throttle<'a> {
                          snapshot, and goes on from a new one"
                     );
                     let failure = Failure::new(Code::LoadFailed, message).scope(Scope::Upstream);
-                    if !self.context.status.gives_up_snapshot(self.kept.load(Ordering::Acquire)) {
+                    if !self.context.lessons.gives_up_snapshot(self.kept.load(Ordering::Acquire)) {
                         return failure.next(Next::Retry);
                     }
                     // The attempt before came no further, and neither would the next one.
@@ -150,7 +151,7 @@ impl<'a> Throttle<'a> {
                 Ok(_) => {}
                 // Its own connections say whether the load can go on.
                 Err(failure) if failure.next == Next::Unreachable => {
-                    warn!(task = %self.context.task, source = %self.context.source_id, %failure, "the source does not say how much it keeps for the load");
+                    warn!(%failure, "the length of the source's history list can't be read");
                 }
                 Err(failure) => return failure,
             }
@@ -159,7 +160,7 @@ impl<'a> Throttle<'a> {
 
     /// On a connection of its own, as another client of the target would see it. An error where it would never answer.
     async fn answers_within(&self, most: Duration) -> Result<bool, Failure> {
-        let mut conn = match upstream::connect_target(&self.context.subtask).await {
+        let mut conn = match downstream::connect(&self.context.subtask).await {
             Err(failure) if failure.next == Next::Unreachable => return Ok(false),
             conn => conn?,
         };
@@ -180,7 +181,7 @@ impl<'a> Throttle<'a> {
             if length <= most / 2 {
                 return Ok(());
             }
-            info!(task = %self.context.task, source = %self.context.source_id, length, "waiting for the source to shorten its history list");
+            info!(length, "waiting for the source to shorten its history list");
             tokio::time::sleep(ASK).await;
         }
         Ok(())

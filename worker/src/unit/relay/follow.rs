@@ -11,14 +11,14 @@ use super::{
     actor::RelayActor,
     begin,
     ending::{Ending, Kind},
-    pen::Pen,
-    place::folder,
+    folder::folder_of,
+    shared_writer::SharedWriter,
     watch::watch_source,
 };
 use crate::{
     metrics::SourceRelayMetrics,
-    unit::sync::{Feed, Reader, binlog_failure, open_stream},
-    upstream::{self, SourceIdentity},
+    unit::stream::{Feed, Reader},
+    upstream::{self, SourceIdentity, binlog_failure, connect_binlog},
 };
 
 /// Bytes of events that are written and flushed together.
@@ -43,50 +43,50 @@ impl RelayActor {
         let identity = SourceIdentity::read(&mut conn).await?;
         // It was only read from.
         let _ = conn.disconnect().await;
-        let pen = self.pen(source, &identity, &metrics).await?;
+        let writer = self.writer(source, &identity, &metrics).await?;
         loop {
-            let resumed = pen.with(Writer::resume).await?;
+            let resumed = writer.with(Writer::resume).await?;
             let goes_on = resumed.is_some();
             let at = match resumed {
                 Some(at) => at,
                 None => begin::place(&self.process, &self.source_id, source, &identity).await?,
             };
-            let client = open_stream(source, &identity, at.clone()).await.map_err(|e| binlog_failure(&e))?;
-            let proven = prove(&pen, client, goes_on).await;
+            let client = connect_binlog(source, &identity, at.clone()).await?;
+            let proven = prove(&writer, client, goes_on).await;
             let client = match proven {
                 Ok(client) => client,
                 Err(ending) if ending.kind == Kind::AnotherHistory => {
-                    warn!(source = %self.source_id, reason = %ending.failure, "the relay log begins anew");
-                    pen.with(Writer::begin_anew).await?;
+                    warn!(reason = %ending.failure, "the relay log begins anew");
+                    writer.with(Writer::begin_anew).await?;
                     continue;
                 }
                 Err(ending) => return Err(ending),
             };
-            info!(source = %self.source_id, ?at, "the relay log follows the source");
+            info!(?at, "the relay log follows the source");
             self.status.set_stage(Stage::Running, serial, None);
             return tokio::select! {
-                ended = self.write_on(&pen, client, &metrics) => ended,
+                ended = self.write_on(&writer, client, &metrics) => ended,
                 failure = watch_source(source, &self.status, &metrics) => Err(failure.into()),
             };
         }
     }
 
     /// The writer of the last stream, where it was only the connection that failed.
-    async fn pen(
+    async fn writer(
         &mut self,
         source: &SourceConfig,
         identity: &SourceIdentity,
         metrics: &Arc<SourceRelayMetrics>,
-    ) -> Result<Pen, Ending> {
+    ) -> Result<SharedWriter, Ending> {
         let server = identity.text();
-        if let Some(pen) = &self.pen {
+        if let Some(writer) = &self.writer {
             let asked = server.clone();
-            if pen.with(move |writer| writer.server() == asked && !writer.is_broken()).await? {
-                return Ok(pen.clone());
+            if writer.with(move |writer| writer.server() == asked && !writer.is_broken()).await? {
+                return Ok(writer.clone());
             }
-            self.pen = None;
+            self.writer = None;
         }
-        let folder = folder(&self.process.settings, &source.relay, &self.source_id);
+        let folder = folder_of(&self.process.settings, &source.relay, &self.source_id);
         let log =
             match self.status.log().filter(|log| log.path() == folder && log.flavor() == identity.flavor) {
                 Some(log) => log,
@@ -98,19 +98,19 @@ impl RelayActor {
                     self.status.set_log(None);
                     let opened = RelayLog::open(&folder, identity.flavor);
                     let log = opened.map_err(|e| Ending::of_log(&e, metrics))?;
-                    info!(source = %self.source_id, folder = %folder.display(), "the relay log is kept here");
+                    info!(folder = %folder.display(), "the relay log is kept here");
                     self.status.set_log(Some(Arc::clone(&log)));
                     log
                 }
             };
-        let pen = Pen::open(log, server, uuid(identity), Arc::clone(metrics)).await?;
-        self.pen = Some(pen.clone());
-        Ok(pen)
+        let writer = SharedWriter::open(log, server, uuid(identity), Arc::clone(metrics)).await?;
+        self.writer = Some(writer.clone());
+        Ok(writer)
     }
 
     async fn write_on(
         &self,
-        pen: &Pen,
+        writer: &SharedWriter,
         client: BinlogClient,
         metrics: &SourceRelayMetrics,
     ) -> Result<std::convert::Infallible, Ending> {
@@ -135,14 +135,14 @@ impl RelayActor {
                 }
                 next = if bytes < BATCH && lost.is_none() { reader.try_next() } else { None };
             }
-            pen.write(events).await?;
+            writer.write(events).await?;
             if let Some(failure) = lost {
                 metrics.read_errors.inc();
                 return Err(failure.into());
             }
             if told.elapsed().as_secs() >= 1 {
                 told = Instant::now();
-                self.status.set_gtids(pen.with(|writer| writer.gtids().to_string()).await?);
+                self.status.set_gtids(writer.with(|writer| writer.gtids().to_string()).await?);
             }
         }
     }
@@ -154,7 +154,11 @@ fn is_heartbeat(event: &[u8]) -> bool {
 }
 
 /// Reads until the source has shown the last event that is kept, or a new file has begun.
-async fn prove(pen: &Pen, mut client: BinlogClient, goes_on: bool) -> Result<BinlogClient, Ending> {
+async fn prove(
+    writer: &SharedWriter,
+    mut client: BinlogClient,
+    goes_on: bool,
+) -> Result<BinlogClient, Ending> {
     loop {
         let event = match client.next().await {
             Ok(event) => event,
@@ -170,10 +174,10 @@ async fn prove(pen: &Pen, mut client: BinlogClient, goes_on: bool) -> Result<Bin
         };
         if goes_on && is_heartbeat(&event) {
             return Err(Ending::another_history(
-                "there is no event at the place of the last one that is kept",
+                "there is no event at the position of the last one that is kept",
             ));
         }
-        if pen.write(vec![event]).await? {
+        if writer.write(vec![event]).await? {
             return Ok(client);
         }
     }

@@ -15,8 +15,12 @@ use dm_replication::StartAt;
 use tokio::{sync::watch, time::Instant};
 use tracing::{info, warn};
 
-use super::{RelayStatus, Wish, place::tidy};
-use crate::{failure::Failure, runtime::Process, subtask::Need};
+use super::{desired::DesiredRelay, folder::tidy};
+use crate::{
+    context::Process,
+    failure::Failure,
+    status::{NeededBinlog, RelayStatus},
+};
 
 /// How often the disk is looked at.
 const LOOK: Duration = Duration::from_secs(10);
@@ -27,13 +31,13 @@ const TIDY: Duration = Duration::from_secs(3600);
 fn needed(process: &Process, source_id: &str, log: &RelayLog) -> Result<Vec<StartAt>, Failure> {
     let server = log.head().server;
     let mut places = Vec::new();
-    for subtask in process.board.subtasks(source_id) {
-        match subtask.need() {
-            Need::From { at: at @ StartAt::Gtid(_), .. } => places.push(at),
-            Need::From { server: of, at } if of == server => places.push(at),
+    for subtask in process.statuses.subtasks(source_id) {
+        match subtask.needed_binlog() {
+            NeededBinlog::From { at: at @ StartAt::Gtid(_), .. } => places.push(at),
+            NeededBinlog::From { server: of, at } if of == server => places.push(at),
             // Positions of another server: it can't go on here.
-            Need::From { .. } | Need::Nothing => {}
-            Need::Unknown => {
+            NeededBinlog::From { .. } | NeededBinlog::Nothing => {}
+            NeededBinlog::Unknown => {
                 let message = format!(
                     "task {} of source {source_id} does not say yet from where on it needs the relay log",
                     subtask.task()
@@ -48,7 +52,7 @@ fn needed(process: &Process, source_id: &str, log: &RelayLog) -> Result<Vec<Star
 /// `purge-relay`: everything before a file.
 pub async fn purge_by_hand(process: &Process, order: &PurgeRelayOrder) -> Result<Purged, Failure> {
     let source = &order.source_id;
-    let log = process.board.relay(source).and_then(|relay| relay.log()).ok_or_else(|| {
+    let log = process.statuses.relay(source).and_then(|relay| relay.log()).ok_or_else(|| {
         Failure::new(Code::RelayAbsent, format!("this worker has not written a relay log of source {source}"))
     })?;
     let needed = needed(process, source, &log)?;
@@ -64,13 +68,13 @@ pub async fn keep_room(
     process: &Process,
     source_id: &str,
     status: &RelayStatus,
-    wish: watch::Receiver<Option<Wish>>,
+    desired: watch::Receiver<Option<DesiredRelay>>,
 ) -> Infallible {
     let mut looked = Instant::now();
     loop {
         tokio::time::sleep(LOOK).await;
         tidy_up(process).await;
-        let config = wish.borrow().as_ref().and_then(Wish::source);
+        let config = desired.borrow().as_ref().and_then(DesiredRelay::source);
         let (Some(log), Some(source)) = (status.log(), config) else { continue };
         if let Ok(space) = log.space() {
             process.metrics.relay.space(space);
@@ -80,7 +84,7 @@ pub async fn keep_room(
             looked = Instant::now();
         }
         if let Err(failure) = purge(process, source_id, &log, &source.relay, due).await {
-            warn!(source = %source_id, %failure, "the relay log is not purged");
+            warn!(%failure, "the relay log is not purged");
         }
     }
 }
@@ -95,9 +99,9 @@ async fn tidy_up(process: &Process) {
     {
         return;
     }
-    let (settings, bound) = (process.settings.clone(), process.board.sources());
+    let (settings, bound) = (process.settings.clone(), process.statuses.sources());
     if let Ok(Err(error)) = tokio::task::spawn_blocking(move || tidy(&settings, &bound)).await {
-        warn!(%error, "relay logs of sources that have moved away stay");
+        warn!(%error, "relay logs of sources that are on other workers can't be removed");
     }
 }
 
@@ -118,14 +122,14 @@ async fn purge(
     for what in [full.then_some(Purge::KeepFree(relay.purge_remain_bytes)), old].into_iter().flatten() {
         let purged = log.purge(what, needed(process, source_id, log)?).await.map_err(broken)?;
         if purged.files > 0 {
-            info!(source = %source_id, files = purged.files, bytes = purged.bytes, "the relay log is purged");
+            info!(files = purged.files, bytes = purged.bytes, "the relay log is purged");
         }
     }
     Ok(())
 }
 
 /// The source's file, if it can be read.
-impl Wish {
+impl DesiredRelay {
     fn source(&self) -> Option<SourceConfig> {
         SourceConfig::parse(self.config()).ok()
     }

@@ -4,14 +4,14 @@
 //! from the source, and changes over when the relay log has come up to it.
 mod actor;
 mod begin;
+mod desired;
 mod ending;
+mod folder;
 mod follow;
 mod keep;
-mod pen;
-mod place;
-mod status;
+mod shared_writer;
 mod watch;
 
-pub use actor::{RelayActor, Wish};
+pub use actor::RelayActor;
+pub use desired::DesiredRelay;
 pub use keep::purge_by_hand;
-pub use status::RelayStatus;

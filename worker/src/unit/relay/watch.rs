@@ -1,13 +1,13 @@
 //! Where the source is, and whether its stream has come to a stand without an error.
 use std::{sync::Arc, time::Duration};
 
+use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_proto::{config::SourceConfig, error::Code};
 
-use super::RelayStatus;
 use crate::{
     failure::{Failure, Next},
     metrics::SourceRelayMetrics,
-    unit::sync::Place,
+    status::RelayStatus,
     upstream::Definitions,
 };
 
@@ -22,18 +22,17 @@ pub async fn watch_source(
     metrics: &SourceRelayMetrics,
 ) -> Failure {
     let mut definitions = Definitions::new(Arc::clone(source));
-    let (mut before, mut beats, mut still) = (Place::default(), 0, 0);
+    let (mut before, mut beats, mut still) = (BinlogPosition::default(), 0, 0);
     loop {
-        let here = status.place();
+        let here = status.position();
         // Where it can't be asked, the stream itself will tell.
-        if let Ok((gtids, file, pos)) = definitions.end().await {
-            let end = Place { file, pos };
+        if let Ok(BinlogLocation { position: end, gtids }) = definitions.end().await {
             metrics.places(&end, &here);
             status.set_source(end.clone(), gtids);
             let idle = std::mem::replace(&mut beats, status.heartbeats()) != beats;
-            still = if end.key() > here.key() && here == before && idle { still + 1 } else { 0 };
+            still = if end > here && here == before && idle { still + 1 } else { 0 };
             // An end that was asked for after `here` was read is never before it.
-            if end.key() < here.key() || still >= STILL {
+            if end < here || still >= STILL {
                 let message =
                     format!("the source's binlog ends at {}, the relay log at {}", end.text(), here.text());
                 return Failure::new(Code::RelayRead, message).next(Next::Retry);

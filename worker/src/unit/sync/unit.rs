@@ -7,32 +7,38 @@ use std::{
     time::Duration,
 };
 
-use dm_binlog::Gtid;
+use dm_replication::StartAt;
 use dm_target::{Attachment, ExecutedSet, Resume, ResumePoint, TargetError, TxnId};
 use tracing::{info, warn};
 
 use super::{
-    feed::Feed,
-    operators::{Recent, stopped},
+    checkpoint::writer::CheckpointWriter,
+    operators::stop::stopped,
     pipeline::Pipeline,
-    reader::{Reader, failure, position_start},
-    schema_keeper::SchemaKeeper,
-    start::{Start, prepare},
-    stats::Place,
-    verify::{Verified, verify},
+    start::{Start, resume::prepare},
+    target::Target,
+    transaction::recent::RecentTransactions,
 };
 use crate::{
+    context::SubtaskContext,
     failure::{Failure, Next},
     metrics::SubtaskSyncMetrics,
-    subtask::{Need, SubtaskContext},
+    status::NeededBinlog,
     unit::{
-        Unit, UnitEnd, target_failure,
-        validate::{Beside, Origin},
+        Unit, UnitEnd,
+        stream::{Feed, Reader},
+        target_failure,
+        validate::{Origin, ValidationTask, explained},
+        verify_source::{Verified, verify_source},
     },
+    upstream::binlog_failure,
 };
 
 /// Bound on closing the attachment after an error: the take-over that follows does not need it.
 const CLOSE_AFTER_ERROR: Duration = Duration::from_secs(3);
+
+/// The servers' number for a row whose key another one has.
+const DUPLICATE_KEY: u16 = 1062;
 
 /// Bound on the wait for what was submitted before the end; closing the attachment has one of its own.
 const DRAIN: Duration = Duration::from_secs(10);
@@ -52,23 +58,23 @@ impl Unit for SyncUnit {
         attachment: Attachment,
         resume: Resume,
     ) -> Result<UnitEnd, Failure> {
-        context.status.sync.restart();
+        context.status.sync.restart(context.identity.text());
         let metrics = context.process.metrics.sync.of(&context.task, &context.source_id);
         let target = |e| target_failure(&context.process, &context.task, &context.source_id, &e);
-        let keeper = SchemaKeeper::default();
+        let checkpoint = CheckpointWriter::new(Target::new(&attachment, context));
         let counted = AtomicU64::new(0);
-        let recent = Recent::default();
+        let recent = RecentTransactions::default();
         let told = Mutex::new(None);
-        let validation = Beside::start(context, Arc::clone(&keeper.validation));
+        let validation = ValidationTask::start(context, Arc::clone(&checkpoint.validation));
         let end = tokio::select! {
             biased;
             error = attachment.failed() => Err(target(error)),
-            error = keeper.run(&attachment, || observe(context, &attachment, &keeper, &metrics, &counted)) => Err(target(error)),
+            error = checkpoint.run(|| observe(context, &attachment, &checkpoint, &metrics, &counted)) => Err(error),
             end = Box::pin(async {
                 let end =
-                    Box::pin(follow(context, &attachment, &resume, &keeper, &metrics, &recent, &told)).await;
+                    Box::pin(follow(context, &attachment, &resume, &checkpoint, &metrics, &recent, &told)).await;
                 *told.lock().unwrap_or_else(PoisonError::into_inner) = end.as_ref().err().cloned();
-                drop(keeper.pause().await);
+                drop(checkpoint.pause().await);
                 end
             }) => end,
         };
@@ -79,17 +85,23 @@ impl Unit for SyncUnit {
                 if let Ok(drained) = tokio::time::timeout(DRAIN, attachment.drain()).await {
                     drained.map_err(target)?;
                 }
-                keeper.write(&attachment).await.map_err(target)?;
+                checkpoint.write().await?;
                 attachment.close().await.map_err(target)?;
-                observe(context, &attachment, &keeper, &metrics, &counted);
+                observe(context, &attachment, &checkpoint, &metrics, &counted);
                 Ok(UnitEnd::Drained)
             }
             Err(failure) => {
                 if let Ok(Err(error)) = tokio::time::timeout(CLOSE_AFTER_ERROR, attachment.close()).await {
-                    warn!(task = %context.task, source = %context.source_id, %error, "closing after an error");
+                    warn!(%error, "the connections to the target could not be closed in order after an error");
+                }
+                if attachment.failure().is_some_and(|error| error.refuses_ddl() && error.passes()) {
+                    context.lessons.ddl_was_refused(context.epoch);
                 }
                 let told = told.into_inner().unwrap_or_else(PoisonError::into_inner);
-                let failure = blame(told.unwrap_or(failure), context, &attachment, &recent);
+                let mut failure = blame(told.unwrap_or(failure), context, &attachment, &recent);
+                if matches!(attachment.failure(), Some(TargetError::Sql { code: DUPLICATE_KEY, .. })) {
+                    failure = Box::pin(explained(context, failure)).await;
+                }
                 if failure.next == Next::Person {
                     context.status.give_back_turn(&failure.error.message);
                 }
@@ -101,7 +113,12 @@ impl Unit for SyncUnit {
 
 /// Finds the transaction that the target refused. Of a batch of several it is not known which: then they are sent one by
 /// one, once.
-fn blame(failure: Failure, context: &SubtaskContext, attachment: &Attachment, recent: &Recent) -> Failure {
+fn blame(
+    failure: Failure,
+    context: &SubtaskContext,
+    attachment: &Attachment,
+    recent: &RecentTransactions,
+) -> Failure {
     // Prepared XA transactions join with the one that decides them; only that one can be refused.
     let refused: Vec<_> = attachment.refused();
     let known: Vec<_> = refused.iter().filter(|txn| recent.start_of(txn).is_some()).cloned().collect();
@@ -123,7 +140,7 @@ fn blame(failure: Failure, context: &SubtaskContext, attachment: &Attachment, re
         [txn] => {
             if slow {
                 // Alone the next time too, so that it is the same failure.
-                context.status.sync.set_careful();
+                context.lessons.send_one_by_one();
             }
             let Some(start) = recent.start_of(txn) else {
                 return failure.context(format!("transaction {txn}"));
@@ -132,16 +149,16 @@ fn blame(failure: Failure, context: &SubtaskContext, attachment: &Attachment, re
                 TxnId::Gtid(gtid) => Some(gtid),
                 TxnId::Position { .. } => None,
             };
-            let place = match gtid {
+            let position = match gtid {
                 _ if ddl.is_some() => ddl.map(|ddl| ddl.place).unwrap_or_default(),
                 Some(gtid) => format!("startLocation: [position: {}, gtid-set: {gtid}]", start.text()),
                 None => format!("startLocation: [position: {}]", start.text()),
             };
-            stopped(failure.context(place), context, &start, gtid)
+            stopped(failure.context(position), context, &start, gtid)
         }
         several => {
-            warn!(task = %context.task, source = %context.source_id, transactions = several.len(), error = %failure, "the target refused a batch: its transactions are sent one by one");
-            context.status.sync.set_careful();
+            warn!(transactions = several.len(), error = %failure, "the target refused a batch: its transactions are sent one by one, to find the one that it refuses");
+            context.lessons.send_one_by_one();
             failure.next(Next::Retry)
         }
     }
@@ -151,19 +168,19 @@ fn blame(failure: Failure, context: &SubtaskContext, attachment: &Attachment, re
 /// that has the place, which can take seconds.
 async fn open(context: &SubtaskContext, start: &mut Start) -> Result<Reader, Failure> {
     if let Some(known) = start.known.take() {
-        let at = position_start(&known.file, known.pos);
+        let at = StartAt::at_or_before(known.clone());
         // Whatever is wrong with the place, the other way tells.
         if let Ok(feed) = Feed::open(context, at.clone()).await {
             let (reader, verified) = verified(context, start, feed).await?;
             if verified == Verified::InPlace {
-                info!(task = %context.task, source = %context.source_id, place = %known.text(), "the stream goes on at its place");
-                (start.at, start.place) = (at, Some(known));
+                info!(place = %known.text(), "the binlog is read from the position up to which it is applied");
+                (start.at, start.position) = (at, Some(known));
                 return Ok(reader);
             }
             reader.stop().await;
         }
     }
-    let feed = Feed::open(context, start.at.clone()).await.map_err(|e| failure(&e))?;
+    let feed = Feed::open(context, start.at.clone()).await.map_err(|e| binlog_failure(&e))?;
     verified(context, start, feed).await.map(|(reader, _)| reader)
 }
 
@@ -174,7 +191,8 @@ async fn verified(
     feed: Feed,
 ) -> Result<(Reader, Verified), Failure> {
     let reader = Reader::start(feed);
-    match verify(context, start).await {
+    let by_position = matches!(start.executed, ExecutedSet::Position(_));
+    match verify_source(context, start.proof.as_ref(), by_position).await {
         Ok(verified) => Ok((reader, verified)),
         Err(failure) => {
             reader.stop().await;
@@ -188,15 +206,15 @@ async fn follow(
     context: &SubtaskContext,
     attachment: &Attachment,
     resume: &Resume,
-    keeper: &SchemaKeeper,
+    checkpoint: &CheckpointWriter<'_>,
     metrics: &SubtaskSyncMetrics,
-    recent: &Recent,
+    recent: &RecentTransactions,
     told: &Mutex<Option<Failure>>,
 ) -> Result<(), Failure> {
     let beginning = async {
         let mut start = prepare(context, attachment, resume).await?;
         let server = context.identity.text();
-        context.status.set_need(Need::From { server, at: start.at.clone() });
+        context.status.set_needed_binlog(NeededBinlog::From { server, at: start.at.clone() });
         let reader = open(context, &mut start).await?;
         Ok::<_, Failure>((start, reader))
     };
@@ -204,27 +222,34 @@ async fn follow(
         begun = beginning => begun?,
         () = context.drain.cancelled() => return Ok(()),
     };
-    keeper.dm.start(start.place.clone().unwrap_or_default());
-    keeper.validation.begin(origin(&start));
+    checkpoint.begin(std::mem::take(&mut start.at_target)).await;
+    checkpoint.dm.start(start.position.clone().unwrap_or_default());
+    checkpoint.proof.begin(start.proof.clone().filter(|proof| proof.server == context.identity.text()));
+    checkpoint.validation.begin(origin(&start));
     if start.dm_table {
         // After a first start nothing above it is applied.
         let until = match start.fresh {
             true => None,
             false => {
-                let (gtids, file, pos) = start.tables.source().end().await?;
-                let by_position = matches!(start.executed, ExecutedSet::Position(_));
-                Some((Place { file, pos }, if by_position { String::new() } else { gtids }))
+                let mut end = start.tables.source().end().await?;
+                if matches!(start.executed, ExecutedSet::Position(_)) {
+                    end.gtids.clear();
+                }
+                Some(end)
             }
         };
-        keeper.dm.begin(context, until);
+        checkpoint.dm.begin(context, until);
     } else {
-        warn!(task = %context.task, source = %context.source_id, "the target has no table for DM's form of the checkpoint: going back to DM will need a new load");
+        warn!(
+            "the target has no table for DM's form of the checkpoint: going back to DM will need a new load"
+        );
     }
     let identity = context.identity.text();
     if resume.checkpoint.as_ref().is_some_and(|c| c.source_identity != identity) {
-        keeper.set_identity(identity).await;
+        checkpoint.set_identity(identity).await;
     }
-    let result = match Pipeline::new(context, attachment, keeper, metrics, recent, start, resume) {
+    let target = Target::new(attachment, context);
+    let result = match Pipeline::new(context, metrics, target, checkpoint, recent, start, resume) {
         Ok(mut pipeline) => pipeline.run(&mut reader).await,
         Err(failure) => Err(failure),
     };
@@ -247,7 +272,7 @@ fn origin(start: &Start) -> Origin {
 fn observe(
     context: &SubtaskContext,
     attachment: &Attachment,
-    keeper: &SchemaKeeper,
+    checkpoint: &CheckpointWriter<'_>,
     metrics: &SubtaskSyncMetrics,
     counted: &AtomicU64,
 ) {
@@ -255,26 +280,13 @@ fn observe(
     let sync = &context.status.sync;
     sync.acknowledged(&attachment.executed(), stats.transactions, stats.rows_missed);
     let low = attachment.low();
-    if let need @ Need::From { .. } = Need::after(&low, &context.identity.text()) {
-        context.status.set_need(need);
+    if let need @ NeededBinlog::From { .. } = NeededBinlog::after(&low, &context.identity.text()) {
+        context.status.set_needed_binlog(need);
     }
-    sync.applied(keeper.dm.applied(&low));
-    if !matches!(low, ExecutedSet::Position(_)) {
-        let text = match &low {
-            // Without what is applied behind a hole.
-            ExecutedSet::MariaDb(set) => set.low().to_string(),
-            other => other.to_string(),
-        };
-        sync.gtids(text.split_once('=').map_or(text.as_str(), |(_, set)| set).to_owned());
-    }
-    let lag = sync.lag_seconds() as f64;
-    metrics.lag_gauge.set(lag);
-    metrics.lag.observe(lag);
-    let (source, applied) = sync.places();
-    metrics.source_file.set(source.file_number());
-    metrics.source_pos.set(i64::try_from(source.pos).unwrap_or(i64::MAX));
-    metrics.applied_file.set(applied.file_number());
-    metrics.applied_pos.set(i64::try_from(applied.pos).unwrap_or(i64::MAX));
+    sync.applied(checkpoint.dm.applied(&low));
+    sync.set_low(low);
+    metrics.show(sync);
+    metrics.lag.observe(metrics.lag_gauge.get());
     metrics.spool_bytes.set(i64::try_from(sync.spool_bytes()).unwrap_or(i64::MAX));
     metrics.rows_filtered.set(i64::try_from(sync.rows_filtered()).unwrap_or(i64::MAX));
     metrics.rows_missed.set(i64::try_from(stats.rows_missed).unwrap_or(i64::MAX));
@@ -284,23 +296,4 @@ fn observe(
     // The attachment counts from 0; what was counted of it before is in the metric already.
     let before = counted.swap(stats.transactions, Ordering::Relaxed);
     metrics.finished_transactions.inc_by(stats.transactions.saturating_sub(before));
-}
-
-/// Reads the text of a transaction's name back.
-pub fn parse_txn(text: &str, executed: &ExecutedSet) -> Option<TxnId> {
-    use dm_binlog::Flavor;
-    let gtid = |flavor| Gtid::parse(flavor, text).ok().map(TxnId::Gtid);
-    match executed {
-        ExecutedSet::MySql(_) => gtid(Flavor::MySql),
-        ExecutedSet::MariaDb(_) => gtid(Flavor::MariaDb),
-        ExecutedSet::Position(_) => {
-            let (generation, rest) = text.split_once('/')?;
-            let (file, pos) = rest.rsplit_once(':')?;
-            Some(TxnId::Position {
-                generation: generation.parse().ok()?,
-                file: file.to_owned(),
-                pos: pos.parse().ok()?,
-            })
-        }
-    }
 }

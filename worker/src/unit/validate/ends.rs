@@ -4,14 +4,14 @@ use std::{
     time::Duration,
 };
 
+use dm_binlog::BinlogPosition;
 use dm_proto::error::{Code, Scope};
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 
 use crate::{
+    context::SubtaskContext,
     downstream,
     failure::{Failure, Next, from_mysql, mysql_text},
-    subtask::SubtaskContext,
-    unit::sync::Place,
     upstream::{self, SourceIdentity, binlog_end},
 };
 
@@ -110,7 +110,7 @@ impl Ends {
     }
 
     /// Where the source's binlog ends now.
-    pub async fn binlog_end(&self) -> Result<Place, Failure> {
+    pub async fn binlog_end(&self) -> Result<BinlogPosition, Failure> {
         let mut conn = self.conn(End::Source).await?;
         let end = match tokio::time::timeout(DEADLINE, binlog_end(&mut conn)).await {
             Ok(end) => end?.unwrap_or_default(),
@@ -122,7 +122,7 @@ impl Ends {
             }
         };
         self.give_back(End::Source, conn);
-        Ok(Place { file: end.file, pos: end.pos })
+        Ok(end.at.position)
     }
 }
 

@@ -5,11 +5,11 @@ use std::{
     time::Duration,
 };
 
+use dm_binlog::BinlogPosition;
 use dm_proto::worker::RowCounts;
 use dm_schema::ROW_ITSELF;
 
-use super::mark::{Mark, Marks};
-use crate::unit::sync::Place;
+use super::watermark::{Watermark, Watermarks};
 
 /// About what an entry takes beside its key, in bytes.
 const ENTRY_BYTES: usize = 200;
@@ -43,7 +43,7 @@ pub struct RowChanged {
 struct Entry {
     counts: RowCounts,
     /// Where the first transaction ends that nobody has looked after.
-    end: Place,
+    end: BinlogPosition,
     /// It stands in the queue of fresh rows.
     queued: bool,
     /// Of its last change.
@@ -74,7 +74,7 @@ pub struct Pending {
     fresh: VecDeque<Arc<RowId>>,
     /// Rows that differed, in the order in which they are looked at again; some may be settled meanwhile.
     suspects: VecDeque<Arc<RowId>>,
-    marks: Marks,
+    marks: Watermarks,
     bytes: usize,
     version: u64,
     waiting: RowCounts,
@@ -83,12 +83,12 @@ pub struct Pending {
 
 impl Pending {
     /// Begins there; everything before it has been dealt with.
-    pub fn new(from: Mark, processed: RowCounts) -> Self {
-        Self { marks: Marks::new(from), processed, ..Self::default() }
+    pub fn new(from: Watermark, processed: RowCounts) -> Self {
+        Self { marks: Watermarks::new(from), processed, ..Self::default() }
     }
 
     /// A change was read; its transaction ends at `end`.
-    pub fn note(&mut self, change: RowChanged, end: &Place) {
+    pub fn note(&mut self, change: RowChanged, end: &BinlogPosition) {
         self.version += 1;
         let row = Arc::new(change.row);
         let mark = self.marks.take();
@@ -123,7 +123,7 @@ impl Pending {
     }
 
     /// As [`Self::note`], where there is room for no other rows than those that wait already; false for them.
-    pub fn note_if_known(&mut self, change: RowChanged, end: &Place) -> bool {
+    pub fn note_if_known(&mut self, change: RowChanged, end: &BinlogPosition) -> bool {
         let known = self.rows.contains_key(&change.row);
         if known {
             self.note(change, end);
@@ -142,7 +142,7 @@ impl Pending {
     }
 
     /// Everything up to here has been read.
-    pub fn mark(&mut self, mark: Mark) {
+    pub fn mark(&mut self, mark: Watermark) {
         self.marks.push(mark);
     }
 
@@ -157,12 +157,16 @@ impl Pending {
     }
 
     /// Every change before this one is dealt with.
-    pub fn done_to(&mut self) -> &Mark {
+    pub fn done_to(&mut self) -> &Watermark {
         self.marks.least()
     }
 
     /// Rows that have a change which `is_applied`, at most so many, with the version that is looked at.
-    pub fn take_fresh(&mut self, most: usize, is_applied: impl Fn(&Place) -> bool) -> Vec<(Arc<RowId>, u64)> {
+    pub fn take_fresh(
+        &mut self,
+        most: usize,
+        is_applied: impl Fn(&BinlogPosition) -> bool,
+    ) -> Vec<(Arc<RowId>, u64)> {
         let mut taken = Vec::new();
         while taken.len() < most {
             let Some(row) = self.fresh.front() else { break };

@@ -3,12 +3,12 @@ use super::*;
 const NOW: Duration = Duration::from_secs(100);
 const DELAY: Duration = Duration::from_secs(10);
 
-fn place(pos: u64) -> Place {
-    Place { file: "b.000001".to_owned(), pos }
+fn position(pos: u64) -> BinlogPosition {
+    BinlogPosition { file: "b.000001".to_owned(), pos }
 }
 
-fn mark(pos: u64) -> Mark {
-    Mark { place: place(pos), gtids: None }
+fn mark(pos: u64) -> Watermark {
+    Watermark { position: position(pos), gtids: None }
 }
 
 fn row(key: u8) -> RowId {
@@ -24,20 +24,20 @@ fn pending() -> Pending {
 }
 
 fn at(pending: &mut Pending) -> u64 {
-    pending.done_to().place.pos
+    pending.done_to().position.pos
 }
 
 #[test]
 fn rows_are_looked_at_once_a_change_of_theirs_is_applied() {
     let mut pending = pending();
-    pending.note(update(1, 1), &place(10));
-    pending.note(update(2, 1), &place(20));
-    pending.note(update(1, 1), &place(30));
+    pending.note(update(1, 1), &position(10));
+    pending.note(update(2, 1), &position(20));
+    pending.note(update(1, 1), &position(30));
     let keys =
         |taken: Vec<(Arc<RowId>, u64)>| -> Vec<u8> { taken.iter().map(|t| t.0.condition[0]).collect() };
     assert!(pending.take_fresh(9, |p| p.pos < 10).is_empty());
     assert_eq!(keys(pending.take_fresh(9, |p| p.pos <= 10)), [1]);
-    pending.note(update(1, 1), &place(40));
+    pending.note(update(1, 1), &position(40));
     assert_eq!(keys(pending.take_fresh(1, |_| true)), [2]);
     assert_eq!(keys(pending.take_fresh(9, |_| true)), [1], "it has changed again");
     assert!(pending.take_fresh(9, |_| true).is_empty());
@@ -46,14 +46,14 @@ fn rows_are_looked_at_once_a_change_of_theirs_is_applied() {
 #[test]
 fn what_is_done_ends_before_the_first_row_that_waits() {
     let mut pending = pending();
-    pending.note(update(1, 1), &place(10));
+    pending.note(update(1, 1), &position(10));
     pending.mark(mark(10));
-    pending.note(update(2, 1), &place(20));
+    pending.note(update(2, 1), &position(20));
     pending.mark(mark(20));
     assert_eq!(at(&mut pending), 4);
     let taken = pending.take_fresh(9, |_| true);
     // The first one changes while it is looked at: what was seen says nothing of the new version.
-    pending.note(update(1, 1), &place(30));
+    pending.note(update(1, 1), &position(30));
     for (row, version) in &taken {
         pending.same(row, *version);
     }
@@ -70,7 +70,7 @@ fn what_is_done_ends_before_the_first_row_that_waits() {
 
 fn suspected(key: u8) -> Pending {
     let mut pending = pending();
-    pending.note(update(key, 1), &place(10));
+    pending.note(update(key, 1), &position(10));
     for (row, _) in pending.take_fresh(9, |_| true) {
         pending.suspect(&row);
     }
@@ -83,7 +83,7 @@ fn only_a_difference_that_stands_still_is_an_error() {
     let mut look = |touched: Option<u64>, differs: u64, now: Duration| {
         let (row, version) = pending.begin_proof(9).remove(0);
         if let Some(touched) = touched {
-            pending.note(update(1, touched), &place(20));
+            pending.note(update(1, touched), &position(20));
         }
         pending.judge(&row, version, differs, 0, now, DELAY)
     };
@@ -101,7 +101,7 @@ fn a_row_that_never_stands_still_can_be_missing() {
     let mut pending = suspected(1);
     for (now, judgement) in [(NOW, Judgement::Open), (NOW + DELAY, Judgement::Error)] {
         let (row, version) = pending.begin_proof(9).remove(0);
-        pending.note(update(1, !ROW_ITSELF), &place(20));
+        pending.note(update(1, !ROW_ITSELF), &position(20));
         assert_eq!(pending.judge(&row, version, MISSING, 0, now, DELAY), judgement);
     }
 }
@@ -129,7 +129,7 @@ fn a_ddl_touches_everything() {
 #[test]
 fn each_suspect_has_its_turn() {
     let mut pending = pending();
-    (0..5).for_each(|key| pending.note(update(key, 1), &place(10)));
+    (0..5).for_each(|key| pending.note(update(key, 1), &position(10)));
     for (row, _) in pending.take_fresh(9, |_| true) {
         pending.suspect(&row);
     }
@@ -144,7 +144,7 @@ fn each_suspect_has_its_turn() {
 fn a_suspect_that_is_the_same_later_is_none() {
     let mut pending = suspected(1);
     let (row, version) = pending.begin_proof(9).remove(0);
-    pending.note(update(1, 1), &place(20));
+    pending.note(update(1, 1), &position(20));
     assert_eq!(pending.judge(&row, version, 0, 0, NOW, DELAY), Judgement::Open);
     assert_eq!(pending.len(), 1, "it has changed since");
     let (row, version) = pending.begin_proof(9).remove(0);
@@ -155,8 +155,8 @@ fn a_suspect_that_is_the_same_later_is_none() {
 #[test]
 fn what_has_no_room_is_told() {
     let mut pending = suspected(1);
-    assert!(pending.note_if_known(update(1, 1), &place(20)));
-    assert!(!pending.note_if_known(update(2, 1), &place(20)));
+    assert!(pending.note_if_known(update(1, 1), &position(20)));
+    assert!(!pending.note_if_known(update(2, 1), &position(20)));
     assert_eq!((pending.len(), pending.give_up(&row(1))), (1, 2));
     let (waiting, processed) = pending.counts();
     assert_eq!((waiting.updated, processed.updated), (0, 0));

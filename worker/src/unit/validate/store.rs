@@ -1,5 +1,5 @@
 //! The validation's own tables in the target's meta schema. Rows are written with the sync unit's checkpoints only.
-use dm_binlog::{Flavor, GtidSet};
+use dm_binlog::{BinlogPosition, Flavor, GtidSet};
 use dm_proto::{
     error::Scope,
     worker::{RowCounts, RowError, RowErrorKind, RowErrorState, RowVerdict, RowVerdictKind},
@@ -7,11 +7,10 @@ use dm_proto::{
 use dm_schema::{TableName, quote_string};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
-use super::mark::Mark;
+use super::watermark::Watermark;
 use crate::{
+    context::SubtaskContext,
     failure::{Failure, from_mysql},
-    subtask::SubtaskContext,
-    unit::sync::Place,
 };
 
 /// Errors that are reported; all are kept.
@@ -22,9 +21,9 @@ const LONGEST: usize = 1000;
 /// What the target remembers of an earlier attempt.
 #[derive(Debug, Clone)]
 pub struct Stored {
-    /// Of the wish that had begun it.
+    /// Of the desired state that had begun it.
     pub revision: u64,
-    pub mark: Mark,
+    pub mark: Watermark,
     /// Identity of the server whose place it is.
     pub server: String,
     pub processed: RowCounts,
@@ -115,7 +114,10 @@ impl Store {
         Ok(Some(Stored {
             revision: number(0),
             server: word(1).unwrap_or_default(),
-            mark: Mark { place: Place { file: word(2).unwrap_or_default(), pos: number(3) }, gtids },
+            mark: Watermark {
+                position: BinlogPosition { file: word(2).unwrap_or_default(), pos: number(3) },
+                gtids,
+            },
             processed: RowCounts { inserted: number(5), updated: number(6), deleted: number(7) },
         }))
     }
@@ -160,14 +162,14 @@ impl Store {
     }
 
     /// How far everything is dealt with.
-    pub fn write_progress(&self, revision: u64, mark: &Mark, processed: RowCounts) -> String {
+    pub fn write_progress(&self, revision: u64, mark: &Watermark, processed: RowCounts) -> String {
         let gtids = mark.gtids.as_ref().map_or("NULL".to_owned(), |set| text(&set.to_string()));
         let values = format!(
             "`revision` = {revision}, `server` = {}, `binlog_name` = {}, `binlog_pos` = {}, `gtids` = {gtids}, \
              `inserted` = {}, `updated` = {}, `deleted` = {}",
             text(&self.server),
-            text(&mark.place.file),
-            mark.place.pos,
+            text(&mark.position.file),
+            mark.position.pos,
             processed.inserted,
             processed.updated,
             processed.deleted

@@ -1,30 +1,28 @@
 //! Reads the binlog to learn which rows have changed, and what of them.
 use std::{
     collections::HashMap,
-    sync::Arc,
     time::{Duration, Instant},
 };
 
 use bytes::Bytes;
-use dm_binlog::{Decoder, Event, GtidSet, RowsEvent};
+use dm_binlog::{BinlogPosition, Decoder, Event, GtidSet, RowsEvent};
 use dm_replication::StartAt;
 use dm_schema::{RowFinder, TableName, ddl::DdlKind};
 
 use super::{
-    mark::Mark,
     pending::{ChangeKind, RowChanged, RowId},
     tables::Answer,
+    transactions::assembler,
     validator::Validator,
+    watermark::Watermark,
 };
 use crate::{
     failure::Failure,
     unit::{
-        rules::Rules,
-        sync::{
-            Assembler, Excluded, Feed, Held, MEMORY_BYTES, Place, Reader, SpoolRoom, Transaction, Xa, Xid,
-            binlog_failure, damaged, is_of_one_event, open_stream,
-        },
+        stream::{Feed, Reader},
+        sync::{Assembler, Held, Transaction, Xa, Xid, is_of_one_event},
     },
+    upstream::{connect_binlog, damaged},
 };
 
 /// Between two marks.
@@ -44,8 +42,6 @@ struct Prepared {
 pub(super) struct Stream<'a> {
     validator: &'a Validator<'a>,
     decoder: Decoder,
-    /// Row events are decoded again in order once their transaction is whole.
-    row_decoder: Decoder,
     assembler: Assembler,
     gtids: Option<GtidSet>,
     prepared: HashMap<Xid, Prepared>,
@@ -56,27 +52,14 @@ impl<'a> Stream<'a> {
     pub fn new(validator: &'a Validator<'a>, at: &StartAt, gtids: Option<GtidSet>) -> Result<Self, Failure> {
         let context = validator.context;
         let flavor = context.identity.flavor;
-        let (file, pos) = match at {
-            StartAt::Position { file, pos } => (file.as_str(), *pos),
-            StartAt::Gtid(_) => ("", 4),
+        let begin = match at {
+            StartAt::Position(position) => position.clone(),
+            StartAt::Gtid(_) => BinlogPosition::new("", 4),
         };
-        let settings = &context.process.settings;
-        // Room of its own: the sync unit's is not for us to fill.
-        let room = SpoolRoom::new(
-            settings.data_dir.clone(),
-            settings.spool_limit_bytes,
-            MEMORY_BYTES,
-            Arc::default(),
-            Arc::default(),
-        );
-        let mut assembler = Assembler::new(file, pos, Arc::new(room));
-        assembler.set_source(&context.identity);
-        assembler.exclude(Excluded::new(Rules::new(&context.subtask)?));
         Ok(Self {
             validator,
             decoder: Decoder::new(flavor),
-            row_decoder: Decoder::new(flavor),
-            assembler,
+            assembler: assembler(context, begin)?,
             gtids,
             prepared: HashMap::new(),
             marked: Instant::now(),
@@ -86,8 +69,8 @@ impl<'a> Stream<'a> {
     /// Reads for ever.
     pub async fn run(mut self, at: StartAt) -> Result<(), Failure> {
         let context = self.validator.context;
-        let client = open_stream(&context.source, &context.identity, at).await;
-        let mut reader = Reader::start(Feed::of(client.map_err(|e| binlog_failure(&e))?));
+        let client = connect_binlog(&context.source, &context.identity, at).await?;
+        let mut reader = Reader::start(Feed::of(client));
         let failure = loop {
             let step = match reader.next().await {
                 Ok(event) => self.event(&event).await,
@@ -103,43 +86,36 @@ impl<'a> Stream<'a> {
 
     async fn event(&mut self, raw: &Bytes) -> Result<(), Failure> {
         let (header, event) =
-            self.decoder.decode(raw).map_err(|e| damaged(self.assembler.place().text(), e))?;
-        match &event {
-            Event::Format(_) => {
-                self.row_decoder.decode(raw).map_err(|e| damaged(self.assembler.place().text(), e))?;
+            self.decoder.decode(raw).map_err(|e| damaged(self.assembler.position().text(), e))?;
+        if let Event::Heartbeat(file) = &event {
+            // What the source left out, for we have it, is behind us too.
+            let position = BinlogPosition::new(String::from_utf8_lossy(file), header.log_pos.into());
+            self.reached(&position);
+            if !self.assembler.is_open() {
+                self.validator.pending().mark(Watermark { position, gtids: self.gtids.clone() });
             }
-            Event::Heartbeat(file) => {
-                // What the source left out, for we have it, is behind us too.
-                let place =
-                    Place { file: String::from_utf8_lossy(file).into_owned(), pos: header.log_pos.into() };
-                self.reached(&place);
-                if !self.assembler.is_open() {
-                    self.validator.pending().mark(Mark { place, gtids: self.gtids.clone() });
-                }
-                return Ok(());
-            }
-            _ => {}
+            return Ok(());
         }
-        let finished = match self.assembler.step(&header, &event, raw) {
+        let finished = match self.assembler.step(&mut self.decoder, &header, &event, raw) {
             // The sync unit stops there, or a person has skipped it: here its end is enough.
             Err(failure) if is_of_one_event(&failure) => {
-                self.assembler.pass_over(failure, &header, &event)?
+                self.assembler.skip_applied(failure, &header, &event)?
             }
             step => step?,
         };
         if let Some(transaction) = finished {
             self.transaction(transaction).await?;
         }
-        let place = self.assembler.place().clone();
-        self.reached(&place);
+        let position = self.assembler.position().clone();
+        self.reached(&position);
         Ok(())
     }
 
-    fn reached(&self, place: &Place) {
+    fn reached(&self, position: &BinlogPosition) {
         self.validator.read.send_if_modified(|read| {
-            let further = place.key() > read.key();
+            let further = *position > *read;
             if further {
-                read.clone_from(place);
+                read.clone_from(position);
             }
             further
         });
@@ -184,7 +160,7 @@ impl<'a> Stream<'a> {
         }
         if self.marked.elapsed() >= MARK_EVERY || self.validator.pending().len() == 0 {
             self.marked = Instant::now();
-            let mark = Mark { place: transaction.end, gtids: self.gtids.clone() };
+            let mark = Watermark { position: transaction.end, gtids: self.gtids.clone() };
             self.validator.pending().mark(mark);
         }
         Ok(())
@@ -192,21 +168,10 @@ impl<'a> Stream<'a> {
 
     async fn changes(&mut self, transaction: &Transaction) -> Result<Vec<RowChanged>, Failure> {
         let mut changes = Vec::new();
-        let now = self.row_decoder.checksum();
-        self.row_decoder.set_checksum(transaction.checksum);
         let mut events = transaction.events.read()?;
         while let Some(held) = events.advance()? {
-            let raw = match held {
-                Held::Event(raw) => raw,
-                Held::Passed(passed) => {
-                    if passed.ends_statement {
-                        self.row_decoder.end_statement();
-                    }
-                    continue;
-                }
-            };
-            let (_, event) = self.row_decoder.decode(&raw).map_err(|e| damaged(transaction.end.text(), e))?;
-            let Event::Rows(rows) = event else { continue };
+            let Held::Rows(held) = held else { continue };
+            let rows = held.read().map_err(|e| damaged(transaction.end.text(), e))?;
             let answer = self.validator.tables.lock().await.rows(&rows.table).await?;
             let before = changes.len();
             match answer {
@@ -219,12 +184,7 @@ impl<'a> Stream<'a> {
                     }
                 }
                 Answer::LeaveOut(Some((table, why))) => {
-                    let mut cursor = rows.cursor(&[]);
-                    let mut count = 0;
-                    while cursor.advance().map_err(|e| damaged(transaction.end.text(), e))?.is_some() {
-                        count += 1;
-                    }
-                    self.validator.tables.lock().await.leave_out(table, count, why);
+                    self.validator.tables.lock().await.leave_out(table, rows.count(), why);
                 }
                 Answer::LeaveOut(None) => {}
             }
@@ -232,12 +192,11 @@ impl<'a> Stream<'a> {
                 tokio::task::yield_now().await;
             }
         }
-        self.row_decoder.set_checksum(now);
         Ok(changes)
     }
 
     /// Waits for room as long as there will be some.
-    async fn note(&self, changes: Vec<RowChanged>, end: &Place) {
+    async fn note(&self, changes: Vec<RowChanged>, end: &BinlogPosition) {
         for some in changes.chunks(AT_ONCE) {
             while self.validator.is_full() && self.validator.pending().fresh() > 0 {
                 tokio::time::sleep(ROOM_EVERY).await;
@@ -289,7 +248,7 @@ fn reach(transaction: &Transaction) -> Reach {
 }
 
 /// Appends an event's changes; gives how many have no key.
-fn read(
+pub(super) fn read(
     rows: &RowsEvent<'_>,
     table: u32,
     finder: &RowFinder,

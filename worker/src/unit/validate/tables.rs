@@ -12,9 +12,9 @@ use dm_schema::{
 };
 
 use crate::{
+    context::SubtaskContext,
     downstream::TargetDefinitions,
     failure::Failure,
-    subtask::SubtaskContext,
     unit::{rules::Rules, sync::charset_of},
     upstream::Definitions,
 };
@@ -138,7 +138,7 @@ impl Tables {
     /// By which key rows with this map are known.
     pub async fn rows(&mut self, map: &Arc<TableMap>) -> Result<Answer, Failure> {
         if let Some((known, answer)) = self.by_map.get(&map.table_id)
-            && Arc::ptr_eq(known, map)
+            && known == map
         {
             return Ok(answer.clone());
         }
@@ -168,6 +168,10 @@ impl Tables {
             Ok(model) => model,
             Err(why) => return stop(self, &why),
         };
+        if model.sequence {
+            // Its only row is at the target what it is at the source, or of a moment ago.
+            return Ok(Answer::LeaveOut(None));
+        }
         let Some(finder) = RowFinder::new(&model) else {
             return stop(self, "no primary key, and no unique key of NOT NULL columns");
         };
@@ -176,6 +180,9 @@ impl Tables {
         let finder = Arc::new(finder);
         if finder.fits(&model, map) {
             return Ok(Answer::Rows(number, finder));
+        }
+        if map.unreadable.is_some() {
+            return Ok(Answer::LeaveOut(Some((number, "their events can't be read"))));
         }
         // Of before an ALTER; the events may tell the key themselves.
         let then = create_from_events(map, charset_of).and_then(|create| parse(&name, &create).ok());

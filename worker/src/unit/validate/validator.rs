@@ -4,26 +4,29 @@ use std::{
     time::Instant,
 };
 
+use dm_binlog::BinlogPosition;
 use dm_proto::{
     config::{ValidationMode, ValidatorConfig},
     worker::{RowCounts, ValidationReport},
 };
 use tokio::sync::watch;
 
-use super::{ends::Ends, liaison::Liaison, mark::Mark, pending::Pending, store::Store, tables::Tables};
-use crate::{failure::Failure, subtask::SubtaskContext, unit::sync::Place};
+use super::{
+    ends::Ends, pending::Pending, store::Store, sync_link::SyncLink, tables::Tables, watermark::Watermark,
+};
+use crate::{context::SubtaskContext, failure::Failure};
 
 /// Reads the binlog, and compares the rows that it names.
 pub(super) struct Validator<'a> {
     pub context: &'a SubtaskContext,
-    pub liaison: &'a Liaison,
+    pub sync_link: &'a SyncLink,
     pub store: &'a Store,
     pub settings: ValidatorConfig,
     pub revision: u64,
     pub tables: tokio::sync::Mutex<Tables>,
     pub ends: Ends,
     /// The stream has come here.
-    pub read: watch::Sender<Place>,
+    pub read: watch::Sender<BinlogPosition>,
     pub began: Instant,
     pending: Mutex<Pending>,
 }
@@ -31,7 +34,7 @@ pub(super) struct Validator<'a> {
 impl<'a> Validator<'a> {
     pub fn new(
         context: &'a SubtaskContext,
-        liaison: &'a Liaison,
+        sync_link: &'a SyncLink,
         store: &'a Store,
         mode: ValidationMode,
         revision: u64,
@@ -39,7 +42,7 @@ impl<'a> Validator<'a> {
     ) -> Result<Self, Failure> {
         Ok(Self {
             context,
-            liaison,
+            sync_link,
             store,
             settings: context.subtask.validator.clone(),
             revision,
@@ -63,13 +66,13 @@ impl<'a> Validator<'a> {
     }
 
     /// Hands in how far everything is dealt with; gives it, with the changes that wait and those that don't any more.
-    pub fn write_progress(&self) -> (Mark, RowCounts, RowCounts) {
+    pub fn write_progress(&self) -> (Watermark, RowCounts, RowCounts) {
         let (mark, (waiting, processed)) = {
             let mut pending = self.pending();
             (pending.done_to().clone(), pending.counts())
         };
         if mark.is_known() {
-            self.liaison.put_progress(self.store.write_progress(self.revision, &mark, processed));
+            self.sync_link.put_progress(self.store.write_progress(self.revision, &mark, processed));
         }
         (mark, waiting, processed)
     }
@@ -79,8 +82,8 @@ impl<'a> Validator<'a> {
         let (mark, waiting, processed) = self.write_progress();
         let applied = self.context.status.sync.places().1;
         let (task, source) = (&self.context.task, &self.context.source_id);
-        self.context.process.metrics.validation.set(task, source, report, (&mark.place, &applied));
-        report.binlog = mark.place.text();
+        self.context.process.metrics.validation.set(task, source, report, (&mark.position, &applied));
+        report.binlog = mark.position.text();
         report.binlog_gtid = mark.gtids.as_ref().map(ToString::to_string).unwrap_or_default();
         (report.processed, report.pending) = (Some(processed), Some(waiting));
         // The other half may be asking a server for a definition.

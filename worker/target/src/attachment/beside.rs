@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use tracing::Instrument;
+
 use super::{Attachment, check_ready};
 use crate::ddl::DdlBeside;
 use crate::error::TargetError;
@@ -45,11 +47,11 @@ impl Attachment {
             });
         }
         // What comes after it passes it in the set.
-        state.tracker.hold(&ddl.txn, (&ddl.start.0, ddl.start.1))?;
+        state.tracker.hold(&ddl.txn, &ddl.start)?;
         state.ddl_tables.clone_from(&ddl.tables);
         drop(state);
         shared.ddl_open.send_replace(true);
-        tasks.spawn(run(Arc::clone(shared), ddl));
+        tasks.spawn(run(Arc::clone(shared), ddl).in_current_span());
         Ok(())
     }
 

@@ -50,7 +50,7 @@ pub(super) async fn succeed_ddl(
             return Ok(());
         }
         // Whoever was overtaken meanwhile kills nobody.
-        let row = rows::spine_row(link, spec, names, false).await?;
+        let row = rows::control_row(link, spec, names, false).await?;
         if row.epoch != spec.epoch || row.attempt != attempt {
             return Err(overtaken(spec, &row));
         }

@@ -2,19 +2,22 @@
 
 mod beside;
 mod former;
+mod placement;
 mod proof;
 mod take_over;
+mod tasks;
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use dm_binlog::BinlogPosition;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use self::placement::{PIECES_AT_ONCE, forced_lane, remember_lane};
 use crate::batch::Batch;
 use crate::ddl::{DdlClass, DdlDecision, DdlRecord, DdlStep};
 use crate::error::TargetError;
@@ -23,13 +26,10 @@ use crate::lane::Work;
 use crate::literal::ident;
 use crate::load::LoadChunk;
 use crate::resume::{CheckpointUpdate, Resume, StartPoint, TargetStats};
-use crate::shared::{OpenChunk, Shared, State};
+use crate::shared::{Shared, State};
 use crate::spec::TargetSpec;
 use crate::times::Times;
 use crate::txn::TxnId;
-
-/// Pieces of one load chunk that are on their way at once.
-const PIECES_AT_ONCE: usize = 3;
 
 /// All target connections of one source: opened together, dead together. Methods may be called concurrently;
 /// `submit`, `ddl`, `begin` and `finish_load` are for the one caller who has the source's order.
@@ -59,7 +59,8 @@ impl Attachment {
     /// Takes over the target: step (0) to (4) of the protocol. For a lower epoch or a foreign cluster id nothing is
     /// written and no connection is killed.
     pub async fn take_over(spec: TargetSpec) -> Result<(Self, Resume), TargetError> {
-        Box::pin(take_over::take_over(spec)).await
+        let (shared, lanes, resume) = Box::pin(take_over::take_over(spec)).await?;
+        Ok((Self::start_tasks(shared, lanes), resume))
     }
 
     /// Queues a batch: chooses its lane and what it waits for. Waits while too many bytes are in flight. Returning Ok
@@ -154,11 +155,16 @@ impl Attachment {
     }
 
     /// A transaction that is prepared and not decided has been read: it stays a hole in the executed set until it joins
-    /// with the batch of the one that decides it. Called in source order. `start` is where it begins in the binlog, by file
-    /// and position.
-    pub fn hold(&self, txn: &TxnId, start: (&str, u64)) -> Result<(), TargetError> {
+    /// with the batch of the one that decides it. Called in source order. `start` is where it begins in the binlog.
+    pub fn hold(&self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
         self.shared.check_alive()?;
         self.shared.state().tracker.hold(txn, start)
+    }
+
+    /// Everything up to this position of the source's binlog has been handed over, and no transaction ends there. Moves on the position
+    /// from which a stream by position is read again; false while something before it is on its way.
+    pub fn pass(&self, position: &BinlogPosition) -> bool {
+        self.shared.state().tracker.pass(position)
     }
 
     /// Waits until every batch is acknowledged, and a DDL beside them is done.
@@ -190,13 +196,13 @@ impl Attachment {
         self.shared.judge_ddl(record).await
     }
 
-    /// Settles the undecided DDL that the take-over has found.
+    /// Settles the unfinished DDL that the take-over has found.
     pub async fn resolve_ddl(&self, record: &DdlRecord, decision: DdlDecision) -> Result<(), TargetError> {
         self.shared.settle_ddl(record, decision).await
     }
 
     /// Drains, then lets a transaction join the executed set without running anything of it: a person skips it. Also
-    /// where statements of it have run, and where one of them is undecided.
+    /// where statements of it have run, and where one of them is unfinished.
     pub async fn skip(&self, txn: &TxnId) -> Result<(), TargetError> {
         let _order = self.shared.order.lock().await;
         check_ready(&self.shared.state())?;
@@ -204,13 +210,15 @@ impl Attachment {
         if self.shared.state().tracker.acked().contains(txn) {
             return Err(TargetError::Misuse { message: format!("{txn} is applied already") });
         }
-        self.shared.with_spine(async |shared, spine| shared.join_skipped(spine, txn).await).await
+        self.shared.with_control_lane(async |shared, control| shared.join_skipped(control, txn).await).await
     }
 
-    /// Removes the record of the undecided DDL that the take-over has found: a person has other statements run in its
+    /// Removes the record of the unfinished DDL that the take-over has found: a person has other statements run in its
     /// place. Its transaction does not join the set.
     pub async fn forget_ddl(&self, record: &DdlRecord) -> Result<(), TargetError> {
-        self.shared.with_spine(async |shared, spine| shared.forget_undecided(spine, record).await).await
+        self.shared
+            .with_control_lane(async |shared, control| shared.forget_unfinished(control, record).await)
+            .await
     }
 
     /// The transactions of the batch whose packet the target refused, if that is why the attachment is dead: one of
@@ -221,7 +229,7 @@ impl Attachment {
 
     /// Starts the main stream (first start, or a new generation): one lane -1 packet that stores the start's executed
     /// set as checkpoint and clears low and done of all lanes. Gives the new generation, which the names of positions
-    /// have to carry. What was undecided is forgotten with everything else that was before.
+    /// have to carry. What was unfinished is forgotten with everything else that was before.
     pub async fn begin(&self, start: StartPoint) -> Result<u64, TargetError> {
         self.start(start, false).await
     }
@@ -234,18 +242,22 @@ impl Attachment {
 
     async fn start(&self, start: StartPoint, finish: bool) -> Result<u64, TargetError> {
         let _order = self.shared.order.lock().await;
-        // To a start anew an undecided DDL does not matter: its record goes with all that was before.
+        // To a start anew an unfinished DDL does not matter: its record goes with all that was before.
         let check = if finish { check_ready } else { check_loading };
         check(&self.shared.state())?;
         self.shared.drained().await?;
-        self.shared.with_spine(async |shared, spine| shared.start_main(spine, start, finish).await).await
+        self.shared
+            .with_control_lane(async |shared, control| shared.start_main(control, start, finish).await)
+            .await
     }
 
     /// Stores all chunk records of a load, before the first read; replaces an earlier plan.
     pub async fn plan_load(&self, chunks: &[LoadChunk], note: &[u8]) -> Result<(), TargetError> {
         let _order = self.shared.order.lock().await;
         self.shared.drained().await?;
-        self.shared.with_spine(async |shared, spine| shared.write_plan(spine, chunks, note).await).await
+        self.shared
+            .with_control_lane(async |shared, control| shared.write_plan(control, chunks, note).await)
+            .await
     }
 
     /// A load that was cut goes on: `added` chunks, whose numbers are new, the numbers of those that go, and what the caller
@@ -259,7 +271,9 @@ impl Attachment {
         let _order = self.shared.order.lock().await;
         self.shared.drained().await?;
         self.shared
-            .with_spine(async |shared, spine| shared.change_plan(spine, added, removed, note).await)
+            .with_control_lane(async |shared, control| {
+                shared.change_plan(control, added, removed, note).await
+            })
             .await
     }
 
@@ -359,18 +373,18 @@ impl Attachment {
         }
         // In this order, as everybody takes them.
         let mut ddl = self.shared.ddl.lock().await;
-        let mut spine = self.shared.spine.lock().await;
+        let mut control = self.shared.control.lock().await;
         // What a caller gave up half way may still be executed.
-        self.shared.in_order.store(outcome.is_ok() && !ddl.busy && !spine.busy, Ordering::Release);
+        self.shared.in_order.store(outcome.is_ok() && !ddl.busy && !control.busy, Ordering::Release);
         ddl.link.shut().await;
-        spine.link.shut().await;
+        control.link.shut().await;
         outcome
     }
 }
 
 fn check_ready(state: &State) -> Result<(), TargetError> {
-    if state.undecided {
-        let message = "an undecided DDL has to be settled first".to_owned();
+    if state.unfinished {
+        let message = "a DDL whose outcome is unknown has to be settled first".to_owned();
         return Err(TargetError::Misuse { message });
     }
     check_loading(state)
@@ -382,48 +396,4 @@ fn check_loading(state: &State) -> Result<(), TargetError> {
         return Err(TargetError::Misuse { message });
     }
     Ok(())
-}
-
-/// Parts of one transaction and pieces of one chunk run one after another on one lane.
-fn forced_lane(state: &State, batch: &Batch) -> Option<u32> {
-    if let Some(mark) = &batch.chunk {
-        let open = state.open_chunks.get(&mark.chunk).map(|open| open.lane);
-        // A new one where no other is being written: its pieces would wait for each other's.
-        let others = |lane: u32| state.open_chunks.values().filter(|open| open.lane == lane).count();
-        return open.or_else(|| state.detector.least(others));
-    }
-    let concerns =
-        |txn: &TxnId| batch.part.as_ref().is_some_and(|p| p.txn == *txn) || batch.txns.contains(txn);
-    if let Some((open, lane)) = &state.part_lane
-        && concerns(open)
-    {
-        return Some(*lane);
-    }
-    // A part that an earlier attachment has applied: its mark is on this lane.
-    let marked = state.lane_done.iter().position(|d| d.part.as_ref().is_some_and(|p| concerns(&p.txn)));
-    // A new large transaction must not write over the mark of another one, which an earlier attachment has left (a
-    // switched source may log them in another order); a take-over opens one lane more than there are marks.
-    let free = || state.lane_done.iter().position(|d| d.part.is_none());
-    let lane = match marked {
-        None if batch.part.is_some() && state.lane_done.iter().any(|d| d.part.is_some()) => free(),
-        marked => marked,
-    };
-    u32::try_from(lane?).ok()
-}
-
-fn remember_lane(state: &mut State, batch: &Batch, lane: u32, number: u64) {
-    if let Some(mark) = &batch.chunk {
-        if mark.last {
-            state.open_chunks.remove(&mark.chunk);
-        } else {
-            let open = state.open_chunks.entry(mark.chunk);
-            let open = open.or_insert_with(|| OpenChunk { lane, last: VecDeque::new() });
-            open.last.push_back(number);
-            if open.last.len() > PIECES_AT_ONCE {
-                open.last.pop_front();
-            }
-        }
-    } else {
-        state.part_lane = batch.part.as_ref().map(|p| (p.txn.clone(), lane));
-    }
 }

@@ -1,37 +1,32 @@
 //! Taking over a target.
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use dm_binlog::Flavor;
 use dm_failpoints::{Failpoint, hold};
 use futures::future::try_join_all;
-use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::Attachment;
 use super::former::{kill_former, lock, overtaken, succeed_ddl};
 use super::proof::prove_fence;
-use crate::ddl_link::DDL_LINK;
+use crate::definitions;
 use crate::detector::Detector;
-use crate::error::TargetError;
+use crate::error::{DDL_LINK, TargetError};
 use crate::executed::ExecutedSet;
-use crate::lane::{Lane, Work};
+use crate::lane::Lane;
 use crate::link::Link;
 use crate::literal::text_string;
 use crate::marks::Done;
-use crate::meta::check_engine;
-use crate::names::{Names, SPINE_LANE, lock_name, stream_of};
+use crate::meta::{add_definitions, check_engine};
+use crate::names::{CONTROL_LANE, Names, lock_name, stream_of};
 use crate::resume::Resume;
 use crate::rows::{self, LaneRow};
-use crate::shared::{Shared, State};
+use crate::shared::{ControlLane, Shared, State};
 use crate::spec::{MAIN_STREAM, TargetSpec};
-use crate::spine::Spine;
 use crate::tracker::Tracker;
 
-/// Steps (0) to (4) of "Taking over".
-pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Attachment, Resume), TargetError> {
+/// Steps (0) to (4) of "Taking over". The connections of the lanes are open, and nothing uses them yet.
+pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>, Resume), TargetError> {
     if spec.lanes == 0 || spec.epoch == 0 {
         return Err(TargetError::Misuse {
             message: "a take-over needs an epoch and at least one lane".to_owned(),
@@ -41,12 +36,13 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Attachment, Resum
     let attempt: u64 = rand::random::<u64>() | 1;
 
     // (0) Look, before anything is touched.
-    let mut spine = Link::open(&spec, "lane -1").await?;
-    let (identity, target_flavor, max_allowed_packet) = identity(&mut spine, &spec).await?;
-    check_engine(&mut spine, &spec).await?;
-    let former = rows::lanes(&mut spine, &spec, &names, "", false).await?;
+    let mut control = Link::open(&spec, "lane -1").await?;
+    let (identity, target_flavor, max_allowed_packet) = identity(&mut control, &spec).await?;
+    check_engine(&mut control, &spec).await?;
+    let former = rows::lanes(&mut control, &spec, &names, "", false).await?;
     check_owner(&spec, &former)?;
-    if let Some(begun) = rows::checkpoint(&mut spine, &spec, &names).await? {
+    add_definitions(&mut control, &spec, &names).await?;
+    if let Some(begun) = rows::checkpoint(&mut control, &spec, &names).await? {
         // A stream goes on naming transactions as it began; the caller sees in the set how.
         spec.mode = begun.executed.mode();
     }
@@ -55,31 +51,34 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Attachment, Resum
     // All connections together, to one server, each marked by its lock; and the proof that the fence holds here.
     let mut lanes = open_lanes(&spec, attempt, &identity).await?;
     let mut ddl_link = open_same(&spec, DDL_LINK, &identity).await?;
-    mark(&mut spine, &spec, SPINE_LANE, attempt).await?;
+    mark(&mut control, &spec, CONTROL_LANE, attempt).await?;
     prove_fence(Link::open(&spec, "proof").await?, &spec, &names).await?;
 
     // (1) Free the locks of the former connections.
     hold(Failpoint::BeforeKill);
-    kill_former(&mut spine, &spec, &former).await?;
+    kill_former(&mut control, &spec, &former).await?;
     // (2) Own the rows.
-    let former = own_rows(&mut spine, &spec, &names, attempt, &former).await?;
+    let former = own_rows(&mut control, &spec, &names, attempt, &former).await?;
     hold(Failpoint::AfterTakeOver);
     // (3) What is left of the former attempt; its DDL connection must be gone.
-    kill_former(&mut spine, &spec, &former).await?;
+    kill_former(&mut control, &spec, &former).await?;
     succeed_ddl(&mut ddl_link, &spec, &names, attempt).await?;
     // (4) Read. Nobody else can commit any more.
-    let found = rows::lanes(&mut spine, &spec, &names, "", false).await?;
-    let own = found.iter().find(|r| r.is_spine());
+    let found = rows::lanes(&mut control, &spec, &names, "", false).await?;
+    let own = found.iter().find(|r| r.is_control());
     let own = own.ok_or_else(|| TargetError::MetaMissing { what: "the row of lane -1".to_owned() })?;
     if own.epoch != spec.epoch || own.attempt != attempt {
         return Err(overtaken(&spec, own));
     }
-    let spine_done = own.parse_done(spec.mode)?;
+    let control_done = own.parse_done(spec.mode)?;
     if !spec.breaks_roster() {
-        check_roster(&spine_done, &found)?;
+        check_roster(&control_done, &found)?;
     }
     let generation = own.generation;
-    let checkpoint = rows::checkpoint(&mut spine, &spec, &names).await?;
+    let mut checkpoint = rows::checkpoint(&mut control, &spec, &names).await?;
+    if let Some(checkpoint) = &mut checkpoint {
+        definitions::complete(&mut control, &spec, &names, checkpoint).await?;
+    }
     if generation > 0 && checkpoint.as_ref().is_none_or(|c| c.generation != generation) {
         return Err(TargetError::MetaMissing { what: format!("the checkpoint of generation {generation}") });
     }
@@ -102,9 +101,11 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Attachment, Resum
         parts.extend(done.part);
     }
     parts.retain(|part| !executed.contains(&part.txn));
-    let ddl = rows::ddl_records(&mut spine, &spec, &names).await?;
-    let load = rows::load_state(&mut spine, &spec, &names).await?;
-    let undecided = ddl.iter().find(|r| !r.done).cloned();
+    let rules = rows::rules(&mut control, &spec, &names).await?;
+    let begun_anew = rows::begun_anew(&mut control, &spec, &names).await?;
+    let ddl = rows::ddl_records(&mut control, &spec, &names).await?;
+    let load = rows::load_state(&mut control, &spec, &names).await?;
+    let unfinished = ddl.iter().find(|r| !r.done).cloned();
     let done_ddl: Vec<_> = ddl.iter().filter(|r| r.done).cloned().collect();
 
     let mut lane_done = Vec::new();
@@ -118,15 +119,16 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Attachment, Resum
         tracker: Tracker::new(executed.clone()),
         detector: Detector::new(spec.lanes),
         lane_done,
-        spine_done,
+        control_done,
         checkpointed,
         generation,
+        windows: checkpoint.as_ref().map(|c| c.windows.clone()).unwrap_or_default(),
         ddl_done: done_ddl.iter().filter_map(|r| Some((r.txn.clone()?, r.txn_text.clone()))).collect(),
         retire: spec.stream == MAIN_STREAM && in_stream > spec.lanes as usize,
         part_lane: None,
         open_chunks: std::collections::HashMap::new(),
         ddl_tables: Vec::new(),
-        undecided: undecided.is_some(),
+        unfinished: unfinished.is_some(),
         refused: Vec::new(),
         load_finished: false,
         in_flight: 0,
@@ -141,7 +143,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Attachment, Resum
         attempt,
         max_allowed_packet,
         state,
-        Spine { link: spine, seq, busy: false },
+        ControlLane { link: control, seq, busy: false },
         ddl_link,
     );
     insert_missing(&shared, &found).await?;
@@ -156,7 +158,9 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Attachment, Resum
         executed,
         generation,
         checkpoint,
-        undecided_ddl: undecided,
+        rules,
+        begun_anew,
+        unfinished_ddl: unfinished,
         done_ddl,
         parts,
         load,
@@ -165,7 +169,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Attachment, Resum
         max_allowed_packet,
         epoch_changed,
     };
-    Ok((start_tasks(shared, lanes), resume))
+    Ok((shared, lanes, resume))
 }
 
 fn is_lane(row: &LaneRow, spec: &TargetSpec, index: u32) -> bool {
@@ -174,7 +178,7 @@ fn is_lane(row: &LaneRow, spec: &TargetSpec, index: u32) -> bool {
 
 /// A higher epoch or a foreign cluster: stop, kill nothing.
 fn check_owner(spec: &TargetSpec, found: &[LaneRow]) -> Result<(), TargetError> {
-    if !found.iter().any(LaneRow::is_spine) {
+    if !found.iter().any(LaneRow::is_control) {
         return Err(TargetError::MetaMissing { what: "the row of lane -1".to_owned() });
     }
     for row in found {
@@ -266,7 +270,7 @@ async fn own_rows(
         match try_own_rows(link, spec, names, attempt).await {
             Ok(rows) => return Ok(rows),
             // A former connection still holds a row: its packet ends, or its kill arrives.
-            Err(TargetError::Sql { code: 1205 | 1213, .. }) if begun.elapsed() < spec.limits.take_over => {
+            Err(error) if error.is_conflict() && begun.elapsed() < spec.limits.take_over => {
                 kill_former(link, spec, former).await?;
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
@@ -284,7 +288,7 @@ async fn try_own_rows(
     let deadline = spec.limits.packet;
     link.run(b"ROLLBACK", deadline).await?;
     link.run(b"BEGIN", deadline).await?;
-    rows::spine_row(link, spec, names, true).await?;
+    rows::control_row(link, spec, names, true).await?;
     let rows = rows::lanes(link, spec, names, "", true).await?;
     check_owner(spec, &rows)?;
     let update = format!(
@@ -307,8 +311,8 @@ async fn try_own_rows(
 }
 
 /// Every lane row that was ever inserted and not retired must be there.
-fn check_roster(spine: &Done, found: &[LaneRow]) -> Result<(), TargetError> {
-    for &(stream, count) in &spine.roster {
+fn check_roster(control: &Done, found: &[LaneRow]) -> Result<(), TargetError> {
+    for &(stream, count) in &control.roster {
         for lane in 0..count {
             if !found.iter().any(|r| r.stream == stream && i64::from(r.lane) == i64::from(lane)) {
                 return Err(TargetError::MetaMissing {
@@ -351,9 +355,9 @@ async fn insert_missing(shared: &Shared, found: &[LaneRow]) -> Result<(), Target
     shared.set_roster(spec.stream, spec.lanes);
     hold(Failpoint::BeforeLaneRows);
     shared
-        .with_spine(async |shared, spine| {
+        .with_control_lane(async |shared, control| {
             shared
-                .spine_packet(spine, &[], |packet| {
+                .control_packet(control, &[], |packet| {
                     packet.record_exactly(sql.as_bytes(), missing.len() as u64)
                 })
                 .await
@@ -361,44 +365,4 @@ async fn insert_missing(shared: &Shared, found: &[LaneRow]) -> Result<(), Target
         .await?;
     hold(Failpoint::AfterLaneRows);
     Ok(())
-}
-
-fn start_tasks(shared: Shared, lanes: Vec<Lane>) -> Attachment {
-    let shared = Arc::new(shared);
-    let mut tasks = JoinSet::new();
-    let mut senders = Vec::with_capacity(lanes.len());
-    for lane in lanes {
-        let (sender, queue): (_, UnboundedReceiver<Work>) = unbounded_channel();
-        senders.push(sender);
-        tasks.spawn(lane.run(Arc::clone(&shared), queue));
-    }
-    tasks.spawn(keep_spine_alive(Arc::clone(&shared)));
-    Attachment { shared, lanes: Mutex::new(Some(senders)), tasks: tokio::sync::Mutex::new(tasks) }
-}
-
-/// Pings lane -1 and the DDL connection while nobody uses them, and closes them when the attachment is dead.
-async fn keep_spine_alive(shared: Arc<Shared>) {
-    loop {
-        tokio::select! {
-            biased;
-            () = shared.dead.cancelled() => break,
-            () = tokio::time::sleep(shared.spec.limits.ping) => {}
-        }
-        // Somebody at work on it needs no ping.
-        if let Ok(mut spine) = shared.spine.try_lock()
-            && !spine.busy
-            && let Err(error) = spine.link.ping(shared.spec.limits.packet).await
-        {
-            shared.fail(error);
-        }
-        if let Ok(mut ddl) = shared.ddl.try_lock()
-            && !ddl.busy
-            && let Err(error) = ddl.link.ping(shared.spec.limits.packet).await
-        {
-            shared.fail(error);
-        }
-    }
-    // Whoever is at work on it sees the end as well and lets go of it.
-    shared.ddl.lock().await.link.shut().await;
-    shared.spine.lock().await.link.shut().await;
 }

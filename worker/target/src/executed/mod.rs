@@ -5,7 +5,7 @@ mod position;
 
 use std::fmt;
 
-use dm_binlog::{Flavor, Gtid, GtidSet};
+use dm_binlog::{BinlogPosition, Flavor, Gtid, GtidSet};
 
 pub use mariadb::MariaDbExecuted;
 pub use position::PositionExecuted;
@@ -33,7 +33,7 @@ pub enum ResumePoint {
     /// Ask the server for everything that is not in this set.
     Gtid(GtidSet),
     /// Read from here; None = nothing is executed, the caller knows where the start is.
-    Position(Option<(String, u64)>),
+    Position(Option<BinlogPosition>),
 }
 
 impl ExecutedSet {
@@ -55,8 +55,8 @@ impl ExecutedSet {
     }
 
     /// Everything up to a position, in the given generation.
-    pub fn up_to_position(generation: u64, file: &str, pos: u64) -> Self {
-        Self::Position(PositionExecuted::up_to(generation, file, pos))
+    pub fn up_to_position(generation: u64, position: BinlogPosition) -> Self {
+        Self::Position(PositionExecuted::up_to(generation, position))
     }
 
     /// How its members are named.
@@ -84,11 +84,16 @@ impl ExecutedSet {
             (Self::MariaDb(set), TxnId::Gtid(Gtid::MariaDb { domain, server, seq })) => {
                 set.contains(*domain, *server, *seq)
             }
-            (Self::Position(set), TxnId::Position { generation, file, pos }) => {
-                set.contains(*generation, file, *pos)
+            (Self::Position(set), TxnId::Position { generation, end }) => {
+                *generation == set.generation() && set.contains(end)
             }
             _ => false,
         }
+    }
+
+    /// The same for the text of a transaction's name, see [`TxnId::parse`].
+    pub fn contains_text(&self, txn: &str) -> bool {
+        TxnId::parse(self.mode(), txn).is_some_and(|txn| self.contains(&txn))
     }
 
     /// Adds exactly this transaction.
@@ -98,10 +103,8 @@ impl ExecutedSet {
             (Self::MariaDb(set), TxnId::Gtid(Gtid::MariaDb { domain, server, seq })) => {
                 set.insert(*domain, *server, *seq);
             }
-            (Self::Position(set), TxnId::Position { generation, file, pos })
-                if *generation == set.generation() =>
-            {
-                set.insert(file, *pos);
+            (Self::Position(set), TxnId::Position { generation, end }) if *generation == set.generation() => {
+                set.insert(end);
             }
             (set, txn) => return Err(wrong_kind(set, txn)),
         }
@@ -115,27 +118,30 @@ impl ExecutedSet {
             (Self::MariaDb(set), TxnId::Gtid(Gtid::MariaDb { domain, server, seq })) => {
                 set.advance(*domain, *server, *seq);
             }
-            (Self::Position(set), TxnId::Position { generation, file, pos })
-                if *generation == set.generation() =>
-            {
-                set.advance(file, *pos);
+            (Self::Position(set), TxnId::Position { generation, end }) if *generation == set.generation() => {
+                set.advance(end);
             }
             (set, txn) => return set.insert(txn),
         }
         Ok(())
     }
 
+    /// The source has nothing up to this position that is not in the set, but for its holes. GTIDs need no position.
+    pub fn pass(&mut self, position: &BinlogPosition) {
+        if let Self::Position(set) = self {
+            set.pass(position);
+        }
+    }
+
     /// The transaction is prepared and not decided, or a DDL that later ones pass: it is a hole, which the set's low mark does
     /// not hide until the transaction joins. `start` is where it begins in the binlog.
-    pub fn hold(&mut self, txn: &TxnId, start: (&str, u64)) -> Result<(), TargetError> {
+    pub fn hold(&mut self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
         match (self, txn) {
             // Exactly the members: a hole is one by itself.
             (Self::MySql(_), TxnId::Gtid(Gtid::MySql { .. })) => {}
             (Self::MariaDb(set), TxnId::Gtid(Gtid::MariaDb { domain, seq, .. })) => set.hold(*domain, *seq),
-            (Self::Position(set), TxnId::Position { generation, file, pos })
-                if *generation == set.generation() =>
-            {
-                set.hold(file, *pos, start);
+            (Self::Position(set), TxnId::Position { generation, end }) if *generation == set.generation() => {
+                set.hold(end.clone(), start.clone());
             }
             (set, txn) => return Err(wrong_kind(set, txn)),
         }
@@ -186,7 +192,7 @@ impl ExecutedSet {
         match self {
             Self::MySql(set) => ResumePoint::Gtid(set.clone()),
             Self::MariaDb(set) => ResumePoint::Gtid(GtidSet::MariaDb(set.low().clone())),
-            Self::Position(set) => ResumePoint::Position(set.first_missing().map(|(f, p)| (f.to_owned(), p))),
+            Self::Position(set) => ResumePoint::Position(set.first_missing().cloned()),
         }
     }
 

@@ -4,43 +4,29 @@ use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use crate::txn::compare_files;
-
-/// A binlog file name that orders by its number.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct FileName(String);
-
-impl PartialOrd for FileName {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for FileName {
-    fn cmp(&self, other: &Self) -> Ordering {
-        compare_files(&self.0, &other.0).then_with(|| self.0.cmp(&other.0))
-    }
-}
+use dm_binlog::BinlogPosition;
 
 /// Everything up to `low` but the holes, and explicit members above it, within one generation.
+///
+/// A transaction is known by the end of its commit event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PositionExecuted {
     generation: u64,
-    low: Option<(FileName, u64)>,
-    done: BTreeMap<FileName, BTreeSet<u64>>,
+    low: Option<BinlogPosition>,
+    done: BTreeSet<BinlogPosition>,
     /// Transactions that are prepared and not decided, with where they begin; no members, also where `low` is past them.
-    holes: BTreeMap<(FileName, u64), (FileName, u64)>,
+    holes: BTreeMap<BinlogPosition, BinlogPosition>,
 }
 
 impl PositionExecuted {
     /// The empty set of a generation.
     pub fn new(generation: u64) -> Self {
-        Self { generation, low: None, done: BTreeMap::new(), holes: BTreeMap::new() }
+        Self { generation, low: None, done: BTreeSet::new(), holes: BTreeMap::new() }
     }
 
     /// Everything up to a position.
-    pub fn up_to(generation: u64, file: &str, pos: u64) -> Self {
-        Self { low: Some((FileName(file.to_owned()), pos)), ..Self::new(generation) }
+    pub fn up_to(generation: u64, position: BinlogPosition) -> Self {
+        Self { low: Some(position), ..Self::new(generation) }
     }
 
     /// Its generation.
@@ -49,20 +35,18 @@ impl PositionExecuted {
     }
 
     /// Everything up to here is applied, but for the holes.
-    pub fn low(&self) -> Option<(&str, u64)> {
-        self.low.as_ref().map(|(f, p)| (f.0.as_str(), *p))
+    pub fn low(&self) -> Option<&BinlogPosition> {
+        self.low.as_ref()
     }
 
     /// Where reading has to begin: nothing before it is missing.
-    pub(super) fn first_missing(&self) -> Option<(&str, u64)> {
-        let (file, pos) = self.holes.values().chain(&self.low).min()?;
-        Some((file.0.as_str(), *pos))
+    pub(super) fn first_missing(&self) -> Option<&BinlogPosition> {
+        self.holes.values().chain(&self.low).min()
     }
 
     /// The transaction that begins and ends there is not decided yet.
-    pub(super) fn hold(&mut self, file: &str, pos: u64, start: (&str, u64)) {
-        let start = (FileName(start.0.to_owned()), start.1);
-        self.holes.insert((FileName(file.to_owned()), pos), start);
+    pub(super) fn hold(&mut self, end: BinlogPosition, start: BinlogPosition) {
+        self.holes.insert(end, start);
     }
 
     pub(crate) fn with_generation(&self, generation: u64) -> Self {
@@ -70,70 +54,50 @@ impl PositionExecuted {
     }
 
     pub(super) fn low_only(&self) -> Self {
-        Self { done: BTreeMap::new(), ..self.clone() }
+        Self { done: BTreeSet::new(), ..self.clone() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.low.is_none() && self.done.is_empty()
     }
 
-    fn below_low(&self, file: &FileName, pos: u64) -> bool {
-        self.low.as_ref().is_some_and(|(f, p)| (file, pos) <= (f, *p))
+    fn below_low(&self, end: &BinlogPosition) -> bool {
+        self.low.as_ref().is_some_and(|low| end <= low)
     }
 
-    pub(super) fn contains(&self, generation: u64, file: &str, pos: u64) -> bool {
-        generation == self.generation && self.has(&FileName(file.to_owned()), pos)
+    pub(super) fn contains(&self, end: &BinlogPosition) -> bool {
+        self.done.contains(end) || (self.below_low(end) && !self.holes.contains_key(end))
     }
 
-    fn has(&self, file: &FileName, pos: u64) -> bool {
-        let explicit = || self.done.get(file).is_some_and(|set| set.contains(&pos));
-        let below = self.below_low(file, pos) && !self.is_hole(file, pos);
-        below || explicit()
+    /// Whether anything that ends behind this position is applied.
+    pub fn reaches_past(&self, position: &BinlogPosition) -> bool {
+        self.low.iter().chain(self.done.last()).any(|end| end > position)
     }
 
-    /// Whether anything that ends behind this place is applied.
-    pub fn reaches_past(&self, file: &str, pos: u64) -> bool {
-        let place = (FileName(file.to_owned()), pos);
-        let last = self.done.last_key_value().and_then(|(f, ends)| Some((f.clone(), *ends.last()?)));
-        self.low.iter().chain(&last).any(|end| *end > place)
-    }
-
-    fn is_hole(&self, file: &FileName, pos: u64) -> bool {
-        !self.holes.is_empty() && self.holes.contains_key(&(file.clone(), pos))
-    }
-
-    fn fill(&mut self, file: &FileName, pos: u64) {
-        if !self.holes.is_empty() {
-            self.holes.remove(&(file.clone(), pos));
+    pub(super) fn insert(&mut self, end: &BinlogPosition) {
+        self.holes.remove(end);
+        if !self.below_low(end) {
+            self.done.insert(end.clone());
         }
     }
 
-    pub(super) fn insert(&mut self, file: &str, pos: u64) {
-        let file = FileName(file.to_owned());
-        self.fill(&file, pos);
-        if !self.below_low(&file, pos) {
-            self.done.entry(file).or_default().insert(pos);
-        }
+    pub(super) fn advance(&mut self, end: &BinlogPosition) {
+        self.holes.remove(end);
+        self.pass(end);
     }
 
-    pub(super) fn advance(&mut self, file: &str, pos: u64) {
-        let file = FileName(file.to_owned());
-        self.fill(&file, pos);
-        if self.below_low(&file, pos) {
-            return;
+    /// Nothing is missing up to there but the holes, one of which may end at this very position.
+    pub(super) fn pass(&mut self, position: &BinlogPosition) {
+        if !self.below_low(position) {
+            self.low = Some(position.clone());
+            self.drop_below_low();
         }
-        self.low = Some((file, pos));
-        self.drop_below_low();
     }
 
     fn drop_below_low(&mut self) {
-        let Some((file, pos)) = self.low.clone() else { return };
-        self.done = self.done.split_off(&file);
-        if let Some(set) = self.done.get_mut(&file) {
-            *set = set.split_off(&pos.saturating_add(1));
-            if set.is_empty() {
-                self.done.remove(&file);
-            }
+        if let Some(low) = &self.low {
+            self.done = self.done.split_off(low);
+            self.done.remove(low);
         }
     }
 
@@ -143,28 +107,22 @@ impl PositionExecuted {
             Ordering::Greater => {}
             Ordering::Equal => {
                 let mut holes = other.holes.clone();
-                holes.retain(|(file, pos), _| !self.has(file, *pos));
-                self.holes.retain(|(file, pos), _| !other.has(file, *pos));
+                holes.retain(|end, _| !self.contains(end));
+                self.holes.retain(|end, _| !other.contains(end));
                 self.holes.append(&mut holes);
                 if other.low > self.low {
                     self.low.clone_from(&other.low);
                 }
-                for (file, set) in &other.done {
-                    self.done.entry(file.clone()).or_default().extend(set);
-                }
+                self.done.extend(other.done.iter().cloned());
                 self.drop_below_low();
             }
         }
     }
 
     pub(super) fn prune(&mut self, covered: &Self) {
-        if covered.generation != self.generation {
-            return;
+        if covered.generation == self.generation {
+            self.done.retain(|end| !covered.contains(end));
         }
-        for (file, set) in &mut self.done {
-            set.retain(|pos| !covered.has(file, *pos));
-        }
-        self.done.retain(|_, set| !set.is_empty());
     }
 
     /// `generation;low file:pos;file:pos,pos,...;file:...;!file:pos=file:pos`, holes with their starts last; file names hold
@@ -175,23 +133,19 @@ impl PositionExecuted {
         let mut set = Self::new(generation);
         let low = parts.next().unwrap_or_default();
         if !low.is_empty() {
-            let (file, pos) = low.rsplit_once(':').ok_or("bad low")?;
-            set.low = Some((FileName(file.to_owned()), pos.parse().map_err(|_| "bad low")?));
+            set.low = Some(BinlogPosition::parse(low).ok_or("bad low")?);
         }
         for part in parts {
             if let Some(hole) = part.strip_prefix('!') {
-                let place = |text: &'_ str| {
-                    let (file, pos) = text.rsplit_once(':')?;
-                    Some((file.to_owned(), pos.parse::<u64>().ok()?))
-                };
                 let (end, start) = hole.split_once('=').ok_or("bad hole")?;
-                let ((file, pos), start) = place(end).zip(place(start)).ok_or("bad hole")?;
-                set.hold(&file, pos, (&start.0, start.1));
+                let hole = BinlogPosition::parse(end).zip(BinlogPosition::parse(start));
+                let (end, start) = hole.ok_or("bad hole")?;
+                set.hold(end, start);
                 continue;
             }
             let (file, positions) = part.rsplit_once(':').ok_or("bad file")?;
             for pos in positions.split(',') {
-                set.insert(file, pos.parse().map_err(|_| "bad position")?);
+                set.insert(&BinlogPosition::new(file, pos.parse().map_err(|_| "bad position")?));
             }
         }
         Ok(set)
@@ -201,17 +155,20 @@ impl PositionExecuted {
 impl fmt::Display for PositionExecuted {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{};", self.generation)?;
-        if let Some((file, pos)) = &self.low {
-            write!(f, "{}:{pos}", file.0)?;
+        if let Some(low) = &self.low {
+            write!(f, "{low}")?;
         }
-        for (file, set) in &self.done {
-            write!(f, ";{}:", file.0)?;
-            for (i, pos) in set.iter().enumerate() {
-                write!(f, "{}{pos}", if i == 0 { "" } else { "," })?;
+        let mut file = None;
+        for end in &self.done {
+            if file == Some(&end.file) {
+                write!(f, ",{}", end.pos)?;
+            } else {
+                write!(f, ";{end}")?;
+                file = Some(&end.file);
             }
         }
-        for ((file, pos), start) in &self.holes {
-            write!(f, ";!{}:{pos}={}:{}", file.0, start.0.0, start.1)?;
+        for (end, start) in &self.holes {
+            write!(f, ";!{end}={start}")?;
         }
         Ok(())
     }

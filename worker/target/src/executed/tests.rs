@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use dm_binlog::BinlogPosition;
 use proptest::prelude::*;
 
 use super::ExecutedSet;
-use crate::txn::{Mode, TxnId, compare_files};
+use crate::txn::{Mode, TxnId};
 
 const MODES: [Mode; 3] = [Mode::MySqlGtid, Mode::MariaDbGtid, Mode::Position];
 const COUNT: u64 = 60;
@@ -18,7 +19,8 @@ fn txn(mode: Mode, i: u64) -> TxnId {
         }
         Mode::MariaDbGtid => TxnId::parse(mode, &format!("{}-1-{}", i % 2, i / 2 + 1)).unwrap(),
         Mode::Position => {
-            TxnId::Position { generation: 3, file: format!("b.{:06}", 999_998 + i / 15), pos: i * 100 }
+            let end = BinlogPosition::new(format!("b.{:06}", 999_998 + i / 15), i * 100);
+            TxnId::Position { generation: 3, end }
         }
     }
 }
@@ -52,9 +54,9 @@ proptest! {
             let (first, second) = (set(mode, a_low, &a), set(mode, b_low, &b));
             is(&first, |i| i < a_low || a.contains(&i))?;
             for i in 0..COUNT {
-                if let (ExecutedSet::Position(set), TxnId::Position { file, pos, .. }) = (&first, txn(mode, i)) {
+                if let (ExecutedSet::Position(set), TxnId::Position { end, .. }) = (&first, txn(mode, i)) {
                     let later = (i + 1..COUNT).any(|i| i < a_low || a.contains(&i));
-                    prop_assert_eq!(set.reaches_past(&file, pos), later, "{} in {}", i, set);
+                    prop_assert_eq!(set.reaches_past(&end), later, "{} in {}", i, set);
                 }
             }
             // Text.
@@ -97,7 +99,7 @@ proptest! {
             let mut early = set.clone();
             for i in 0..upto {
                 if held.contains(&i) {
-                    set.hold(&txn(mode, i), ("b.999998", i * 100 + 1)).unwrap();
+                    set.hold(&txn(mode, i), &BinlogPosition::new("b.999998", i * 100 + 1)).unwrap();
                 } else {
                     set.advance(&txn(mode, i)).unwrap();
                 }
@@ -140,16 +142,13 @@ proptest! {
                     }
                 }
                 super::ResumePoint::Position(point) => {
-                    let first = missing.first().map(|i| ("b.999998".to_owned(), i * 100 + 1));
+                    let first = missing.first().map(|i| BinlogPosition::new("b.999998", i * 100 + 1));
                     let low = (0..upto).rfind(|i| !held.contains(i) || filled.contains(i));
                     let low = low.map(|i| match txn(mode, i) {
-                        TxnId::Position { file, pos, .. } => (file, pos),
+                        TxnId::Position { end, .. } => end,
                         TxnId::Gtid(_) => unreachable!(),
                     });
-                    let first = first.into_iter().chain(low).min_by(|a, b| {
-                        compare_files(&a.0, &b.0).then(a.1.cmp(&b.1))
-                    });
-                    prop_assert_eq!(point, first);
+                    prop_assert_eq!(point, first.into_iter().chain(low).min());
                 }
             }
         }
@@ -162,17 +161,22 @@ proptest! {
 }
 
 #[test]
-fn file_numbers_compare_as_numbers() {
-    assert!(compare_files("bin.999999", "bin.1000000").is_lt());
-    assert!(compare_files("bin.000002", "bin.000010").is_lt());
-}
-
-#[test]
 fn another_generation_is_another_world() {
-    let old = ExecutedSet::up_to_position(1, "b.000009", 500);
-    assert!(old.contains(&TxnId::Position { generation: 1, file: "b.000001".to_owned(), pos: 4 }));
-    assert!(!old.contains(&TxnId::Position { generation: 2, file: "b.000001".to_owned(), pos: 4 }));
+    let old = ExecutedSet::up_to_position(1, BinlogPosition::new("b.000009", 500));
+    let txn = |generation| TxnId::Position { generation, end: BinlogPosition::new("b.000001", 4) };
+    assert!(old.contains(&txn(1)) && !old.contains(&txn(2)));
     let mut merged = ExecutedSet::empty(Mode::Position, 2);
     merged.merge(&old).unwrap();
     assert!(merged.is_empty());
+}
+
+/// What targets have stored must be read for ever.
+#[test]
+fn stored_positions_are_read() {
+    let golden = "position=3;b.000009:500;b.000009:700,900;b.000010:4;!b.000008:90=b.000008:40";
+    let set = ExecutedSet::parse(golden).unwrap();
+    assert_eq!(set.to_string(), golden);
+    let txn = |file, pos| TxnId::Position { generation: 3, end: BinlogPosition::new(file, pos) };
+    assert!(set.contains(&txn("b.000010", 4)) && !set.contains(&txn("b.000008", 90)));
+    assert_eq!(TxnId::parse(Mode::Position, "3/b.000010:4"), Some(txn("b.000010", 4)));
 }

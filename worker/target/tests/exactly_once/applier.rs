@@ -115,11 +115,12 @@ pub async fn apply(
             position_proof: String::new(),
             schemas: b"\x00\xff".to_vec(),
             windows: String::new(),
+            rules: Vec::new(),
             beside: Vec::new(),
         };
         generation = attachment.begin(start).await?;
     }
-    if let Some(record) = &resume.undecided_ddl {
+    if let Some(record) = &resume.unfinished_ddl {
         let decision = attachment.decide_ddl(record).await?;
         println!("UNDECIDED {} -> {decision:?}", String::from_utf8_lossy(&record.sql));
         match decision {

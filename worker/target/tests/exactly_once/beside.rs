@@ -87,11 +87,10 @@ async fn others_go_on(flavor: Flavor, mode: Mode) {
     let (attachment, resume) = Attachment::take_over(spec.clone()).await.unwrap();
     assert!(!resume.executed.contains(&hole) && resume.executed.contains(&last));
     if let ResumePoint::Position(point) = &resume.resume_point {
-        let (file, pos) = point.as_ref().unwrap();
-        let before = ExecutedSet::up_to_position(1, file, *pos);
+        let before = ExecutedSet::up_to_position(1, point.clone().unwrap());
         assert!(!before.contains(&hole) && before.contains(&History::txn(mode, 1, 1)));
     }
-    let record = resume.undecided_ddl.unwrap();
+    let record = resume.unfinished_ddl.unwrap();
     assert_eq!(attachment.decide_ddl(&record).await.unwrap(), Some(DdlDecision::Run));
     attachment.forget_ddl(&record).await.unwrap();
     attachment.begin_ddl(add_column(mode, 2)).await.unwrap();
@@ -103,7 +102,7 @@ async fn others_go_on(flavor: Flavor, mode: Mode) {
     attachment.close().await.unwrap();
     let (attachment, resume) = Attachment::take_over(spec).await.unwrap();
     assert!((1..=41).all(|i| resume.executed.contains(&History::txn(mode, 1, i))));
-    assert_eq!(resume.undecided_ddl, None);
+    assert_eq!(resume.unfinished_ddl, None);
     attachment.close().await.unwrap();
     let tables = read(&db, "beside").await;
     assert_eq!((tables.accounts[&0], tables.accounts[&1], tables.accounts[&2]), (13, 15, 14));
@@ -192,7 +191,7 @@ async fn an_error_of_it_names_its_transaction() {
         drop(attachment);
         let (attachment, resume) = Attachment::take_over(spec).await.unwrap();
         assert!(resume.executed.contains(&History::txn(mode, 1, 2)));
-        let record = resume.undecided_ddl.unwrap();
+        let record = resume.unfinished_ddl.unwrap();
         // A person skips it: the column is there.
         attachment.resolve_ddl(&record, DdlDecision::Skip).await.unwrap();
         assert!(attachment.executed().contains(&History::txn(mode, 1, 1)));
@@ -215,12 +214,12 @@ async fn a_new_start_forgets_what_was_undecided() {
     waiting_for_a_lock(&db, "ADD COLUMN w").await;
     drop(attachment);
     let (attachment, resume) = Attachment::take_over(spec.clone()).await.unwrap();
-    assert!(resume.undecided_ddl.is_some());
+    assert!(resume.unfinished_ddl.is_some());
     attachment.begin(start(&spec)).await.unwrap();
     attachment.submit(account(mode, "beside", 2, 1)).await.unwrap();
     attachment.close().await.unwrap();
     let (attachment, resume) = Attachment::take_over(spec).await.unwrap();
-    assert_eq!(resume.undecided_ddl, None);
+    assert_eq!(resume.unfinished_ddl, None);
     assert!(!resume.executed.contains(&History::txn(mode, 1, 1)));
     assert!(resume.executed.contains(&History::txn(mode, 1, 2)));
     attachment.close().await.unwrap();

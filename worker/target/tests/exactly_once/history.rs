@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use dm_binlog::BinlogPosition;
 use dm_target::{Batch, DdlClass, DdlObject, DdlStep, Mode, TxnId};
 
 /// Accounts whose value depends on the order of their updates.
@@ -149,19 +150,18 @@ impl History {
                 TxnId::parse(mode, &format!("3e11fa47-71ca-11e1-9e33-c80aa9429562:{i}")).unwrap()
             }
             Mode::MariaDbGtid => TxnId::parse(mode, &format!("{}-1-{}", i % 2, i.div_ceil(2))).unwrap(),
-            Mode::Position => TxnId::Position {
-                generation,
-                file: format!("bin.{:06}", 999_990 + i / 100),
-                pos: 4 + (i % 100) * 300,
-            },
+            Mode::Position => {
+                let file = format!("bin.{:06}", 999_990 + i / 100);
+                TxnId::Position { generation, end: BinlogPosition::new(file, 4 + (i % 100) * 300) }
+            }
         }
     }
 
     /// Where a transaction begins: where the one before it may have ended.
-    pub fn start(txn: &TxnId) -> (String, u64) {
+    pub fn start(txn: &TxnId) -> BinlogPosition {
         match txn {
-            TxnId::Gtid(_) => (String::new(), 0),
-            TxnId::Position { file, pos, .. } => (file.clone(), pos.saturating_sub(299)),
+            TxnId::Gtid(_) => BinlogPosition::default(),
+            TxnId::Position { end, .. } => BinlogPosition::new(&end.file, end.pos.saturating_sub(299)),
         }
     }
 

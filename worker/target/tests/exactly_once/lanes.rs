@@ -19,6 +19,7 @@ pub fn start(spec: &TargetSpec) -> StartPoint {
         position_proof: String::new(),
         schemas: Vec::new(),
         windows: String::new(),
+        rules: Vec::new(),
         beside: Vec::new(),
     }
 }
@@ -108,7 +109,12 @@ async fn warnings(flavor: Flavor) {
     let db = server(flavor).await;
     let mode = gtid_mode(flavor);
     prepare(&db, "warned", mode).await;
-    db.run(&["CREATE TABLE warned.d (id INT PRIMARY KEY, d DECIMAL(5,2))"]).await.unwrap();
+    db.run(&[
+        "CREATE TABLE warned.d (id INT PRIMARY KEY, d DECIMAL(5,2))",
+        "CREATE TABLE warned.e (e ENUM('a'))",
+    ])
+    .await
+    .unwrap();
     let spec = spec(&db, "warned", 1, mode);
     let (attachment, _) = Attachment::take_over(spec.clone()).await.unwrap();
     attachment.begin(start(&spec)).await.unwrap();
@@ -117,6 +123,14 @@ async fn warnings(flavor: Flavor) {
     whole.refuse_warnings();
     whole.push_statement(b"UPDATE warned.d SET d = 3.5 WHERE id = 9", Some(1), false);
     whole.refuse_warnings();
+    // What only a server without strict mode takes, and what is warned of; then strict mode again.
+    whole.push_statement(b"INSERT INTO warned.e VALUES (0), (1), (0)", Some(3), true);
+    whole.expect_warnings(Some(2), true);
+    whole.push_statement(
+        b"INSERT INTO warned.d VALUES (3, (SELECT @@sql_mode LIKE '%STRICT%'))",
+        Some(1),
+        true,
+    );
     attachment.submit(whole).await.unwrap();
     attachment.drain().await.unwrap();
     let mut cut = account(mode, "warned", 2, 2);
@@ -130,7 +144,7 @@ async fn warnings(flavor: Flavor) {
     let mut conn = db.conn().await.unwrap();
     let kept: Vec<String> = conn.query("SELECT d FROM warned.d ORDER BY id").await.unwrap();
     conn.disconnect().await.unwrap();
-    assert_eq!(kept, ["1.25", "2.00"]);
+    assert_eq!(kept, ["1.25", "2.00", "1.00"]);
     assert_eq!(read(&db, "warned").await.accounts[&2], 2, "the packet's first statement is gone too");
 }
 

@@ -92,7 +92,7 @@ async fn load(flavor: Flavor) {
     assert!(resume.load.unwrap().finished);
     assert!(resume.executed.contains(&History::txn(mode, generation, 1)));
     assert!(!resume.executed.contains(&History::txn(mode, generation, 2)));
-    assert!(resume.undecided_ddl.is_none() && resume.done_ddl.is_empty());
+    assert!(resume.unfinished_ddl.is_none() && resume.done_ddl.is_empty());
     attachment.close().await.unwrap();
     assert_eq!(read(&db, "loading").await.log, [10, 20, 30, 40, 50, 1010, 1020, 1030, 1040, 1050]);
 }
@@ -108,7 +108,7 @@ async fn lines(flavor: Flavor) {
     let piece = |chunk: u64, text: &'static str, rows: u64| {
         let mut batch = Batch::new();
         let sql = b"LOAD DATA LOCAL INFILE 'rows' INTO TABLE lined.acc FIELDS TERMINATED BY '\\t' (id, n)";
-        batch.push_lines(sql, Bytes::from_static(text.as_bytes()), rows);
+        batch.push_lines(sql, Bytes::from_static(text.as_bytes()), rows, Some(0));
         batch.chunk = Some(ChunkMark { chunk, piece: 0, last: true, rows });
         batch
     };

@@ -1,7 +1,7 @@
 //! What is missing or foreign stops the take-over; nothing is created silently.
 
 use dm_target::{Attachment, TargetError, TargetSpec, create_meta, remove_meta};
-use dm_tests::Flavor;
+use dm_tests::{Database, DatabaseOptions, Flavor};
 use mysql_async::prelude::Queryable as _;
 
 use crate::lanes::start;
@@ -77,6 +77,19 @@ async fn missing_or_foreign_meta_stops_on_mysql() {
     meta_stages(Flavor::MySql).await;
 }
 
+/// MySQL 5.6, and tables in the format COMPACT, allow keys of 767 bytes a column.
+#[tokio::test(flavor = "multi_thread")]
+async fn short_keys_are_enough() {
+    let options = DatabaseOptions::default().line("innodb-default-row-format=compact");
+    let db = Database::start(Flavor::MariaDb, options).await.unwrap();
+    let mode = gtid_mode(Flavor::MariaDb);
+    prepare(&db, "short", mode).await;
+    let spec = spec(&db, "short", 1, mode);
+    let (attachment, _) = Attachment::take_over(spec.clone()).await.unwrap();
+    attachment.begin(start(&spec)).await.unwrap();
+    attachment.close().await.unwrap();
+}
+
 /// What a former life left is gone, also DM's; whoever still writes for it is refused, and a late removal removes nothing.
 async fn removal(flavor: Flavor) {
     let db = server(flavor).await;
@@ -98,6 +111,9 @@ async fn removal(flavor: Flavor) {
     }
     let left: Vec<String> = conn.query("SELECT id FROM dm_meta.gone_syncer_checkpoint").await.unwrap();
     assert_eq!(left, ["source-2"], "other sources' progress stays");
+    let definitions: Option<u64> =
+        conn.query_first("SELECT COUNT(*) FROM dm_meta.gone_definition").await.unwrap();
+    assert_eq!(definitions, Some(0));
     // The former life writes nothing more.
     let refused = zombie.checkpoint(dm_target::CheckpointUpdate {
         source_identity: Some("late".to_owned()),

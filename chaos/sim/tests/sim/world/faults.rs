@@ -3,7 +3,7 @@ use super::{Undo, WORKERS, World};
 use crate::{net, switch::Switch, target::database};
 
 impl World {
-    fn kill(&mut self, at: usize, power_lost: bool, back: u64) {
+    pub(super) fn kill(&mut self, at: usize, power_lost: bool, back: u64) {
         if !self.hosts[at].is_running() {
             return;
         }
@@ -27,7 +27,7 @@ impl World {
 
     /// A host that matters: the leader or an owner as often as everybody else.
     fn victim(&mut self) -> usize {
-        let leader = self.windows.iter().position(|w| w.node().is_some_and(|n| n.tenure().is_some()));
+        let leader = self.windows.iter().position(|w| w.node().is_some_and(|n| n.leader().is_some()));
         match (self.dice.once_in(3), leader) {
             (true, Some(leader)) => leader,
             _ => self.dice.below((self.masters.len() + WORKERS) as u64) as usize,

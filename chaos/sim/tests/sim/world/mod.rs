@@ -24,6 +24,8 @@ use crate::{
 const CHAOS: Duration = Duration::from_secs(14);
 /// Everything must be applied within this time after the last fault.
 const CONVERGENCE: Duration = Duration::from_secs(90);
+/// Silence after which a worker is dead.
+const LEASE: Duration = Duration::from_millis(1200);
 const TARGET: &str = "target:3306";
 const WORKERS: usize = 3;
 
@@ -45,6 +47,7 @@ pub struct World {
     logs: Vec<MemoryLog>,
     windows: Vec<Window>,
     told: Arc<Mutex<Told>>,
+    lease: Duration,
     undo: Vec<(u64, Undo)>,
     oracle: Oracle,
     dir: tempfile::TempDir,
@@ -112,6 +115,7 @@ impl World {
             logs,
             windows,
             told: Arc::default(),
+            lease: if switch == Switch::LeaseIgnored { Duration::from_millis(60) } else { LEASE },
             undo: Vec::new(),
             oracle: Oracle::default(),
             dir,
@@ -211,7 +215,7 @@ impl World {
                 all: masters,
                 window: self.windows[master].clone(),
                 told: self.told.clone(),
-                lease: Duration::from_millis(if self.switch == Switch::LeaseIgnored { 60 } else { 1200 }),
+                lease: self.lease,
             };
             return self.hosts[at].start(main.run());
         }
@@ -224,6 +228,11 @@ impl World {
 
     fn heal_all(&mut self) {
         net::heal();
+        if self.lease != LEASE {
+            // Somebody corrects the setting: sources that never stop moving may never catch up.
+            self.lease = LEASE;
+            (0..self.masters.len()).for_each(|at| self.kill(at, false, 0));
+        }
         self.undo.clear();
         database().twice = 0;
         self.told.lock().unwrap_or_else(PoisonError::into_inner).quiet = true;

@@ -14,9 +14,9 @@ use openraft::{
 use super::{Job, MemoryLog};
 use crate::{
     ConsensusConfig, StartError,
-    fatal::Fatality,
-    stamp::DataDir,
-    store::{LogStore, Watch},
+    data_dir::DataDir,
+    fatal::FatalFlag,
+    store::{LogStore, WriteTimer},
     types::{Entry, LogId, TypeConfig, Vote},
 };
 
@@ -34,10 +34,10 @@ pub enum Log {
 
 impl Log {
     /// Opens the data directory and its log.
-    pub fn open(config: &ConsensusConfig, fatality: &Fatality) -> Result<(DataDir, Self), StartError> {
+    pub fn open(config: &ConsensusConfig, fatal_flag: &FatalFlag) -> Result<(DataDir, Self), StartError> {
         let Some(log) = &config.memory_log else {
             let dir = DataDir::open(&config.data_dir, &config.name)?;
-            let store = LogStore::open(&dir, fatality.clone())?;
+            let store = LogStore::open(&dir, fatal_flag.clone())?;
             return Ok((dir, Self::Sled(store)));
         };
         let nothing = |path: &Path| {
@@ -49,10 +49,10 @@ impl Log {
         Ok((dir, Self::Memory(log.clone())))
     }
 
-    /// See [`LogStore::watches`].
-    pub fn watches(&self) -> Vec<Watch> {
+    /// See [`LogStore::write_timers`].
+    pub fn write_timers(&self) -> Vec<WriteTimer> {
         match self {
-            Self::Sled(store) => store.watches(),
+            Self::Sled(store) => store.write_timers(),
             Self::Memory(_) => Vec::new(),
         }
     }

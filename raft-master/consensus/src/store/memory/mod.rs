@@ -1,7 +1,7 @@
-//! The log of a simulation: in memory, with a disk that forgets what was not flushed when the machine stops.
+//! The log of a simulation, in memory. Its disk loses what was not flushed when the power fails.
 //!
-//! It keeps the promises of [`super::LogStore`] at the same places (what waits for a flush, what rides on the next
-//! one) and nothing of sled, whose threads cannot be simulated; sled has tests of its own.
+//! Calls wait for a flush exactly where those of [`super::LogStore`] do. sled itself is not simulated, because of its threads; it has tests of
+//! its own.
 mod log;
 
 use std::{
@@ -104,7 +104,7 @@ impl MemoryLog {
         {
             let mut disk = self.disk();
             disk.jobs.clear();
-            // What a former life wrote counts as durable from now on, as in the real store.
+            // What was written before a restart counts as durable from now on, as in the real store.
             disk.durable = disk.now.clone();
         }
         tokio::spawn(self.clone().flush_for_ever());
@@ -133,7 +133,7 @@ impl MemoryLog {
             for job in jobs {
                 match job {
                     Job::Append(callback) => callback.io_completed(Ok(())),
-                    // A receiver that is gone does not care.
+                    // The receiver may be gone.
                     Job::Sync(done) => drop(done.send(())),
                 }
             }

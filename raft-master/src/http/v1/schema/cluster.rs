@@ -35,7 +35,7 @@ pub struct GetClusterInfoResponse {
 
 /// Where everything runs, as a deployment tool notes it. Nothing acts on it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub struct ClusterTopology {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub master_topology_list: Option<Vec<NamedPlace>>,
@@ -51,7 +51,6 @@ pub struct ClusterTopology {
 
 /// A master or worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct NamedPlace {
     pub name: String,
     pub host: String,
@@ -60,7 +59,6 @@ pub struct NamedPlace {
 
 /// Another program.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct Place {
     pub host: String,
     pub port: u16,

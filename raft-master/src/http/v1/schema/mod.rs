@@ -1,4 +1,4 @@
-//! What travels as JSON, as DM names it. serde reads and writes these types, and the document is made from them.
+//! The types of the HTTP API, with DM's names. The OpenAPI document is made from them.
 
 mod cluster;
 mod source;
@@ -15,7 +15,7 @@ pub use template::*;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What stands in place of a secret. Sent back, it means the one that is stored.
+/// Shown in place of a secret. Sent back, it means the stored secret.
 pub const HIDDEN: &str = "******";
 
 /// Any error.
@@ -43,9 +43,9 @@ impl<T> From<Vec<T>> for List<T> {
     }
 }
 
-/// Certificates for a connection, as PEM text. They are never given back.
+/// Certificates for a connection, as PEM text. They are never given back. Empty: none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
+#[serde(default)]
 pub struct Security {
     /// Who may have signed the server's certificate.
     pub ssl_ca_content: String,
@@ -54,6 +54,6 @@ pub struct Security {
     /// Its key.
     pub ssl_key_content: String,
     /// Names that the server's certificate may have; none: any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub cert_allowed_cn: Option<Vec<String>>,
 }

@@ -6,7 +6,6 @@ use super::Security;
 
 /// A database whose binlog is followed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct Source {
     /// Its name in the cluster.
     #[schemars(length(min = 1, max = 32))]
@@ -27,7 +26,7 @@ pub struct Source {
     pub enable_gtid: bool,
     /// False: its tasks are paused.
     pub enable: bool,
-    /// Kind of server; not given: the server is asked.
+    /// Kind of server; not given, or empty: the server is asked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flavor: Option<Flavor>,
     /// Only given, never taken: tasks on it.
@@ -53,13 +52,15 @@ pub struct Source {
 pub enum Flavor {
     Mysql,
     Mariadb,
+    #[serde(rename = "")]
+    Unknown,
 }
 
 /// When relay logs are removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub struct Purge {
-    /// Seconds between looks.
+    /// Seconds between two checks.
     pub interval: Option<i64>,
     /// Hours that a log is kept; 0: for ever.
     pub expires: Option<i64>,
@@ -69,7 +70,7 @@ pub struct Purge {
 
 /// Where relay logs begin and are kept.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub struct RelayConfig {
     /// Given as false always.
     pub enable_relay: Option<bool>,
@@ -81,9 +82,8 @@ pub struct RelayConfig {
     pub relay_dir: Option<String>,
 }
 
-/// How a source does.
+/// Status of a source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct SourceStatus {
     /// The source.
     pub source_name: String,
@@ -97,9 +97,8 @@ pub struct SourceStatus {
     pub error_msg: Option<String>,
 }
 
-/// How a relay log does.
+/// Status of a relay log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct RelayStatus {
     pub master_binlog: String,
     pub master_binlog_gtid: String,
@@ -111,7 +110,6 @@ pub struct RelayStatus {
 
 /// A source to create.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct CreateSourceRequest {
     pub source: Source,
     /// The worker that checks it; not given: any.
@@ -121,21 +119,19 @@ pub struct CreateSourceRequest {
 
 /// A source as it is to be.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct UpdateSourceRequest {
     pub source: Source,
 }
 
 /// Names a worker.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct WorkerNameRequest {
     pub worker_name: String,
 }
 
 /// Relay logs to keep.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub struct EnableRelayRequest {
     pub worker_name_list: Option<Vec<String>>,
     pub relay_binlog_name: Option<String>,
@@ -143,16 +139,15 @@ pub struct EnableRelayRequest {
     pub relay_dir: Option<String>,
 }
 
-/// Workers that keep relay logs no more.
+/// Workers whose relay logs are stopped.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub struct DisableRelayRequest {
     pub worker_name_list: Option<Vec<String>>,
 }
 
 /// Relay logs to remove: those before this one.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct PurgeRelayRequest {
     pub relay_binlog_name: String,
     #[serde(default)]

@@ -1,8 +1,8 @@
-//! How subtasks do.
+//! Status of subtasks.
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Where a subtask stands.
+/// Stage of a subtask.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum TaskStage {
     /// Not started.
@@ -19,9 +19,8 @@ pub enum TaskStage {
     Stopping,
 }
 
-/// How the part of a task does that one source has.
+/// Status of a task on one source.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct SubTaskStatus {
     /// The task.
     pub name: String,
@@ -32,7 +31,7 @@ pub struct SubTaskStatus {
     pub stage: TaskStage,
     /// `Dump`, `Load`, `Sync`, or empty.
     pub unit: String,
-    /// The lock of a merged table at whose DDL it stands (`dmctl shard-ddl-lock`).
+    /// Lock of a merged table at whose DDL it waits (`dmctl shard-ddl-lock`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unresolved_ddl_lock_id: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -46,9 +45,8 @@ pub struct SubTaskStatus {
     pub error_msg: Option<String>,
 }
 
-/// How a load does.
+/// Status of a full load.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct LoadStatus {
     pub finished_bytes: i64,
     pub total_bytes: i64,
@@ -60,16 +58,15 @@ pub struct LoadStatus {
     pub bps: i64,
 }
 
-/// How a stream does.
+/// Status of the replication.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct SyncStatus {
     pub total_events: i64,
     pub total_tps: i64,
     pub recent_tps: i64,
     pub master_binlog: String,
     pub master_binlog_gtid: String,
-    /// Up to where everything is applied.
+    /// Position up to which everything is applied.
     pub syncer_binlog: String,
     pub syncer_binlog_gtid: String,
     pub blocking_ddls: Vec<String>,
@@ -84,7 +81,6 @@ pub struct SyncStatus {
 
 /// Shards that wait for each other.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct ShardingGroup {
     pub target: String,
     pub ddl_list: Vec<String>,
@@ -93,9 +89,8 @@ pub struct ShardingGroup {
     pub unsynced: Vec<String>,
 }
 
-/// How a dump does.
+/// Status of a dump.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct DumpStatus {
     pub total_tables: i64,
     pub completed_tables: f64,

@@ -8,7 +8,6 @@ use super::{Security, SubTaskStatus};
 
 /// What is replicated from which sources to which target.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct Task {
     /// Unique in the cluster.
     #[schemars(regex(pattern = r"^[^\x00-\x1f\x7f-\x9f]{1,53}$"))]
@@ -28,7 +27,7 @@ pub struct Task {
     pub timezone: Option<String>,
     /// Tables of gh-ost and pt-online-schema-change are known as such.
     pub enhance_online_schema_change: bool,
-    /// Without effect, as in DM: `on_duplicate_logical` counts.
+    /// The same as `on_duplicate_logical`, which wins where it is given.
     pub on_duplicate: OnDuplicate,
     pub target_config: TaskTargetDataBase,
     /// By the names that `table_migrate_rule` uses.
@@ -65,6 +64,8 @@ pub enum TaskMode {
 pub enum ShardMode {
     Pessimistic,
     Optimistic,
+    /// As if it were not given.
+    None,
 }
 
 /// What happens to a row whose key the target already has.
@@ -79,7 +80,6 @@ pub enum OnDuplicate {
 
 /// The database that is written to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct TaskTargetDataBase {
     /// Name or address.
     #[schemars(length(min = 1))]
@@ -98,7 +98,7 @@ pub struct TaskTargetDataBase {
 
 /// Variables of the sessions at the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub struct TaskTargetSession {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub foreign_key_checks: Option<Switch>,
@@ -115,7 +115,7 @@ pub enum Switch {
 
 /// Events that are skipped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub struct TaskBinLogFilterRule {
     /// Types such as `truncate table`.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -127,7 +127,6 @@ pub struct TaskBinLogFilterRule {
 
 /// Tables that are replicated, and where to.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct TaskTableMigrateRule {
     pub source: RuleSource,
     /// Not given: they keep their names.
@@ -140,7 +139,6 @@ pub struct TaskTableMigrateRule {
 
 /// Patterns: `*` at the end, `?`, `[a-z]`, or a regular expression after `~`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct RuleSource {
     /// One of `source_conf`.
     pub source_name: String,
@@ -152,7 +150,7 @@ pub struct RuleSource {
 
 /// Names at the target; one that is not given stays as it is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub struct RuleTarget {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub schema: Option<String>,
@@ -162,7 +160,6 @@ pub struct RuleTarget {
 
 /// The sources, and how they are read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct TaskSourceConfig {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub full_migrate_conf: Option<TaskFullMigrateConf>,
@@ -174,7 +171,7 @@ pub struct TaskSourceConfig {
 
 /// How tables are copied. Everything for an import past SQL is taken and has no effect; an `import_mode` that asks for one is refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub struct TaskFullMigrateConf {
     /// Connections that read.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -241,7 +238,7 @@ pub enum OnDuplicatePhysical {
 
 /// How events are applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub struct TaskIncrMigrateConf {
     /// Connections that write.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -255,7 +252,6 @@ pub struct TaskIncrMigrateConf {
 
 /// A source of a task, and where an incremental task begins there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct TaskSourceConf {
     #[schemars(length(min = 1, max = 32))]
     pub source_name: String,
@@ -269,7 +265,6 @@ pub struct TaskSourceConf {
 
 /// A task to create, or as it is to be.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct TaskRequest {
     pub task: Task,
 }
@@ -283,7 +278,7 @@ pub struct OperateTaskResponse {
 
 /// How a task begins.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub struct StartTaskRequest {
     /// What the target remembers of the task is removed first: it begins anew.
     pub remove_meta: Option<bool>,
@@ -297,7 +292,7 @@ pub struct StartTaskRequest {
 
 /// How a task is paused.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub struct StopTaskRequest {
     /// Without effect: what is on its way is written, or dropped after 10 s.
     pub timeout_duration: Option<String>,
@@ -325,7 +320,7 @@ pub struct TaskTableStructure {
 
 /// What a task is to know of a table.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 pub struct OperateTaskTableStructureRequest {
     /// `sql` where none is given.
     pub schema_source: Option<SchemaSource>,

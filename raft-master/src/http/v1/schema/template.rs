@@ -4,10 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Task;
 
-/// Either one.
+/// Either one; of both, the file counts.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
-#[schemars(extend("oneOf" = [{ "required": ["task"] }, { "required": ["task_config_file"] }]))]
+#[schemars(extend("anyOf" = [{ "required": ["task"] }, { "required": ["task_config_file"] }]))]
 pub struct ConverterTaskRequest {
     #[serde(default)]
     pub task: Option<Task>,
@@ -25,13 +24,12 @@ pub struct ConverterTaskResponse {
 
 /// Makes templates of all tasks.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
-#[serde(deny_unknown_fields)]
 pub struct TaskTemplateRequest {
-    /// Templates that are there give way.
+    /// Existing templates are replaced.
     pub overwrite: bool,
 }
 
-/// What became of it.
+/// The result.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TaskTemplateResponse {
     pub success_task_list: Vec<String>,

@@ -1,16 +1,20 @@
-//! Between DM's JSON and our files. Values in, values out.
+//! Converts between DM's JSON and configuration files. The functions are pure.
 
+mod changed_file;
 mod source;
 mod status;
 mod task_file;
 mod task_json;
 #[cfg(test)]
 mod tests;
+mod unsupported;
 
+pub use changed_file::changed_file;
 pub use source::{source_file, source_json};
 pub use status::{source_status, subtasks};
 pub use task_file::task_file;
-pub use task_json::{left_out, task_json};
+pub use task_json::task_json;
+pub use unsupported::unsupported_settings;
 
 use dm_proto::error::{Code, Error};
 use serde::Serialize;
@@ -32,13 +36,19 @@ fn set(map: &mut Map<String, Value>, key: &str, value: Option<impl Into<Value>>)
     }
 }
 
-/// As files have it.
-fn security(given: &Security) -> Value {
+/// As files have it; `None` where all of it is empty, as DM's page sends it.
+fn security(given: &Security) -> Option<Value> {
     use base64::{Engine, engine::general_purpose::STANDARD};
-    json!({
-        "ssl-ca-base64": STANDARD.encode(&given.ssl_ca_content),
-        "ssl-cert-base64": STANDARD.encode(&given.ssl_cert_content),
-        "ssl-key-base64": STANDARD.encode(&given.ssl_key_content),
-        "cert-allowed-cn": given.cert_allowed_cn.clone().unwrap_or_default(),
-    })
+    let Security { ssl_ca_content, ssl_cert_content, ssl_key_content, cert_allowed_cn } = given;
+    if [ssl_ca_content, ssl_cert_content, ssl_key_content].iter().all(|pem| pem.is_empty())
+        && cert_allowed_cn.iter().flatten().next().is_none()
+    {
+        return None;
+    }
+    Some(json!({
+        "ssl-ca-base64": STANDARD.encode(ssl_ca_content),
+        "ssl-cert-base64": STANDARD.encode(ssl_cert_content),
+        "ssl-key-base64": STANDARD.encode(ssl_key_content),
+        "cert-allowed-cn": cert_allowed_cn.clone().unwrap_or_default(),
+    }))
 }

@@ -15,7 +15,7 @@ struct File {
     enable_gtid: Option<bool>,
     flavor: Option<String>,
     from: From,
-    purge: Option<PurgeFile>,
+    purge: PurgeFile,
     enable_relay: Option<bool>,
     relay_binlog_name: Option<String>,
     relay_binlog_gtid: Option<String>,
@@ -43,7 +43,7 @@ fn unreadable<E>(_: E) -> Error {
     Code::ConfigYaml.error("the stored source can't be read")
 }
 
-/// From a file, whose secrets stay there.
+/// The source of a file in JSON, without its secrets.
 pub fn source_json(file: &str) -> Result<Source, Error> {
     let file: File = serde_saphyr::from_str(file).map_err(unreadable)?;
     let filled = |text: Option<String>| text.filter(|t| !t.is_empty());
@@ -53,8 +53,12 @@ pub fn source_json(file: &str) -> Result<Source, Error> {
         relay_binlog_gtid: filled(file.relay_binlog_gtid),
         relay_dir: filled(file.relay_dir),
     };
-    let purge =
-        |p: PurgeFile| Purge { interval: p.interval, expires: p.expires, remain_space: p.remain_space };
+    // What counts, also where the file leaves it out.
+    let purge = Purge {
+        interval: file.purge.interval.or(Some(3600)),
+        expires: file.purge.expires.or(Some(0)),
+        remain_space: file.purge.remain_space.or(Some(15)),
+    };
     Ok(Source {
         source_name: file.source_id,
         host: file.from.host,
@@ -68,36 +72,63 @@ pub fn source_json(file: &str) -> Result<Source, Error> {
             Some("mariadb") => Some(Flavor::Mariadb),
             _ => None,
         },
-        purge: file.purge.map(purge),
+        purge: Some(purge),
         relay_config: Some(relay),
         ..Source::default()
     })
 }
 
-/// To a file; `stored` is the one that it replaces, whose other settings stay.
+/// A source in JSON as a file. In the stored file that it replaces only the differences are changed.
 pub fn source_file(source: &Source, stored: Option<&str>) -> Result<String, Error> {
-    let stored = stored.map(dm_proto::config::tree).transpose()?;
-    let mut file = match stored.map(serde_json::to_value).transpose().map_err(unreadable)? {
-        Some(Value::Object(file)) => file,
+    let wanted = tree(source);
+    let Some(stored) = stored else { return yaml(&wanted) };
+    let was = tree(&source_json(stored)?);
+    let mut file = match serde_json::to_value(dm_proto::config::tree(stored)?).map_err(unreadable)? {
+        Value::Object(file) => file,
         _ => Map::new(),
     };
+    match apply_changes(&mut file, &was, &wanted) {
+        true => yaml(&file),
+        false => Ok(stored.to_owned()),
+    }
+}
+
+/// Changes in `file` what differs between `was` and `wanted`. True if anything was changed.
+fn apply_changes(
+    file: &mut Map<String, Value>,
+    was: &Map<String, Value>,
+    wanted: &Map<String, Value>,
+) -> bool {
+    let mut changed = false;
+    for (key, value) in wanted.iter().filter(|(key, value)| was.get(*key) != Some(value)) {
+        changed |= match (file.get_mut(key), value) {
+            (Some(Value::Object(file)), Value::Object(value)) => {
+                let none = Map::new();
+                apply_changes(file, was.get(key).and_then(Value::as_object).unwrap_or(&none), value)
+            }
+            _ => file.insert(key.clone(), value.clone()).as_ref() != Some(value),
+        };
+    }
+    changed
+}
+
+fn tree(source: &Source) -> Map<String, Value> {
+    let mut file = Map::new();
     file.insert("source-id".into(), source.source_name.clone().into());
     file.insert("enable".into(), source.enable.into());
     file.insert("enable-gtid".into(), source.enable_gtid.into());
     let flavor = |f| match f {
-        Flavor::Mysql => "mysql",
-        Flavor::Mariadb => "mariadb",
+        Flavor::Mysql => Some("mysql"),
+        Flavor::Mariadb => Some("mariadb"),
+        Flavor::Unknown => None,
     };
-    set(&mut file, "flavor", source.flavor.map(flavor));
-    let mut from = match file.remove("from") {
-        Some(Value::Object(from)) => from,
-        _ => Map::new(),
-    };
+    set(&mut file, "flavor", source.flavor.and_then(flavor));
+    let mut from = Map::new();
     from.insert("host".into(), source.host.clone().into());
     from.insert("port".into(), source.port.into());
     from.insert("user".into(), source.user.clone().into());
     set(&mut from, "password", source.password.clone());
-    set(&mut from, "security", source.security.as_ref().map(security));
+    set(&mut from, "security", source.security.as_ref().and_then(security));
     file.insert("from".into(), from.into());
     if let Some(given) = &source.purge {
         let mut purge = Map::new();
@@ -112,5 +143,5 @@ pub fn source_file(source: &Source, stored: Option<&str>) -> Result<String, Erro
         set(&mut file, "relay-binlog-gtid", relay.relay_binlog_gtid.clone());
         set(&mut file, "relay-dir", relay.relay_dir.clone());
     }
-    yaml(&file)
+    file
 }

@@ -1,6 +1,6 @@
-//! What workers have reported, as the gRPC service gives it, in the JSON form.
+//! Converts the status that the gRPC service gives to JSON.
 use dm_proto::{
-    error::Error,
+    error::{Code, Error},
     pb::{self, QueryStatusResponse, UnitType, sub_task_status::Status as Detail},
 };
 
@@ -11,10 +11,25 @@ use crate::http::v1::schema::{
 /// One row for each task on the source that was asked for.
 pub fn subtasks(row: &QueryStatusResponse) -> Vec<SubTaskStatus> {
     let (source, worker) = place(row);
-    row.sub_task_status.iter().map(|status| subtask(status, &source, &worker)).collect()
+    let shown = row.sub_task_status.iter().map(|status| SubTaskStatus {
+        error_msg: errors(status.result.as_ref()).or_else(|| nobody(row, status, &source)),
+        ..subtask(status, &source, &worker)
+    });
+    shown.collect()
 }
 
-/// How the source itself does.
+/// Why nothing is known of a task that was started.
+fn nobody(row: &QueryStatusResponse, status: &pb::SubTaskStatus, source: &str) -> Option<String> {
+    let stands = !row.result && status.stage() != pb::Stage::Stopped;
+    stands.then(|| {
+        let message =
+            format!("task {} stands still: no dm-worker that is online has source {source}", status.name);
+        let instead = "Please see with `dmctl list-member --worker` which one is offline, and start it.";
+        Code::SourcesUnbound.error(message).with_workaround(instead).to_string()
+    })
+}
+
+/// The status of the source itself.
 pub fn source_status(row: &QueryStatusResponse) -> SourceStatus {
     let (source_name, worker_name) = place(row);
     let result = row.source_status.as_ref().and_then(|s| s.result.as_ref());
@@ -62,7 +77,7 @@ fn subtask(status: &pb::SubTaskStatus, source: &str, worker: &str) -> SubTaskSta
         load_status: load,
         sync_status: sync,
         dump_status: dump,
-        error_msg: errors(status.result.as_ref()),
+        error_msg: None,
     }
 }
 

@@ -1,17 +1,29 @@
-//! From DM's JSON to a task file: its rules become routes, a block-allow-list and filters for each source.
+//! Converts a task in DM's JSON to a task file. Its rules become routes, a block-allow-list and filters of each source.
 use std::collections::BTreeSet;
 
 use dm_proto::error::{Code, Error};
 use serde_json::{Map, Value, json};
 
 use super::{security, set, yaml};
-use crate::http::v1::schema::{Task, TaskSourceConf, TaskTableMigrateRule};
+use crate::http::v1::schema::{ShardMode, Task, TaskSourceConf, TaskTableMigrateRule};
 
 /// The one block of each unit that all sources use.
 const SHARED: &str = "global";
 
-/// A file that says the same. What it asks for is judged when the file is.
+/// Of each unit: the section of its blocks, its name in an instance, the instance's own number of connections, and the block's.
+pub(super) const UNITS: [(&str, &str, &str, &str); 3] = [
+    ("mydumpers", "mydumper", "mydumper-thread", "threads"),
+    ("loaders", "loader", "loader-thread", "pool-size"),
+    ("syncers", "syncer", "syncer-thread", "worker-count"),
+];
+
+/// The task as a file. It is validated like any other file.
 pub fn task_file(task: &Task) -> Result<String, Error> {
+    yaml(&tree(task)?)
+}
+
+/// The same as a tree of values.
+pub(super) fn tree(task: &Task) -> Result<Map<String, Value>, Error> {
     let sources: BTreeSet<&str> =
         task.source_config.source_conf.iter().map(|s| s.source_name.as_str()).collect();
     for rule in &task.table_migrate_rule {
@@ -24,11 +36,12 @@ pub fn task_file(task: &Task) -> Result<String, Error> {
     let mut sections = Sections::default();
     let confs = task.source_config.source_conf.iter().enumerate();
     let instances: Result<Vec<Value>, Error> =
-        confs.map(|(index, conf)| sections.instance(task, index + 1, conf)).collect();
+        confs.map(|(index, conf)| sections.instance(task, index + 1, conf).map(Value::from)).collect();
     let mut file = Map::new();
     file.insert("name".into(), task.name.clone().into());
     file.insert("task-mode".into(), json!(task.task_mode));
-    set(&mut file, "shard-mode", task.shard_mode.map(|mode| json!(mode)));
+    let merges = task.shard_mode.filter(|mode| *mode != ShardMode::None);
+    set(&mut file, "shard-mode", merges.map(|mode| json!(mode)));
     set(&mut file, "strict-optimistic-shard-mode", task.strict_optimistic_shard_mode);
     set(&mut file, "meta-schema", task.meta_schema.clone());
     set(&mut file, "timezone", task.timezone.clone());
@@ -40,7 +53,7 @@ pub fn task_file(task: &Task) -> Result<String, Error> {
     file.insert("filters".into(), sections.filters.into());
     file.insert("block-allow-list".into(), sections.lists.into());
     units(task, &mut file);
-    yaml(&file)
+    Ok(file)
 }
 
 fn target(task: &Task) -> Value {
@@ -51,12 +64,14 @@ fn target(task: &Task) -> Value {
     target.insert("user".into(), given.user.clone().into());
     target.insert("password".into(), given.password.clone().into());
     set(&mut target, "session", given.session.as_ref().map(|session| json!(session)));
-    set(&mut target, "security", given.security.as_ref().map(security));
+    set(&mut target, "security", given.security.as_ref().and_then(security));
     target.into()
 }
 
 fn units(task: &Task, file: &mut Map<String, Value>) {
     let (mut dump, mut load, mut sync) = (Map::new(), Map::new(), Map::new());
+    let of_load = task.source_config.full_migrate_conf.as_ref().and_then(|full| full.on_duplicate_logical);
+    load.insert("on-duplicate-logical".into(), json!(of_load.unwrap_or(task.on_duplicate)));
     if let Some(full) = &task.source_config.full_migrate_conf {
         set(&mut dump, "threads", full.export_threads);
         let consistency = full.consistency.as_ref().filter(|c| !c.is_empty());
@@ -64,7 +79,6 @@ fn units(task: &Task, file: &mut Map<String, Value>) {
         set(&mut load, "pool-size", full.import_threads);
         set(&mut load, "dir", full.data_dir.clone());
         set(&mut load, "import-mode", full.import_mode.map(|mode| json!(mode)));
-        set(&mut load, "on-duplicate-logical", full.on_duplicate_logical.map(|d| json!(d)));
         set(&mut load, "on-duplicate-physical", full.on_duplicate_physical.map(|d| json!(d)));
         set(&mut load, "sorting-dir-physical", full.sorting_dir.clone());
         set(&mut load, "disk-quota-physical", full.disk_quota.clone());
@@ -86,7 +100,7 @@ fn units(task: &Task, file: &mut Map<String, Value>) {
 
 /// Named blocks of the file.
 #[derive(Default)]
-struct Sections {
+pub(super) struct Sections {
     routes: Map<String, Value>,
     filters: Map<String, Value>,
     lists: Map<String, Value>,
@@ -94,7 +108,12 @@ struct Sections {
 
 impl Sections {
     /// One entry of `mysql-instances`; `number` makes the names of its blocks its own.
-    fn instance(&mut self, task: &Task, number: usize, conf: &TaskSourceConf) -> Result<Value, Error> {
+    pub(super) fn instance(
+        &mut self,
+        task: &Task,
+        number: usize,
+        conf: &TaskSourceConf,
+    ) -> Result<Map<String, Value>, Error> {
         let rules = task.table_migrate_rule.iter().filter(|r| r.source.source_name == conf.source_name);
         let (mut routes, mut filters) = (Vec::new(), Vec::new());
         let (mut schemas, mut tables) = (BTreeSet::new(), Vec::new());
@@ -134,7 +153,15 @@ impl Sections {
         if meta.contains_key("binlog-name") || meta.contains_key("binlog-gtid") {
             instance.insert("meta".into(), meta.into());
         }
-        Ok(instance.into())
+        Ok(instance)
+    }
+
+    pub(super) fn names(&self) -> impl Iterator<Item = &String> {
+        [&self.routes, &self.filters, &self.lists].into_iter().flat_map(Map::keys)
+    }
+
+    pub(super) fn into_blocks(self) -> [(&'static str, Map<String, Value>); 3] {
+        [("routes", self.routes), ("filters", self.filters), ("block-allow-list", self.lists)]
     }
 }
 
@@ -153,7 +180,9 @@ fn route(rule: &TaskTableMigrateRule, table: &str) -> Result<Option<Value>, Erro
     };
     let mut route = Map::new();
     route.insert("schema-pattern".into(), from.clone().into());
-    route.insert("table-pattern".into(), table.into());
+    // A rule without a table pattern is also about the schema itself.
+    let of_tables = !rule.source.table.is_empty() || to_table.is_some();
+    set(&mut route, "table-pattern", of_tables.then_some(table));
     route.insert("target-schema".into(), schema.into());
     set(&mut route, "target-table", to_table);
     Ok(Some(route.into()))
@@ -165,11 +194,11 @@ fn filter(task: &Task, rule: &TaskTableMigrateRule, table: &str, name: &str) -> 
         let message = format!("table_migrate_rule: `{name}` is not in binlog_filter_rule");
         return Err(Code::FilterUnknown.error(message));
     };
-    Ok(json!({
-        "schema-pattern": rule.source.schema,
-        "table-pattern": table,
-        "events": found.ignore_event.clone().unwrap_or_default(),
-        "sql-pattern": found.ignore_sql.clone().unwrap_or_default(),
-        "action": "Ignore",
-    }))
+    let mut filter = Map::new();
+    filter.insert("schema-pattern".into(), rule.source.schema.clone().into());
+    set(&mut filter, "table-pattern", (!rule.source.table.is_empty()).then_some(table));
+    filter.insert("events".into(), found.ignore_event.clone().unwrap_or_default().into());
+    filter.insert("sql-pattern".into(), found.ignore_sql.clone().unwrap_or_default().into());
+    filter.insert("action".into(), "Ignore".into());
+    Ok(filter.into())
 }

@@ -1,4 +1,4 @@
-//! From a task file to DM's JSON, which can say less: [`left_out`] names the rest.
+//! Converts a task file to DM's JSON. [`super::unsupported_settings`] names what gets lost.
 use std::collections::BTreeMap;
 
 use dm_proto::config::{self, FilterAction, FilterConfig, SubtaskConfig, TablePattern, TaskConfig};
@@ -9,7 +9,7 @@ use crate::http::v1::schema::{
     TaskTableMigrateRule, TaskTargetDataBase, TaskTargetSession,
 };
 
-/// The task; units are those of its first source.
+/// The task in JSON, with the units of its first source.
 pub fn task_json(config: &TaskConfig) -> Task {
     let Some(first) = config.subtasks.first() else { return Task::default() };
     let mut filters = BTreeMap::new();
@@ -52,64 +52,33 @@ pub fn task_json(config: &TaskConfig) -> Task {
     }
 }
 
-/// Settings of the file for which the JSON form has no place: a task made of it would replicate something else.
-pub fn left_out(config: &TaskConfig) -> Vec<&'static str> {
-    let any = |has: fn(&SubtaskConfig) -> bool| config.subtasks.iter().any(has);
-    let extracts = |s: &SubtaskConfig| s.routes.iter().any(|r| !r.extract.is_empty());
-    let patterns = |s: &SubtaskConfig| {
-        let list = &s.block_allow;
-        let schemas =
-            list.do_tables.iter().all(|t| list.do_dbs.is_empty() || list.do_dbs.contains(&t.schema));
-        let routed = |r: &config::RouteConfig| has_rule(s, &r.schema_pattern, r.table_pattern.as_deref());
-        let filtered = |f: &FilterConfig| has_rule(s, &f.schema_pattern, f.table_pattern.as_deref());
-        !schemas || !s.routes.iter().all(routed) || !s.filters.iter().all(filtered)
-    };
-    let found = [
-        ("expression-filter", any(|s| !s.expressions.is_empty())),
-        (
-            "ignore-dbs, ignore-tables",
-            any(|s| !s.block_allow.ignore_dbs.is_empty() || !s.block_allow.ignore_tables.is_empty()),
-        ),
-        ("extract-table, extract-schema, extract-source", any(extracts)),
-        (
-            "filters with another action than Ignore",
-            any(|s| s.filters.iter().any(|f| f.action != FilterAction::Ignore)),
-        ),
-        ("routes or filters for tables that are no entry of the block-allow-list", any(patterns)),
-        ("case-sensitive", any(|s| s.case_sensitive)),
-        ("session", any(|s| s.session.keys().any(|name| name != "foreign_key_checks"))),
-        ("strict", any(|s| s.syncer.strict)),
-        (
-            "different units for the sources",
-            config.subtasks.windows(2).any(|pair| match pair {
-                [a, b] => (&a.mydumper, &a.loader, &a.syncer) != (&b.mydumper, &b.loader, &b.syncer),
-                _ => false,
-            }),
-        ),
-    ];
-    found.into_iter().filter(|(_, is)| *is).map(|(name, _)| name).collect()
-}
-
-fn has_rule(subtask: &SubtaskConfig, schema: &str, table: Option<&str>) -> bool {
-    let list = &subtask.block_allow;
-    let schemas = list.do_dbs.is_empty() || list.do_dbs.iter().any(|s| s == schema);
-    (list.do_tables.is_empty() && schemas)
-        || list.do_tables.iter().any(|e| e.schema == schema && e.table == table.unwrap_or("*"))
-}
-
 /// What a source replicates, pattern by pattern.
 fn entries(subtask: &SubtaskConfig) -> Vec<TablePattern> {
     let list = &subtask.block_allow;
     if !list.do_tables.is_empty() {
         return list.do_tables.clone();
     }
-    let all = |schema: &str| TablePattern { schema: schema.to_owned(), table: "*".to_owned() };
+    // A rule for the schema itself has no table.
+    let of_schema = |schema: &str| {
+        let routes = subtask.routes.iter().map(|r| (&r.schema_pattern, &r.table_pattern));
+        let filters = ignoring(subtask).map(|f| (&f.schema_pattern, &f.table_pattern));
+        routes.chain(filters).any(|(s, table)| s == schema && table.is_none())
+    };
+    let all = |schema: &str| TablePattern {
+        schema: schema.to_owned(),
+        table: if of_schema(schema) { "" } else { "*" }.to_owned(),
+    };
     match list.do_dbs.as_slice() {
-        // No rule at all says the same.
+        // No rules mean the same.
         [] if subtask.routes.is_empty() && subtask.filters.is_empty() => Vec::new(),
         [] => vec![all("*")],
         schemas => schemas.iter().map(|schema| all(schema)).collect(),
     }
+}
+
+/// Filters that ignore events. JSON has no others.
+fn ignoring(subtask: &SubtaskConfig) -> impl Iterator<Item = &FilterConfig> {
+    subtask.filters.iter().filter(|f| f.action == FilterAction::Ignore)
 }
 
 fn rules(
@@ -118,9 +87,9 @@ fn rules(
 ) -> Vec<TaskTableMigrateRule> {
     let mut entries = entries(subtask);
     let routes = subtask.routes.iter().map(|r| (&r.schema_pattern, &r.table_pattern));
-    let filters = subtask.filters.iter().map(|f| (&f.schema_pattern, &f.table_pattern));
+    let filters = ignoring(subtask).map(|f| (&f.schema_pattern, &f.table_pattern));
     for (schema, table) in routes.chain(filters) {
-        let entry = TablePattern { schema: schema.clone(), table: table.clone().unwrap_or("*".into()) };
+        let entry = TablePattern { schema: schema.clone(), table: table.clone().unwrap_or_default() };
         if !entries.contains(&entry) {
             entries.push(entry);
         }
@@ -134,10 +103,10 @@ fn rule(
     all: &mut BTreeMap<String, TaskBinLogFilterRule>,
 ) -> TaskTableMigrateRule {
     let about = |schema: &str, table: &Option<String>| {
-        schema == entry.schema && table.as_deref().unwrap_or("*") == entry.table
+        schema == entry.schema && table.as_deref().unwrap_or_default() == entry.table
     };
     let route = subtask.routes.iter().find(|r| about(&r.schema_pattern, &r.table_pattern));
-    let filters = subtask.filters.iter().filter(|f| about(&f.schema_pattern, &f.table_pattern));
+    let filters = ignoring(subtask).filter(|f| about(&f.schema_pattern, &f.table_pattern));
     let names: Vec<String> = filters.map(|f| name_of(f, all)).collect();
     TaskTableMigrateRule {
         target: route
@@ -151,7 +120,7 @@ fn rule(
     }
 }
 
-/// The name under which `all` has what the filter ignores: without the place that [`super::task_file`] gave it, where that is free.
+/// The name of the filter's rule in `all`: without the number that [`super::task_file`] has added, if no other rule has that name.
 fn name_of(filter: &FilterConfig, all: &mut BTreeMap<String, TaskBinLogFilterRule>) -> String {
     let some = |list: &Vec<String>| Some(list.clone()).filter(|l| !l.is_empty());
     let rule =

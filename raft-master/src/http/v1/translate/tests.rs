@@ -1,8 +1,152 @@
-use dm_proto::config::{SourceConfig, TaskConfig};
-use serde_json::json;
+use std::collections::BTreeMap;
+
+use dm_proto::config::{SourceConfig, TaskConfig, without_secrets};
+use serde_json::{Value, json};
 
 use super::*;
-use crate::http::v1::schema::{Source, Task};
+use crate::http::v1::schema::{OnDuplicate, Source, Task};
+
+/// Has every key that a task file may have.
+const FULL: &str = include_str!("../../../../../proto/src/config/task/full-example.yaml");
+
+/// Every single value of a file, by its path.
+fn leaves(file: &str) -> BTreeMap<String, Value> {
+    fn walk(value: &Value, path: &str, found: &mut BTreeMap<String, Value>) {
+        match value {
+            Value::Object(map) => map.iter().for_each(|(key, v)| walk(v, &format!("{path}/{key}"), found)),
+            Value::Array(items) if items.iter().any(Value::is_object) => {
+                items.iter().enumerate().for_each(|(n, v)| walk(v, &format!("{path}/{n}"), found));
+            }
+            leaf => {
+                found.insert(path.to_owned(), leaf.clone());
+            }
+        }
+    }
+    let mut found = BTreeMap::new();
+    walk(&serde_json::to_value(dm_proto::config::tree(file).unwrap()).unwrap(), "", &mut found);
+    found
+}
+
+/// Paths whose values differ.
+fn differences(one: &str, other: &str) -> Vec<String> {
+    let (one, other) = (leaves(one), leaves(other));
+    let mut paths: Vec<String> = one.keys().chain(other.keys()).cloned().collect();
+    paths.sort();
+    paths.dedup();
+    paths.retain(|path| one.get(path) != other.get(path));
+    paths
+}
+
+fn full() -> Task {
+    task_json(&TaskConfig::parse(&without_secrets(FULL).unwrap()).unwrap())
+}
+
+#[test]
+fn a_task_that_is_read_and_written_back_stays_as_it_is() {
+    let (json, again) = (serde_json::to_value(full()).unwrap(), full());
+    let read: Task = serde_json::from_value(json).unwrap();
+    assert_eq!(read, again);
+    assert_eq!(changed_file(&read, FULL).unwrap(), FULL);
+    let with_status = Task { status_list: Some(Vec::new()), ..read };
+    assert_eq!(changed_file(&with_status, FULL).unwrap(), FULL);
+}
+
+/// One setting after the other; everything else, of any kind, is in the file as it was.
+#[test]
+fn what_json_changes_is_all_that_changes() {
+    type Change = fn(&mut Task);
+    let one = |task: &mut Task| {
+        let conf = &mut task.source_config.source_conf[0];
+        conf.binlog_pos = Some(5000);
+    };
+    let cases: [(Change, &[&str]); 12] = [
+        (|t| t.task_mode = crate::http::v1::schema::TaskMode::All, &["/task-mode"]),
+        (|t| t.meta_schema = Some("m".into()), &["/meta-schema"]),
+        (|t| t.timezone = Some("+03:00".into()), &["/timezone"]),
+        (|t| t.ignore_checking_items = Some(vec!["all".into()]), &["/ignore-checking-items"]),
+        (|t| t.strict_optimistic_shard_mode = None, &["/strict-optimistic-shard-mode"]),
+        (|t| t.enhance_online_schema_change = false, &["/online-ddl", "/online-ddl-scheme"]),
+        (|t| t.target_config.host = "h".into(), &["/target-database/host"]),
+        (|t| t.target_config.password = "new".into(), &["/target-database/password"]),
+        (
+            |t| t.target_config.session.as_mut().unwrap().foreign_key_checks = None,
+            &["/target-database/session/FOREIGN_KEY_CHECKS"],
+        ),
+        (|t| t.source_config.full_migrate_conf.as_mut().unwrap().consistency = Some("none".into()), &[]),
+        (one, &["/mysql-instances/0/meta/binlog-pos"]),
+        (
+            |t| {
+                t.source_config.source_conf.pop();
+                t.table_migrate_rule.retain(|rule| rule.source.source_name == "one");
+            },
+            &["/block-allow-list/schemas/do-dbs", "/mysql-instances/1/"],
+        ),
+    ];
+    for (n, (change, expected)) in cases.into_iter().enumerate() {
+        let mut task = full();
+        change(&mut task);
+        // The second source has lists under DM's old name; its own part of the file goes with it.
+        let file = changed_file(&task, FULL).unwrap();
+        let mut found = differences(FULL, &file);
+        found.retain(|path| !path.ends_with("/black-white-list") && !path.ends_with("/block-allow-list"));
+        found.retain(|path| !path.ends_with("/extra-args"));
+        for path in &found {
+            assert!(expected.iter().any(|e| path.starts_with(e)), "{n}: {path}");
+        }
+        for path in expected {
+            assert!(found.iter().any(|f| f.starts_with(path)), "{n}: {path} of {found:?}");
+        }
+        if !task.target_config.password.contains("new") {
+            TaskConfig::parse(&without_secrets(&file).unwrap()).unwrap();
+        }
+    }
+}
+
+#[test]
+fn what_json_can_not_change_is_named_and_nothing_is_lost() {
+    let refused = |change: fn(&mut Task)| {
+        let mut task = full();
+        change(&mut task);
+        changed_file(&task, FULL).unwrap_err().message.clone()
+    };
+    let message = refused(|t| drop(t.table_migrate_rule.remove(0)));
+    for setting in ["source one", "ignore-dbs", "extract-table", "another action"] {
+        assert!(message.contains(setting), "{message}");
+    }
+    let message = refused(|t| t.source_config.incr_migrate_conf.as_mut().unwrap().repl_threads = Some(99));
+    assert!(message.contains("`worker-count` in `syncers`") && message.contains("0002"), "{message}");
+}
+
+/// `table-pattern` left out is another thing than `*`: such a rule is about the schema, too.
+#[test]
+fn the_route_of_a_whole_schema_stays_one() {
+    let stored = "name: t\ntask-mode: all\ntarget-database: {host: h, port: 1, user: u}\nmysql-instances:\n\
+                  - {source-id: s, block-allow-list: b, route-rules: [r], validator-config-name: v}\n\
+                  routes: {r: {schema-pattern: zoo, target-schema: copy}}\nblock-allow-list: {b: {do-dbs: [zoo]}}\n\
+                  validators: {v: {mode: full}}\n";
+    let mut task = task_json(&TaskConfig::parse(stored).unwrap());
+    assert_eq!(task.table_migrate_rule.len(), 1);
+    let mut more = task.table_migrate_rule[0].clone();
+    (more.source.table, more.target) = ("lions".into(), None);
+    more.source.schema = "park".into();
+    task.table_migrate_rule.push(more);
+    task.source_config.incr_migrate_conf.as_mut().unwrap().repl_threads = Some(3);
+    let file = changed_file(&task, stored).unwrap();
+    let config = TaskConfig::parse(&without_secrets(&file).unwrap()).unwrap();
+    assert_eq!(config.warnings, Vec::<String>::new(), "{file}");
+    let subtask = &config.subtasks[0];
+    assert_eq!((subtask.routes.len(), &subtask.routes[0].table_pattern), (1, &None), "{file}");
+    assert_eq!((subtask.block_allow.do_tables.len(), subtask.syncer.worker_count), (2, 3), "{file}");
+    assert!(subtask.validator.mode.is_some());
+    // A source that joins has the units of the others.
+    let conf = crate::http::v1::schema::TaskSourceConf { source_name: "s2".into(), ..Default::default() };
+    task.source_config.source_conf.push(conf);
+    let config = TaskConfig::parse(&without_secrets(&changed_file(&task, &file).unwrap()).unwrap()).unwrap();
+    assert_eq!(
+        (config.subtasks[1].syncer.worker_count, config.subtasks[1].validator.mode),
+        (3, subtask.validator.mode)
+    );
+}
 
 fn task() -> Task {
     let rule = |source: &str, table: &str| {
@@ -63,7 +207,7 @@ fn rules_become_routes_lists_and_filters_of_each_source() {
 fn a_task_comes_back_from_its_file_without_its_password() {
     let mut given = task();
     let config = TaskConfig::parse(&task_file(&given).unwrap()).unwrap();
-    assert_eq!(left_out(&config), Vec::<&str>::new());
+    assert_eq!(unsupported_settings(&config).unwrap(), Vec::<&str>::new());
     let back = task_json(&config);
     given.target_config.password = "******".into();
     given.table_migrate_rule[2].source.table = "*".into();
@@ -83,19 +227,32 @@ fn what_json_can_not_say_is_named() {
         ))
         .unwrap()
     };
-    assert!(left_out(&file("", "")).is_empty());
+    let unsupported_settings = |config| unsupported_settings(&config).unwrap();
+    assert!(unsupported_settings(file("", "")).is_empty());
     assert!(task_json(&file("", "")).table_migrate_rule.is_empty());
     // Routes narrow nothing: all other tables are replicated as well.
     let routed = file("routes: {r: {schema-pattern: a, target-schema: b}}\n", ", route-rules: [r]");
-    assert!(left_out(&routed).is_empty());
+    assert!(unsupported_settings(routed.clone()).is_empty());
     let back = TaskConfig::parse(&task_file(&task_json(&routed)).unwrap().replace("******", "x")).unwrap();
     assert_eq!(back.subtasks[0].block_allow.do_dbs, ["*", "a"]);
     let ignoring = file("block-allow-list: {b: {ignore-dbs: [x]}}\n", ", block-allow-list: b");
-    assert_eq!(left_out(&ignoring), ["ignore-dbs, ignore-tables"]);
+    assert_eq!(unsupported_settings(ignoring), ["ignore-dbs, ignore-tables"]);
     let wider =
         "block-allow-list: {b: {do-dbs: [x]}}\nroutes: {r: {schema-pattern: 'x*', target-schema: b}}\n";
-    assert_eq!(left_out(&file(wider, ", block-allow-list: b, route-rules: [r]")).len(), 1);
-    assert_eq!(left_out(&file("case-sensitive: true\n", "")), ["case-sensitive"]);
+    assert_eq!(unsupported_settings(file(wider, ", block-allow-list: b, route-rules: [r]")).len(), 1);
+    assert_eq!(unsupported_settings(file("case-sensitive: true\n", "")), ["case-sensitive"]);
+    let full = TaskConfig::parse(&without_secrets(FULL).unwrap()).unwrap();
+    let names = unsupported_settings(full);
+    for name in [
+        "validators",
+        "max-rows-per-second",
+        "shadow-table-rules",
+        "expression-filter",
+        "chunk-filesize",
+        "session",
+    ] {
+        assert!(names.contains(&name), "{name}: {names:?}");
+    }
 }
 
 #[test]
@@ -124,4 +281,76 @@ fn a_source_keeps_what_json_can_not_say() {
     assert!(!config.checker.enable && config.from.password.expose() == "hunter2");
     let new = Source { source_name: "s2".into(), host: "h".into(), port: 1, user: "0123".into(), ..source };
     assert_eq!(SourceConfig::parse(&source_file(&new, None).unwrap()).unwrap().from.user, "0123");
+}
+
+#[test]
+fn a_source_that_is_read_and_written_back_stays_as_it_is() {
+    let stored = "# mine\nsource-id: s1\nflavor: MariaDB\nfrom: {host: a, port: 1, user: u, password: '******', \
+                  security: {ssl-ca-base64: eA==}}\npurge: {expires: 3}\nrelay-dir: ''\ncase-sensitive: true\n";
+    let mut source = source_json(stored).unwrap();
+    assert_eq!(source_file(&source, Some(stored)).unwrap(), stored);
+    source.purge.as_mut().unwrap().interval = Some(7);
+    assert_eq!(differences(stored, &source_file(&source, Some(stored)).unwrap()), ["/purge/interval"]);
+}
+
+#[test]
+fn the_duplicate_setting_that_was_changed_counts() {
+    let mut task = task();
+    task.on_duplicate = OnDuplicate::Replace;
+    let of = |file: &str| {
+        TaskConfig::parse(&without_secrets(file).unwrap()).unwrap().subtasks.remove(0).loader.on_duplicate
+    };
+    let wanted = dm_proto::config::OnDuplicate::Replace;
+    assert_ne!(of(&task_file(&task).unwrap()), wanted, "the load's own setting wins");
+    task.source_config.full_migrate_conf.as_mut().unwrap().on_duplicate_logical = None;
+    let stored = task_file(&task).unwrap();
+    assert_eq!(of(&stored), wanted);
+    task.source_config.full_migrate_conf = None;
+    assert_eq!(of(&task_file(&task).unwrap()), wanted);
+    for change in [
+        |t: &mut Task| t.on_duplicate = OnDuplicate::Error,
+        |t: &mut Task| {
+            t.source_config.full_migrate_conf.as_mut().unwrap().on_duplicate_logical =
+                Some(OnDuplicate::Error);
+        },
+    ] {
+        let mut given = task_json(&TaskConfig::parse(&without_secrets(&stored).unwrap()).unwrap());
+        assert_eq!(given.on_duplicate, OnDuplicate::Replace);
+        change(&mut given);
+        assert_ne!(of(&changed_file(&given, &stored).unwrap()), wanted);
+    }
+}
+
+/// A field that a person has left empty comes as an empty text.
+#[test]
+fn empty_texts_of_a_form_mean_the_defaults() {
+    let form = |more: Value| {
+        let mut task = json!({
+            "name": "t", "task_mode": "all", "enhance_online_schema_change": true, "on_duplicate": "error",
+            "target_config": { "host": "h", "port": 1, "user": "u", "password": "" },
+            "table_migrate_rule": [{ "source": { "source_name": "s", "schema": "a", "table": "b" } }],
+            "source_config": { "source_conf": [{ "source_name": "s" }] },
+        });
+        for (path, value) in more.as_object().unwrap() {
+            let (parent, key) = path.rsplit_once('/').unwrap();
+            task.pointer_mut(parent).unwrap()[key] = value.clone();
+        }
+        let task: Task = serde_json::from_value(task).unwrap();
+        TaskConfig::parse(&task_file(&task).unwrap()).unwrap()
+    };
+    let empty = form(json!({
+        "/meta_schema": "", "/timezone": "", "/shard_mode": "none",
+        "/target_config/security": { "ssl_ca_content": "" },
+        "/table_migrate_rule/0/target": { "schema": "", "table": "" },
+        "/source_config/full_migrate_conf": { "data_dir": "", "consistency": "", "sorting_dir": "", "disk_quota": "", "pd_addr": "" },
+        "/source_config/source_conf": [{ "source_name": "s", "binlog_name": "", "binlog_gtid": "" }],
+    }));
+    assert_eq!(empty, form(json!({})));
+    let source = json!({
+        "source_name": "s", "host": "h", "port": 1, "user": "u", "password": "", "enable_gtid": false, "enable": true,
+        "flavor": "", "security": {}, "relay_config": { "relay_binlog_name": "", "relay_dir": "" },
+    });
+    let config =
+        SourceConfig::parse(&source_file(&serde_json::from_value(source).unwrap(), None).unwrap()).unwrap();
+    assert_eq!((config.flavor, config.from.tls.is_some()), (None, false));
 }

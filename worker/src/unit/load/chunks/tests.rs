@@ -3,10 +3,7 @@ use dm_schema::{SqlMode, TableDefaults, TableName};
 use dm_tests::{Database, DatabaseOptions};
 
 use super::*;
-use crate::{
-    database::root_of,
-    unit::load::{plan::show_create, snapshot::reader},
-};
+use crate::{database::source_of, unit::load::source_tables::show_create, upstream::reader};
 
 /// Columns with a key, and the values of row `i` of 300. Rows that come after the table is cut: `i` is 0 and 301.
 const TABLES: &[(&str, &str)] = &[
@@ -54,7 +51,7 @@ async fn is_cut(flavor: dm_tests::Flavor, family: Flavor) {
     let source = Database::start(flavor, DatabaseOptions::default()).await.unwrap();
     let mut writer = source.conn().await.unwrap();
     writer.query_drop("CREATE DATABASE d CHARACTER SET utf8mb4").await.unwrap();
-    let mut conn = reader(&root_of(&source)).await.unwrap();
+    let mut conn = reader(&source_of(&source)).await.unwrap();
     for (number_of_table, (columns, values)) in TABLES.iter().chain(WHOLE).enumerate() {
         let name = TableName::new("d", format!("t{number_of_table}"));
         let table = name.quoted();

@@ -5,6 +5,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_proto::error::Code;
 use dm_schema::TableName;
 use serde_json::json;
@@ -12,9 +13,12 @@ use tokio::{fs, io::AsyncReadExt};
 
 use super::statements::{Insert, Statements};
 use crate::{
+    context::SubtaskContext,
     failure::{Failure, Next},
-    subtask::SubtaskContext,
-    unit::dump::{METADATA, folder_of},
+    unit::{
+        anew::load_anew,
+        dump::{METADATA, folder_of, former_folder_of},
+    },
 };
 
 /// So much of a table's first file tells how long its rows are.
@@ -47,10 +51,8 @@ pub struct DumpFolder {
     pub path: PathBuf,
     databases: BTreeMap<String, PathBuf>,
     pub tables: BTreeMap<TableName, Files>,
-    /// Where the snapshot stood; empty where `metadata` does not say.
-    pub file: String,
-    pub pos: u64,
-    pub gtids: String,
+    /// Where the snapshot was taken; empty where `metadata` does not say.
+    pub snapshot: BinlogLocation,
 }
 
 /// What a file is, by its name.
@@ -70,7 +72,11 @@ enum Kind {
 impl DumpFolder {
     /// Looks at what is in the task's folder.
     pub async fn open(context: &SubtaskContext) -> Result<Self, Failure> {
-        let path = folder_of(context);
+        let mut path = folder_of(context);
+        let former = former_folder_of(context);
+        if !path.join(METADATA).exists() && former.join(METADATA).exists() {
+            path = former;
+        }
         let mut folder = Self { path: path.clone(), ..Self::default() };
         let (mut strangers, mut views) = (Vec::new(), Vec::new());
         let listing = async {
@@ -97,10 +103,8 @@ impl DumpFolder {
         if let Some(stranger) = strangers.first() {
             return Err(folder.not_plain(stranger));
         }
-        folder.gtids = gtids_in(&metadata);
-        if let Some((file, pos)) = place_of(&metadata) {
-            (folder.file, folder.pos) = (file, pos);
-        }
+        let position = position_in(&metadata).unwrap_or_default();
+        folder.snapshot = BinlogLocation { position, gtids: gtids_in(&metadata) };
         folder.tables.values_mut().for_each(|files| files.rows.sort_by(|a, b| a.path.cmp(&b.path)));
         let mut rows = folder.tables.values().flat_map(|files| &files.rows);
         if let Some(packed) = rows.find(|r| r.path.extension().is_none_or(|end| end != "sql")) {
@@ -110,19 +114,17 @@ impl DumpFolder {
     }
 
     /// For people.
-    pub fn place(&self) -> String {
-        if self.file.is_empty() {
-            "no binlog position".to_owned()
-        } else {
-            format!("({}, {})", self.file, self.pos)
-        }
+    pub fn position(&self) -> String {
+        let position = &self.snapshot.position;
+        if position.is_none() { "no binlog position".to_owned() } else { position.text() }
     }
 
     /// The same for the same files, whichever worker has them.
     pub fn fingerprint(&self) -> u64 {
+        let position = &self.snapshot.position;
         let files: Vec<_> =
             self.tables.values().flat_map(|f| &f.rows).map(|r| json!([r.name(), r.bytes])).collect();
-        xxhash_rust::xxh3::xxh3_64(json!([self.file, self.pos, files]).to_string().as_bytes())
+        xxhash_rust::xxh3::xxh3_64(json!([position.file, position.pos, files]).to_string().as_bytes())
     }
 
     /// Rows of a table, by the length of the first ones.
@@ -153,6 +155,11 @@ impl DumpFolder {
         ))
     }
 
+    /// Names of the databases that the dump has definitions of.
+    pub fn databases(&self) -> impl Iterator<Item = &String> {
+        self.databases.keys()
+    }
+
     /// The database's definition; a plain one where the dump has none.
     pub async fn create_database(&self, schema: &str) -> Result<String, Failure> {
         let plain = format!("CREATE DATABASE {}", dm_schema::quote_identifier(schema));
@@ -167,7 +174,7 @@ impl DumpFolder {
     }
 
     fn not_plain(&self, file: &str) -> Failure {
-        let message = format!("{file} in {} is no plain SQL", self.path.display());
+        let message = format!("{file} in {} is not plain SQL", self.path.display());
         Failure::new(Code::LoadFailed, message).next(Next::Person).workaround(
             "Please unpack the files, or dump without compression and as SQL, then execute `resume-task`.",
         )
@@ -177,7 +184,7 @@ impl DumpFolder {
     pub fn empty(&self) -> Failure {
         let message = format!("{} has no table that the task migrates", self.path.display());
         Failure::new(Code::LoadFailed, message).next(Next::Person).workaround(
-            "Please put the dump there (`dir` in the task's `loaders`, then a point and the task's name), or check the block-allow-list.",
+            "Please put the dump there (`dir` in the task's `loaders`, then a dot and the task's name), or check the block-allow-list.",
         )
     }
 
@@ -185,13 +192,12 @@ impl DumpFolder {
     pub fn changed(&self, task: &str) -> Failure {
         let message =
             format!("{} has other files than when the load of task {task} was cut", self.path.display());
-        Failure::new(Code::LoadNotRestartable, message).workaround(format!(
-            "Please put the former files back. Or: `stop-task {task}`, remove the copied tables at the target, `start-task --remove-meta`."
-        ))
+        Failure::new(Code::LoadNotRestartable, message)
+            .workaround(format!("Please put the former files back. Or: {}", load_anew()))
     }
 
     /// Nobody knows where the stream has to begin.
-    pub fn no_place(&self) -> Failure {
+    pub fn no_position(&self) -> Failure {
         let message =
             format!("{} in {} names no binlog position to follow from", METADATA, self.path.display());
         Failure::new(Code::LoadFailed, message)
@@ -274,8 +280,8 @@ fn decoded(name: &str) -> String {
     out + rest
 }
 
-/// Where the snapshot of a dump stood, from `metadata` as the tools write it: `Log: x`, or `File = x`, each with its position.
-fn place_of(metadata: &str) -> Option<(String, u64)> {
+/// Position of a dump's snapshot, from `metadata` as the tools write it: `Log: x`, or `File = x`, each with its position.
+fn position_in(metadata: &str) -> Option<BinlogPosition> {
     let value = |names: &[&str]| {
         metadata.lines().find_map(|line| {
             let (name, value) = line.trim().split_once([':', '='])?;
@@ -284,7 +290,7 @@ fn place_of(metadata: &str) -> Option<(String, u64)> {
         })
     };
     let file = value(&["Log", "File", "SOURCE_LOG_FILE"])?;
-    Some((file, value(&["Pos", "Position", "SOURCE_LOG_POS"])?.parse().ok()?))
+    Some(BinlogPosition::new(file, value(&["Pos", "Position", "SOURCE_LOG_POS"])?.parse().ok()?))
 }
 
 /// The GTID set of the snapshot; those of MySQL may go over several lines.
@@ -331,10 +337,10 @@ mod tests {
     #[test]
     fn the_place_of_every_tool_is_read() {
         let old = "Started dump at: 2026-12-18 10:00:00\nSHOW MASTER STATUS:\n\tLog: binlog.000003\n\tPos: 4711\n\tGTID:0-1-5\n";
-        assert_eq!(place_of(old), Some(("binlog.000003".to_owned(), 4711)));
+        assert_eq!(position_in(old), Some(BinlogPosition::new("binlog.000003", 4711)));
         let new = "[source]\nFile = \"binlog.000003\"\nPosition = 4711\nExecuted_Gtid_Set = \"0-1-5\"\n";
-        assert_eq!(place_of(new), Some(("binlog.000003".to_owned(), 4711)));
-        assert_eq!(place_of("Started dump at: now\n"), None);
+        assert_eq!(position_in(new), Some(BinlogPosition::new("binlog.000003", 4711)));
+        assert_eq!(position_in("Started dump at: now\n"), None);
         assert_eq!((gtids_in(old).as_str(), gtids_in(new).as_str()), ("0-1-5", "0-1-5"));
         let several = "\tGTID:a:1-5,\nb:1-3\n\nFinished dump at: now";
         assert_eq!(gtids_in(several), "a:1-5,b:1-3");

@@ -4,14 +4,16 @@
 //! not change, and are cut into the same pieces every time.
 mod folder;
 mod statements;
+mod zeros;
 
 use std::collections::BTreeMap;
 
+use dm_binlog::BinlogLocation;
 use dm_proto::{
-    config::{OnDuplicate, StartPosition},
+    config::OnDuplicate,
     error::{Code, Scope},
 };
-use dm_schema::{Column, Fit, TableModel, TypeKind, normalise_charset};
+use dm_schema::{Column, Fit, LoadWriter, TableModel, TypeKind, normalise_charset};
 use dm_target::{Batch, ChunkMark, ChunkState, LoadState, Resume};
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -20,24 +22,25 @@ use tracing::info;
 use self::{
     folder::{DumpFolder, Rows},
     statements::{Insert, Statements},
+    zeros::Zeros,
 };
 use super::{
-    Found, Load, definitions, look, not_twice,
-    note::{rules_text, unreadable_note},
-    parked::Parked,
-    plan::{Chunk, LoadTable, Plan, parse, unfit},
+    binlog_hold::BinlogHold,
+    definitions,
+    found::{Found, look, not_twice},
+    job::Load,
+    note::unreadable_note,
+    pieces::unwritable,
+    plan::Plan,
+    source_tables::{parse, unfit},
+    table::{Chunk, LoadTable},
     throttle::Throttle,
 };
 use crate::{
-    downstream::TargetDefinitions,
+    downstream::{self, TargetDefinitions},
     failure::{Failure, Next},
-    unit::{
-        UnitEnd,
-        rules::Rules,
-        start_point,
-        sync::{Point, SourceProof, gtids_of, still_has, usable},
-    },
-    upstream,
+    unit::{UnitEnd, rules::Rules, rules_text, start_point, sync::usable, verify_source::still_has},
+    upstream::{ServerLocation, SourceProof, gtids_at},
 };
 
 /// Text of one piece, unless one statement is longer.
@@ -55,7 +58,7 @@ struct Noted {
     /// Where pieces end: those of a file are told by their numbers.
     piece_bytes: usize,
     /// Where the stream begins; empty for a task that has none.
-    start: Point,
+    start: ServerLocation,
     /// By which the source's binlog is known again, where the start is a place in it.
     #[serde(default)]
     proof: String,
@@ -64,8 +67,8 @@ struct Noted {
 /// How a file is read.
 struct File<'a> {
     rows: &'a Rows,
-    /// The target's columns are the dump's: nothing can be cut.
-    exact: bool,
+    /// Knows what the target could cut.
+    writer: &'a LoadWriter,
     piece_bytes: usize,
     packet_bytes: usize,
 }
@@ -73,13 +76,15 @@ struct File<'a> {
 impl Load<'_> {
     pub(super) async fn restore(&self, resume: Resume) -> Result<UnitEnd, Failure> {
         let rules = Rules::new(&self.context.subtask)?;
-        if let Some(record) = &resume.undecided_ddl {
+        if let Some(record) = &resume.unfinished_ddl {
             self.attachment.forget_ddl(record).await.map_err(|e| self.target(&e))?;
         }
         let folder = DumpFolder::open(self.context).await?;
-        info!(task = %self.context.task, source = %self.context.source_id, folder = %folder.path.display(), place = %folder.place(), "loading a dump");
-        self.progress.set_snapshot(format!("files of {}: {}", folder.path.display(), folder.place()));
+        info!(folder = %folder.path.display(), place = %folder.position(), "loading a dump");
+        self.progress.set_snapshot(format!("files of {}: {}", folder.path.display(), folder.position()));
         let (mut plan, files) = self.of_files(&folder, &rules).await?;
+        let goes_on = resume.load.as_ref().is_some_and(|state| state.planned);
+        self.replace_former(&mut plan, &rules, goes_on).await?;
         let note = match resume.load.as_ref().filter(|state| state.planned) {
             Some(state) => {
                 let mut note: Noted = serde_json::from_slice(&state.note).map_err(unreadable_note)?;
@@ -91,18 +96,18 @@ impl Load<'_> {
                 }
                 go_on(&mut plan, state)?;
                 // The task may follow the source only now, or name transactions in another way.
-                let by_gtid = !note.start.gtids.is_empty();
+                let by_gtid = !note.start.at.gtids.is_empty();
                 if self.context.subtask.task_mode.syncs()
                     && (note.start.server != self.context.identity.text()
                         || by_gtid != self.context.gtid_mode())
                 {
-                    (note.start, note.proof) = self.place_of(&folder).await?;
+                    (note.start, note.proof) = self.start_of(&folder).await?;
                 }
                 note
             }
             None => {
                 self.is_free(&plan).await?;
-                let (start, proof) = self.place_of(&folder).await?;
+                let (start, proof) = self.start_of(&folder).await?;
                 let note = Noted {
                     files: folder.fingerprint(),
                     rules: rules_text(&self.context.subtask),
@@ -116,30 +121,30 @@ impl Load<'_> {
                 note
             }
         };
-        let parked = Parked::open(self.context, &note.start).await;
+        let hold = BinlogHold::open(self.context, &note.start).await;
         definitions::create(self.context, self.attachment, &plan, &rules).await?;
         let mut target = TargetDefinitions::new(self.context.subtask.target.clone());
-        let mut exact = Vec::new();
+        let mut writers = Vec::new();
         for table in &plan.tables {
-            exact.push(same_columns(table, &target.existing(&table.target).await?)?);
+            writers.push(same_columns(table, &target.existing(&table.target).await?)?);
         }
         let mut jobs = Vec::new();
-        for (table, exact) in plan.tables.iter().zip(exact) {
+        for (table, writer) in plan.tables.iter().zip(&writers) {
             let index =
                 self.progress.add_table(&table.source.schema, &table.source.table, table.rows_estimate);
             self.progress.add_before(index, table.rows_before);
             self.progress.begin(index);
-            jobs.extend(table.chunks.iter().map(|chunk| (table, index, chunk, exact)));
+            jobs.extend(table.chunks.iter().map(|chunk| (table, index, chunk, writer)));
         }
         let throttle = Throttle::new(self.context).without_snapshot();
         let readers = self.context.subtask.mydumper.threads as usize;
         let reading = stream::iter(jobs).map(Ok::<_, Failure>).try_for_each_concurrent(
             readers,
-            async |(table, index, chunk, exact)| {
+            async |(table, index, chunk, writer)| {
                 let rows = files.get(&chunk.id).ok_or_else(|| Failure::internal("a chunk without a file"))?;
                 let file = File {
                     rows,
-                    exact,
+                    writer,
                     piece_bytes: note.piece_bytes,
                     packet_bytes: resume.max_allowed_packet,
                 };
@@ -152,21 +157,21 @@ impl Load<'_> {
         }
         (0..plan.tables.len()).for_each(|index| self.progress.read_whole(index));
         self.attachment.drain().await.map_err(|e| self.target(&e))?;
-        info!(task = %self.context.task, source = %self.context.source_id, tables = plan.tables.len(), "the files are loaded");
+        info!(tables = plan.tables.len(), "the files are loaded");
         if self.context.subtask.task_mode.syncs() {
             // It may have been reset meanwhile, and have another file of that name.
             still_has(self.context, &note.start, &note.proof).await?;
         }
         let models = plan.tables.iter().map(|t| (t.source.clone(), t.create.clone()));
-        let Point { file, pos, gtids, .. } = &note.start;
-        let mut start =
-            start_point(self.context, self.attachment, file, (*pos).max(4), gtids, models).await?;
+        let mut begin = note.start.at.clone();
+        begin.position.pos = begin.position.pos.max(4);
+        let mut start = start_point(self.context, self.attachment, &begin, models).await?;
         if !self.context.subtask.task_mode.syncs() {
-            // Nobody knows where a stream would have to begin: none may.
+            // No binlog position is recorded for the tables: no stream may begin.
             start.source_identity.clear();
         }
         self.attachment.finish_load(start).await.map_err(|e| self.target(&e))?;
-        parked.close().await;
+        hold.close().await;
         Ok(UnitEnd::Finished)
     }
 
@@ -209,6 +214,8 @@ impl Load<'_> {
                 chunks,
                 rows_before: 0,
                 keys_later: false,
+                moves: false,
+                replaces: false,
             };
             let (from, to) = (&source.schema, &target.schema);
             if !plan.databases.iter().any(|(s, t, _)| s == from && t == to) {
@@ -219,12 +226,19 @@ impl Load<'_> {
         if plan.tables.is_empty() {
             return Err(folder.empty());
         }
+        for schema in folder.databases() {
+            for target in rules.databases_to_make(schema)? {
+                if !plan.databases.iter().any(|(s, t, _)| s == schema && *t == target) {
+                    plan.databases.push((schema.clone(), target, folder.create_database(schema).await?));
+                }
+            }
+        }
         Ok((plan, files))
     }
 
     /// Rows of a table without a key would come twice, unseen.
     async fn is_free(&self, plan: &Plan) -> Result<(), Failure> {
-        let mut conn = upstream::connect_target(&self.context.subtask).await?;
+        let mut conn = downstream::connect(&self.context.subtask).await?;
         for table in plan.tables.iter().filter(|t| t.model.identity_key().is_none()) {
             if look(&mut conn, &table.target.quoted()).await? == Found::Rows {
                 return Err(not_twice(&table.target));
@@ -242,9 +256,10 @@ impl Load<'_> {
         file: File<'_>,
         throttle: &Throttle<'_>,
     ) -> Result<(), Failure> {
-        let File { rows, exact, piece_bytes, packet_bytes } = file;
-        let replace = self.context.subtask.loader.on_duplicate == OnDuplicate::Replace;
+        let File { rows, writer, piece_bytes, packet_bytes } = file;
+        let replace = table.replaces || self.context.subtask.loader.on_duplicate == OnDuplicate::Replace;
         let mut statements = Statements::open(rows.path.clone()).await?;
+        let zeros = Zeros::new(&table.model);
         // Of the file's own text: the same whatever the target is called, and takes.
         let mut length = 0;
         let (mut piece, mut batch) = (0, Batch::new());
@@ -264,7 +279,7 @@ impl Load<'_> {
             Ok::<_, Failure>(())
         };
         while let Some(text) = statements.next().await? {
-            let at = || format!("{}, byte {}", rows.path.display(), statements.place());
+            let at = || format!("{}, byte {}", rows.path.display(), statements.offset());
             let Some(insert) = Insert::of(&text).map_err(|why| unreadable(&at(), &why))? else { continue };
             let sql = insert.for_table(&table.target, replace);
             if sql.len() + piece_bytes + REST_BYTES > packet_bytes {
@@ -277,9 +292,9 @@ impl Load<'_> {
             length += text.len();
             // One that takes another's place counts twice.
             batch.push_statement(&sql, (!replace).then_some(insert.rows), true);
-            if !exact {
-                batch.refuse_warnings();
-            }
+            let needs = writer.needs_of_text(insert.rest, zeros.count(insert.rest));
+            let terms = writer.terms(needs);
+            batch.expect_warnings(terms.warnings, terms.non_strict);
             batch.rows += insert.rows;
         }
         submit(&mut batch, true).await?;
@@ -288,40 +303,42 @@ impl Load<'_> {
 
     /// Where the dump's snapshot stood, looked for before the first row is loaded, with a proof of the source's binlog; a task that
     /// ends with the load needs neither.
-    async fn place_of(&self, folder: &DumpFolder) -> Result<(Point, String), Failure> {
+    async fn start_of(&self, folder: &DumpFolder) -> Result<(ServerLocation, String), Failure> {
         if !self.context.subtask.task_mode.syncs() {
             return Ok(Default::default());
         }
         let server = self.context.identity.text();
-        let (file, pos) = (folder.file.clone(), folder.pos);
+        let (source, identity) = (&self.context.source, &self.context.identity);
+        let BinlogLocation { position, gtids } = folder.snapshot.clone();
         if !self.context.gtid_mode() {
-            if file.is_empty() {
-                return Err(folder.no_place());
+            if position.is_none() {
+                return Err(folder.no_position());
             }
             // Fails where the source has no such file.
-            let proof = SourceProof::read(self.context, &file).await?.to_text();
-            return Ok((Point { server, file, pos, gtids: String::new() }, proof));
+            let proof = SourceProof::read(source, identity, &position.file).await?.to_text();
+            let at = BinlogLocation { position, gtids: String::new() };
+            return Ok((ServerLocation { server, at }, proof));
         }
         // The dump may be a replica's, whose files are others.
-        if !folder.gtids.is_empty() {
-            let point = Point { server, gtids: folder.gtids.clone(), ..Point::default() };
-            still_has(self.context, &point, "").await?;
-            let there = !file.is_empty() && SourceProof::read(self.context, &file).await.is_ok();
-            let point = if there { Point { file, pos, ..point } } else { point };
-            return Ok((point, String::new()));
+        if !gtids.is_empty() {
+            let at = BinlogLocation { gtids, ..BinlogLocation::default() };
+            let mut start = ServerLocation { server, at };
+            still_has(self.context, &start, "").await?;
+            if !position.is_none() && SourceProof::read(source, identity, &position.file).await.is_ok() {
+                start.at.position = position;
+            }
+            return Ok((start, String::new()));
         }
-        if file.is_empty() {
-            return Err(folder.no_place());
+        if position.is_none() {
+            return Err(folder.no_position());
         }
-        let start = StartPosition { file: Some(file.clone()), pos, gtid: None };
-        let gtids = gtids_of(self.context, &start, &file, pos).await?;
-        Ok((Point { server, file, pos, gtids }, String::new()))
+        let gtids = gtids_at(source, identity, &position).await?;
+        Ok((ServerLocation { server, at: BinlogLocation { position, gtids } }, String::new()))
     }
 }
 
-/// Rows of files name no columns, and their strings no character set: the target's have to be the dump's, one by one. True where
-/// they are the very same, false where some are wider.
-fn same_columns(table: &LoadTable, target: &TableModel) -> Result<bool, Failure> {
+/// Rows of files name no columns, and their strings no character set: the target's have to be the dump's, one by one, or wider.
+fn same_columns(table: &LoadTable, target: &TableModel) -> Result<LoadWriter, Failure> {
     usable(&table.model, target)?;
     let written = |model: &TableModel| {
         // A server may add an invisible key of its own, which rows need not name.
@@ -343,19 +360,16 @@ fn same_columns(table: &LoadTable, target: &TableModel) -> Result<bool, Failure>
             table.target
         ))
     };
-    let mut same = true;
     for n in 0..from.len().max(to.len()) {
         let (Some(a), Some(b)) = (from.get(n), to.get(n)) else { return Err(other(from.get(n), to.get(n))) };
         let charset = |column: &Column| column.charset.as_deref().map(normalise_charset);
         let strings = !a.ty.kind.is_text() || a.ty.kind == TypeKind::Json || charset(a) == charset(b);
         match Fit::of(a, b) {
-            Ok(fit @ (Fit::Same | Fit::Wider)) if strings && a.name.eq_ignore_ascii_case(&b.name) => {
-                same &= fit == Fit::Same
-            }
+            Ok(Fit::Same | Fit::Wider) if strings && a.name.eq_ignore_ascii_case(&b.name) => {}
             _ => return Err(other(Some(a), Some(b))),
         }
     }
-    Ok(same)
+    LoadWriter::new(&table.model, target).map_err(|e| unwritable(table, &e))
 }
 
 /// What the target has of each file.

@@ -11,7 +11,7 @@ const READ: usize = 256 << 10;
 
 /// Where text stands.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum State {
+pub(super) enum State {
     #[default]
     Plain,
     /// In quotes of this kind.
@@ -24,7 +24,7 @@ enum State {
 
 impl State {
     /// After one more byte; `last` is the one before it.
-    fn step(self, byte: u8, last: u8) -> Self {
+    pub(super) fn step(self, byte: u8, last: u8) -> Self {
         match (self, byte) {
             (Self::Plain, b'\'' | b'"' | b'`') => Self::Quoted(byte),
             (Self::Plain, b'#') => Self::Line,
@@ -58,7 +58,7 @@ impl Statements {
     }
 
     /// Where the next statement begins, in bytes.
-    pub fn place(&self) -> u64 {
+    pub fn offset(&self) -> u64 {
         self.before
     }
 
@@ -124,7 +124,7 @@ fn without_comments(text: &[u8]) -> &[u8] {
 #[derive(Debug, PartialEq, Eq)]
 pub struct Insert<'t> {
     /// What comes behind the table's name.
-    rest: &'t [u8],
+    pub(super) rest: &'t [u8],
     pub rows: u64,
 }
 
@@ -143,7 +143,7 @@ impl<'t> Insert<'t> {
             return Ok(None);
         }
         let rest = after(text, b"INSERT").and_then(|rest| after(rest, b"INTO"));
-        let rest = rest.ok_or_else(|| format!("{:?} is no INSERT", shown()))?;
+        let rest = rest.ok_or_else(|| format!("{:?} is not an INSERT", shown()))?;
         let rest = name(rest).ok_or_else(|| format!("{:?} names no table", shown()))?;
         // `schema`.`table`
         let rest = rest.strip_prefix(b".").and_then(name).unwrap_or(rest);
@@ -193,7 +193,7 @@ fn setting(text: &[u8]) -> Option<String> {
     names.or(zone.map(|v| format!("SET TIME_ZONE = {v}")))
 }
 
-fn starts(text: &[u8], word: &[u8]) -> bool {
+pub(super) fn starts(text: &[u8], word: &[u8]) -> bool {
     text.get(..word.len()).is_some_and(|start| start.eq_ignore_ascii_case(word))
 }
 

@@ -1,0 +1,105 @@
+//! What one DDL costs the target's binlog, by the number of tables that the task has.
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use dm_tests::{Flavor, TaskFile, within};
+use mysql_async::{Row, prelude::Queryable};
+
+use crate::deployment::{Deployment, SOURCE, TASK};
+
+const SCHEMA: &str = "bench";
+const DEADLINE: Duration = Duration::from_secs(1800);
+/// DDLs, and checkpoints, of which the mean is taken.
+const TIMES: u32 = 10;
+/// Longer than the time between two checkpoints.
+const QUIET: Duration = Duration::from_millis(2500);
+const COLUMNS: &str = "(id BIGINT UNSIGNED NOT NULL AUTO_INCREMENT, customer_id INT NOT NULL, state VARCHAR(20) NOT NULL DEFAULT 'new', \
+     name VARCHAR(190) NOT NULL, note TEXT, amount DECIMAL(12,2) NOT NULL DEFAULT 0, created_at DATETIME NOT NULL DEFAULT CURRENT_TIMESTAMP, \
+     updated_at DATETIME DEFAULT NULL, PRIMARY KEY (id), KEY by_customer (customer_id, state), KEY by_time (created_at)) ENGINE=InnoDB";
+
+/// Prints a line for each number of tables.
+pub async fn run(counts: &[u32]) -> Result<()> {
+    println!(
+        "{:>8} {:>20} {:>20} {:>22}",
+        "tables", "text of all, bytes", "a DDL, bytes", "a checkpoint, bytes"
+    );
+    for &tables in counts {
+        let options = super::database();
+        let deployment = Deployment::start_with((Flavor::MariaDb, Flavor::MariaDb), 1, 1, options).await?;
+        let result = measure(&deployment, tables).await;
+        if result.is_err() {
+            deployment.cluster.keep();
+        }
+        let [all, ddl, checkpoint] = result.with_context(|| deployment.cluster.last_words())?;
+        println!("{tables:>8} {all:>20} {ddl:>20} {checkpoint:>22}");
+    }
+    Ok(())
+}
+
+/// Bytes of the text of all definitions, and of the target's binlog for one DDL and for one checkpoint with one row.
+async fn measure(deployment: &Deployment, tables: u32) -> Result<[u64; 3]> {
+    let mut source = deployment.source.conn().await?;
+    let relaxed = "SET GLOBAL innodb_flush_log_at_trx_commit = 2, GLOBAL sync_binlog = 0";
+    deployment.target.run(&[relaxed]).await?;
+    within(DEADLINE, "make the tables", async {
+        source.query_drop(relaxed).await?;
+        source.query_drop(format!("CREATE DATABASE {SCHEMA}")).await?;
+        for table in 0..tables {
+            source.query_drop(format!("CREATE TABLE {SCHEMA}.orders_{table} {COLUMNS}")).await?;
+        }
+        anyhow::Ok(())
+    })
+    .await?;
+    let mut task = TaskFile::new(TASK, SOURCE, &deployment.target, &[SCHEMA]);
+    // Of very many tables the check says that it has not compared them all.
+    task.extra.push("ignore-checking-items: [all]".to_owned());
+    deployment.run_task(&task).await?;
+    deployment.wait_syncing(DEADLINE).await?;
+    let all = format!(
+        "SELECT LENGTH(definition) FROM dm_meta.{TASK}_definition WHERE schema_name = '' AND table_name = 'all'"
+    );
+    let all = deployment.at_target::<u64>(&all).await?.context("no definitions")?;
+    let row = |n: u32| format!("INSERT INTO {SCHEMA}.orders_0 (customer_id, name) VALUES ({n}, 'one')");
+    // The first row of a table costs more than those after it.
+    source.query_drop(row(0)).await?;
+    let mut costs = [0; 2];
+    for (cost, ddl) in costs.iter_mut().zip([true, false]) {
+        let before = quiet(deployment).await?;
+        for n in 0..TIMES {
+            let sql = match ddl {
+                true => {
+                    format!("ALTER TABLE {SCHEMA}.orders_{} ADD COLUMN added_{n} INT", 1 + n % (tables - 1))
+                }
+                false => row(n),
+            };
+            source.query_drop(sql).await?;
+            quiet(deployment).await?;
+        }
+        *cost = (quiet(deployment).await? - before) / u64::from(TIMES);
+    }
+    source.disconnect().await?;
+    Ok([all, costs[0], costs[1]])
+}
+
+/// The size of the target's binlog, once nothing is written any more.
+async fn quiet(deployment: &Deployment) -> Result<u64> {
+    within(DEADLINE, "wait for the target's binlog to come to rest", async {
+        let mut last = size(deployment).await?;
+        loop {
+            tokio::time::sleep(QUIET).await;
+            let now = size(deployment).await?;
+            if now == last {
+                return anyhow::Ok(now);
+            }
+            last = now;
+        }
+    })
+    .await
+}
+
+async fn size(deployment: &Deployment) -> Result<u64> {
+    let mut conn = deployment.target.conn().await?;
+    let files: Vec<Row> = conn.query("SHOW BINARY LOGS").await?;
+    conn.disconnect().await?;
+    files.iter().map(|file| file.get::<u64, _>(1).context("a binlog file's size")).sum()
+}

@@ -1,0 +1,46 @@
+//! How far behind each source the target is, from moment to moment.
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+use tokio_util::sync::CancellationToken;
+
+use super::timeline::Timeline;
+use crate::probe::Gauge;
+
+/// Pause between two samples of lag and throughput.
+const SAMPLE: Duration = Duration::from_millis(250);
+
+/// Lag and throughput of one source at one moment.
+#[derive(Debug, Clone, Copy, Serialize)]
+pub struct Sample {
+    pub at: f64,
+    /// Age of the oldest row of the probe that the target lacks, in seconds.
+    pub lag: f64,
+    /// Transactions per second at the source.
+    pub written: f64,
+    /// Rows of the probe that arrived per second.
+    pub arrived: f64,
+}
+
+/// Samples the probes until told to stop.
+pub async fn samples(gauges: Vec<Gauge>, timeline: Timeline, stop: CancellationToken) -> Vec<Vec<Sample>> {
+    let mut samples = vec![Vec::new(); gauges.len()];
+    let mut before: Vec<(u64, u64, Instant)> =
+        gauges.iter().map(|g| (g.written(), g.seen(), Instant::now())).collect();
+    while stop.run_until_cancelled(tokio::time::sleep(SAMPLE)).await.is_some() {
+        for ((gauge, samples), before) in gauges.iter().zip(&mut samples).zip(&mut before) {
+            let now = Instant::now();
+            let (written, seen) = (gauge.written(), gauge.seen());
+            let seconds = (now - before.2).as_secs_f64();
+            let rate = |new: u64, old: u64| new.saturating_sub(old) as f64 / seconds;
+            samples.push(Sample {
+                at: timeline.seconds(now),
+                lag: gauge.lag(now).as_secs_f64(),
+                written: rate(written, before.0),
+                arrived: rate(seen, before.1),
+            });
+            *before = (written, seen, now);
+        }
+    }
+    samples
+}

@@ -1,0 +1,87 @@
+//! Looks at a run from outside while it lasts.
+use std::{collections::HashMap, time::Duration};
+
+use anyhow::Result;
+use dm_net::Security;
+use dm_tests::within;
+use mysql_async::{Conn, Opts, prelude::Queryable};
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+
+use super::{
+    leaders::{self, NewLeader},
+    members,
+    samples::{Sample, samples},
+    system::{Load, System, TASK},
+    timeline::{Kind, Timeline},
+};
+
+/// Pause between two looks at the target's owner rows.
+const LOOK: Duration = Duration::from_millis(20);
+
+/// How long the target may take to answer a look before the connection is made anew.
+const ANSWER: Duration = Duration::from_secs(5);
+
+/// Looks at a run from outside: who leads, who owns each lane of the target, how far behind it is.
+pub struct Watch {
+    stop: CancellationToken,
+    owners: AbortOnDropHandle<()>,
+    members: AbortOnDropHandle<Result<()>>,
+    samples: AbortOnDropHandle<Vec<Vec<Sample>>>,
+    leaders: AbortOnDropHandle<Vec<NewLeader>>,
+}
+
+impl Watch {
+    pub fn start(system: &System, load: &Load, timeline: Timeline) -> Self {
+        let stop = CancellationToken::new();
+        let masters = system.cluster.master_addrs();
+        let members = members::watch(Security::default(), masters, timeline.clone(), stop.clone());
+        let owners = owners(system.target.opts(), timeline.clone(), stop.clone());
+        let gauges = load.probes.iter().map(crate::probe::Probe::gauge).collect();
+        let leaders = leaders::watch(&system.cluster, timeline.clone(), stop.clone());
+        let samples = samples(gauges, timeline, stop.clone());
+        Self {
+            stop,
+            owners: AbortOnDropHandle::new(tokio::spawn(owners)),
+            members: AbortOnDropHandle::new(tokio::spawn(members)),
+            samples: AbortOnDropHandle::new(tokio::spawn(samples)),
+            leaders: AbortOnDropHandle::new(tokio::spawn(leaders)),
+        }
+    }
+
+    /// Ends it; gives the samples of each source, and who began to lead.
+    pub async fn stop(self) -> Result<(Vec<Vec<Sample>>, Vec<NewLeader>)> {
+        self.stop.cancel();
+        within(2 * ANSWER, "end the watch of the owners", self.owners).await?;
+        within(2 * ANSWER, "end the watch of the members", self.members).await??;
+        let leaders = within(2 * ANSWER, "end the watch of the leaders", self.leaders).await?;
+        Ok((within(2 * ANSWER, "end the sampling", self.samples).await?, leaders))
+    }
+}
+
+type Owner = (String, u64, u64);
+
+/// Notes every take-over, as the target's own row says it.
+async fn owners(target: Opts, timeline: Timeline, stop: CancellationToken) {
+    let sql = format!("SELECT source_id, epoch, attempt FROM dm_meta.{TASK}_lane WHERE stream=0 AND lane=-1");
+    let mut conn: Option<Conn> = None;
+    let mut known: HashMap<String, (u64, u64)> = HashMap::new();
+    while stop.run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
+        // The target may be away on purpose: then there is nothing to see.
+        let looked = within(ANSWER, "look", async {
+            let mut used = match conn.take() {
+                Some(conn) => conn,
+                None => Conn::new(target.clone()).await?,
+            };
+            let rows: Vec<Owner> = used.query(&sql).await?;
+            conn = Some(used);
+            anyhow::Ok(rows)
+        })
+        .await;
+        for (source, epoch, attempt) in looked.unwrap_or_default() {
+            if known.insert(source.clone(), (epoch, attempt)) != Some((epoch, attempt)) {
+                timeline
+                    .note_as(Kind::Fence, format!("fence taken: {source}, epoch {epoch}, attempt {attempt}"));
+            }
+        }
+    }
+}

@@ -1,0 +1,73 @@
+//! Files that are named on the command line.
+
+use crate::failure::Failure;
+use dm_proto::config::{TaskConfig, with_tls_files};
+
+/// The name of a task, which may be given as its file.
+pub fn task_name(word: String) -> String {
+    if !word.ends_with(".yaml") && !word.ends_with(".yml") {
+        return word;
+    }
+    let text = read_file(&word).ok();
+    text.and_then(|text| TaskConfig::check_yaml(&text).ok().flatten()).unwrap_or(word)
+}
+
+/// A source or task file with the content of the certificate files that it names, which may exist only on this machine. If one can't be read
+/// here, the master tries to read it.
+pub fn read_config(path: &str) -> Result<String, Failure> {
+    let text = read_file(path)?;
+    Ok(with_tls_files(&text).unwrap_or(text))
+}
+
+pub fn read_file(path: &str) -> Result<String, Failure> {
+    let bytes = std::fs::read(path).map_err(|error| Failure::message(format!("open {path}: {error}")))?;
+    text(bytes).map_err(|why| Failure::message(format!("read {path}: {why}")))
+}
+
+/// Text in UTF-8, or in UTF-16, as editors and shells of Windows write it.
+fn text(bytes: Vec<u8>) -> Result<String, String> {
+    let pairs = |from_pair: fn([u8; 2]) -> u16| {
+        let (pairs, odd) = bytes.as_chunks::<2>();
+        let text = String::from_utf16(&pairs.iter().copied().map(from_pair).collect::<Vec<_>>());
+        text.ok()
+            .filter(|_| odd.is_empty())
+            .ok_or_else(|| "its UTF-16 is damaged: save it as UTF-8".to_owned())
+    };
+    // The first character of a file that people write is ASCII, if it is no mark.
+    let text = match bytes.as_slice() {
+        [0xff, 0xfe, ..] | [1..=0xff, 0, ..] => pairs(u16::from_le_bytes)?,
+        [0xfe, 0xff, ..] | [0, 1..=0xff, ..] => pairs(u16::from_be_bytes)?,
+        _ => String::from_utf8(bytes).map_err(|error| {
+            let before = error.as_bytes().get(..error.utf8_error().valid_up_to()).unwrap_or_default();
+            let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
+            format!("line {line} is not in UTF-8: save it as UTF-8")
+        })?,
+    };
+    Ok(text.strip_prefix('\u{feff}').map_or_else(|| text.clone(), str::to_owned))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::text;
+
+    #[test]
+    fn files_of_windows_are_read() {
+        let written = "name: größe\n";
+        let le: Vec<u8> = written.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let be: Vec<u8> = written.encode_utf16().flat_map(u16::to_be_bytes).collect();
+        let marked = |mark: &[u8], rest: &[u8]| [mark, rest].concat();
+        for bytes in [
+            written.into(),
+            marked(&[0xef, 0xbb, 0xbf], written.as_bytes()),
+            marked(&[0xff, 0xfe], &le),
+            marked(&[0xfe, 0xff], &be),
+            le.clone(),
+            be,
+        ] {
+            assert_eq!(text(bytes).unwrap(), written);
+        }
+        assert!(text(b"a: 1\nb: gr\xf6\xdfe".to_vec()).unwrap_err().contains("line 2 is not in UTF-8"));
+        assert!(text(le[..5].to_vec()).is_err());
+        assert_eq!(text(Vec::new()).unwrap(), "");
+    }
+}

@@ -1,0 +1,37 @@
+//! The text of a pre-check as a table.
+
+use super::{Table, visible};
+use serde_json::Value;
+
+/// What was found, a line for each; then what else the text says.
+pub fn checked(text: &str) -> String {
+    let Some((head, rest)) = text.split_once("\n detail: ") else {
+        return visible(text).trim_end().to_owned();
+    };
+    let mut values = serde_json::Deserializer::from_str(rest).into_iter::<Value>();
+    let Some(Ok(detail)) = values.next() else { return visible(text) };
+    let rest = rest.get(values.byte_offset()..).unwrap_or_default();
+    let mut table = Table::new(&["STATE", "CHECK", "FOUND", "INSTRUCTION"]);
+    for result in detail.get("results").and_then(Value::as_array).into_iter().flatten() {
+        let field = |name: &str| result.get(name).and_then(Value::as_str).unwrap_or_default().to_owned();
+        table.push(["state", "name", "desc", "instruction"].map(field));
+    }
+    let parts = [visible(head), table.text().trim_end().to_owned(), visible(rest.trim())];
+    parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::checked;
+
+    #[test]
+    fn a_line_for_each_finding() {
+        let text = "pre-check is passed. There are warnings.\n detail: {\n\t\t\"results\": [{\"id\": 1, \"name\": \"keys\", \"desc\": \
+                    \"no key\", \"state\": \"warn\", \"errors\": []}]\n\t}\nwarning: x";
+        assert_eq!(
+            checked(text),
+            "pre-check is passed. There are warnings.\nSTATE  CHECK  FOUND\nwarn   keys   no key\nwarning: x"
+        );
+        assert_eq!(checked("pre-check is passed. "), "pre-check is passed.");
+    }
+}

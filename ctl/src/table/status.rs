@@ -1,0 +1,192 @@
+//! `query-status` as a table.
+
+use super::{Table, visible};
+use dm_proto::pb::{
+    ProcessResult, QueryStatusListResponse, SubTaskStatus, TableLoadStatus, sub_task_status::Status,
+};
+
+/// `query-status`: a line for each subtask, then one for each table that is being copied.
+pub fn status(answer: &QueryStatusListResponse) -> String {
+    let mut tasks =
+        Table::new(&["TASK", "SOURCE", "WORKER", "STAGE", "UNIT", "DONE", "RATE", "LEFT", "BEHIND", "NOTE"]);
+    let mut tables = Table::new(&["SOURCE", "TABLE", "ROWS", "OF", "DONE", "RATE", "LEFT"]);
+    for source in &answer.sources {
+        let of = source.source_status.as_ref();
+        let (id, worker) = of.map_or(("", ""), |s| (s.source.as_str(), s.worker.as_str()));
+        for subtask in &source.sub_task_status {
+            tasks.push(subtask_row(subtask, id, worker, &source.msg));
+            if let Some(Status::Load(load)) = &subtask.status {
+                load.tables
+                    .iter()
+                    .filter(|t| !t.finished)
+                    .for_each(|table| tables.push(table_row(id, table)));
+            }
+        }
+        if source.sub_task_status.is_empty() {
+            let mut row = vec![String::new(), id.to_owned(), worker.to_owned()];
+            row.resize(9, String::new());
+            row.push(source.msg.clone());
+            tasks.push(row);
+        }
+    }
+    let mut out = if answer.msg.is_empty() { String::new() } else { format!("{}\n", visible(&answer.msg)) };
+    if !tasks.rows.is_empty() {
+        out.push_str(&tasks.text());
+    }
+    if !tables.rows.is_empty() {
+        out.push('\n');
+        out.push_str(&tables.text());
+    }
+    out.trim_end().to_owned()
+}
+
+fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &str) -> Vec<String> {
+    let (mut done, mut rate, mut left, mut behind) = Default::default();
+    match &subtask.status {
+        Some(Status::Load(load)) => {
+            done = load.progress.clone();
+            (rate, left) = (format!("{} rows/s", load.rows_per_second), time(load.eta_seconds));
+        }
+        Some(Status::Dump(dump)) => {
+            done = dump.progress.clone();
+            rate = format!("{} B/s", dump.bps);
+        }
+        Some(Status::Sync(sync)) => {
+            rate = format!("{} rows/s", sync.recent_rps);
+            behind = if sync.synced { "0 s".to_owned() } else { time(sync.seconds_behind_master.max(1)) };
+        }
+        Some(Status::Msg(_) | Status::Check(_)) | None => {}
+    }
+    let notes = [error(subtask.result.as_ref()), waits(subtask), message.to_owned()];
+    let note = notes.into_iter().find(|note| !note.is_empty()).unwrap_or_default();
+    let cells = [&subtask.name, source, worker, subtask.stage().as_str_name(), subtask.unit().as_str_name()];
+    let cells = cells.into_iter().map(str::to_owned);
+    cells.chain([done, rate, left, behind, note]).collect()
+}
+
+/// The first error with its cause, and what to do.
+fn error(result: Option<&ProcessResult>) -> String {
+    let Some(error) = result.and_then(|result| result.errors.first()) else { return String::new() };
+    let parts = [&error.message, &error.raw_cause, &error.workaround].map(|part| part.trim_end_matches('.'));
+    let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
+    format!("{}: {}", error.err_code, parts.join(". "))
+}
+
+/// What a subtask that runs without an error waits for.
+fn waits(subtask: &SubTaskStatus) -> String {
+    let Some(Status::Sync(sync)) = &subtask.status else { return String::new() };
+    match subtask.unresolved_ddl_lock_id.as_str() {
+        "" => sync.conflict_msg.clone(),
+        lock => {
+            let why = if sync.conflict_msg.is_empty() { "other shards" } else { &sync.conflict_msg };
+            format!("waits at lock {lock} with {}: {why}", sync.blocking_dd_ls.join("; "))
+        }
+    }
+}
+
+fn table_row(source: &str, table: &TableLoadStatus) -> Vec<String> {
+    let percent = table.rows_done as f64 * 100.0 / table.rows_total.max(1) as f64;
+    vec![
+        source.to_owned(),
+        table.table.clone(),
+        table.rows_done.to_string(),
+        table.rows_total.to_string(),
+        format!("{:.1} %", percent.min(99.9)),
+        format!("{} rows/s", table.rows_per_second),
+        time(table.eta_seconds),
+    ]
+}
+
+/// `75 s`, `12 min`, `5 h 12 min`.
+fn time(seconds: i64) -> String {
+    match seconds {
+        ..=0 => String::new(),
+        1..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", seconds / 60),
+        _ => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dm_proto::pb::{
+        LoadStatus, ProcessError, QueryStatusResponse, SourceStatus, Stage, SyncStatus, UnitType,
+    };
+
+    #[test]
+    fn the_status_shows_progress_and_lag() {
+        let subtask = |name: &str, unit: UnitType, status| SubTaskStatus {
+            name: name.to_owned(),
+            stage: Stage::Running.into(),
+            unit: unit.into(),
+            status: Some(status),
+            ..Default::default()
+        };
+        let table = TableLoadStatus {
+            table: "`d`.`t`".into(),
+            rows_done: 250,
+            rows_total: 1000,
+            rows_per_second: 50,
+            eta_seconds: 15,
+            ..Default::default()
+        };
+        let load = LoadStatus {
+            progress: "25.00 %".into(),
+            rows_per_second: 50,
+            eta_seconds: 150,
+            tables: vec![table],
+            ..Default::default()
+        };
+        let sync = SyncStatus { recent_rps: 7, seconds_behind_master: 8000, ..Default::default() };
+        let source = QueryStatusResponse {
+            result: true,
+            source_status: Some(SourceStatus {
+                source: "s1".into(),
+                worker: "w1".into(),
+                ..Default::default()
+            }),
+            sub_task_status: vec![
+                subtask("copy", UnitType::Load, Status::Load(load)),
+                subtask("follow", UnitType::Sync, Status::Sync(sync)),
+            ],
+            ..Default::default()
+        };
+        let answer = QueryStatusListResponse { result: true, sources: vec![source], ..Default::default() };
+        assert_eq!(
+            status(&answer),
+            "TASK    SOURCE  WORKER  STAGE    UNIT  DONE     RATE       LEFT   BEHIND\n\
+             copy    s1      w1      Running  Load  25.00 %  50 rows/s  2 min\n\
+             follow  s1      w1      Running  Sync           7 rows/s          2 h 13 min\n\n\
+             SOURCE  TABLE    ROWS  OF    DONE    RATE       LEFT\n\
+             s1      `d`.`t`  250   1000  25.0 %  50 rows/s  15 s"
+        );
+    }
+
+    #[test]
+    fn the_note_says_why_a_subtask_does_not_go_on() {
+        let error = ProcessError {
+            err_code: 10006,
+            message: "execute \"x\"".into(),
+            raw_cause: "Error 1054 (42S22): Unknown column 'c'".into(),
+            workaround: "Please add it.".into(),
+            ..Default::default()
+        };
+        let result = ProcessResult { errors: vec![error], ..Default::default() };
+        assert_eq!(
+            super::error(Some(&result)),
+            "10006: execute \"x\". Error 1054 (42S22): Unknown column 'c'. Please add it"
+        );
+        let sync = SyncStatus {
+            blocking_dd_ls: vec!["ALTER".into()],
+            conflict_msg: "s2 has not had it".into(),
+            ..Default::default()
+        };
+        let subtask = SubTaskStatus {
+            unresolved_ddl_lock_id: "t-`d`.`t`".into(),
+            status: Some(Status::Sync(sync)),
+            ..Default::default()
+        };
+        assert_eq!(waits(&subtask), "waits at lock t-`d`.`t` with ALTER: s2 has not had it");
+    }
+}

@@ -1,0 +1,98 @@
+//! What errors advise can be typed.
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use clap::{CommandFactory, Parser};
+use dm_proto::error::with_task;
+use dmctl::args::{Line, Root};
+
+/// Where the texts of errors are, seen from this crate.
+const SOURCES: [&str; 5] =
+    ["../proto/src/error", "../raft-master/src", "../worker/src", "../worker/target/src", "src"];
+
+#[test]
+fn every_command_that_an_error_advises_can_be_typed() {
+    let here = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR").unwrap());
+    let commands: Vec<String> =
+        Root::command().get_subcommands().map(|command| command.get_name().to_owned()).collect();
+    let mut files = Vec::new();
+    SOURCES.iter().for_each(|folder| rust_files(&here.join(folder), &mut files));
+    let (mut tried, mut wrong) = (0, Vec::new());
+    for file in files {
+        for command in quoted(&fs::read_to_string(&file).unwrap(), &commands) {
+            tried += 1;
+            let complete = with_task(&format!("`{command}`"), "t1");
+            let words = words(complete.trim_matches('`').trim_start_matches("dmctl "));
+            if let Err(error) = Line::try_parse_from(&words) {
+                let why = error.to_string().lines().next().unwrap_or_default().to_owned();
+                wrong.push(format!("{}: {complete}: {why}", file.display()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{} of {tried}:\n{}", wrong.len(), wrong.join("\n"));
+    assert!(tried > 60, "only {tried} were found: the texts have moved");
+}
+
+fn rust_files(folder: &Path, files: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            rust_files(&path, files);
+        } else if path.extension().is_some_and(|e| e == "rs") && !path.ends_with("advice.rs") {
+            files.push(path);
+        }
+    }
+}
+
+/// Texts between back quotes that begin with one of the commands; places for names hold a word.
+fn quoted(code: &str, commands: &[String]) -> Vec<String> {
+    let lines = code.lines().map(str::trim_start).filter(|line| !line.starts_with("//"));
+    let text = lines.map(|line| line.strip_suffix('\\').unwrap_or(line)).collect::<String>();
+    let mut found = Vec::new();
+    for (at, _) in text.match_indices('`') {
+        let Some((command, _)) = text[at + 1..].split_once('`') else { continue };
+        let plain = command.strip_prefix("dmctl ").unwrap_or(command);
+        let name = plain.split(' ').next().unwrap_or_default();
+        // `config` and `binlog` alone are words like any other, and `man` here is the system's.
+        let whole = name.contains('-') || (plain.contains(' ') && name != "man");
+        if commands.iter().any(|c| c == name) && whole {
+            found.push(filled(command));
+        }
+    }
+    found
+}
+
+/// `stop-task {task}` with a name in it.
+fn filled(command: &str) -> String {
+    let mut pieces = command.split('{');
+    let mut text = pieces.next().unwrap_or_default().to_owned();
+    for piece in pieces {
+        text.push_str("x1");
+        text.push_str(piece.split_once('}').map_or(piece, |(_, rest)| rest));
+    }
+    text.replace("\\\"", "\"")
+}
+
+/// As a shell splits them.
+fn words(line: &str) -> Vec<String> {
+    let (mut words, mut word, mut quote, mut open) = (Vec::new(), String::new(), None, false);
+    for c in line.chars() {
+        match (quote, c) {
+            (Some(q), c) if c == q => quote = None,
+            (None, '"' | '\'') => (quote, open) = (Some(c), true),
+            (None, ' ') => {
+                if open || !word.is_empty() {
+                    words.push(std::mem::take(&mut word));
+                }
+                open = false;
+            }
+            _ => word.push(c),
+        }
+    }
+    if open || !word.is_empty() {
+        words.push(word);
+    }
+    words
+}

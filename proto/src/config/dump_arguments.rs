@@ -1,0 +1,263 @@
+//! `extra-args` of a mydumper block: those of dumpling's arguments that change what is copied.
+
+use super::rules::TablePattern;
+use super::{Consistency, not_yet};
+use crate::error::{Code, Error};
+
+/// Which of the source's tables are copied, beside what is replicated.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CopiedTables {
+    /// `-B`: only tables of these databases; empty: of all.
+    pub databases: Vec<String>,
+    /// `-T` or `-f`, in place of the block-allow-list: the last rule that matches a table says whether it is copied, and one that none
+    /// matches is not. Patterns are those of the block-allow-list.
+    pub rules: Option<Vec<CopyRule>>,
+}
+
+/// One rule of `-T` or `-f`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyRule {
+    /// Else the tables are left out.
+    pub copies: bool,
+    pub tables: TablePattern,
+}
+
+/// What the arguments say.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct DumpArguments {
+    pub consistency: Consistency,
+    pub condition: Option<String>,
+    pub tables: CopiedTables,
+}
+
+/// Each in its short and its long form; the others are of no use here.
+const VALUES: [(&str, &str); 13] = [
+    ("-B", "--database"),
+    ("-T", "--tables-list"),
+    ("-f", "--filter"),
+    ("-t", "--threads"),
+    ("-F", "--filesize"),
+    ("-s", "--statement-size"),
+    ("-r", "--rows"),
+    ("", "--where"),
+    ("", "--consistency"),
+    ("", "--snapshot"),
+    ("", "--ca"),
+    ("", "--cert"),
+    ("", "--key"),
+];
+
+impl DumpArguments {
+    /// What is not known had no effect before, and has none.
+    pub(crate) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Self, Error> {
+        let words = split(text).map_err(|why| invalid(format!("`extra-args`: {why}")))?;
+        let mut found = Self::default();
+        let (mut listed, mut filters, mut others) = (Vec::new(), Vec::new(), false);
+        let mut words = words.into_iter();
+        while let Some(word) = words.next() {
+            let (flag, value) = flag(&word);
+            let takes_value = VALUES.iter().any(|(_, long)| *long == flag);
+            let value = if takes_value && value.is_none() { words.next() } else { value };
+            let value = value.unwrap_or_default();
+            match flag.as_str() {
+                "--consistency" => found.consistency = Consistency::of(&value, warnings),
+                "--no-locks" if value != "false" => found.consistency = Consistency::None,
+                "--where" => found.condition = Some(value).filter(|v| !v.trim().is_empty()),
+                "--database" => found.tables.databases.extend(items(&value)),
+                "--tables-list" => listed.extend(items(&value)),
+                "--filter" => filters.extend(items(&value)),
+                "--snapshot" => return Err(not_yet("`--snapshot` in `extra-args` of a mydumper block")),
+                _ => others = true,
+            }
+        }
+        let rules: Result<Vec<_>, _> = match listed.is_empty() {
+            false => listed.iter().map(|name| listed_table(name)).collect(),
+            true => filters.iter().filter(|f| !f.starts_with('#')).map(|f| filter(f)).collect(),
+        };
+        found.tables.rules = Some(rules?).filter(|rules| !rules.is_empty());
+        if others {
+            warnings.push(
+                "of `extra-args` of a mydumper block only `--consistency`, `--no-locks`, `--where`, `--database`, `--tables-list` and \
+                 `--filter` have an effect"
+                    .to_owned(),
+            );
+        }
+        Ok(found)
+    }
+}
+
+fn invalid(message: String) -> Error {
+    Code::ConfigYaml.error(message).with_workaround("Please correct `extra-args` in `mydumpers`.")
+}
+
+/// The long form of an argument, and a value that stands in the same word.
+fn flag(word: &str) -> (String, Option<String>) {
+    if word.starts_with("--") {
+        return match word.split_once('=') {
+            Some((flag, value)) => (flag.to_owned(), Some(value.to_owned())),
+            None => (word.to_owned(), None),
+        };
+    }
+    let short = VALUES.iter().find(|(short, _)| !short.is_empty() && word.starts_with(short));
+    match short {
+        Some((short, long)) => {
+            let rest = word.strip_prefix(short).unwrap_or_default();
+            let value = rest.strip_prefix('=').unwrap_or(rest);
+            ((*long).to_owned(), Some(value.to_owned()).filter(|_| !rest.is_empty()))
+        }
+        None => (word.to_owned(), None),
+    }
+}
+
+fn items(value: &str) -> Vec<String> {
+    value.split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect()
+}
+
+/// A table of `-T`, by its name.
+fn listed_table(name: &str) -> Result<CopyRule, Error> {
+    let Some((schema, table)) = name.split_once('.').filter(|(s, t)| !s.is_empty() && !t.is_empty()) else {
+        return Err(invalid(format!("`--tables-list {name}` is no table of the form DATABASE.TABLE")));
+    };
+    let exactly = |name: &str| format!("~^{}$", regex::escape(name.trim_matches('`')));
+    Ok(CopyRule { copies: true, tables: TablePattern { schema: exactly(schema), table: exactly(table) } })
+}
+
+/// A rule of `-f`, in the form of TiDB's table filter.
+fn filter(rule: &str) -> Result<CopyRule, Error> {
+    let broken = |why: &str| invalid(format!("`--filter {rule}`: {why}"));
+    let (copies, patterns) = rule.strip_prefix('!').map_or((true, rule), |rest| (false, rest));
+    let (schema, rest) = pattern(patterns).map_err(broken)?;
+    let rest = rest.strip_prefix('.').ok_or_else(|| broken("it has to be of the form DATABASE.TABLE"))?;
+    let (table, rest) = pattern(rest).map_err(broken)?;
+    if !rest.is_empty() {
+        return Err(broken("something stands behind the table"));
+    }
+    Ok(CopyRule { copies, tables: TablePattern { schema, table } })
+}
+
+/// The first pattern of a text in the block-allow-list's form, and what follows it.
+fn pattern(text: &str) -> Result<(String, &str), &'static str> {
+    let first = text.chars().next().ok_or("a name is missing")?;
+    if matches!(first, '/' | '`' | '"') {
+        let end = text.get(1..).and_then(|t| t.find(first)).ok_or("a quote is not closed")? + 1;
+        let (inner, rest) = (&text[1..end], &text[end + 1..]);
+        return match first {
+            '/' if regex::Regex::new(inner).is_err() => Err("it is no regular expression"),
+            '/' => Ok((format!("~{inner}"), rest)),
+            _ => Ok((format!("~^{}$", regex::escape(inner)), rest)),
+        };
+    }
+    let (mut out, mut rest) = (String::from("~^"), text);
+    while let Some(c) = rest.chars().next().filter(|c| *c != '.') {
+        rest = &rest[c.len_utf8()..];
+        match c {
+            '*' => out.push_str(".*"),
+            '?' => out.push('.'),
+            '[' => {
+                let (class, behind) = rest.split_once(']').ok_or("`[` is not closed")?;
+                let negated = class.strip_prefix('!');
+                out.push_str(if negated.is_some() { "[^" } else { "[" });
+                for c in negated.unwrap_or(class).chars() {
+                    if c != '-' && !c.is_alphanumeric() {
+                        out.push('\\');
+                    }
+                    out.push(c);
+                }
+                out.push(']');
+                rest = behind;
+            }
+            '\\' => {
+                let next = rest.chars().next().ok_or("nothing stands behind a backslash")?;
+                out.push_str(&regex::escape(next.encode_utf8(&mut [0; 4])));
+                rest = &rest[next.len_utf8()..];
+            }
+            c if c.is_alphanumeric() || "_$-".contains(c) || !c.is_ascii() => {
+                out.push_str(&regex::escape(c.encode_utf8(&mut [0; 4])));
+            }
+            _ => return Err("a special character needs quotes or a backslash"),
+        }
+    }
+    if out.len() == 2 {
+        return Err("a name is missing");
+    }
+    out.push('$');
+    match regex::Regex::new(&out[1..]) {
+        Ok(_) => Ok((out, rest)),
+        Err(_) => Err("it is no pattern"),
+    }
+}
+
+/// The words, as a shell would see them: in quotes blanks are part of a word.
+fn split(text: &str) -> Result<Vec<String>, &'static str> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    let mut chars = text.chars();
+    while let Some(c) = chars.next() {
+        match (c, quote) {
+            (c, Some(open)) if c == open => quote = None,
+            ('\\', Some('"') | None) => {
+                word.get_or_insert_default().push(chars.next().ok_or("nothing stands behind a backslash")?);
+            }
+            (c, Some(_)) => word.get_or_insert_default().push(c),
+            ('"' | '\'', None) => {
+                word.get_or_insert_default();
+                quote = Some(c);
+            }
+            (c, None) if c.is_whitespace() => words.extend(word.take()),
+            (c, None) => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    if quote.is_some() { Err("a quote is not closed") } else { Ok(words) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parsed(text: &str) -> (DumpArguments, usize) {
+        let mut warnings = Vec::new();
+        (DumpArguments::parse(text, &mut warnings).unwrap(), warnings.len())
+    }
+
+    #[test]
+    fn the_kind_of_lock_is_found_among_arguments() {
+        for (arguments, expected, said) in [
+            ("", Consistency::Auto, 0),
+            ("--consistency auto", Consistency::Auto, 0),
+            ("--consistency=lock", Consistency::Lock, 0),
+            ("-F 64MiB --consistency \"flush\" --statement-size=100", Consistency::Flush, 1),
+            ("--no-locks", Consistency::None, 0),
+            ("--consistency snapshot", Consistency::Auto, 1),
+            ("--consistency", Consistency::Auto, 1),
+            ("--escape-backslash", Consistency::Auto, 1),
+        ] {
+            let (found, warnings) = parsed(arguments);
+            assert_eq!((found.consistency, warnings), (expected, said), "{arguments}");
+        }
+    }
+
+    #[test]
+    fn tables_and_rows_are_selected_as_in_dumpling() {
+        let (found, _) = parsed("--where \"id > 10 AND v = 'a b'\" -B shop,log");
+        assert_eq!(found.condition.as_deref(), Some("id > 10 AND v = 'a b'"));
+        assert_eq!(
+            (found.tables.databases.as_slice(), found.tables.rules),
+            (&["shop".into(), "log".into()][..], None)
+        );
+        let rules = |text: &str| {
+            let rules = parsed(text).0.tables.rules.unwrap().into_iter();
+            rules.map(|r| format!("{} {} {}", r.copies, r.tables.schema, r.tables.table)).collect::<Vec<_>>()
+        };
+        assert_eq!(rules("-Tshop.a,shop.b"), ["true ~^shop$ ~^a$", "true ~^shop$ ~^b$"]);
+        assert_eq!(
+            rules("-f '*.*' --filter='!shop.t[0-3]_?,!/^log/.`a.b`'"),
+            ["true ~^.*$ ~^.*$", "false ~^shop$ ~^t[0-3]_.$", "false ~^log ~^a\\.b$"]
+        );
+        assert_eq!(rules("-T a.b -f '*.*'"), ["true ~^a$ ~^b$"], "the list counts more");
+        for bad in
+            ["-T shop", "-f shop", "-f 'a.b.c'", "-f 'a.['", "--where 'x", "--snapshot 5", "-f '/(/.*'"]
+        {
+            assert!(DumpArguments::parse(bad, &mut Vec::new()).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The leader's side of a join: a new member becomes a voter, a known one gets another address.
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use dm_proto::peer as pb;
+use openraft::{
+    ChangeMembers, Raft,
+    async_runtime::watch::WatchReceiver,
+    errors::{ClientWriteError, RaftError},
+};
+use tonic::Status;
+
+use crate::{
+    Machine, codec,
+    identity::Identity,
+    network::{Channels, hello},
+    state::AppliedState,
+    types::{PeerNode, TypeConfig},
+};
+
+/// Checks that the leader reaches a member at the address that it gives. Otherwise it would never catch up, and stay in the membership.
+async fn check_address(
+    identity: &Identity,
+    channels: &Channels,
+    timeout: Duration,
+    (id, node): (u64, &PeerNode),
+) -> Result<(), Status> {
+    let (name, addr) = (&node.name, &node.peer_addr);
+    let why = match hello(identity, channels, addr, timeout).await {
+        Ok(hello) if hello.node_id == id => return Ok(()),
+        Ok(hello) => format!("`{}` answers there", hello.node.unwrap_or_default().name),
+        Err(status) => status.message().to_owned(),
+    };
+    Err(Status::failed_precondition(format!(
+        "the leader `{}` does not reach `{name}` at {addr} ({why}); set its advertise-peer-urls to an address that all masters \
+         reach",
+        identity.node.name
+    )))
+}
+
+/// Admits a new member, or changes the address of a known one. A member that does not lead names the leader.
+pub async fn admit_member<M: Machine>(
+    raft: &Raft<TypeConfig, AppliedState<M>>,
+    identity: &Identity,
+    channels: &Channels,
+    timeout: Duration,
+    request: pb::JoinRequest,
+) -> Result<pb::JoinResponse, Status> {
+    let refused = |refused: String| Ok(pb::JoinResponse { refused, ..Default::default() });
+    let node = codec::node_from_pb(request.node.unwrap_or_default());
+    if request.node_id == 0 || node.name.is_empty() || node.peer_addr.is_empty() {
+        return Err(Status::invalid_argument("a member needs id, name and peer address"));
+    }
+    let Some(cluster_id) = identity.cluster_id() else {
+        return Err(Status::unavailable("this member does not belong to a cluster yet"));
+    };
+    if !request.cluster_id.is_empty() && request.cluster_id != cluster_id {
+        return refused(format!(
+            "this is cluster {cluster_id}, but {} belongs to {}",
+            node.name, request.cluster_id
+        ));
+    }
+    let metrics = raft.metrics().borrow_watched().clone();
+    let membership = metrics.membership_config.membership();
+    if metrics.current_leader != Some(identity.node_id) {
+        let leader = metrics.current_leader.and_then(|id| membership.get_node(&id));
+        let leader_peer_addr = leader.map(|leader| leader.peer_addr.clone()).unwrap_or_default();
+        return Ok(pb::JoinResponse { leader_peer_addr, ..Default::default() });
+    }
+    let taken = membership.nodes().find(|(id, known)| **id != request.node_id && known.name == node.name);
+    if let Some((id, known)) = taken {
+        return refused(format!(
+            "the cluster already has a member `{}` (id {id:x}, at {}); remove it first, or choose another name",
+            known.name, known.peer_addr
+        ));
+    }
+    let known = membership.get_node(&request.node_id).cloned();
+    let voter = membership.voter_ids().any(|id| id == request.node_id);
+    if request.node_id != identity.node_id {
+        check_address(identity, channels, timeout, (request.node_id, &node)).await?;
+    }
+    match known {
+        Some(known) if known == node => {}
+        Some(_) => {
+            let nodes = BTreeMap::from([(request.node_id, node.clone())]);
+            raft.change_membership(ChangeMembers::SetNodes(nodes), true).await.map_err(change_failed)?;
+        }
+        None => tracing::info!(name = %node.name, id = request.node_id, "admitting a new member"),
+    }
+    if !voter {
+        // Returns once the new member has caught up; the caller bounds the wait.
+        raft.add_learner(request.node_id, node, true).await.map_err(change_failed)?;
+        let voters = ChangeMembers::AddVoterIds(BTreeSet::from([request.node_id]));
+        raft.change_membership(voters, true).await.map_err(change_failed)?;
+    }
+    Ok(pb::JoinResponse { cluster_id, ..Default::default() })
+}
+
+fn change_failed(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Status {
+    Status::unavailable(error.to_string())
+}

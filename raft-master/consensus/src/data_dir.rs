@@ -1,0 +1,276 @@
+//! A member's data directory: `member.json`, which says whose it is, and the lock on it.
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+};
+
+use dm_failpoints::{Failpoint, hold};
+use rustix::fs::{FlockOperation, flock};
+use serde::{Deserialize, Serialize};
+
+use crate::{StartError, disk, store::Sentinel};
+
+const MEMBER_FILE: &str = "member.json";
+const FORMAT: u32 = 1;
+/// What to do about a directory that must not be used.
+pub const REMEDY: &str = "Remove this member (`dmctl offline-member --master --name NAME`), wipe its data directory, \
+    and let it come back with --join and without --initial-cluster: it gets a new id. If a majority of members refuses, or \
+    this is the only one, see docs/recovery.md.";
+
+/// The content of `member.json`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MemberFile {
+    /// Version of the directory's layout.
+    pub format: u32,
+    /// False while the directory is being made. The member has not voted or acknowledged anything before that.
+    pub ready: bool,
+    /// Identity of this directory.
+    pub node_id: u64,
+    /// Name of the member it was made for.
+    pub name: String,
+    /// The cluster it belongs to, once it does.
+    pub cluster_id: Option<String>,
+    /// Whether the member has been a voter. It never asks to join again then: it may have been removed.
+    #[serde(default, rename = "joined")]
+    pub was_voter: bool,
+}
+
+/// A locked data directory.
+#[derive(Debug)]
+pub struct DataDir {
+    path: PathBuf,
+    member: MemberFile,
+    /// Holds the lock; `None` once it is released.
+    lock: Option<File>,
+}
+
+impl DataDir {
+    /// Locks the directory, makes it when it is new, and checks that it belongs to the member `name`.
+    pub fn open(path: &Path, name: &str) -> Result<Self, StartError> {
+        Self::open_with(path, name, crate::store::create)
+    }
+
+    /// The same; `make_log` makes the log of a new directory.
+    pub fn open_with(
+        path: &Path,
+        name: &str,
+        make_log: impl FnOnce(&Path) -> io::Result<()>,
+    ) -> Result<Self, StartError> {
+        let io = |what: &str| {
+            let what = format!("{what} {}", path.display());
+            move |error: io::Error| StartError::io(what, error)
+        };
+        disk::make_private_dir(path).map_err(io("making the data directory"))?;
+        let lock = File::create(path.join("lock")).map_err(io("locking the data directory"))?;
+        flock(&lock, FlockOperation::NonBlockingLockExclusive)
+            .map_err(|_| StartError::InUse(path.display().to_string()))?;
+        if let Err(error) = disk::make_private(path) {
+            // A mounted volume may belong to another user. The folders in it are this program's.
+            tracing::warn!(path = %path.display(), %error, "the data directory stays readable for other users");
+        }
+        let text = match fs::read(path.join(MEMBER_FILE)) {
+            Ok(text) => Some(text),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            Err(error) => return Err(StartError::io("reading member.json", error)),
+        };
+        let refused = |what: String| StartError::Refused(format!("{what} in {}. {REMEDY}", path.display()));
+        let remains =
+            ["sentinel", "log", "snapshots", "recovering"].iter().find(|part| path.join(part).exists());
+        let member = match (text, remains) {
+            (None, Some(part)) => return Err(refused(format!("there is `{part}` but no member.json"))),
+            (None, None) => None,
+            (Some(text), _) => {
+                let member: MemberFile = serde_json::from_slice(&text)
+                    .map_err(|error| refused(format!("member.json is damaged ({error})")))?;
+                if member.format != FORMAT {
+                    return Err(refused(format!("the layout is of format {}, not {FORMAT},", member.format)));
+                }
+                // The directory was never finished, so its member has promised nothing: it is made anew, with another id.
+                member.ready.then_some(member)
+            }
+        };
+        let member = match member {
+            Some(member) => member,
+            None => Self::create(path, name, make_log).map_err(io("making the data directory"))?,
+        };
+        if member.name != name {
+            return Err(refused(format!("the data belongs to member `{}`, not `{name}`,", member.name)));
+        }
+        for part in ["sentinel", "log/db", "snapshots"] {
+            if !path.join(part).exists() {
+                return Err(refused(format!("`{part}` is gone")));
+            }
+        }
+        for part in ["log", "snapshots"] {
+            disk::make_private(&path.join(part))
+                .map_err(io("making a folder readable for this user only in"))?;
+        }
+        Ok(Self { path: path.to_owned(), member, lock: Some(lock) })
+    }
+
+    /// Locks the directory of a lost member, to read it.
+    pub fn open_read_only(path: &Path) -> Result<Self, StartError> {
+        let io = |error| StartError::io(format!("reading {}", path.display()), error);
+        let member = fs::read(path.join(MEMBER_FILE)).map_err(io)?;
+        let member = serde_json::from_slice(&member).map_err(|error| io(error.into()))?;
+        let lock = File::open(path.join("lock")).map_err(io)?;
+        flock(&lock, FlockOperation::NonBlockingLockExclusive)
+            .map_err(|_| StartError::InUse(path.display().to_string()))?;
+        Ok(Self { path: path.to_owned(), member, lock: Some(lock) })
+    }
+
+    fn create(
+        path: &Path,
+        name: &str,
+        make_log: impl FnOnce(&Path) -> io::Result<()>,
+    ) -> io::Result<MemberFile> {
+        // 48 bits: unique enough for a handful of members, and exact in every JSON reader.
+        let node_id = rand::random_range(1..1_u64 << 48);
+        let mut member = MemberFile {
+            format: FORMAT,
+            ready: false,
+            node_id,
+            name: name.to_owned(),
+            cluster_id: None,
+            was_voter: false,
+        };
+        write_member_file(path, &member)?;
+        for (part, remove) in [
+            ("sentinel", fs::remove_file as fn(PathBuf) -> io::Result<()>),
+            ("log", fs::remove_dir_all),
+            ("snapshots", fs::remove_dir_all),
+        ] {
+            match remove(path.join(part)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
+            }
+        }
+        fs::create_dir(path.join("snapshots"))?;
+        Sentinel::create(&path.join("sentinel"), node_id)?;
+        make_log(&path.join("log"))?;
+        disk::sync_dir(path)?;
+        hold(Failpoint::HalfMade);
+        member.ready = true;
+        write_member_file(path, &member)?;
+        tracing::info!(path = %path.display(), node_id, "made a new data directory");
+        Ok(member)
+    }
+
+    /// Records the cluster this directory belongs to from now on.
+    pub fn adopt(&mut self, cluster_id: &str) -> io::Result<()> {
+        self.update(MemberFile { cluster_id: Some(cluster_id.to_owned()), ..self.member.clone() })
+    }
+
+    /// Records that this directory's member has become a voter.
+    pub fn mark_voter(&mut self) -> io::Result<()> {
+        self.update(MemberFile { was_voter: true, ..self.member.clone() })
+    }
+
+    fn update(&mut self, member: MemberFile) -> io::Result<()> {
+        if self.lock.is_none() {
+            return Err(io::Error::other("the data directory has been released"));
+        }
+        write_member_file(&self.path, &member)?;
+        self.member = member;
+        Ok(())
+    }
+
+    /// Releases the lock, when nothing uses the directory any more.
+    pub fn release(&mut self) {
+        let Some(lock) = self.lock.take() else { return };
+        // Closing the file is not enough: a child process that is being forked has it open for another moment.
+        if let Err(error) = flock(&lock, FlockOperation::Unlock) {
+            tracing::warn!(%error, "unlocking the data directory");
+        }
+    }
+
+    /// The content of `member.json`.
+    pub fn member(&self) -> &MemberFile {
+        &self.member
+    }
+
+    /// Where it is.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
+impl Drop for DataDir {
+    fn drop(&mut self) {
+        self.release();
+    }
+}
+
+fn write_member_file(path: &Path, member: &MemberFile) -> io::Result<()> {
+    let text = serde_json::to_vec_pretty(member).map_err(io::Error::other)?;
+    hold(Failpoint::BeforeMemberFile);
+    disk::replace(path, MEMBER_FILE, &[&text, b"\n"])?;
+    hold(Failpoint::AfterMemberFile);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_directory_keeps_its_identity_and_refuses_others() {
+        let dir = tempfile::tempdir().unwrap();
+        let first = DataDir::open(dir.path(), "m1").unwrap();
+        let id = first.member().node_id;
+        assert!(matches!(DataDir::open(dir.path(), "m1"), Err(StartError::InUse(_))));
+        drop(first);
+        let mut again = DataDir::open(dir.path(), "m1").unwrap();
+        assert_eq!(again.member().node_id, id);
+        again.adopt("c").unwrap();
+        drop(again);
+        assert!(matches!(DataDir::open(dir.path(), "m2"), Err(StartError::Refused(_))));
+        assert_eq!(DataDir::open(dir.path(), "m1").unwrap().member().cluster_id.as_deref(), Some("c"));
+        fs::remove_file(dir.path().join("sentinel")).unwrap();
+        assert!(matches!(DataDir::open(dir.path(), "m1"), Err(StartError::Refused(_))));
+        fs::remove_file(dir.path().join(MEMBER_FILE)).unwrap();
+        assert!(matches!(DataDir::open(dir.path(), "m1"), Err(StartError::Refused(_))));
+    }
+
+    #[test]
+    fn passwords_are_closed_to_other_users_also_in_a_directory_of_an_older_version() {
+        let temp = tempfile::tempdir().unwrap();
+        let path = temp.path().join("new").join("m1");
+        let mode = |part: &str| fs::metadata(path.join(part)).unwrap().permissions().mode() & 0o777;
+        drop(DataDir::open(&path, "m1").unwrap());
+        assert_eq!(["", "log", "snapshots"].map(mode), [0o700; 3]);
+        for part in ["", "log", "snapshots"] {
+            fs::set_permissions(path.join(part), fs::Permissions::from_mode(0o755)).unwrap();
+        }
+        drop(DataDir::open(&path, "m1").unwrap());
+        assert_eq!(["", "log", "snapshots"].map(mode), [0o700; 3]);
+    }
+
+    #[test]
+    fn member_json_of_earlier_versions_is_read() {
+        let text = r#"{"format":1,"ready":true,"node_id":5,"name":"m1","cluster_id":"c","joined":true}"#;
+        let member: MemberFile = serde_json::from_str(text).unwrap();
+        assert!(member.was_voter);
+        assert_eq!(serde_json::to_string(&member).unwrap(), text);
+    }
+
+    #[test]
+    fn a_half_made_directory_is_made_anew() {
+        let dir = tempfile::tempdir().unwrap();
+        let member = MemberFile {
+            format: 1,
+            ready: false,
+            node_id: 5,
+            name: "m1".into(),
+            cluster_id: None,
+            was_voter: false,
+        };
+        write_member_file(dir.path(), &member).unwrap();
+        fs::create_dir(dir.path().join("log")).unwrap();
+        assert_ne!(DataDir::open(dir.path(), "m1").unwrap().member().node_id, 5);
+    }
+}

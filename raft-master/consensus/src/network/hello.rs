@@ -1,0 +1,28 @@
+//! Asking a member who it is.
+use std::time::Duration;
+
+use dm_proto::peer as pb;
+use tonic::Status;
+
+use super::{Channels, Purpose, peer_client};
+use crate::identity::Identity;
+
+/// Asks whoever listens at a peer address which member it is, and what it knows of this one.
+pub async fn hello(
+    identity: &Identity,
+    channels: &Channels,
+    addr: &str,
+    timeout: Duration,
+) -> Result<pb::HelloResponse, Status> {
+    let channel = channels.get(addr, Purpose::Log).map_err(|e| Status::internal(e.to_string()))?;
+    let request = pb::HelloRequest {
+        bootstrap_digest: identity.digest.clone(),
+        from_name: identity.node.name.clone(),
+        from_node: identity.node_id,
+    };
+    let mut client = peer_client(channel);
+    match tokio::time::timeout(timeout, client.hello(request)).await {
+        Ok(response) => Ok(response?.into_inner()),
+        Err(_) => Err(Status::deadline_exceeded("no answer in time")),
+    }
+}

@@ -1,0 +1,73 @@
+//! A member that was removed while it was down, or cut off, does not learn it from its log: it asks the others.
+use std::{sync::Arc, time::Duration};
+
+use openraft::{RaftMetrics, ServerState};
+use tokio::time::Instant;
+
+use crate::{
+    FatalError,
+    identity::Identity,
+    network::{Channels, hello},
+    types::TypeConfig,
+};
+
+/// Time between two questions to the others.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// Finds out whether this member was removed from the cluster.
+#[derive(Debug)]
+pub struct Removal {
+    pub identity: Arc<Identity>,
+    pub channels: Arc<Channels>,
+    /// Peer addresses of other members in this member's configuration.
+    pub configured: Vec<String>,
+    /// Deadline of a question.
+    pub timeout: Duration,
+    /// After so long without a call from a leader the others are asked.
+    pub silence: Duration,
+    /// When the others were asked last.
+    pub asked: Option<Instant>,
+    /// A leader has said once that it does not know this member. It counts the second time: the leader may be about to lose that change.
+    pub told: bool,
+}
+
+impl Removal {
+    /// Asks the others while no leader calls. Gives the error that ends the process, once the removal is certain.
+    pub async fn check(&mut self, metrics: &RaftMetrics<TypeConfig>) -> Option<FatalError> {
+        let identity = &self.identity;
+        let in_contact = identity.hears_leader(self.silence) || metrics.state == ServerState::Leader;
+        if !identity.was_voter() || in_contact {
+            (self.asked, self.told) = (None, false);
+            return None;
+        }
+        if self.asked.is_some_and(|at| at.elapsed() < ASK_EVERY) {
+            return None;
+        }
+        self.asked = Some(Instant::now());
+        let own = identity.cluster_id()?;
+        let membership = metrics.membership_config.membership();
+        let others = membership.nodes().filter(|(id, _)| **id != identity.node_id);
+        let mut addresses: Vec<String> = others.map(|(_, node)| node.peer_addr.clone()).collect();
+        addresses.extend(self.configured.iter().cloned());
+        addresses.sort();
+        addresses.dedup();
+        for address in addresses.iter().filter(|address| **address != identity.node.peer_addr) {
+            let Ok(hello) = hello(identity, &self.channels, address, self.timeout).await else { continue };
+            if !hello.leads || hello.cluster_id != own {
+                continue;
+            }
+            if hello.knows_you || !std::mem::replace(&mut self.told, true) {
+                self.told &= !hello.knows_you;
+                return None;
+            }
+            let leader = hello.node.unwrap_or_default().name;
+            return Some(FatalError::Refused(format!(
+                "`{}` was removed from cluster {own}, as its leader `{leader}` says. To have it back, wipe its data directory {} and start it \
+                 with --join and without --initial-cluster",
+                identity.node.name,
+                identity.path().display()
+            )));
+        }
+        None
+    }
+}

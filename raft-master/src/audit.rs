@@ -1,0 +1,112 @@
+//! What the audit log says of each replicated command: the command of dmctl that does the same.
+use dm_proto::{
+    raft::{AuditedAction, command::Body},
+    worker::{OperatorKind, RowVerdictKind, Stage},
+};
+use dm_state::State;
+
+const TRANSFER: &str = "transfer-source ";
+/// Characters of a command that are kept: it may name a thousand sources.
+const MAX_CHARS: usize = 500;
+
+/// The entry for a command that `who` has given; `None` for commands that only the leader gives.
+pub fn of_command(who: &str, body: &Body) -> Option<AuditedAction> {
+    let on = |sources: &[String]| match sources {
+        [] => String::new(),
+        sources => format!(" on {}", sources.join(", ")),
+    };
+    let what = match body {
+        Body::PutSource(c) if c.replaces => format!("operate-source update {}", c.source_id),
+        Body::PutSource(c) => format!("operate-source create {}", c.source_id),
+        Body::RemoveSource(c) => format!("operate-source stop {}", c.source_id),
+        Body::RemoveWorker(c) => format!("offline-member --worker --name {}", c.name),
+        Body::Bind(c) => format!("{TRANSFER}{} {}", c.source_id, c.worker),
+        Body::StartTask(c) if c.stopped && c.replaces => format!("update-task {}{}", c.task, on(&c.sources)),
+        Body::StartTask(c) if c.stopped => format!("keep task {}{}", c.task, on(&c.sources)),
+        Body::StartTask(c) => format!("start-task {}{}", c.task, on(&c.sources)),
+        Body::SetStage(c) if c.stage() == Stage::Paused => format!("pause-task {}{}", c.task, on(&c.sources)),
+        Body::SetStage(c) => format!("resume-task {}{}", c.task, on(&c.sources)),
+        Body::RemoveSubtasks(c) => format!("stop-task {}{}", c.task, on(&c.sources)),
+        Body::SetRelay(c) => {
+            let word = match c.stage() {
+                Stage::Paused => "pause",
+                Stage::Stopped => "stop",
+                _ => "start",
+            };
+            format!("{word}-relay {}", c.source_id)
+        }
+        Body::SetLoadLimit(c) => format!("limit-load {}{}", c.task, on(&c.sources)),
+        Body::SetValidation(c) if c.stage() == Stage::Stopped => {
+            format!("validation stop {}{}", c.task, on(&c.sources))
+        }
+        Body::SetValidation(c) => format!("validation start {}{}", c.task, on(&c.sources)),
+        Body::SetCutover(c) => format!("validation update {}{}", c.task, on(&c.sources)),
+        Body::JudgeRows(c) => {
+            let verdict = c.verdict.unwrap_or_default();
+            let which = match verdict.first == verdict.last {
+                true => verdict.first.to_string(),
+                false => format!("--all, up to {}", verdict.last),
+            };
+            format!("validation {} {} {which}", verdict_word(verdict.kind()), c.task)
+        }
+        Body::PutDocument(c) if c.text.is_empty() => format!("remove {} {}", c.kind, c.name),
+        Body::PutDocument(c) => format!("keep {} {}", c.kind, c.name),
+        Body::SetOperator(c) => {
+            let operator = c.operator.clone().unwrap_or_default();
+            let (task, source, file, pos) = (&c.task, &c.source_id, &operator.file, operator.pos);
+            format!("binlog {} {task} on {source} at {file}:{pos}", operator_word(operator.kind()))
+        }
+        Body::UnlockShards(c) => {
+            let id = format!("{}-`{}`.`{}`", c.task, c.target_schema, c.target_table);
+            let sources: Vec<String> = c.words.iter().map(|word| word.source_id.clone()).collect();
+            format!("shard-ddl-lock unlock {id}{}", on(&sources))
+        }
+        Body::RemoveOperator(c) => {
+            format!("binlog revert {} on {} at {}:{}", c.task, c.source_id, c.file, c.pos)
+        }
+        Body::InitCluster(_)
+        | Body::RegisterWorker(_)
+        | Body::Unbind(_)
+        | Body::SetMeta(_)
+        | Body::SetShards(_)
+        | Body::WorkerGone(_)
+        | Body::DropVerdicts(_)
+        | Body::Note(_)
+        | Body::RaiseVersion(_) => return None,
+    };
+    Some(of_text(who, &what))
+}
+
+/// When a person has last chosen the worker of a source, in milliseconds since 1970. What the leader does by itself has no name.
+pub fn moved_by_hand_at(state: &State) -> Option<u64> {
+    let by_hand = |action: &AuditedAction| !action.who.is_empty() && action.what.starts_with(TRANSFER);
+    let entry = state.audit.iter().rev().find(|e| e.code == 0 && e.action.as_ref().is_some_and(by_hand));
+    entry.map(|entry| entry.at_ms)
+}
+
+/// An entry with a text of its own.
+pub fn of_text(who: &str, what: &str) -> AuditedAction {
+    let what = match what.char_indices().nth(MAX_CHARS) {
+        Some((end, _)) => format!("{}…", &what[..end]),
+        None => what.to_owned(),
+    };
+    AuditedAction { who: who.to_owned(), what }
+}
+
+fn verdict_word(kind: RowVerdictKind) -> &'static str {
+    match kind {
+        RowVerdictKind::VerdictNone => "verdict",
+        RowVerdictKind::VerdictIgnore => "ignore-error",
+        RowVerdictKind::VerdictResolve => "resolve-error",
+        RowVerdictKind::VerdictClear => "clear-error",
+    }
+}
+
+fn operator_word(kind: OperatorKind) -> &'static str {
+    match kind {
+        OperatorKind::OperatorInvalid => "operator",
+        OperatorKind::OperatorSkip => "skip",
+        OperatorKind::OperatorReplace => "replace",
+        OperatorKind::OperatorInject => "inject",
+    }
+}

@@ -1,0 +1,34 @@
+//! Computes the assignments of all workers after every change of the replicated state.
+use std::{sync::Arc, time::Instant};
+
+use super::pause::pause_after;
+use crate::{
+    leader::{Assignments, LeaderState},
+    node::Node,
+};
+
+/// Runs until this master stops leading.
+pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+    let end = leader.end.clone();
+    tokio::select! {
+        () = end.cancelled() => {}
+        () = assign(&node, &leader) => {}
+    }
+    end.cancelled().await;
+}
+
+async fn assign(node: &Node, leader: &LeaderState) {
+    let grace = node.settings.timing.master_loss_grace;
+    let mut applied = node.consensus.applied();
+    loop {
+        applied.mark_unchanged();
+        let begun = Instant::now();
+        let assignments = node.state(|state, index| Assignments::new(state, index, grace));
+        let cost = begun.elapsed();
+        leader.assignments.send_replace(Arc::new(assignments));
+        tokio::time::sleep(pause_after(cost)).await;
+        if applied.changed().await.is_err() {
+            return;
+        }
+    }
+}

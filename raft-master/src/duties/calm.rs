@@ -1,0 +1,163 @@
+//! Whether everything runs undisturbed, and since when.
+use std::{
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use dm_proto::worker::{SourceReport, Stage, SubtaskReport};
+use dm_state::{Condition, State, Subtask, shard_locks};
+
+use crate::leader::{WorkerReport, owner_reports};
+
+/// What changes with every binding, start and new process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Seen {
+    epochs: u64,
+    starts: u64,
+    processes: Vec<u64>,
+}
+
+/// Measures how long nothing has happened.
+#[derive(Debug, Default)]
+pub struct Calm {
+    seen: Seen,
+    since: Option<Instant>,
+}
+
+impl Calm {
+    /// For how long the cluster has been calm; `trouble` ends it, and so does any change of who does what.
+    pub fn observe(&mut self, state: &State, trouble: bool, now: Instant) -> Duration {
+        let seen = Seen {
+            epochs: state.epoch_counter,
+            starts: state.revision_counter,
+            processes: state.workers.values().map(|w| w.incarnation).collect(),
+        };
+        if trouble || seen != self.seen {
+            self.seen = seen;
+            self.since = None;
+        }
+        now.duration_since(*self.since.get_or_insert(now))
+    }
+}
+
+/// The first reason to leave everything where it is.
+pub fn trouble(
+    state: &State,
+    reports: &[WorkerReport],
+    condition: impl Fn(&str) -> Condition,
+) -> Option<String> {
+    // One that has left has said so, and is no trouble.
+    let mut workers = state.workers.iter().filter(|(_, worker)| worker.incarnation != 0);
+    if let Some((name, _)) = workers.find(|(name, _)| condition(name) != Condition::Live) {
+        return Some(format!("dm-worker {name} is not online"));
+    }
+    let of: BTreeMap<&str, &SourceReport> =
+        owner_reports(state, reports).map(|source| (source.source_id.as_str(), source)).collect();
+    for id in state.sources.keys() {
+        let Some(source) = of.get(id.as_str()).filter(|source| source.error.is_none()) else {
+            return Some(format!("source {id} has no worker that reaches it"));
+        };
+        for (task, subtask) in state.tasks_of(id) {
+            let report = source.subtasks.iter().find(|s| s.task == *task);
+            if !is_calm(subtask, report) {
+                return Some(format!("task {task} on source {id} does not just follow the binlog"));
+            }
+        }
+    }
+    let lock = shard_locks(state, "").into_iter().next();
+    lock.map(|lock| format!("shards of `{}`.`{}` differ by a DDL", lock.schema, lock.table))
+}
+
+fn is_calm(subtask: &Subtask, report: Option<&SubtaskReport>) -> bool {
+    if subtask.desired == Stage::Stopped {
+        return true;
+    }
+    report.is_some_and(|report| {
+        let stage = match report.stage() {
+            Stage::Running => subtask.desired == Stage::Running && report.unit == "Sync",
+            Stage::Paused => subtask.desired == Stage::Paused,
+            stage => stage == Stage::Finished,
+        };
+        stage && report.task_revision == subtask.revision && report.errors.is_empty()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use dm_proto::{
+        raft::{Bind, PutSource, RegisterWorker, StartTask, command::Body},
+        worker::{ProcessError, Report},
+    };
+    use dm_state::{apply, command};
+
+    use super::*;
+
+    fn state() -> State {
+        let mut state = State::default();
+        let (worker, source_id) = ("w".to_owned(), "s".to_owned());
+        for body in [
+            Body::RegisterWorker(RegisterWorker {
+                name: worker.clone(),
+                address: "a:1".into(),
+                incarnation: 5,
+            }),
+            Body::PutSource(PutSource { source_id: source_id.clone(), ..Default::default() }),
+            Body::Bind(Bind { source_id: source_id.clone(), worker, incarnation: 5, ..Default::default() }),
+            Body::StartTask(StartTask { task: "t".into(), sources: vec![source_id], ..Default::default() }),
+        ] {
+            apply(&mut state, &command(0, body)).unwrap();
+        }
+        state
+    }
+
+    #[test]
+    fn only_a_binlog_that_is_followed_without_errors_is_calm() {
+        let state = state();
+        let look = |change: fn(&mut SourceReport), condition| {
+            let subtask = SubtaskReport {
+                task: "t".into(),
+                task_revision: 1,
+                stage: Stage::Running.into(),
+                unit: "Sync".into(),
+                ..Default::default()
+            };
+            let mut source = SourceReport {
+                source_id: "s".into(),
+                epoch: 1,
+                subtasks: vec![subtask],
+                ..Default::default()
+            };
+            change(&mut source);
+            let report = Arc::new(Report { sources: vec![source], ..Default::default() });
+            trouble(&state, &[WorkerReport { worker: "w".into(), incarnation: 5, report }], |_| condition)
+        };
+        assert_eq!(look(|_| {}, Condition::Live), None);
+        assert_eq!(look(|s| s.subtasks[0].set_stage(Stage::Finished), Condition::Live), None);
+        assert!(look(|_| {}, Condition::Dead).is_some() && look(|_| {}, Condition::Unknown).is_some());
+        for change in [
+            (|s| s.epoch = 2) as fn(&mut SourceReport),
+            |s| s.error = Some(ProcessError::default()),
+            |s| s.subtasks.clear(),
+            |s| s.subtasks[0].unit = "Load".into(),
+            |s| s.subtasks[0].task_revision = 2,
+            |s| s.subtasks[0].set_stage(Stage::Paused),
+            |s| s.subtasks[0].errors = vec![ProcessError::default()],
+        ] {
+            assert!(look(change, Condition::Live).is_some());
+        }
+    }
+
+    #[test]
+    fn every_change_begins_the_quiet_time_anew() {
+        let (mut state, mut calm, start) = (state(), Calm::default(), Instant::now());
+        let at = |s| start + Duration::from_secs(s);
+        assert_eq!(calm.observe(&state, false, at(0)), Duration::ZERO);
+        assert_eq!(calm.observe(&state, false, at(9)), Duration::from_secs(9));
+        assert_eq!(calm.observe(&state, true, at(10)), Duration::ZERO);
+        assert_eq!(calm.observe(&state, false, at(12)), Duration::from_secs(2));
+        state.epoch_counter += 1;
+        assert_eq!(calm.observe(&state, false, at(13)), Duration::ZERO);
+    }
+}

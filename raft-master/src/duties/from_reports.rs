@@ -1,0 +1,200 @@
+//! Commands that the leader commits because of what a source's owner has reported.
+use dm_proto::{
+    raft::{DropVerdicts, RemoveOperator, SetMeta, SetShards, command::Body},
+    worker::{MetaStage, SourceReport, SubtaskReport},
+};
+use dm_state::{SHARDS_SINCE, State, Subtask};
+
+use crate::leader::shards_too_large;
+
+/// Cluster version from which on a start takes over what another cluster has left at the target.
+const ADOPTS_SINCE: u64 = 7;
+
+/// The commands that a report about one source leads to and that are not committed yet. None has more than `max_command` bytes.
+pub fn commands_from(state: &State, source: &SourceReport, max_command: usize) -> Vec<Body> {
+    let mut commands = Vec::new();
+    for subtask in &source.subtasks {
+        let Some(stored) = state.subtask(&subtask.task, &source.source_id) else { continue };
+        commands.extend(consumed_operators(stored, source, subtask));
+        commands.extend(written_verdicts(stored, source, subtask));
+        if stored.revision == subtask.task_revision {
+            commands.extend(meta_stage(state, stored, source, subtask));
+            commands.extend(changed_shards(state, stored, source, subtask, max_command));
+        }
+    }
+    commands
+}
+
+/// The next stage of the meta rows, if the worker asks for it.
+fn meta_stage(
+    state: &State,
+    stored: &Subtask,
+    source: &SourceReport,
+    subtask: &SubtaskReport,
+) -> Option<Body> {
+    let next = match stored.meta {
+        MetaStage::MetaNone => MetaStage::MetaCreating,
+        MetaStage::MetaCreating => MetaStage::MetaCreated,
+        MetaStage::MetaCreated => return None,
+    };
+    (subtask.meta_wanted == next as i32).then(|| {
+        Body::SetMeta(SetMeta {
+            task: subtask.task.clone(),
+            source_id: source.source_id.clone(),
+            meta: next.into(),
+            epoch: source.epoch,
+            task_revision: subtask.task_revision,
+            adopts: match state.cluster_version >= ADOPTS_SINCE {
+                true => subtask.meta_owner.clone(),
+                false => String::new(),
+            },
+        })
+    })
+}
+
+/// Removes error operators that the worker has applied.
+fn consumed_operators(
+    stored: &Subtask,
+    source: &SourceReport,
+    subtask: &SubtaskReport,
+) -> impl Iterator<Item = Body> {
+    subtask.operators_done.iter().filter(|id| stored.operators.has(**id)).map(|id| {
+        Body::RemoveOperator(RemoveOperator {
+            task: subtask.task.clone(),
+            source_id: source.source_id.clone(),
+            id: *id,
+            ..RemoveOperator::default()
+        })
+    })
+}
+
+/// Removes verdicts about rows that the worker has written to the target.
+fn written_verdicts(stored: &Subtask, source: &SourceReport, subtask: &SubtaskReport) -> Option<Body> {
+    let written = &subtask.validation.as_ref()?.verdicts_done;
+    let verdicts = &stored.validation.as_ref()?.verdicts;
+    let ids: Vec<u64> = verdicts.iter().map(|v| v.id).filter(|id| written.contains(id)).collect();
+    (!ids.is_empty()).then(|| {
+        Body::DropVerdicts(DropVerdicts {
+            task: subtask.task.clone(),
+            source_id: source.source_id.clone(),
+            ids,
+        })
+    })
+}
+
+/// Stores merged tables that have changed, or a DDL to which a shard has come.
+fn changed_shards(
+    state: &State,
+    stored: &Subtask,
+    source: &SourceReport,
+    subtask: &SubtaskReport,
+    max_command: usize,
+) -> Option<Body> {
+    let reported = subtask.shards.as_ref().filter(|_| state.cluster_version >= SHARDS_SINCE)?;
+    let shards = stored.shards.as_ref();
+    // Reports leave out tables that the state has already, and have them again once they change.
+    let complete = reported.whole || shards.is_some_and(|shards| shards.digest() == reported.digest);
+    let changed = complete && !shards.is_some_and(|shards| shards.has(reported));
+    (changed && shards_too_large(reported, max_command).is_none()).then(|| {
+        Body::SetShards(SetShards {
+            task: subtask.task.clone(),
+            source_id: source.source_id.clone(),
+            epoch: source.epoch,
+            task_revision: subtask.task_revision,
+            report: Some(reported.clone()),
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use dm_proto::{
+        raft,
+        worker::{ErrorOperator, OperatorKind, Report, SubtaskReport},
+    };
+    use dm_state::{apply, command};
+
+    use super::*;
+    use crate::leader::{WorkerReport, owner_reports};
+
+    /// The commands that follow from a report of worker `w`.
+    fn commands(state: &State, incarnation: u64, report: Report) -> Vec<Body> {
+        let reports = [WorkerReport { worker: "w".into(), incarnation, report: Arc::new(report) }];
+        owner_reports(state, &reports).flat_map(|source| commands_from(state, source, usize::MAX)).collect()
+    }
+
+    fn report(epoch: u64, task_revision: u64, wanted: MetaStage) -> Report {
+        let subtask = SubtaskReport {
+            task: "t".into(),
+            task_revision,
+            meta_wanted: wanted.into(),
+            ..Default::default()
+        };
+        let source =
+            SourceReport { source_id: "s".into(), epoch, subtasks: vec![subtask], ..Default::default() };
+        Report { sources: vec![source], ..Default::default() }
+    }
+
+    /// Process 5 of worker `w` has source `s` with epoch 1 and its task `t`.
+    fn bound() -> State {
+        let mut state = State::default();
+        let (name, source_id, task) = ("w".to_owned(), "s".to_owned(), "t".to_owned());
+        let sources = vec![source_id.clone()];
+        for body in [
+            Body::RegisterWorker(raft::RegisterWorker {
+                name: name.clone(),
+                address: "a:1".into(),
+                incarnation: 5,
+            }),
+            Body::PutSource(raft::PutSource { source_id: source_id.clone(), ..Default::default() }),
+            Body::StartTask(raft::StartTask { task, sources, ..Default::default() }),
+            Body::Bind(raft::Bind { source_id, worker: name, incarnation: 5, ..Default::default() }),
+        ] {
+            apply(&mut state, &command(0, body)).unwrap();
+        }
+        state
+    }
+
+    #[test]
+    fn only_the_next_stage_is_committed() {
+        let mut state = bound();
+        let ask = |state: &State, incarnation, epoch, revision, wanted| {
+            commands(state, incarnation, report(epoch, revision, wanted))
+        };
+        assert_eq!(ask(&state, 5, 1, 1, MetaStage::MetaCreating).len(), 1);
+        assert!(ask(&state, 6, 1, 1, MetaStage::MetaCreating).is_empty(), "another process");
+        assert!(ask(&state, 5, 2, 1, MetaStage::MetaCreating).is_empty(), "another epoch");
+        assert!(ask(&state, 5, 1, 2, MetaStage::MetaCreating).is_empty(), "another start");
+        assert!(ask(&state, 5, 1, 1, MetaStage::MetaCreated).is_empty(), "not before CREATING");
+        let creating = ask(&state, 5, 1, 1, MetaStage::MetaCreating).remove(0);
+        apply(&mut state, &command(0, creating)).unwrap();
+        assert!(ask(&state, 5, 1, 1, MetaStage::MetaCreating).is_empty(), "done already");
+        assert_eq!(ask(&state, 5, 1, 1, MetaStage::MetaCreated).len(), 1);
+    }
+
+    #[test]
+    fn a_consumed_operator_is_removed_once_and_only_for_the_present_owner() {
+        let mut state = bound();
+        let operator = ErrorOperator {
+            kind: OperatorKind::OperatorSkip.into(),
+            file: "b.1".into(),
+            pos: 4,
+            ..Default::default()
+        };
+        let (task, source_id) = ("t".to_owned(), "s".to_owned());
+        let set = raft::SetOperator { task, source_id, operator: Some(operator) };
+        apply(&mut state, &command(0, Body::SetOperator(set))).unwrap();
+        let id = state.tasks["t"].subtasks["s"].operators.iter().next().unwrap().id;
+        let mut consumed = report(1, 1, MetaStage::MetaNone);
+        consumed.sources[0].subtasks[0].operators_done = vec![id, id + 1];
+        assert!(commands(&state, 6, consumed.clone()).is_empty(), "another process");
+        let found = commands(&state, 5, consumed.clone());
+        assert_eq!(found.len(), 1);
+        for body in found {
+            apply(&mut state, &command(0, body)).unwrap();
+        }
+        assert!(commands(&state, 5, consumed).is_empty(), "done already");
+    }
+}

@@ -1,0 +1,56 @@
+//! Raises the cluster's version once every voter runs a later one. Only then are the new commands used.
+use std::{sync::Arc, time::Duration};
+
+use dm_proto::raft::{RaiseVersion, command::Body};
+use dm_state::known_version;
+use tracing::info;
+
+use crate::{leader::LeaderState, node::Node};
+
+/// Time between two checks while a voter runs an earlier version.
+const CHECK_EVERY: Duration = Duration::from_secs(2);
+
+/// Runs until this master stops leading.
+pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
+    let end = leader.end.clone();
+    tokio::select! {
+        () = end.cancelled() => return,
+        () = raise(&node) => {}
+    }
+    #[cfg(feature = "test-switches")]
+    crate::test_switches::speak_the_next_version(&node).await;
+    end.cancelled().await;
+}
+
+async fn raise(node: &Node) {
+    let mut logged = String::new();
+    loop {
+        let present = node.state(|state, _| state.cluster_version);
+        if present >= known_version() {
+            return;
+        }
+        let hindrance = match node.consensus.least_version().await {
+            Ok((version, _)) if version > present => {
+                let version = version.min(known_version());
+                match node.propose(Body::RaiseVersion(RaiseVersion { version })).await {
+                    Ok(_) => {
+                        info!(
+                            from = present,
+                            to = version,
+                            "every master runs a later version, so the cluster's version is raised"
+                        );
+                        continue;
+                    }
+                    Err(problem) => format!("{problem:?}"),
+                }
+            }
+            Ok((_, name)) => format!("{name} runs an earlier version"),
+            Err(unanswered) => unanswered,
+        };
+        if logged != hindrance {
+            info!(version = present, %hindrance, "the cluster's version is not raised yet");
+            logged = hindrance;
+        }
+        tokio::time::sleep(CHECK_EVERY).await;
+    }
+}

@@ -1,0 +1,189 @@
+//! The operations of the API. Adding one makes its route and its entry in the OpenAPI document.
+use std::{cell::RefCell, future::Future, sync::Arc};
+
+use axum::{
+    Router,
+    body::{Body, to_bytes},
+    extract::{Request, State},
+    http::{HeaderValue, Method, header},
+    response::{IntoResponse, Response},
+    routing::{MethodFilter, on},
+};
+use schemars::{SchemaGenerator, generate::SchemaSettings};
+use serde_json::{Map, Value, json};
+
+use super::{
+    api_error::ApiError,
+    bodies::{RequestBody, ResponseBody, is_empty},
+    client::Client,
+    origin::{is_cross_origin, refusal},
+    parameters::{Parameters, Query},
+    schema::ErrorWithMessage,
+};
+
+/// Largest body: task files grow with their rules.
+pub const MAX_BODY_BYTES: usize = 16 << 20;
+
+/// What the OpenAPI document says of an operation beside its types.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Description {
+    /// `operationId`.
+    pub id: &'static str,
+    /// One sentence.
+    pub says: &'static str,
+    /// Parameters of the query.
+    pub query: &'static [Query],
+    /// Statuses of errors beside 400 and 503.
+    pub errors: &'static [u16],
+}
+
+/// The routes and the OpenAPI document.
+pub struct Operations {
+    router: Router<Arc<Client>>,
+    schemas: SchemaGenerator,
+    paths: Map<String, Value>,
+}
+
+impl Operations {
+    pub fn new() -> Self {
+        let schemas = SchemaSettings::openapi3().into_generator();
+        Self { router: Router::new(), schemas, paths: Map::new() }
+    }
+
+    /// Adds an operation.
+    pub fn add<T, G, F, R>(&mut self, method: Method, path: &'static str, about: Description, handler: F)
+    where
+        T: RequestBody,
+        G: ResponseBody,
+        F: Fn(Client, Parameters, T) -> R + Clone + Send + Sync + 'static,
+        R: Future<Output = Result<G, ApiError>> + Send + 'static,
+    {
+        let described = self.describe::<T, G>(path, about);
+        let item = self.paths.entry(path).or_insert_with(|| json!({}));
+        item[method.as_str().to_lowercase()] = described;
+        let Ok(filter) = MethodFilter::try_from(method) else { return };
+        let serve = move |State(client): State<Arc<Client>>, request: Request| {
+            let handler = handler.clone();
+            async move {
+                let mut unknown = Vec::new();
+                let answer = serve(&client, request, about.query, handler, &mut unknown).await;
+                let mut response = answer.map_or_else(ApiError::into_response, G::response);
+                if let Some(warning) = warning(&unknown) {
+                    response.headers_mut().insert(header::WARNING, warning);
+                }
+                response
+            }
+        };
+        self.router = std::mem::take(&mut self.router).route(path, on(filter, serve));
+    }
+
+    fn describe<T: RequestBody, G: ResponseBody>(&mut self, path: &str, about: Description) -> Value {
+        let in_path = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+        let in_path = in_path.map(|name| {
+            let schema = json!({ "type": "string", "minLength": 1 });
+            json!({ "name": name, "in": "path", "required": true, "schema": schema })
+        });
+        let parameters: Vec<Value> = in_path.chain(about.query.iter().map(|q| q.describe())).collect();
+        let content = |schema: Value| json!({ "application/json": { "schema": schema } });
+        let mut responses = Map::new();
+        let mut success = json!({ "description": "Done." });
+        if let Some(schema) = G::schema(&mut self.schemas) {
+            success["content"] = content(schema.to_value());
+        }
+        responses.insert(G::STATUS.as_u16().to_string(), success);
+        let error = content(self.schemas.subschema_for::<ErrorWithMessage>().to_value());
+        for status in [400, 503].iter().chain(about.errors) {
+            let description = match status {
+                400 => "The request is invalid.",
+                404 => "Something that the request names does not exist.",
+                409 => "It exists already, or its present state does not allow this.",
+                501 => "This version can't do it yet.",
+                503 => "No leader, or no worker that is needed, answers. Try again.",
+                _ => "An error.",
+            };
+            responses.insert(status.to_string(), json!({ "description": description, "content": error }));
+        }
+        let tag = path.split('/').nth(1).unwrap_or_default();
+        let mut operation = json!({
+            "operationId": about.id,
+            "summary": about.says,
+            "tags": [tag],
+            "parameters": parameters,
+            "responses": responses,
+        });
+        if let Some((schema, required)) = T::schema(&mut self.schemas) {
+            operation["requestBody"] = json!({ "required": required, "content": content(schema.to_value()) });
+        }
+        operation
+    }
+
+    /// The routes and the OpenAPI document.
+    pub fn finish(mut self) -> (Router<Arc<Client>>, Value) {
+        let document = json!({
+            "openapi": "3.0.3",
+            "info": {
+                "title": "raft-dm",
+                "description": "Sources, tasks and members of a migration cluster. Any master answers.",
+                "version": env!("CARGO_PKG_VERSION"),
+            },
+            "servers": [{ "url": "/api/v1" }],
+            "paths": self.paths,
+            "components": { "schemas": self.schemas.take_definitions(true) },
+        });
+        (self.router, document)
+    }
+}
+
+async fn serve<T, G, R>(
+    client: &Client,
+    request: Request,
+    query: &[Query],
+    handler: impl Fn(Client, Parameters, T) -> R,
+    unknown: &mut Vec<String>,
+) -> Result<G, ApiError>
+where
+    T: RequestBody,
+    R: Future<Output = Result<G, ApiError>>,
+{
+    let (mut parts, body) = request.into_parts();
+    let settings = &client.node.settings;
+    let advertised = (settings.security.scheme() == "http").then_some(settings.advertise.as_str());
+    if parts.method != Method::GET && is_cross_origin(&parts, advertised, &settings.allowed_origins) {
+        let message = refusal(&parts);
+        return Err(ApiError { status: axum::http::StatusCode::FORBIDDEN, code: 0, message });
+    }
+    let parameters = Parameters::of(&mut parts, query).await?;
+    let body = read(body).await?;
+    let json = parts.headers.get(header::CONTENT_TYPE).and_then(|v| v.to_str().ok());
+    // A browser sends any other type for a page of another host without asking this server first.
+    if !is_empty(&body)
+        && !json.is_some_and(|t| t.trim_start().to_lowercase().starts_with("application/json"))
+    {
+        return Err(ApiError::bad("the body needs the header `Content-Type: application/json`"));
+    }
+    let passed_over = RefCell::default();
+    let body = T::read(&body, &passed_over);
+    *unknown = passed_over.into_inner();
+    handler(client.for_request(parts.extensions), parameters, body?).await
+}
+
+/// Tells of fields that were passed over, in the form that Kubernetes has made known. The first few are enough to find a mistake.
+fn warning(unknown: &[String]) -> Option<HeaderValue> {
+    let names: Vec<String> = unknown.iter().take(8).map(|n| n.chars().take(64).collect()).collect();
+    let names =
+        names.join(", ").replace(|c: char| !c.is_ascii_graphic() && c != ' ' || "\"\\".contains(c), "?");
+    let text = format!("299 - \"unknown fields were passed over: {names}\"");
+    HeaderValue::try_from(text).ok().filter(|_| !unknown.is_empty())
+}
+
+async fn read(body: Body) -> Result<axum::body::Bytes, ApiError> {
+    let too_large =
+        |_| ApiError::bad(format!("the body ended early, or is longer than {MAX_BODY_BYTES} bytes"));
+    to_bytes(body, MAX_BODY_BYTES).await.map_err(too_large)
+}
+
+/// The answer to a request for an unknown path.
+pub async fn unknown_operation() -> Response {
+    let message = "there is no such operation; /api/v1/docs lists them".to_owned();
+    ApiError { status: axum::http::StatusCode::NOT_FOUND, code: 0, message }.into_response()
+}

@@ -1,0 +1,323 @@
+//! Applies a task in JSON to its stored file. JSON has fewer settings than a file: only those that differ are changed, and the rest stays as it
+//! is written.
+use std::collections::BTreeSet;
+
+use dm_proto::{
+    config::{TaskConfig, without_secrets},
+    error::{Code, Error},
+};
+use serde_json::{Map, Value, json};
+
+use super::{
+    task_file::{Sections, UNITS, tree},
+    task_json::task_json,
+    unsupported::rules_without_place,
+    yaml,
+};
+use crate::http::v1::schema::{Task, TaskBinLogFilterRule, TaskSourceConf, TaskTableMigrateRule};
+
+type Tree = Map<String, Value>;
+
+/// Of an instance, and the section that each one names blocks of.
+const REFERENCES: [(&str, &str); 8] = [
+    ("route-rules", "routes"),
+    ("filter-rules", "filters"),
+    ("expression-filters", "expression-filter"),
+    ("block-allow-list", "block-allow-list"),
+    ("mydumper-config-name", "mydumpers"),
+    ("loader-config-name", "loaders"),
+    ("syncer-config-name", "syncers"),
+    ("validator-config-name", "validators"),
+];
+
+/// The stored file with the changes that the task in JSON has.
+pub fn changed_file(task: &Task, stored: &str) -> Result<String, Error> {
+    let config = TaskConfig::parse(&without_secrets(stored)?)?;
+    let was = task_json(&config);
+    let mut wanted = Task { status_list: None, ..task.clone() };
+    one_on_duplicate(&was, &mut wanted);
+    if wanted == was {
+        return Ok(stored.to_owned());
+    }
+    let mut file = match serde_json::to_value(dm_proto::config::tree(stored)?) {
+        Ok(Value::Object(file)) => file,
+        _ => return Err(Code::ConfigYaml.error("the stored task can't be read")),
+    };
+    rename_lists(&mut file);
+    let (before, after) = (tree(&was)?, tree(&wanted)?);
+    let used = used(&file);
+    top_level(&mut file, &before, &after);
+    instances(&mut file, &config, &was, &wanted, &after)?;
+    units(&mut file, &config, &before, &after)?;
+    prune(&mut file, &used);
+    yaml(&file)
+}
+
+/// JSON has the setting twice, and `GET` gives both: the one that was changed counts.
+fn one_on_duplicate(was: &Task, wanted: &mut Task) {
+    let Some(full) = &mut wanted.source_config.full_migrate_conf else { return };
+    if full.on_duplicate_logical == Some(was.on_duplicate) {
+        full.on_duplicate_logical = Some(wanted.on_duplicate);
+    }
+}
+
+/// Renames lists that have DM's old name, unless there are some with the present name.
+fn rename_lists(file: &mut Tree) {
+    let (old, new) = ("black-white-list", "block-allow-list");
+    if file.get(new).and_then(Value::as_object).is_none_or(Map::is_empty)
+        && let Some(lists) = file.remove(old)
+    {
+        file.insert(new.to_owned(), lists);
+    }
+    let instances = file.get_mut("mysql-instances").and_then(Value::as_array_mut);
+    for instance in instances.into_iter().flatten().filter_map(Value::as_object_mut) {
+        if instance.get(new).and_then(Value::as_str).is_none_or(str::is_empty)
+            && let Some(list) = instance.remove(old)
+        {
+            instance.insert(new.to_owned(), list);
+        }
+    }
+}
+
+/// Keys whose values differ, with the new ones.
+fn changes<'a>(before: &'a Tree, after: &'a Tree) -> impl Iterator<Item = (&'a String, Option<&'a Value>)> {
+    let gone = before.keys().filter(|key| !after.contains_key(*key)).map(|key| (key, None));
+    let other = after.iter().filter(|(key, value)| before.get(*key) != Some(value));
+    gone.chain(other.map(|(key, value)| (key, Some(value))))
+}
+
+fn put(map: &mut Tree, key: &str, value: Option<&Value>) {
+    match value {
+        Some(value) => {
+            map.insert(key.to_owned(), value.clone());
+        }
+        None => {
+            map.remove(key);
+        }
+    }
+}
+
+fn top_level(file: &mut Tree, before: &Tree, after: &Tree) {
+    for (key, value) in changes(before, after) {
+        match key.as_str() {
+            "mysql-instances" | "routes" | "filters" | "block-allow-list" => {}
+            section if UNITS.iter().any(|(unit, ..)| *unit == section) => {}
+            "target-database" => target(file, &before[key], &after[key]),
+            key => {
+                put(file, key, value);
+                // DM's old names for the same.
+                let old = match key {
+                    "shard-mode" => "is-sharding",
+                    "online-ddl" => "online-ddl-scheme",
+                    _ => continue,
+                };
+                file.remove(old);
+            }
+        }
+    }
+}
+
+fn target(file: &mut Tree, before: &Value, after: &Value) {
+    let (Value::Object(before), Value::Object(after)) = (before, after) else { return };
+    let Some(Value::Object(stored)) = file.get_mut("target-database") else { return };
+    for (key, value) in changes(before, after).filter(|(key, _)| *key != "session") {
+        put(stored, key, value);
+    }
+    let session = |tree: &Tree| tree.get("session").and_then(Value::as_object).cloned().unwrap_or_default();
+    let (before, after) = (session(before), session(after));
+    let mut kept = session(stored);
+    for (key, value) in changes(&before, &after) {
+        kept.retain(|name, _| !name.eq_ignore_ascii_case(key));
+        put(&mut kept, key, value);
+    }
+    if before != after {
+        stored.insert("session".into(), kept.into());
+    }
+}
+
+/// The part of one source.
+struct Part<'a> {
+    conf: Option<&'a TaskSourceConf>,
+    /// With what the filters say, which may have other names.
+    rules: Vec<(&'a TaskTableMigrateRule, Vec<Option<&'a TaskBinLogFilterRule>>)>,
+}
+
+impl<'a> Part<'a> {
+    fn of(task: &'a Task, source: &str) -> Self {
+        let rules = task.table_migrate_rule.iter().filter(|r| r.source.source_name == source);
+        let filters = |rule: &TaskTableMigrateRule| {
+            let names = rule.binlog_filter_rule.iter().flatten();
+            names.map(|name| task.binlog_filter_rule.as_ref()?.get(name)).collect()
+        };
+        Self {
+            conf: task.source_config.source_conf.iter().find(|c| c.source_name == source),
+            rules: rules.map(|rule| (rule, filters(rule))).collect(),
+        }
+    }
+
+    fn same_rules(&self, other: &Self) -> bool {
+        let said = |(rule, filters): &(&'a TaskTableMigrateRule, Vec<Option<&'a TaskBinLogFilterRule>>)| {
+            (rule.source.clone(), rule.target.clone(), filters.clone())
+        };
+        self.rules.iter().map(said).eq(other.rules.iter().map(said))
+    }
+}
+
+fn id_of(instance: &Value) -> &str {
+    instance.get("source-id").and_then(Value::as_str).unwrap_or_default()
+}
+
+fn instances(
+    file: &mut Tree,
+    config: &TaskConfig,
+    was: &Task,
+    wanted: &Task,
+    after: &Tree,
+) -> Result<(), Error> {
+    let stored = file.get("mysql-instances").and_then(Value::as_array).cloned().unwrap_or_default();
+    let made = after.get("mysql-instances").and_then(Value::as_array).cloned().unwrap_or_default();
+    let mut sections = Sections::default();
+    let mut kept: Vec<Value> = Vec::new();
+    for (conf, made) in wanted.source_config.source_conf.iter().zip(made) {
+        let id = conf.source_name.as_str();
+        let (before, now) = (Part::of(was, id), Part::of(wanted, id));
+        let Some(mut instance) = stored.iter().find(|i| id_of(i) == id).and_then(Value::as_object).cloned()
+        else {
+            kept.push(new_instance(&mut sections, file, wanted, conf, stored.first())?.into());
+            continue;
+        };
+        if !before.same_rules(&now) {
+            let lost = config.subtask(id).map(|s| rules_without_place(&s)).unwrap_or_default();
+            if !lost.is_empty() {
+                return Err(refused(&format!("the tables of source {id}"), &lost.join("; ")));
+            }
+            let ours = sections.instance(wanted, free_number(file, &sections), conf)?;
+            for key in ["route-rules", "filter-rules", "block-allow-list"] {
+                put(&mut instance, key, ours.get(key));
+            }
+        }
+        if before.conf != now.conf {
+            put(&mut instance, "meta", made.get("meta"));
+        }
+        kept.push(instance.into());
+    }
+    file.insert("mysql-instances".into(), kept.into());
+    for (section, blocks) in sections.into_blocks() {
+        if blocks.is_empty() {
+            continue;
+        }
+        match file.get_mut(section) {
+            Some(Value::Object(there)) => there.extend(blocks),
+            _ => {
+                file.insert(section.to_owned(), blocks.into());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// The section for a source that is new in the task. Its units are those of the first source.
+fn new_instance(
+    sections: &mut Sections,
+    file: &Tree,
+    wanted: &Task,
+    conf: &TaskSourceConf,
+    first: Option<&Value>,
+) -> Result<Tree, Error> {
+    let mut instance = sections.instance(wanted, free_number(file, sections), conf)?;
+    for (_, unit, thread, _) in UNITS {
+        for key in [format!("{unit}-config-name"), unit.to_owned(), thread.to_owned()] {
+            put(&mut instance, &key, first.and_then(|first| first.get(&key)));
+        }
+    }
+    let key = "validator-config-name";
+    put(&mut instance, key, first.and_then(|first| first.get(key)));
+    Ok(instance)
+}
+
+/// A number for names of new blocks that no block of the file has.
+fn free_number(file: &Tree, sections: &Sections) -> usize {
+    let stored = REFERENCES.iter().filter_map(|(_, section)| file.get(*section)?.as_object());
+    let names: BTreeSet<&str> =
+        stored.flat_map(Map::keys).chain(sections.names()).flat_map(|name| name.split('.')).collect();
+    (1..).find(|n: &usize| !names.contains(n.to_string().as_str())).unwrap_or(usize::MAX)
+}
+
+/// Changes settings of the units. JSON has one value for all sources.
+fn units(file: &mut Tree, config: &TaskConfig, before: &Tree, after: &Tree) -> Result<(), Error> {
+    let of = |tree: &Tree, section: &str| {
+        let block = tree.get(section).and_then(|blocks| blocks.as_object()?.values().next()?.as_object());
+        block.cloned().unwrap_or_default()
+    };
+    for (section, unit, thread, threads) in UNITS {
+        let (before, after) = (of(before, section), of(after, section));
+        for (key, value) in changes(&before, &after) {
+            for subtask in &config.subtasks {
+                let alone = TaskConfig { subtasks: vec![subtask.clone()], ..config.clone() };
+                if of(&tree(&task_json(&alone))?, section).get(key) != before.get(key) {
+                    let lost =
+                        format!("`{key}` in `{section}`, which is another for source {}", subtask.source_id);
+                    return Err(refused(&format!("`{key}`"), &lost));
+                }
+            }
+            let instances =
+                file.get("mysql-instances").and_then(Value::as_array).cloned().unwrap_or_default();
+            let changed = instances.into_iter().map(|mut instance| {
+                let name = instance.get(format!("{unit}-config-name")).and_then(Value::as_str);
+                let name = name.filter(|name| !name.is_empty()).map(str::to_owned);
+                let place = match &name {
+                    Some(name) => file.get_mut(section).and_then(|blocks| blocks.get_mut(name)),
+                    None => instance.as_object_mut().map(|i| i.entry(unit).or_insert(Value::Null)),
+                };
+                if let Some(block) = place {
+                    if !block.is_object() {
+                        *block = json!({});
+                    }
+                    if let Some(block) = block.as_object_mut() {
+                        put(block, key, value);
+                    }
+                }
+                if let Some(instance) = instance.as_object_mut().filter(|_| key == threads) {
+                    // It would count more than the block.
+                    instance.remove(thread);
+                }
+                instance
+            });
+            let changed: Vec<Value> = changed.collect();
+            file.insert("mysql-instances".into(), changed.into());
+        }
+    }
+    Ok(())
+}
+
+fn refused(what: &str, lost: &str) -> Error {
+    let message = format!("{what} can't be changed by JSON, which has no place for: {lost}");
+    Code::InvalidOperation.error(message).with_workaround(
+        "Please take the file (`dmctl config task NAME`), change it, and start the task with it (`dmctl stop-task`, `dmctl start-task`).",
+    )
+}
+
+/// Blocks that an instance refers to, by section.
+fn used(file: &Tree) -> BTreeSet<(&'static str, String)> {
+    let instances = file.get("mysql-instances").and_then(Value::as_array).into_iter().flatten();
+    let named = instances.flat_map(|instance| {
+        REFERENCES.iter().flat_map(move |(key, section)| {
+            let names = match instance.get(*key) {
+                Some(Value::Array(names)) => names.iter().filter_map(Value::as_str).collect(),
+                Some(Value::String(name)) => vec![name.as_str()],
+                _ => Vec::new(),
+            };
+            names.into_iter().map(|name| (*section, name.to_owned()))
+        })
+    });
+    named.collect()
+}
+
+/// Removes blocks that no source uses any more, because a file with an unused rule is refused.
+fn prune(file: &mut Tree, before: &BTreeSet<(&'static str, String)>) {
+    for (section, name) in before.difference(&used(file)) {
+        if let Some(Value::Object(blocks)) = file.get_mut(*section) {
+            blocks.remove(name);
+        }
+    }
+}

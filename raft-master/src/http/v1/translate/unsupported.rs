@@ -1,0 +1,162 @@
+//! Finds settings of a task file that DM's JSON has no fields for. Each structure is destructured completely, so that a new setting has to be
+//! considered here.
+use dm_proto::{
+    config::{
+        BlockAllowConfig, Endpoint, FilterAction, FilterConfig, LoaderConfig, MydumperConfig,
+        OnlineDdlConfig, RouteConfig, SubtaskConfig, SyncerConfig, TaskConfig, ValidatorConfig,
+        without_secrets,
+    },
+    error::Error,
+};
+
+use super::{task_file::task_file, task_json::task_json};
+
+/// Settings that get lost in the JSON form.
+pub fn unsupported_settings(config: &TaskConfig) -> Result<Vec<&'static str>, Error> {
+    let back = TaskConfig::parse(&without_secrets(&task_file(&task_json(config))?)?)?;
+    let mut names = Vec::new();
+    for (subtask, back) in config.subtasks.iter().zip(&back.subtasks) {
+        names.extend(rules_without_place(subtask));
+        names.extend(settings_without_place(subtask, back));
+    }
+    let mut seen = std::collections::BTreeSet::new();
+    names.retain(|name| seen.insert(*name));
+    Ok(names)
+}
+
+fn named<const N: usize>(found: [(&'static str, bool); N]) -> impl Iterator<Item = &'static str> {
+    found.into_iter().filter(|(_, is)| *is).map(|(name, _)| name)
+}
+
+/// The same for the rules of a source's tables, without `expression-filter`.
+pub fn rules_without_place(subtask: &SubtaskConfig) -> Vec<&'static str> {
+    let BlockAllowConfig { name: _, do_dbs, ignore_dbs, do_tables, ignore_tables } = &subtask.block_allow;
+    let schemas = do_tables.iter().all(|t| do_dbs.is_empty() || do_dbs.contains(&t.schema));
+    let (mut extracts, mut elsewhere, mut other) = (false, !schemas, false);
+    for RouteConfig { name: _, schema_pattern, table_pattern, target_schema: _, target_table, extract } in
+        &subtask.routes
+    {
+        extracts |= !extract.is_empty();
+        // Such a route of a schema would become one of its tables.
+        elsewhere |= table_pattern.is_none() && target_table.is_some();
+        elsewhere |= !has_rule(subtask, schema_pattern, table_pattern.as_deref());
+    }
+    for FilterConfig { name: _, schema_pattern, table_pattern, events: _, sql_patterns: _, action } in
+        &subtask.filters
+    {
+        other |= *action != FilterAction::Ignore;
+        elsewhere |= !has_rule(subtask, schema_pattern, table_pattern.as_deref());
+    }
+    let found = [
+        ("ignore-dbs, ignore-tables", !ignore_dbs.is_empty() || !ignore_tables.is_empty()),
+        ("extract-table, extract-schema, extract-source", extracts),
+        ("filters with another action than Ignore", other),
+        ("routes or filters for tables that are no entry of the block-allow-list", elsewhere),
+    ];
+    named(found).collect()
+}
+
+fn has_rule(subtask: &SubtaskConfig, schema: &str, table: Option<&str>) -> bool {
+    let list = &subtask.block_allow;
+    let schemas = list.do_dbs.is_empty() || list.do_dbs.iter().any(|s| s == schema);
+    (list.do_tables.is_empty() && schemas)
+        || list.do_tables.iter().any(|e| e.schema == schema && e.table == table.unwrap_or("*"))
+}
+
+/// `back` is the configuration of the same source after it was converted to JSON and back.
+fn settings_without_place(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static str> {
+    let SubtaskConfig {
+        task: _,
+        task_mode,
+        source_id: _,
+        meta_schema,
+        case_sensitive,
+        target,
+        session,
+        timezone,
+        block_allow: _,
+        online_ddl,
+        shard_mode,
+        routes: _,
+        filters: _,
+        expressions,
+        ignore_checks,
+        start,
+        mydumper,
+        loader,
+        syncer,
+        validator,
+    } = subtask;
+    // Secrets are never shown.
+    let Endpoint { host, port, user, password: _, tls: _ } = target;
+    let common = [
+        ("task-mode", *task_mode != back.task_mode),
+        ("meta-schema", *meta_schema != back.meta_schema),
+        ("case-sensitive", *case_sensitive != back.case_sensitive),
+        ("target-database", (host, port, user) != (&back.target.host, &back.target.port, &back.target.user)),
+        ("session", *session != back.session),
+        ("timezone", *timezone != back.timezone),
+        ("shard-mode", *shard_mode != back.shard_mode),
+        ("expression-filter", *expressions != back.expressions),
+        ("ignore-checking-items", *ignore_checks != back.ignore_checks),
+        ("meta", *start != back.start),
+    ];
+    let mut names: Vec<_> = named(common).collect();
+    if let (Some(OnlineDdlConfig { shadow, trash }), Some(back)) = (online_ddl, &back.online_ddl) {
+        let found =
+            [("shadow-table-rules", *shadow != back.shadow), ("trash-table-rules", *trash != back.trash)];
+        names.extend(named(found));
+    }
+    let MydumperConfig { threads, rows, statement_size_bytes, file_bytes, consistency, condition, tables } =
+        mydumper;
+    names.extend(named([
+        ("different `threads` of the sources", *threads != back.mydumper.threads),
+        ("rows", *rows != back.mydumper.rows),
+        ("--consistency", *consistency != back.mydumper.consistency),
+        ("statement-size", *statement_size_bytes != back.mydumper.statement_size_bytes),
+        ("chunk-filesize", *file_bytes != back.mydumper.file_bytes),
+        ("where", *condition != back.mydumper.condition),
+        ("tables in `extra-args`", *tables != back.mydumper.tables),
+    ]));
+    let LoaderConfig {
+        pool_size,
+        on_duplicate,
+        max_rows_per_second,
+        max_bytes_per_second,
+        max_target_latency,
+        max_history_length,
+        dir,
+    } = loader;
+    let other = &back.loader;
+    names.extend(named([
+        ("different `pool-size` of the sources", *pool_size != other.pool_size),
+        ("different `on-duplicate-logical` of the sources", *on_duplicate != other.on_duplicate),
+        ("max-rows-per-second", *max_rows_per_second != other.max_rows_per_second),
+        ("max-bytes-per-second", *max_bytes_per_second != other.max_bytes_per_second),
+        ("max-target-latency", *max_target_latency != other.max_target_latency),
+        ("max-history-length", *max_history_length != other.max_history_length),
+        ("different `dir` of the sources", *dir != other.dir),
+    ]));
+    let SyncerConfig {
+        worker_count,
+        batch,
+        queue_size: _,
+        checkpoint_flush_interval: _,
+        compact,
+        multiple_rows,
+        safe_mode,
+        strict,
+    } = syncer;
+    let other = &back.syncer;
+    names.extend(named([
+        ("different `worker-count` of the sources", *worker_count != other.worker_count),
+        ("different `batch` of the sources", *batch != other.batch),
+        ("compact", *compact != other.compact),
+        ("multiple-rows", *multiple_rows != other.multiple_rows),
+        ("different `safe-mode` of the sources", *safe_mode != other.safe_mode),
+        ("strict", *strict != other.strict),
+    ]));
+    // All of it.
+    names.extend(named([("validators", *validator != ValidatorConfig::default())]));
+    names
+}

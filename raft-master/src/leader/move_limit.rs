@@ -1,0 +1,95 @@
+//! Limits how often a source moves, so that workers which crash again and again don't pass sources around all the time.
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+/// Counts the bindings of each source within the last minute. Beyond the limit there is a pause between two moves. It is short, because a
+/// source without a worker is worse than one more move.
+pub struct MoveLimit {
+    per_minute: usize,
+    moves: Mutex<BTreeMap<String, VecDeque<Instant>>>,
+}
+
+const WINDOW: Duration = Duration::from_secs(60);
+/// Time between two moves of a source beyond the limit.
+const PAUSE: Duration = Duration::from_secs(2);
+
+impl MoveLimit {
+    /// `per_minute`: bindings of one source within a minute that need no pause.
+    pub fn new(per_minute: usize) -> Self {
+        Self { per_minute: per_minute.max(1), moves: Mutex::default() }
+    }
+
+    /// A source got a new binding. Gives a message for the log when it has reached the limit.
+    pub fn record(&self, source_id: &str, now: Instant) -> Option<String> {
+        {
+            let mut moves = self.lock();
+            let times = moves.entry(source_id.to_owned()).or_default();
+            times.push_back(now);
+            forget_old(times, now);
+        }
+        self.pause(source_id, now)
+    }
+
+    /// Sources that may not move now.
+    pub fn held(&self, now: Instant) -> BTreeSet<String> {
+        let mut moves = self.lock();
+        moves.values_mut().for_each(|times| forget_old(times, now));
+        moves.retain(|_, times| !times.is_empty());
+        moves.iter().filter(|(_, times)| self.left(times, now).is_some()).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Why a source may not move now; `None` if it may.
+    pub fn pause(&self, source_id: &str, now: Instant) -> Option<String> {
+        let moves = self.lock();
+        let times = moves.get(source_id)?;
+        let left = self.left(times, now)?;
+        Some(format!(
+            "source {source_id} was bound {} times within a minute: it can move again in {} ms",
+            times.len(),
+            left.as_millis()
+        ))
+    }
+
+    fn left(&self, times: &VecDeque<Instant>, now: Instant) -> Option<Duration> {
+        let last = times.back().filter(|_| times.len() >= self.per_minute)?;
+        PAUSE.checked_sub(now.duration_since(*last)).filter(|left| !left.is_zero())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, VecDeque<Instant>>> {
+        self.moves.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn forget_old(times: &mut VecDeque<Instant>, now: Instant) {
+    while times.front().is_some_and(|at| now.duration_since(*at) >= WINDOW) {
+        times.pop_front();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_source_that_moves_too_often_pauses_shortly_and_is_logged() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let move_limit = MoveLimit::new(30);
+        for n in 0..29 {
+            assert_eq!(move_limit.record("a", at(n * 100)), None);
+            assert!(move_limit.held(at(n * 100)).is_empty(), "below the limit");
+        }
+        let message = move_limit.record("a", at(2900)).unwrap();
+        assert!(message.contains("source a was bound 30 times") && message.contains("2000 ms"), "{message}");
+        assert!(move_limit.held(at(4899)).contains("a") && move_limit.pause("a", at(4899)).is_some());
+        assert!(move_limit.held(at(4900)).is_empty() && move_limit.pause("a", at(4900)).is_none());
+        // Still above the limit: again only a pause.
+        assert!(move_limit.record("a", at(5000)).is_some());
+        assert!(move_limit.held(at(7000)).is_empty());
+        assert_eq!(move_limit.record("b", at(5000)), None, "another source has nothing to do with it");
+        assert_eq!(move_limit.record("a", at(70_000)), None, "a quiet minute later it is like any other");
+    }
+}

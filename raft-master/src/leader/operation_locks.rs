@@ -1,0 +1,55 @@
+//! Locks so that there is one operation at a time on a task or source.
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError, Weak},
+    time::Duration,
+};
+
+use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
+
+/// Locks by name, made when they are needed.
+#[derive(Default)]
+pub struct OperationLocks {
+    locks: Mutex<BTreeMap<String, Weak<AsyncMutex<()>>>>,
+}
+
+/// Holds the lock until dropped.
+pub struct OperationLock {
+    _guard: OwnedMutexGuard<()>,
+}
+
+impl OperationLocks {
+    /// Waits for the lock with this name; `None` when another operation still holds it at the deadline.
+    pub async fn lock(&self, name: &str, deadline: Duration) -> Option<OperationLock> {
+        let lock = self.get(name);
+        let guard = tokio::time::timeout(deadline, lock.lock_owned()).await.ok()?;
+        Some(OperationLock { _guard: guard })
+    }
+
+    fn get(&self, name: &str) -> Arc<AsyncMutex<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        if let Some(lock) = locks.get(name).and_then(Weak::upgrade) {
+            return lock;
+        }
+        let lock = Arc::new(AsyncMutex::new(()));
+        locks.insert(name.to_owned(), Arc::downgrade(&lock));
+        lock
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn one_holder_per_name() {
+        let operations = OperationLocks::default();
+        let held = operations.lock("a", Duration::ZERO).await;
+        assert!(held.is_some());
+        assert!(operations.lock("a", Duration::from_millis(10)).await.is_none());
+        assert!(operations.lock("b", Duration::from_millis(10)).await.is_some());
+        drop(held);
+        assert!(operations.lock("a", Duration::from_millis(10)).await.is_some());
+    }
+}

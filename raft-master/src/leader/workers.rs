@@ -1,0 +1,210 @@
+//! What a leader observes of all workers, for its duties and for the handlers.
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Instant,
+};
+
+use dm_proto::worker::Report;
+use dm_state::{Condition, Liveness, State, WorkerLiveness};
+use tokio::sync::watch;
+use tonic::transport::Channel;
+
+use super::{
+    observation::{Link, Observation},
+    questions::Questions,
+    reports::WorkerReport,
+};
+use crate::settings::LivenessTimeouts;
+
+/// Observations of all registered worker processes since this master leads.
+pub struct ObservedWorkers {
+    timeouts: LivenessTimeouts,
+    workers: Mutex<BTreeMap<String, Observation>>,
+    version: watch::Sender<u64>,
+    asked: AtomicU64,
+}
+
+impl ObservedWorkers {
+    /// Without workers.
+    pub fn new(timeouts: LivenessTimeouts) -> Self {
+        Self { timeouts, workers: Mutex::default(), version: watch::Sender::new(0), asked: AtomicU64::new(0) }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Observation>> {
+        self.workers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Changes with every observation.
+    pub fn changes(&self) -> watch::Receiver<u64> {
+        self.version.subscribe()
+    }
+
+    /// Observes exactly the processes that are registered. A new process of a worker inherits the silence of the former one: a worker that only
+    /// registers again and again must not keep its sources.
+    pub fn set_registered(&self, state: &State, now: Instant) {
+        let mut workers = self.lock();
+        workers.retain(|name, _| state.workers.get(name).is_some_and(|w| w.incarnation != 0));
+        for (name, worker) in state.workers.iter().filter(|(_, w)| w.incarnation != 0) {
+            let quiet_since = match workers.get(name) {
+                Some(observation) if observation.incarnation == worker.incarnation => continue,
+                Some(former) => former.quiet_since(),
+                None => now,
+            };
+            workers.insert(name.clone(), Observation::unknown(worker.incarnation, quiet_since));
+        }
+    }
+
+    /// Changes the observation of a process, if it still is the registered one.
+    pub fn observe(&self, worker: &str, incarnation: u64, change: impl FnOnce(&mut Observation)) {
+        if let Some(observation) = self.lock().get_mut(worker).filter(|s| s.incarnation == incarnation) {
+            change(observation);
+        }
+        self.version.send_modify(|v| *v += 1);
+    }
+
+    /// A session is open.
+    pub fn opened(&self, worker: &str, incarnation: u64, channel: Channel) {
+        self.observe(worker, incarnation, |observation| {
+            observation.link = Link::Open;
+            observation.channel = Some(channel);
+        });
+    }
+
+    /// It has said when its process started.
+    pub fn started(&self, worker: &str, incarnation: u64, at: Option<Instant>) {
+        self.observe(worker, incarnation, |observation| observation.started = at);
+    }
+
+    /// The worker answers questions about its sources.
+    pub fn answers(&self, worker: &str, incarnation: u64, questions: Arc<Questions>) {
+        self.observe(worker, incarnation, |observation| observation.questions = Some(questions));
+    }
+
+    /// Asks a worker where the binlog of a source ends now. Gives the id of the question; `None` where the worker's version does not answer.
+    pub fn ask(&self, observation: &Observation, source: &str) -> Option<u64> {
+        let questions = observation.questions.as_ref()?;
+        let id = self.asked.fetch_add(1, Ordering::Relaxed) + 1;
+        questions.ask(id, source);
+        Some(id)
+    }
+
+    /// The session ended or could not be opened. The process may still run.
+    pub fn lost(&self, worker: &str, incarnation: u64) {
+        self.observe(worker, incarnation, |observation| {
+            observation.link = Link::Down;
+            observation.channel = None;
+            observation.questions = None;
+            observation.sent = 0;
+        });
+    }
+
+    /// The process has ended: connections are refused, or another process answers.
+    pub fn gone(&self, worker: &str, incarnation: u64, now: Instant) {
+        self.observe(worker, incarnation, |observation| {
+            if !matches!(observation.link, Link::Gone(_)) {
+                observation.link = Link::Gone(now);
+            }
+            observation.channel = None;
+            observation.questions = None;
+            observation.sent = 0;
+        });
+    }
+
+    /// A message came.
+    pub fn heard(&self, worker: &str, incarnation: u64, report: Option<Report>, now: Instant) {
+        self.observe(worker, incarnation, |observation| {
+            observation.heard = Some(now);
+            if let Some(report) = report {
+                observation.report = Some((Arc::new(report), now));
+            }
+        });
+    }
+
+    /// An assignment was computed from the state at `index`; `sent` is its revision if it was sent.
+    pub fn assigned(&self, worker: &str, incarnation: u64, index: u64, sent: Option<u64>) {
+        self.observe(worker, incarnation, |observation| {
+            observation.computed = observation.computed.max(index);
+            observation.sent = sent.unwrap_or(observation.sent);
+        });
+    }
+
+    /// Begins to measure the silence of all workers anew, because this process itself was not running for a while.
+    pub fn restart_leases(&self, now: Instant) {
+        self.lock().values_mut().for_each(|observation| observation.since = now);
+    }
+
+    /// The observation of a worker.
+    pub fn get(&self, worker: &str) -> Option<Observation> {
+        self.lock().get(worker).cloned()
+    }
+
+    /// Condition of a worker's registered process.
+    pub fn condition(&self, worker: &str, now: Instant) -> Condition {
+        self.lock()
+            .get(worker)
+            .map_or(Condition::Dead, |observation| observation.condition(now, self.timeouts))
+    }
+
+    /// Names of all live workers.
+    pub fn live(&self, now: Instant) -> Vec<String> {
+        let workers = self.lock();
+        let live = workers
+            .iter()
+            .filter(|(_, observation)| observation.condition(now, self.timeouts) == Condition::Live);
+        live.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// The last reports of all workers.
+    pub fn reports(&self) -> Vec<WorkerReport> {
+        let workers = self.lock();
+        let reported = workers.iter().filter_map(|(name, observation)| {
+            let (report, _) = observation.report.as_ref()?;
+            let (worker, incarnation) = (name.clone(), observation.incarnation);
+            Some(WorkerReport { worker, incarnation, report: report.clone() })
+        });
+        reported.collect()
+    }
+
+    /// The condition of all workers, for the scheduler.
+    pub fn liveness(&self, now: Instant) -> Liveness {
+        let workers = self.lock();
+        let conditions = workers.iter().map(|(name, observation)| {
+            let condition = observation.condition(now, self.timeouts);
+            (name.clone(), WorkerLiveness { incarnation: observation.incarnation, condition })
+        });
+        Liveness { workers: conditions.collect(), ..Liveness::default() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use dm_proto::raft::{RegisterWorker, command::Body};
+    use dm_state::{apply, command};
+
+    use super::*;
+
+    #[test]
+    fn a_worker_that_only_registers_again_and_again_is_dead_after_a_lease() {
+        let timeouts =
+            LivenessTimeouts { lease: Duration::from_secs(3), restart_grace: Duration::from_millis(300) };
+        let (workers, mut state, start) = (ObservedWorkers::new(timeouts), State::default(), Instant::now());
+        let at = |ms| start + Duration::from_millis(ms);
+        for round in 0..20_u64 {
+            let body = RegisterWorker { name: "w".into(), address: "a:1".into(), incarnation: round + 1 };
+            apply(&mut state, &command(0, Body::RegisterWorker(body))).unwrap();
+            workers.set_registered(&state, at(round * 200));
+            workers.gone("w", round + 1, at(round * 200 + 10));
+        }
+        assert_eq!(workers.condition("w", at(19 * 200 + 20)), Condition::Dead);
+        // A process that answers is live.
+        workers.heard("w", 20, None, at(4000));
+        workers.observe("w", 20, |observation| observation.link = Link::Open);
+        assert_eq!(workers.condition("w", at(4001)), Condition::Live);
+    }
+}

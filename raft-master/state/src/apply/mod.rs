@@ -1,0 +1,105 @@
+//! The transition function of the replicated state.
+mod operators;
+mod shards;
+mod sources;
+mod tasks;
+mod validation;
+mod workers;
+
+pub use validation::MAX_VERDICTS;
+
+use dm_proto::raft::{self, Command, Outcome, command::Body};
+
+use crate::{
+    incompatible::Incompatible,
+    outcome::{code, done, refused},
+    state::State,
+    versions::known_version,
+};
+
+/// Cluster version from which on requests are remembered.
+const REQUESTS_SINCE: u64 = 2;
+/// Cluster version from which on the audit log is kept.
+pub const AUDIT_SINCE: u64 = 5;
+
+/// Applies one committed command. A refused command changes nothing. A command whose effect the state already has is answered as done, so
+/// that it can be repeated when its outcome is unknown. A command with a request id changes the state only once, whatever other commands come
+/// between.
+pub fn apply(state: &mut State, command: &Command) -> Result<Outcome, Incompatible> {
+    // Not before every master does the same: an earlier version would carry the command out again.
+    let remembered = !command.request.is_empty() && state.cluster_version >= REQUESTS_SINCE;
+    if remembered && command.body.is_some() && state.requests.contains(&command.request) {
+        return Ok(done(false, 0));
+    }
+    let outcome = carry_out(state, command)?;
+    // Also when it has changed nothing: an earlier attempt that is still on its way must not change something later.
+    if remembered && matches!(&outcome.result, Some(raft::outcome::Result::Done(_))) {
+        state.requests.push(command.request.clone());
+    }
+    if let Some(action) = command.audited.as_ref().filter(|_| state.cluster_version >= AUDIT_SINCE) {
+        state.audit.record(command.proposed_at_ms, action, &outcome);
+    }
+    Ok(outcome)
+}
+
+fn carry_out(state: &mut State, command: &Command) -> Result<Outcome, Incompatible> {
+    let at = command.proposed_at_ms;
+    #[cfg(feature = "test-switches")]
+    if command.body.is_none() && crate::versions::is_next() {
+        return Ok(done(true, 0));
+    }
+    match command.body.as_ref().ok_or(Incompatible::UnknownKind)? {
+        Body::InitCluster(c) => init_cluster(state, c),
+        Body::RegisterWorker(c) => Ok(workers::register_worker(state, c)),
+        Body::WorkerGone(c) => Ok(workers::worker_gone(state, c)),
+        Body::RemoveWorker(c) => Ok(workers::remove_worker(state, c)),
+        Body::PutSource(c) => Ok(sources::put_source(state, c, at)),
+        Body::RemoveSource(c) => Ok(sources::remove_source(state, c)),
+        Body::Bind(c) => Ok(sources::bind(state, c)),
+        Body::Unbind(c) => Ok(sources::unbind(state, c)),
+        Body::StartTask(c) => Ok(tasks::start_task(state, c, at)),
+        Body::SetStage(c) => tasks::set_stage(state, c),
+        Body::RemoveSubtasks(c) => Ok(tasks::remove_subtasks(state, c)),
+        Body::SetMeta(c) => tasks::set_meta(state, c),
+        Body::SetOperator(c) => operators::set_operator(state, c),
+        Body::RemoveOperator(c) => Ok(operators::remove_operator(state, c)),
+        Body::SetLoadLimit(c) => Ok(tasks::set_load_limit(state, c)),
+        Body::SetShards(c) => Ok(shards::set_shards(state, c)),
+        Body::UnlockShards(c) => shards::unlock_shards(state, c),
+        Body::SetValidation(c) => validation::set_validation(state, c),
+        Body::JudgeRows(c) => validation::judge_rows(state, c),
+        Body::DropVerdicts(c) => Ok(validation::drop_verdicts(state, c)),
+        Body::SetCutover(c) => Ok(validation::set_cutover(state, c)),
+        Body::SetRelay(c) => sources::set_relay(state, c),
+        Body::Note(_) => Ok(done(true, 0)),
+        Body::PutDocument(c) => Ok(state.documents.put(c)),
+        Body::RaiseVersion(c) => raise_version(state, c.version),
+    }
+}
+
+fn init_cluster(state: &mut State, c: &raft::InitCluster) -> Result<Outcome, Incompatible> {
+    // The version comes from the command: replicas of different versions must have the same state.
+    let version = known(c.cluster_version.max(1))?;
+    if c.cluster_id.is_empty() {
+        return Ok(refused(code::FOREIGN_CLUSTER, "an empty cluster id"));
+    }
+    if state.cluster_id.is_empty() {
+        state.cluster_id.clone_from(&c.cluster_id);
+        state.cluster_version = version;
+        return Ok(done(true, 0));
+    }
+    if state.cluster_id == c.cluster_id {
+        return Ok(done(false, 0));
+    }
+    Ok(refused(code::FOREIGN_CLUSTER, format!("the cluster id is {} already", state.cluster_id)))
+}
+
+fn known(version: u64) -> Result<u64, Incompatible> {
+    if version > known_version() { Err(Incompatible::LaterCluster { found: version }) } else { Ok(version) }
+}
+
+fn raise_version(state: &mut State, version: u64) -> Result<Outcome, Incompatible> {
+    let changed = known(version)? > state.cluster_version;
+    state.cluster_version = state.cluster_version.max(version);
+    Ok(done(changed, 0))
+}

@@ -1,0 +1,68 @@
+//! Commands about error operators (`dmctl binlog`).
+use dm_proto::{
+    raft,
+    worker::{ErrorOperator, OperatorKind, Stage},
+};
+
+use crate::{
+    incompatible::Incompatible,
+    operators::{MAX_OPERATORS, MAX_STATEMENTS},
+    outcome::{code, done, refused},
+    state::State,
+};
+
+pub fn set_operator(state: &mut State, c: &raft::SetOperator) -> Result<raft::Outcome, Incompatible> {
+    let Some(wanted) = &c.operator else {
+        return Ok(refused(code::OPERATION_INVALID, "no operator is given"));
+    };
+    let kind = OperatorKind::try_from(wanted.kind)
+        .map_err(|_| Incompatible::UnknownValue { field: "operator kind", value: wanted.kind })?;
+    let needs = match kind {
+        OperatorKind::OperatorInvalid => return Ok(refused(code::OPERATION_INVALID, "no kind of operator")),
+        OperatorKind::OperatorSkip => false,
+        OperatorKind::OperatorReplace | OperatorKind::OperatorInject => true,
+    };
+    if needs == wanted.sqls.is_empty() || wanted.sqls.len() > MAX_STATEMENTS {
+        let message =
+            format!("replace and inject take 1 to {MAX_STATEMENTS} statements, and skip takes none");
+        return Ok(refused(code::OPERATION_INVALID, message));
+    }
+    if wanted.file.is_empty() || wanted.pos == 0 {
+        return Ok(refused(code::OPERATION_INVALID, "an operator needs a binlog file and position"));
+    }
+    let id = state.revision_counter + 1;
+    let subtasks = match state.subtasks_mut(&c.task, std::slice::from_ref(&c.source_id)) {
+        Ok(subtasks) => subtasks,
+        Err(outcome) => return Ok(outcome),
+    };
+    let Some(subtask) = subtasks.get_mut(&c.source_id) else {
+        return Ok(refused(code::TASK_NOT_EXIST, format!("task {} is not on {}", c.task, c.source_id)));
+    };
+    let there = subtask.operators.at(&wanted.file, wanted.pos);
+    let same = there.is_some_and(|o| {
+        o.kind == wanted.kind && o.sqls == wanted.sqls && (o.gtid == wanted.gtid || wanted.gtid.is_empty())
+    });
+    if !same && there.is_none() && subtask.operators.len() >= MAX_OPERATORS {
+        let message = format!("{MAX_OPERATORS} operators are pending; revert those that are not needed");
+        return Ok(refused(code::OPERATION_INVALID, message));
+    }
+    // The subtask is resumed also when the operator is pending already.
+    subtask.desired = Stage::Running;
+    subtask.resume_serial += 1;
+    if !same {
+        subtask.operators.put(ErrorOperator { id, ..wanted.clone() });
+        // Ids come from the counter of task revisions, so that they are unique and only grow.
+        state.revision_counter = id;
+    }
+    Ok(done(true, 0))
+}
+
+pub fn remove_operator(state: &mut State, c: &raft::RemoveOperator) -> raft::Outcome {
+    let subtask = state.tasks.get_mut(&c.task).and_then(|t| t.subtasks.get_mut(&c.source_id));
+    let Some(subtask) = subtask else { return done(false, 0) };
+    let removed = subtask.operators.retain(|o| match c.id {
+        0 => o.file != c.file || o.pos != c.pos,
+        id => o.id != id,
+    });
+    done(removed, 0)
+}

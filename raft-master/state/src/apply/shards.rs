@@ -1,0 +1,111 @@
+//! Commands about merged shards, and whose turn it is to change a table of the target.
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_proto::{
+    raft::{self, Outcome},
+    worker::{ShardReport, ShardVerdict},
+};
+
+use crate::{
+    incompatible::Incompatible,
+    outcome::{code, done, refused},
+    shard_order::executing,
+    shards::{OpenDdl, Shards, target},
+    state::{State, Task},
+};
+
+pub fn set_shards(state: &mut State, c: &raft::SetShards) -> Outcome {
+    let epoch = state.sources.get(&c.source_id).and_then(|s| s.binding.as_ref()).map_or(0, |b| b.epoch);
+    if epoch != c.epoch || epoch == 0 {
+        let message = format!("source {} has epoch {epoch}, not {}", c.source_id, c.epoch);
+        return refused(code::INVALID_TRANSITION, message);
+    }
+    let task = state.tasks.get_mut(&c.task);
+    let subtask =
+        task.and_then(|t| t.subtasks.get_mut(&c.source_id)).filter(|s| s.revision == c.task_revision);
+    let (Some(subtask), Some(report)) = (subtask, &c.report) else {
+        let message =
+            format!("task {} with revision {} is not on source {}", c.task, c.task_revision, c.source_id);
+        return refused(code::TASK_NOT_EXIST, message);
+    };
+    if subtask.shards.as_ref().is_some_and(|shards| shards.has(report)) {
+        return done(false, 0);
+    }
+    let former = subtask.shards.clone().unwrap_or_default();
+    if !report.whole && former.report.digest != report.digest {
+        return refused(code::INVALID_TRANSITION, "the tables of these shards are not known");
+    }
+    let held = match report.whole {
+        true => ShardReport { ddl: None, ..report.clone() },
+        false => former.report,
+    };
+    let serial = state.revision_counter + 1;
+    let open = report.ddl.clone().map(|request| {
+        match former.open.filter(|open| open.request.transaction == request.transaction) {
+            Some(open) => OpenDdl { granted: open.granted && !request.waits, request, ..open },
+            None => OpenDdl { request, serial, granted: false, verdict: ShardVerdict::ShardOpen },
+        }
+    });
+    let is_new = open.as_ref().is_some_and(|open| open.serial == serial);
+    if is_new {
+        state.revision_counter = serial;
+    }
+    subtask.shards = Some(Shards { report: held, open, serial: if is_new { serial } else { former.serial } });
+    if let Some(task) = state.tasks.get_mut(&c.task) {
+        grant_turns(task);
+    }
+    done(true, 0)
+}
+
+/// Grants the turn for each table of the target to the source that came first to a DDL, unless another one has it. A source that has to skip
+/// its DDL gets the turn after the DDL was executed by another one: the rows after it need the altered table.
+pub fn grant_turns(task: &mut Task) {
+    let executing = executing(task);
+    let mut taken = BTreeSet::new();
+    let mut first: BTreeMap<(String, String), (u64, String)> = BTreeMap::new();
+    for (source, subtask) in &task.subtasks {
+        let Some(open) = subtask.shards.as_ref().and_then(|s| s.open.as_ref()) else { continue };
+        if open.granted {
+            taken.insert(open.target());
+        } else if !open.request.waits
+            && (open.verdict != ShardVerdict::ShardSkip || !executing.contains_key(&open.target()))
+        {
+            let this = (open.serial, source.clone());
+            let best = first.entry(open.target()).or_insert_with(|| this.clone());
+            if this < *best {
+                *best = this;
+            }
+        }
+    }
+    for (_, source) in first.into_iter().filter(|(target, _)| !taken.contains(target)).map(|(_, who)| who) {
+        let open = task.subtasks.get_mut(&source).and_then(|s| s.shards.as_mut()?.open.as_mut());
+        if let Some(open) = open {
+            open.granted = true;
+        }
+    }
+}
+
+pub fn unlock_shards(state: &mut State, c: &raft::UnlockShards) -> Result<Outcome, Incompatible> {
+    let wanted = target(&c.target_schema, &c.target_table);
+    let Some(task) = state.tasks.get_mut(&c.task) else {
+        return Ok(refused(code::TASK_NOT_EXIST, format!("task {} does not exist", c.task)));
+    };
+    let mut changed = false;
+    for word in &c.words {
+        let verdict = ShardVerdict::try_from(word.verdict)
+            .map_err(|_| Incompatible::UnknownValue { field: "shard verdict", value: word.verdict })?;
+        let shards = task.subtasks.get_mut(&word.source_id).and_then(|s| s.shards.as_mut());
+        let open = shards.and_then(|s| s.open.as_mut()).filter(|open| open.target() == wanted);
+        let Some(open) = open else { continue };
+        if c.release {
+            changed |= open.granted || !open.request.waits || open.verdict != ShardVerdict::ShardOpen;
+            // An earlier decision is dropped too: other shards may wait for it.
+            (open.granted, open.request.waits, open.verdict) = (false, true, ShardVerdict::ShardOpen);
+        } else {
+            changed |= open.verdict != verdict;
+            open.verdict = verdict;
+        }
+    }
+    grant_turns(task);
+    Ok(done(changed, 0))
+}

@@ -1,0 +1,173 @@
+//! Commands about tasks and their subtasks.
+use std::{collections::BTreeMap, sync::Arc};
+
+use dm_proto::{
+    raft::{self, Outcome},
+    worker::{MetaStage, Stage},
+};
+
+use super::shards::grant_turns;
+use crate::{
+    incompatible::Incompatible,
+    operators::Operators,
+    outcome::{code, done, refused},
+    state::{State, Subtask},
+};
+
+pub fn start_task(state: &mut State, c: &raft::StartTask, at: u64) -> Outcome {
+    if c.task.is_empty() || c.sources.is_empty() {
+        return refused(code::TASK_NOT_EXIST, "a task needs a name and at least one source");
+    }
+    if let Some(unknown) = c.sources.iter().find(|s| !state.sources.contains_key(*s)) {
+        return refused(code::SOURCE_NOT_EXIST, format!("source config with ID {unknown} not exists"));
+    }
+    let empty = BTreeMap::new();
+    let existing = state.tasks.get(&c.task).map_or(&empty, |t| &t.subtasks);
+    let same = |s: &String| {
+        existing.get(s).is_some_and(|x| {
+            *x.config == c.config
+                && x.begins_as(c)
+                && (x.desired == Stage::Stopped) == c.stopped
+                // A paused subtask has not begun again yet.
+                && (!c.replaces || c.stopped || x.desired == Stage::Running)
+        })
+    };
+    let whole = c.stopped && c.replaces;
+    let stays = !whole || existing.keys().all(|s| c.sources.contains(s));
+    if c.sources.iter().all(same) && stays {
+        return done(false, 0);
+    }
+    let taken: Vec<&String> = c.sources.iter().filter(|s| existing.contains_key(*s)).collect();
+    if !taken.is_empty() && !c.replaces {
+        let message = format!("subtasks with name {} for sources {taken:?} already exist", c.task);
+        return refused(code::SUBTASK_EXISTS, message);
+    }
+    state.revision_counter += 1;
+    let revision = state.revision_counter;
+    let task = state.tasks.entry(c.task.clone()).or_default();
+    let mut former = match whole {
+        true => std::mem::take(&mut task.subtasks),
+        false => c.sources.iter().filter_map(|s| task.subtasks.remove_entry(s)).collect(),
+    };
+    let config: Arc<str> = c.config.as_str().into();
+    for source in &c.sources {
+        let mut subtask = Subtask {
+            config: config.clone(),
+            revision,
+            desired: if c.stopped { Stage::Stopped } else { Stage::Running },
+            meta: MetaStage::MetaNone,
+            adopt_meta: c.adopt_meta,
+            adopts: String::new(),
+            remove_meta: c.remove_meta,
+            start_time: c.start_time.clone(),
+            resume_serial: 0,
+            created_at_ms: at,
+            operators: Operators::default(),
+            load_limit: None,
+            shards: None,
+            validation: None,
+        };
+        if let Some(former) = former.remove(source) {
+            subtask.replace(former);
+        }
+        task.subtasks.insert(source.clone(), subtask);
+    }
+    grant_turns(task);
+    done(true, 0)
+}
+
+pub fn set_stage(state: &mut State, c: &raft::SetStage) -> Result<Outcome, Incompatible> {
+    let unknown = Incompatible::UnknownValue { field: "stage", value: c.stage };
+    let stage = Stage::try_from(c.stage).map_err(|_| unknown)?;
+    if !matches!(stage, Stage::Running | Stage::Paused) {
+        return Ok(refused(
+            code::STAGE_INVALID,
+            format!("a subtask can't be asked to be {}", stage.as_str_name()),
+        ));
+    }
+    let task = match state.subtasks_mut(&c.task, &c.sources) {
+        Ok(task) => task,
+        Err(outcome) => return Ok(outcome),
+    };
+    let mut changed = false;
+    for (source, subtask) in task {
+        if !c.sources.is_empty() && !c.sources.contains(source) {
+            continue;
+        }
+        // A subtask that was never started can't be paused.
+        if stage == Stage::Paused && subtask.desired == Stage::Stopped {
+            continue;
+        }
+        // A running subtask is resumed too: it may have stopped with an error.
+        changed |= subtask.desired != stage || stage == Stage::Running;
+        subtask.desired = stage;
+        if stage == Stage::Running {
+            subtask.resume_serial += 1;
+        }
+    }
+    Ok(done(changed, 0))
+}
+
+pub fn set_load_limit(state: &mut State, c: &raft::SetLoadLimit) -> Outcome {
+    let task = match state.subtasks_mut(&c.task, &c.sources) {
+        Ok(task) => task,
+        Err(outcome) => return outcome,
+    };
+    let mut changed = false;
+    for (_, subtask) in task.iter_mut().filter(|(id, _)| c.sources.is_empty() || c.sources.contains(id)) {
+        changed |= subtask.load_limit != c.limit;
+        subtask.load_limit = c.limit;
+    }
+    done(changed, 0)
+}
+
+pub fn remove_subtasks(state: &mut State, c: &raft::RemoveSubtasks) -> Outcome {
+    let Some(task) = state.tasks.get_mut(&c.task) else { return done(false, 0) };
+    let before = task.subtasks.len();
+    let meta_to_remove = &mut state.meta_to_remove;
+    task.subtasks.retain(|source, subtask| {
+        let stays = !c.sources.is_empty() && !c.sources.contains(source);
+        // Without meta rows at the target there is nothing to remove.
+        if c.forget && !stays && subtask.meta != MetaStage::MetaNone {
+            meta_to_remove.insert((c.task.clone(), source.clone()));
+        }
+        stays
+    });
+    let changed = task.subtasks.len() != before;
+    grant_turns(task);
+    if task.subtasks.is_empty() {
+        state.tasks.remove(&c.task);
+    }
+    done(changed, 0)
+}
+
+pub fn set_meta(state: &mut State, c: &raft::SetMeta) -> Result<Outcome, Incompatible> {
+    let unknown = Incompatible::UnknownValue { field: "meta", value: c.meta };
+    let meta = MetaStage::try_from(c.meta).map_err(|_| unknown)?;
+    let epoch = state.sources.get(&c.source_id).and_then(|s| s.binding.as_ref()).map_or(0, |b| b.epoch);
+    if epoch != c.epoch || epoch == 0 {
+        let message = format!("source {} has epoch {epoch}, not {}", c.source_id, c.epoch);
+        return Ok(refused(code::INVALID_TRANSITION, message));
+    }
+    let subtask = state.tasks.get_mut(&c.task).and_then(|t| t.subtasks.get_mut(&c.source_id));
+    let Some(subtask) = subtask.filter(|s| s.revision == c.task_revision) else {
+        let message =
+            format!("task {} with revision {} is not on source {}", c.task, c.task_revision, c.source_id);
+        return Ok(refused(code::TASK_NOT_EXIST, message));
+    };
+    if subtask.meta as i32 >= meta as i32 {
+        return Ok(done(false, 0));
+    }
+    if meta as i32 != subtask.meta as i32 + 1 {
+        return Ok(refused(code::INVALID_TRANSITION, "meta rows are created before they exist"));
+    }
+    subtask.meta = meta;
+    if meta == MetaStage::MetaCreating {
+        subtask.adopts.clone_from(&c.adopts);
+    }
+    if meta == MetaStage::MetaCreated {
+        // The former meta rows are removed by now.
+        state.meta_to_remove.remove(&(c.task.clone(), c.source_id.clone()));
+    }
+    Ok(done(true, 0))
+}

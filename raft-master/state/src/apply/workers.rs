@@ -1,0 +1,57 @@
+//! Commands about workers.
+use dm_proto::raft::{self, Outcome};
+
+use crate::{
+    outcome::{code, done, refused},
+    state::{State, Worker},
+};
+
+pub fn register_worker(state: &mut State, c: &raft::RegisterWorker) -> Outcome {
+    if c.name.is_empty() || c.address.is_empty() || c.incarnation == 0 {
+        return refused(
+            code::INVALID_TRANSITION,
+            "a worker registers with a name, an address and an incarnation",
+        );
+    }
+    let worker = Worker { address: c.address.clone(), incarnation: c.incarnation };
+    if state.workers.get(&c.name) == Some(&worker) {
+        return done(false, 0);
+    }
+    if let Some((other, _)) =
+        state.workers.iter().find(|(n, w)| **n != c.name && w.incarnation == c.incarnation)
+    {
+        return refused(code::WORKER_EXISTS, format!("this process has registered as dm-worker {other}"));
+    }
+    state.workers.insert(c.name.clone(), worker);
+    done(true, 0)
+}
+
+pub fn worker_gone(state: &mut State, c: &raft::WorkerGone) -> Outcome {
+    let Some(worker) = state.workers.get_mut(&c.name) else { return done(false, 0) };
+    if worker.incarnation != c.incarnation || c.incarnation == 0 {
+        return done(false, 0);
+    }
+    worker.incarnation = 0;
+    for source in state.sources.values_mut() {
+        if source.binding.as_ref().is_some_and(|b| b.worker == c.name && b.incarnation == c.incarnation) {
+            source.binding = None;
+        }
+    }
+    done(true, 0)
+}
+
+pub fn remove_worker(state: &mut State, c: &raft::RemoveWorker) -> Outcome {
+    let Some(worker) = state.workers.get(&c.name) else { return done(false, 0) };
+    // A worker that has left since the command was given is still offline. Another process of it is not.
+    if c.incarnation != 0 && ![0, c.incarnation].contains(&worker.incarnation) {
+        let message = format!("dm-worker with name {} is online again", c.name);
+        return refused(code::WORKER_ONLINE, message);
+    }
+    for source in state.sources.values_mut() {
+        if source.binding.as_ref().is_some_and(|b| b.worker == c.name) {
+            source.binding = None;
+        }
+    }
+    state.workers.remove(&c.name);
+    done(true, 0)
+}

@@ -1,0 +1,52 @@
+//! `synced` needs an answer of the source, and no answer waits long for one.
+use std::time::{Duration, Instant};
+
+use dm_proto::pb::{QueryStatusResponse, sub_task_status::Status};
+
+use crate::{cluster::Cluster, fake_worker::FakeWorker};
+
+async fn status(cluster: &Cluster) -> (bool, QueryStatusResponse, Duration) {
+    let begun = Instant::now();
+    let row = cluster.status("t1").await.sources.remove(0);
+    let synced = match &row.sub_task_status[0].status {
+        Some(Status::Sync(sync)) => sync.synced,
+        other => panic!("{other:?}"),
+    };
+    (synced, row, begun.elapsed())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn synced_is_not_claimed_where_the_source_says_nothing() {
+    let cluster = Cluster::start(1).await;
+    let worker = FakeWorker::join(&cluster, "w1", 101).await;
+    cluster.run_task().await;
+    let (synced, row, _) = status(&cluster).await;
+    assert!(synced && row.msg.is_empty(), "{row:?}");
+    let asked = worker.with(|s| s.question);
+    assert!(asked > 0);
+
+    worker.with(|s| s.sources_hang = true);
+    let (synced, row, took) = status(&cluster).await;
+    assert!(!synced && row.result && row.msg.contains("has not said in time"), "{row:?}");
+    assert!(took < Duration::from_secs(1), "{took:?}");
+    assert!(worker.with(|s| s.question) > asked);
+
+    worker.with(|s| (s.sources_hang, s.silent) = (false, true));
+    let (synced, row, took) = status(&cluster).await;
+    assert!(!synced && took < Duration::from_secs(1), "{took:?} {row:?}");
+    worker.with(|s| s.silent = false);
+}
+
+/// In a rolling upgrade masters of this version meet workers of the one before.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_worker_of_an_earlier_version_knows_no_end() {
+    let cluster = Cluster::start(1).await;
+    let worker = FakeWorker::start("w1", None, 101);
+    worker.with(|s| s.earlier_version = true);
+    assert!(worker.register(&cluster).await.result);
+    cluster.wait_stage("w1", "free").await;
+    cluster.run_task().await;
+    let (synced, row, _) = status(&cluster).await;
+    assert!(!synced && row.result && row.msg.contains("earlier version"), "{row:?}");
+    assert_eq!(worker.with(|s| s.question), 0);
+}

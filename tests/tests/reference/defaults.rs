@@ -1,0 +1,84 @@
+//! The defaults that the texts of keys state are true: a file that has them means the same as one that has not.
+
+use dm_proto::config::{MasterFile, SourceConfig, TaskConfig, WorkerFile};
+use serde_json::{Value, json};
+
+use crate::configuration::files;
+
+/// Files with every block in which a key may have a default.
+fn least(title: &str) -> Value {
+    let database = json!({ "host": "h", "port": 1, "user": "u" });
+    match title {
+        "The task file" => json!({
+            "name": "t",
+            "task-mode": "incremental",
+            "target-database": database,
+            "mysql-instances": [{
+                "source-id": "s",
+                "meta": { "binlog-name": "binlog.000001" },
+                "mydumper-config-name": "x",
+                "loader-config-name": "x",
+                "syncer-config-name": "x",
+                "validator-config-name": "x",
+            }],
+            "mydumpers": { "x": {} },
+            "loaders": { "x": {} },
+            "syncers": { "x": {} },
+            "validators": { "x": {} },
+        }),
+        "The source file" => json!({ "source-id": "s", "from": database, "purge": {}, "checker": {} }),
+        "dm-master.toml" => json!({ "master-addr": "m:1" }),
+        _ => json!({ "worker-addr": "w:1", "join": "m:1" }),
+    }
+}
+
+/// What a file means, without its warnings.
+fn meaning(title: &str, file: &Value) -> String {
+    let yaml = file.to_string();
+    match title {
+        "The task file" => {
+            let task = TaskConfig::parse(&yaml).unwrap();
+            format!("{:?}", (task.mode, task.ignore_checks, task.subtasks))
+        }
+        "The source file" => {
+            format!("{:?}", SourceConfig { warnings: Vec::new(), ..SourceConfig::parse(&yaml).unwrap() })
+        }
+        "dm-master.toml" => {
+            format!("{:?}", serde_json::from_value::<MasterFile>(file.clone()).unwrap().validate().unwrap())
+        }
+        _ => format!("{:?}", serde_json::from_value::<WorkerFile>(file.clone()).unwrap().validate().unwrap()),
+    }
+}
+
+/// A default that is a value, and not a description.
+fn literal(default: &str) -> Option<&str> {
+    default.strip_prefix('`')?.strip_suffix('`').filter(|value| !value.contains('`'))
+}
+
+#[test]
+fn stated_defaults_are_true() {
+    let mut checked = 0;
+    for file in files() {
+        let without = least(file.title);
+        let expected = meaning(file.title, &without);
+        for section in &file.sections {
+            let pointer: String = section.path.iter().map(|key| format!("/{key}")).collect();
+            let pointer = pointer.replace("/-", "/0").replace("/NAME", "/x");
+            for key in &section.keys {
+                let Some(default) = literal(&key.about.default) else { continue };
+                let value = match key.kind.as_str() {
+                    "text" | "list of texts" => Value::from(default),
+                    _ => serde_json::from_str(default).unwrap(),
+                };
+                let value = if key.kind.starts_with("list") { json!([value]) } else { value };
+                let mut with = without.clone();
+                let block = with.pointer_mut(&pointer);
+                let block = block.unwrap_or_else(|| panic!("{}: no {pointer} for {}", file.title, key.name));
+                block[&key.name] = value;
+                assert_eq!(meaning(file.title, &with), expected, "{}: {pointer}/{}", file.title, key.name);
+                checked += 1;
+            }
+        }
+    }
+    assert!(checked > 40, "only {checked} defaults were found");
+}

@@ -1,0 +1,60 @@
+//! What all pages need.
+
+use std::{fs, path::Path};
+
+/// Fails where a page is not what the code says; writes it instead if `RAFT_DM_WRITE_REFERENCE` is set.
+pub fn compare(page: &str, text: &str) {
+    let root = std::env::var("CARGO_MANIFEST_DIR").unwrap();
+    let file = Path::new(&root).join("../docs/reference").join(page);
+    if std::env::var_os("RAFT_DM_WRITE_REFERENCE").is_some() {
+        return fs::write(file, text).unwrap();
+    }
+    let found = fs::read_to_string(&file).unwrap_or_default();
+    let differs = found.lines().zip(text.lines()).find(|(found, made)| found != made);
+    assert!(
+        found == text,
+        "docs/reference/{page} is not what the code says: {differs:?}\nMake it anew, and read the difference:\n    \
+         RAFT_DM_WRITE_REFERENCE=1 cargo test -p dm-tests --test reference"
+    );
+}
+
+/// A Markdown table.
+pub fn table(head: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let line = |cells: Vec<String>| {
+        let cells: Vec<String> = cells.iter().map(|cell| cell.trim().replace('|', "\\|")).collect();
+        format!("| {} |\n", cells.join(" | "))
+    };
+    let mut text = line(head.iter().map(|h| (*h).to_owned()).collect());
+    text += &format!("|{}\n", "---|".repeat(head.len()));
+    rows.into_iter().for_each(|row| text += &line(row));
+    text
+}
+
+pub fn code(text: &str) -> String {
+    if text.is_empty() { String::new() } else { format!("`{text}`") }
+}
+
+pub fn capitalized(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().map_or(String::new(), |first| first.to_uppercase().chain(chars).collect())
+}
+
+/// The text about a key or flag in its parts: `Meaning. Default: value.` or `Meaning. Required.`
+pub struct About {
+    pub meaning: String,
+    pub default: String,
+}
+
+impl About {
+    pub fn new(text: &str) -> Self {
+        let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
+        let text = text.strip_suffix('.').unwrap_or(&text);
+        let (meaning, default) = match (text.rsplit_once(" Default: "), text.strip_suffix(" Required")) {
+            (Some((meaning, default)), _) => (meaning, default),
+            (None, Some(meaning)) => (meaning, "required"),
+            (None, None) => (text, ""),
+        };
+        let end = if meaning.is_empty() || meaning.ends_with('.') { "" } else { "." };
+        Self { meaning: format!("{meaning}{end}"), default: default.to_owned() }
+    }
+}

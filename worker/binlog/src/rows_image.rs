@@ -1,0 +1,76 @@
+//! Row images: which columns they hold, and their values.
+
+use crate::column::ColumnType;
+use crate::error::DecodeError;
+use crate::reader::Reader;
+use crate::value::Value;
+use crate::value_decode::read_value;
+
+/// Which columns of a table are in a row image.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ColumnSet {
+    bits: Box<[u8]>,
+    columns: usize,
+    present: usize,
+}
+
+impl ColumnSet {
+    pub(crate) fn read(r: &mut Reader<'_>, columns: usize) -> Result<Self, DecodeError> {
+        let bits: Box<[u8]> = r.take(columns.div_ceil(8))?.into();
+        let mut set = Self { bits, columns, present: 0 };
+        set.present = (0..columns).filter(|i| set.contains(*i)).count();
+        Ok(set)
+    }
+
+    /// Whether the column is in the image.
+    #[inline]
+    pub fn contains(&self, column: usize) -> bool {
+        self.bits.get(column / 8).is_some_and(|b| b & (1 << (column % 8)) != 0)
+    }
+
+    /// How many columns are in the image.
+    pub fn present(&self) -> usize {
+        self.present
+    }
+
+    /// Whether all columns are in the image (`binlog_row_image=FULL`).
+    pub fn is_full(&self) -> bool {
+        self.present == self.columns
+    }
+}
+
+/// How one column is read.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ColumnPlan {
+    pub kind: ColumnType,
+    pub unsigned: bool,
+    pub old_decimals: u8,
+}
+
+/// A bitmap of NULLs over the columns present, then their values.
+#[inline]
+pub(crate) fn read_image<'r>(
+    r: &mut Reader<'r>,
+    plan: &[ColumnPlan],
+    set: &ColumnSet,
+    values: &mut Vec<Option<Value<'r>>>,
+) -> Result<(), DecodeError> {
+    values.clear();
+    let nulls = r.take(set.present().div_ceil(8))?;
+    let mut index = 0usize;
+    let full = set.is_full();
+    for (i, column) in plan.iter().enumerate() {
+        if !full && !set.contains(i) {
+            values.push(None);
+            continue;
+        }
+        let null = nulls[index / 8] & (1 << (index % 8)) != 0;
+        index += 1;
+        values.push(Some(if null {
+            Value::Null
+        } else {
+            read_value(r, column.kind, column.unsigned, column.old_decimals)?
+        }));
+    }
+    Ok(())
+}

@@ -1,0 +1,115 @@
+//! What a server's error number says of the statement that it answers: the one table for MySQL, MariaDB and TiDB, for sources and
+//! targets.
+
+/// What became of a statement that was refused, and what helps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Outcome {
+    /// Nothing happened, and others were in the way at that moment: the same transaction can be sent again at once, on the same connection.
+    Conflict,
+    /// Nothing happened, and nothing will until the server is ready, writable or has room again. That passes by itself.
+    Later,
+    /// The connection ends, or the server gave up in the middle: what was sent last may have been carried out.
+    Unknown,
+    /// The same again will be refused in the same way.
+    Final,
+}
+
+/// By numbers, each with its name. What is not here is final.
+const TABLE: &[(Outcome, &[u16])] = &[
+    (
+        Outcome::Conflict,
+        &[
+            1020, // CHECKREAD: MariaDB's innodb_snapshot_isolation
+            1205, // LOCK_WAIT_TIMEOUT
+            1213, // LOCK_DEADLOCK, also of Galera's certification
+            1412, // TABLE_DEF_CHANGED
+            3101, // TRANSACTION_ROLLBACK_DURING_COMMIT: group replication
+            8002, 8005, 8022, 9007, // TiDB: write conflicts at COMMIT
+            8027, 8028, 8245, // TiDB: a definition that changes
+            8147, // TiDB: late check of unique keys
+        ],
+    ),
+    (
+        Outcome::Later,
+        &[
+            3, 20,   // a temporary file can't be written: disk full
+            1021, // DISK_FULL
+            1023, 1026,
+            1030, // ERROR_ON_CLOSE, ERROR_ON_WRITE, GET_ERRNO: of the storage engine, mostly a full disk
+            1037, 1038, 1041, // out of memory, of sort memory, of resources
+            1040, // CON_COUNT_ERROR: too many connections
+            1047, // a Galera node that is not part of its cluster
+            1114, // RECORD_FILE_FULL
+            1129, // HOST_IS_BLOCKED
+            1135, // CANT_CREATE_THREAD
+            1203, 1226, // an account's connections and other limits
+            1206, // LOCK_TABLE_FULL
+            1223, // CANT_UPDATE_WITH_READLOCK: a backup
+            1290, // OPTION_PREVENTS_STATEMENT: read_only, super_read_only
+            1297, // GET_TEMPORARY_ERRMSG
+            1637, // TOO_MANY_CONCURRENT_TRXS
+            1792, // CANT_EXECUTE_IN_READ_ONLY_TRANSACTION: a replica of a managed service
+            1836, 1874, // READ_ONLY_MODE, INNODB_READ_ONLY
+            3019, // INNODB_UNDO_LOG_FULL
+            3032, // SERVER_OFFLINE_MODE
+            3100, // RUN_HOOK_ERROR: a member of a replication group without a majority
+            3168, // SERVER_ISNT_AVAILABLE: it starts
+            8055, 8229, 9006, // TiDB: a snapshot or transaction that is too old
+            8176, 8252, // TiDB: the server's memory, a resource group's limit
+            9001, 9003, 9004, 9008, 9012, 9013, // TiDB: its parts are busy or not ready
+        ],
+    ),
+    (
+        Outcome::Unknown,
+        &[
+            1053, // SERVER_SHUTDOWN
+            1077, 1079, 1080, // it ends
+            1152, 1154, 1155, 1156, 1157, 1158, 1159, 1160, 1161, 1184, // the connection broke
+            1180, 1181, // ERROR_DURING_COMMIT, ERROR_DURING_ROLLBACK
+            1317, // QUERY_INTERRUPTED
+            1598, // BINLOG_LOGGING_IMPOSSIBLE
+            1927, 3169, // the connection, the session was killed
+            2006, 2013, // gone away, lost
+            4031, // CLIENT_INTERACTION_TIMEOUT
+            9002, 9005, 9010, 9011, // TiDB: a part of its storage is away
+        ],
+    ),
+];
+
+/// What the number says.
+pub fn outcome(code: u16) -> Outcome {
+    TABLE.iter().find(|(_, codes)| codes.contains(&code)).map_or(Outcome::Final, |(outcome, _)| *outcome)
+}
+
+/// `max_statement_time` and `max_execution_time`: nothing happened, and the same statement may be as slow every time.
+pub fn is_time_limit(code: u16) -> bool {
+    matches!(code, 1969 | 3024)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_number_has_one_outcome() {
+        let mut all: Vec<u16> = TABLE.iter().flat_map(|(_, codes)| codes.iter().copied()).collect();
+        let count = all.len();
+        all.sort_unstable();
+        all.dedup();
+        assert_eq!(all.len(), count);
+    }
+
+    #[test]
+    fn what_passes_is_told_from_what_stays() {
+        for (codes, expected) in [
+            (&[1213, 1205, 8002][..], Outcome::Conflict),
+            (&[1290, 1836, 3032, 1040, 1114, 1047, 1203, 3168], Outcome::Later),
+            (&[1053, 1317, 1927], Outcome::Unknown),
+            (&[1062, 1064, 1146, 1153, 1406, 1045], Outcome::Final),
+        ] {
+            for code in codes {
+                assert_eq!(outcome(*code), expected, "{code}");
+            }
+        }
+    }
+}

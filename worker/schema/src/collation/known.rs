@@ -1,0 +1,203 @@
+//! Collations that a server knows, and which of them comes closest to one that it does not know.
+use std::collections::BTreeMap;
+
+use crate::charset::normalise_collation;
+
+/// Languages with rules of their own: in MySQL's names, in MariaDB's, and in those that all versions of both have.
+const LANGUAGES: [(&str, &str, &str); 20] = [
+    ("cs", "czech", "czech"),
+    ("da", "danish", "danish"),
+    ("nb", "danish", "danish"),
+    ("de_pb", "german2", "german2"),
+    ("eo", "esperanto", "esperanto"),
+    ("es", "spanish", "spanish"),
+    ("es_trad", "spanish2", "spanish2"),
+    ("et", "estonian", "estonian"),
+    ("hr", "croatian", "croatian"),
+    ("hu", "hungarian", "hungarian"),
+    ("is", "icelandic", "icelandic"),
+    ("la", "roman", "roman"),
+    ("lt", "lithuanian", "lithuanian"),
+    ("lv", "latvian", "latvian"),
+    ("pl", "polish", "polish"),
+    ("ro", "romanian", "romanian"),
+    ("sk", "slovak", "slovak"),
+    ("sl", "slovenian", "slovenian"),
+    ("sv", "swedish", "swedish"),
+    ("tr", "turkish", "turkish"),
+];
+
+/// What a server's list has.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct KnownCollations {
+    /// In its own spelling, by the usual one: older servers say utf8 for utf8mb3.
+    names: BTreeMap<String, String>,
+}
+
+/// Two names of Unicode's rules, in MySQL's spelling and in MariaDB's: which strings are equal differs in signs that are newer than
+/// version 9 only.
+pub fn same_rules(one: &str, other: &str) -> bool {
+    let (one, other) = (normalise_collation(one), normalise_collation(other));
+    Parts::of(&one).is_some_and(|parts| Some(parts) == Parts::of(&other))
+}
+
+/// A collation of Unicode's rules since version 9, or of plain codes without padding, taken apart.
+#[derive(PartialEq, Eq)]
+struct Parts<'a> {
+    charset: &'a str,
+    /// In MariaDB's names; empty: the root's rules.
+    language: &'a str,
+    /// Trailing spaces count.
+    nopad: bool,
+    /// `ai_ci` and the like, or `bin`.
+    strength: &'a str,
+}
+
+impl KnownCollations {
+    /// From all names of its list.
+    pub fn new(names: impl IntoIterator<Item = String>) -> Self {
+        let mut known = BTreeMap::new();
+        for name in names {
+            // Its short name goes with several character sets.
+            if let Some((_, short)) = name.split_once('_').filter(|(_, rest)| rest.starts_with("uca1400")) {
+                known.insert(short.to_owned(), short.to_owned());
+            }
+            known.insert(normalise_collation(&name), name);
+        }
+        Self { names: known }
+    }
+
+    /// Nothing is known of the server.
+    pub fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+
+    /// The same collation by the server's own name; `None` where it does not know it.
+    pub fn same(&self, name: &str) -> Option<&str> {
+        self.names.get(&normalise_collation(name)).map(String::as_str)
+    }
+
+    /// The closest one of the same character set; `None` where it has none.
+    pub fn closest(&self, name: &str) -> Option<&str> {
+        let candidates = candidates(&normalise_collation(name));
+        candidates.iter().find_map(|candidate| self.names.get(candidate)).map(String::as_str)
+    }
+}
+
+impl<'a> Parts<'a> {
+    fn of(name: &'a str) -> Option<Self> {
+        // MariaDB's short names go with every character set of Unicode.
+        let (charset, rest) =
+            if name.starts_with("uca1400") { ("utf8mb4", name) } else { name.split_once('_')? };
+        if rest == "nopad_bin" {
+            return Some(Self { charset, language: "", nopad: true, strength: "bin" });
+        }
+        if let Some(rest) = rest.strip_prefix("uca1400_") {
+            let (rest, strength) = split(rest, &["ai_ci", "ai_cs", "as_ci", "as_cs"])?;
+            let (language, nopad) = match rest.strip_suffix("nopad") {
+                Some(language) => (language, true),
+                None => (rest, false),
+            };
+            return Some(Self { charset, language: language.trim_end_matches('_'), nopad, strength });
+        }
+        let (code, rest) = match rest.strip_prefix("0900_") {
+            Some(rest) => ("", rest),
+            None => rest.split_once("_0900_")?,
+        };
+        let strength = rest.trim_end_matches("_ks");
+        let language = LANGUAGES.iter().find(|(mysql, _, _)| *mysql == code).map_or("", |(_, m, _)| m);
+        Some(Self { charset, language, nopad: true, strength })
+    }
+}
+
+fn split<'a>(text: &'a str, ends: &[&'a str]) -> Option<(&'a str, &'a str)> {
+    ends.iter().find_map(|end| Some((text.strip_suffix(end)?.trim_end_matches('_'), *end)))
+}
+
+/// The closest first. One that takes more values for equal would refuse rows of unique keys: where accents or case count, and no newer
+/// one is there, only the codes are left.
+fn candidates(name: &str) -> Vec<String> {
+    let Some((charset, rest)) = name.split_once('_') else { return Vec::new() };
+    let Some(Parts { charset, language, nopad, strength }) = Parts::of(name) else {
+        let mut all = Vec::new();
+        if rest.contains("nopad_") {
+            all.push(format!("{charset}_{}", rest.replace("nopad_", "")));
+        }
+        let codes = rest.ends_with("bin") || rest.ends_with("_cs") || rest.ends_with("_as_ci");
+        let weights: &[&str] =
+            if codes { &["bin"] } else { &["unicode_520_ci", "unicode_ci", "general_ci", "bin"] };
+        all.extend(weights.iter().map(|end| format!("{charset}_{end}")));
+        return all;
+    };
+    let paddings = if nopad { ["nopad_", ""] } else { ["", "nopad_"] };
+    if strength == "bin" {
+        return [format!("{charset}_0900_bin")]
+            .into_iter()
+            .chain(paddings.iter().map(|pad| format!("{charset}_{pad}bin")))
+            .collect();
+    }
+    let mut all = Vec::new();
+    let codes = LANGUAGES
+        .iter()
+        .filter(|(_, mariadb, _)| *mariadb == language)
+        .map(|(code, _, _)| format!("{code}_"));
+    let root = language.is_empty().then(String::new);
+    for code in codes.chain(root) {
+        // MySQL has no collation in which case counts and accents do not.
+        all.push(format!("{charset}_{code}0900_{}", if strength == "ai_cs" { "as_cs" } else { strength }));
+    }
+    let within = if language.is_empty() { String::new() } else { format!("{language}_") };
+    all.extend(paddings.iter().map(|pad| format!("{charset}_uca1400_{within}{pad}{strength}")));
+    if strength == "ai_ci" {
+        if let Some((_, _, old)) = LANGUAGES.iter().find(|(_, mariadb, _)| *mariadb == language) {
+            all.push(format!("{charset}_{old}_ci"));
+        }
+        for weights in ["unicode_520", "unicode", "general"] {
+            all.extend(paddings.iter().map(|pad| format!("{charset}_{weights}_{pad}ci")));
+        }
+    }
+    all.extend(paddings.iter().map(|pad| format!("{charset}_{pad}bin")));
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_closest_collation_of_each_generation_is_found() {
+        let mariadb_10_5 = "utf8mb4_general_ci utf8mb4_bin utf8mb4_nopad_bin utf8mb4_unicode_ci utf8mb4_unicode_520_ci \
+                            utf8mb4_unicode_520_nopad_ci utf8mb4_unicode_nopad_ci utf8mb4_czech_ci utf8_general_ci utf8_unicode_ci utf8_bin latin1_swedish_ci";
+        let mysql_5_7 = "utf8mb4_general_ci utf8mb4_bin utf8mb4_unicode_ci utf8mb4_unicode_520_ci utf8mb4_czech_ci latin1_bin latin1_swedish_ci utf8_unicode_520_ci";
+        let mysql_9 = "utf8mb4_0900_ai_ci utf8mb4_0900_as_ci utf8mb4_0900_as_cs utf8mb4_0900_bin utf8mb4_cs_0900_ai_ci utf8mb4_bin utf8mb4_unicode_520_ci utf8mb3_unicode_520_ci";
+        let mariadb_11 = "utf8mb4_uca1400_ai_ci utf8mb4_uca1400_nopad_ai_ci utf8mb4_uca1400_nopad_as_cs utf8mb4_uca1400_czech_nopad_ai_ci utf8mb4_nopad_bin utf8mb4_bin";
+        for (name, server, expected) in [
+            ("utf8mb4_0900_ai_ci", mariadb_10_5, Some("utf8mb4_unicode_520_nopad_ci")),
+            ("utf8mb4_0900_ai_ci", mariadb_11, Some("utf8mb4_uca1400_nopad_ai_ci")),
+            ("utf8mb4_0900_ai_ci", mysql_5_7, Some("utf8mb4_unicode_520_ci")),
+            ("utf8mb4_0900_as_cs", mariadb_11, Some("utf8mb4_uca1400_nopad_as_cs")),
+            ("utf8mb4_0900_as_cs", mariadb_10_5, Some("utf8mb4_nopad_bin")),
+            ("utf8mb4_0900_bin", mariadb_10_5, Some("utf8mb4_nopad_bin")),
+            ("utf8mb4_cs_0900_ai_ci", mariadb_11, Some("utf8mb4_uca1400_czech_nopad_ai_ci")),
+            ("utf8mb4_cs_0900_ai_ci", mariadb_10_5, Some("utf8mb4_czech_ci")),
+            ("utf8mb4_ja_0900_as_cs_ks", mysql_5_7, Some("utf8mb4_bin")),
+            ("utf8mb4_uca1400_ai_ci", mysql_9, Some("utf8mb4_0900_ai_ci")),
+            ("uca1400_ai_ci", mysql_9, Some("utf8mb4_0900_ai_ci")),
+            ("utf8mb4_uca1400_ai_ci", mariadb_10_5, Some("utf8mb4_unicode_520_ci")),
+            ("utf8mb4_uca1400_czech_ai_ci", mysql_9, Some("utf8mb4_cs_0900_ai_ci")),
+            ("utf8mb4_nopad_bin", mysql_9, Some("utf8mb4_0900_bin")),
+            ("utf8mb4_uca1400_ai_cs", mysql_9, Some("utf8mb4_0900_as_cs")),
+            ("utf8mb3_uca1400_ai_ci", mysql_5_7, Some("utf8_unicode_520_ci")),
+            ("latin1_swedish_nopad_ci", mysql_5_7, Some("latin1_swedish_ci")),
+            ("latin1_nopad_bin", mysql_5_7, Some("latin1_bin")),
+            ("utf8mb4_general1400_as_ci", mysql_9, Some("utf8mb4_bin")),
+            ("utf8mb4_thai_520_w2", mysql_9, Some("utf8mb4_unicode_520_ci")),
+            ("gb18030_chinese_ci", mariadb_11, None),
+        ] {
+            let known = KnownCollations::new(server.split_whitespace().map(str::to_owned));
+            assert_eq!((known.same(name), known.closest(name)), (None, expected), "{name}");
+        }
+        let old = KnownCollations::new(["utf8_general_ci".to_owned()]);
+        assert_eq!(old.same("utf8mb3_general_ci"), Some("utf8_general_ci"));
+    }
+}

@@ -1,0 +1,113 @@
+//! What rules about tables mean for their databases.
+
+use std::collections::BTreeSet;
+
+use super::block_allow::BlockAllowList;
+use super::pattern::{FilterError, Pattern};
+use super::router::Router;
+
+/// Names that no rule is made for: what decides about all of them decides about every table.
+const ANY: [&str; 4] = ["orders", "T1", "_x9_y", "zz-top"];
+
+/// The databases of the target to which the tables of a source database go, as far as rules tell: none where no table of it is
+/// migrated, several where its tables part. What a statement on the database itself means for a task.
+pub fn databases(allow: &BlockAllowList, router: &Router, schema: &str) -> Result<Vec<String>, FilterError> {
+    let mut names: BTreeSet<String> = ANY.iter().map(ToString::to_string).collect();
+    names.extend(allow.samples(schema));
+    names.extend(router.samples(schema));
+    let (mut found, mut ambiguous) = (BTreeSet::new(), None);
+    for name in names.iter().filter(|name| allow.allows_table(schema, name)) {
+        match router.route(schema, name) {
+            Ok(target) => drop(found.insert(target.schema)),
+            // Perhaps there is no such table.
+            Err(error) => ambiguous = Some(error),
+        }
+    }
+    match ambiguous {
+        Some(error) if found.is_empty() => Err(error),
+        _ => Ok(found.into_iter().collect()),
+    }
+}
+
+/// Whether a `table-pattern` is about every table of a schema, as `*` is.
+pub(super) fn is_about_all(pattern: &Pattern) -> bool {
+    ANY.iter().all(|name| pattern.matches(name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::filter::{BlockAllowRules, RouteRule, TablePattern};
+
+    /// `do-tables`, `ignore-tables` as `schema.table`; routes as `schema.table > schema`.
+    fn of(schema: &str, allow: &[&str], ignore: &[&str], routes: &[&str], case_sensitive: bool) -> String {
+        let tables = |list: &[&str]| {
+            list.iter()
+                .map(|entry| entry.split_once('.').unwrap())
+                .map(|(s, t)| TablePattern { schema: s.to_owned(), table: t.to_owned() })
+                .collect()
+        };
+        let rules = BlockAllowRules {
+            do_tables: tables(allow),
+            ignore_tables: tables(ignore),
+            ..BlockAllowRules::default()
+        };
+        let routes: Vec<RouteRule> = routes
+            .iter()
+            .map(|route| {
+                let (from, to) = route.split_once(" > ").unwrap();
+                let (schema, table) = from.split_once('.').unwrap_or((from, ""));
+                RouteRule {
+                    schema_pattern: schema.to_owned(),
+                    table_pattern: table.to_owned(),
+                    target_schema: to.to_owned(),
+                    ..RouteRule::default()
+                }
+            })
+            .collect();
+        let allow = BlockAllowList::new(&rules, case_sensitive).unwrap();
+        match databases(&allow, &Router::new(&routes, case_sensitive).unwrap(), schema) {
+            Ok(found) => found.join(" "),
+            Err(error) => error.to_string(),
+        }
+    }
+
+    #[test]
+    fn a_database_goes_where_its_tables_go() {
+        for (schema, allow, ignore, routes, want) in [
+            ("a", &[][..], &[][..], &[][..], "a"),
+            ("mysql", &[], &[], &[], ""),
+            ("a", &["a.t"], &[], &[], "a"),
+            ("A", &["a.t"], &[], &[], "A"),
+            ("a_billing", &["a.t"], &[], &[], ""),
+            ("a", &["a*.t?"], &[], &[], "a"),
+            ("a", &[], &["a.*"], &[], ""),
+            ("a", &[], &["a.tmp*"], &[], "a"),
+            ("a", &["a.t"], &["a.*"], &[], "a"),
+            ("zoo", &[], &[], &["zoo.* > zoo_copy"], "zoo_copy"),
+            ("zoo", &[], &[], &["zoo.~.* > zoo_copy"], "zoo_copy"),
+            ("zoo", &[], &[], &["zoo > zoo_copy"], "zoo_copy"),
+            ("other", &[], &[], &["zoo.* > zoo_copy"], "other"),
+            ("zoo", &[], &[], &["zoo.cats > felines"], "felines zoo"),
+            ("zoo", &[], &[], &["zoo.cats > felines", "zoo > pets"], "felines pets"),
+            ("zoo", &["zoo.cats"], &[], &["zoo.cats > felines"], "felines"),
+            ("zoo", &["zoo.cats", "zoo.dogs"], &[], &["zoo.c* > felines"], "felines zoo"),
+            ("zoo", &["zoo.~^cat_\\d{3}$"], &[], &["zoo.~^cat_.*$ > felines"], "felines"),
+            ("shop_07", &[], &[], &["shop_*.* > shop"], "shop"),
+        ] {
+            assert_eq!(
+                of(schema, allow, ignore, routes, false),
+                want,
+                "{schema} {allow:?} {ignore:?} {routes:?}"
+            );
+        }
+        assert_eq!(of("A", &["a.t"], &[], &[], true), "");
+        assert_eq!(of("Zoo", &[], &[], &["zoo.* > copy"], true), "Zoo");
+    }
+
+    #[test]
+    fn two_rules_for_every_table_are_an_error() {
+        assert!(of("zoo", &[], &[], &["zoo > a", "z* > b"], false).contains("more than one route"));
+        assert_eq!(of("zoo", &[], &[], &["zoo.t* > a", "zoo.*1 > b"], false), "a b zoo");
+    }
+}

@@ -1,0 +1,70 @@
+//! Which tables a partial copy takes: dumpling's `--database`, `--tables-list` and `--filter`.
+
+use super::block_allow::{BlockAllowList, TablePattern, is_system_schema};
+use super::pattern::{FilterError, Pattern};
+
+/// Tables of a copy, where they are others than those of the block-allow-list.
+#[derive(Debug, Clone, Default)]
+pub struct CopySelection {
+    databases: Vec<Pattern>,
+    rules: Option<Vec<(bool, Pattern, Pattern)>>,
+}
+
+impl CopySelection {
+    /// `databases`: only tables of these; none: of all. `rules` take the place of the block-allow-list: the last one that matches a table
+    /// says whether it is copied, and one that none matches is not.
+    pub fn new(
+        databases: &[String],
+        rules: Option<&[(bool, TablePattern)]>,
+        case_sensitive: bool,
+    ) -> Result<Self, FilterError> {
+        let pattern = |text: &str| Pattern::new(text, case_sensitive);
+        let rule = |(copies, tables): &(bool, TablePattern)| {
+            Ok((*copies, pattern(&tables.schema)?, pattern(&tables.table)?))
+        };
+        Ok(Self {
+            databases: databases.iter().map(|name| pattern(name)).collect::<Result<_, _>>()?,
+            rules: rules.map(|rules| rules.iter().map(rule).collect::<Result<_, _>>()).transpose()?,
+        })
+    }
+
+    /// Whether a table is copied; `list` is the task's own.
+    pub fn takes(&self, list: &BlockAllowList, schema: &str, table: &str) -> bool {
+        if is_system_schema(schema)
+            || !(self.databases.is_empty() || self.databases.iter().any(|p| p.matches(schema)))
+        {
+            return false;
+        }
+        let Some(rules) = &self.rules else { return list.allows_table(schema, table) };
+        let matching = rules.iter().rev().find(|(_, s, t)| s.matches(schema) && t.matches(table));
+        matching.is_some_and(|(copies, ..)| *copies)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::filter::BlockAllowRules;
+
+    #[test]
+    fn the_last_rule_that_matches_decides() {
+        let list = BlockAllowRules { do_dbs: vec!["shop".to_owned()], ..Default::default() };
+        let list = BlockAllowList::new(&list, false).unwrap();
+        let rule = |copies, schema: &str, table: &str| {
+            (copies, TablePattern { schema: schema.to_owned(), table: table.to_owned() })
+        };
+        let none = CopySelection::default();
+        assert!(none.takes(&list, "shop", "a") && !none.takes(&list, "log", "a"));
+        let rules =
+            [rule(true, "~^.*$", "~^.*$"), rule(false, "~^log$", "~^t"), rule(true, "~^log$", "~^t1$")];
+        let all = CopySelection::new(&[], Some(&rules), false).unwrap();
+        assert!(
+            all.takes(&list, "other", "x") && all.takes(&list, "log", "t1") && !all.takes(&list, "log", "t2")
+        );
+        assert!(!all.takes(&list, "mysql", "user"));
+        let one = CopySelection::new(&["LOG".to_owned()], Some(&rules), false).unwrap();
+        assert!(one.takes(&list, "log", "x") && !one.takes(&list, "other", "x"));
+        let named = CopySelection::new(&[], Some(&rules[2..]), false).unwrap();
+        assert!(!named.takes(&list, "shop", "a"), "what no rule names is left out");
+    }
+}

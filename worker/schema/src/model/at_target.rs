@@ -1,0 +1,86 @@
+//! Where an ALTER TABLE does something else at the target's table than at the source's, though both have the same definition.
+
+use super::alter::head;
+use super::column_parser::{Place, column};
+use super::definitions::definitions;
+use super::table::TableModel;
+use crate::lex::{Cursor, Token, tokenize};
+use crate::quote::quote_identifier;
+use crate::sql_mode::SqlMode;
+
+impl TableModel {
+    /// The statement as this table of the target needs it, in canonical form; `None` where it stays as it is.
+    ///
+    /// A load has written out the keys that the source's server had made for foreign keys: here they do not give way by
+    /// themselves. `before_key`: the source puts nothing before an invisible primary key, and this server does.
+    pub fn alter_here(&self, sql: &str, before_key: bool) -> Option<String> {
+        let tokens = tokenize(sql, SqlMode::default()).ok()?;
+        let mut c = Cursor::new(&tokens);
+        head(&mut c).ok()?;
+        let start = c.offset();
+        let in_the_way = self.keys_in_the_way(sql, SqlMode::default()).unwrap_or_default();
+        let drops: String =
+            in_the_way.iter().map(|key| format!("DROP KEY {}, ", quote_identifier(key))).collect();
+        let mut changes = vec![(start, start, drops)];
+        if let Some(key) = self.columns.first().filter(|_| before_key && self.has_invisible_key()) {
+            let after = format!("AFTER {}", quote_identifier(&key.name));
+            changes.extend(firsts(sql, &tokens).map(|first| (first.start, first.end, after.clone())));
+        }
+        changes.retain(|(_, _, text)| !text.is_empty());
+        if changes.is_empty() {
+            return None;
+        }
+        let mut out = sql.to_owned();
+        for (from, to, text) in changes.iter().rev() {
+            out.replace_range(*from..*to, text);
+        }
+        Some(out)
+    }
+}
+
+/// The words that put a column first.
+fn firsts<'t, 'a>(sql: &'a str, tokens: &'t [Token<'a>]) -> impl Iterator<Item = &'t Token<'a>> {
+    definitions(tokens).into_iter().filter_map(move |at| {
+        let mut c = Cursor::new(tokens);
+        c.go_to(at);
+        let definition = column(sql, &mut c, SqlMode::default()).ok()?;
+        (definition.place == Place::First).then(|| tokens.get(c.index().checked_sub(1)?)).flatten()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::TableDefaults;
+
+    fn table(sql: &str) -> TableModel {
+        TableModel::parse_create(sql, SqlMode::default(), "d", &TableDefaults::default()).unwrap()
+    }
+
+    #[test]
+    fn a_key_that_gave_way_at_the_source_is_dropped() {
+        let table = table("CREATE TABLE t (a INT, b INT, KEY `f` (a), KEY own (b))");
+        let again = "ADD CONSTRAINT f FOREIGN KEY (a, b) REFERENCES `d`.`p` (a, b)";
+        assert_eq!(
+            table.alter_here(&format!("ALTER TABLE `d`.`t` {again}"), true).unwrap(),
+            format!("ALTER TABLE `d`.`t` DROP KEY `f`, {again}")
+        );
+        for same in ["DROP KEY f, ADD KEY f (a, b)", "ADD KEY g (a)", "ADD c INT FIRST", "ADD KEY (a)"] {
+            assert_eq!(table.alter_here(&format!("ALTER TABLE `d`.`t` {same}"), true), None, "{same}");
+        }
+    }
+
+    #[test]
+    fn nothing_comes_before_an_invisible_primary_key() {
+        let table = table(
+            "CREATE TABLE t (my_row_id BIGINT UNSIGNED NOT NULL AUTO_INCREMENT INVISIBLE PRIMARY KEY, a INT, b INT)",
+        );
+        let sql = "ALTER TABLE `d`.`t` ADD first INT FIRST, CHANGE COLUMN a c INT first, ADD KEY (b), MODIFY b INT AFTER first";
+        assert_eq!(
+            table.alter_here(sql, true).unwrap(),
+            "ALTER TABLE `d`.`t` ADD first INT AFTER `my_row_id`, CHANGE COLUMN a c INT AFTER `my_row_id`, ADD KEY (b), \
+             MODIFY b INT AFTER first"
+        );
+        assert_eq!(table.alter_here(sql, false), None);
+    }
+}

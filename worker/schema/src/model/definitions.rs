@@ -1,0 +1,83 @@
+//! Where the columns are defined in a CREATE or ALTER TABLE.
+
+use super::alter::{head, names_list};
+use super::key_parser::element;
+use crate::lex::{Cursor, Token};
+
+/// Indices of the tokens that name the columns which the statement defines; empty for any other statement.
+pub(super) fn definitions(tokens: &[Token<'_>]) -> Vec<usize> {
+    let mut c = Cursor::new(tokens);
+    let mut found = Vec::new();
+    if c.eat_word("CREATE") {
+        c.eat_words(&["OR", "REPLACE"]);
+        c.eat_word("TEMPORARY");
+        if c.eat_word("TABLE") {
+            c.eat_words(&["IF", "NOT", "EXISTS"]);
+            c.eat_identifier();
+            if c.eat_punct('.') {
+                c.eat_identifier();
+            }
+            list(&mut c, &mut found);
+        }
+        return found;
+    }
+    if head(&mut c).is_err() {
+        return found;
+    }
+    while !c.at_end() && !names_list(&c) {
+        if c.eat_word("ADD") {
+            if !is_element(&c) {
+                c.eat_word("COLUMN");
+                c.eat_words(&["IF", "NOT", "EXISTS"]);
+                if c.is_punct('(') {
+                    list(&mut c, &mut found);
+                } else {
+                    found.push(name(&mut c));
+                }
+            }
+        } else if c.is_word("MODIFY") || c.is_word("CHANGE") {
+            let renames = c.take().is_some_and(|verb| verb.is_word("CHANGE"));
+            c.eat_word("COLUMN");
+            c.eat_words(&["IF", "EXISTS"]);
+            let first = name(&mut c);
+            c.go_to(first + usize::from(renames));
+            found.push(if renames { name(&mut c) } else { first });
+        }
+        c.skip_item();
+        if !c.eat_punct(',') {
+            break;
+        }
+    }
+    found
+}
+
+/// `(definition, ..)`.
+fn list(c: &mut Cursor<'_, '_>, found: &mut Vec<usize>) {
+    if !c.eat_punct('(') {
+        return;
+    }
+    loop {
+        if !is_element(c) {
+            found.push(name(c));
+        }
+        c.skip_item();
+        if !c.eat_punct(',') {
+            break;
+        }
+    }
+    c.eat_punct(')');
+}
+
+/// The column's own name, behind the table's that MariaDB takes before it.
+fn name(c: &mut Cursor<'_, '_>) -> usize {
+    c.eat_punct('.');
+    while c.peek_at(1).is_some_and(|t| t.is_punct('.')) {
+        c.go_to(c.index() + 2);
+    }
+    c.index()
+}
+
+/// A key or a constraint starts here.
+fn is_element(c: &Cursor<'_, '_>) -> bool {
+    !matches!(element(&mut c.clone()), Ok(None))
+}

@@ -1,0 +1,69 @@
+//! Foreign keys: the names that servers make up for them, and the keys that they need.
+
+use super::column::same_name;
+use super::error::ModelError;
+use super::key::Key;
+use super::key_parser::NewForeignKey;
+use super::table::TableModel;
+use crate::name::TableName;
+use crate::sql_mode::SqlMode;
+
+const INFIX: &str = "_ibfk_";
+
+/// The names `table_ibfk_1` and so on, which are given out in the order of the statement.
+pub(super) struct ForeignNames {
+    last: u32,
+    mariadb: bool,
+}
+
+impl ForeignNames {
+    /// Of a table as it is before the statement; a new one has none.
+    pub fn after(table: &TableModel, mode: SqlMode) -> Self {
+        let prefix = format!("{}{INFIX}", table.name.table);
+        let numbers = table.foreign_keys.iter().filter_map(|f| f.name.as_deref()?.strip_prefix(&prefix));
+        Self { last: numbers.filter_map(|n| n.parse().ok()).max().unwrap_or(0), mariadb: mode.is_mariadb() }
+    }
+}
+
+impl TableModel {
+    /// The server adds a key for a foreign key that no other key serves. Gives what [`TableModel::add_key`] does.
+    pub(super) fn add_foreign(
+        &mut self,
+        foreign: NewForeignKey,
+        names: &mut ForeignNames,
+    ) -> Result<Option<String>, ModelError> {
+        let NewForeignKey { key: mut foreign, index_name } = foreign;
+        let key_name = foreign.name.clone().or_else(|| index_name.clone()).unwrap_or_default();
+        if foreign.name.is_none() {
+            foreign.name = index_name.filter(|_| names.mariadb).or_else(|| {
+                names.last = names.last.saturating_add(1);
+                Some(format!("{}{INFIX}{}", self.name.table, names.last))
+            });
+        }
+        let key = Key { generated: true, ..Key::of_columns(key_name, &foreign.columns) };
+        self.foreign_keys.push(foreign);
+        // Of two that servers have made for the same columns, the later stays.
+        let equal = |old: &Key| old.generated && old.parts.len() == key.parts.len();
+        if self.keys.iter().any(|old| old.serves_as(&key) && !equal(old)) {
+            return Ok(None);
+        }
+        self.add_key(key)
+    }
+
+    /// Names that the server has made of the table's go with it.
+    pub(super) fn rename(&mut self, name: TableName) {
+        if name.table != self.name.table {
+            for own in self.foreign_keys.iter_mut().filter_map(|f| f.name.as_mut()) {
+                let number = own.strip_prefix(self.name.table.as_str()).and_then(|n| n.strip_prefix(INFIX));
+                if let Some(number) = number {
+                    *own = format!("{}{INFIX}{number}", name.table);
+                }
+            }
+        }
+        self.name = name;
+    }
+
+    pub(super) fn drop_foreign(&mut self, name: &str) {
+        self.foreign_keys.retain(|f| !f.name.as_deref().is_some_and(|own| same_name(own, name)));
+    }
+}

@@ -1,0 +1,157 @@
+//! A model as one CREATE TABLE.
+
+use super::column::{Column, Generated};
+use super::key::{ForeignKey, Key, KeyPart};
+use super::table::TableModel;
+use super::types::TypeKind;
+use crate::lex::{Cursor, LexError, tokenize};
+use crate::quote::quote_identifier;
+use crate::sql_mode::SqlMode;
+
+/// A statement on one line, without its comments; what a server executed of them stays.
+pub fn on_one_line(sql: &str, mode: SqlMode) -> Result<String, LexError> {
+    let tokens = tokenize(sql, mode)?;
+    Ok(Cursor::new(&tokens).text(0, tokens.len()))
+}
+
+impl TableModel {
+    /// The definition as [`TableModel::parse_create`] reads it, on one line. What rows do not depend on (comments, checks,
+    /// partitions) is not in it.
+    pub fn to_create(&self) -> String {
+        let columns = self.columns.iter().map(column);
+        let keys = self.keys.iter().map(key);
+        let foreign = self.foreign_keys.iter().map(foreign);
+        let lines: Vec<String> = columns.chain(keys).chain(foreign).collect();
+        let mut text = format!("CREATE TABLE {} ({})", self.name.quoted(), lines.join(", "));
+        if let Some(engine) = &self.engine {
+            text.push_str(&format!(" ENGINE={engine}"));
+        }
+        if let Some(charset) = &self.charset {
+            text.push_str(&format!(" DEFAULT CHARSET={charset}"));
+        }
+        if let Some(collation) = &self.collation {
+            text.push_str(&format!(" COLLATE={collation}"));
+        }
+        if self.system_versioned {
+            text.push_str(" WITH SYSTEM VERSIONING");
+        }
+        text
+    }
+}
+
+fn column(column: &Column) -> String {
+    let mut text = format!("{} {}", quote_identifier(&column.name), type_of(column));
+    column.push_charset(&mut text);
+    match column.generated {
+        Generated::No => {}
+        Generated::Virtual => text.push_str(&format!(" GENERATED ALWAYS AS {} VIRTUAL", column.expression.0)),
+        Generated::Stored => text.push_str(&format!(" GENERATED ALWAYS AS {} STORED", column.expression.0)),
+        Generated::RowPeriod => text.push_str(&format!(" GENERATED ALWAYS AS {}", column.expression.0)),
+    }
+    match (column.nullable, column.is_generated()) {
+        (false, _) if column.generated != Generated::RowPeriod => text.push_str(" NOT NULL"),
+        (true, false) if !column.auto_increment => text.push_str(" NULL"),
+        _ => {}
+    }
+    if let Some(default) = &column.default {
+        text.push_str(&format!(" DEFAULT {default}"));
+    }
+    if column.on_update_now {
+        let precision = column.ty.length.filter(|n| *n > 0).map(|n| format!("({n})")).unwrap_or_default();
+        text.push_str(&format!(" ON UPDATE CURRENT_TIMESTAMP{precision}"));
+    }
+    if column.auto_increment {
+        // It makes the column NOT NULL, unless NULL stands behind it.
+        text.push_str(if column.nullable { " AUTO_INCREMENT NULL" } else { " AUTO_INCREMENT" });
+    }
+    if column.invisible {
+        text.push_str(" INVISIBLE");
+    }
+    text
+}
+
+fn type_of(column: &Column) -> String {
+    let ty = &column.ty;
+    let name = match ty.kind {
+        TypeKind::Geometry if !column.type_word.0.is_empty() => column.type_word.0.to_ascii_uppercase(),
+        kind => kind.name().to_owned(),
+    };
+    let parameters = ty.parameters();
+    let unsigned = if ty.unsigned { " UNSIGNED" } else { "" };
+    format!("{name}{parameters}{unsigned}")
+}
+
+fn key(key: &Key) -> String {
+    let part = |part: &KeyPart| {
+        let mut text = match (&part.column, part.prefix) {
+            (Some(column), Some(prefix)) => format!("{}({prefix})", quote_identifier(column)),
+            (Some(column), None) => quote_identifier(column),
+            (None, _) => part.expression.0.clone(),
+        };
+        if part.descending {
+            text.push_str(" DESC");
+        }
+        text
+    };
+    let parts: Vec<String> = key.parts.iter().map(part).collect();
+    let kind = match key {
+        Key { primary: true, .. } => return format!("PRIMARY KEY ({})", parts.join(",")),
+        Key { unique: true, .. } => "UNIQUE ".to_owned(),
+        Key { special: true, word, .. } => format!("{} ", word.0.to_ascii_uppercase()),
+        _ => String::new(),
+    };
+    format!("{kind}KEY {} ({})", quote_identifier(&key.name), parts.join(","))
+}
+
+fn foreign(key: &ForeignKey) -> String {
+    let name = key.name.as_ref().map(|n| format!("CONSTRAINT {} ", quote_identifier(n))).unwrap_or_default();
+    let columns: Vec<String> = key.columns.iter().map(|c| quote_identifier(c)).collect();
+    let schema = key.parent_schema.as_ref().map(|s| format!("{}.", quote_identifier(s))).unwrap_or_default();
+    let parent = quote_identifier(&key.parent_table);
+    format!("{name}FOREIGN KEY ({}) REFERENCES {schema}{parent} {}", columns.join(","), key.rest.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::TableDefaults;
+
+    fn read(sql: &str) -> TableModel {
+        TableModel::parse_create(sql, SqlMode::default(), "d", &TableDefaults::default()).unwrap()
+    }
+
+    #[test]
+    fn a_table_with_its_changes_is_one_statement() {
+        let mut model = read(
+            "CREATE TABLE t (id INT UNSIGNED AUTO_INCREMENT PRIMARY KEY, a VARCHAR(10) DEFAULT 'it''s', p POINT NOT NULL, \
+             c INT AS (id *\n 2) STORED, ts TIMESTAMP(3) NULL ON UPDATE NOW(3), SPATIAL KEY (p), KEY `x y` (a(3) DESC)) \
+             ENGINE=InnoDB CHARSET latin1",
+        );
+        let changes = "ALTER TABLE t CHANGE a b VARCHAR(20), ADD e ENUM('x','y\\n') NOT NULL, ADD UNIQUE (b, id), \
+                       DEFAULT CHARSET utf8mb4 COLLATE utf8mb4_bin, ADD CONSTRAINT f FOREIGN KEY (id) REFERENCES p (id) ON DELETE CASCADE";
+        model.apply_alter(changes, SqlMode::default()).unwrap();
+        let text = model.to_create();
+        assert_eq!(
+            text,
+            "CREATE TABLE `d`.`t` (`id` INT UNSIGNED NOT NULL AUTO_INCREMENT, \
+             `b` VARCHAR(20) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NULL, `p` POINT NOT NULL, \
+             `c` INT GENERATED ALWAYS AS (id * 2) STORED, `ts` TIMESTAMP(3) NULL ON UPDATE CURRENT_TIMESTAMP(3), \
+             `e` ENUM('x','y\\n') CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL, PRIMARY KEY (`id`), \
+             SPATIAL KEY `p` (`p`), KEY `x y` (`b`(3) DESC), UNIQUE KEY `b` (`b`,`id`), \
+             CONSTRAINT `f` FOREIGN KEY (`id`) REFERENCES `p` (id) ON DELETE CASCADE) \
+             ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_bin"
+        );
+        assert_eq!(read(&text), model);
+        assert_eq!(read(&text).to_create(), text);
+    }
+
+    #[test]
+    fn a_statement_on_one_line_says_the_same() {
+        let sql = "CREATE TABLE `t` (\n  `a` int -- first\n  DEFAULT 5,\n  `b` text COMMENT 'x  y'\n)\n/*!50100 PARTITION BY HASH (a) */";
+        let line = on_one_line(sql, SqlMode::default()).unwrap();
+        assert_eq!(
+            line,
+            "CREATE TABLE `t` ( `a` int DEFAULT 5, `b` text COMMENT 'x  y' ) PARTITION BY HASH (a)"
+        );
+    }
+}

@@ -1,0 +1,75 @@
+//! The types that servers give to strings by their size.
+
+use super::column::Column;
+use super::types::TypeKind;
+use crate::charset::longest_character;
+
+/// Bytes of the longest VARCHAR that a row has room for. MariaDB makes TEXT of the few that are longer and would have a length
+/// of two bytes; MySQL refuses them.
+const LONGEST_VARCHAR: u64 = 65_532;
+
+/// What `TEXT(n)` is, which holds n characters, and what becomes of a VARCHAR that is too long.
+pub(super) fn by_length(column: &mut Column) {
+    let Some(length) = column.ty.length.map(u64::from) else { return };
+    let kind = column.ty.kind;
+    let is_text = kind.is_text();
+    let longest = match column.charset.as_deref() {
+        Some(charset) => longest_character(charset),
+        None if kind == TypeKind::VarChar => return,
+        None => 1,
+    };
+    let bytes = length * longest;
+    if kind.is_sized_text() {
+        column.ty.kind = TypeKind::by_size(bytes, true);
+    } else if matches!(kind, TypeKind::VarChar | TypeKind::VarBinary) && bytes > LONGEST_VARCHAR {
+        column.ty.kind = TypeKind::by_size(bytes, is_text);
+        column.ty.length = None;
+    }
+}
+
+/// A VARCHAR that is TEXT in one character set and not in another, where it is not known which one it has.
+pub(super) fn may_be_text(column: &Column) -> bool {
+    let longest = column.ty.length.map(|n| u64::from(n) * 4);
+    column.ty.kind == TypeKind::VarChar
+        && column.charset.is_none()
+        && longest.is_some_and(|bytes| bytes > LONGEST_VARCHAR)
+}
+
+/// The TEXT type that holds as many characters in a wider character set.
+pub(super) fn converted(kind: TypeKind, old: &str, new: &str) -> TypeKind {
+    let (old, new) = (longest_character(old), longest_character(new));
+    match text_bytes(kind) {
+        Some(bytes) if new > old => TypeKind::by_size(bytes / old * new, true),
+        _ => kind,
+    }
+}
+
+/// Under CONVERT TO, MySQL takes the size of a TEXT or BLOB that a column is changed to from what the column was.
+pub(super) fn as_before(column: &mut Column, before: &Column) {
+    use TypeKind::*;
+    let is_text = column.ty.kind.is_text();
+    let sized = matches!(column.ty.kind, TinyText | Text | MediumText | TinyBlob | Blob | MediumBlob);
+    if !sized || column.ty.length.is_some() {
+        return;
+    }
+    let longest = |c: &Column| c.charset.as_deref().map_or(1, longest_character);
+    let characters = match before.ty.kind {
+        Char | VarChar | Binary | VarBinary => u64::from(before.ty.length.unwrap_or(1)),
+        TinyBlob => 0xff,
+        Blob => 0xffff,
+        MediumBlob => 0xff_ffff,
+        LongText | LongBlob | Json | Xml | Geometry => u64::from(u32::MAX),
+        // Everything else is shown in so many, or fewer.
+        kind => text_bytes(kind).map_or(20, |bytes| bytes / longest(before)),
+    };
+    column.ty.kind = TypeKind::by_size(characters * longest(column), is_text);
+}
+
+fn text_bytes(kind: TypeKind) -> Option<u64> {
+    match kind {
+        TypeKind::TinyText => Some(0xff),
+        TypeKind::Text => Some(0xffff),
+        TypeKind::MediumText => Some(0xff_ffff),
+        _ => None,
+    }
+}

@@ -1,0 +1,63 @@
+//! The character set that some servers call `utf8` and others do not.
+
+use crate::lex::{Token, TokenKind, tokenize};
+use crate::sql_mode::SqlMode;
+
+/// Where a statement in canonical form names `utf8`, or one of its collations: the places right after it, at which `mb4` makes it
+/// utf8mb4.
+pub fn utf8_names(sql: &str) -> Vec<usize> {
+    const NAME: &str = "utf8";
+    let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Vec::new() };
+    let names = tokens.iter().enumerate().filter(|(at, token)| {
+        let name = match token.kind {
+            TokenKind::Str { .. } => token.string_value(),
+            TokenKind::Word | TokenKind::QuotedIdent => token.identifier(),
+            _ => None,
+        };
+        let Some(name) = name.map(|name| name.to_ascii_lowercase()) else { return false };
+        let rest = name.strip_prefix(NAME);
+        match names_what(&tokens[..*at]) {
+            Some(Named::Charset) => rest == Some(""),
+            Some(Named::Collation) => rest.is_some_and(|rest| rest.starts_with('_')),
+            None => false,
+        }
+    });
+    let quote = |token: &Token<'_>| usize::from(token.kind != TokenKind::Word);
+    names.map(|(_, token)| token.start + quote(token) + NAME.len()).collect()
+}
+
+enum Named {
+    Charset,
+    Collation,
+}
+
+fn names_what(before: &[Token<'_>]) -> Option<Named> {
+    let mut before = before.iter().rev().skip_while(|t| t.is_punct('='));
+    let last = before.next()?;
+    if last.is_word("COLLATE") {
+        return Some(Named::Collation);
+    }
+    let set =
+        last.is_word("SET") && before.next().is_some_and(|t| t.is_word("CHARACTER") || t.is_word("CHAR"));
+    (set || last.is_word("CHARSET") || last.is_word("USING")).then_some(Named::Charset)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::utf8_names;
+
+    #[test]
+    fn only_names_of_character_sets_and_collations_count() {
+        for sql in [
+            "CREATE TABLE t (a TEXT CHARACTER SET utf8~, `utf8` INT, b TEXT CHARSET 'utf8~' COLLATE utf8~_bin COMMENT 'charset utf8') CHARSET=`UTF8~`",
+            "CREATE TABLE t (a TEXT CHARSET utf8mb4 COLLATE utf8mb4_bin, b TEXT AS (CONVERT(a USING utf8~)), c TEXT CHARSET utf8mb3)",
+            "ALTER DATABASE d DEFAULT CHARACTER SET = utf8~",
+        ] {
+            let mut marked = sql.replace('~', "");
+            for at in utf8_names(&marked).into_iter().rev() {
+                marked.insert(at, '~');
+            }
+            assert_eq!(marked, sql);
+        }
+    }
+}

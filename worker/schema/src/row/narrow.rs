@@ -1,0 +1,345 @@
+//! Columns of the target that can't hold everything that the source's can: each value is looked at before it is written. What a
+//! server would refuse is named here with its column; what it would cut or round in silence is only noticed here.
+
+use std::borrow::Cow;
+
+use dm_binlog::Value;
+
+use super::capacity::{charset_holds, text_fits};
+use super::digits::{split, trimmed};
+use super::error::Misfit;
+use super::fit::{Fit, bounds, digits};
+use crate::charset::{char_bytes, is_wide, normalise_charset};
+use crate::model::{Column, ColumnType, TypeKind};
+
+/// Stands for a member that the target's list lacks: no row there has it.
+pub(super) const NO_MEMBER: u16 = u16::MAX;
+/// Digits of a decimal number that every DOUBLE keeps.
+const DOUBLE_DIGITS: usize = 15;
+
+/// What a value has to be like.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Narrow {
+    not_null: bool,
+    rule: Rule,
+    /// What is said of a value that does not fit, but for the reason.
+    pub misfit: Misfit,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+enum Rule {
+    /// Only NULL is looked for, or the target itself refuses what does not fit.
+    Any,
+    Integer {
+        least: i128,
+        greatest: i128,
+    },
+    Decimal {
+        whole: usize,
+        fraction: usize,
+        unsigned: bool,
+    },
+    Float {
+        single: bool,
+        unsigned: bool,
+    },
+    Bits(u32),
+    /// Digits of a fraction; a DATE has no time at all.
+    Time {
+        fraction: usize,
+        date: bool,
+    },
+    Text {
+        to: ColumnType,
+        from_charset: String,
+        charset: String,
+        /// CHAR loses blanks at the end.
+        blanks: bool,
+        /// What the bytes of the source are is not sure.
+        doubted: bool,
+    },
+    Bytes {
+        most: u32,
+        exact: bool,
+    },
+    /// Members of an ENUM that the target lacks, by their numbers from 1.
+    NoMember(Vec<u64>),
+    /// Bits of the members of a SET that it lacks.
+    NoBits(u64),
+}
+
+impl Narrow {
+    /// For columns of which [`Fit::of`] says that the target's does not hold all. `None`: not even single values can be told to fit.
+    pub fn of(source: &Column, target: &Column, misfit: Misfit) -> Option<(Fit, Self)> {
+        if target.is_generated() {
+            return None;
+        }
+        let not_null = source.nullable && !target.nullable;
+        let source = Column { nullable: target.nullable, ..source.clone() };
+        let (fit, rule) = match Fit::of(&source, target) {
+            Ok(fit) => (fit, Rule::Any),
+            Err(_) => rule(&source, target)?,
+        };
+        Some((fit, Self { not_null, rule, misfit }))
+    }
+
+    /// The source does not log character sets, and the definition may have another one than the row: only what is the same in all of
+    /// them is sure. Says whether that matters.
+    pub fn doubt(&mut self) -> bool {
+        let Rule::Text { from_charset, charset, doubted, .. } = &mut self.rule else { return false };
+        *doubted = !charset_holds(from_charset, charset);
+        *doubted
+    }
+
+    /// Why a value of the binlog does not fit.
+    pub fn refuses(&self, value: &Value<'_>) -> Option<Misfit> {
+        let text = match value {
+            Value::Null => return self.refuses_text(None),
+            Value::Bytes(bytes) => Cow::Borrowed(*bytes),
+            // Whatever can't be read fails where it is written.
+            Value::CompressedBytes(bytes) => Cow::Owned(dm_binlog::inflate_column(bytes).ok()?),
+            Value::Float(x) => Cow::Owned(format!("{}", f64::from(*x)).into_bytes()),
+            value => {
+                let mut text = Vec::new();
+                value.write_text(&mut text).ok()?;
+                Cow::Owned(text)
+            }
+        };
+        self.refuses_text(Some(&text))
+    }
+
+    /// The same of a text as SELECT returned it.
+    pub fn refuses_text(&self, text: Option<&[u8]>) -> Option<Misfit> {
+        let why = match text {
+            None => self.not_null.then(|| "a row has NULL there".to_owned()),
+            Some(text) => self.rule.why_not(text),
+        };
+        why.map(|why| Misfit { why, ..self.misfit.clone() })
+    }
+}
+
+fn rule(source: &Column, target: &Column) -> Option<(Fit, Rule)> {
+    use TypeKind::*;
+    let (from, to) = (&source.ty, &target.ty);
+    let text = from.kind.is_text() && !source.charset.as_deref().is_some_and(is_wide);
+    let rule = match (from.kind, to.kind) {
+        (Enum, Enum) | (Set, Set) => return Some(members(from, to)),
+        (a, b) if b.is_integer() && (a.is_integer() || matches!(a, Decimal | Year) || text) => {
+            let (least, greatest) = bounds(to);
+            Rule::Integer { least, greatest }
+        }
+        (a, Decimal) if a.is_integer() || a == Decimal || text => {
+            let (whole, fraction) = digits(to);
+            Rule::Decimal { whole: whole as usize, fraction: fraction as usize, unsigned: to.unsigned }
+        }
+        // FLOAT(M,D) rounds.
+        (a, b) if b.is_float() && to.length.is_none() && (a.is_integer() || a.is_float()) => {
+            Rule::Float { single: b == Float, unsigned: to.unsigned }
+        }
+        (Decimal, Double) if to.length.is_none() => Rule::Float { single: false, unsigned: to.unsigned },
+        (Bit, Bit) => Rule::Bits(to.length.unwrap_or(1)),
+        (Time, Time) | (DateTime, DateTime) | (Timestamp, Timestamp) => {
+            Rule::Time { fraction: to.length.unwrap_or(0) as usize, date: false }
+        }
+        (DateTime, Date) => Rule::Time { fraction: 0, date: true },
+        (a, b) if b.is_text() && (a.is_text() || a == Json || becomes_text(a)) => {
+            let charset = normalise_charset(target.charset.as_deref().unwrap_or("utf8mb4"));
+            if is_wide(&charset) && !a.is_text() {
+                return None;
+            }
+            Rule::Text {
+                to: to.clone(),
+                from_charset: match a.is_text() {
+                    true => normalise_charset(source.charset.as_deref().unwrap_or(&charset)),
+                    false => "utf8mb4".to_owned(),
+                },
+                charset,
+                blanks: to.kind == Char && from.kind != Char,
+                doubted: false,
+            }
+        }
+        (a, b) if b.is_binary() && a.is_binary() => {
+            let most = match b {
+                Binary | VarBinary => to.length.unwrap_or(1),
+                TinyBlob => 255,
+                Blob => 65_535,
+                MediumBlob => 16_777_215,
+                _ => u32::MAX,
+            };
+            // BINARY(n) is logged without zeros at its end, and filled up to its own length.
+            if b == Binary && a == Binary {
+                return None;
+            }
+            Rule::Bytes { most, exact: b == Binary }
+        }
+        (a, Json) if a.is_text() => Rule::Any,
+        _ => return None,
+    };
+    Some((Fit::Wider, rule))
+}
+
+/// Values whose text is the same at every server.
+pub(super) fn becomes_text(kind: TypeKind) -> bool {
+    use TypeKind::*;
+    kind.is_integer() || matches!(kind, Decimal | Year | Date | Time | DateTime)
+}
+
+fn members(from: &ColumnType, to: &ColumnType) -> (Fit, Rule) {
+    let bare = |label: &str| label.trim_end_matches(' ').to_owned();
+    let there: Vec<String> = to.labels.iter().map(|l| bare(l)).collect();
+    let place = |label: &String| there.iter().position(|l| *l == bare(label));
+    let place = |label| place(label).and_then(|n| u16::try_from(n).ok());
+    let map: Vec<u16> = from.labels.iter().map(|label| place(label).unwrap_or(NO_MEMBER)).collect();
+    let missing = map.iter().zip(0_u32..).filter(|(to, _)| **to == NO_MEMBER).map(|(_, n)| n);
+    let rule = match from.kind {
+        TypeKind::Set => Rule::NoBits(missing.fold(0, |bits, n| bits | 1_u64.checked_shl(n).unwrap_or(0))),
+        _ => Rule::NoMember(missing.map(|n| u64::from(n) + 1).collect()),
+    };
+    (Fit::Members(map), rule)
+}
+
+fn lacks() -> String {
+    "the target's list lacks a member that a row has".to_owned()
+}
+
+impl Rule {
+    fn why_not(&self, text: &[u8]) -> Option<String> {
+        match self {
+            Rule::Any => None,
+            Rule::Integer { least, greatest } => match whole(text) {
+                Some(n) if n >= *least && n <= *greatest => None,
+                Some(_) => Some(format!("a value is not between {least} and {greatest}")),
+                None => Some("a value is no whole number".to_owned()),
+            },
+            Rule::Decimal { whole, fraction, unsigned } => {
+                let Some(number) = Number::of(text) else { return Some("a value is no number".to_owned()) };
+                match () {
+                    () if number.negative && *unsigned => Some("a value is negative".to_owned()),
+                    () if number.whole.len() > *whole => {
+                        Some(format!("a value has more than {whole} digits before the point"))
+                    }
+                    () if number.fraction.len() > *fraction => {
+                        Some(format!("a value has more than {fraction} digits after the point"))
+                    }
+                    () => None,
+                }
+            }
+            Rule::Float { single, unsigned } => {
+                let inexact = || Some("a value would be rounded".to_owned());
+                let Some(x) = std::str::from_utf8(text).ok().and_then(|t| t.parse::<f64>().ok()) else {
+                    return inexact();
+                };
+                // Integers and decimals come with all their digits.
+                let kept = match Number::of(text) {
+                    Some(n) if n.fraction.is_empty() => {
+                        whole(text).is_some_and(|n| n.unsigned_abs() <= 1 << 53)
+                    }
+                    Some(n) => *single || n.whole.len() + n.fraction.len() <= DOUBLE_DIGITS,
+                    None => true,
+                };
+                match () {
+                    () if x.is_sign_negative() && *unsigned => Some("a value is negative".to_owned()),
+                    () if !kept || (*single && f64::from(x as f32) != x) => inexact(),
+                    () => None,
+                }
+            }
+            Rule::Bits(bits) => {
+                let n: u64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+                (*bits < 64 && n >> bits > 0).then(|| format!("a value has more than {bits} bits"))
+            }
+            Rule::Time { fraction, date } => {
+                let (moment, part) = split(text, b'.');
+                let part = trimmed(part);
+                if *date && (!part.is_empty() || !moment.ends_with(b" 00:00:00")) {
+                    return Some("a value has a time".to_owned());
+                }
+                (part.len() > *fraction)
+                    .then(|| format!("a value has a fraction of more than {fraction} digits"))
+            }
+            Rule::Text { to, from_charset, charset, blanks, doubted } => {
+                if *blanks && text.ends_with(b" ") {
+                    return Some("a value ends with a blank, which CHAR loses".to_owned());
+                }
+                let held = text.is_ascii()
+                    || !*doubted
+                        && (charset_holds(from_charset, charset) || in_charset(text, from_charset, charset));
+                if !held {
+                    return Some(format!("character set {charset} does not have all characters of a value"));
+                }
+                // What can't be counted here the target refuses where it is too long.
+                let characters = characters(text, from_charset)?;
+                let bytes = match from_charset == charset || text.is_ascii() {
+                    true => text.len() as u64,
+                    false if char_bytes(charset) == 1 => characters,
+                    false => 0,
+                };
+                (!text_fits(to, characters, bytes)).then(|| "a value is too long".to_owned())
+            }
+            Rule::Bytes { most, exact } => {
+                let fits = if *exact { text.len() == *most as usize } else { text.len() <= *most as usize };
+                let than = if *exact { "not of" } else { "longer than" };
+                (!fits).then(|| format!("a value is {than} {most} bytes"))
+            }
+            Rule::NoMember(missing) => {
+                let n: u64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+                missing.contains(&n).then(lacks)
+            }
+            Rule::NoBits(missing) => {
+                let mask: u64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+                (mask & missing != 0).then(lacks)
+            }
+        }
+    }
+}
+
+/// A number as people write it: no sign for what is not negative, and no zeros before it.
+struct Number<'t> {
+    negative: bool,
+    whole: &'t [u8],
+    /// Without zeros at its end.
+    fraction: &'t [u8],
+}
+
+impl<'t> Number<'t> {
+    fn of(text: &'t [u8]) -> Option<Self> {
+        let (negative, rest) = text.strip_prefix(b"-").map_or((false, text), |rest| (true, rest));
+        let (whole, fraction) = split(rest, b'.');
+        let digits = !whole.is_empty() && whole.iter().chain(fraction).all(u8::is_ascii_digit);
+        let zeros = whole.len() > 1 && whole.first() == Some(&b'0');
+        let whole = if whole == b"0" { &[][..] } else { whole };
+        (digits && !zeros).then(|| Self { negative, whole, fraction: trimmed(fraction) })
+    }
+}
+
+fn whole(text: &[u8]) -> Option<i128> {
+    let number = Number::of(text).filter(|n| n.fraction.is_empty())?;
+    let digits = if number.whole.is_empty() { "0" } else { std::str::from_utf8(number.whole).ok()? };
+    let n: i128 = digits.parse().ok()?;
+    Some(if number.negative { -n } else { n })
+}
+
+fn characters(text: &[u8], charset: &str) -> Option<u64> {
+    match charset {
+        "utf8mb4" | "utf8mb3" => Some(text.iter().filter(|b| **b & 0xC0 != 0x80).count() as u64),
+        other => (char_bytes(other) == 1).then_some(text.len() as u64),
+    }
+}
+
+/// Whether the target's set has all characters. Of other sets than these it says so itself.
+fn in_charset(text: &[u8], from: &str, to: &str) -> bool {
+    let Some(text) = Some(text).filter(|_| from.starts_with("utf8")) else { return to != "ascii" };
+    let Ok(text) = std::str::from_utf8(text) else { return false };
+    text.chars().all(|c| match to {
+        "ascii" => c.is_ascii(),
+        "utf8mb3" | "ucs2" => u32::from(c) <= 0xFFFF,
+        "latin1" => c.is_ascii() || ('\u{a0}'..='\u{ff}').contains(&c) || CP1252.contains(c),
+        _ => true,
+    })
+}
+
+/// What latin1, which is Windows' set, has in place of control characters.
+const CP1252: &str = "\u{20ac}\u{201a}\u{192}\u{201e}\u{2026}\u{2020}\u{2021}\u{2c6}\u{2030}\u{160}\u{2039}\u{152}\u{17d}\u{2018}\u{2019}\u{201c}\u{201d}\u{2022}\u{2013}\u{2014}\u{2dc}\u{2122}\u{161}\u{203a}\u{153}\u{17e}\u{178}";
+
+#[cfg(test)]
+#[path = "narrow_tests.rs"]
+mod tests;

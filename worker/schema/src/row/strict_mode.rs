@@ -1,0 +1,232 @@
+//! Values that a source has and a strict session refuses: the ENUM value of index 0, which a server without strict mode stores for
+//! what is no member, and what a generated column could hold only in part.
+//!
+//! They are written without strict mode, where a server only warns of them. Whatever else it would cut then has to be known to be
+//! whole, or is found by the number of warnings.
+
+use std::ops::AddAssign;
+
+use dm_binlog::Value;
+
+use super::fit::Fit;
+use super::plan::{Bytes, ColumnPlan, WARNED_OF, warnings_count};
+use crate::model::{Column, ColumnType, TableModel, TypeKind};
+
+/// What rows ask of the session that writes them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct RowNeeds {
+    /// ENUM values of index 0 among those that are written.
+    zeros: u64,
+    /// A value may be one that the target can't hold as it is.
+    unproved: bool,
+}
+
+impl RowNeeds {
+    /// A strict session refuses one of the values.
+    pub(super) fn has_zeros(self) -> bool {
+        self.zeros > 0
+    }
+}
+
+impl AddAssign for RowNeeds {
+    fn add_assign(&mut self, other: Self) {
+        self.zeros += other.zeros;
+        self.unproved |= other.unproved;
+    }
+}
+
+/// How a statement has to be run.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct Terms {
+    /// In a session without strict mode.
+    pub non_strict: bool,
+    /// The target warns so many times if every value is stored as it is; `None`: the number says nothing.
+    pub warnings: Option<u64>,
+}
+
+/// What is decided once per table.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct StrictMode {
+    /// Some column is another one at the target: a warning means that a value was cut.
+    guarded: bool,
+    /// Warnings are of values only.
+    counts: bool,
+    /// The target can hold every value that is proved.
+    whole: bool,
+    /// The target computes columns as the source does.
+    computes: bool,
+}
+
+impl StrictMode {
+    /// `columns`: the plans of all columns of the source.
+    pub fn of(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Self {
+        let warned =
+            |p: &ColumnPlan| matches!(&p.bytes, Bytes::Introduced(i) if WARNED_OF.contains(&i.as_str()));
+        // MariaDB notes that it casts the last bit of a SET, where the whole row is asked for.
+        let noted = |c: &Column| c.ty.kind == TypeKind::Set && c.ty.labels.len() == 64;
+        let provable =
+            |p: &ColumnPlan| !p.source_kind.is_text() || proof(p.target_charset.as_deref()).is_some();
+        let mut written = columns.iter().filter(|p| !p.generated);
+        let mut computed = target.columns.iter().filter(|c| c.is_generated()).peekable();
+        let alike = |c: &Column| {
+            source.column(&c.name).is_some_and(|own| own.is_generated() && same_type(&own.ty, &c.ty))
+        };
+        Self {
+            guarded: warnings_count(columns),
+            counts: !columns.iter().any(warned) && !target.columns.iter().any(noted),
+            whole: written.all(|p| p.fit == Fit::Same && provable(p))
+                && target.columns.iter().all(|c| c.is_generated() || source.column(&c.name).is_some()),
+            computes: computed.peek().is_some() && computed.all(alike),
+        }
+    }
+
+    /// Values have to be proved.
+    fn proves(self) -> bool {
+        self.whole && (self.computes || !self.counts)
+    }
+
+    /// What one value of a row image asks for.
+    pub fn of_value(self, plan: &ColumnPlan, value: &Value<'_>) -> RowNeeds {
+        let unproved = self.proves()
+            && match value {
+                Value::Bytes(bytes) if plan.source_kind.is_text() => !is_proved(plan, bytes),
+                Value::CompressedBytes(_) => true,
+                Value::Timestamp { secs, .. } => i32::try_from(*secs).is_err(),
+                _ => false,
+            };
+        RowNeeds { zeros: u64::from(matches!(value, Value::Enum(0))), unproved }
+    }
+
+    /// The same of a text as SELECT returned it.
+    pub fn of_selected(self, plan: &ColumnPlan, text: &[u8]) -> RowNeeds {
+        let unproved = self.proves()
+            && match plan.source_kind {
+                kind if kind.is_text() => !is_proved(plan, text),
+                // Before 11.5 MariaDB's end there, as MySQL's do.
+                TypeKind::Timestamp => text > b"2038-01-19 03:14:07.999999".as_slice(),
+                _ => false,
+            };
+        RowNeeds { zeros: u64::from(plan.source_kind == TypeKind::Enum && text == b"0"), unproved }
+    }
+
+    /// The same of a statement whose text is a dump's, with so many values of index 0.
+    pub fn of_text(self, columns: &[ColumnPlan], text: &[u8], zeros: u64) -> RowNeeds {
+        let proved = |plan: &ColumnPlan| match plan.source_kind {
+            kind if kind.is_text() => is_proved(plan, text),
+            TypeKind::Timestamp => !text.windows(5).any(|part| part[0] == b'\'' && part[1..] >= b"2038"[..]),
+            _ => true,
+        };
+        RowNeeds { zeros, unproved: self.proves() && !columns.iter().all(proved) }
+    }
+
+    /// For a statement whose rows need all this.
+    pub fn terms(self, needs: RowNeeds) -> Terms {
+        let asked = self.computes || needs.zeros > 0;
+        if asked && self.proves() && !needs.unproved {
+            Terms { non_strict: true, warnings: None }
+        } else if needs.zeros > 0 && self.counts {
+            Terms { non_strict: true, warnings: Some(needs.zeros) }
+        } else {
+            // Where warnings say nothing a strict session decides, which refuses a value of index 0.
+            Terms { non_strict: false, warnings: self.guarded.then_some(0) }
+        }
+    }
+}
+
+/// The same values fit into both; servers show integers with a width or without.
+fn same_type(a: &ColumnType, b: &ColumnType) -> bool {
+    let size = |ty: &ColumnType| if ty.kind.is_integer() { (None, None) } else { (ty.length, ty.decimals) };
+    a.kind == b.kind && a.unsigned == b.unsigned && size(a) == size(b) && a.labels == b.labels
+}
+
+/// Whether these bytes are characters of the charset; `None`: it can't be told.
+fn proof(charset: Option<&str>) -> Option<fn(&[u8]) -> bool> {
+    Some(match charset.unwrap_or("utf8mb4") {
+        "utf8mb4" => |bytes| std::str::from_utf8(bytes).is_ok(),
+        "utf8mb3" => |bytes| std::str::from_utf8(bytes).is_ok() && bytes.iter().all(|b| *b < 0xf0),
+        "ascii" => <[u8]>::is_ascii,
+        "latin1" | "latin2" | "latin5" | "latin7" | "cp1250" | "cp1251" | "cp1256" | "cp1257" | "cp850"
+        | "cp852" | "cp866" | "koi8r" | "koi8u" | "greek" | "hebrew" | "binary" => |_| true,
+        _ => return None,
+    })
+}
+
+fn is_proved(plan: &ColumnPlan, bytes: &[u8]) -> bool {
+    proof(plan.target_charset.as_deref()).is_some_and(|proof| proof(bytes))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{LoadWriter, Pieces, RowChange, RowWriter, RowWriterOptions};
+    use super::*;
+    use crate::model::TableDefaults;
+    use crate::sql_mode::SqlMode;
+
+    const STRICT: Terms = Terms { non_strict: false, warnings: None };
+    const COMPUTED: Terms = Terms { non_strict: true, warnings: None };
+
+    fn warned(n: u64) -> Terms {
+        Terms { non_strict: true, warnings: Some(n) }
+    }
+
+    fn model(sql: &str) -> TableModel {
+        TableModel::parse_create(sql, SqlMode::default(), "d", &TableDefaults::default()).unwrap()
+    }
+
+    fn written(w: &RowWriter, changes: &[RowChange<'_, '_>]) -> (String, Terms) {
+        let (mut pieces, mut out) = (Pieces::default(), Vec::new());
+        let all: Vec<_> = changes.iter().map(|c| w.pieces(&mut pieces, *c).unwrap()).collect();
+        assert!(all.iter().all(|c| all.len() == 1 || c.merges_with(&all[0], &pieces)), "they do not merge");
+        let terms = w.statement(&mut out, &pieces, &all).terms;
+        (String::from_utf8_lossy(&out).into_owned(), terms)
+    }
+
+    #[test]
+    fn the_value_of_index_0_is_written_without_strict_mode_and_nothing_else_is_warned_of() {
+        let source = model("CREATE TABLE t (id INT PRIMARY KEY, e ENUM('a','b'), f ENUM('x') NOT NULL)");
+        let w = RowWriter::new(&source, &source, RowWriterOptions::default()).unwrap();
+        let row = |id, e, f| [Some(Value::Int(id)), Some(Value::Enum(e)), Some(Value::Enum(f))];
+        let (zeros, one, none) = (row(1, 0, 0), row(2, 0, 1), row(3, 2, 1));
+        let insert = |after| RowChange::Insert { after };
+        let (sql, terms) = written(&w, &[insert(&zeros), insert(&one), insert(&none)]);
+        assert_eq!(sql, "INSERT INTO `d`.`t` (`id`,`e`,`f`) VALUES (1,0,0),(2,0,1),(3,2,1)");
+        assert_eq!(terms, warned(3));
+        assert_eq!(written(&w, &[insert(&none)]).1, STRICT);
+        // Only what is written counts.
+        assert_eq!(written(&w, &[RowChange::Update { before: &zeros, after: &none }]).1, STRICT);
+        assert_eq!(written(&w, &[RowChange::Delete { before: &zeros }]).1, STRICT);
+        let (sql, terms) = written(&w, &[RowChange::Update { before: &none, after: &one }]);
+        assert_eq!((sql.as_str(), terms), ("UPDATE `d`.`t` SET `id`=2,`e`=0,`f`=1 WHERE `id`=3", warned(1)));
+        // With others it would be set by a CASE, whose warnings are others.
+        let mut pieces = Pieces::default();
+        let update = w.pieces(&mut pieces, RowChange::Update { before: &one, after: &one }).unwrap();
+        assert!(!update.may_merge());
+
+        let load = LoadWriter::new(&source, &source).unwrap();
+        let mut needs = load.needs(&[Some("1"), Some("0"), Some("0")]);
+        needs += load.needs(&[Some("0"), None, Some("1")]);
+        assert_eq!(load.terms(needs), warned(2));
+    }
+
+    #[test]
+    fn computed_columns_may_be_cut_and_others_not() {
+        let create =
+            |g: &str| model(&format!("CREATE TABLE t (a VARCHAR(9), s TIMESTAMP NULL{g}) CHARSET utf8mb4"));
+        let source = create(", g CHAR(2) AS (a) STORED");
+        let terms = |target: &TableModel, text: &[u8], secs| {
+            let w = RowWriter::new(&source, target, RowWriterOptions::default()).unwrap();
+            let stamp = Value::Timestamp { secs, micros: 0, fsp: 0 };
+            let after = [Some(Value::Bytes(text)), Some(stamp), Some(Value::Bytes(b"12"))];
+            written(&w, &[RowChange::Insert { after: &after }]).1
+        };
+        assert_eq!(terms(&source, b"123", 1), COMPUTED);
+        // A server without strict mode would cut these.
+        assert_eq!(terms(&source, b"\xff", 1), STRICT);
+        assert_eq!(terms(&source, b"123", u32::MAX), STRICT);
+        assert_eq!(terms(&create(", g CHAR(1) AS (a) STORED"), b"123", 1), STRICT);
+        assert_eq!(terms(&create(", g CHAR(2) AS (a) STORED, own INT NOT NULL"), b"123", 1), STRICT);
+        let load = LoadWriter::new(&source, &source).unwrap();
+        assert_eq!(load.terms(load.needs(&[Some("123"), Some("2020-01-01 00:00:00")])), COMPUTED);
+        assert_eq!(load.terms(load.needs(&[Some("123"), Some("2050-01-01 00:00:00")])), STRICT);
+    }
+}

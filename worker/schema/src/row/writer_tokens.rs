@@ -1,0 +1,103 @@
+//! The conflict tokens of a change.
+
+use dm_binlog::{ColumnSet, Value};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::absent::Absent;
+use super::change::{RowChange, RowImage};
+use super::error::WriteError;
+use super::tokens::TokenMode;
+use super::writer::RowWriter;
+
+impl RowWriter {
+    /// Whether images of these columns have what the tokens of every unique key need. Where they have not, the table has
+    /// to be ordered as a whole first, see [`Self::use_table_token`].
+    pub fn has_key_columns(&self, before: Option<&ColumnSet>, after: Option<&ColumnSet>) -> bool {
+        let logged = self.columns.len() - self.added.len();
+        let has = |image: &ColumnSet, i: usize| i >= logged || image.contains(i);
+        // What an UPDATE's after image leaves out, the before image has.
+        match (before, after) {
+            (Some(before), _) => before.is_full() || self.tokens.all_columns(|i| has(before, i)),
+            (None, Some(after)) if !after.is_full() => {
+                self.tokens.all_columns(|i| has(after, i) || self.columns[i].absent == Absent::Null)
+            }
+            (None, _) => true,
+        }
+    }
+
+    /// Appends the conflict tokens of a change: two changes that touch an equal unique key share at least one.
+    pub fn tokens(&self, change: RowChange<'_, '_>, out: &mut Vec<u64>) -> Result<(), WriteError> {
+        let start = out.len();
+        let found = self.push_tokens(change, out);
+        if found.is_err() {
+            out.truncate(start);
+        }
+        found
+    }
+
+    fn push_tokens(&self, change: RowChange<'_, '_>, out: &mut Vec<u64>) -> Result<(), WriteError> {
+        match change {
+            RowChange::Insert { after } => {
+                self.check(after)?;
+                self.tokens_of(after, None, |i| self.columns[i].absent == Absent::Null, out)
+            }
+            RowChange::Delete { before } => {
+                self.check(before)?;
+                self.tokens_of(before, None, |_| false, out)
+            }
+            RowChange::Update { before, after } => {
+                self.check(before)?;
+                self.check(after)?;
+                self.tokens_of(before, None, |_| false, out)?;
+                // A column that the after image leaves out has not changed.
+                self.tokens_of(after, Some(before), |_| false, out)
+            }
+        }
+    }
+
+    /// Tokens of one image; columns that it leaves out are taken from `fallback`, or are NULL where `is_null` says so.
+    fn tokens_of(
+        &self,
+        image: RowImage<'_, '_>,
+        fallback: Option<RowImage<'_, '_>>,
+        is_null: impl Fn(usize) -> bool,
+        out: &mut Vec<u64>,
+    ) -> Result<(), WriteError> {
+        if let TokenMode::Table { token, .. } = self.tokens.mode() {
+            push(out, *token, 1);
+            return Ok(());
+        }
+        let mut bytes = Vec::with_capacity(64);
+        for key in &self.tokens.keys {
+            bytes.clear();
+            let mut has_null = false;
+            for column in &key.columns {
+                let index = column.index;
+                let value = image[index].as_ref().or_else(|| fallback.and_then(|f| f[index].as_ref()));
+                match value {
+                    None if is_null(index) => has_null = true,
+                    None => return Err(self.not_full(index)),
+                    Some(Value::Null) => has_null = true,
+                    Some(value) => {
+                        if !column.push(&mut bytes, value)? {
+                            return Err(self.no_text(index));
+                        }
+                    }
+                }
+            }
+            // NULLs are never duplicates of one another.
+            if !has_null {
+                push(out, xxh3_64_with_seed(&bytes, key.seed), 2 * self.tokens.keys.len());
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Repeated tokens are harmless. Those of the same row change are left out (the `recent` last ones): looking through all of
+/// a large transaction's would take longer than everything else.
+fn push(out: &mut Vec<u64>, token: u64, recent: usize) {
+    if !out[out.len().saturating_sub(recent)..].contains(&token) {
+        out.push(token);
+    }
+}

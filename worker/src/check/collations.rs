@@ -1,0 +1,76 @@
+//! Pre-check of the collations that the target does not know: what they become there is said before anything is made.
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_binlog::Flavor;
+use dm_proto::error::Scope;
+use dm_schema::{TableName, collation::same_rules};
+use mysql_async::{Conn, prelude::Queryable};
+
+use super::Items;
+use crate::{
+    failure::{Failure, from_mysql},
+    unit::load::dialect,
+};
+
+const ITEM: &str = "collations";
+/// What new tables and columns take.
+const DEFAULTS: &str = "SELECT SCHEMA_NAME, '', DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA UNION \
+     SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_COLLATION FROM information_schema.TABLES WHERE TABLE_COLLATION IS NOT NULL";
+const COLUMNS: &str = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, COLLATION_NAME FROM information_schema.COLUMNS \
+     WHERE COLLATION_NAME IS NOT NULL";
+/// With more tables a server takes too long to list all columns, and the defaults have to do.
+const MOST_TABLES: usize = 1000;
+
+/// Of these tables of the source, and their databases.
+pub async fn check(tables: &[&TableName], source: &mut Conn, target: &mut Conn, items: &mut Items) {
+    match replaced(tables, source, target).await {
+        Ok(replaced) if replaced.is_empty() => items.pass(ITEM),
+        Ok(replaced) => {
+            let list: Vec<String> =
+                replaced.iter().map(|(from, to)| format!("{from} becomes {to}")).collect();
+            items.warn(
+                ITEM,
+                format!("the target does not know all collations of the source: {}", list.join(", ")),
+                "Other values may be equal, or in another order, there. If that matters, please make the tables at the target by hand before the start, or use a newer server.",
+            );
+        }
+        Err(failure) => items.fail(ITEM, &failure),
+    }
+}
+
+async fn replaced(
+    tables: &[&TableName],
+    source: &mut Conn,
+    target: &mut Conn,
+) -> Result<BTreeMap<String, String>, Failure> {
+    let mut used: Vec<(String, String, String)> = Vec::new();
+    for sql in [DEFAULTS, COLUMNS].into_iter().take(if tables.len() > MOST_TABLES { 1 } else { 2 }) {
+        let listed = source.query::<(String, String, String), _>(sql).await;
+        let doing = "fail to list the collations of the source's tables";
+        used.extend(listed.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?);
+    }
+    let schemas: BTreeSet<&str> = tables.iter().map(|t| t.schema.as_str()).collect();
+    let tables: BTreeSet<&TableName> = tables.iter().copied().collect();
+    let concerned = |schema: &str, table: &str| match table {
+        "" => schemas.contains(schema),
+        table => tables.contains(&TableName::new(schema, table)),
+    };
+    let used: BTreeSet<String> = used
+        .into_iter()
+        .filter(|(schema, table, _)| concerned(schema, table))
+        .map(|(_, _, name)| name)
+        .collect();
+    // Which family the source is of does not matter to collations.
+    let dialect = dialect::of_target(Flavor::MySql, target)
+        .await
+        .map_err(|e| from_mysql(&e, Scope::Downstream, "fail to list the target's collations"))?;
+    let mut replaced = BTreeMap::new();
+    for name in used {
+        dialect.translate(&format!("COLLATE {name}"), |from, to| {
+            if !same_rules(from, to) {
+                replaced.insert(from.to_owned(), to.to_owned());
+            }
+        });
+    }
+    Ok(replaced)
+}

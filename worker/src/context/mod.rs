@@ -1,0 +1,18 @@
+//! What a unit may know and use: the process that it runs in, its subtask, and what former attempts have learnt.
+mod authority;
+mod backoff;
+mod contact;
+mod lessons;
+mod process;
+mod subtask;
+mod target_spec;
+
+#[cfg(feature = "simulation")]
+pub use authority::OBEY_STALE_LEADERS;
+pub use authority::{AuthorityStore, Refused};
+pub use backoff::Backoff;
+pub use contact::Contact;
+pub use lessons::Lessons;
+pub use process::Process;
+pub use subtask::SubtaskContext;
+pub use target_spec::{foreign_key_checks, lanes, target_address, target_spec};

@@ -1,0 +1,170 @@
+//! What every part of the process shares.
+use std::{
+    sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
+    time::Instant,
+};
+
+use dm_net::Security;
+use dm_proto::{
+    config::WorkerConfig,
+    worker::{Assignment, Authority},
+};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+use super::{AuthorityStore, Contact, Refused};
+use crate::{metrics::Metrics, status::Statuses};
+
+/// Why an assignment was not taken up.
+#[derive(Debug, thiserror::Error)]
+pub enum NotTaken {
+    #[error(transparent)]
+    Refused(#[from] Refused),
+    #[error(
+        "the assignment is for incarnation {theirs} of worker {worker:?}; this process is {ours} of {name:?}"
+    )]
+    OtherProcess { worker: String, name: String, theirs: u64, ours: u64 },
+}
+
+/// One running worker process.
+pub struct Process {
+    pub settings: WorkerConfig,
+    /// Random and new with every start: a binding names the worker and this.
+    pub incarnation: u64,
+    pub authority: AuthorityStore,
+    /// Its certificates, and who is let in.
+    pub security: Security,
+    pub statuses: Statuses,
+    pub contact: Contact,
+    pub metrics: Metrics,
+    /// Cancelled once, at a planned stop.
+    pub shutdown: CancellationToken,
+    /// Cancelled last: sessions and the server end.
+    pub closed: CancellationToken,
+    /// Sessions that are open now.
+    pub sessions: watch::Sender<usize>,
+    assignment: watch::Sender<Option<Arc<Assignment>>>,
+    /// One assignment at a time is compared with what was obeyed and taken up.
+    taking: Mutex<()>,
+    /// Bytes on disk of transactions whose commit was not read yet.
+    pub spool_bytes: Arc<AtomicU64>,
+    pub started: Instant,
+    /// Seconds after the start when relay logs of sources that have moved away were last looked for.
+    pub relays_tidied: AtomicU64,
+}
+
+impl Process {
+    pub fn new(
+        settings: WorkerConfig,
+        authority: AuthorityStore,
+        security: Security,
+        metrics: Metrics,
+    ) -> Self {
+        Self {
+            settings,
+            incarnation: rand::random::<u64>().max(1),
+            authority,
+            security,
+            statuses: Statuses::default(),
+            contact: Contact::default(),
+            metrics,
+            shutdown: CancellationToken::new(),
+            closed: CancellationToken::new(),
+            sessions: watch::Sender::new(0),
+            assignment: watch::Sender::new(None),
+            taking: Mutex::new(()),
+            spool_bytes: Arc::default(),
+            started: Instant::now(),
+            relays_tidied: AtomicU64::new(0),
+        }
+    }
+
+    pub fn stopping(&self) -> bool {
+        self.shutdown.is_cancelled()
+    }
+
+    pub fn assignments(&self) -> watch::Receiver<Option<Arc<Assignment>>> {
+        self.assignment.subscribe()
+    }
+
+    /// The cluster that this worker obeys, empty before the first message, and those that it was recovered from.
+    pub fn clusters(&self) -> (String, Vec<String>) {
+        let seen = self.authority.seen().unwrap_or_default();
+        (seen.cluster_id, seen.former_clusters)
+    }
+
+    /// Any message of a leader but an assignment: it is admitted, or the session ends.
+    pub fn admit(&self, authority: Option<&Authority>) -> Result<(), Refused> {
+        self.authority.admit(authority)?;
+        self.contact.heard();
+        Ok(())
+    }
+
+    /// Admits and takes up what a leader wants of this very process.
+    pub fn obey(&self, authority: Authority, assignment: Assignment) -> Result<(), NotTaken> {
+        if assignment.incarnation != self.incarnation || assignment.worker != self.settings.name {
+            return Err(NotTaken::OtherProcess {
+                worker: assignment.worker,
+                name: self.settings.name.clone(),
+                theirs: assignment.incarnation,
+                ours: self.incarnation,
+            });
+        }
+        // Sessions of a former and a present leader may be open at once: what one brings must not be admitted first and take
+        // the place of what the other one has brought since.
+        let _one = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
+        self.admit(Some(&authority))?;
+        self.contact.set_grace(assignment.master_loss_grace_ms);
+        self.assignment.send_if_modified(|current| {
+            let differs = current.as_deref() != Some(&assignment);
+            if differs {
+                info!(
+                    term = authority.term,
+                    revision = authority.revision,
+                    sources = assignment.sources.len(),
+                    "assignment taken up"
+                );
+                *current = Some(Arc::new(assignment));
+            }
+            differs
+        });
+        self.statuses.set_obeyed(authority);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_proto::config::WorkerFile;
+
+    use super::*;
+
+    #[test]
+    fn an_assignment_that_was_overtaken_between_admission_and_taking_up_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = WorkerFile {
+            name: Some("w".into()),
+            worker_addr: Some("127.0.0.1:8262".into()),
+            join: Some("127.0.0.1:8261".into()),
+            ..WorkerFile::default()
+        };
+        let authority = AuthorityStore::open(dir.path()).unwrap();
+        let security = Security::default();
+        let metrics = Metrics::new("w", security.clone()).unwrap();
+        let process = Process::new(file.validate().unwrap(), authority, security, metrics);
+        let at = |term| Authority { cluster_id: "c".into(), term, revision: 1, former_clusters: vec![] };
+        let assignment = |grace| Assignment {
+            worker: "w".into(),
+            incarnation: process.incarnation,
+            master_loss_grace_ms: grace,
+            ..Default::default()
+        };
+        process.admit(Some(&at(5))).unwrap();
+        process.admit(Some(&at(6))).unwrap();
+        process.obey(at(6), assignment(6)).unwrap();
+        assert!(matches!(process.obey(at(5), assignment(5)), Err(NotTaken::Refused(_))));
+        let taken = process.assignments().borrow().clone().unwrap();
+        assert_eq!(taken.master_loss_grace_ms, 6, "the later leader's stays");
+    }
+}

@@ -1,0 +1,88 @@
+//! What a database of the target holds.
+use dm_proto::error::Scope;
+use dm_schema::{quote_identifier, quote_string};
+use mysql_async::{Conn, prelude::Queryable};
+
+use super::TargetDefinitions;
+use crate::{
+    database,
+    failure::{Failure, from_mysql},
+};
+
+/// A database of the target.
+#[derive(Debug, Default)]
+pub struct Contents {
+    /// `SHOW CREATE DATABASE`.
+    pub create: String,
+    /// Of tables that are made without one.
+    pub charset: String,
+    pub collation: String,
+    /// Names of its tables.
+    pub tables: Vec<String>,
+    /// Views, routines and events, each with its kind.
+    pub others: Vec<String>,
+    /// The server takes names without regard to letter case.
+    pub folds: bool,
+}
+
+impl Contents {
+    pub fn is_empty(&self) -> bool {
+        self.tables.is_empty() && self.others.is_empty()
+    }
+
+    /// A table's name as it is compared here.
+    pub fn folded(&self, table: &str) -> String {
+        if self.folds { table.to_lowercase() } else { table.to_owned() }
+    }
+}
+
+impl TargetDefinitions {
+    /// `None` without such a database.
+    pub async fn contents(&self, schema: &str) -> Result<Option<Contents>, Failure> {
+        let doing = format!("fail to look what {} holds at the target", quote_identifier(schema));
+        let work = async {
+            let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, doing.clone());
+            let mut conn = database::open(self.target()).await.map_err(failed)?;
+            let found = read(&mut conn, schema).await.map_err(failed)?;
+            // Read-only: how it is closed changes nothing.
+            let _ = conn.disconnect().await;
+            Ok(found)
+        };
+        super::definitions::within(&doing, work).await
+    }
+}
+
+async fn read(conn: &mut Conn, schema: &str) -> mysql_async::Result<Option<Contents>> {
+    const NO_DATABASE: u16 = 1049;
+    let show = format!("SHOW CREATE DATABASE {}", quote_identifier(schema));
+    let create = match conn.query_first::<(String, String), _>(show).await {
+        Err(mysql_async::Error::Server(e)) if e.code == NO_DATABASE => return Ok(None),
+        shown => shown?.map(|(_, create)| create).unwrap_or_default(),
+    };
+    conn.query_drop(format!("USE {}", quote_identifier(schema))).await?;
+    let session: Option<(String, String, bool)> = conn
+        .query_first("SELECT @@character_set_database, @@collation_database, @@lower_case_table_names > 0")
+        .await?;
+    let (charset, collation, folds) = session.unwrap_or_default();
+    let mut found = Contents { create, charset, collation, folds, ..Contents::default() };
+    let tables: Vec<(String, String)> = conn.query("SHOW FULL TABLES").await?;
+    for (name, kind) in tables {
+        if kind.ends_with("VIEW") {
+            found.others.push(format!("view {}", quote_identifier(&name)));
+        } else {
+            found.tables.push(name);
+        }
+    }
+    let schema = quote_string(schema);
+    let others = [
+        format!(
+            "SELECT LOWER(ROUTINE_TYPE), ROUTINE_NAME FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = {schema}"
+        ),
+        format!("SELECT 'event', EVENT_NAME FROM information_schema.EVENTS WHERE EVENT_SCHEMA = {schema}"),
+    ];
+    for sql in others {
+        let named: Vec<(String, String)> = conn.query(sql).await?;
+        found.others.extend(named.iter().map(|(kind, name)| format!("{kind} {}", quote_identifier(name))));
+    }
+    Ok(Some(found))
+}

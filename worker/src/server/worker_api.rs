@@ -1,0 +1,85 @@
+//! What people and their tools ask a worker itself, in DM's words.
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use dm_proto::{
+    pb::{
+        GetWorkerCfgRequest, GetWorkerCfgResponse, QueryStatusRequest, QueryStatusResponse, SourceStatus,
+        worker_server::Worker,
+    },
+    status::reported,
+};
+use tonic::{Request, Response, Status, async_trait};
+
+use crate::context::Process;
+
+/// Sources that do not say in time where their binlogs end are not waited for.
+const BINLOG_END: Duration = Duration::from_millis(250);
+
+/// Reads only: commands go to the masters.
+pub struct WorkerService {
+    pub process: Arc<Process>,
+}
+
+impl WorkerService {
+    /// The sources that have said where their binlogs end now.
+    async fn ask_binlog_ends(&self) -> BTreeSet<String> {
+        let statuses = &self.process.statuses;
+        let mut changed = statuses.subscribe();
+        let asked = statuses.sources().into_iter().filter_map(|id| {
+            let end = statuses.questions(&id)?;
+            Some((id, end.ask(), end))
+        });
+        let asked: Vec<_> = asked.collect();
+        let answered = async {
+            while asked.iter().any(|(_, question, end)| !end.has_answered(*question)) {
+                if changed.changed().await.is_err() {
+                    break;
+                }
+            }
+        };
+        // Who has not answered by then is left out.
+        let _ = tokio::time::timeout(BINLOG_END, answered).await;
+        let said = asked
+            .into_iter()
+            .filter(|(_, question, end)| end.has_answered(*question) && end.report().error.is_empty());
+        said.map(|(id, ..)| id).collect()
+    }
+}
+
+#[async_trait]
+impl Worker for WorkerService {
+    /// Subtasks of all sources that are served here; `name` of one task, empty for all.
+    async fn query_status(
+        &self,
+        request: Request<QueryStatusRequest>,
+    ) -> Result<Response<QueryStatusResponse>, Status> {
+        let name = request.into_inner().name;
+        let current = self.ask_binlog_ends().await;
+        let report = self.process.statuses.report();
+        let ids: Vec<&str> = report.sources.iter().map(|s| s.source_id.as_str()).collect();
+        let source = SourceStatus {
+            source: ids.join(", "),
+            worker: self.process.settings.name.clone(),
+            ..Default::default()
+        };
+        let subtasks = report.sources.iter().flat_map(|s| s.subtasks.iter().map(|t| (&s.source_id, t)));
+        let wanted = subtasks.filter(|(_, s)| name.is_empty() || s.task == name);
+        let status: Vec<_> =
+            wanted.map(|(source, s)| reported(source, s, current.contains(source))).collect();
+        let msg = if status.is_empty() { "no sub task started" } else { "" };
+        Ok(Response::new(QueryStatusResponse {
+            result: true,
+            msg: msg.to_owned(),
+            source_status: Some(source),
+            sub_task_status: status,
+        }))
+    }
+
+    async fn get_worker_cfg(
+        &self,
+        _: Request<GetWorkerCfgRequest>,
+    ) -> Result<Response<GetWorkerCfgResponse>, Status> {
+        let cfg = self.process.settings.to_toml().map_err(|error| Status::internal(error.to_string()))?;
+        Ok(Response::new(GetWorkerCfgResponse { cfg }))
+    }
+}

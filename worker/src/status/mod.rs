@@ -1,0 +1,18 @@
+//! What this process observes of its sources and subtasks, for the units, the reports to the leader and the metrics.
+mod binlog_end;
+mod change_signal;
+mod definition_call;
+mod needed_binlog;
+mod registry;
+mod relay;
+mod subtask;
+mod sync;
+
+pub use binlog_end::BinlogEndQuestions;
+pub use change_signal::ChangeSignal;
+pub use definition_call::DefinitionCall;
+pub use needed_binlog::NeededBinlog;
+pub use registry::Statuses;
+pub use relay::RelayStatus;
+pub use subtask::SubtaskStatus;
+pub use sync::SyncStats;

@@ -1,0 +1,117 @@
+//! What is observed of a source's relay log.
+use std::sync::{
+    Arc, Mutex, MutexGuard, PoisonError,
+    atomic::{AtomicU64, Ordering},
+};
+
+use dm_binlog::BinlogPosition;
+use dm_proto::worker::{ProcessError, RelayReport, Stage};
+use dm_relay::{Flow, RelayLog};
+
+use super::ChangeSignal;
+use crate::failure::Failure;
+
+#[derive(Default)]
+struct State {
+    stage: Stage,
+    resume_serial: u64,
+    errors: Vec<ProcessError>,
+    log: Option<Arc<RelayLog>>,
+    gtids: String,
+    /// Where the source's binlog ended when it was last asked, and with which transactions.
+    source: BinlogPosition,
+    source_gtids: String,
+}
+
+/// Shared between the relay unit, the subtasks that read what it writes, and the reports.
+pub struct RelayStatus {
+    state: Mutex<State>,
+    /// How often the source has said that it has nothing to send.
+    heartbeats: AtomicU64,
+    changes: ChangeSignal,
+}
+
+impl RelayStatus {
+    pub fn new(changes: ChangeSignal) -> Self {
+        Self { state: Mutex::default(), heartbeats: AtomicU64::new(0), changes }
+    }
+
+    /// The log, once it was opened; readers ask it whether it has what they need.
+    pub fn log(&self) -> Option<Arc<RelayLog>> {
+        self.lock().log.clone()
+    }
+
+    pub fn set_log(&self, log: Option<Arc<RelayLog>>) {
+        self.lock().log = log;
+    }
+
+    /// Stage and the last error, which stays while the relay log is paused.
+    pub fn set_stage(&self, stage: Stage, resume_serial: u64, failure: Option<&Failure>) {
+        let errors: Vec<ProcessError> = failure.iter().map(|f| (&f.error).into()).collect();
+        let mut state = self.lock();
+        let same = state.stage == stage && state.resume_serial == resume_serial && state.errors == errors;
+        (state.stage, state.resume_serial, state.errors) = (stage, resume_serial, errors);
+        drop(state);
+        if !same {
+            self.changes.notify();
+        }
+    }
+
+    /// Why the source is not reached, while the tasks live on what there is.
+    pub fn source_unreachable(&self) -> Option<ProcessError> {
+        let state = self.lock();
+        let away = state.log.as_ref().is_some_and(|log| log.head().flow == Flow::Away);
+        state.errors.first().filter(|_| away).cloned()
+    }
+
+    pub fn heartbeat(&self) {
+        self.heartbeats.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub fn heartbeats(&self) -> u64 {
+        self.heartbeats.load(Ordering::Relaxed)
+    }
+
+    /// What was written last.
+    pub fn set_gtids(&self, gtids: String) {
+        self.lock().gtids = gtids;
+    }
+
+    /// What the source says of its end.
+    pub fn set_source(&self, end: BinlogPosition, gtids: String) {
+        let mut state = self.lock();
+        (state.source, state.source_gtids) = (end, gtids);
+    }
+
+    /// Up to where the log is durable.
+    pub fn position(&self) -> BinlogPosition {
+        let head = self.log().map(|log| log.head()).unwrap_or_default();
+        head.end
+    }
+
+    /// `None` where no relay log is wanted.
+    pub fn report(&self) -> Option<RelayReport> {
+        let position = self.position();
+        let state = self.lock();
+        if matches!(state.stage, Stage::Invalid | Stage::Stopped) {
+            return None;
+        }
+        let folder = state.log.as_ref().map(|log| log.head().history).unwrap_or_default();
+        Some(RelayReport {
+            stage: state.stage.into(),
+            errors: state.errors.clone(),
+            source_binlog: state.source.text(),
+            source_binlog_gtid: state.source_gtids.clone(),
+            folder,
+            relay_binlog: position.text(),
+            relay_binlog_gtid: state.gtids.clone(),
+            // Nothing is known before the source has said where its binlog ends.
+            caught_up: !state.source.file.is_empty() && position >= state.source,
+            resume_serial: state.resume_serial,
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,128 @@
+//! The beginning of a load: its plan, and what is noted beside it in the target.
+use dm_binlog::BinlogLocation;
+use dm_proto::error::Scope;
+use tracing::info;
+
+use super::{
+    definitions, dialect,
+    former_rows::FormerRows,
+    found::{Found, look, not_twice},
+    job::Load,
+    late_keys::postpone,
+    nontransactional::Nontransactional,
+    note::{Note, NotedTable, Taken},
+    other_writers::{OtherWriters, former_sources},
+    plan::Plan,
+    snapshot::Snapshot,
+    source_tables::changed,
+};
+use crate::{
+    downstream::{self, TargetDefinitions},
+    failure::{Failure, from_mysql},
+    unit::{copy_rules_text, rules::Rules, start::proof_of},
+    upstream::ServerLocation,
+};
+
+impl Load<'_> {
+    /// Plans everything, and stores it before the first row is read.
+    pub(super) async fn begin(
+        &self,
+        taken: Vec<Taken>,
+        snapshot: &mut Snapshot,
+        rules: &Rules,
+        plain: &Nontransactional,
+    ) -> Result<(Note, Plan), Failure> {
+        let plan = Plan::make(snapshot, self.context.identity.flavor, rules).await?;
+        definitions::has_extracted(self.context, &plan).await?;
+        let mut note = self.note(&plan, taken, rules, plain).await?;
+        postpone(self.context, &mut note).await?;
+        let records: Vec<_> = plan.tables.iter().flat_map(|t| t.records()).collect();
+        info!(tables = plan.tables.len(), chunks = records.len(), "the load is planned");
+        let encoded = note.encode(self.attachment.max_packet())?;
+        self.attachment.plan_load(&records, &encoded).await.map_err(|e| self.target(&e))?;
+        Ok((note, plan))
+    }
+
+    /// Not with MariaDB's FULL_NODUP, which leaves columns out.
+    pub(super) fn logs_whole_rows(&self) -> bool {
+        let identity = &self.context.identity;
+        identity.variable("binlog_row_image").eq_ignore_ascii_case("FULL")
+            && identity.variable("binlog_row_value_options").is_empty()
+    }
+
+    pub(super) fn taken(&self, at: &BinlogLocation) -> Taken {
+        let mut at = at.clone();
+        if !self.context.gtid_mode() {
+            at.gtids.clear();
+        }
+        let point = ServerLocation { server: self.context.identity.text(), at };
+        Taken { point, whole_rows: self.logs_whole_rows() }
+    }
+
+    /// Looks which targets are absent or empty.
+    async fn note(
+        &self,
+        plan: &Plan,
+        taken: Vec<Taken>,
+        rules: &Rules,
+        plain: &Nontransactional,
+    ) -> Result<Note, Failure> {
+        let own = plan.tables.iter().map(|t| (t.source.clone(), t.target.clone())).collect();
+        let writers = OtherWriters::new(self.context, own)?;
+        let last = taken.len().saturating_sub(1);
+        let whole_rows = taken.iter().all(|t| t.whole_rows);
+        let file = taken.first().map(|t| t.point.at.position.file.clone()).unwrap_or_default();
+        let proof = proof_of(self.context, &file).await?;
+        let mut there = TargetDefinitions::new(self.context.subtask.target.clone());
+        let mut note = Note {
+            snapshots: taken,
+            tables: Vec::new(),
+            rules: Some(copy_rules_text(&self.context.subtask)),
+            proof,
+            strangers: former_sources(self.context).await?,
+        };
+        let former = FormerRows::new(rules, dialect::look(self.context).await?, &note.strangers);
+        let mut conn = downstream::connect(&self.context.subtask).await?;
+        for table in &plan.tables {
+            let target = &table.target;
+            let alone = writers.only(&table.source, target);
+            let found = look(&mut conn, &target.quoted()).await?;
+            if alone && found == Found::Rows && table.model.identity_key().is_none() {
+                return Err(not_twice(target));
+            }
+            let asked = alone && found == Found::Rows && self.replaces;
+            let replaces = asked && former.give_way(table, &mut there).await?;
+            if replaces {
+                info!(table = %target, "the table has rows already: the load's take their place");
+            }
+            let noted = NotedTable {
+                schema: table.source.schema.clone(),
+                table: table.source.table.clone(),
+                target_schema: target.schema.clone(),
+                target_table: target.table.clone(),
+                create: table.create.clone(),
+                first: table.chunks.first().map_or(0, |c| c.id),
+                end: table.chunks.last().map_or(0, |c| c.id + 1),
+                may_empty: alone && found != Found::Rows,
+                replaces,
+                made: found == Found::Nothing,
+                // A locked one is the same at all of them.
+                from: if plain.lock.has(&table.source) { last } else { 0 },
+                to: last,
+                moves: plain.moves(&table.source),
+                ..NotedTable::default()
+            };
+            if noted.moves || noted.from < last {
+                let found = there.model(target).await?;
+                let repeats = self.may_repeat(rules, table, &noted, found.as_ref(), whole_rows);
+                // Both ends were looked at before.
+                repeats.map_err(|failure| if noted.moves { changed(&table.source) } else { failure })?;
+            }
+            note.tables.push(noted);
+        }
+        conn.disconnect()
+            .await
+            .map_err(|e| from_mysql(&e, Scope::Downstream, "close a connection to the target"))?;
+        Ok(note)
+    }
+}

@@ -1,0 +1,16 @@
+//! What the steps of one load share.
+use std::sync::Arc;
+
+use dm_target::Attachment;
+
+use super::progress::Progress;
+use crate::context::SubtaskContext;
+
+pub struct Load<'a> {
+    pub context: &'a SubtaskContext,
+    pub attachment: &'a Attachment,
+    pub progress: Arc<Progress>,
+    /// Its rows take the place of those with the same keys: a person has asked for it, or has had the progress of an earlier life
+    /// removed, whose rows they are.
+    pub replaces: bool,
+}

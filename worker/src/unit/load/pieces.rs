@@ -1,0 +1,229 @@
+//! Rows of one chunk, cut into statements and pieces for the target.
+use bytes::Bytes;
+use dm_proto::error::{Code, Scope};
+use dm_schema::{LineWriter, LoadWriter, RowNeeds, WriteError};
+use dm_target::{Batch, ChunkMark};
+use mysql_async::Row;
+
+use super::{
+    table::{Chunk, LoadTable},
+    text_row::text_values,
+};
+use crate::failure::{Failure, Next};
+
+/// Larger statements are slower at the server, smaller ones cost more round trips through its parser.
+const STATEMENT_ROWS: u64 = 500;
+const STATEMENT_BYTES: usize = 256 << 10;
+/// Text of one piece; below half of the smallest `max_allowed_packet` that is in use. Each lane holds several, in copies.
+const PIECE_BYTES: usize = 256 << 10;
+/// The same for lines, of which there is one copy.
+const LINES_BYTES: usize = 1 << 20;
+/// What the fence and the chunk's record add to a packet, and a statement's guard.
+const REST_BYTES: usize = 128 << 10;
+const GUARD_BYTES: usize = 80;
+
+/// How rows of one table are written.
+pub struct Writers {
+    pub plain: LoadWriter,
+    pub replacing: LoadWriter,
+    /// The task wants its rows in the place of those that the target has, and there may be some.
+    pub replaces: bool,
+    /// The target reads them as lines of `LOAD DATA`.
+    pub lines: Option<LineWriter>,
+}
+
+/// Cuts one chunk's rows into statements and pieces.
+pub struct Pieces<'a> {
+    chunk: &'a Chunk,
+    table: &'a LoadTable,
+    index: usize,
+    writer: &'a LoadWriter,
+    /// Rows may take the place of others.
+    replace: bool,
+    /// In place of the writer, where the target takes them.
+    lines: Option<&'a LineWriter>,
+    piece_bytes: usize,
+    packet_bytes: usize,
+    piece: u32,
+    batch: Batch,
+    statement: Vec<u8>,
+    statement_rows: u64,
+    /// What the rows of the statement, or of the lines, ask of the session.
+    needs: RowNeeds,
+    rows: u64,
+    bytes: u64,
+    pub total_rows: u64,
+    pub total_bytes: u64,
+}
+
+impl<'a> Pieces<'a> {
+    /// `index` is the table's, as which its batches are known.
+    pub fn new(
+        chunk: &'a Chunk,
+        (table, index): (&'a LoadTable, usize),
+        writers: &'a Writers,
+        packet_bytes: usize,
+    ) -> Self {
+        let replace = chunk.replace || writers.replaces;
+        Self {
+            chunk,
+            table,
+            index,
+            writer: if replace { &writers.replacing } else { &writers.plain },
+            replace,
+            lines: writers.lines.as_ref().filter(|_| !replace),
+            piece_bytes: PIECE_BYTES.min(packet_bytes / 4),
+            packet_bytes,
+            piece: chunk.pieces,
+            batch: Batch::new(),
+            statement: Vec::new(),
+            statement_rows: 0,
+            needs: RowNeeds::default(),
+            rows: 0,
+            bytes: 0,
+            total_rows: 0,
+            total_bytes: 0,
+        }
+    }
+
+    /// Adds a row; gives a piece when one is full.
+    pub fn push(&mut self, row: &Row) -> Result<Option<(Batch, u64, u64)>, Failure> {
+        let values = text_values(row, &self.table.source)?;
+        let row_bytes = values.iter().flatten().map(|v| v.len() as u64).sum::<u64>();
+        self.bytes += row_bytes;
+        if let Some(lines) = self.lines {
+            return self.push_line(lines, &values);
+        }
+        let before = self.statement.len();
+        self.write(&values)?;
+        let mut full = None;
+        if !self.fits() && (self.statement_rows > 0 || self.batch.statements() > 0) {
+            // Alone it may fit: what was there before leaves first.
+            self.statement.truncate(before);
+            let bytes = std::mem::take(&mut self.bytes);
+            self.bytes = bytes - row_bytes;
+            full = Some(self.end_piece(false));
+            self.bytes = row_bytes;
+            self.write(&values)?;
+        }
+        if !self.fits() {
+            return Err(self.too_large(self.statement.len()));
+        }
+        self.statement_rows += 1;
+        self.needs += self.writer.needs(&values);
+        self.rows += 1;
+        if full.is_some() {
+            return Ok(full);
+        }
+        if self.statement_rows >= STATEMENT_ROWS
+            || self.statement.len() >= STATEMENT_BYTES.min(self.piece_bytes)
+        {
+            self.end_statement();
+        }
+        Ok((self.batch.sql_bytes() >= self.piece_bytes).then(|| self.end_piece(false)))
+    }
+
+    fn push_line(
+        &mut self,
+        lines: &LineWriter,
+        values: &[Option<&[u8]>],
+    ) -> Result<Option<(Batch, u64, u64)>, Failure> {
+        if self.statement.is_empty() {
+            self.statement.reserve(LINES_BYTES + (LINES_BYTES >> 4));
+        }
+        let before = self.statement.len();
+        lines.row(&mut self.statement, values).map_err(|e| self.unwritable(values, &e))?;
+        // The server would take it, and not the change of it that the stream brings one day.
+        let line = self.statement.len() - before;
+        if line.saturating_add(REST_BYTES) > self.packet_bytes {
+            return Err(self.too_large(line));
+        }
+        self.needs += self.writer.needs(values);
+        self.rows += 1;
+        Ok((self.statement.len() >= LINES_BYTES).then(|| self.end_piece(false)))
+    }
+
+    fn write(&mut self, values: &[Option<&[u8]>]) -> Result<(), Failure> {
+        let first = self.statement_rows == 0;
+        if first {
+            self.writer.begin(&mut self.statement);
+        }
+        let written = self.writer.row(&mut self.statement, first, values);
+        written.map_err(|e| self.unwritable(values, &e))
+    }
+
+    /// Names the row.
+    fn unwritable(&self, values: &[Option<&[u8]>], error: &WriteError) -> Failure {
+        let failure = unwritable(self.table, error);
+        let model = &self.table.model;
+        let key = model.identity_key().map(|(_, columns)| columns).unwrap_or_default();
+        let names: Vec<&str> = key.iter().map(|&i| model.columns[i].name.as_str()).collect();
+        match self.writer.shown(&names, values) {
+            key if key.is_empty() => failure,
+            key => failure.context(format!("the row with {key}")),
+        }
+    }
+
+    /// One packet holds what there is so far, with what the fence, the guards and the chunk's record add.
+    fn fits(&self) -> bool {
+        let rest = self.batch.sql_bytes() + self.batch.statements() * GUARD_BYTES + REST_BYTES;
+        self.statement.len().saturating_add(rest) <= self.packet_bytes
+    }
+
+    /// Sent all the same, it would end the connection, and be copied again and again.
+    fn too_large(&self, row: usize) -> Failure {
+        let (table, packet) = (&self.table.source, self.packet_bytes);
+        Failure::new(
+            Code::LoadFailed,
+            format!(
+                "a row of {table} is {row} bytes of text, more than the target's max_allowed_packet of {packet} takes"
+            ),
+        )
+        .scope(Scope::Downstream)
+        .next(Next::Person)
+        .workaround("Please set max_allowed_packet of the target to 1G and resume the task.")
+    }
+
+    /// The piece that completes the chunk; also for a chunk without a row.
+    pub fn last(&mut self) -> (Batch, u64, u64) {
+        self.end_piece(true)
+    }
+
+    fn end_statement(&mut self) {
+        if self.statement_rows > 0 {
+            // Fewer rows inserted than sent can't go unseen; one that takes another's place counts twice.
+            let expected = (!self.replace).then_some(self.statement_rows);
+            self.batch.push_statement(&self.statement, expected, true);
+            let terms = self.writer.terms(std::mem::take(&mut self.needs));
+            self.batch.expect_warnings(terms.warnings, terms.non_strict);
+            self.statement.clear();
+            self.statement_rows = 0;
+        }
+    }
+
+    fn end_piece(&mut self, last: bool) -> (Batch, u64, u64) {
+        self.end_statement();
+        let mut batch = std::mem::take(&mut self.batch);
+        if let Some(lines) = self.lines.filter(|_| self.rows > 0) {
+            // LOCAL takes the errors of strict mode for warnings, and warns of nothing else.
+            let terms = self.writer.terms(std::mem::take(&mut self.needs));
+            let warnings = if terms.non_strict { terms.warnings } else { Some(0) };
+            let text = Bytes::from(std::mem::take(&mut self.statement));
+            batch.push_lines(lines.statement(), text, self.rows, warnings);
+        }
+        batch.rows = self.rows;
+        batch.tables.push(self.index as u64);
+        batch.chunk = Some(ChunkMark { chunk: self.chunk.id, piece: self.piece, last, rows: self.rows });
+        self.piece += 1;
+        self.total_rows += self.rows;
+        self.total_bytes += self.bytes;
+        (batch, std::mem::take(&mut self.rows), std::mem::take(&mut self.bytes))
+    }
+}
+
+pub fn unwritable(table: &LoadTable, error: &WriteError) -> Failure {
+    if matches!(error, WriteError::DoesNotFit(_) | WriteError::Extracted { .. }) {
+        return crate::unit::sync::unwritable(&table.source, &table.target, error.clone());
+    }
+    Failure::new(Code::LoadFailed, format!("{} can't be copied", table.source)).cause(error)
+}

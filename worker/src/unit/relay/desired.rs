@@ -1,0 +1,38 @@
+//! What the leader wants of a source's relay log.
+use std::sync::Arc;
+
+use dm_proto::{
+    config::SourceConfig,
+    error::Error,
+    worker::{BoundSource, Stage},
+};
+
+/// What is wanted of the relay log.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DesiredRelay {
+    config: Arc<str>,
+    /// `None`: as the source's file says.
+    stage: Option<Stage>,
+    pub resume_serial: u64,
+}
+
+impl DesiredRelay {
+    pub fn of(source: &BoundSource) -> Self {
+        let relay = source.relay.unwrap_or_default();
+        Self {
+            config: source.config.as_str().into(),
+            stage: source.relay.map(|r| r.desired()),
+            resume_serial: relay.resume_serial,
+        }
+    }
+
+    pub fn config(&self) -> &str {
+        &self.config
+    }
+
+    pub fn read(&self) -> Result<(Stage, Arc<SourceConfig>), Error> {
+        let source = SourceConfig::parse(&self.config)?;
+        let by_file = if source.relay.enable { Stage::Running } else { Stage::Stopped };
+        Ok((self.stage.unwrap_or(by_file), Arc::new(source)))
+    }
+}

@@ -1,0 +1,7 @@
+//! What is stored at the target beside the rows.
+pub(super) mod dm_checkpoint;
+pub(super) mod dm_row;
+pub(super) mod domains;
+pub(super) mod latest_proof;
+pub(super) mod proof_candidates;
+pub(super) mod writer;

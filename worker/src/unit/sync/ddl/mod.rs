@@ -1,0 +1,45 @@
+//! Statements that change definitions.
+//!
+//! [`decide`](decide::decide) makes a [`Plan`] of a statement: what is executed at the target, and what the statement leaves of the source's
+//! definitions. It and all rules below it are pure. A rule that has to know something of a server stops with a question
+//! ([`facts`]); [`ask`] asks the server, and the rules decide again. [`execute`] runs the plan, between intent and done.
+mod already_at_target;
+mod ask;
+mod beside_rows;
+mod databases;
+mod decidable;
+mod decide;
+#[cfg(test)]
+mod decide_tests;
+mod effects;
+mod event_filter;
+mod execute;
+mod extracted_columns;
+mod facts;
+mod for_target;
+mod if_not_exists;
+mod meanwhile;
+mod nondeterministic;
+mod online;
+mod online_swap;
+mod other_writers;
+mod plan;
+mod planner;
+mod references;
+mod session;
+mod shard_decide;
+mod shard_report;
+mod shard_turn;
+mod shorter_keys;
+mod state;
+mod steps;
+mod timestamps;
+mod unrecognized;
+mod utf8;
+
+pub use beside_rows::overtakes;
+pub use decide::{with_time_zone, written_out};
+pub use effects::no_effects;
+pub use plan::Plan;
+pub use planner::{left_behind, plan};
+pub use state::DdlState;

@@ -1,0 +1,43 @@
+//! What the statements of one attempt are judged by, besides the definitions of tables.
+use dm_binlog::{BinlogPosition, Flavor};
+use dm_schema::{Dialect, collation::KnownCollations};
+use dm_target::{DdlRecord, TxnId};
+
+use crate::unit::sync::transaction::statement_changes::WithoutSideEffects;
+
+/// See the head of the file.
+pub struct DdlState {
+    /// Between the source's statements and the target's.
+    pub dialect: Dialect,
+    /// Of the source's triggers, views and functions, as far as they were looked up.
+    pub side_effects: WithoutSideEffects,
+    /// Statements that ran, of transactions that are not in the executed set yet.
+    done: Vec<DdlRecord>,
+    /// Up to here the stream may have rows of older definitions than those that were read at the source.
+    older_until: Option<BinlogPosition>,
+}
+
+impl DdlState {
+    pub fn new(source: Flavor, target: Flavor, done: Vec<DdlRecord>) -> Self {
+        Self {
+            dialect: Dialect::between(source, target, KnownCollations::default()),
+            side_effects: WithoutSideEffects::default(),
+            done,
+            older_until: None,
+        }
+    }
+
+    /// Whether a statement of a transaction has run.
+    pub fn is_done(&self, txn: &TxnId, ordinal: u32) -> bool {
+        self.done.iter().any(|d| d.txn.as_ref() == Some(txn) && d.ordinal == ordinal)
+    }
+
+    pub fn set_older_until(&mut self, until: Option<BinlogPosition>) {
+        self.older_until = until;
+    }
+
+    /// Whether the stream has passed the last rows of older definitions.
+    pub fn has_passed_older(&self, applied: &BinlogPosition) -> bool {
+        self.older_until.as_ref().is_some_and(|until| applied >= until)
+    }
+}

@@ -1,0 +1,49 @@
+//! One statement for the target.
+use dm_schema::ddl::{DdlClass, DdlKind, DdlStatement};
+use dm_target::{DdlObject, DdlStep, TxnId};
+
+use crate::{failure::Failure, unit::sync::tables::catalog::Catalog};
+
+pub fn step(
+    txn: &TxnId,
+    ordinal: usize,
+    part: &DdlStatement,
+    sql: String,
+    objects: Vec<DdlObject>,
+    session: Vec<String>,
+) -> DdlStep {
+    DdlStep {
+        txn: Some(txn.clone()),
+        ordinal: u32::try_from(ordinal).unwrap_or(u32::MAX),
+        last: false,
+        sql: sql.into_bytes(),
+        class: match part.class {
+            DdlClass::Decidable => dm_target::DdlClass::Decidable,
+            DdlClass::Repeatable => dm_target::DdlClass::Repeatable,
+            DdlClass::Neither => dm_target::DdlClass::Neither,
+        },
+        objects,
+        session,
+        beside: is_of_one_table(part),
+    }
+}
+
+/// What is another after the statement than before. A parent of a foreign key or a LIKE model stays as it is.
+pub fn objects(part: &DdlStatement, catalog: &Catalog) -> Result<Vec<DdlObject>, Failure> {
+    part.subject()
+        .into_iter()
+        .chain(part.new_name.as_ref().map(|new| &new.name))
+        .map(|name| {
+            let target = catalog.rules.target_of(name)?.unwrap_or_else(|| name.clone());
+            let table = (!target.is_schema()).then(|| target.table.clone());
+            Ok(DdlObject { schema: target.schema, table })
+        })
+        .collect()
+}
+
+/// Whether nothing but its own table has anything to do with a statement. Making a table, or a database, takes no time.
+fn is_of_one_table(part: &DdlStatement) -> bool {
+    use DdlKind::{AlterTable, CreateIndex, DropIndex, DropTable, TruncateTable};
+    let kinds = [AlterTable, CreateIndex, DropIndex, DropTable, TruncateTable];
+    kinds.contains(&part.kind) && part.tables.len() == 1 && part.new_name.is_none()
+}

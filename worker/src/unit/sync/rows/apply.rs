@@ -1,0 +1,127 @@
+//! Rows on their way through the pipeline: into the batch, or in parts where a transaction is larger than one.
+use dm_binlog::{BinlogPosition, EventHeader, position_before};
+use dm_target::TxnId;
+use tracing::info;
+
+use super::{batcher::check_part, changes::Changes};
+use crate::{
+    failure::Failure,
+    unit::sync::{
+        applier::Applier,
+        ddl::overtakes,
+        transaction::{
+            assembler::Transaction,
+            spool::{Held, HeldRows},
+        },
+    },
+    upstream::damaged,
+};
+
+impl Applier<'_> {
+    /// Rows into the batch; a large transaction leaves in parts.
+    pub async fn rows(&mut self, txn: &TxnId, transaction: &Transaction) -> Result<(), Failure> {
+        self.safe_mode.begin(transaction);
+        let mut changes = Changes::default();
+        let applied = self.batches.applied_part(txn).cloned();
+        let mut total = 0;
+        // What did not fit in memory is no single packet either.
+        let mut cut = transaction.events.is_on_disk();
+        let mut events = transaction.events.read()?;
+        while let Some(held) = events.advance()? {
+            let skip = applied.as_ref().is_some_and(|p| changes.ordinal < p.ordinal);
+            match held {
+                Held::Rows(rows) => total += self.row_event(&rows, transaction, &mut changes, skip).await?,
+                Held::Passed(passed) => changes.passed(&passed),
+            }
+            if let Some(part) = applied.as_ref().filter(|p| skip && changes.ordinal >= p.ordinal) {
+                check_part(part, &changes)?;
+            }
+            if self.batches.too_large(&changes, cut) {
+                cut = true;
+                self.batches.check_fits(&changes)?;
+                self.batches.part(txn, &mut changes).await?;
+            }
+        }
+        self.metrics.batch_rows.observe(total as f64);
+        self.batches.add(txn.clone(), &mut changes, total).await?;
+        if self.store_changed_definitions().await {
+            // Perhaps of a shard that the others do not know yet.
+            self.publish_shards(self.context.status.shard_ddl())?;
+        }
+        Ok(())
+    }
+
+    /// Writes one event; gives the number of its rows. What is applied already is only counted.
+    async fn row_event(
+        &mut self,
+        held: &HeldRows,
+        transaction: &Transaction,
+        changes: &mut Changes,
+        skip: bool,
+    ) -> Result<u64, Failure> {
+        let ends = || event_end(&transaction.end, &held.event);
+        let rows = held.read().map_err(|e| damaged(ends(), e))?;
+        let Some(replay) = self.safe_mode.of_table(&rows.table) else {
+            // The load has copied what they did, perhaps under a later definition.
+            changes.pass(&rows);
+            return Ok(0);
+        };
+        changes.replay = replay;
+        if self.tables.waits(&rows.table)? && !overtakes() {
+            info!(table = %rows.table.table_lossy(), "rows wait for a DDL of their table");
+            self.ddl_ended().await?;
+        }
+        let mut table = match self.tables.resolved(&rows.table) {
+            Some(table) => table,
+            None => {
+                let table = self.tables.resolve(&rows.table, &transaction.start).await?;
+                self.unify(changes).await?;
+                table
+            }
+        };
+        let (before, after) = (rows.columns_before.as_ref(), rows.columns_after.as_ref());
+        if let Some(known) = table.as_ref().filter(|t| !t.writer.has_key_columns(before, after)) {
+            self.tables.order_as_a_whole(known);
+            self.unify(changes).await?;
+            table = self.tables.resolve(&rows.table, &transaction.start).await?;
+        }
+        if let Some(table) = table.as_ref().filter(|table| table.filter.asks_time()) {
+            let at = EventHeader::parse(&held.event).map_err(|e| damaged(ends(), e))?.timestamp;
+            let zone = self.context.subtask.timezone.as_deref();
+            table.filter.set_now(at, self.tables.source().ahead_of_utc(zone, at).await?);
+        }
+        match table {
+            Some(table) if !skip && !table.filter.skips(&rows, &table.source)? => {
+                let (count, skipped) = changes.write(&rows, &table).map_err(|f| f.context(ends()))?;
+                if skipped > 0 {
+                    self.context.status.sync.filtered(skipped);
+                }
+                self.metrics.event_rows.observe(count as f64);
+                Ok(count)
+            }
+            table => {
+                let count = changes.pass(&rows);
+                if !skip && self.tables.filters(&rows.table, table.as_deref()) {
+                    self.context.status.sync.filtered(count);
+                }
+                Ok(0)
+            }
+        }
+    }
+
+    /// Tables that merge into one have changed to one token: what has other ones of theirs goes first.
+    async fn unify(&mut self, changes: &mut Changes) -> Result<(), Failure> {
+        let Some(drain) = self.tables.take_to_drain() else { return Ok(()) };
+        changes.add_token(drain.token);
+        self.batches.flush().await?;
+        self.target.settled(&[drain.table]).await
+    }
+}
+
+/// Where an event of a transaction ends; its header has been read before.
+fn event_end(end: &BinlogPosition, event: &[u8]) -> String {
+    // Where it does not say so, the transaction's end has to do.
+    let bits = EventHeader::parse(event).ok().and_then(|header| header.next_position());
+    let pos = bits.map_or(end.pos, |bits| position_before(end.pos, bits));
+    format!("the event ends at {}", BinlogPosition { file: end.file.clone(), pos }.text())
+}

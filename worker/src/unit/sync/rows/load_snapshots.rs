@@ -1,0 +1,154 @@
+//! What a load has brought that took several snapshots, table by table.
+//!
+//! The stream begins at the first of them. A table that was copied from a later one alone has everything up to there, and
+//! one that was copied from several may have it: such changes are written so that it does not matter.
+use std::collections::BTreeMap;
+
+use dm_binlog::{GtidSet, TableMap};
+use dm_proto::error::Code;
+use dm_schema::{
+    TableName,
+    ddl::{DdlKind, DdlStatement},
+};
+
+use super::replay::Replay;
+use crate::{
+    context::SubtaskContext,
+    failure::Failure,
+    unit::{
+        anew::load_anew,
+        applied_before::{Loaded, LoadedTable},
+        sync::transaction::assembler::{Statement, Transaction, short},
+    },
+    upstream::ServerLocation,
+};
+
+/// What a transaction is to a table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Part {
+    /// It came after everything that was copied.
+    New,
+    /// It may have been copied.
+    Perhaps,
+    /// It was.
+    Copied,
+    /// Its rows do not matter any more.
+    Gone,
+}
+
+pub struct LoadedTables {
+    points: Vec<(ServerLocation, Option<GtidSet>)>,
+    tables: BTreeMap<TableName, LoadedTable>,
+    server: String,
+}
+
+impl LoadedTables {
+    pub fn new(context: &SubtaskContext, loaded: Loaded) -> Result<Self, Failure> {
+        let mut points = Vec::new();
+        for point in loaded.points {
+            let gtids = match point.at.gtids.as_str() {
+                "" => None,
+                text => Some(GtidSet::parse(context.identity.flavor, text).map_err(|e| {
+                    Failure::new(Code::CheckpointBroken, "the GTIDs of a snapshot of the load can't be read")
+                        .cause(e)
+                })?),
+            };
+            points.push((point, gtids));
+        }
+        let tables = loaded.tables.into_iter().map(|t| (TableName::new(&t.schema, &t.table), t)).collect();
+        Ok(Self { points, tables, server: context.identity.text() })
+    }
+
+    /// The first snapshot that has a transaction.
+    pub fn first_with(&self, transaction: &Transaction) -> Option<usize> {
+        let has = |(point, gtids): &(ServerLocation, Option<GtidSet>)| {
+            if let (Some(gtids), Some(gtid)) = (gtids, &transaction.gtid) {
+                return gtids.contains(gtid);
+            }
+            point.server == self.server && transaction.start < point.at.position
+        };
+        // Once the stream has passed the last of them the others need not be asked.
+        self.points.last().filter(|last| has(last))?;
+        self.points.iter().position(has)
+    }
+
+    /// How rows of a transaction that this snapshot was the first to have are written; `None`: not at all.
+    pub fn of_table(&self, map: &TableMap, snapshot: usize, ordinary: Replay) -> Option<Replay> {
+        match self.part(&TableName::new(map.schema_lossy(), map.table_lossy()), snapshot) {
+            Part::New => Some(ordinary),
+            Part::Perhaps => Some(Replay::Loaded),
+            Part::Copied | Part::Gone => None,
+        }
+    }
+
+    fn part(&self, name: &TableName, snapshot: usize) -> Part {
+        match self.tables.get(name) {
+            Some(table) if table.gone && snapshot <= table.may => Part::Gone,
+            Some(table) if snapshot <= table.has => Part::Copied,
+            Some(table) if snapshot <= table.may => Part::Perhaps,
+            _ => Part::New,
+        }
+    }
+
+    /// True for a DDL of tables that were copied after it. One that moves rows between such a table and others can neither be
+    /// left out nor executed.
+    pub fn has_ddl(
+        &self,
+        statement: &Statement,
+        transaction: &Transaction,
+        aside: impl Fn(&TableName) -> bool,
+    ) -> Result<bool, Failure> {
+        let Some(snapshot) = self.first_with(transaction) else { return Ok(false) };
+        let (mut copied, mut others) = (None, false);
+        for part in &statement.statements {
+            let names = self.concerned(part);
+            let names: Vec<&TableName> = names.into_iter().filter(|name| !aside(name)).collect();
+            let parts: Vec<Part> = names.iter().map(|name| self.part(name, snapshot)).collect();
+            let drops = part.kind == DdlKind::DropDatabase;
+            if !parts.is_empty() && !drops && parts.iter().all(|p| *p == Part::Copied) {
+                copied = names.first().copied();
+                continue;
+            }
+            let moved = match drops {
+                true => parts.contains(&Part::Copied),
+                false => parts.len() > 1 && parts.iter().any(|p| *p != Part::New),
+            };
+            if let Some(name) = names.first().filter(|_| moved) {
+                return Err(between(name, statement, transaction));
+            }
+            others |= !matches!(part.kind, DdlKind::Skip(_));
+        }
+        match copied {
+            Some(name) if others => Err(between(name, statement, transaction)),
+            copied => Ok(copied.is_some()),
+        }
+    }
+
+    /// The tables whose rows or definitions a statement changes.
+    fn concerned<'s>(&'s self, part: &'s DdlStatement) -> Vec<&'s TableName> {
+        let Some(subject) = part.subject() else { return Vec::new() };
+        if part.kind == DdlKind::DropDatabase {
+            return self.tables.keys().filter(|t| t.schema == subject.schema).collect();
+        }
+        if subject.is_schema() {
+            return Vec::new();
+        }
+        if part.canonical().to_ascii_uppercase().contains("EXCHANGE PARTITION") {
+            return part.tables.iter().collect();
+        }
+        [Some(subject), part.new_name.as_ref().map(|n| &n.name)].into_iter().flatten().collect()
+    }
+}
+
+fn between(name: &TableName, statement: &Statement, transaction: &Transaction) -> Failure {
+    Failure::new(
+        Code::ReplayNotPossible,
+        format!(
+            "endLocation: [position: {}], origin SQL: [{}]: it moves tables while {name} was being copied, and the load went on \
+             after it from another snapshot",
+            transaction.end.text(),
+            short(&statement.sql)
+        ),
+    )
+    .workaround(load_anew())
+}

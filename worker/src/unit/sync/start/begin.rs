@@ -1,0 +1,144 @@
+//! First start of the main stream, or a new one.
+use std::sync::Arc;
+
+use dm_binlog::{BinlogLocation, BinlogPosition};
+use dm_proto::{
+    config::{StartPosition, TaskMode},
+    error::Code,
+};
+use dm_replication::StartAt;
+use dm_schema::TableName;
+use dm_target::{Attachment, ExecutedSet, ResumePoint};
+use tracing::{info, warn};
+
+use super::Start;
+use crate::{
+    context::SubtaskContext,
+    failure::Failure,
+    unit::{
+        applied_before::{AppliedBefore, Window},
+        start_point,
+        sync::{
+            checkpoint::dm_checkpoint::{DmCheckpoint, DmTables},
+            rows::safe_mode::SafeMode,
+            tables::{at_target::AtTarget, registry::Tables, stored::StoredTables},
+        },
+        target_failure,
+    },
+    upstream::{Definitions, ServerLocation, SourceProof, effective_start, find_start_time, gtids_at},
+};
+
+/// Begins where a person says, or DM's checkpoint, or the task file, or else, as in DM, at the present end of the source's binlog; in this order.
+pub async fn begin(
+    context: &SubtaskContext,
+    attachment: &Attachment,
+    dm: &DmTables,
+) -> Result<Start, Failure> {
+    let time = context.desired.borrow().as_ref().map(|d| d.start_time.clone()).unwrap_or_default();
+    if !time.is_empty() {
+        let position = find_start_time(&context.source, &context.identity, &time).await?;
+        let start = StartPosition { file: Some(position.file), pos: position.pos, gtid: None };
+        // As in DM: nobody knows to the transaction what the target has, so rows may come again.
+        let window = window(context, false).await?;
+        return begin_at(context, attachment, &start, Some(window), dm).await;
+    }
+    if let Some(checkpoint) = &dm.checkpoint {
+        return begin_from(context, attachment, dm, checkpoint).await;
+    }
+    match &context.subtask.start {
+        Some(start) => {
+            start.given(&context.source_id)?;
+            begin_at(context, attachment, start, None, dm).await
+        }
+        None if context.subtask.task_mode == TaskMode::Incremental => {
+            let BinlogPosition { file, pos } =
+                Definitions::new(Arc::clone(&context.source)).end().await?.position;
+            warn!(%file, pos, "the task has no `meta`: it begins at the present end of the source's binlog");
+            let start = StartPosition { file: Some(file), pos, gtid: None };
+            begin_at(context, attachment, &start, None, dm).await
+        }
+        None => Err(Failure::new(Code::MetaMissing, "the task has no position to start from")),
+    }
+}
+
+/// Goes on where DM has stopped.
+pub async fn begin_from(
+    context: &SubtaskContext,
+    attachment: &Attachment,
+    tables: &DmTables,
+    dm: &DmCheckpoint,
+) -> Result<Start, Failure> {
+    let by_gtid = context.source.enable_gtid && context.gtid_mode();
+    let window = if dm.exact { None } else { Some(window(context, true).await?) };
+    let point = &dm.global;
+    info!(
+        place = %point.position.text(), gtids = %point.gtids,
+        exact = dm.exact, "the stream begins at DM's checkpoint"
+    );
+    begin_at(context, attachment, &dm.start(by_gtid), window, tables).await
+}
+
+/// Whatever is in the source's binlog now may have been applied, and nothing else: DM's own exit point may be an old one,
+/// and without one DM guesses a minute.
+async fn window(context: &SubtaskContext, strict: bool) -> Result<Window, Failure> {
+    let mut at = Definitions::new(Arc::clone(&context.source)).end().await?;
+    if !context.gtid_mode() {
+        at.gtids.clear();
+    }
+    Ok(Window { end: ServerLocation { server: context.identity.text(), at }, strict })
+}
+
+async fn begin_at(
+    context: &SubtaskContext,
+    attachment: &Attachment,
+    start: &StartPosition,
+    window: Option<Window>,
+    dm: &DmTables,
+) -> Result<Start, Failure> {
+    let start = effective_start(start, &context.source, &context.identity)?;
+    let position = BinlogPosition::new(start.file.unwrap_or_default(), start.pos.max(4));
+    let gtids = match start.gtid {
+        _ if !context.gtid_mode() => String::new(),
+        // A set given by a person counts as it is.
+        Some(set) => set,
+        None => gtids_at(&context.source, &context.identity, &position).await?,
+    };
+    let first = BinlogLocation { position: position.clone(), gtids };
+    let none: [(TableName, String); 0] = [];
+    let mut point = start_point(context, attachment, &first, none).await?;
+    let before = window.map(AppliedBefore::Window);
+    point.windows = before.as_ref().map(AppliedBefore::to_text).unwrap_or_default();
+    // Else the next attempt would take what is applied from now on for not applied.
+    point.beside = dm.mark(context);
+    let fresh = before.is_none();
+    let safe_mode = SafeMode::new(context, before)?;
+    let proof = SourceProof::parse(&point.position_proof)?;
+    let mut executed = point.executed.clone();
+    let generation = attachment
+        .begin(point)
+        .await
+        .map_err(|e| target_failure(&context.process, &context.task, &context.source_id, &e))?;
+    let at = match executed.resume_point() {
+        ResumePoint::Gtid(set) => StartAt::Gtid(set),
+        ResumePoint::Position(_) => {
+            executed = ExecutedSet::up_to_position(generation, position.clone());
+            StartAt::at_or_before(position.clone())
+        }
+    };
+    info!(start = %executed, generation, "the task begins to follow the binlog");
+    let tables = Tables::new(context, StoredTables::default())?;
+    let position = Some(position).filter(|p| !p.is_none());
+    Ok(Start {
+        at,
+        executed,
+        done_ddl: Vec::new(),
+        tables,
+        at_target: AtTarget::default(),
+        proof,
+        known: None,
+        safe_mode,
+        position,
+        fresh,
+        dm_table: dm.present,
+    })
+}

@@ -1,0 +1,285 @@
+//! Which table a row event belongs to, by which definition it is read, and how it is written.
+use std::sync::Arc;
+
+use dm_binlog::{BinlogPosition, TableMap};
+use dm_proto::error::Code;
+use dm_schema::{RowWriter, RowWriterOptions, TableModel, TableName, TableTokenReason};
+use tracing::warn;
+
+use super::{
+    catalog::Catalog,
+    compatibility::{logs_charsets, other_charset, unwritable, unwritable_now, usable},
+    foreign_keys::{ForeignKeys, connected},
+    names::table_number,
+    row_definition::RowDefinitions,
+    running_ddl::RunningDdl,
+    servers::Servers,
+    stored::{PendingDdl, StoredTables},
+    table::Table,
+    writers::{ToDrain, Writers},
+};
+use crate::{
+    context::SubtaskContext,
+    failure::Failure,
+    unit::{rules::Rules, sync::rows::filter::RowFilter},
+    upstream::{Definitions, damaged},
+};
+
+/// All tables of one subtask.
+pub struct Tables {
+    pub catalog: Catalog,
+    pub servers: Servers,
+    task: String,
+    /// In which columns of the target's own get the present time: as the task says, and as it was found out.
+    time_zone: (Option<String>, Option<String>),
+    foreign_keys: ForeignKeys,
+    writers: Writers,
+    running: Option<RunningDdl>,
+}
+
+impl Tables {
+    pub fn new(context: &SubtaskContext, stored: StoredTables) -> Result<Self, Failure> {
+        let checked = crate::context::foreign_key_checks(&context.subtask);
+        Ok(Self {
+            catalog: Catalog::new(
+                Rules::new(&context.subtask)?,
+                context.others.iter().map(Rules::new).collect::<Result<_, _>>()?,
+                context.subtask.shard_mode.is_some(),
+                stored.in_cluster(&context.cluster_id),
+            ),
+            servers: Servers::new(context),
+            task: context.task.clone(),
+            time_zone: (context.subtask.timezone.clone(), None),
+            foreign_keys: ForeignKeys::new(context.identity.logs_cascades(), checked),
+            writers: Writers::default(),
+            running: None,
+        })
+    }
+
+    pub fn source(&mut self) -> &mut Definitions {
+        &mut self.servers.source
+    }
+
+    /// Notes which tables the source has. Their definitions are looked up only when rows come.
+    pub async fn list_source_tables(&mut self) {
+        match self.servers.source.tables().await {
+            Ok(names) => {
+                let catalog = &mut self.catalog;
+                if !catalog.others.is_empty() {
+                    let listed = names.iter().filter(|name| catalog.may_be_shared(name)).cloned().collect();
+                    catalog.listed.begin(listed);
+                }
+                catalog.add_existing(names.into_iter());
+            }
+            // Then a DROP DATABASE asks a person about more of them.
+            Err(failure) => {
+                warn!(%failure, "the source's tables can't be listed");
+            }
+        }
+    }
+
+    /// Reads the default character sets of the source's databases.
+    pub async fn read_charsets(&mut self) -> Result<(), Failure> {
+        let now = self.servers.source.schema_charsets().await?;
+        self.catalog.add_charsets(now);
+        Ok(())
+    }
+
+    /// The table of a map, `None` when it is filtered out. The definition is checked against every new map.
+    pub async fn resolve(
+        &mut self,
+        map: &Arc<TableMap>,
+        at: &BinlogPosition,
+    ) -> Result<Option<Arc<Table>>, Failure> {
+        if let Some(table) = self.writers.of_map(map) {
+            return Ok(table);
+        }
+        let name = TableName::new(map.schema_lossy(), map.table_lossy());
+        let filter = RowFilter::new(&self.catalog.rules, &name);
+        let table = match self.catalog.rules.target_of(&name)? {
+            None => None,
+            Some(_) if filter.skips_all() => None,
+            Some(target) => Some(self.table(map, name, target, at).await?),
+        };
+        self.writers.remember(map, table.clone());
+        Ok(table)
+    }
+
+    /// The answer that was given for the map of the same statement.
+    pub fn resolved(&self, map: &Arc<TableMap>) -> Option<Option<Arc<Table>>> {
+        self.writers.of_map(map)
+    }
+
+    /// Whether rows that are not written are so because of a filter, not because their table is not replicated.
+    pub fn filters(&self, map: &TableMap, table: Option<&Table>) -> bool {
+        let rules = &self.catalog.rules;
+        let name = || TableName::new(map.schema_lossy(), map.table_lossy());
+        table.is_some() || (!rules.events.is_empty() && matches!(rules.target_of(&name()), Ok(Some(_))))
+    }
+
+    async fn table(
+        &mut self,
+        map: &TableMap,
+        name: TableName,
+        target: TableName,
+        at: &BinlogPosition,
+    ) -> Result<Arc<Table>, Failure> {
+        if let Some(error) = &map.unreadable {
+            return Err(damaged(format!("of {name} at {}", at.text()), error.clone()));
+        }
+        let (catalog, servers) = (&mut self.catalog, &mut self.servers);
+        let mut definitions = RowDefinitions { catalog, servers, map, name: &name, target: &target, at };
+        let mut model = definitions.find().await?;
+        if let Some(table) = self.writers.get(&name) {
+            return Ok(Arc::clone(table));
+        }
+        if let Some(error) = &map.unread_metadata {
+            warn!(table = %name, %error, "what the source logs of the table's columns does not fit them: rows are read by the table's definition alone");
+        }
+        let Some(target_model) = definitions.servers.target.model(&target).await? else {
+            return Err(Failure::new(
+                Code::TargetTableMissing,
+                format!("table {target} does not exist at the target, {name} has changes at {}", at.text()),
+            ));
+        };
+        usable(&model, &target_model)?;
+        definitions.complete_charsets(&mut model).await?;
+        let compared = definitions.with_collations(&model).await?;
+        let filter = RowFilter::new(&self.catalog.rules, &name)
+            .with_expressions(&self.catalog.rules, &compared)
+            .map_err(|f| f.context(format!("rows of {name} at {}", at.text())))?;
+        if let Some(stored) = self.catalog.get(&name).filter(|stored| !stored.merge.renamed.is_empty()) {
+            model = model.with_names(&stored.merge.renamed);
+        }
+        let mut writer = self.writer(map, &name, &model, &target_model)?;
+        if writer.has_own_times() {
+            let (wanted, found) = &mut self.time_zone;
+            let zone = match found.take() {
+                Some(zone) => zone,
+                None => self.servers.target.time_zone(wanted.as_deref()).await?,
+            };
+            writer.set_time_zone(&zone);
+            *found = Some(zone);
+        }
+        let group = self.foreign_keys.group(&target, &mut self.servers.target).await?;
+        if group.is_some() {
+            writer.use_table_token(TableTokenReason::Asked("foreign keys"), group);
+        }
+        if model.sequence {
+            // The last value counts.
+            writer.use_table_token(TableTokenReason::Asked("a sequence"), None);
+        }
+        let doubted = !logs_charsets(map) && writer.doubt_charsets();
+        let other_charset = doubted.then(|| other_charset(&self.task, &self.catalog.rules.source_id, &name));
+        self.writers.unify(&target, &mut writer);
+        let referenced = self.foreign_keys.referenced(&model, &target, &self.servers.target).await?;
+        let table = Arc::new(Table {
+            source: name,
+            hints: model.column_hints(),
+            writer,
+            cascades: group.is_some() && self.foreign_keys.cascade_unlogged(),
+            referenced,
+            checked: self.foreign_keys.checked(),
+            number: table_number(&target),
+            shared: self.catalog.others_write_to(&target),
+            noted: Arc::default(),
+            other_charset,
+            sequence: model.sequence,
+            filter,
+        });
+        self.writers.insert(&table);
+        Ok(table)
+    }
+
+    fn writer(
+        &self,
+        map: &TableMap,
+        name: &TableName,
+        model: &TableModel,
+        target_model: &TableModel,
+    ) -> Result<RowWriter, Failure> {
+        let Catalog { rules, others, .. } = &self.catalog;
+        let target = &target_model.name;
+        let extracted = rules.extracted(name)?;
+        // Rows of several tables may meet in one: then only the whole row says which is meant.
+        let merged = !others.is_empty() || name != target;
+        let mut writer =
+            RowWriter::with_extracted(model, target_model, RowWriterOptions { merged }, &extracted)
+                .map_err(|e| unwritable_now(&self.task, &rules.source_id, name, target, e, map))?;
+        if self.catalog.is_merged(target) {
+            let expected = writer.expect_keys(model, target_model, &extracted);
+            expected.map_err(|e| unwritable(name, target, e))?;
+            let merge = self.catalog.get(name).map(|stored| stored.merge.clone()).unwrap_or_default();
+            writer.distrust(&merge.loose);
+            writer.tell_apart(target_model, &merge.left);
+        }
+        #[cfg(feature = "test-switches")]
+        crate::test_switches::break_writer(&mut writer);
+        Ok(writer)
+    }
+
+    /// Row images lack columns of its unique keys: from now on its changes have one token.
+    pub fn order_as_a_whole(&mut self, table: &Table) {
+        let mut writer = table.writer.clone();
+        writer.use_table_token(TableTokenReason::Asked("row images"), None);
+        let target = writer.target().clone();
+        self.writers.unify(&target, &mut writer);
+    }
+
+    /// A token that changes of its table that were read before do not have.
+    pub fn take_to_drain(&mut self) -> Option<ToDrain> {
+        self.writers.take_to_drain()
+    }
+
+    /// Applies what a DDL leaves behind; answers given before are void.
+    pub fn replace(&mut self, pending: PendingDdl) {
+        self.catalog.apply(pending);
+        self.writers.forget();
+        self.foreign_keys.forget();
+    }
+
+    /// As [`Tables::replace`], after a DDL that nothing but these tables of the target has to do with (in lower case).
+    pub fn replace_of(&mut self, targets: &[TableName], pending: PendingDdl) {
+        self.writers.forget_of(targets, &pending);
+        if targets.len() > 1 {
+            // It may have changed the foreign keys that connect them.
+            self.foreign_keys.forget();
+        }
+        self.catalog.apply(pending);
+    }
+
+    /// The tables of the target that a DDL of some has to do with: those, and all that foreign keys connect to them. In lower case.
+    pub async fn connected(&mut self, targets: &[TableName]) -> Result<Vec<TableName>, Failure> {
+        Ok(connected(targets, &self.servers.target.foreign_keys().await?))
+    }
+
+    /// A DDL is executed while rows of other tables go on; what it leaves counts from its end on.
+    pub fn begin_ddl(&mut self, targets: Vec<TableName>, pending: PendingDdl) {
+        self.running = Some(RunningDdl { targets, pending });
+    }
+
+    pub fn end_ddl(&mut self) {
+        if let Some(RunningDdl { targets, pending }) = self.running.take() {
+            self.replace_of(&targets, pending);
+        }
+    }
+
+    /// Whether a DDL is executed while rows of other tables go on.
+    pub fn has_running_ddl(&self) -> bool {
+        self.running.is_some()
+    }
+
+    /// Whether rows of a table have to wait for the DDL.
+    pub fn waits(&self, map: &TableMap) -> Result<bool, Failure> {
+        self.running.as_ref().map_or(Ok(false), |running| running.concerns(map, &self.catalog.rules))
+    }
+
+    /// What is to be stored, if it has changed since the last asking.
+    pub fn take_changed(&mut self) -> Option<StoredTables> {
+        self.catalog.take_changed().then(|| self.to_stored())
+    }
+
+    pub fn to_stored(&self) -> StoredTables {
+        self.catalog.to_stored(self.running.as_ref().map(|running| running.pending.clone()))
+    }
+}

@@ -1,0 +1,41 @@
+//! Definitions as the source and the target have them now.
+use dm_schema::{TableModel, TableName};
+
+use super::{other_sources::OtherSources, stored::StoredTable};
+use crate::{
+    context::SubtaskContext, downstream::TargetDefinitions, failure::Failure, upstream::Definitions,
+};
+
+/// Connections over which definitions are read.
+pub struct Servers {
+    pub source: Definitions,
+    pub target: TargetDefinitions,
+    pub others: OtherSources,
+}
+
+impl Servers {
+    pub fn new(context: &SubtaskContext) -> Self {
+        Self {
+            source: Definitions::new(std::sync::Arc::clone(&context.source)),
+            target: TargetDefinitions::new(context.subtask.target.clone()),
+            others: OtherSources::new(context),
+        }
+    }
+
+    /// The source's present definition, with the position at which it held.
+    pub async fn at_source(&mut self, name: &TableName) -> Result<Option<StoredTable>, Failure> {
+        let definition = self.source.read(name).await?;
+        Ok(definition.map(|definition| StoredTable {
+            known_gtids: definition.at.gtids,
+            known_file: definition.at.position.file,
+            known_pos: definition.at.position.pos,
+            ..StoredTable::of(name, definition.create)
+        }))
+    }
+
+    /// The same, parsed.
+    pub async fn source_model(&mut self, name: &TableName) -> Result<Option<TableModel>, Failure> {
+        let definition = self.source.read(name).await?;
+        definition.map(|definition| StoredTable::of(name, definition.create).model()).transpose()
+    }
+}

@@ -1,0 +1,86 @@
+//! Statements, event by event.
+use dm_binlog::{BinlogPosition, EventHeader, QueryEvent};
+use dm_proto::error::Code;
+use dm_schema::ddl::DdlKind;
+
+use super::{
+    Transaction,
+    assembler::Assembler,
+    statement::{Statement, statement},
+    text::{self, short},
+};
+use crate::failure::Failure;
+
+impl Assembler {
+    /// Takes the text of a statement.
+    pub(super) fn query(
+        &mut self,
+        header: &EventHeader,
+        query: &QueryEvent<'_>,
+        start: BinlogPosition,
+    ) -> Result<Option<Transaction>, Failure> {
+        let (text, garbled) = text::of_query(query);
+        match text.trim() {
+            "BEGIN" => {
+                self.current(header, start).begun = true;
+                return Ok(None);
+            }
+            "COMMIT" => return self.finish().map(Some),
+            "ROLLBACK" => {
+                if let Some(open) = &mut self.open {
+                    open.void = true;
+                }
+                return self.finish().map(Some);
+            }
+            _ => {}
+        }
+        let author = self.author.clone();
+        let current = self.current(header, start);
+        let statement = statement(query, &text, garbled, &author, header)?;
+        let kind = statement.statements.first().map(|s| s.kind);
+        match kind {
+            Some(DdlKind::Savepoint) => {
+                // Servers write the name in UTF-8, whatever the client's character set is.
+                let logged = std::str::from_utf8(&query.query).unwrap_or(text.as_ref());
+                if current.savepoints.statement(logged, statement.sql_mode, &mut current.events)? {
+                    return Ok(None);
+                }
+                return Err(self.unsupported(header, &format!("an unknown savepoint: {}", short(&text))));
+            }
+            Some(DdlKind::Xa(verb)) => return self.xa_statement(header, verb, &text),
+            Some(DdlKind::StatementDml) => return self.statement_change(&statement),
+            _ => {}
+        }
+        // CREATE TABLE .. SELECT: the table, then its rows, in one group that a commit ends.
+        let creates = statement.statements.iter().all(|s| s.rows_follow || s.kind == DdlKind::CreateTable);
+        let first = current.ddl.is_none() && current.events.is_empty();
+        if !current.begun && first {
+            current.ddl = Some(statement);
+            return self.finish().map(Some);
+        }
+        if creates && first {
+            current.ddl = Some(statement);
+            return Ok(None);
+        }
+        // Otherwise only what leaves no trace in data may come inside a transaction.
+        if matches!(kind, Some(DdlKind::Skip(_))) {
+            return Ok(None);
+        }
+        Err(self.unsupported(header, &format!("a DDL inside a transaction: {}", short(&text))))
+    }
+
+    /// Passes over a change that was logged as a statement, where its tables are not migrated.
+    fn statement_change(&mut self, statement: &Statement) -> Result<Option<Transaction>, Failure> {
+        let tables = statement.statements.first().map(|s| s.tables.as_slice()).unwrap_or_default();
+        let read = !tables.iter().any(|t| t.to_string().contains(char::REPLACEMENT_CHARACTER));
+        let passes = read && self.excluded.as_ref().is_some_and(|excluded| excluded.has_all(tables));
+        let Some(open) = self.open.as_mut().filter(|_| passes) else {
+            return Err(Failure::new(
+                Code::DmlStatement,
+                format!("a change was logged as a statement, origin SQL: [{}]", short(&statement.sql)),
+            ));
+        };
+        open.statement_changes.add(tables, &statement.sql, statement.sql_mode);
+        if open.begun { Ok(None) } else { self.finish().map(Some) }
+    }
+}

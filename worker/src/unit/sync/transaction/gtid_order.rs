@@ -1,0 +1,74 @@
+//! Sequence numbers of MariaDB's GTIDs only grow within a domain, as long as `gtid_strict_mode` sees to it. Without, a transaction may
+//! have a number that counts as applied: it would be passed over.
+use std::collections::BTreeMap;
+
+use dm_binlog::{BinlogPosition, Gtid, GtidSet};
+use dm_proto::error::Code;
+use dm_replication::StartAt;
+
+use crate::failure::Failure;
+
+/// The last number of each domain, in the order of the binlog.
+#[derive(Debug, Default)]
+pub struct GtidOrder {
+    last: BTreeMap<u32, Gtid>,
+}
+
+impl GtidOrder {
+    /// For a stream that begins there.
+    pub fn behind(start: &StartAt) -> Self {
+        let mut order = Self::default();
+        if let StartAt::Gtid(GtidSet::MariaDb(set)) = start {
+            set.iter().for_each(|gtid| order.note(gtid));
+        }
+        order
+    }
+
+    fn note(&mut self, gtid: Gtid) {
+        if let Gtid::MariaDb { domain, .. } = gtid {
+            self.last.insert(domain, gtid);
+        }
+    }
+
+    /// Looks at each transaction, applied or not, in the order of the binlog.
+    pub fn check(&mut self, gtid: &Gtid, start: &BinlogPosition) -> Result<(), Failure> {
+        let Gtid::MariaDb { domain, seq, .. } = gtid else { return Ok(()) };
+        if let Some(before @ Gtid::MariaDb { seq: last, .. }) = self.last.get(domain)
+            && seq <= last
+        {
+            let message =
+                format!("the source has logged transaction {gtid} after {before}, at {}", start.text());
+            let meta = format!("meta: {{binlog-name: {}, binlog-pos: {}}}", start.file, start.pos);
+            return Err(Failure::new(Code::GtidOutOfOrder, message).workaround(format!(
+                "Please execute `stop-task`; set `enable-gtid: false` in the source's file and execute `operate-source update`; then start \
+                 the task with `task-mode: incremental` and `{meta}`, by `start-task --remove-meta`."
+            )));
+        }
+        self.note(gtid.clone());
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use dm_binlog::Flavor;
+
+    use super::*;
+
+    #[test]
+    fn numbers_of_a_domain_have_to_grow() {
+        let start = StartAt::Gtid(GtidSet::parse(Flavor::MariaDb, "0-1-10,7-2-3").unwrap());
+        let mut order = GtidOrder::behind(&start);
+        let mut check = |domain, server, seq| {
+            order.check(&Gtid::MariaDb { domain, server, seq }, &BinlogPosition::new("b.000002", 400))
+        };
+        for (domain, server, seq) in [(0, 1, 11), (7, 2, 4), (0, 2, 15), (8, 1, 1)] {
+            check(domain, server, seq).unwrap();
+        }
+        let failure = check(0, 1, 15).unwrap_err();
+        assert!(failure.error.message.contains("0-1-15 after 0-2-15"), "{failure}");
+        assert!(failure.error.workaround.contains("binlog-name: b.000002, binlog-pos: 400"), "{failure}");
+        assert!(check(7, 1, 2).is_err());
+    }
+}

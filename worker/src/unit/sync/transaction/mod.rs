@@ -1,0 +1,106 @@
+//! From single events to whole transactions.
+pub(super) mod assembler;
+pub(super) mod assembler_payload;
+pub(super) mod assembler_statements;
+pub(super) mod assembler_xa;
+pub(super) mod excluded;
+pub(super) mod gtid_order;
+pub(super) mod location;
+pub(super) mod prepared_xa;
+pub(super) mod recent;
+pub(super) mod savepoint;
+pub(super) mod skipped;
+pub(super) mod spool;
+pub(super) mod spool_space;
+pub(super) mod statement;
+pub(super) mod statement_changes;
+pub(super) mod text;
+pub(super) mod xid;
+
+use dm_binlog::{BinlogPosition, Gtid};
+use dm_proto::{error::Code, worker::ErrorOperator};
+use dm_target::{ExecutedSet, TxnId};
+
+use self::{
+    savepoint::Savepoints, spool::Spool, statement::Statement, statement_changes::StatementChanges, xid::Xa,
+};
+use crate::failure::Failure;
+
+/// One source transaction whose end has been read.
+#[derive(Debug, Default)]
+pub struct Transaction {
+    /// `None` in position mode: its end names it.
+    pub gtid: Option<Gtid>,
+    /// Source time of its first event.
+    pub timestamp: u32,
+    /// Start and end of it in the binlog.
+    pub start: BinlogPosition,
+    pub end: BinlogPosition,
+    /// Row events.
+    pub events: Spool,
+    /// The statement before the rows (or without any).
+    pub ddl: Option<Statement>,
+    /// What it is to an XA transaction.
+    pub xa: Option<Xa>,
+    /// What a person wants done with it.
+    pub operator: Option<ErrorOperator>,
+    /// Text of its first statement, read or not, where the operator makes it void.
+    pub passed: String,
+    /// Its default schema.
+    pub schema: String,
+    savepoints: Savepoints,
+    /// Changes of tables that are not migrated, which were logged as statements.
+    pub statement_changes: StatementChanges,
+    /// BEGIN was seen, or the group's head says that there will be none.
+    pub begun: bool,
+    standalone: bool,
+    /// Nothing of it is carried out; it only has a name that joins the executed set.
+    pub void: bool,
+    /// Something of it was not understood, which counts only if it turns out not to be in the executed set: its end is looked for.
+    pub misread: Option<Box<Failure>>,
+}
+
+impl Transaction {
+    /// The name by which it is a member of the executed set, in a set of this kind.
+    pub fn name(&self, executed: &ExecutedSet) -> Result<TxnId, Failure> {
+        match (executed, &self.gtid) {
+            (ExecutedSet::Position(set), _) => {
+                Ok(TxnId::Position { generation: set.generation(), end: self.end.clone() })
+            }
+            (_, Some(gtid)) => Ok(TxnId::Gtid(gtid.clone())),
+            (_, None) => Err(Failure::new(
+                Code::EventUnsupported,
+                format!(
+                    "the transaction at {} has no GTID: gtid_mode of the source was switched off",
+                    self.start.text()
+                ),
+            )),
+        }
+    }
+
+    /// Whether it is in the executed set, while its end is not read yet, or may be: positions name it by its end.
+    pub fn may_be_in(&self, executed: &ExecutedSet) -> bool {
+        match (executed, &self.gtid) {
+            (ExecutedSet::Position(set), _) => set.reaches_past(&self.start),
+            (set, Some(gtid)) => set.contains(&TxnId::Gtid(gtid.clone())),
+            (_, None) => false,
+        }
+    }
+
+    /// Where it begins and ends in DM's form, from which operators cut positions.
+    pub fn location(&self) -> String {
+        let gtid = self.gtid.as_ref().map(ToString::to_string).unwrap_or_default();
+        let origin = self.ddl.as_ref().map(|ddl| format!(", origin SQL: [{}]", text::short(&ddl.sql)));
+        format!(
+            "startLocation: [position: {}, gtid-set: {gtid}], endLocation: [position: {}, gtid-set: {gtid}]{}",
+            self.start.text(),
+            self.end.text(),
+            origin.unwrap_or_default()
+        )
+    }
+
+    /// Something of it was not understood.
+    pub fn is_misread(&self) -> bool {
+        self.misread.is_some()
+    }
+}

@@ -1,0 +1,82 @@
+//! Where the last transactions began: the target may refuse one after later ones were read.
+use std::{
+    collections::VecDeque,
+    sync::{Mutex, PoisonError},
+};
+
+use dm_binlog::BinlogPosition;
+use dm_target::TxnId;
+
+/// Places of the last transactions are kept for this many; a transaction that the target refuses is among them.
+const RECENT: usize = 16 << 10;
+
+/// A DDL that is executed while the stream goes on.
+#[derive(Clone)]
+pub struct OpenDdl {
+    pub txn: TxnId,
+    /// What is executed at the target.
+    pub sql: String,
+    /// In DM's form.
+    pub place: String,
+    /// Where its transaction begins.
+    pub start: BinlogPosition,
+}
+
+/// Where the last transactions began, by name; and the last DDL.
+#[derive(Default)]
+pub struct RecentTransactions(Mutex<VecDeque<(TxnId, BinlogPosition)>>, Mutex<Option<OpenDdl>>);
+
+impl RecentTransactions {
+    pub fn note(&self, txn: &TxnId, start: &BinlogPosition) {
+        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if recent.len() >= RECENT {
+            recent.pop_front();
+        }
+        recent.push_back((txn.clone(), start.clone()));
+    }
+
+    pub fn begin_ddl(&self, ddl: OpenDdl) {
+        *self.1.lock().unwrap_or_else(PoisonError::into_inner) = Some(ddl);
+    }
+
+    /// The last DDL that was begun while the stream went on, if it is of this transaction.
+    pub fn ddl_of(&self, txn: &TxnId) -> Option<OpenDdl> {
+        self.1.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|ddl| ddl.txn == *txn)
+    }
+
+    pub fn start_of(&self, txn: &TxnId) -> Option<BinlogPosition> {
+        let recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let noted = recent.iter().rev().find(|(known, _)| known == txn).map(|(_, place)| place.clone());
+        noted.or_else(|| self.ddl_of(txn).map(|ddl| ddl.start))
+    }
+
+    /// Where the last DDL that was begun while the stream went on begins.
+    pub fn ddl_start(&self) -> Option<BinlogPosition> {
+        self.1.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|ddl| ddl.start.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A DDL may take hours, and fail after many later transactions.
+    #[test]
+    fn the_place_of_a_ddl_is_known_while_it_is_executed() {
+        let txn = |pos| TxnId::Position { generation: 1, end: BinlogPosition::new("b.000001", pos) };
+        let start = BinlogPosition { file: "b.000001".to_owned(), pos: 4 };
+        let recent = RecentTransactions::default();
+        recent.note(&txn(5), &start);
+        recent.begin_ddl(OpenDdl {
+            txn: txn(5),
+            sql: String::new(),
+            place: String::new(),
+            start: start.clone(),
+        });
+        for pos in 6..30_000 {
+            recent.note(&txn(pos), &BinlogPosition { file: "b.000001".to_owned(), pos: pos - 1 });
+        }
+        assert_eq!(recent.start_of(&txn(5)), Some(start));
+        assert_eq!(recent.start_of(&txn(7)), None);
+    }
+}

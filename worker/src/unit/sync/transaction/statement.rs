@@ -1,0 +1,81 @@
+//! Statements of the source, with what their sessions mean by them.
+use std::sync::Arc;
+
+use dm_binlog::{EventHeader, QueryEvent, StatusVars};
+use dm_proto::error::Code;
+use dm_schema::{
+    SqlMode,
+    ddl::{DdlError, DdlStatement, parse},
+    lex::open_comments,
+    plain_types,
+};
+
+use super::text::{Collations, short, unnamed};
+use crate::failure::Failure;
+
+/// The server that wrote the binlog, as far as its statements mean something else at others.
+#[derive(Debug, Clone, Default)]
+pub struct Author {
+    /// It takes other comments for statements than MySQL.
+    pub mariadb: bool,
+    /// Its names are in lower case, whatever statements say.
+    pub lower_case: bool,
+    /// Which it may take where statements name none.
+    pub collations: Arc<Collations>,
+}
+
+/// A statement with the session state that matters for running it again.
+#[derive(Debug, Clone)]
+pub struct Statement {
+    pub sql: String,
+    /// The default schema.
+    pub schema: String,
+    pub statements: Vec<DdlStatement>,
+    pub sql_mode: SqlMode,
+    pub timestamp: u32,
+    pub microseconds: u32,
+    pub time_zone: Option<String>,
+    /// `explicit_defaults_for_timestamp`, as far as the event says it.
+    pub explicit_timestamps: Option<bool>,
+    /// The source says that it was carried out; it does not always say so.
+    pub effective: bool,
+    /// It is in a character set that is not read here; what is not ASCII has been replaced.
+    pub garbled: bool,
+}
+
+pub fn statement(
+    query: &QueryEvent<'_>,
+    sql: &str,
+    garbled: bool,
+    author: &Author,
+    header: &EventHeader,
+) -> Result<Statement, Failure> {
+    let vars: &StatusVars<'_> = &query.vars;
+    let sql_mode = SqlMode::from_bits(vars.sql_mode.unwrap_or(0)).read_by(author.mariadb);
+    let schema = String::from_utf8_lossy(query.schema);
+    let opened = open_comments(sql, sql_mode, author.mariadb).map_err(DdlError::from);
+    // Others have other defaults, under which other values are equal.
+    let unnamed = unnamed(vars, &author.collations);
+    let whole = opened.map(|text| unnamed.write_into(&text, sql_mode).into_owned());
+    let plain = whole.map(|text| plain_types(&text, sql_mode).into_owned());
+    let statements = plain.and_then(|text| parse(&text, sql_mode, &schema)).map_err(|e| {
+        Failure::new(
+            Code::DdlUnparseable,
+            format!("origin SQL: [{}]: the statement can't be understood", short(sql)),
+        )
+        .cause(e)
+    })?;
+    let in_its_case = |part: DdlStatement| if author.lower_case { part.in_lower_case() } else { part };
+    Ok(Statement {
+        sql: sql.to_owned(),
+        schema: schema.into_owned(),
+        statements: statements.into_iter().map(in_its_case).collect(),
+        sql_mode,
+        timestamp: header.timestamp,
+        effective: vars.ddl_xid.is_some(),
+        microseconds: vars.microseconds.unwrap_or(0).min(999_999),
+        garbled,
+        time_zone: vars.time_zone.map(|z| String::from_utf8_lossy(z).into_owned()),
+        explicit_timestamps: vars.explicit_timestamps(),
+    })
+}

@@ -1,0 +1,174 @@
+//! Text of QUERY events, which comes in the character set of the client that sent it.
+use std::{borrow::Cow, collections::BTreeMap};
+
+use dm_binlog::{QueryEvent, StatusVars};
+use dm_schema::{Unnamed, charset::default_collation};
+use encoding_rs::Encoding;
+
+/// The statement's text, and whether it could not be read: what is not ASCII is replaced then.
+pub fn of_query<'a>(query: &'a QueryEvent<'_>) -> (Cow<'a, str>, bool) {
+    // Servers write these themselves, and always so.
+    let own = [&b"SAVEPOINT "[..], b"ROLLBACK TO "].iter().any(|start| query.query.starts_with(start));
+    decode(&query.query, query.vars.charset_client.filter(|_| !own))
+}
+
+fn decode(bytes: &[u8], collation: Option<u16>) -> (Cow<'_, str>, bool) {
+    if bytes.is_ascii() {
+        return (String::from_utf8_lossy(bytes), false);
+    }
+    let encoding = match collation {
+        None => Some(encoding_rs::UTF_8),
+        Some(number) => charset_of(number).and_then(encoding_of),
+    };
+    match encoding.and_then(|e| e.decode_without_bom_handling_and_without_replacement(bytes)) {
+        Some(text) => (text, false),
+        None => {
+            let ascii =
+                bytes.iter().map(|b| if b.is_ascii() { char::from(*b) } else { char::REPLACEMENT_CHARACTER });
+            (Cow::Owned(ascii.collect()), true)
+        }
+    }
+}
+
+/// How a client's character set is read. The others that servers have either can't be a client's, or are not known well enough.
+fn encoding_of(charset: &str) -> Option<&'static Encoding> {
+    Some(match charset {
+        "utf8mb4" | "utf8mb3" => encoding_rs::UTF_8,
+        // The servers' latin1 is this one, with its five gaps as control characters.
+        "latin1" => encoding_rs::WINDOWS_1252,
+        "latin2" => encoding_rs::ISO_8859_2,
+        "latin7" => encoding_rs::ISO_8859_13,
+        "greek" => encoding_rs::ISO_8859_7,
+        "hebrew" => encoding_rs::ISO_8859_8,
+        "cp1250" => encoding_rs::WINDOWS_1250,
+        "cp1251" => encoding_rs::WINDOWS_1251,
+        "cp1256" => encoding_rs::WINDOWS_1256,
+        "cp1257" => encoding_rs::WINDOWS_1257,
+        "cp866" => encoding_rs::IBM866,
+        "koi8r" => encoding_rs::KOI8_R,
+        "koi8u" => encoding_rs::KOI8_U,
+        "tis620" => encoding_rs::WINDOWS_874,
+        "gb2312" | "gbk" => encoding_rs::GBK,
+        "gb18030" => encoding_rs::GB18030,
+        "big5" => encoding_rs::BIG5,
+        "sjis" | "cp932" => encoding_rs::SHIFT_JIS,
+        "ujis" | "eucjpms" => encoding_rs::EUC_JP,
+        "euckr" => encoding_rs::EUC_KR,
+        _ => return None,
+    })
+}
+
+/// Character set of a collation's number, the same on both servers; `None` where it is not known here.
+pub fn charset_of(collation: u16) -> Option<&'static str> {
+    Some(match collation {
+        5 | 8 | 15 | 31 | 47 | 48 | 49 | 94 => "latin1",
+        33 | 76 | 83 | 192..=215 | 223 => "utf8mb3",
+        45 | 46 | 224..=247 | 255..=323 => "utf8mb4",
+        11 | 65 => "ascii",
+        63 => "binary",
+        2 | 9 | 21 | 27 | 77 => "latin2",
+        30 | 78 => "latin5",
+        20 | 41 | 42 | 79 => "latin7",
+        25 | 70 => "greek",
+        16 | 71 => "hebrew",
+        26 | 34 | 44 | 66 | 99 => "cp1250",
+        14 | 23 | 50 | 51 | 52 => "cp1251",
+        57 | 67 => "cp1256",
+        29 | 58 | 59 => "cp1257",
+        36 | 68 => "cp866",
+        7 | 74 => "koi8r",
+        22 | 75 => "koi8u",
+        18 | 89 => "tis620",
+        1 | 84 => "big5",
+        13 | 88 => "sjis",
+        95 | 96 => "cp932",
+        12 | 91 => "ujis",
+        97 | 98 => "eucjpms",
+        19 | 85 => "euckr",
+        24 | 86 => "gb2312",
+        28 | 87 => "gbk",
+        248..=250 => "gb18030",
+        35 | 90 | 128..=151 | 159 => "ucs2",
+        54 | 55 | 101..=124 => "utf16",
+        60 | 61 | 160..=183 => "utf32",
+        // MariaDB's without padding.
+        1025..=1300 => return charset_of(collation - 1024),
+        // MariaDB's uca1400: 256 numbers a character set, in this order.
+        2048..=2303 => "utf8mb3",
+        2304..=2559 => "utf8mb4",
+        _ => return None,
+    })
+}
+
+/// Statements in messages are cut to a bearable length.
+pub fn short(sql: &str) -> String {
+    const LONGEST: usize = 400;
+    match sql.char_indices().nth(LONGEST) {
+        Some((at, _)) => format!("{}...", &sql[..at]),
+        None => sql.to_owned(),
+    }
+}
+
+/// A server's collations, by their numbers.
+pub type Collations = BTreeMap<u16, String>;
+
+/// What the source takes where a statement names no collation. Servers that say nothing of utf8mb4 have only one default.
+pub fn unnamed<'c>(vars: &StatusVars<'_>, known: &'c Collations) -> Unnamed<'c> {
+    let name = |number: u16| known.get(&number).map(String::as_str).or_else(|| collation_of(number));
+    Unnamed {
+        utf8mb4: vars.default_collation_for_utf8mb4.map_or(default_collation("utf8mb4"), name),
+        database: vars.collation_server.and_then(name),
+    }
+}
+
+/// Usual defaults of servers, by their numbers.
+fn collation_of(number: u16) -> Option<&'static str> {
+    Some(match number {
+        8 => "latin1_swedish_ci",
+        45 => "utf8mb4_general_ci",
+        46 => "utf8mb4_bin",
+        224 => "utf8mb4_unicode_ci",
+        255 => "utf8mb4_0900_ai_ci",
+        2304 => "utf8mb4_uca1400_ai_ci",
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Another server has other defaults.
+    #[test]
+    fn collations_that_a_statement_leaves_out_are_written_into_it() {
+        let vars = StatusVars {
+            default_collation_for_utf8mb4: Some(255),
+            collation_server: Some(2336),
+            ..StatusVars::default()
+        };
+        let known = Collations::from([(2336, "utf8mb4_uca1400_swedish_ai_ci".to_owned())]);
+        for (sql, collation) in [
+            ("CREATE DATABASE d", "utf8mb4_uca1400_swedish_ai_ci"),
+            ("CREATE TABLE t (a TEXT) CHARSET=utf8mb4", "utf8mb4_0900_ai_ci"),
+        ] {
+            let written = unnamed(&vars, &known).write_into(sql, dm_schema::SqlMode::default());
+            assert_eq!(written, format!("{sql} COLLATE {collation}"));
+        }
+    }
+
+    #[test]
+    fn text_is_read_in_its_clients_character_set_or_not_at_all() {
+        assert_eq!(decode(b"caf\xE9 \x80", Some(8)).0, "caf\u{e9} \u{20AC}");
+        assert_eq!(decode("caf\u{e9}".as_bytes(), Some(45)), (Cow::Borrowed("caf\u{e9}"), false));
+        assert!(!decode("caf\u{e9}".as_bytes(), None).1);
+        // The bytes are also valid UTF-8, and mean something else there.
+        assert_eq!(decode(b"x \xC1\xAA\xCD\xA8", Some(28)), ("x \u{8054}\u{901A}".into(), false));
+        // The second byte of a character may be a backslash or a back quote.
+        assert_eq!(decode(b"\x95\x5C", Some(13)).0, "\u{8868}");
+        assert_eq!(decode(b"\x81\x60", Some(28)).0, "\u{4E63}");
+        // ARMSCII-8 is none that is known here.
+        assert_eq!(decode(b"x \xB2", Some(32)), ("x \u{FFFD}".into(), true));
+        assert!(decode(b"caf\xE9", Some(45)).1);
+        assert!(!decode(b"plain", Some(28)).1);
+    }
+}

@@ -1,0 +1,286 @@
+//! The validation's life beside one attempt of the sync unit.
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use dm_binlog::GtidSet;
+use dm_proto::{
+    error::{Code, Scope, shell_word},
+    worker::{RowVerdict, Stage, ValidationReport},
+};
+use dm_replication::StartAt;
+use mysql_async::Conn;
+use tokio::{sync::Notify, task::JoinHandle, time::MissedTickBehavior};
+use tokio_util::sync::CancellationToken;
+use tracing::{Instrument, info, warn};
+
+use super::{
+    desired::{DesiredValidation, verdicts},
+    ends::patient,
+    pending::Pending,
+    store::{Errors, Store, Stored},
+    stream::Stream,
+    sync_link::{Origin, SyncLink},
+    validator::Validator,
+    watermark::Watermark,
+};
+use crate::{context::SubtaskContext, downstream, failure::Failure, upstream::find_start_time};
+
+/// Between two reports.
+const SHOW_EVERY: Duration = Duration::from_millis(500);
+/// Pause after an error; it doubles up to the greatest.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const GREATEST_PAUSE: Duration = Duration::from_secs(60);
+/// A run that lasted so long starts the pauses anew.
+const LASTED: Duration = Duration::from_secs(120);
+/// A run that lasts so long has overcome the error of the one before.
+const WELL: Duration = Duration::from_secs(5);
+/// Bound on the end of its connections.
+const STOP: Duration = Duration::from_secs(5);
+
+/// Owns the validation's task. Nothing that goes wrong there reaches the sync unit.
+pub struct ValidationTask {
+    stop: CancellationToken,
+    task: Option<JoinHandle<()>>,
+}
+
+impl ValidationTask {
+    pub fn start(context: &SubtaskContext, sync_link: Arc<SyncLink>) -> Self {
+        let stop = CancellationToken::new();
+        let context = SubtaskContext { drain: stop.clone(), ..context.clone() };
+        let validation = async move {
+            let stop = context.drain.clone();
+            tokio::select! {
+                () = Box::pin(attend(&context, &sync_link)) => {}
+                () = stop.cancelled() => {}
+            }
+        };
+        let task = tokio::spawn(validation.in_current_span());
+        Self { stop, task: Some(task) }
+    }
+
+    /// Ends it and waits until its connections are closed.
+    pub async fn stop(mut self) {
+        self.stop.cancel();
+        if let Some(mut task) = self.task.take()
+            && tokio::time::timeout(STOP, &mut task).await.is_err()
+        {
+            task.abort();
+        }
+    }
+}
+
+impl Drop for ValidationTask {
+    fn drop(&mut self) {
+        self.stop.cancel();
+        if let Some(task) = &self.task {
+            task.abort();
+        }
+    }
+}
+
+/// Runs what is wanted, again and again.
+async fn attend(context: &SubtaskContext, sync_link: &SyncLink) {
+    let Some(origin) = sync_link.origin().await else { return };
+    let mut desired = context.desired.clone();
+    let mut pause = FIRST_PAUSE;
+    loop {
+        let wanted = DesiredValidation::of(desired.borrow_and_update().as_ref(), &context.subtask);
+        let Some(wanted) = wanted else {
+            context.status.set_validation(None);
+            if desired.changed().await.is_err() {
+                return;
+            }
+            continue;
+        };
+        let mut observed = context.desired.clone();
+        let began = tokio::time::Instant::now();
+        let changed = async {
+            let other = |d: &Option<crate::desired::Desired>| {
+                DesiredValidation::of(d.as_ref(), &context.subtask).as_ref() != Some(&wanted)
+            };
+            observed.wait_for(other).await.is_ok()
+        };
+        let failure = tokio::select! {
+            failure = Box::pin(run(context, sync_link, &wanted, &origin)) => failure,
+            goes_on = changed => {
+                if goes_on { continue } else { return }
+            }
+        };
+        if began.elapsed() >= LASTED {
+            pause = FIRST_PAUSE;
+        }
+        let failure = match failure.error.is(Code::SourceLacksTransactions) {
+            true => failure.workaround(format!(
+                "Please execute `dmctl validation stop {0}`, then `dmctl validation start {0} --start-time=TIME` with a time that the source's binlogs still have.",
+                shell_word(&context.task)
+            )),
+            false => failure,
+        };
+        warn!(error = %failure, ?pause, "the validation has failed and will be tried again; the task goes on");
+        context.status.validation_failed(&failure);
+        tokio::select! {
+            () = tokio::time::sleep(pause) => {}
+            changed = desired.changed() => if changed.is_err() { return },
+        }
+        pause = (pause * 2).min(GREATEST_PAUSE);
+    }
+}
+
+/// Until an error; gives it.
+async fn run(
+    context: &SubtaskContext,
+    sync_link: &SyncLink,
+    wanted: &DesiredValidation,
+    origin: &Origin,
+) -> Failure {
+    match try_run(context, sync_link, wanted, origin).await {
+        Ok(()) => Failure::internal("the validation has ended without saying why"),
+        Err(failure) => failure,
+    }
+}
+
+async fn try_run(
+    context: &SubtaskContext,
+    sync_link: &SyncLink,
+    wanted: &DesiredValidation,
+    origin: &Origin,
+) -> Result<(), Failure> {
+    let store = Store::new(context);
+    let mut conn = downstream::connect(&context.subtask).await?;
+    patient(&mut conn, Scope::Downstream).await?;
+    store.create(&mut conn).await?;
+    let stored = store.progress(&mut conn).await?;
+    let mut report = ValidationReport {
+        stage: if wanted.mode.is_some() { Stage::Running } else { Stage::Stopped }.into(),
+        mode: wanted.shown.as_str().to_owned(),
+        ..ValidationReport::default()
+    };
+    if let Some(stored) = &stored {
+        report.binlog = stored.mark.position.text();
+        report.binlog_gtid = stored.mark.gtids.as_ref().map(ToString::to_string).unwrap_or_default();
+        report.processed = Some(stored.processed);
+    }
+    fill(&mut report, store.errors(&mut conn).await?);
+    report.error = context.status.validation_error();
+    context.status.set_validation(Some(report.clone()));
+    let found = Notify::new();
+    let Some(mode) = wanted.mode else {
+        return attend_errors(context, sync_link, &store, conn, &found, None, report).await;
+    };
+    let (at, mark) = beginning(context, wanted, stored.as_ref(), origin).await?;
+    info!(mode = mode.as_str(), from = ?at, "validation begins");
+    let processed = stored.map(|s| s.processed).unwrap_or_default();
+    let gtids = mark.gtids.clone();
+    if mark.is_known() {
+        // Known from now on, whatever happens to this process.
+        sync_link.put_progress(store.write_progress(wanted.revision, &mark, processed));
+    }
+    let pending = Pending::new(mark, processed);
+    let validator = Validator::new(context, sync_link, &store, mode, wanted.revision, pending)?;
+    let stream = Stream::new(&validator, &at, gtids)?;
+    let (done, ..) = tokio::try_join!(
+        attend_errors(context, sync_link, &store, conn, &found, Some(&validator), report),
+        Box::pin(stream.run(at)),
+        Box::pin(validator.look(&found)),
+    )?;
+    Ok(done)
+}
+
+/// Where the stream begins, and the mark for it.
+async fn beginning(
+    context: &SubtaskContext,
+    wanted: &DesiredValidation,
+    stored: Option<&Stored>,
+    origin: &Origin,
+) -> Result<(StartAt, Watermark), Failure> {
+    if !wanted.start_time.is_empty() && stored.is_none_or(|s| s.revision != wanted.revision) {
+        let position = find_start_time(&context.source, &context.identity, &wanted.start_time).await?;
+        return Ok((StartAt::at_or_before(position.clone()), Watermark { position, gtids: None }));
+    }
+    let now = context.identity.text();
+    match stored {
+        Some(stored) if stored.server == now && !stored.mark.position.file.is_empty() => {
+            let position = &stored.mark.position;
+            Ok((StartAt::at_or_before(position.clone()), stored.mark.clone()))
+        }
+        // Places mean nothing at another server.
+        Some(Stored { mark: Watermark { gtids: Some(gtids), .. }, .. }) => {
+            let mark = Watermark { gtids: Some(gtids.clone()), ..Watermark::default() };
+            Ok((StartAt::Gtid(gtids.clone()), mark))
+        }
+        // A person has just started it, perhaps long after the sync unit began.
+        None if wanted.revision > 0 && !context.status.sync.places().1.file.is_empty() => {
+            let position = context.status.sync.places().1;
+            let applied = context.status.sync.progress().applied_binlog_gtid;
+            let gtids = GtidSet::parse(context.identity.flavor, &applied).ok().filter(|set| !set.is_empty());
+            Ok((StartAt::at_or_before(position.clone()), Watermark { position, gtids }))
+        }
+        stored => {
+            if let Some(stored) = stored {
+                warn!(former = %stored.server, %now, place = %stored.mark.position.text(), "another server is behind the source's address: changes since that position are not validated");
+            }
+            let position = match &origin.at {
+                StartAt::Position(position) => position.clone(),
+                StartAt::Gtid(_) => Default::default(),
+            };
+            Ok((origin.at.clone(), Watermark { position, gtids: origin.gtids.clone() }))
+        }
+    }
+}
+
+fn fill(report: &mut ValidationReport, errors: Errors) {
+    [report.errors_new, report.errors_ignored, report.errors_resolved] = errors.counts;
+    report.last_error = report.last_error.max(errors.last);
+    report.rows = errors.rows;
+}
+
+/// Reports, and writes a person's verdicts to the target.
+async fn attend_errors(
+    context: &SubtaskContext,
+    sync_link: &SyncLink,
+    store: &Store,
+    mut conn: Conn,
+    found: &Notify,
+    validator: Option<&Validator<'_>>,
+    mut report: ValidationReport,
+) -> Result<(), Failure> {
+    let mut changes = context.desired.clone();
+    let mut ticks = tokio::time::interval(SHOW_EVERY);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut known: BTreeSet<u64> = BTreeSet::new();
+    let began = tokio::time::Instant::now();
+    loop {
+        if began.elapsed() >= WELL {
+            report.error = None;
+        }
+        let desired = changes.borrow_and_update().clone();
+        let said: Vec<RowVerdict> = verdicts(desired.as_ref());
+        known.retain(|id| said.iter().any(|v| v.id == *id));
+        let new: Vec<&RowVerdict> = said.iter().filter(|v| !known.contains(&v.id)).collect();
+        if !new.is_empty() {
+            let last = sync_link.put(new.iter().filter_map(|v| store.write_verdict(v)));
+            sync_link.written(last).await;
+            known.extend(new.iter().map(|v| v.id));
+            fill(&mut report, store.errors(&mut conn).await?);
+            report.verdicts_done = known.iter().copied().collect();
+            context.status.set_validation(Some(report.clone()));
+        }
+        report.verdicts_done = known.iter().copied().collect();
+        let cutover = desired.and_then(|d| d.validation).unwrap_or_default();
+        if let Some(validator) = validator {
+            validator.show(&mut report).await;
+        }
+        (report.cutover_binlog, report.cutover_gtid) =
+            super::cutover::left(&cutover, &report, context.identity.flavor);
+        context.status.show_validation(&report);
+        tokio::select! {
+            _ = ticks.tick() => {}
+            changed = changes.changed() => if changed.is_err() { return Ok(()) },
+            () = found.notified() => {
+                // They are handed in already: everything up to now is written with them.
+                sync_link.written(sync_link.put([])).await;
+                fill(&mut report, store.errors(&mut conn).await?);
+                context.status.set_validation(Some(report.clone()));
+            }
+        }
+    }
+}

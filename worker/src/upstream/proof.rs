@@ -1,0 +1,244 @@
+//! Proof that a source still has the binlog that was read before.
+use std::time::Duration;
+
+use dm_binlog::{ChecksumAlgorithm, Decoder, Event, EventHeader, HEADER_LEN, type_code};
+use dm_proto::{config::SourceConfig, error::Code};
+use dm_replication::{ReplicationError, StartAt};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::{
+    SourceIdentity,
+    binlog::{binlog_failure, damaged, open_binlog},
+};
+use crate::failure::{Failure, Next};
+
+const DEADLINE: Duration = Duration::from_secs(10);
+/// The same by GTID: a server may read a whole file until it finds the place, and says nothing before.
+const SEARCH: Duration = Duration::from_secs(60);
+/// What comes before the first event of the file that was asked for: rotation, format, lists of GTIDs.
+const EVENTS: usize = 8;
+const CHECKSUM: usize = 4;
+
+/// What a server's binlog held when we read it. Its field names are part of the checkpoint's format.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+pub struct SourceProof {
+    /// Identity of that server; empty in proofs of the first version.
+    #[serde(default)]
+    pub server: String,
+    pub file: String,
+    /// When the server made the file: one of the same name after RESET has another time.
+    pub created: u32,
+    /// A transaction that is applied at the target.
+    #[serde(default)]
+    pub applied: Option<AppliedEvent>,
+    /// A later file, to which an idle source has gone on: it counts once the one above is purged.
+    #[serde(default)]
+    pub reached: Option<ReachedFile>,
+}
+
+/// A binlog file that the stream has come to.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReachedFile {
+    pub file: String,
+    /// When the server made it.
+    pub created: u32,
+}
+
+/// The event that ended an applied transaction.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+pub struct AppliedEvent {
+    /// Name of the transaction; empty where the source gave it none.
+    pub gtid: String,
+    /// MariaDB: the transaction before it in its domain; empty for the first.
+    #[serde(default)]
+    pub before: String,
+    pub begin: u64,
+    pub end: u64,
+    /// Of its bytes, see [`fingerprint`].
+    pub hash: u64,
+    /// When the transaction was committed on its first server, which every replica passes on: microseconds on MySQL,
+    /// seconds on MariaDB; 0 when unknown.
+    pub committed: u64,
+    /// Everything that this server's binlog has before the end of this event is applied, too.
+    #[serde(default)]
+    pub settled: bool,
+}
+
+/// What a stream shows first.
+#[derive(Debug)]
+pub struct BinlogStart {
+    pub created: u32,
+    /// End and fingerprint of the event at the position asked for.
+    pub event: Option<(u64, u64)>,
+}
+
+/// The same for the same event of the same file, whether it is sent with its checksum or without.
+pub fn fingerprint(header: &EventHeader, bytes: &[u8], checksum: Option<ChecksumAlgorithm>) -> u64 {
+    let end = match checksum {
+        Some(ChecksumAlgorithm::Crc32) => bytes.len().saturating_sub(CHECKSUM),
+        Some(ChecksumAlgorithm::None) | None => bytes.len(),
+    };
+    let seed = u64::from(header.timestamp) << 32 | u64::from(header.server_id);
+    xxh3_64_with_seed(
+        bytes.get(HEADER_LEN..end).unwrap_or_default(),
+        seed ^ u64::from(header.type_code) << 24,
+    )
+}
+
+impl SourceProof {
+    /// Asks the source for the beginning of the file.
+    pub async fn read(source: &SourceConfig, identity: &SourceIdentity, file: &str) -> Result<Self, Failure> {
+        let found = read_start(source, identity, StartAt::file(file), false).await?;
+        let found = found.map_err(|e| binlog_failure(&e))?;
+        Ok(Self { server: identity.text(), file: file.to_owned(), created: found.created, ..Self::default() })
+    }
+
+    pub fn to_text(&self) -> String {
+        let applied = self.applied.as_ref().map(|a| {
+            json!({
+                "gtid": a.gtid, "before": a.before, "begin": a.begin, "end": a.end, "hash": a.hash,
+                "committed": a.committed, "settled": a.settled,
+            })
+        });
+        let mut text =
+            json!({"server": self.server, "file": self.file, "created": self.created, "applied": applied});
+        if let Some(reached) = &self.reached {
+            text["reached"] = json!(reached);
+        }
+        text.to_string()
+    }
+
+    /// `None` for the empty text. The first version wrote `FILE CREATED`.
+    pub fn parse(text: &str) -> Result<Option<Self>, Failure> {
+        let broken = || {
+            Failure::new(
+                Code::CheckpointBroken,
+                format!("the checkpoint's record of the source's binlog can't be read: {text:?}"),
+            )
+        };
+        if text.is_empty() {
+            return Ok(None);
+        }
+        if text.starts_with('{') {
+            return serde_json::from_str(text).map(Some).map_err(|e| broken().cause(e));
+        }
+        let (file, created) = text.rsplit_once(' ').ok_or_else(broken)?;
+        let created = created.parse().map_err(|_| broken())?;
+        Ok(Some(Self { file: file.to_owned(), created, ..Self::default() }))
+    }
+}
+
+/// Opens a stream and reads its format, and with `event` the first event after it. The inner error is what the source
+/// answered to the position asked for.
+pub async fn read_start(
+    source: &SourceConfig,
+    identity: &SourceIdentity,
+    start: StartAt,
+    event: bool,
+) -> Result<Result<BinlogStart, ReplicationError>, Failure> {
+    let deadline = if matches!(start, StartAt::Gtid(_)) { SEARCH } else { DEADLINE };
+    match tokio::time::timeout(deadline, ask(source, identity, start, event)).await {
+        Ok(answer) => answer,
+        Err(_) => {
+            Err(Failure::new(Code::BinlogRead, "the source did not send the beginning of its binlog in time")
+                .next(Next::Unreachable))
+        }
+    }
+}
+
+async fn ask(
+    source: &SourceConfig,
+    identity: &SourceIdentity,
+    start: StartAt,
+    wanted: bool,
+) -> Result<Result<BinlogStart, ReplicationError>, Failure> {
+    let mut client = match open_binlog(source, identity, start).await {
+        Ok(client) => client,
+        Err(error) => return Ok(Err(error)),
+    };
+    let mut decoder = Decoder::new(identity.flavor);
+    let mut found = None;
+    for _ in 0..EVENTS {
+        let bytes = match client.next().await {
+            Ok(bytes) => bytes,
+            Err(error) => return Ok(Err(error)),
+        };
+        let header = EventHeader::parse(&bytes)
+            .map_err(|e| damaged("at the position of the last applied transaction", e))?;
+        if matches!(header.type_code, type_code::HEARTBEAT | type_code::HEARTBEAT_V2) {
+            // The server has nothing more to send: there is no event at this place.
+            break;
+        }
+        if found.is_some()
+            && let Some(end) = header.next_position()
+        {
+            // Not decoded: rows of it would lack their table.
+            let hash = fingerprint(&header, &bytes, decoder.checksum());
+            found = found.map(|f: BinlogStart| BinlogStart { event: Some((u64::from(end), hash)), ..f });
+            break;
+        }
+        let (header, event) = decoder
+            .decode(&bytes)
+            .map_err(|e| damaged("at the position of the last applied transaction", e))?;
+        if matches!(event, Event::Format(_)) {
+            found = Some(BinlogStart { created: header.timestamp, event: None });
+            if !wanted {
+                break;
+            }
+        }
+    }
+    client.close().await;
+    match found {
+        Some(found) => Ok(Ok(found)),
+        None => Err(Failure::new(Code::BinlogCorrupt, "the source's stream has no format description")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What is stored in targets must be read for ever.
+    #[test]
+    fn stored_forms_are_read() {
+        assert_eq!(SourceProof::parse("").unwrap(), None);
+        let first = SourceProof::parse("my binlog.000001 1700000000").unwrap().unwrap();
+        assert_eq!((first.file.as_str(), first.created), ("my binlog.000001", 1_700_000_000));
+        assert!(first.server.is_empty() && first.applied.is_none());
+        let second = r#"{"server":"mariadb:1:x","file":"binlog.000002","created":1700000001,"applied":{"gtid":"0-1-7","before":"0-1-6","begin":400,"end":431,"hash":18446744073709551615,"committed":1700000002}}"#;
+        let golden = second.replace("2}}", r#"2,"settled":true}}"#);
+        for (text, settled) in [(second, false), (&golden, true)] {
+            let applied = SourceProof::parse(text).unwrap().unwrap().applied.unwrap();
+            assert_eq!((applied.begin, applied.end, applied.hash), (400, 431, u64::MAX));
+            assert_eq!(applied.settled, settled);
+        }
+        assert_eq!(SourceProof::parse(&golden).unwrap().unwrap().to_text(), golden);
+        let third = golden.replace("}}", r#"},"reached":{"created":1700000003,"file":"binlog.000003"}}"#);
+        let proof = SourceProof::parse(&third).unwrap().unwrap();
+        assert_eq!(proof.reached.as_ref().unwrap().created, 1_700_000_003);
+        assert_eq!(SourceProof::parse(&proof.to_text()).unwrap().unwrap(), proof);
+        for broken in ["x", "binlog.000001 x", "{\"file\":1}"] {
+            assert!(SourceProof::parse(broken).is_err(), "{broken}");
+        }
+    }
+
+    #[test]
+    fn a_fingerprint_sees_every_byte_but_position_and_checksum() {
+        let event = |log_pos: u8, body: u8, tail: &[u8]| {
+            let mut bytes = vec![7, 0, 0, 0, 16, 1, 0, 0, 0, 0, 0, 0, 0, log_pos, 0, 0, 0, 0, 0, body, 2, 3];
+            bytes.extend_from_slice(tail);
+            bytes
+        };
+        let of =
+            |bytes: &[u8], checksum| fingerprint(&EventHeader::parse(bytes).unwrap(), bytes, Some(checksum));
+        use ChecksumAlgorithm::{Crc32, None};
+        let plain = of(&event(9, 1, &[]), None);
+        assert_eq!(plain, of(&event(8, 1, &[1, 2, 3, 4]), Crc32));
+        assert_ne!(plain, of(&event(9, 2, &[]), None));
+        let mut later = event(9, 1, &[]);
+        later[0] = 8;
+        assert_ne!(plain, of(&later, None));
+    }
+}

@@ -1,0 +1,55 @@
+//! Which lane has to write a batch.
+
+use std::collections::VecDeque;
+
+use crate::batch::Batch;
+use crate::shared::{OpenChunk, State};
+use crate::txn::TxnId;
+
+/// Pieces of one load chunk that are on their way at once.
+pub(super) const PIECES_AT_ONCE: usize = 3;
+
+/// Parts of one transaction and pieces of one chunk run one after another on one lane.
+pub(super) fn forced_lane(state: &State, batch: &Batch) -> Option<u32> {
+    if let Some(mark) = &batch.chunk {
+        let open = state.open_chunks.get(&mark.chunk).map(|open| open.lane);
+        // A new one where no other is being written: its pieces would wait for each other's.
+        let others = |lane: u32| state.open_chunks.values().filter(|open| open.lane == lane).count();
+        return open.or_else(|| state.detector.least(others));
+    }
+    let concerns =
+        |txn: &TxnId| batch.part.as_ref().is_some_and(|p| p.txn == *txn) || batch.txns.contains(txn);
+    if let Some((open, lane)) = &state.part_lane
+        && concerns(open)
+    {
+        return Some(*lane);
+    }
+    // A part that an earlier attachment has applied: its mark is on this lane.
+    let marked = state.lane_done.iter().position(|d| d.part.as_ref().is_some_and(|p| concerns(&p.txn)));
+    // A new large transaction must not write over the mark of another one, which an earlier attachment has left (a
+    // switched source may log them in another order); a take-over opens one lane more than there are marks.
+    let free = || state.lane_done.iter().position(|d| d.part.is_none());
+    let lane = match marked {
+        None if batch.part.is_some() && state.lane_done.iter().any(|d| d.part.is_some()) => free(),
+        marked => marked,
+    };
+    u32::try_from(lane?).ok()
+}
+
+/// Remembers the lane for what comes later of the same transaction or chunk.
+pub(super) fn remember_lane(state: &mut State, batch: &Batch, lane: u32, number: u64) {
+    if let Some(mark) = &batch.chunk {
+        if mark.last {
+            state.open_chunks.remove(&mark.chunk);
+        } else {
+            let open = state.open_chunks.entry(mark.chunk);
+            let open = open.or_insert_with(|| OpenChunk { lane, last: VecDeque::new() });
+            open.last.push_back(number);
+            if open.last.len() > PIECES_AT_ONCE {
+                open.last.pop_front();
+            }
+        }
+    } else {
+        state.part_lane = batch.part.as_ref().map(|p| (p.txn.clone(), lane));
+    }
+}

@@ -1,0 +1,154 @@
+//! Lane -1: checkpoints, DDL records and every change of lane rows.
+
+use dm_failpoints::{Failpoint, hold};
+
+use crate::definitions;
+use crate::error::TargetError;
+use crate::literal;
+use crate::names::CONTROL_LANE;
+use crate::packet::{Packet, Swap};
+use crate::resume::CheckpointUpdate;
+use crate::rows;
+use crate::shared::{ControlLane, Shared};
+use crate::spec::{MAIN_STREAM, RULES_ROW, TABLES_ROW};
+use crate::txn::TxnId;
+
+impl Shared {
+    /// One packet swapped on lane -1; `joins` enter its `done`.
+    pub(crate) async fn control_packet(
+        &self,
+        control: &mut ControlLane,
+        joins: &[&TxnId],
+        fill: impl FnOnce(&mut Packet),
+    ) -> Result<(), TargetError> {
+        let (low, done) = {
+            let state = self.state();
+            let mut done = state.control_done.clone();
+            done.set.prune(&state.checkpointed);
+            for txn in joins {
+                done.set.insert(txn)?;
+            }
+            (state.tracker.low().to_string(), done)
+        };
+        let done_text = done.text();
+        let swap =
+            Swap { lane: CONTROL_LANE, attempt: self.attempt, seq: control.seq, low: &low, done: &done_text };
+        let mut packet = Packet::begin(&self.spec, &self.names, swap);
+        fill(&mut packet);
+        let packet = packet.commit();
+        self.send(&mut control.link, &packet).await?;
+        control.seq += 1;
+        self.state().control_done = done;
+        Ok(())
+    }
+
+    /// Writes the merged executed set where there is news.
+    pub(crate) async fn checkpoint(&self, update: CheckpointUpdate) -> Result<(), TargetError> {
+        if self.spec.stream != MAIN_STREAM || self.state().generation == 0 {
+            return Ok(());
+        }
+        self.with_control_lane(async |shared, control| shared.write_checkpoint(control, update).await).await
+    }
+
+    async fn write_checkpoint(
+        &self,
+        control: &mut ControlLane,
+        update: CheckpointUpdate,
+    ) -> Result<(), TargetError> {
+        let (executed, covered, retire) = {
+            let state = self.state();
+            let executed = state.tracker.acked().clone();
+            let covered: Vec<(TxnId, String)> =
+                state.ddl_done.iter().filter(|(txn, _)| executed.contains(txn)).cloned().collect();
+            let nothing_else = update.source_identity.is_none()
+                && update.position_proof.is_none()
+                && update.schemas.is_none()
+                && update.rules.is_none()
+                && update.tables.is_none()
+                && update.definitions.is_empty()
+                && update.beside.is_empty();
+            if nothing_else && covered.is_empty() && !state.retire && executed == state.checkpointed {
+                return Ok(());
+            }
+            (executed, covered, state.retire)
+        };
+        let lanes = u32::try_from(self.lane_acked.len()).unwrap_or(u32::MAX);
+        if retire {
+            self.set_roster(MAIN_STREAM, lanes);
+        }
+        hold(Failpoint::BeforeCheckpoint);
+        let mut sql = format!("UPDATE {} SET `executed` = ", self.names.checkpoint).into_bytes();
+        literal::text(&mut sql, &executed.to_string());
+        if let Some(identity) = &update.source_identity {
+            sql.extend_from_slice(b", `source_identity` = ");
+            literal::text(&mut sql, identity);
+        }
+        if let Some(proof) = &update.position_proof {
+            sql.extend_from_slice(b", `position_proof` = ");
+            literal::text(&mut sql, proof);
+        }
+        let windows = update.schemas.as_ref().map(|_| self.state().windows.clone());
+        if update.schemas.is_some() {
+            sql.extend_from_slice(b", `table_schemas` = ");
+            literal::blob(&mut sql, &definitions::mark(&self.spec));
+            sql.extend_from_slice(b", `windows` = ''");
+        }
+        let source = literal::text_string(&self.spec.source_id);
+        sql.extend_from_slice(
+            format!(" WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}").as_bytes(),
+        );
+        self.control_packet(control, &[], |packet| {
+            packet.record_exactly(&sql, 1);
+            if let Some(rules) = &update.rules {
+                packet.record(&rows::store_beside(&self.spec, &self.names, RULES_ROW, rules));
+            }
+            if let Some(tables) = &update.tables {
+                packet.record(&rows::store_beside(&self.spec, &self.names, TABLES_ROW, tables));
+            }
+            if let Some((schemas, windows)) = update.schemas.as_ref().zip(windows) {
+                definitions::write_all(packet, &self.spec, &self.names, schemas, &windows);
+            }
+            definitions::write(packet, &self.spec, &self.names, &update.definitions);
+            for statement in &update.beside {
+                packet.record(statement.as_bytes());
+            }
+            for (_, text) in &covered {
+                let txn = literal::text_string(text);
+                packet.record(
+                    format!(
+                        "DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} AND `txn` = {txn}",
+                        self.names.ddl
+                    )
+                    .as_bytes(),
+                );
+            }
+            if retire {
+                packet.record(
+                    format!(
+                        "DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} AND `lane` >= {lanes}",
+                        self.names.lane
+                    )
+                    .as_bytes(),
+                );
+            }
+        })
+        .await?;
+        hold(Failpoint::AfterCheckpoint);
+        let mut state = self.state();
+        state.ddl_done.retain(|entry| !covered.contains(entry));
+        state.retire = false;
+        state.checkpointed = executed;
+        Ok(())
+    }
+
+    /// Changes the roster that the next packet of lane -1 writes.
+    pub(crate) fn set_roster(&self, stream: u32, lanes: u32) {
+        let mut state = self.state();
+        let roster = &mut state.control_done.roster;
+        roster.retain(|(s, _)| *s != stream);
+        if lanes > 0 {
+            roster.push((stream, lanes));
+            roster.sort_unstable();
+        }
+    }
+}

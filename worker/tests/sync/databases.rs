@@ -1,0 +1,211 @@
+//! Statements on whole databases: they go where the tables go, and the target loses and changes nothing that is not the task's.
+use anyhow::Result;
+use dm_proto::worker::{MetaStage, OperatorKind};
+use dm_tests::Flavor;
+
+use crate::{
+    operators::{consumed, operator, set, stopped},
+    scene::{Scene, rows},
+};
+
+/// The databases of the target that are nobody's own.
+async fn databases(scene: &Scene) -> Result<Vec<String>> {
+    rows(
+        &scene.target,
+        "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME NOT IN ('mysql', 'sys', 'test', 'marker', \
+         'information_schema', 'performance_schema', 'dm_meta')",
+    )
+    .await
+}
+
+async fn charset(scene: &Scene, schema: &str) -> Result<Vec<String>> {
+    let sql = format!(
+        "SELECT DEFAULT_CHARACTER_SET_NAME, DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = '{schema}'"
+    );
+    rows(&scene.target, &sql).await
+}
+
+/// The target has databases of its own, with the names of others at the source.
+async fn rules_are_followed(source: Flavor, target: Flavor) -> Result<()> {
+    let mut scene = Scene::start(source, target, true).await?;
+    scene
+        .target
+        .run(&[
+            "CREATE DATABASE a_billing",
+            "CREATE TABLE a_billing.invoices (id INT PRIMARY KEY)",
+            "CREATE DATABASE zoo CHARACTER SET latin1",
+            "CREATE TABLE zoo.visitors (id INT PRIMARY KEY)",
+            "CREATE DATABASE plain CHARACTER SET latin1",
+            "CREATE TABLE plain.own (id INT PRIMARY KEY)",
+        ])
+        .await?;
+    scene.with_rules(
+        "    block-allow-list: b\n    route-rules: [zoo, cats]\n    filter-rules: [keep, rows]\n",
+        "block-allow-list:\n  b:\n    do-tables:\n    - {db-name: a, tbl-name: t}\n    - {db-name: marker, tbl-name: '*'}\n    \
+         - {db-name: '~^(zoo|parted|kept|frozen|plain)$', tbl-name: '*'}\n\
+         routes:\n  zoo: {schema-pattern: zoo, table-pattern: '*', target-schema: zoo_copy}\n  \
+         cats: {schema-pattern: parted, table-pattern: 'c*', target-schema: felines}\n\
+         filters:\n  keep: {schema-pattern: kept, table-pattern: '*', events: [drop database], action: Ignore}\n  \
+         rows: {schema-pattern: frozen, table-pattern: '*', events: [all dml, create table], action: Do}\n",
+    );
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene
+        .source
+        .run(&[
+            "CREATE DATABASE a_billing",
+            "CREATE DATABASE a",
+            "CREATE TABLE a.t (id INT PRIMARY KEY)",
+            "CREATE TABLE a.other (id INT PRIMARY KEY)",
+            "CREATE DATABASE zoo CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci",
+            "CREATE TABLE zoo.animals (id INT PRIMARY KEY)",
+            "INSERT INTO zoo.animals VALUES (1)",
+            "ALTER DATABASE zoo CHARACTER SET latin2",
+            "CREATE DATABASE parted",
+            "CREATE TABLE parted.cats (id INT PRIMARY KEY)",
+            "CREATE TABLE parted.dogs (id INT PRIMARY KEY)",
+            "CREATE DATABASE kept",
+            "CREATE TABLE kept.t (id INT PRIMARY KEY)",
+            "CREATE DATABASE frozen",
+            "CREATE TABLE frozen.t (id INT PRIMARY KEY)",
+            "CREATE DATABASE plain CHARACTER SET latin1",
+            "ALTER DATABASE plain CHARACTER SET latin2",
+        ])
+        .await?;
+    scene.caught_up().await?;
+    let own = ["'a_billing'", "'plain'", "'zoo'"];
+    let mut all = vec!["'a'", "'felines'", "'frozen'", "'kept'", "'parted'", "'zoo_copy'"];
+    all.extend(own);
+    all.sort_unstable();
+    assert_eq!(databases(&scene).await?, all);
+    assert_eq!(charset(&scene, "zoo_copy").await?, ["'latin2', 'latin2_general_ci'"]);
+    assert_eq!(charset(&scene, "zoo").await?, ["'latin1', 'latin1_swedish_ci'"]);
+    assert_eq!(
+        charset(&scene, "plain").await?,
+        ["'latin1', 'latin1_swedish_ci'"],
+        "nothing there is the task's"
+    );
+    scene
+        .source
+        .run(&[
+            "DROP DATABASE a_billing",
+            "DROP DATABASE a",
+            "DROP DATABASE zoo",
+            "DROP DATABASE parted",
+            "DROP DATABASE kept",
+            "DROP DATABASE frozen",
+        ])
+        .await?;
+    scene.caught_up().await?;
+    assert_eq!(databases(&scene).await?, ["'a_billing'", "'frozen'", "'kept'", "'plain'", "'zoo'"]);
+    assert_eq!(rows(&scene.target, "SHOW TABLES FROM a_billing").await?, ["'invoices'"]);
+    assert_eq!(rows(&scene.target, "SHOW TABLES FROM zoo").await?, ["'visitors'"]);
+    assert_eq!(rows(&scene.target, "SHOW TABLES FROM kept").await?, ["'t'"]);
+    drop(leader);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_on_databases_follow_the_rules_of_their_tables() -> Result<()> {
+    rules_are_followed(Flavor::MySql, Flavor::MySql).await?;
+    rules_are_followed(Flavor::MariaDb, Flavor::MariaDb).await
+}
+
+/// Another task's table, a view, a routine and an event stand beside the task's tables; a person decides.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drop_takes_nothing_that_the_task_has_not_brought() -> Result<()> {
+    for flavor in [Flavor::MariaDb, Flavor::MySql] {
+        let mut scene = Scene::start(flavor, flavor, true).await?;
+        for database in [&scene.source, &scene.target] {
+            // Neither of its tables has a row that the stream brings.
+            database.run(&["CREATE DATABASE shop", "CREATE TABLE shop.older (id INT PRIMARY KEY)"]).await?;
+        }
+        scene.mark_start().await?;
+        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+        scene
+            .source
+            .run(&[
+                "CREATE TABLE IF NOT EXISTS shop.t (id INT PRIMARY KEY)",
+                "CREATE DATABASE alone",
+                "CREATE TABLE alone.t (id INT PRIMARY KEY)",
+            ])
+            .await?;
+        scene.caught_up().await?;
+        scene
+            .target
+            .run(&[
+                "CREATE TABLE shop.of_others (id INT PRIMARY KEY)",
+                "CREATE VIEW shop.seen AS SELECT 1 AS a",
+                "CREATE PROCEDURE shop.work() SELECT 1",
+                "CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY DO SELECT 1",
+            ])
+            .await?;
+        scene.source.run(&["DROP DATABASE alone", "DROP DATABASE shop"]).await?;
+        let at = stopped(&leader, 36067).await?;
+        let report = leader.until_stage(dm_proto::worker::Stage::Paused).await?;
+        let error = &report.errors[0];
+        for word in ["table `of_others`", "view `seen`", "procedure `work`", "event `nightly`"] {
+            assert!(error.message.contains(word), "{word}: {error:?}");
+        }
+        assert!(!error.message.contains("`older`") && !error.message.contains("`t`"), "{error:?}");
+        let advised = "DROP TABLE `shop`.`older`, `shop`.`t`";
+        assert!(error.workaround.contains(advised), "{error:?}");
+        assert_eq!(databases(&scene).await?, ["'shop'"]);
+        set(&leader, operator(1, OperatorKind::OperatorReplace, &at, &[advised])).await?;
+        consumed(&leader, 1).await?;
+        scene.caught_up().await?;
+        assert_eq!(rows(&scene.target, "SHOW TABLES FROM shop").await?, ["'of_others'", "'seen'"]);
+        // A person may have all of it go.
+        scene.source.run(&["CREATE DATABASE shop", "DROP DATABASE shop"]).await?;
+        let at = stopped(&leader, 36067).await?;
+        set(&leader, operator(2, OperatorKind::OperatorReplace, &at, &["DROP DATABASE shop"])).await?;
+        consumed(&leader, 2).await?;
+        scene.caught_up().await?;
+        assert!(databases(&scene).await?.is_empty());
+    }
+    Ok(())
+}
+
+/// The first table of a database that had none comes with the stream.
+async fn empty_ones_are_loaded(source: Flavor, target: Flavor) -> Result<()> {
+    let mut scene = Scene::start(source, target, true).await?;
+    scene
+        .source
+        .run(&[
+            "CREATE DATABASE bare CHARACTER SET latin1 COLLATE latin1_bin",
+            "CREATE DATABASE views CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
+            "CREATE VIEW views.v AS SELECT 1 AS a",
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY)",
+            "CREATE DATABASE other",
+        ])
+        .await?;
+    scene.with_rules(
+        "    block-allow-list: b\n    route-rules: [r]\n",
+        "block-allow-list:\n  b: {ignore-dbs: [other]}\nroutes:\n  r: {schema-pattern: views, table-pattern: '*', target-schema: seen}\n",
+    );
+    scene.load_first();
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    assert_eq!(databases(&scene).await?, ["'bare'", "'seen'", "'shop'"]);
+    assert_eq!(charset(&scene, "bare").await?, ["'latin1', 'latin1_bin'"]);
+    assert_eq!(charset(&scene, "seen").await?, ["'utf8mb4', 'utf8mb4_bin'"]);
+    scene
+        .source
+        .run(&[
+            "CREATE TABLE bare.t (id INT PRIMARY KEY)",
+            "INSERT INTO bare.t VALUES (1)",
+            "CREATE TABLE views.t (id INT PRIMARY KEY)",
+            "INSERT INTO views.t VALUES (2)",
+        ])
+        .await?;
+    scene.caught_up().await?;
+    assert_eq!(rows(&scene.target, "SELECT id FROM bare.t").await?, ["'1'"]);
+    assert_eq!(rows(&scene.target, "SELECT id FROM seen.t").await?, ["'2'"]);
+    drop(leader);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn databases_without_tables_are_made_by_the_load() -> Result<()> {
+    empty_ones_are_loaded(Flavor::MySql, Flavor::MariaDb).await?;
+    empty_ones_are_loaded(Flavor::MariaDb, Flavor::MySql).await
+}

@@ -1,0 +1,223 @@
+//! Tables of engines without transactions: they become InnoDB at the target, and have the same rows there.
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use anyhow::{Context, Result};
+use dm_proto::worker::{MetaStage, SubtaskReport};
+use dm_tests::{Database, Flavor};
+use mysql_async::prelude::Queryable;
+use tokio::task::JoinHandle;
+
+use crate::{
+    leader::Leader,
+    scene::{Scene, checked, rows, same},
+};
+
+const DEADLINE: Duration = Duration::from_secs(120);
+const TABLES: [&str; 4] = ["posts", "names", "log", "cache"];
+
+/// With a key, with two, without any, and in memory.
+async fn fill(source: &Database, doublings: usize) -> Result<()> {
+    let mut statements = vec![
+        "SET max_heap_table_size = 268435456, tmp_table_size = 268435456".to_owned(),
+        "CREATE DATABASE forum CHARACTER SET latin1".to_owned(),
+        "CREATE TABLE forum.posts (id INT NOT NULL AUTO_INCREMENT PRIMARY KEY, v INT, t TEXT, FULLTEXT KEY (t), KEY (v)) \
+         ENGINE=MyISAM ROW_FORMAT=DYNAMIC CHECKSUM=1 DELAY_KEY_WRITE=1"
+            .to_owned(),
+        "CREATE TABLE forum.names (id INT PRIMARY KEY, v INT NOT NULL UNIQUE, t VARCHAR(99)) ENGINE=MyISAM ROW_FORMAT=FIXED".to_owned(),
+        "CREATE TABLE forum.log (id INT, v INT, t VARCHAR(99)) ENGINE=MyISAM".to_owned(),
+        "CREATE TABLE forum.cache (id INT PRIMARY KEY, v INT, t CHAR(9)) ENGINE=MEMORY".to_owned(),
+        "CREATE TABLE forum.safe (id INT PRIMARY KEY, v INT) ENGINE=InnoDB".to_owned(),
+        "INSERT INTO forum.posts (v, t) VALUES (1, REPEAT('word ', 20))".to_owned(),
+    ];
+    for _ in 0..doublings {
+        statements.push("INSERT INTO forum.posts (v, t) SELECT v + id, t FROM forum.posts".to_owned());
+    }
+    for table in &TABLES[1..] {
+        let numbered = "SELECT id, id * 2, 'x' FROM forum.posts";
+        statements.push(format!("INSERT INTO forum.{table} {numbered}"));
+    }
+    source.run(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await
+}
+
+/// Somebody writes to all of them until told to stop; gives how many statements changed something.
+fn write(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u64>> {
+    let (opts, stop) = (source.opts(), Arc::clone(stop));
+    tokio::spawn(async move {
+        let mut conn = mysql_async::Conn::new(opts).await?;
+        let (mut n, mut changed) = (0_u64, 0);
+        while !stop.load(Ordering::Relaxed) {
+            n += 1;
+            let (table, id) = (TABLES[(n % 4) as usize], n.wrapping_mul(7919) % 70_000);
+            // A key that is free or not: the statement fails then, as a client's may.
+            let sql = match n % 11 {
+                0..=2 => format!("DELETE FROM forum.{table} WHERE id = {id} LIMIT 1"),
+                3 | 4 => format!("INSERT INTO forum.{table} (id, v, t) VALUES ({id}, {}, 'new')", 2 * id),
+                5 => format!(
+                    "UPDATE forum.{table} SET id = id + 70000, v = v + 140000 WHERE id = {id} LIMIT 1"
+                ),
+                6 => format!(
+                    "UPDATE forum.{table} SET id = id - 70000, v = v - 140000 WHERE id > 70000 LIMIT 1"
+                ),
+                7 => format!("REPLACE INTO forum.{table} (id, v, t) VALUES ({id}, {}, 'again')", 2 * id + 1),
+                8 => format!("INSERT INTO forum.safe VALUES ({n}, {id})"),
+                _ => format!("UPDATE forum.{table} SET t = 't{n}' WHERE id BETWEEN {id} AND {id} + 5"),
+            };
+            changed += u64::from(conn.query_drop(sql).await.is_ok() && conn.affected_rows() > 0);
+        }
+        conn.disconnect().await?;
+        Ok(changed)
+    })
+}
+
+async fn equal(scene: &Scene) -> Result<()> {
+    scene.caught_up().await?;
+    for table in TABLES {
+        let sql = format!("SELECT COUNT(*), SUM(CRC32(CONCAT_WS('|', id, v, t))) FROM forum.{table}");
+        same(scene, &sql, &sql).await?;
+        let sql = format!("SELECT id, v, t, COUNT(*) FROM forum.{table} GROUP BY id, v, t");
+        same(scene, &sql, &sql).await?;
+    }
+    let sql = "SELECT DISTINCT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'forum'";
+    assert_eq!(rows(&scene.target, sql).await?, ["'InnoDB'"]);
+    Ok(())
+}
+
+async fn copied_while_somebody_writes(source: Flavor, target: Flavor, is_cut: bool) -> Result<()> {
+    let mut scene = Scene::start(source, target, true).await?;
+    fill(&scene.source, 16).await?;
+    scene.load_first();
+    if is_cut {
+        // Slow enough to be cut.
+        scene.with_rules("    loader-config-name: l\n", "loaders:\n  l:\n    max-rows-per-second: 40000\n");
+    }
+    let stop = Arc::new(AtomicBool::new(false));
+    let writers = [write(&scene.source, &stop), write(&scene.source, &stop)];
+    let leader: Leader = scene.leader(1).await?;
+    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let leader = if is_cut {
+        let half_done = |s: &SubtaskReport| {
+            s.load.as_ref().is_some_and(|l| l.rows_done > 120_000 && l.rows_done < l.rows_total)
+        };
+        leader.until("rows are loaded", DEADLINE, half_done).await?;
+        scene.worker().kill9()?;
+        drop(leader);
+        scene.start_worker()?;
+        scene.with_rules("", "");
+        let leader = scene.leader(2).await?;
+        leader.assign(scene.bound(2, MetaStage::MetaCreated)).await?;
+        leader
+    } else {
+        leader
+    };
+    leader.until("the load is done", DEADLINE, |s| s.unit == "Sync").await?;
+    stop.store(true, Ordering::Relaxed);
+    let mut changed = 0;
+    for writer in writers {
+        changed += writer.await??;
+    }
+    assert!(changed > 20, "{changed} changes");
+    equal(&scene).await?;
+    let log = std::fs::read_to_string(scene.log())?;
+    assert!(log.contains("the target's table is InnoDB"), "{log}");
+    // And on.
+    scene
+        .source
+        .run(&[
+            "UPDATE forum.log SET v = 5 WHERE id < 100",
+            "DELETE FROM forum.cache",
+            "TRUNCATE forum.names",
+        ])
+        .await?;
+    equal(&scene).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_without_transactions_are_copied_from_mariadb() -> Result<()> {
+    copied_while_somebody_writes(Flavor::MariaDb, Flavor::MySql, false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_without_transactions_are_copied_from_mysql() -> Result<()> {
+    copied_while_somebody_writes(Flavor::MySql, Flavor::MariaDb, false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cut_load_of_tables_without_transactions_goes_on() -> Result<()> {
+    copied_while_somebody_writes(Flavor::MariaDb, Flavor::MariaDb, true).await
+}
+
+/// Statements on such tables, and engines that the source did not know either.
+async fn statements_are_followed(source: Flavor, target: Flavor) -> Result<()> {
+    let scene = Scene::start(source, target, true).await?;
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let mut conn = scene.source.conn().await?;
+    for sql in [
+        "CREATE DATABASE forum",
+        "CREATE TABLE forum.a (g INT NOT NULL, n INT NOT NULL AUTO_INCREMENT, engine VARCHAR(9), PRIMARY KEY (g, n)) ENGINE = MyISAM",
+        "INSERT INTO forum.a (g) VALUES (1), (1), (2)",
+        "ALTER TABLE forum.a ADD t TEXT, ADD FULLTEXT KEY (t), ROW_FORMAT=FIXED",
+        "CREATE TABLE forum.h (id INT PRIMARY KEY, v INT, KEY (v) USING BTREE) ENGINE=MEMORY MAX_ROWS=100",
+        "INSERT INTO forum.h VALUES (1, 1)",
+        "ALTER TABLE forum.h ENGINE=MyISAM",
+        "CREATE TABLE forum.copy LIKE forum.h",
+        "INSERT INTO forum.copy SELECT * FROM forum.h",
+        "SET default_storage_engine = MyISAM",
+        "CREATE TABLE forum.d (id INT, v INT)",
+        "INSERT INTO forum.d VALUES (1, 1), (1, 1)",
+        "SET default_storage_engine = InnoDB, sql_mode = ''",
+        "CREATE TABLE forum.unknown (id INT) ENGINE=NoSuchEngine",
+        "INSERT INTO forum.unknown VALUES (1)",
+        "ALTER TABLE forum.unknown ENGINE=NoSuchEngine, ADD v INT",
+    ] {
+        conn.query_drop(sql).await.with_context(|| sql.to_owned())?;
+    }
+    conn.disconnect().await?;
+    scene.caught_up().await?;
+    for table in ["a", "h", "copy", "d", "unknown"] {
+        let sql = format!("SELECT * FROM forum.{table}");
+        same(&scene, &sql, &sql).await?;
+    }
+    let sql = "SELECT DISTINCT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'forum'";
+    assert_eq!(rows(&scene.target, sql).await?, ["'InnoDB'"]);
+    let seen = leader.until("synced", Duration::from_secs(30), |s| s.sync.is_some()).await?;
+    assert!(seen.errors.is_empty() && seen.sync.is_some_and(|s| s.rows_missed == 0));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_on_tables_without_transactions_from_mariadb() -> Result<()> {
+    statements_are_followed(Flavor::MariaDb, Flavor::MySql).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_on_tables_without_transactions_from_mysql() -> Result<()> {
+    statements_are_followed(Flavor::MySql, Flavor::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_check_names_tables_without_transactions() -> Result<()> {
+    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+    scene
+        .source
+        .run(&[
+            "CREATE DATABASE forum",
+            "CREATE TABLE forum.a (g INT NOT NULL, n INT NOT NULL AUTO_INCREMENT, PRIMARY KEY (g, n)) ENGINE=Aria TRANSACTIONAL=0",
+            "INSERT INTO forum.a (g) VALUES (1), (1), (2)",
+        ])
+        .await?;
+    scene.load_first();
+    let items = checked(&scene).await?.items;
+    let warned = |text: &str| items.iter().any(|i| i.state == "warning" && i.message.contains(text));
+    assert!(warned("`forum`.`a` (Aria)") && warned("n of `forum`.`a`"), "{items:?}");
+    assert!(items.iter().all(|i| i.state != "failure"), "{items:?}");
+    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene.source.run(&["INSERT INTO forum.a (g) VALUES (1), (2)"]).await?;
+    scene.caught_up().await?;
+    same(&scene, "SELECT * FROM forum.a", "SELECT * FROM forum.a").await
+}

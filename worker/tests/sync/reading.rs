@@ -1,0 +1,265 @@
+//! Rows are read as they were written: by the definitions, character sets and savepoints of their time, whatever came later; and what
+//! is not migrated is passed over.
+use std::{path::Path, time::Duration};
+
+use anyhow::{Context, Result};
+use dm_proto::worker::{DefinitionOp, DefinitionRequest, MetaStage, Stage};
+use dm_tests::Flavor;
+use mysql_async::prelude::Queryable;
+
+use crate::scene::{Scene, TASK, rows, same};
+
+const RULES: &str = "block-allow-list:\n  some:\n    do-dbs: [shop, old, fresh, marker]\n";
+
+async fn compare(scene: &Scene, tables: &[&str]) -> Result<()> {
+    for table in tables {
+        let sql = format!("SELECT * FROM {table}");
+        same(scene, &sql, &sql).await?;
+    }
+    Ok(())
+}
+
+async fn scene(flavor: Flavor) -> Result<Scene> {
+    let mut scene = Scene::start(flavor, flavor, true).await?;
+    scene.with_rules("    block-allow-list: some\n", RULES);
+    Ok(scene)
+}
+
+/// Created, written to and altered while the task does not look.
+const LATE: [&str; 24] = [
+    "CREATE TABLE shop.a (a INT PRIMARY KEY, b VARCHAR(10), c TEXT)",
+    "INSERT INTO shop.a VALUES (1, 'é', 'é')",
+    "ALTER TABLE shop.a CONVERT TO CHARACTER SET latin1",
+    "INSERT INTO shop.a VALUES (2, 'é', 'é')",
+    "CREATE TABLE old.a (a INT PRIMARY KEY, b VARCHAR(10), c TEXT)",
+    "INSERT INTO old.a VALUES (1, 'é', 'é')",
+    "CREATE TABLE old.l LIKE old.a",
+    "INSERT INTO old.l SELECT * FROM old.a",
+    "ALTER TABLE old.a CONVERT TO CHARACTER SET utf8mb4",
+    "INSERT INTO old.a VALUES (2, 'é', '😀')",
+    "ALTER DATABASE old CHARACTER SET utf8mb4",
+    "CREATE TABLE old.b (a INT PRIMARY KEY, c TEXT)",
+    "INSERT INTO old.b VALUES (1, '😀')",
+    "CREATE DATABASE IF NOT EXISTS fresh CHARACTER SET latin1",
+    "CREATE TABLE fresh.t (a INT PRIMARY KEY, c TEXT)",
+    "INSERT INTO fresh.t VALUES (1, 'é')",
+    "ALTER DATABASE fresh CHARACTER SET utf8mb4",
+    "ALTER TABLE fresh.t CONVERT TO CHARACTER SET utf8mb4",
+    "CREATE TABLE IF NOT EXISTS shop.i (a INT PRIMARY KEY, b INT)",
+    "INSERT INTO shop.i VALUES (1, 2)",
+    "ALTER TABLE shop.i CHANGE a z INT, CHANGE b a INT",
+    "INSERT INTO shop.i VALUES (2, 3)",
+    "CREATE TABLE IF NOT EXISTS shop.i (a INT PRIMARY KEY, b INT)",
+    "INSERT INTO shop.i VALUES (3, 4)",
+];
+
+/// Changes as text, of tables that are not migrated, and whatever else their events hold.
+const OTHERS: [&str; 16] = [
+    "CREATE DATABASE other",
+    "CREATE TABLE other.q (id INT, name VARCHAR(20) CHARACTER SET latin1, city VARCHAR(20), pos POINT)",
+    "INSERT INTO other.q VALUES (1, 'é', 'é', ST_GeomFromText('POINT(1 2)'))",
+    "CREATE TABLE other.hb (id INT PRIMARY KEY, value INT)",
+    "CREATE TABLE mysql.rds_heartbeat2 (id INT PRIMARY KEY, value BIGINT)",
+    "SET SESSION binlog_format = STATEMENT",
+    "INSERT INTO other.hb VALUES (1, 1) ON DUPLICATE KEY UPDATE value = 1",
+    "INSERT INTO mysql.rds_heartbeat2 (id, value) VALUES (1, 1) ON DUPLICATE KEY UPDATE value = 1",
+    "REPLACE INTO other.hb SELECT 2, COUNT(*) FROM shop.i",
+    "UPDATE other.hb h JOIN shop.i ON h.id = i.z SET h.value = i.a",
+    "SELECT id, value FROM other.hb INTO OUTFILE '@@'",
+    "DELETE other.hb FROM other.hb JOIN shop.i ON hb.id = i.z",
+    "LOAD DATA INFILE '@@' INTO TABLE other.hb",
+    "BEGIN",
+    "UPDATE other.hb SET value = 7",
+    "COMMIT",
+];
+
+async fn late_and_others(scene: &Scene, tables: &[&str]) -> Result<()> {
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene.source.run(&["CREATE DATABASE shop", "CREATE DATABASE old CHARACTER SET latin1"]).await?;
+    scene.caught_up().await?;
+    scene.pause(&leader).await?;
+    scene.source.run(&LATE).await?;
+    let dir = match scene.source.flavor() {
+        // Its root is another one.
+        Flavor::MySql => Path::new("/tmp").join(scene.source.dir().file_name().context("no folder")?),
+        Flavor::MariaDb => scene.source.dir().to_owned(),
+    };
+    let file = dir.join("loaded").display().to_string();
+    let others: Vec<String> = OTHERS.iter().map(|sql| sql.replace("@@", &file)).collect();
+    scene.source.run(&others.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    scene.resume(&leader).await?;
+    scene.caught_up().await?;
+    compare(scene, tables).await?;
+    // A trigger changes what is migrated, and nothing in the binlog says so.
+    scene
+        .source
+        .run(&[
+            "CREATE TRIGGER other.tr AFTER INSERT ON other.hb FOR EACH ROW INSERT INTO shop.i VALUES (NEW.id, 0)",
+            "SET SESSION binlog_format = STATEMENT",
+            "INSERT INTO other.hb VALUES (9, 9)",
+        ])
+        .await?;
+    let seen = leader
+        .until("the task stops", Duration::from_secs(60), |s| {
+            !s.errors.is_empty() && s.stage() == Stage::Paused
+        })
+        .await?;
+    let error = &seen.errors[0];
+    assert!(error.code == 36014 && error.message.contains("trigger other.tr"), "{error:?}");
+    Ok(())
+}
+
+const TABLES: [&str; 6] = ["shop.a", "old.a", "old.l", "old.b", "fresh.t", "shop.i"];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn definitions_of_their_time_at_mysql() -> Result<()> {
+    late_and_others(&scene(Flavor::MySql).await?, &TABLES).await
+}
+
+/// The default of MariaDB: the events say nothing of character sets.
+#[tokio::test(flavor = "multi_thread")]
+async fn definitions_of_their_time_at_mariadb() -> Result<()> {
+    late_and_others(&scene(Flavor::MariaDb).await?, &TABLES).await
+}
+
+/// The events name the character sets of some columns, and each server counts others.
+#[tokio::test(flavor = "multi_thread")]
+async fn logged_character_sets_belong_to_their_columns() -> Result<()> {
+    let columns = "a VARCHAR(20) CHARACTER SET latin1, u VARCHAR(20) CHARACTER SET utf8mb4, b VARCHAR(20) CHARACTER SET latin1";
+    for (flavor, kind, value) in [
+        (Flavor::MariaDb, "POINT", "ST_GeomFromText('POINT(1 2)')"),
+        (Flavor::MySql, "VECTOR(2)", "STRING_TO_VECTOR('[1,2]')"),
+    ] {
+        let scene = scene(flavor).await?;
+        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+        let first = format!("CREATE TABLE shop.f (id INT PRIMARY KEY, x {kind}, {columns})");
+        let last =
+            format!("CREATE TABLE shop.l (id INT PRIMARY KEY, title VARCHAR(99), body TEXT, x {kind})");
+        let into_first = format!("INSERT INTO shop.f VALUES (1, {value}, 'é', 'é😀', 'é')");
+        let into_last = format!("INSERT INTO shop.l VALUES (1, 'é', '😀', {value})");
+        let mut statements = vec!["CREATE DATABASE shop", &first, &last];
+        let levels = ["SET GLOBAL binlog_row_metadata = MINIMAL", "SET GLOBAL binlog_row_metadata = FULL"];
+        for level in levels {
+            statements.extend([level, &into_first, &into_last, "UPDATE shop.f SET b = 'ü', u = '😀'"]);
+            statements.extend([
+                "UPDATE shop.f SET id = id + 1 ORDER BY id DESC",
+                "UPDATE shop.l SET id = id + 1 ORDER BY id DESC",
+            ]);
+        }
+        scene.source.run(&statements).await?;
+        scene.caught_up().await?;
+        compare(&scene, &["shop.f", "shop.l"]).await?;
+    }
+    Ok(())
+}
+
+/// Nothing says that the column had another character set when the row was written but the person who follows the advice.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_advice_about_a_character_set_keeps_the_text() -> Result<()> {
+    let mut scene = scene(Flavor::MariaDb).await?;
+    let create = "CREATE TABLE shop.x (a INT PRIMARY KEY, c LONGTEXT) CHARACTER SET latin1";
+    for database in [&scene.source, &scene.target] {
+        database.run(&["CREATE DATABASE shop", create]).await?;
+    }
+    scene.mark_start().await?;
+    let change = "ALTER TABLE shop.x CONVERT TO CHARACTER SET utf8mb4";
+    scene.source.run(&["INSERT INTO shop.x VALUES (1, 'é')", change]).await?;
+    let leader = scene.leader(1).await?;
+    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let stopped = leader
+        .until("the task stops", Duration::from_secs(60), |s| {
+            !s.errors.is_empty() && s.stage() == Stage::Paused
+        })
+        .await?;
+    let error = &stopped.errors[0];
+    let advice = "`dmctl binlog-schema update t1 shop x FILE -s s1`";
+    assert!(error.code == 51013 && error.workaround.contains(advice), "{error:?}");
+    let given = DefinitionRequest {
+        source_id: "s1".to_owned(),
+        task: TASK.to_owned(),
+        task_revision: 1,
+        op: DefinitionOp::DefinitionSet.into(),
+        schema: "shop".to_owned(),
+        table: "x".to_owned(),
+        create: create.to_owned(),
+        ..DefinitionRequest::default()
+    };
+    let set = leader.definition(&scene.address, given).await?;
+    assert!(set.error.is_none(), "{set:?}");
+    scene.resume(&leader).await?;
+    scene.caught_up().await?;
+    compare(&scene, &["shop.x"]).await
+}
+
+/// What was rolled back stands in the binlog where a temporary table was made before.
+#[tokio::test(flavor = "multi_thread")]
+async fn savepoints_with_any_name() -> Result<()> {
+    let scene = scene(Flavor::MariaDb).await?;
+    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (a INT PRIMARY KEY)"]).await?;
+    for (n, mode, [first, second, back]) in [
+        (10, "", ["`x b`", "`y b`", "`x b`"]),
+        (20, "", ["`a``b`", "`b`", "`A``B`"]),
+        (30, "ANSI_QUOTES", ["\"q\"\"`\"", "\"`\"", "\"Q\"\"`\""]),
+        (40, "", ["日本", "日木", "日本"]),
+        (50, "", ["É", "x", "é"]),
+    ] {
+        let insert = |i: u32| format!("INSERT INTO shop.t VALUES ({})", n + i);
+        let statements = [
+            format!("SET sql_mode = '{mode}'"),
+            if n == 40 { "SET character_set_client = gbk" } else { "SET NAMES utf8mb4" }.to_owned(),
+            "BEGIN".to_owned(),
+            insert(1),
+            "CREATE TEMPORARY TABLE shop.tmp (a INT)".to_owned(),
+            format!("SAVEPOINT {first}"),
+            insert(2),
+            format!("SAVEPOINT {second}"),
+            insert(3),
+            format!("ROLLBACK TO SAVEPOINT {back}"),
+            "COMMIT".to_owned(),
+        ];
+        scene.source.run(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    }
+    scene.caught_up().await?;
+    compare(&scene, &["shop.t"]).await
+}
+
+/// Names and comments from a client that speaks GBK, two characters of which hold a backslash and a back quote.
+async fn ddl_in_gbk(flavor: Flavor) -> Result<()> {
+    let scene = scene(flavor).await?;
+    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene.source.run(&["CREATE DATABASE shop CHARACTER SET utf8mb4"]).await?;
+    let mut client = scene.source.conn().await?;
+    client.query_drop("SET NAMES gbk").await?;
+    client
+        .query_drop(
+            &b"CREATE TABLE shop.`\xC1\xAA\x95\x5C` (a INT COMMENT '\xC4\xE3\xBA\xC3', b INT COMMENT '\x81\x60')"[..],
+        )
+        .await?;
+    client.query_drop(&b"INSERT INTO shop.`\xC1\xAA\x95\x5C` VALUES (1, 2)"[..]).await?;
+    // Servers log a DROP TABLE in words of their own.
+    client.query_drop(&b"CREATE TABLE shop.`gone \xC1\xAA\x95\x5C` (a INT)"[..]).await?;
+    client.query_drop(&b"DROP TABLE shop.`gone \xC1\xAA\x95\x5C`"[..]).await?;
+    client.disconnect().await?;
+    scene.caught_up().await?;
+    let columns = "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_COMMENT FROM information_schema.COLUMNS \
+                   WHERE TABLE_SCHEMA = 'shop'";
+    assert!(
+        rows(&scene.target, columns)
+            .await?
+            .concat()
+            .contains(&"\u{4F60}\u{597D}".as_bytes().escape_ascii().to_string())
+    );
+    same(&scene, columns, columns).await?;
+    same(&scene, "SELECT * FROM shop.`\u{8054}\u{661E}`", "SELECT * FROM shop.`\u{8054}\u{661E}`").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mysql_ddl_in_gbk() -> Result<()> {
+    ddl_in_gbk(Flavor::MySql).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_ddl_in_gbk() -> Result<()> {
+    ddl_in_gbk(Flavor::MariaDb).await
+}

@@ -1,0 +1,369 @@
+//! What a source's server makes of statements, and its text alone does not say. All of it is history when the task begins: the
+//! definitions that the source has now are later ones.
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use dm_proto::worker::MetaStage;
+use dm_tests::{Database, DatabaseOptions, Flavor, compare_databases};
+use mysql_async::prelude::Queryable;
+
+use crate::scene::{Scene, checked, rows, same};
+
+/// In one session: settings last.
+async fn session(database: &Database, statements: &[&str]) -> Result<()> {
+    let mut conn = database.conn().await?;
+    for sql in statements {
+        conn.query_drop(*sql).await.with_context(|| (*sql).to_owned())?;
+    }
+    Ok(conn.disconnect().await?)
+}
+
+const BOTH: &[&str] = &[
+    "SET sql_mode = ''",
+    "CREATE DATABASE made CHARACTER SET utf8mb4",
+    "USE made",
+    // A string that outgrows its type.
+    "CREATE TABLE grown (id INT PRIMARY KEY, c VARCHAR(20000), d TEXT, e TINYTEXT) CHARSET latin1",
+    "INSERT INTO grown VALUES (1, 'caf\u{e9}', '\u{fc}', 'x')",
+    "ALTER TABLE grown CONVERT TO CHARACTER SET utf8mb4",
+    "INSERT INTO grown VALUES (2, REPEAT('\u{1f600}', 17000), '\u{1f600}', REPEAT('\u{1f600}', 200))",
+    "CREATE TABLE wide (id INT PRIMARY KEY, c VARCHAR(64000), b VARBINARY(70000))",
+    "INSERT INTO wide VALUES (1, REPEAT('\u{e9}', 60000), REPEAT(x'FF00', 35000))",
+    "UPDATE wide SET c = '\u{1f600}'",
+    "ALTER TABLE wide MODIFY c VARCHAR(100)",
+    "INSERT INTO wide VALUES (2, 'z', 'z')",
+    // A schema of bytes.
+    "CREATE DATABASE bytes CHARACTER SET binary",
+    "CREATE TABLE bytes.t (id INT PRIMARY KEY, a VARCHAR(10), b TEXT, c CHAR(3), d ENUM('a','b'), UNIQUE KEY (c))",
+    "INSERT INTO bytes.t VALUES (1, x'FF00FE', x'C328', 'a', 2), (2, 'b', NULL, x'620000', 1), (3, '', '', 'c', 'b')",
+    "UPDATE bytes.t SET a = x'80' WHERE c = x'610000'",
+    "DELETE FROM bytes.t WHERE c = x'630000'",
+    "CREATE TABLE bytes.keyless (c CHAR(4), v INT)",
+    "INSERT INTO bytes.keyless VALUES ('a', 1), ('b', 2)",
+    "UPDATE bytes.keyless SET v = 3 WHERE v = 1",
+    "ALTER TABLE bytes.t ADD n VARCHAR(9) CHARACTER SET utf8mb4, ADD m CHAR(2)",
+    "INSERT INTO bytes.t VALUES (4, 'x', 'y', 'z', 1, '\u{1f600}', x'FF')",
+    "CREATE TABLE numbers (a BIGINT AUTO_INCREMENT NULL UNIQUE, b INT)",
+    "INSERT INTO numbers (b) VALUES (1), (2)",
+    // A foreign key that is made again with more columns.
+    "CREATE TABLE parent (a INT PRIMARY KEY, b INT NOT NULL, UNIQUE KEY (a, b))",
+    "CREATE TABLE child (id INT PRIMARY KEY, a INT, b INT, CONSTRAINT f FOREIGN KEY (a) REFERENCES parent (a))",
+    "INSERT INTO parent VALUES (1, 2)",
+    "INSERT INTO child VALUES (1, 1, 2)",
+    "ALTER TABLE child DROP FOREIGN KEY f",
+    "ALTER TABLE child ADD CONSTRAINT f FOREIGN KEY (a, b) REFERENCES parent (a, b)",
+    "INSERT INTO child VALUES (2, 1, 2)",
+];
+
+const MYSQL: &[&str] = &[
+    "USE made",
+    "SET sql_generate_invisible_primary_key = ON",
+    "CREATE TABLE unseen (a INT, b INT)",
+    "INSERT INTO unseen VALUES (1, 2)",
+    "ALTER TABLE unseen ADD c INT FIRST",
+    "INSERT INTO unseen VALUES (30, 10, 20)",
+    "ALTER TABLE unseen MODIFY b BIGINT FIRST, ADD d INT FIRST",
+    "INSERT INTO unseen VALUES (400, 200, 300, 100)",
+    "UPDATE unseen SET a = 11 WHERE a = 10",
+    "SET sql_generate_invisible_primary_key = OFF",
+    "CREATE TABLE serial (a SERIAL NULL, b INT)",
+    "INSERT INTO serial (b) VALUES (1), (2)",
+];
+
+/// Names, types and order of all columns.
+async fn columns(database: &Database) -> Result<Vec<String>> {
+    let sql = "SELECT TABLE_NAME, ORDINAL_POSITION, COLUMN_NAME, COLUMN_TYPE, IS_NULLABLE, CHARACTER_SET_NAME \
+               FROM information_schema.COLUMNS WHERE TABLE_SCHEMA IN ('made', 'bytes')";
+    rows(database, sql).await
+}
+
+async fn history(source: Flavor, target: Flavor) -> Result<()> {
+    let scene = Scene::start(source, target, true).await?;
+    session(&scene.source, BOTH).await?;
+    if source == Flavor::MySql {
+        session(&scene.source, MYSQL).await?;
+    }
+    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene.caught_up().await?;
+    let diff = compare_databases(&scene.source, &scene.target, &["made", "bytes"]).await?;
+    assert!(diff.is_equal() && diff.tables_compared >= 7, "{diff}");
+    if source == target {
+        assert_eq!(columns(&scene.source).await?, columns(&scene.target).await?);
+    } else if source == Flavor::MySql {
+        let order = "SELECT ORDINAL_POSITION, COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_NAME = 'unseen'";
+        same(&scene, order, order).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_mysql_makes_of_statements() -> Result<()> {
+    history(Flavor::MySql, Flavor::MySql).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_mariadb_makes_of_statements() -> Result<()> {
+    history(Flavor::MariaDb, Flavor::MariaDb).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_mysql_makes_of_statements_at_a_mariadb_target() -> Result<()> {
+    history(Flavor::MySql, Flavor::MariaDb).await
+}
+
+/// A load writes out keys that the source's server has made for foreign keys: at the target they do not give way.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loaded_foreign_key_is_made_again_with_more_columns() -> Result<()> {
+    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    session(&scene.source, BOTH.get(..3).unwrap()).await?;
+    session(
+        &scene.source,
+        &[
+            "CREATE TABLE made.parent (a INT PRIMARY KEY, b INT NOT NULL, UNIQUE KEY (a, b))",
+            "CREATE TABLE made.child (id INT PRIMARY KEY, a INT, b INT, CONSTRAINT f FOREIGN KEY (a) REFERENCES parent (a))",
+            "INSERT INTO made.parent VALUES (1, 2)",
+            "INSERT INTO made.child VALUES (1, 1, 2)",
+            "CREATE TABLE made.numbers (a BIGINT AUTO_INCREMENT NULL UNIQUE, b INT)",
+            "INSERT INTO made.numbers (b) VALUES (1), (2)",
+        ],
+    )
+    .await?;
+    scene.load_first();
+    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    session(
+        &scene.source,
+        &[
+            "ALTER TABLE made.child DROP FOREIGN KEY f",
+            "ALTER TABLE made.child ADD CONSTRAINT f FOREIGN KEY (a, b) REFERENCES made.parent (a, b) ON DELETE CASCADE",
+            "INSERT INTO made.child VALUES (2, 1, 2)",
+            "INSERT INTO made.numbers (b) VALUES (3)",
+        ],
+    )
+    .await?;
+    scene.caught_up().await?;
+    same(&scene, "SELECT * FROM made.child", "SELECT * FROM made.child").await?;
+    same(&scene, "SELECT * FROM made.numbers", "SELECT * FROM made.numbers").await?;
+    same(&scene, "SHOW CREATE TABLE made.child", "SHOW CREATE TABLE made.child").await?;
+    assert_eq!(columns(&scene.source).await?, columns(&scene.target).await?);
+    Ok(())
+}
+
+/// Types, names and settings that only sessions of MariaDB have.
+#[tokio::test(flavor = "multi_thread")]
+async fn sessions_of_mariadb_have_words_of_their_own() -> Result<()> {
+    for target in Flavor::ALL {
+        let scene = Scene::start(Flavor::MariaDb, target, true).await?;
+        session(
+            &scene.source,
+            &[
+                "CREATE DATABASE made CHARACTER SET utf8mb4",
+                "USE made",
+                "SET sql_mode = 'ORACLE'",
+                "CREATE TABLE ora (id NUMBER(9) PRIMARY KEY, \"on\" DATE, v VARCHAR2(10), c CLOB, n NUMBER, r RAW(4), b BLOB)",
+                "INSERT INTO ora VALUES (1, '2020-01-02 03:04:05', 'v', 'c', 1.5, x'FF00', x'FE')",
+                "ALTER TABLE ora ADD d DATE, MODIFY v VARCHAR2(20)",
+                "INSERT INTO ora VALUES (2, '2021-01-02 03:04:05', 'w', 'c', 2.5, NULL, NULL, '2022-01-02 03:04:05')",
+                "SET sql_mode = ''",
+                "SET old_mode = ''",
+                "CREATE TABLE utf (id INT PRIMARY KEY, a VARCHAR(9), t TEXT) CHARSET utf8",
+                "INSERT INTO utf VALUES (1, '\u{1f600}', '\u{1f600}')",
+                "SET old_mode = 'UTF8_IS_UTF8MB3'",
+                "CREATE TABLE utf3 (id INT PRIMARY KEY, a VARCHAR(9) CHARACTER SET utf8)",
+                "INSERT INTO utf3 VALUES (1, '\u{e9}')",
+                "CREATE TABLE .dot (id INT PRIMARY KEY, .a INT, dot.b INT AS (dot.a + 1))",
+                "ALTER TABLE .`dot` ADD c INT",
+                "ALTER TABLE dot CHANGE dot.c dot.d BIGINT, ADD .e INT",
+            ],
+        )
+        .await?;
+        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+        session(&scene.source, &["INSERT INTO made.dot (id, d) VALUES (1, 5000000000)"]).await?;
+        scene.caught_up().await?;
+        let diff = compare_databases(&scene.source, &scene.target, &["made"]).await?;
+        assert!(diff.is_equal() && diff.tables_compared == 4, "{target:?}: {diff}");
+        let charsets = "SELECT TABLE_NAME, COLUMN_NAME, CHARACTER_SET_NAME FROM information_schema.COLUMNS \
+                        WHERE TABLE_SCHEMA = 'made' AND TABLE_NAME LIKE 'utf%'";
+        same(&scene, charsets, charsets).await?;
+    }
+    Ok(())
+}
+
+/// The source's session did not look at CHECK constraints: the load copies such rows, and the stream writes them.
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_that_break_a_check_come_to_a_mariadb_target() -> Result<()> {
+    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let breaking = [
+        "SET check_constraint_checks = 0",
+        "INSERT INTO made.c VALUES (2, -1)",
+        "UPDATE made.c SET v = -v WHERE v = 1",
+    ];
+    session(
+        &scene.source,
+        &[
+            "CREATE DATABASE made",
+            "CREATE TABLE made.c (id INT PRIMARY KEY, v INT CHECK (v > 0))",
+            "INSERT INTO made.c VALUES (1, 1)",
+        ],
+    )
+    .await?;
+    session(&scene.source, &breaking).await?;
+    scene.load_first();
+    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    session(
+        &scene.source,
+        &[
+            "SET check_constraint_checks = 0",
+            "INSERT INTO made.c VALUES (3, -3)",
+            "UPDATE made.c SET v = -4 WHERE id = 1",
+            "ALTER TABLE made.c ADD CONSTRAINT later CHECK (id > 2)",
+        ],
+    )
+    .await?;
+    scene.caught_up().await?;
+    same(&scene, "SELECT * FROM made.c", "SELECT * FROM made.c").await?;
+    same(&scene, "SHOW CREATE TABLE made.c", "SHOW CREATE TABLE made.c").await
+}
+
+/// A target that looks at them stops the task, and the advice works.
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_that_break_a_check_stop_at_a_mysql_target() -> Result<()> {
+    let scene = Scene::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    session(
+        &scene.source,
+        &[
+            "CREATE DATABASE made",
+            "CREATE TABLE made.c (id INT PRIMARY KEY, v INT, CONSTRAINT positive CHECK (v > 0))",
+            "SET check_constraint_checks = 0",
+            "INSERT INTO made.c VALUES (1, -1)",
+        ],
+    )
+    .await?;
+    let seen = leader.until("the row is refused", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
+    let advice = &seen.errors[0].workaround;
+    let (_, select) = advice.split_once('`').context("no query")?;
+    let (select, rest) = select.split_once("` at the target").with_context(|| advice.clone())?;
+    assert_eq!(rows(&scene.target, select).await?, ["'made', 'c'"]);
+    let (_, alter) = rest.split_once("an `").with_context(|| advice.clone())?;
+    let (alter, _) = alter.split_once("` there").with_context(|| advice.clone())?;
+    session(&scene.target, &[&format!("ALTER TABLE made.c {alter}")]).await?;
+    scene.resume(&leader).await?;
+    scene.caught_up().await?;
+    same(&scene, "SELECT * FROM made.c", "SELECT * FROM made.c").await
+}
+
+/// Sequences, and columns that take their values from them.
+#[tokio::test(flavor = "multi_thread")]
+async fn sequences_go_on_at_a_mariadb_target() -> Result<()> {
+    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    scene.with_rules(
+        "    route-rules: [move]\n",
+        "routes:\n  move:\n    schema-pattern: made\n    target-schema: moved\n",
+    );
+    session(
+        &scene.source,
+        &[
+            "CREATE DATABASE made",
+            "USE made",
+            "CREATE SEQUENCE before_load START WITH 100 INCREMENT BY 10 CACHE 2",
+            "DO NEXTVAL(before_load), NEXTVAL(before_load), NEXTVAL(before_load)",
+            "CREATE TABLE t (id BIGINT PRIMARY KEY DEFAULT NEXTVAL(before_load), v INT)",
+            "INSERT INTO t (v) VALUES (1), (2)",
+        ],
+    )
+    .await?;
+    scene.load_first();
+    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    session(
+        &scene.source,
+        &[
+            "USE made",
+            "INSERT INTO t (v) VALUES (3), (4), (5), (6), (7)",
+            "CREATE SEQUENCE later NOCACHE",
+            "CREATE TABLE u (id BIGINT PRIMARY KEY DEFAULT (NEXT VALUE FOR later))",
+            "INSERT INTO u VALUES (DEFAULT), (DEFAULT), (DEFAULT)",
+            "ALTER SEQUENCE later MAXVALUE 1000",
+            "DO NEXTVAL(later)",
+            "CREATE SEQUENCE old",
+            "RENAME TABLE old TO renamed",
+            "DO NEXTVAL(renamed)",
+            "CREATE SEQUENCE gone",
+            "DO NEXTVAL(gone)",
+            "DROP SEQUENCE gone",
+        ],
+    )
+    .await?;
+    scene.caught_up().await?;
+    for table in ["t", "u", "before_load", "later", "renamed"] {
+        let (source, target) =
+            (format!("SELECT * FROM made.{table}"), format!("SELECT * FROM moved.{table}"));
+        same(&scene, &source, &target).await?;
+    }
+    // After the move the target makes its own values, which nobody has yet.
+    scene.target.run(&["INSERT INTO moved.t (v) VALUES (8)", "INSERT INTO moved.u VALUES (DEFAULT)"]).await?;
+    let left = rows(&scene.target, "SHOW FULL TABLES FROM moved WHERE Table_type = 'SEQUENCE'").await?;
+    assert_eq!(left.len(), 3, "{left:?}");
+    Ok(())
+}
+
+/// A target without sequences is refused before anything is copied, once, and the advice works.
+#[tokio::test(flavor = "multi_thread")]
+async fn sequences_are_refused_before_a_load_to_mysql() -> Result<()> {
+    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+    session(
+        &scene.source,
+        &[
+            "CREATE DATABASE made",
+            "CREATE SEQUENCE made.s",
+            "CREATE TABLE made.t (id BIGINT PRIMARY KEY DEFAULT NEXTVAL(made.s), v INT)",
+            "INSERT INTO made.t (v) VALUES (1), (2)",
+        ],
+    )
+    .await?;
+    scene.load_first();
+    let item = |answer: dm_proto::worker::CheckResponse| {
+        answer.items.into_iter().find(|i| i.name == "sequences").unwrap()
+    };
+    let refused = item(checked(&scene).await?);
+    assert_eq!(refused.state, "failure", "{refused:?}");
+    assert!(refused.message.contains("`made`.`s`") && refused.message.contains("`made`.`t`"), "{refused:?}");
+    scene.target.run(&["CREATE DATABASE made", "CREATE TABLE made.t (id BIGINT PRIMARY KEY, v INT)"]).await?;
+    scene.with_rules(
+        "    block-allow-list: some\n",
+        "block-allow-list:\n  some:\n    do-dbs: [made, marker]\n    ignore-tables:\n      - {db-name: made, tbl-name: s}\n",
+    );
+    assert_eq!(item(checked(&scene).await?).state, "success");
+    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    session(&scene.source, &["INSERT INTO made.t (v) VALUES (3)", "DO NEXTVAL(made.s)"]).await?;
+    scene.caught_up().await?;
+    same(&scene, "SELECT * FROM made.t", "SELECT * FROM made.t").await
+}
+
+/// Defaults in every form, in rows that leave the columns out.
+#[tokio::test(flavor = "multi_thread")]
+async fn defaults_of_bytes_come_with_minimal_rows() -> Result<()> {
+    for source in Flavor::ALL {
+        let options = DatabaseOptions::default().line("binlog-row-image=MINIMAL");
+        let scene = Scene::start_with(source, options, Flavor::MariaDb).await?;
+        let create = "CREATE TABLE made.d (id INT PRIMARY KEY, a BINARY(3) DEFAULT 0x41, b BINARY(3) DEFAULT 'b', c VARBINARY(3) DEFAULT x'4300', \
+                      d VARCHAR(9) DEFAULT _latin1 0xE9, e VARCHAR(9) DEFAULT _latin1'e', f VARCHAR(9) DEFAULT '\u{1f600}', g BOOL DEFAULT TRUE, \
+                      h VARCHAR(9) CHARACTER SET latin1 DEFAULT '\u{fc}', i BIT(8) DEFAULT b'101', j INT DEFAULT 0x41, \
+                      k CHAR(3) CHARACTER SET ucs2 DEFAULT 'k')";
+        session(&scene.source, &["CREATE DATABASE made CHARACTER SET utf8mb4", create]).await?;
+        session(&scene.source, &["INSERT INTO made.d (id) VALUES (1), (2)"]).await?;
+        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+        scene.caught_up().await?;
+        let forget =
+            "ALTER TABLE made.d ALTER a DROP DEFAULT, ALTER b SET DEFAULT 'x', ALTER f SET DEFAULT 'x'";
+        scene.target.run(&[forget]).await?;
+        session(
+            &scene.source,
+            &["INSERT INTO made.d (id) VALUES (3)", "UPDATE made.d SET b = 'c' WHERE id = 1"],
+        )
+        .await?;
+        scene.caught_up().await?;
+        let diff = compare_databases(&scene.source, &scene.target, &["made"]).await?;
+        assert!(diff.is_equal(), "{source:?}: {diff}");
+    }
+    Ok(())
+}

@@ -1,0 +1,128 @@
+//! What an earlier version has stored at a target goes on.
+use anyhow::Result;
+use dm_proto::worker::MetaStage;
+use dm_tests::{DatabaseOptions, Flavor};
+
+use crate::scene::{Scene, rows, same};
+
+/// GTIDs of the source carry it, and the fixture names them.
+const SERVER_ID: u32 = 77;
+
+/// What the source had before the task began.
+const BEFORE: [&str; 3] = [
+    "CREATE DATABASE shop",
+    "CREATE TABLE shop.m_1 (id INT PRIMARY KEY, v VARCHAR(9), old INT)",
+    "CREATE TABLE shop.m_2 (id INT PRIMARY KEY, v VARCHAR(9), old INT)",
+];
+
+/// What the earlier version has applied.
+const APPLIED: [&str; 23] = [
+    "CREATE TABLE shop.a (id INT PRIMARY KEY, x VARCHAR(10), y VARCHAR(10))",
+    "INSERT INTO shop.a VALUES (1, 'x1', 'y1')",
+    "ALTER TABLE shop.a ADD COLUMN n INT AFTER id",
+    "INSERT INTO shop.a VALUES (2, 20, 'x2', 'y2')",
+    "CREATE TABLE shop.b (id INT PRIMARY KEY, v INT)",
+    "CREATE TABLE shop.c (id INT PRIMARY KEY, v ENUM('no', 'yes'))",
+    "ALTER TABLE shop.c RENAME TO shop.d",
+    "ALTER TABLE shop.d MODIFY v ENUM('no', 'yes', 'perhaps'), ADD KEY (v)",
+    "INSERT INTO shop.d VALUES (1, 'yes')",
+    "CREATE TABLE shop.gone (id INT PRIMARY KEY)",
+    "INSERT INTO shop.gone VALUES (1)",
+    "DROP TABLE shop.gone",
+    "CREATE TABLE shop.g (id INT PRIMARY KEY, v INT)",
+    "INSERT INTO shop.g VALUES (1, 1), (2, 2)",
+    "create /* gh-ost */ table shop._g_gho like shop.g",
+    "alter /* gh-ost */ table shop._g_gho ADD COLUMN w INT NOT NULL DEFAULT 7 AFTER id",
+    "insert /* gh-ost */ ignore into shop._g_gho (id, v) (select id, v from shop.g)",
+    "INSERT INTO shop.m_1 VALUES (1, 'one', 1)",
+    "INSERT INTO shop.m_2 VALUES (2, 'two', 2)",
+    "ALTER TABLE shop.m_1 ADD COLUMN w INT",
+    "ALTER TABLE shop.m_1 DROP COLUMN old",
+    "CREATE TABLE shop.untouched (id INT PRIMARY KEY, v INT)",
+    "INSERT INTO shop.b VALUES (100, 100)",
+];
+
+/// It was killed when this had run at the target and was not recorded as done.
+const PENDING: &str = "ALTER TABLE shop.b ADD COLUMN w INT FIRST";
+
+/// What the source has done since: its present definitions do not tell how the first rows are to be read.
+const SINCE: [&str; 15] = [
+    "INSERT INTO shop.b VALUES (5, 101, 101)",
+    "INSERT INTO shop.a VALUES (3, 30, 'x3', 'y3')",
+    "ALTER TABLE shop.a CHANGE x z VARCHAR(10) AFTER y, DROP COLUMN n",
+    "INSERT INTO shop.a VALUES (4, 'y4', 'z4')",
+    "INSERT INTO shop.d VALUES (2, 'perhaps')",
+    "ALTER TABLE shop.d MODIFY v ENUM('perhaps', 'yes', 'no')",
+    "INSERT INTO shop.d VALUES (3, 'no')",
+    "INSERT INTO shop.g VALUES (3, 3)",
+    "insert /* gh-ost */ ignore into shop._g_gho (id, v) (select id, v from shop.g)",
+    "rename /* gh-ost */ table shop.g to shop._g_del, shop._g_gho to shop.g",
+    "INSERT INTO shop.g VALUES (4, 8, 4)",
+    "INSERT INTO shop.untouched VALUES (1, 1)",
+    "ALTER TABLE shop.untouched ADD COLUMN w INT",
+    "INSERT INTO shop.m_1 VALUES (3, 'three', 3)",
+    "INSERT INTO shop.m_2 VALUES (4, 'four', 4)",
+];
+
+/// A dump of the target as the first version (commit 9d37e4f) has left it, with the tests' name for the cluster.
+const LEFT: &str = include_str!("fixtures/dm_meta_0_1.sql");
+
+/// Where versions since then keep definitions.
+const KEPT: &str = "SELECT schema_name, table_name FROM dm_meta.t1_definition";
+
+/// Tables altered, one renamed, one dropped, merged ones that follow each other, an online schema change under way, and a DDL of which
+/// nobody knows whether it has run.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_target_of_the_first_version_goes_on() -> Result<()> {
+    let source = DatabaseOptions { server_id: Some(SERVER_ID), ..DatabaseOptions::default() };
+    let mut scene = Scene::start_with(Flavor::MariaDb, source, Flavor::MariaDb).await?;
+    scene.with_rules(
+        "    route-rules: [merged]\n",
+        "shard-mode: optimistic\nroutes:\n  merged: {schema-pattern: shop, table-pattern: \"m_*\", target-schema: shop, target-table: m}\n",
+    );
+    scene.source.run(&BEFORE).await?;
+    scene.mark_start().await?;
+    scene.source.run(&APPLIED).await?;
+    scene.source.run(&[PENDING]).await?;
+    scene.source.run(&SINCE).await?;
+    let dump: Vec<&str> = LEFT.split(";\n").filter(|sql| !sql.trim().is_empty()).collect();
+    scene.target.run(&dump).await?;
+    // It was another server that wrote the same history.
+    scene.target.run(&["UPDATE dm_meta.t1_checkpoint SET position_proof = ''"]).await?;
+
+    let leader = scene.sync(5, 5, MetaStage::MetaCreated).await?;
+    everything_is_there(&scene).await?;
+    let text =
+        rows(&scene.target, "SELECT table_schemas FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
+    // What the first version says when it finds this.
+    assert!(text[0].contains("t1_definition has them") && text[0].contains("please upgrade"), "{text:?}");
+    assert!(rows(&scene.target, KEPT).await?.contains(&"'', 'all'".to_owned()));
+
+    // And from its own form.
+    drop(leader);
+    scene.worker().kill9()?;
+    scene
+        .source
+        .run(&[
+            "INSERT INTO shop.a VALUES (5, 'y5', 'z5')",
+            "ALTER TABLE shop.a DROP COLUMN y",
+            "INSERT INTO shop.a VALUES (6, 'z6')",
+        ])
+        .await?;
+    scene.start_worker()?;
+    let _leader = scene.sync(6, 6, MetaStage::MetaCreated).await?;
+    everything_is_there(&scene).await?;
+    let kept = rows(&scene.target, KEPT).await?;
+    assert!(kept.contains(&"'shop', 'a'".to_owned()), "{kept:?}");
+    Ok(())
+}
+
+async fn everything_is_there(scene: &Scene) -> Result<()> {
+    scene.caught_up().await?;
+    for table in ["a", "b", "d", "g", "untouched"] {
+        let all = format!("SELECT * FROM shop.{table}");
+        same(scene, &all, &all).await?;
+    }
+    let shards = "SELECT id, v, w FROM shop.m_1 UNION ALL SELECT id, v, NULL FROM shop.m_2";
+    same(scene, shards, "SELECT id, v, w FROM shop.m").await
+}

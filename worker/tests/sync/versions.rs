@@ -1,0 +1,81 @@
+//! Servers of different versions at both ends.
+use anyhow::{Context, Result};
+use dm_proto::worker::MetaStage;
+use dm_tests::{DatabaseOptions, Flavor, Release};
+
+use crate::scene::{Scene, checked, rows, same};
+
+/// What only MariaDB has.
+const PERIODS: [&str; 2] = [
+    "CREATE TABLE shop.stay (room INT, since DATE, until DATE, PERIOD FOR p (since, until), PRIMARY KEY (room, p WITHOUT OVERLAPS))",
+    "INSERT INTO shop.stay VALUES (1, '2026-01-01', '2026-02-01'), (1, '2026-02-01', '2026-03-01'), (2, '2026-01-01', '2026-03-01')",
+];
+const PORTIONS: [&str; 3] = [
+    "DELETE FROM shop.stay FOR PORTION OF p FROM '2026-01-10' TO '2026-01-20' WHERE room = 1",
+    "UPDATE shop.stay FOR PORTION OF p FROM '2026-01-25' TO '2026-02-10' SET room = 3 WHERE room = 1",
+    "UPDATE shop.stay FOR PORTION OF p FROM '2026-02-01' TO '2026-02-02' SET room = 1 WHERE room = 2",
+];
+
+/// The target does not know the collations that the source takes by itself.
+async fn unknown_collations(source: (Flavor, Release), target: (Flavor, Release)) -> Result<()> {
+    let server = |(flavor, release)| (flavor, DatabaseOptions { release, ..DatabaseOptions::default() });
+    let mut scene = Scene::start_between(server(source), server(target)).await?;
+    let periods = source.0 == Flavor::MariaDb && target.0 == Flavor::MariaDb;
+    let create = [
+        "CREATE DATABASE shop",
+        "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(20), w VARCHAR(20) CHARACTER SET latin1, UNIQUE (v))",
+        "INSERT INTO shop.t VALUES (1, 'Straße 😀', 'é'), (2, 'other', NULL)",
+    ];
+    scene.source.run(&create).await?;
+    if periods {
+        scene.source.run(&PERIODS).await?;
+    }
+    scene.load_first();
+    let items = checked(&scene).await?.items;
+    let told =
+        items.iter().find(|i| i.name == "collations").context("the check says nothing of collations")?;
+    assert_eq!(told.state, "warning", "{told:?}");
+    assert!(told.message.contains("utf8mb4_") && told.message.contains(" becomes utf8mb4_"), "{told:?}");
+    assert!(items.iter().all(|i| i.state != "failure"), "{items:?}");
+    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene
+        .source
+        .run(&[
+            "CREATE DATABASE later",
+            "CREATE TABLE later.t (id INT PRIMARY KEY, v VARCHAR(20))",
+            "INSERT INTO later.t VALUES (1, 'é 😀')",
+            "ALTER TABLE shop.t ADD COLUMN x VARCHAR(9) CHARACTER SET utf8mb4 DEFAULT 'ü', CONVERT TO CHARACTER SET utf8mb4",
+            "INSERT INTO shop.t VALUES (3, 'third', 'ö', 'ä 😀')",
+        ])
+        .await?;
+    if periods {
+        scene.source.run(&PORTIONS).await?;
+    }
+    scene.caught_up().await?;
+    for table in ["shop.t", "later.t"].into_iter().chain(periods.then_some("shop.stay")) {
+        let all = format!("SELECT * FROM {table}");
+        same(&scene, &all, &all).await?;
+    }
+    let charsets = "SELECT TABLE_SCHEMA, COLUMN_NAME, CHARACTER_SET_NAME FROM information_schema.COLUMNS \
+                    WHERE TABLE_SCHEMA IN ('shop', 'later') AND CHARACTER_SET_NAME IS NOT NULL";
+    same(&scene, charsets, charsets).await?;
+    let database =
+        "SELECT DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = 'later'";
+    assert_eq!(rows(&scene.target, database).await?, ["'utf8mb4'"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mysql_9_into_mariadb_10_5() -> Result<()> {
+    unknown_collations((Flavor::MySql, Release::Usual), (Flavor::MariaDb, Release::Older)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_11_8_into_10_5() -> Result<()> {
+    unknown_collations((Flavor::MariaDb, Release::Newer), (Flavor::MariaDb, Release::Older)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_11_8_into_mysql_9() -> Result<()> {
+    unknown_collations((Flavor::MariaDb, Release::Newer), (Flavor::MySql, Release::Usual)).await
+}
