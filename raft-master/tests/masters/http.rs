@@ -221,6 +221,7 @@ async fn tasks_over_http() {
     assert_eq!(any.gets("/tasks?stage=Paused").await["total"], 0);
     assert_eq!(any.gets("/tasks?source_name_list=s1&source_name_list=s7").await["total"], 1);
     assert_eq!(any.gets("/tasks?source_name_list=s7").await["total"], 0);
+    assert_eq!(any.gets("/tasks?stage=&source_name_list=").await, any.gets("/tasks").await);
     any.does(400, "GET", "/tasks?stage=Jumping", Value::Null).await;
 
     // What runs is not changed, not begun anew, and not removed by the way.

@@ -32,7 +32,9 @@ impl Query {
             Self::Flag(_, says) => (says, json!({ "type": "boolean" })),
             Self::Text(_, says) => (says, json!({ "type": "string" })),
             Self::List(_, says) => (says, json!({ "type": "array", "items": { "type": "string" } })),
-            Self::Choice(_, says, values) => (says, json!({ "type": "string", "enum": values })),
+            Self::Choice(_, says, values) => {
+                (says, json!({ "type": "string", "enum": ([values, &[""]].concat()) }))
+            }
         };
         json!({ "name": self.name(), "in": "query", "required": false, "description": says, "schema": schema })
     }
@@ -42,7 +44,8 @@ impl Query {
         match (self, given) {
             (Self::List(..), _) | (_, []) | (Self::Text(..), [_]) => Ok(()),
             (Self::Flag(..), ["true" | "false"]) => Ok(()),
-            (Self::Choice(.., values), [value]) if values.contains(value) => Ok(()),
+            // Forms send a field in which nothing is chosen.
+            (Self::Choice(.., values), [value]) if value.is_empty() || values.contains(value) => Ok(()),
             (Self::Flag(..), [_]) => Err(ApiError::bad(format!("`{name}` is neither `true` nor `false`"))),
             (Self::Choice(.., values), [_]) => {
                 Err(ApiError::bad(format!("`{name}` is none of {}", values.join(", "))))
