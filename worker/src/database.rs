@@ -2,6 +2,7 @@
 use std::time::Duration;
 
 use dm_proto::config::{DatabaseTls, Endpoint};
+use dm_schema::TableName;
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 
 /// What every reading session needs, whatever the server's own defaults are: definitions in back quotes above all.
@@ -32,6 +33,18 @@ pub async fn collations(conn: &mut Conn) -> mysql_async::Result<Vec<(u16, String
         }
         listed => listed,
     }
+}
+
+/// Child and parent of each foreign key, and whether a rule of it changes the child's rows.
+pub async fn foreign_keys(conn: &mut Conn) -> mysql_async::Result<Vec<(TableName, TableName, bool)>> {
+    let sql = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
+               NOT (DELETE_RULE IN ('RESTRICT', 'NO ACTION') AND UPDATE_RULE IN ('RESTRICT', 'NO ACTION')) \
+               FROM information_schema.REFERENTIAL_CONSTRAINTS";
+    let rows: Vec<(String, String, String, String, bool)> = conn.query(sql).await?;
+    Ok(rows
+        .into_iter()
+        .map(|(cs, ct, ps, pt, rule)| (TableName::new(cs, ct), TableName::new(ps, pt), rule))
+        .collect())
 }
 
 /// A test's server as a source, read as root.

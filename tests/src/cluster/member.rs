@@ -121,8 +121,9 @@ impl Member {
         stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").await?;
         let mut text = String::new();
         stream.read_to_string(&mut text).await?;
-        let of =
-            |line: &str| line.strip_prefix(name).is_some_and(|l| l.starts_with('{') && l.contains(label));
+        let of = |line: &str| {
+            line.strip_prefix(name).is_some_and(|l| l.starts_with(['{', ' ']) && l.contains(label))
+        };
         let samples = text.lines().filter(|l| of(l));
         Ok(samples.filter_map(|l| l.rsplit_once(' ')?.1.parse::<f64>().ok()).sum())
     }

@@ -1,4 +1,4 @@
-//! More tables for a task that has run: refused before anything changes, with a way that works as it is written.
+//! More tables for a task that has run: loaded, or refused before anything changes with a way that works as it is written.
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -7,7 +7,7 @@ use mysql_async::prelude::Queryable as _;
 
 const LONG: Duration = Duration::from_secs(90);
 
-async fn has(target: &Database, table: &str, rows: u32) -> Result<()> {
+pub async fn has(target: &Database, table: &str, rows: u32) -> Result<()> {
     wait_until(LONG, &format!("{rows} rows in {table}"), async || {
         let mut conn = target.conn().await?;
         let there = conn.query_first::<u32, _>(format!("SELECT COUNT(*) FROM {table}")).await;
@@ -18,12 +18,12 @@ async fn has(target: &Database, table: &str, rows: u32) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_database_added_to_a_task_gets_a_task_of_its_own() -> Result<()> {
+async fn an_added_database_is_loaded_or_gets_a_task_of_its_own() -> Result<()> {
     let (source, target) = tokio::try_join!(
         Database::start(Flavor::MySql, DatabaseOptions::default()),
         Database::start(Flavor::MySql, DatabaseOptions::default()),
     )?;
-    for db in ["shop", "crm"] {
+    for db in ["shop", "crm", "blog"] {
         let table = format!("CREATE TABLE {db}.t (id INT PRIMARY KEY)");
         source
             .run(&[&format!("CREATE DATABASE {db}"), &table, &format!("INSERT INTO {db}.t VALUES (1), (2)")])
@@ -35,7 +35,11 @@ async fn a_database_added_to_a_task_gets_a_task_of_its_own() -> Result<()> {
     cluster.start_task(&first).await?;
     has(&target, "shop.t", 2).await?;
 
-    let both = TaskFile::new("first", "s", &target, &["shop", "crm"]).yaml();
+    cluster.wait_subtask(LONG, ("first", "s"), ("Running", "Sync")).await?;
+
+    // A task that only follows the binlog loads nothing.
+    let both = TaskFile::new("first", "s", &target, &["shop", "crm"]);
+    let both = TaskFile { mode: "incremental".to_owned(), ..both }.yaml();
     let both = cluster.write("both.yaml", &both)?.display().to_string();
     cluster.dmctl(&["stop-task", "first"]).await?.success()?;
     for command in ["check-task", "start-task"] {
@@ -59,5 +63,12 @@ async fn a_database_added_to_a_task_gets_a_task_of_its_own() -> Result<()> {
     has(&target, "crm.t", 2).await?;
     source.run(&["INSERT INTO crm.t VALUES (3)", "INSERT INTO shop.t VALUES (3)"]).await?;
     has(&target, "crm.t", 3).await?;
-    has(&target, "shop.t", 3).await
+    has(&target, "shop.t", 3).await?;
+
+    cluster.dmctl(&["stop-task", "first"]).await?.success()?;
+    source.run(&["INSERT INTO blog.t VALUES (3)", "INSERT INTO shop.t VALUES (4)"]).await?;
+    cluster.start_task(&TaskFile::new("first", "s", &target, &["shop", "blog"])).await?;
+    has(&target, "shop.t", 4).await?;
+    source.run(&["INSERT INTO blog.t VALUES (4)"]).await?;
+    has(&target, "blog.t", 4).await
 }

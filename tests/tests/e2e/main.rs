@@ -11,6 +11,7 @@ mod operators;
 mod recovery;
 mod rejoin;
 mod relay;
+mod scripts;
 mod shards;
 mod shards_kinds;
 mod shards_random;

@@ -13,7 +13,7 @@ use super::Items;
 use crate::{
     failure::{Failure, from_mysql},
     unit::{
-        added::{ADDED_TABLES, Former, GoesOn},
+        added::{ADDED_TABLES, Former, GoesOn, Verdict},
         rules_text,
     },
 };
@@ -26,6 +26,7 @@ const LONGEST: Duration = Duration::from_secs(8);
 pub async fn check(
     source: &SourceConfig,
     subtask: &SubtaskConfig,
+    others: &[SubtaskConfig],
     conn: &mut Conn,
     target: &mut Conn,
     items: &mut Items,
@@ -35,10 +36,15 @@ pub async fn check(
         Ok(None) => return,
         Err(failure) => return items.fail(ADDED_TABLES, &failure),
     };
-    let task = GoesOn { subtask, source, former: &former, executed: &executed };
-    match tokio::time::timeout(LONGEST, task.missing(conn, target)).await {
-        Ok(Ok(None)) => items.pass(ADDED_TABLES),
-        Ok(Ok(Some(failure)) | Err(failure)) => items.fail(ADDED_TABLES, &failure),
+    let task = GoesOn { subtask, others, source, former: &former, executed: &executed };
+    match tokio::time::timeout(LONGEST, task.verdict(conn, target)).await {
+        Ok(Ok(Verdict::GoOn)) => items.pass(ADDED_TABLES),
+        Ok(Ok(Verdict::Load(tables))) => items.warn(
+            ADDED_TABLES,
+            format!("the task loads the tables that its rules add, and changes of its other tables wait meanwhile: {tables}"),
+            "Please give them a task of their own if the other tables must not fall behind for so long.",
+        ),
+        Ok(Ok(Verdict::Refuse(failure)) | Err(failure)) => items.fail(ADDED_TABLES, &failure),
         Err(_) => items.warn(
             ADDED_TABLES,
             format!("the task's rules add tables, and the source's binlog could not be looked through within {LONGEST:?}: the task will say whether they come whole"),

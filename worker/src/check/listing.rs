@@ -35,7 +35,7 @@ async fn list(request: &TablesRequest) -> Result<TablesResponse, Failure> {
     let source = SourceConfig::parse(&request.source_config)?;
     let rules = match request.task_config.as_str() {
         "" => None,
-        task => Some(Rules::new(&subtask(task, &request.source_id)?.with_source(&source))?),
+        task => Some(Rules::new(&subtask(task, &request.source_id)?.0.with_source(&source))?),
     };
     let mut conn = upstream::connect(&source).await?;
     let unlisted = |e| from_mysql(&e, Scope::Upstream, "fail to list the source's tables");

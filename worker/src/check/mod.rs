@@ -58,10 +58,11 @@ async fn check(request: &CheckRequest, items: &mut Items) {
         None
     } else {
         match subtask(&request.task_config, &request.source_id) {
-            Ok(subtask) => Some(subtask.with_source(&source)),
+            Ok((subtask, others)) => Some((subtask.with_source(&source), others)),
             Err(failure) => return items.fail("task_config", &failure),
         }
     };
+    let (subtask, others) = subtask.unzip();
     let mut checked = source::check(&source, subtask.as_ref(), items).await;
     let Some(subtask) = subtask else {
         if !source.relay.enable {
@@ -95,7 +96,7 @@ async fn check(request: &CheckRequest, items: &mut Items) {
         tables::check(&subtask, request.begins_anew, &mut conn, &mut target, items).await;
         start_point::check(request, &source, &subtask, &mut conn, &mut target, items).await;
         if !request.begins_anew {
-            added::check(&source, &subtask, &mut conn, &mut target, items).await;
+            added::check(&source, &subtask, &others.unwrap_or_default(), &mut conn, &mut target, items).await;
         }
     }
     ignored::apply(&subtask.ignore_checks, items);
@@ -117,11 +118,13 @@ fn at_target(subtask: &SubtaskConfig) -> u64 {
     u64::from(lanes(subtask.loader.pool_size.max(subtask.syncer.worker_count))) + OTHER_CONNECTIONS
 }
 
-fn subtask(task_config: &str, source_id: &str) -> Result<SubtaskConfig, Failure> {
+/// This source's part of the task, and those of the others.
+fn subtask(task_config: &str, source_id: &str) -> Result<(SubtaskConfig, Vec<SubtaskConfig>), Failure> {
     let task = TaskConfig::parse(task_config)?;
-    task.subtask(source_id).ok_or_else(|| {
+    let own = task.subtask(source_id).ok_or_else(|| {
         Failure::new(Code::SubtaskNotFound, format!("the task does not name source {source_id}"))
-    })
+    })?;
+    Ok((own, task.subtasks.into_iter().filter(|other| other.source_id != source_id).collect()))
 }
 
 #[cfg(test)]
@@ -133,7 +136,7 @@ mod tests {
         let task = |count: u32| {
             let target = "target-database: {host: h, port: 1, user: u}";
             let instances = format!("mysql-instances: [{{source-id: s, syncer-thread: {count}}}]");
-            subtask(&format!("name: t\ntask-mode: all\n{target}\n{instances}\n"), "s").unwrap()
+            subtask(&format!("name: t\ntask-mode: all\n{target}\n{instances}\n"), "s").unwrap().0
         };
         assert_eq!((at_target(&task(20)), at_target(&task(500))), (23, 67));
     }

@@ -67,20 +67,10 @@ impl TargetDefinitions {
             // A connection of its own: it is asked for seldom, and the other one may have been closed meanwhile.
             let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, doing);
             let mut conn = database::open(&self.target).await.map_err(failed)?;
-            let rows: Vec<(String, String, String, String, bool)> = conn
-                .query(
-                    "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
-                     NOT (DELETE_RULE IN ('RESTRICT', 'NO ACTION') AND UPDATE_RULE IN ('RESTRICT', 'NO ACTION')) \
-                     FROM information_schema.REFERENTIAL_CONSTRAINTS",
-                )
-                .await
-                .map_err(failed)?;
+            let keys = database::foreign_keys(&mut conn).await.map_err(failed)?;
             // Read-only: how it is closed changes nothing.
             let _ = conn.disconnect().await;
-            let keys = rows
-                .into_iter()
-                .map(|(cs, ct, ps, pt, rule)| (TableName::new(cs, ct), TableName::new(ps, pt), rule));
-            Ok(keys.collect())
+            Ok(keys)
         };
         within_time(LISTING, doing, work).await
     }

@@ -21,7 +21,7 @@ use crate::{
     status::{NeededBinlog, SubtaskStatus},
     unit::{
         Unit, UnitEnd,
-        added::go_on,
+        added::to_load,
         anew::with_tables,
         dump::dump,
         load::LoadUnit,
@@ -213,24 +213,26 @@ impl Attempt {
         if resume.checkpoint.is_some() && !context.subtask.task_mode.syncs() {
             self.status.set_unit("Load");
             let copied = match context.subtask.task_mode {
-                TaskMode::Full => go_on(context, None, &resume).await,
+                TaskMode::Full => to_load(context, &resume).await.map(drop),
                 _ => Ok(()),
             };
             attachment.close().await.map_err(|e| self.target_error(&e))?;
             return copied.map(|()| None);
         }
-        if resume.checkpoint.is_some() || context.subtask.task_mode == TaskMode::Incremental {
+        let added = Box::pin(to_load(context, &resume)).await?;
+        let follows = resume.checkpoint.is_some() || context.subtask.task_mode == TaskMode::Incremental;
+        if follows && added.is_none() {
             return Ok(Some((sync_unit(), attachment, resume)));
         }
         // DM has loaded it and has synced it up to here.
-        if DmTables::read(context, true).await?.checkpoint.is_some() {
+        if !follows && DmTables::read(context, true).await?.checkpoint.is_some() {
             if !context.subtask.task_mode.syncs() {
                 let message = "DM has loaded and synced this source in a task of this name; a full copy would load it again";
                 return Err(Failure::new(Code::DmCheckpointUnusable, message));
             }
             return Ok(Some((Box::new(SyncUnit), attachment, resume)));
         }
-        // The main stream has not begun: the load comes first, on its own lanes.
+        // The load comes first, on its own lanes.
         if let Err(error) = attachment.close().await {
             warn!(%error, "closing the main stream's connections");
         }
@@ -240,7 +242,7 @@ impl Attempt {
         // Tables come in any order; the snapshot's rows belong together.
         spec.foreign_key_checks = false;
         let (attachment, resume) = self.take_over(spec).await?;
-        Ok(Some((Box::new(LoadUnit), attachment, resume)))
+        Ok(Some((Box::new(LoadUnit { added }), attachment, resume)))
     }
 
     async fn main_stream(&self, context: &SubtaskContext) -> Result<(Attachment, Resume), Failure> {

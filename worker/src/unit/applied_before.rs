@@ -20,6 +20,16 @@ pub struct Loaded {
     /// Where the snapshots were taken; each has everything that the one before it has.
     pub points: Vec<ServerLocation>,
     pub tables: Vec<LoadedTable>,
+    /// The tables were added to a task whose stream stands before the first snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub added: Option<AddedRules>,
+}
+
+/// What the newer rules add to the former ones has everything that the first snapshot has.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddedRules {
+    pub former: String,
+    pub newer: String,
 }
 
 /// A table that was not copied from the first snapshot alone.
@@ -48,12 +58,9 @@ impl AppliedBefore {
         serde_json::json!(self).to_string()
     }
 
-    /// `None` for the empty text.
-    pub fn parse(text: &str) -> Result<Option<Self>, Failure> {
-        if text.is_empty() {
-            return Ok(None);
-        }
-        serde_json::from_str(text).map(Some).map_err(|e| {
+    /// A line for each: of the stream's start, and of each load of added tables.
+    pub fn parse(text: &str) -> Result<Vec<Self>, Failure> {
+        text.lines().map(serde_json::from_str).collect::<Result<_, _>>().map_err(|e| {
             let message = format!("{text:?}, which says what may have been applied already, can't be read");
             Failure::new(Code::CheckpointBroken, message).cause(e)
         })
@@ -68,18 +75,21 @@ mod tests {
     #[test]
     fn stored_forms_are_read() {
         let golden = r#"{"server":"mysql:u","file":"b.000002","pos":4711,"gtids":"u:1-5","strict":true}"#;
-        let AppliedBefore::Window(window) = AppliedBefore::parse(golden).unwrap().unwrap() else {
+        let AppliedBefore::Window(window) = AppliedBefore::parse(golden).unwrap().remove(0) else {
             panic!("{golden}")
         };
         assert_eq!((window.end.at.position.text().as_str(), window.strict), ("(b.000002, 4711)", true));
         assert_eq!(AppliedBefore::Window(window).to_text(), golden);
-        assert_eq!(AppliedBefore::parse("").unwrap(), None);
+        assert_eq!(AppliedBefore::parse("").unwrap(), []);
         assert!(AppliedBefore::parse("x").is_err());
         let golden = r#"{"points":[{"server":"mysql:u","file":"b.1","pos":4,"gtids":"u:1"}],"tables":[{"schema":"a","table":"t","has":0,"may":1,"gone":false}]}"#;
-        let AppliedBefore::Loaded(loaded) = AppliedBefore::parse(golden).unwrap().unwrap() else {
+        let AppliedBefore::Loaded(loaded) = AppliedBefore::parse(golden).unwrap().remove(0) else {
             panic!("{golden}")
         };
         assert_eq!((loaded.points[0].at.position.pos, loaded.tables[0].may), (4, 1));
         assert_eq!(AppliedBefore::Loaded(loaded).to_text(), golden);
+        let added = r#"{"points":[],"tables":[],"added":{"former":"[a]","newer":"[b]"}}"#;
+        let both = AppliedBefore::parse(&format!("{golden}\n{added}")).unwrap();
+        assert_eq!(both.iter().map(AppliedBefore::to_text).collect::<Vec<_>>(), [golden, added]);
     }
 }

@@ -21,6 +21,8 @@ pub struct Rules {
     pub(crate) expressions: ExpressionRules,
     online: OnlineNames,
     selection: CopySelection,
+    /// A task's former rules, where only what the present ones add is copied.
+    copied_before: Option<Box<Self>>,
     /// SQL that holds for the rows of a copy.
     condition: Option<String>,
     /// Of the task.
@@ -96,11 +98,43 @@ impl Rules {
             expressions: ExpressionRules::new(&[], case_sensitive)?,
             online: OnlineNames::new(shadow, trash).map_err(broken)?,
             selection: CopySelection::default(),
+            copied_before: None,
             condition: None,
             time_zone: None,
             source_id: String::new(),
             meta_schema: String::new(),
         })
+    }
+
+    /// The same rules for a copy of the tables that they add to these.
+    pub fn copying_beyond(self, former: Self) -> Self {
+        Self { copied_before: Some(Box::new(former)), ..self }
+    }
+
+    /// Whether changes of a table, or of a database, are followed.
+    pub fn migrates(&self, source: &TableName) -> bool {
+        // With ambiguous routes it is, and stops the task where it is met.
+        !matches!(self.target_of(source), Ok(None))
+    }
+
+    /// Those of a source's tables whose rows this copy or a former one brings, each with its name at the target.
+    pub fn feeders<'n>(
+        &self,
+        tables: impl Iterator<Item = &'n TableName>,
+    ) -> Result<Vec<(TableName, TableName)>, Failure> {
+        let mut feeders = Vec::new();
+        for table in tables {
+            let target = match self.copied_before {
+                Some(_) => self.target_of(table)?,
+                None => self.copied_as(table)?,
+            };
+            feeders.extend(target.map(|target| (table.clone(), target)));
+        }
+        Ok(feeders)
+    }
+
+    fn is_to_copy(&self, source: &TableName) -> bool {
+        self.copied_before.as_ref().is_none_or(|former| self.migrates(source) && !former.migrates(source))
     }
 
     /// Whether any table (with an empty table name: any schema) of a source may end in this one of the target, as far as
@@ -156,7 +190,7 @@ impl Rules {
 
     /// Whether a table is copied, whatever its name says of online schema changes.
     pub fn copies(&self, source: &TableName) -> bool {
-        self.selection.takes(&self.allow, &source.schema, &source.table)
+        self.selection.takes(&self.allow, &source.schema, &source.table) && self.is_to_copy(source)
     }
 
     /// What holds for the rows of a table that are copied, in the source's own SQL.
@@ -185,7 +219,7 @@ impl Rules {
         let source = TableName::schema_only(schema);
         let statement = format!("CREATE DATABASE {source}");
         let skips = self.events.decide_schema(schema, DdlKind::CreateDatabase, &[&statement]);
-        if skips != Verdict::Keep {
+        if skips != Verdict::Keep || !self.is_to_copy(&source) {
             return Ok(Vec::new());
         }
         Ok(self.databases(&source)?.into_iter().map(|target| target.schema).collect())

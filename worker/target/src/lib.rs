@@ -55,7 +55,7 @@ pub use executed::{ExecutedSet, MariaDbExecuted, PositionExecuted, ResumePoint};
 pub use load::{ChunkState, LoadChunk, LoadState};
 pub use meta::{create_meta, foreign_owner};
 pub use remove::remove_meta;
-pub use resume::{CheckpointRow, CheckpointUpdate, Definition, Resume, StartPoint, TargetStats};
+pub use resume::{AddedTables, CheckpointRow, CheckpointUpdate, Definition, Resume, StartPoint, TargetStats};
 pub use session::session_statements;
 pub use spec::{
     ANEW_ROW, LOAD_STREAM, Limits, MAIN_STREAM, RULES_ROW, TABLES_ROW, TargetAddress, TargetSpec,

@@ -89,6 +89,17 @@ pub struct StartPoint {
     pub beside: Vec<String>,
 }
 
+/// What a load of more tables changes of a main stream that has begun.
+#[derive(Debug, Clone)]
+pub struct AddedTables {
+    /// All table schemas.
+    pub schemas: Vec<u8>,
+    /// What may have been applied before the stream comes to it.
+    pub windows: String,
+    /// By which rules the stream runs from here on.
+    pub rules: Vec<u8>,
+}
+
 /// What a checkpoint changes beside the executed set; None leaves the stored value.
 #[derive(Debug, Clone, Default)]
 pub struct CheckpointUpdate {

@@ -9,7 +9,8 @@ use crate::literal;
 use crate::load_plan::MARKER;
 use crate::marks::Done;
 use crate::names::CONTROL_LANE;
-use crate::resume::StartPoint;
+use crate::packet::Packet;
+use crate::resume::{AddedTables, StartPoint};
 use crate::rows;
 use crate::shared::{ControlLane, Shared};
 use crate::spec::{LOAD_STREAM, MAIN_STREAM, RULES_ROW};
@@ -73,30 +74,14 @@ impl Shared {
                 packet.record(statement.as_bytes());
             }
             packet.record(
-                format!("DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}", names.ddl).as_bytes(),
+                format!(
+                    "DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}",
+                    names.ddl
+                )
+                .as_bytes(),
             );
             if finish {
-                // "No more rows" is proven: every chunk is recorded as done, or the packet is refused.
-                packet.record(
-                    format!(
-                        "SET @dm = IF((SELECT COUNT(*) FROM {} WHERE `source_id` = {source} AND `chunk` >= 0 AND \
-                         `state` <> 'done') = 0, 1, (SELECT 1 UNION ALL SELECT 2))",
-                        names.load
-                    )
-                    .as_bytes(),
-                );
-                packet.record_exactly(
-                    format!(
-                        "UPDATE {} SET `state` = 'finished' WHERE `source_id` = {source} AND `chunk` = {MARKER}",
-                        names.load
-                    )
-                    .as_bytes(),
-                    1,
-                );
-                packet.record(
-                    format!("DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {LOAD_STREAM}", names.lane)
-                        .as_bytes(),
-                );
+                self.end_load(packet);
             }
         })
         .await?;
@@ -114,6 +99,60 @@ impl Shared {
         state.unfinished = false;
         state.load_finished = finish;
         Ok(generation)
+    }
+
+    /// One lane -1 packet: the load is marked finished, and the main stream has its tables.
+    pub(crate) async fn add_to_main(
+        &self,
+        control: &mut ControlLane,
+        added: AddedTables,
+    ) -> Result<(), TargetError> {
+        let (spec, names) = (&self.spec, &self.names);
+        let mut moved =
+            format!("UPDATE {} SET `windows` = '', `table_schemas` = ", names.checkpoint).into_bytes();
+        literal::blob(&mut moved, &definitions::mark(spec));
+        let source = literal::text_string(&spec.source_id);
+        moved.extend_from_slice(
+            format!(" WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}").as_bytes(),
+        );
+        self.set_roster(LOAD_STREAM, 0);
+        hold(Failpoint::BeforeBegin);
+        self.control_packet(control, &[], |packet| {
+            packet.record_exactly(&moved, 1);
+            packet.record(&rows::store_beside(spec, names, RULES_ROW, &added.rules));
+            definitions::write_all(packet, spec, names, &added.schemas, &added.windows);
+            self.end_load(packet);
+        })
+        .await?;
+        hold(Failpoint::AfterBegin);
+        self.state().load_finished = true;
+        Ok(())
+    }
+
+    /// Marks the load finished, and retires its lane rows.
+    fn end_load(&self, packet: &mut Packet) {
+        let (source, names) = (literal::text_string(&self.spec.source_id), &self.names);
+        // "No more rows" is proven: every chunk is recorded as done, or the packet is refused.
+        packet.record(
+            format!(
+                "SET @dm = IF((SELECT COUNT(*) FROM {} WHERE `source_id` = {source} AND `chunk` >= 0 AND \
+                         `state` <> 'done') = 0, 1, (SELECT 1 UNION ALL SELECT 2))",
+                names.load
+            )
+            .as_bytes(),
+        );
+        packet.record_exactly(
+            format!(
+                "UPDATE {} SET `state` = 'finished' WHERE `source_id` = {source} AND `chunk` = {MARKER}",
+                names.load
+            )
+            .as_bytes(),
+            1,
+        );
+        packet.record(
+            format!("DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {LOAD_STREAM}", names.lane)
+                .as_bytes(),
+        );
     }
 }
 

@@ -7,14 +7,14 @@ use dm_tests::{DatabaseOptions, Flavor};
 
 use crate::{
     leader::Leader,
-    scene::{Scene, checked, rows, same},
+    scene::{Scene, checked, same},
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const ADDED: u32 = 51041;
 
 /// The task migrates these databases, with more settings of the instance.
-fn take(scene: &mut Scene, dbs: &str, routes: &str) {
+pub fn take(scene: &mut Scene, dbs: &str, routes: &str) {
     let instance = if routes.is_empty() { "" } else { "    route-rules: [r]\n" };
     let routes = if routes.is_empty() { String::new() } else { format!("routes:\n  r: {routes}\n") };
     scene.with_rules(
@@ -23,14 +23,14 @@ fn take(scene: &mut Scene, dbs: &str, routes: &str) {
     );
 }
 
-async fn item(scene: &Scene) -> Result<CheckItem> {
+pub async fn item(scene: &Scene) -> Result<CheckItem> {
     let items = checked(scene).await?.items;
     let found = items.iter().find(|i| i.name == "added_tables").cloned();
     found.with_context(|| format!("nothing is said of added tables: {items:?}"))
 }
 
 /// Starts with the present rules what was paused, and waits until it runs.
-async fn goes_on(scene: &Scene, leader: &Leader, epoch: u64) -> Result<()> {
+pub async fn goes_on(scene: &Scene, leader: &Leader, epoch: u64) -> Result<()> {
     let told = item(scene).await?;
     assert_eq!(told.state, "success", "{told:?}");
     leader.assign(scene.bound(epoch, MetaStage::MetaCreated)).await?;
@@ -41,7 +41,7 @@ async fn goes_on(scene: &Scene, leader: &Leader, epoch: u64) -> Result<()> {
 }
 
 /// Both the pre-check and the worker refuse the present rules; gives what they say.
-async fn refused(scene: &Scene, leader: &Leader, epoch: u64) -> Result<String> {
+pub async fn refused(scene: &Scene, leader: &Leader, epoch: u64) -> Result<String> {
     let told = item(scene).await?;
     assert_eq!(told.state, "failure", "{told:?}");
     leader.assign(scene.bound(epoch, MetaStage::MetaCreated)).await?;
@@ -51,7 +51,7 @@ async fn refused(scene: &Scene, leader: &Leader, epoch: u64) -> Result<String> {
     Ok(format!("{} {}", told.message, told.instruction))
 }
 
-async fn scene(flavor: Flavor, gtid: bool) -> Result<(Scene, Leader)> {
+pub async fn scene(flavor: Flavor, gtid: bool) -> Result<(Scene, Leader)> {
     let options = DatabaseOptions { gtid, ..DatabaseOptions::default() };
     let mut scene = Scene::start_with(flavor, options, Flavor::MariaDb).await?;
     scene
@@ -89,11 +89,6 @@ async fn longer_list(flavor: Flavor, gtid: bool) -> Result<()> {
             "INSERT INTO late.t VALUES (3)",
         ])
         .await?;
-    take(&mut scene, "shop, fresh, late", "");
-    let why = refused(&scene, &leader, 2).await?;
-    assert!(why.contains("`late`.`t`") && !why.contains("fresh") && !why.contains("shop"), "{why}");
-    assert!(why.contains("do-tables: [{db-name: 'late', tbl-name: 't'}]"), "{why}");
-    assert!(rows(&scene.target, "SHOW DATABASES LIKE 'late'").await?.is_empty(), "something was changed");
     take(&mut scene, "shop, fresh", "");
     goes_on(&scene, &leader, 3).await?;
     for table in ["SELECT id FROM fresh.t", "SELECT id FROM shop.more", "SELECT id FROM shop.t"] {
@@ -106,6 +101,7 @@ async fn longer_list(flavor: Flavor, gtid: bool) -> Result<()> {
     take(&mut scene, "shop, fresh", "");
     let why = refused(&scene, &leader, 5).await?;
     assert!(why.contains("`fresh`.`t`"), "what changed meanwhile is missing: {why}");
+    assert!(why.contains("DROP TABLE `fresh`.`t`;"), "{why}");
 
     // A person has copied them.
     scene

@@ -167,7 +167,13 @@ async fn an_error_stops_at_its_place(source: Flavor, target: Flavor, gtid: bool)
         leader.until("a stop", CAUGHT_UP, |s| s.stage() == Stage::Paused && s.stopped_at.is_some()).await?;
     let (error, at) = (&report.errors[0], report.stopped_at.clone().context("no place")?);
     assert_eq!(error.code, 10006, "{error:?}");
-    assert_eq!((at.file.as_str(), at.pos), (file.as_str(), pos), "{error:?}");
+    let behind_gtid =
+        crate::scene::rows(&scene.source, &format!("SHOW BINLOG EVENTS IN '{file}' FROM {pos} LIMIT 1, 1"))
+            .await?;
+    assert!(
+        behind_gtid[0].starts_with(&format!("'{}', '{}', 'Query'", at.file, at.pos)),
+        "{behind_gtid:?} {error:?}"
+    );
     for text in ["execute SQL: [ALTER TABLE `shop`.`a`", "startLocation: [position: ", "Duplicate column"] {
         assert!(format!("{} {}", error.message, error.raw_cause).contains(text), "{text}: {error:?}");
     }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod added;
+mod added_load;
 mod advice;
 mod barrier;
 mod barrier_operators;

@@ -52,6 +52,8 @@ async fn a_load_takes_the_tables_and_rows_that_are_asked_for() -> Result<()> {
             vec!["log.c '1'", "shop.a '1' '2'"],
         ),
         (3, "chunk-filesize: 0, extra-args: '-T log.c'", vec!["log.c '1' '30'"]),
+        (4, "extra-args: '--tables-list=log.c,shop.tmp_b'", vec!["log.c '1' '30'", "shop.tmp_b "]),
+        (5, "extra-args: '--filter shop.a'", vec!["shop.a '1' '2' '30'"]),
     ] {
         scene.target.run(&["DROP DATABASE IF EXISTS shop", "DROP DATABASE IF EXISTS log"]).await?;
         scene.with_rules("    mydumper-config-name: some\n", &format!("mydumpers:\n  some: {{{block}}}\n"));
@@ -60,7 +62,7 @@ async fn a_load_takes_the_tables_and_rows_that_are_asked_for() -> Result<()> {
         assert_eq!(copied(&scene).await?, expected, "{block}");
     }
     scene.with_rules("    mydumper: {where: 'nobody = 1'}\n", "");
-    scene.start_anew(&leader, 4, |s| s.remove_meta = true).await?;
+    scene.start_anew(&leader, 6, |s| s.remove_meta = true).await?;
     let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert!(seen.errors[0].workaround.contains("`where`"), "{seen:?}");
     Ok(())

@@ -46,6 +46,24 @@ impl Followed {
     }
 }
 
+/// The stream to which a load adds tables. Its field names are stored with the load's records.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AddedTo {
+    /// By which it has run.
+    pub rules: String,
+    /// What it has applied. Once it has gone on without the tables, what was copied of them is of no use.
+    pub executed: String,
+}
+
+/// What the records of a load say of rules.
+#[derive(Default, Deserialize)]
+struct Noted {
+    #[serde(default)]
+    rules: Option<String>,
+    #[serde(default)]
+    added: Option<AddedTo>,
+}
+
 /// By which rules tables have come to the target.
 #[derive(Debug, Default)]
 pub struct Former {
@@ -57,6 +75,8 @@ pub struct Former {
     pub certain: bool,
     /// The present rules have counted already.
     pub unchanged: bool,
+    /// Rules of a load of added tables that was cut, and can go on.
+    pub loading: Option<String>,
 }
 
 impl Former {
@@ -68,25 +88,26 @@ impl Former {
         schemas: &[u8],
         executed: &str,
     ) -> Result<Self, Failure> {
-        if let Some(followed) = Followed::parse(stored)? {
-            let unchanged = followed.rules == now;
+        let followed = Followed::parse(stored)?;
+        let unchanged = followed.as_ref().is_some_and(|followed| followed.rules == now);
+        let followed = followed.map(|followed| {
             let before = followed.before.filter(|before| before.executed == executed);
-            let rules = Some(before.map_or(followed.rules, |before| before.rules));
-            return Ok(Self { rules, met: BTreeSet::new(), certain: true, unchanged });
-        }
-        #[derive(Default, Deserialize)]
-        struct Noted {
-            #[serde(default)]
-            rules: Option<String>,
+            before.map_or(followed.rules, |before| before.rules)
+        });
+        if unchanged {
+            return Ok(Self { rules: followed, certain: true, unchanged, ..Self::default() });
         }
         // A note that can't be read says nothing of the rules.
         let noted: Noted =
             unpack(note).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default();
-        let met = match noted.rules {
-            Some(_) => StoredTables::decode(schemas)?.by_name().into_keys().collect(),
-            None => BTreeSet::new(),
-        };
-        Ok(Self { rules: noted.rules, met, certain: false, unchanged: false })
+        let goes_on = noted.added.is_some_and(|to| Some(to.rules) == followed && to.executed == executed);
+        Ok(Self {
+            loading: noted.rules.clone().filter(|_| goes_on),
+            certain: followed.is_some(),
+            rules: followed.or(noted.rules),
+            met: StoredTables::decode(schemas)?.by_name().into_keys().collect(),
+            unchanged,
+        })
     }
 
     /// What the checkpoint has to say once the present rules count.
@@ -125,6 +146,14 @@ mod tests {
         assert_eq!(read("wide", &narrow, "5").rules.as_deref(), Some("wide"));
         assert_eq!(read("wide", &narrow, "6").rules.as_deref(), Some("narrow"));
         assert_eq!(read("wide", &narrow, "5").then("wide".into(), "5"), wide);
+    }
+
+    #[test]
+    fn a_cut_load_of_added_tables_goes_on_only_while_the_stream_has_not() {
+        let note = br#"{"rules":"wide","added":{"rules":"narrow","executed":"5"}}"#;
+        let loading =
+            |executed| Former::read("wide", br#"{"rules":"narrow"}"#, note, b"", executed).unwrap().loading;
+        assert_eq!((loading("5").as_deref(), loading("6")), (Some("wide"), None));
     }
 
     /// The records of a load that a build of the first release has made say by which rules it ran.

@@ -67,8 +67,7 @@ impl Load<'_> {
         rules: &Rules,
         plain: &Nontransactional,
     ) -> Result<Note, Failure> {
-        let own = plan.tables.iter().map(|t| (t.source.clone(), t.target.clone())).collect();
-        let writers = OtherWriters::new(self.context, own)?;
+        let writers = OtherWriters::new(self.context, plan.feeders.clone())?;
         let last = taken.len().saturating_sub(1);
         let whole_rows = taken.iter().all(|t| t.whole_rows);
         let file = taken.first().map(|t| t.point.at.position.file.clone()).unwrap_or_default();
@@ -79,6 +78,7 @@ impl Load<'_> {
             tables: Vec::new(),
             rules: Some(copy_rules_text(&self.context.subtask)),
             proof,
+            added: self.added.clone(),
             strangers: former_sources(self.context).await?,
         };
         let former = FormerRows::new(rules, dialect::look(self.context).await?, &note.strangers);

@@ -38,7 +38,9 @@ impl Load<'_> {
         for noted in &note.tables {
             families.push(family(&parse(&noted.create, &noted.source())?, &noted.source()));
         }
-        let there = ends.migrated()?;
+        let mut there = ends.migrated()?;
+        // Keys to tables that the task had before do nothing at the target, or these would not have been added.
+        there.retain(|(name, _)| ends.rules.copies(name));
         for (name, _) in &there {
             let create = show_create(ends.conn, "TABLE", &name.quoted()).await?;
             families.push(family(&parse(&create, name)?, name));

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use dm_target::Attachment;
 
 use super::progress::Progress;
-use crate::context::SubtaskContext;
+use crate::{context::SubtaskContext, unit::added::AddedTo};
 
 pub struct Load<'a> {
     pub context: &'a SubtaskContext,
@@ -13,4 +13,6 @@ pub struct Load<'a> {
     /// Its rows take the place of those with the same keys: a person has asked for it, or has had the progress of an earlier life
     /// removed, whose rows they are.
     pub replaces: bool,
+    /// It copies the tables that are added to a task which has run.
+    pub added: Option<AddedTo>,
 }

@@ -4,6 +4,7 @@
 //! commits with the record of its chunk, under the fence. When everything is in, one packet says "load finished, the main
 //! stream starts at the snapshot's position". A load that was cut goes on from a second snapshot with the chunks that are
 //! missing, see `resume.rs`. Where the task has a dump's files instead of a source, see `restore`.
+mod added;
 mod before;
 mod begin;
 mod binlog_hold;
@@ -79,7 +80,7 @@ pub use self::{
     sequences::SEQUENCES,
     source_tables::unfit,
 };
-use super::{Unit, UnitEnd, rules::Rules, start_point, target_failure, verify_source::still_has};
+use super::{Unit, UnitEnd, added::AddedTo, start_point, target_failure, verify_source::still_has};
 use crate::{
     context::SubtaskContext,
     downstream,
@@ -89,7 +90,10 @@ use crate::{
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 
 /// DM's dump and load units in one.
-pub struct LoadUnit;
+pub struct LoadUnit {
+    /// It copies only the tables that are added to a task which has run.
+    pub added: Option<AddedTo>,
+}
 
 #[tonic::async_trait]
 impl Unit for LoadUnit {
@@ -109,6 +113,7 @@ impl Unit for LoadUnit {
             attachment: &attachment,
             progress: Arc::new(Progress::new()),
             replaces: asked || resume.begun_anew,
+            added: self.added,
         };
         let end = tokio::select! {
             biased;
@@ -143,19 +148,20 @@ impl Load<'_> {
         if self.context.subtask.task_mode.reads_files() {
             return self.restore(resume).await;
         }
-        let rules = Rules::new(&self.context.subtask)?;
+        let rules = self.rules()?;
         if let Some(record) = &resume.unfinished_ddl {
             // Of the load's own: it looks again what is missing.
             self.attachment.forget_ddl(record).await.map_err(|e| self.target(&e))?;
         }
-        let cut = match resume.load.as_ref().filter(|state| state.planned) {
+        let cut = match resume.load.as_ref().filter(|state| self.goes_on_with(state)) {
             Some(state) => Some((state, self.remembered(&state.note).await?)),
             None => None,
         };
         // Also while the source cleans up, it has to keep what the first snapshot needs.
-        let first = cut.as_ref().and_then(|(_, note)| note.snapshots.first());
-        let kept = match first {
-            Some(first) => Some(BinlogHold::open(self.context, &first.point).await),
+        let first =
+            cut.as_ref().and_then(|(_, note)| note.snapshots.first()).map(|first| first.point.clone());
+        let kept = match self.stream_position(&resume)?.or(first) {
+            Some(first) => Some(BinlogHold::open(self.context, &first).await),
             None => None,
         };
         let throttle = Throttle::new(self.context);
@@ -225,7 +231,7 @@ impl Load<'_> {
         };
         let keys = self.make_keys(&note, &rules, tables);
         let (changed_until, (), ()) = tokio::try_join!(copying, keys, plain.lock.hold())?;
-        let end = self.finish(note, changed_until).await?;
+        let end = self.finish(note, changed_until, &resume).await?;
         hold.close().await;
         Ok(end)
     }
@@ -268,8 +274,8 @@ impl Load<'_> {
         &self,
         mut note: Note,
         changed_until: Option<BinlogLocation>,
+        resume: &Resume,
     ) -> Result<UnitEnd, Failure> {
-        let models = note.tables.iter().map(|t| (t.source(), t.create.clone()));
         let (Some(first), Some(last)) = (note.snapshots.first(), note.snapshots.last()) else {
             return Err(Failure::new(Code::CheckpointBroken, "the record of the load names no snapshot"));
         };
@@ -281,12 +287,17 @@ impl Load<'_> {
             position: with_file.point.at.position.clone(),
             gtids: first.point.at.gtids.clone(),
         };
-        let mut start: StartPoint = start_point(self.context, self.attachment, &begin, models).await?;
         if let Some(until) = changed_until {
             note.changed_until(self.taken(&until));
         }
-        start.windows = note.loaded();
-        self.attachment.finish_load(start).await.map_err(|e| self.target(&e))?;
+        if let Some((added, checkpoint)) = self.added.as_ref().zip(resume.checkpoint.as_ref()) {
+            self.join_stream(&note, added, checkpoint).await?;
+        } else {
+            let models = note.tables.iter().map(|t| (t.source(), t.create.clone()));
+            let mut start: StartPoint = start_point(self.context, self.attachment, &begin, models).await?;
+            start.windows = note.loaded();
+            self.attachment.finish_load(start).await.map_err(|e| self.target(&e))?;
+        }
         info!(snapshots = note.snapshots.len(), "load finished");
         Ok(UnitEnd::Finished)
     }

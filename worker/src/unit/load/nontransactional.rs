@@ -78,10 +78,7 @@ impl Load<'_> {
             drop(conn.disconnect().await);
             return Ok(Nontransactional::default());
         }
-        let mut own = Vec::new();
-        for listed in list(&mut conn).await? {
-            own.extend(rules.copied_as(&listed.source)?.map(|target| (listed.source, target)));
-        }
+        let own = rules.feeders(list(&mut conn).await?.iter().map(|listed| &listed.source))?;
         let writers = OtherWriters::new(self.context, own)?;
         let mut definitions = TargetDefinitions::new(self.context.subtask.target.clone());
         let mut target = downstream::connect(&self.context.subtask).await?;

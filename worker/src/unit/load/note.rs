@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 use crate::{
     failure::Failure,
     unit::{
+        added::AddedTo,
         anew::load_anew,
-        applied_before::{AppliedBefore, Loaded, LoadedTable},
+        applied_before::{AddedRules, AppliedBefore, Loaded, LoadedTable},
         packed::{pack, unpack},
     },
     upstream::ServerLocation,
@@ -31,6 +32,9 @@ pub struct Note {
     /// Former sources of the task when the load began, see [`super::other_writers::former_sources`].
     #[serde(default)]
     pub strangers: Vec<String>,
+    /// The tables are added to a task that has run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub added: Option<AddedTo>,
 }
 
 /// A snapshot that chunks were read from.
@@ -129,9 +133,12 @@ impl Note {
         self.tables.iter_mut().filter(|t| t.moves && !t.gone).for_each(|t| t.to = end);
     }
 
-    /// What the stream has to know, which begins at the first snapshot; empty when that is the only one.
+    /// What the stream has to know, which begins at the first snapshot, or before it where tables are added; empty when it
+    /// begins at the only one.
     pub fn loaded(&self) -> String {
-        let later = self.tables.iter().filter(|t| t.to > 0 || t.gone);
+        let rules = self.added.clone().zip(self.rules.clone());
+        let added = rules.map(|(added, newer)| AddedRules { former: added.rules, newer });
+        let later = self.tables.iter().filter(|t| t.to > 0 || t.gone || added.is_some());
         let tables: Vec<LoadedTable> = later
             .map(|t| LoadedTable {
                 schema: t.schema.clone(),
@@ -141,11 +148,11 @@ impl Note {
                 gone: t.gone,
             })
             .collect();
-        if tables.is_empty() {
+        if tables.is_empty() && added.is_none() {
             return String::new();
         }
         let points = self.snapshots.iter().map(|s| s.point.clone()).collect();
-        AppliedBefore::Loaded(Loaded { points, tables }).to_text()
+        AppliedBefore::Loaded(Loaded { points, tables, added }).to_text()
     }
 }
 

@@ -20,6 +20,8 @@ pub struct Plan {
     /// Source databases, each with its `SHOW CREATE DATABASE` and its name at the target.
     pub databases: Vec<(String, String, String)>,
     pub tables: Vec<LoadTable>,
+    /// See [`Rules::feeders`].
+    pub feeders: Vec<(TableName, TableName)>,
     /// Tables that are at the target whole since an earlier attempt, with their rows.
     pub before: Vec<(TableName, u64)>,
 }
@@ -32,6 +34,7 @@ impl Plan {
         let (conn, before) = (&mut snapshot.conn, &snapshot.before);
         let all = list(conn).await?;
         before.are_in(&all)?;
+        plan.feeders = rules.feeders(all.iter().map(|listed| &listed.source))?;
         for listed in all {
             let Some(target) = rules.copied_as(&listed.source)? else { continue };
             let table = LoadTable::read(conn, before, rules, &listed, target).await?;

@@ -48,7 +48,7 @@ pub struct Cut {
 pub struct Ends<'a> {
     pub conn: &'a mut Conn,
     before: &'a Before,
-    rules: &'a Rules,
+    pub rules: &'a Rules,
     listed: Vec<Listed>,
     target: TargetDefinitions,
 }
@@ -308,11 +308,7 @@ impl Load<'_> {
 impl Ends<'_> {
     /// The source's tables that are migrated, each with its name at the target.
     pub fn migrated(&self) -> Result<Vec<(TableName, TableName)>, Failure> {
-        let mut found = Vec::new();
-        for Listed { source, .. } in &self.listed {
-            found.extend(self.rules.copied_as(source)?.map(|target| (source.clone(), target)));
-        }
-        Ok(found)
+        self.rules.feeders(self.listed.iter().map(|listed| &listed.source))
     }
 
     /// `None` for a table that is not there any more.

@@ -289,11 +289,11 @@ impl<'a> Pipeline<'a> {
         if let Some(failure) = transaction.misread.take()
             && !replaced
         {
-            return Err(stopped(*failure, self.context, &transaction.start, transaction.gtid.as_ref()));
+            return Err(stopped(*failure, self.context, transaction.position(), transaction.gtid.as_ref()));
         }
         applier.look_at_ddl().await?;
         let location = Location::of(&transaction);
-        let (start, gtid) = (transaction.start.clone(), transaction.gtid.clone());
+        let (start, gtid) = (transaction.position().clone(), transaction.gtid.clone());
         let stop = |failure: Failure| stopped(location.locate(failure), self.context, &start, gtid.as_ref());
         if !transaction.statement_changes.is_empty() {
             let checked =
@@ -315,7 +315,7 @@ impl<'a> Pipeline<'a> {
                 decided.map_err(stop)?
             }
         };
-        applier.recent.note(&txn, &transaction.start);
+        applier.recent.note(&txn, &start);
         if let Some(joins) = joins {
             if replaced {
                 // Should the worker die in between, the operator is still there.
@@ -333,7 +333,7 @@ impl<'a> Pipeline<'a> {
         };
         if !applier.operators.list().is_empty() {
             let ddl = applier.recent.ddl_start().filter(|_| applier.target.has_ddl());
-            let open = ddl.iter().chain(self.prepared_xa.starts());
+            let open = ddl.iter().flatten().chain(self.prepared_xa.starts());
             applier.operators.forget_passed(&transaction.end, operator.as_ref(), open);
         }
         result.map_err(stop)

@@ -25,7 +25,7 @@ use crate::executed::ExecutedSet;
 use crate::lane::Work;
 use crate::literal::ident;
 use crate::load::LoadChunk;
-use crate::resume::{CheckpointUpdate, Resume, StartPoint, TargetStats};
+use crate::resume::{AddedTables, CheckpointUpdate, Resume, StartPoint, TargetStats};
 use crate::shared::{Shared, State};
 use crate::spec::TargetSpec;
 use crate::times::Times;
@@ -238,6 +238,14 @@ impl Attachment {
     /// as done. Gives the generation. Close this attachment then, and take over with [`crate::MAIN_STREAM`].
     pub async fn finish_load(&self, start: StartPoint) -> Result<u64, TargetError> {
         self.start(start, true).await
+    }
+
+    /// As [`Self::finish_load`] for tables that are added to a main stream: what that has applied stays as it is.
+    pub async fn finish_added_load(&self, added: AddedTables) -> Result<(), TargetError> {
+        let _order = self.shared.order.lock().await;
+        check_ready(&self.shared.state())?;
+        self.shared.drained().await?;
+        self.shared.with_control_lane(async |shared, control| shared.add_to_main(control, added).await).await
     }
 
     async fn start(&self, start: StartPoint, finish: bool) -> Result<u64, TargetError> {

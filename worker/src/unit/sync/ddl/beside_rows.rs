@@ -68,7 +68,8 @@ impl Applier<'_> {
             txn: txn.clone(),
             sql: text,
             place: transaction.location(),
-            start: transaction.start.clone(),
+            start: transaction.position().clone(),
+            head: transaction.start.clone(),
         });
         self.context.status.sync.begun(txn);
         self.target.begin_ddl(ddl).await

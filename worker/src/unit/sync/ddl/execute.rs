@@ -11,15 +11,12 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    unit::{
-        rules::Online,
-        sync::{
-            applier::Applier,
-            tables::stored::PendingDdl,
-            transaction::{
-                assembler::{Statement, Transaction, short},
-                statement_changes::WithoutSideEffects,
-            },
+    unit::sync::{
+        applier::Applier,
+        tables::stored::PendingDdl,
+        transaction::{
+            assembler::{Statement, Transaction, short},
+            statement_changes::WithoutSideEffects,
         },
     },
 };
@@ -82,9 +79,7 @@ impl Applier<'_> {
         transaction: &Transaction,
     ) -> Result<Option<Plan>, Failure> {
         let catalog = &self.tables.catalog;
-        let aside = |name: &TableName| catalog.rules.online(name) != Online::No;
-        let Some(loaded) = self.safe_mode.loaded() else { return Ok(None) };
-        if !loaded.has_ddl(statement, transaction, aside)? {
+        if !self.safe_mode.has_ddl(statement, transaction, &catalog.rules)? {
             return Ok(None);
         }
         info!(ddl = %short(&statement.sql), "the load has copied what this statement did");
@@ -110,6 +105,7 @@ impl Applier<'_> {
         self.batches.flush().await?;
         plan.pending.file.clone_from(&transaction.start.file);
         plan.pending.pos = transaction.start.pos;
+        plan.pending.statement_pos = Some(transaction.position().pos);
         plan.steps.retain(|step| !self.ddl.is_done(txn, step.ordinal));
         let planned = plan;
         let mut plan = self

@@ -153,7 +153,9 @@ impl Applier<'_> {
                 }
             }
             let gtid = transaction.gtid.as_ref();
-            let word = self.operators.refresh().and_then(|list| find(list, &transaction.start, gtid));
+            let word = self.operators.refresh().and_then(|list| {
+                [transaction.position(), &transaction.start].into_iter().find_map(|at| find(list, at, gtid))
+            });
             if word.is_some() {
                 let message = "an operator was set for a DDL that waits for other shards";
                 return Err(Failure::new(Code::ShardOperator, message).next(Next::Retry));

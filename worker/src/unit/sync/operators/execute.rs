@@ -73,6 +73,7 @@ impl Applier<'_> {
         });
         pending.file.clone_from(&transaction.start.file);
         pending.pos = transaction.start.pos;
+        pending.statement_pos = Some(transaction.position().pos);
         let mut stored = self.tables.to_stored();
         stored.pending = Some(pending.clone());
         self.checkpoint.store_definitions(stored).await;

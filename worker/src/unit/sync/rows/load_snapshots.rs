@@ -1,7 +1,8 @@
 //! What a load has brought that took several snapshots, table by table.
 //!
 //! The stream begins at the first of them. A table that was copied from a later one alone has everything up to there, and
-//! one that was copied from several may have it: such changes are written so that it does not matter.
+//! one that was copied from several may have it: such changes are written so that it does not matter. Where the tables
+//! were added to a task that had run, the stream begins before the first one.
 use std::collections::BTreeMap;
 
 use dm_binlog::{GtidSet, TableMap};
@@ -16,8 +17,10 @@ use crate::{
     context::SubtaskContext,
     failure::Failure,
     unit::{
+        added::{Addition, Changed, changed_by},
         anew::load_anew,
         applied_before::{Loaded, LoadedTable},
+        rules::{Online, Rules},
         sync::transaction::assembler::{Statement, Transaction, short},
     },
     upstream::ServerLocation,
@@ -39,6 +42,7 @@ enum Part {
 pub struct LoadedTables {
     points: Vec<(ServerLocation, Option<GtidSet>)>,
     tables: BTreeMap<TableName, LoadedTable>,
+    added: Option<Addition>,
     server: String,
 }
 
@@ -56,7 +60,8 @@ impl LoadedTables {
             points.push((point, gtids));
         }
         let tables = loaded.tables.into_iter().map(|t| (TableName::new(&t.schema, &t.table), t)).collect();
-        Ok(Self { points, tables, server: context.identity.text() })
+        let added = loaded.added.map(|rules| Addition::of(&rules.former, &rules.newer)).transpose()?;
+        Ok(Self { points, tables, added, server: context.identity.text() })
     }
 
     /// The first snapshot that has a transaction.
@@ -86,6 +91,7 @@ impl LoadedTables {
             Some(table) if table.gone && snapshot <= table.may => Part::Gone,
             Some(table) if snapshot <= table.has => Part::Copied,
             Some(table) if snapshot <= table.may => Part::Perhaps,
+            None if snapshot == 0 && self.added.as_ref().is_some_and(|added| added.has(name)) => Part::Gone,
             _ => Part::New,
         }
     }
@@ -96,9 +102,17 @@ impl LoadedTables {
         &self,
         statement: &Statement,
         transaction: &Transaction,
-        aside: impl Fn(&TableName) -> bool,
+        rules: &Rules,
     ) -> Result<bool, Failure> {
         let Some(snapshot) = self.first_with(transaction) else { return Ok(false) };
+        if let Some(added) = self.added.as_ref().filter(|_| snapshot == 0) {
+            return match added.changed(&statement.statements, rules, self.tables.keys()) {
+                Changed::Others => Ok(false),
+                Changed::Added => Ok(true),
+                Changed::Both(name) => Err(between(name, statement, transaction)),
+            };
+        }
+        let aside = |name: &TableName| rules.online(name) != Online::No;
         let (mut copied, mut others) = (None, false);
         for part in &statement.statements {
             let names = self.concerned(part);
@@ -130,13 +144,7 @@ impl LoadedTables {
         if part.kind == DdlKind::DropDatabase {
             return self.tables.keys().filter(|t| t.schema == subject.schema).collect();
         }
-        if subject.is_schema() {
-            return Vec::new();
-        }
-        if part.canonical().to_ascii_uppercase().contains("EXCHANGE PARTITION") {
-            return part.tables.iter().collect();
-        }
-        [Some(subject), part.new_name.as_ref().map(|n| &n.name)].into_iter().flatten().collect()
+        if subject.is_schema() { Vec::new() } else { changed_by(part) }
     }
 }
 

@@ -12,7 +12,8 @@ use crate::{
     failure::Failure,
     unit::{
         applied_before::{AppliedBefore, Window},
-        sync::transaction::assembler::Transaction,
+        rules::Rules,
+        sync::transaction::assembler::{Statement, Transaction},
     },
 };
 
@@ -20,21 +21,25 @@ use crate::{
 pub struct SafeMode {
     asked: bool,
     window: Option<(Window, Option<GtidSet>)>,
-    loaded: Option<LoadedTables>,
-    /// The first snapshot of the load that has the transaction whose rows are being written.
-    snapshot: Option<usize>,
+    /// Each load, with its first snapshot that has the transaction whose rows are being written.
+    loads: Vec<(LoadedTables, Option<usize>)>,
     now: Replay,
     server: String,
     on: Option<bool>,
 }
 
 impl SafeMode {
-    pub fn new(context: &SubtaskContext, before: Option<AppliedBefore>) -> Result<Self, Failure> {
-        let (window, loaded) = match before {
-            Some(AppliedBefore::Window(window)) => (Some(window), None),
-            Some(AppliedBefore::Loaded(loaded)) => (None, Some(LoadedTables::new(context, loaded)?)),
-            None => (None, None),
-        };
+    pub fn new(
+        context: &SubtaskContext,
+        before: impl IntoIterator<Item = AppliedBefore>,
+    ) -> Result<Self, Failure> {
+        let (mut window, mut loads) = (None, Vec::new());
+        for applied in before {
+            match applied {
+                AppliedBefore::Window(found) => window = Some(found),
+                AppliedBefore::Loaded(loaded) => loads.push((LoadedTables::new(context, loaded)?, None)),
+            }
+        }
         let window = match window {
             Some(window) if window.end.at.gtids.is_empty() => Some((window, None)),
             Some(window) => {
@@ -52,8 +57,7 @@ impl SafeMode {
         Ok(Self {
             asked: context.subtask.syncer.safe_mode,
             window,
-            loaded,
-            snapshot: None,
+            loads,
             now: Replay::No,
             server: context.identity.text(),
             on: None,
@@ -80,21 +84,33 @@ impl SafeMode {
             }
             self.on = Some(on);
         }
-        self.snapshot = self.loaded.as_ref().and_then(|l| l.first_with(transaction));
+        for (loaded, snapshot) in &mut self.loads {
+            *snapshot = loaded.first_with(transaction);
+        }
         self.now = replay;
     }
 
     /// The same of one table's rows in the transaction that was asked for last; `None`: the load has copied what they did.
     pub fn of_table(&self, map: &TableMap) -> Option<Replay> {
-        match (&self.loaded, self.snapshot) {
-            (Some(loaded), Some(snapshot)) => loaded.of_table(map, snapshot, self.now),
-            _ => Some(self.now),
-        }
+        self.loads.iter().try_fold(self.now, |replay, (loaded, snapshot)| match snapshot {
+            Some(snapshot) => loaded.of_table(map, *snapshot, replay),
+            None => Some(replay),
+        })
     }
 
-    /// The tables of a load that took several snapshots.
-    pub fn loaded(&self) -> Option<&LoadedTables> {
-        self.loaded.as_ref()
+    /// Whether a load has copied what a DDL did.
+    pub fn has_ddl(
+        &self,
+        statement: &Statement,
+        transaction: &Transaction,
+        rules: &Rules,
+    ) -> Result<bool, Failure> {
+        for (loaded, _) in &self.loads {
+            if loaded.has_ddl(statement, transaction, rules)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     fn inside(&self, window: &Window, gtids: Option<&GtidSet>, transaction: &Transaction) -> bool {

@@ -1,6 +1,7 @@
 //! Where the stream begins, and whether the source is still the one that was followed.
 pub(super) mod begin;
 pub(super) mod resume;
+pub(super) mod same_source;
 pub(super) mod statements_since;
 pub(super) mod unfinished_ddl;
 

@@ -21,7 +21,7 @@ pub async fn statements_since(
     identity: &SourceIdentity,
     executed: &ExecutedSet,
     until: &BinlogPosition,
-    mut each: impl FnMut(&DdlStatement, Option<u32>),
+    mut each: impl FnMut(&[DdlStatement], Option<u32>),
 ) -> Result<(), Failure> {
     let start = match executed.resume_point() {
         ResumePoint::Gtid(set) => StartAt::Gtid(set),
@@ -78,14 +78,14 @@ pub async fn statements_since(
                 if name.is_some_and(|name| executed.contains(&name)) {
                     continue;
                 }
-                if let Ok(statement) = statement(query, &sql, garbled, &author, &header) {
+                if let Ok(mut statement) = statement(query, &sql, garbled, &author, &header) {
                     let doubt = query.vars.ddl_xid.is_none().then_some(header.timestamp);
                     // With `IF NOT EXISTS`, silence of a server that tells effects means that there was none.
                     let idle = |part: &DdlStatement| {
                         part.if_not_exists && doubt.is_some() && identity.logs_effects()
                     };
-                    let parts = statement.statements.iter().filter(|part| !idle(part));
-                    parts.for_each(|part| each(part, doubt));
+                    statement.statements.retain(|part| !idle(part));
+                    each(&statement.statements, doubt);
                 }
             }
             _ => {}

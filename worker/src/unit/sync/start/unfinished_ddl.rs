@@ -27,18 +27,18 @@ pub enum Settled {
     Forgotten,
 }
 
-/// A DDL whose outcome the former owner did not record.
+/// A DDL whose outcome the former owner did not record, with the positions of its statement and of its transaction.
 pub async fn settle(
     context: &SubtaskContext,
     attachment: &Attachment,
     record: &DdlRecord,
-    start: &BinlogPosition,
+    [start, head]: &[BinlogPosition; 2],
     gtid: Option<&Gtid>,
 ) -> Result<Settled, Failure> {
     let target = |e: TargetError| target_failure(&context.process, &context.task, &context.source_id, &e);
     let sql = String::from_utf8_lossy(&record.sql).into_owned();
     let pending = Operators::new(context);
-    let operator = find(pending.list(), start, gtid).cloned();
+    let operator = find(pending.list(), start, gtid).or_else(|| find(pending.list(), head, gtid)).cloned();
     let kind = operator.as_ref().map(|o| o.kind());
     if kind == Some(OperatorKind::OperatorSkip) {
         warn!(transaction = %record.txn_text, place = %start.text(), ddl = %sql, "it is not recorded whether a DDL was executed at the target: an operator skips it, and it counts as executed");

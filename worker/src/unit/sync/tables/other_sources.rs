@@ -12,7 +12,7 @@ use dm_proto::{
 use dm_schema::{TableName, quote_string};
 use dm_target::{ALL_DEFINITIONS, TABLES_ROW};
 use mysql_async::{Conn, prelude::Queryable};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use super::stored::PendingDdl;
 use crate::{
@@ -50,18 +50,21 @@ struct Text {
     tables: Vec<Name>,
     #[serde(default, skip_serializing)]
     pending: Option<PendingDdl>,
+    /// Of a load: its tables come to those that the stream has.
+    #[serde(default, skip_serializing)]
+    added: Option<IgnoredAny>,
 }
 
 /// The text by which other sources learn of tables that the binlog has not named yet.
 pub fn listed<'n>(names: impl Iterator<Item = &'n TableName>, max_packet: usize) -> Vec<u8> {
     let tables = names.map(|n| Name { schema: n.schema.clone(), table: n.table.clone() }).collect();
     // Strings under string keys: there is nothing that JSON could refuse.
-    pack(serde_json::to_vec(&Text { tables, pending: None }).unwrap_or_default(), max_packet)
+    pack(serde_json::to_vec(&Text { tables, ..Text::default() }).unwrap_or_default(), max_packet)
 }
 
 /// Which text of a source it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Place {
+enum Record {
     /// Definitions as of some checkpoint; rows say what has changed since.
     Definitions,
     /// What belongs to no table: the statement that is under way.
@@ -72,7 +75,7 @@ enum Place {
     Load,
 }
 
-const PLACES: [Place; 4] = [Place::Definitions, Place::Rest, Place::Listed, Place::Load];
+const RECORDS: [Record; 4] = [Record::Definitions, Record::Rest, Record::Listed, Record::Load];
 
 /// A text, with its length and checksum at the target.
 type Known = ((u64, u64), Arc<Text>);
@@ -81,7 +84,7 @@ type Known = ((u64, u64), Arc<Text>);
 pub struct OtherSources {
     subtask: Arc<SubtaskConfig>,
     ids: Vec<String>,
-    texts: HashMap<(String, Place), Known>,
+    texts: HashMap<(String, Record), Known>,
 }
 
 impl OtherSources {
@@ -115,8 +118,8 @@ impl OtherSources {
         let mut now = OtherSourcesNow::new();
         for id in self.ids.clone() {
             let mut texts = Vec::new();
-            for place in PLACES {
-                texts.push(self.text(conn, &id, place).await?);
+            for record in RECORDS {
+                texts.push(self.text(conn, &id, record).await?);
             }
             let sql = format!(
                 "SELECT schema_name, table_name, definition <> '' FROM {} WHERE source_id = {} AND schema_name <> ''",
@@ -135,18 +138,23 @@ impl OtherSources {
         TableName::new(self.subtask.meta_schema.as_str(), format!("{task}_{suffix}")).quoted()
     }
 
-    async fn text(&mut self, conn: &mut Conn, id: &str, place: Place) -> Result<Option<Arc<Text>>, Failure> {
-        let (column, table, row) = match place {
-            Place::Definitions => {
+    async fn text(
+        &mut self,
+        conn: &mut Conn,
+        id: &str,
+        record: Record,
+    ) -> Result<Option<Arc<Text>>, Failure> {
+        let (column, table, row) = match record {
+            Record::Definitions => {
                 let row = format!("schema_name = '' AND table_name = {}", quote_string(ALL_DEFINITIONS));
                 ("definition", "definition", row)
             }
-            Place::Rest => ("definition", "definition", "schema_name = '' AND table_name = ''".to_owned()),
-            Place::Listed => ("table_schemas", "checkpoint", format!("stream = {TABLES_ROW}")),
-            Place::Load => ("bounds", "load", "chunk < 0".to_owned()),
+            Record::Rest => ("definition", "definition", "schema_name = '' AND table_name = ''".to_owned()),
+            Record::Listed => ("table_schemas", "checkpoint", format!("stream = {TABLES_ROW}")),
+            Record::Load => ("bounds", "load", "chunk < 0".to_owned()),
         };
         let from = format!("FROM {} WHERE source_id = {} AND {row}", self.meta(table), quote_string(id));
-        let key = (id.to_owned(), place);
+        let key = (id.to_owned(), record);
         let sum = format!("SELECT LENGTH({column}), CRC32({column}) {from}");
         let Some(sum) = there(conn.query_first::<(u64, u64), _>(sum).await)?.flatten() else {
             self.texts.remove(&key);
@@ -177,7 +185,7 @@ fn there<T>(answer: mysql_async::Result<T>) -> Result<Option<T>, Failure> {
     }
 }
 
-/// `texts`: as in [`PLACES`]; `rows`: tables that were made or changed since, and those that are gone.
+/// `texts`: as in [`RECORDS`]; `rows`: tables that were made or changed since, and those that are gone.
 fn known(
     texts: Vec<Option<Arc<Text>>>,
     rows: impl Iterator<Item = (TableName, bool)>,
@@ -186,10 +194,11 @@ fn known(
     let mut next = || texts.next().flatten();
     let (all, rest, listed, load) = (next(), next(), next(), next());
     // A load copies every table that there is. A stream without one names those that it has not met.
+    let added = load.clone().filter(|load| load.added.is_some());
     let others = listed.or(load)?;
     let mut known = OtherSource::default();
     let pending = rest.as_ref().or(all.as_ref()).and_then(|text| text.pending.clone());
-    let tables = all.iter().flat_map(|all| &all.tables).chain(&others.tables);
+    let tables = all.iter().chain(&added).flat_map(|text| &text.tables).chain(&others.tables);
     known.tables.extend(tables.map(|name| TableName::new(name.schema.as_str(), name.table.as_str())));
     for (name, there) in rows {
         if there {

@@ -122,6 +122,9 @@ pub struct PendingDdl {
     pub file: String,
     #[serde(default)]
     pub pos: u64,
+    /// Where the statement's own event begins; commands may name either.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub statement_pos: Option<u64>,
     /// Of databases that have another default character set after it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub charsets: BTreeMap<String, String>,

@@ -109,7 +109,7 @@ impl Assembler {
     /// Where what is being read begins: the open transaction, else the last event; and the former's name.
     pub fn start(&self) -> (&BinlogPosition, Option<&Gtid>) {
         match &self.open {
-            Some(open) => (&open.start, open.gtid.as_ref()),
+            Some(open) => (open.position(), open.gtid.as_ref()),
             None => (&self.event, None),
         }
     }
@@ -227,6 +227,12 @@ impl Assembler {
         if self.open.is_none() && matches!(event, Event::Query(_)) && self.operator(&before, None).is_some() {
             // A source that writes no heads: the statement itself begins it.
             self.current(header, before.clone());
+        }
+        if let (Event::Query(query), Some(open)) = (event, &mut self.open)
+            && !open.begun
+            && *query.query != *b"BEGIN"
+        {
+            open.statement_start = Some(before.clone());
         }
         if self.skips_contents() {
             return self.skip_event(header, event);

@@ -36,6 +36,8 @@ pub struct Transaction {
     /// Start and end of it in the binlog.
     pub start: BinlogPosition,
     pub end: BinlogPosition,
+    /// Start of its statement's own event, behind the one with the GTID.
+    statement_start: Option<BinlogPosition>,
     /// Row events.
     pub events: Spool,
     /// The statement before the rows (or without any).
@@ -87,13 +89,18 @@ impl Transaction {
         }
     }
 
+    /// The position that errors and operators name: of a statement by itself its own, as `SHOW BINLOG EVENTS` and DM have it.
+    pub fn position(&self) -> &BinlogPosition {
+        self.statement_start.as_ref().filter(|_| !self.begun).unwrap_or(&self.start)
+    }
+
     /// Where it begins and ends in DM's form, from which operators cut positions.
     pub fn location(&self) -> String {
         let gtid = self.gtid.as_ref().map(ToString::to_string).unwrap_or_default();
         let origin = self.ddl.as_ref().map(|ddl| format!(", origin SQL: [{}]", text::short(&ddl.sql)));
         format!(
             "startLocation: [position: {}, gtid-set: {gtid}], endLocation: [position: {}, gtid-set: {gtid}]{}",
-            self.start.text(),
+            self.position().text(),
             self.end.text(),
             origin.unwrap_or_default()
         )

@@ -18,8 +18,9 @@ pub struct OpenDdl {
     pub sql: String,
     /// In DM's form.
     pub place: String,
-    /// Where its transaction begins.
+    /// Where its statement begins, and where its transaction does.
     pub start: BinlogPosition,
+    pub head: BinlogPosition,
 }
 
 /// Where the last transactions began, by name; and the last DDL.
@@ -51,8 +52,12 @@ impl RecentTransactions {
     }
 
     /// Where the last DDL that was begun while the stream went on begins.
-    pub fn ddl_start(&self) -> Option<BinlogPosition> {
-        self.1.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|ddl| ddl.start.clone())
+    pub fn ddl_start(&self) -> Option<[BinlogPosition; 2]> {
+        self.1
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .as_ref()
+            .map(|ddl| [ddl.start.clone(), ddl.head.clone()])
     }
 }
 
@@ -72,6 +77,7 @@ mod tests {
             sql: String::new(),
             place: String::new(),
             start: start.clone(),
+            head: start.clone(),
         });
         for pos in 6..30_000 {
             recent.note(&txn(pos), &BinlogPosition { file: "b.000001".to_owned(), pos: pos - 1 });

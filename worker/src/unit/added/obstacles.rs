@@ -1,0 +1,117 @@
+//! What keeps added tables from being loaded while the task's other tables stand at an earlier position of the binlog.
+use std::collections::{BTreeMap, BTreeSet};
+
+use dm_proto::{config::SubtaskConfig, error::Scope};
+use dm_schema::{TableName, ddl::DdlStatement};
+use mysql_async::Conn;
+
+use super::addition::{Addition, Changed, changed_by};
+use crate::{
+    context::foreign_key_checks,
+    database,
+    failure::{Failure, from_mysql},
+    unit::{
+        anew::load_anew,
+        load::{Found, look},
+        rules::Rules,
+        sync::short,
+    },
+    upstream::SourceIdentity,
+};
+
+/// The remedy where the obstacle is in the part of the binlog that the task has still to read.
+pub const CATCH_UP: &str = "Please start the task with its former block-allow-list, wait until `query-status` says `synced`, and add the tables then.";
+
+pub struct Obstacle {
+    pub why: String,
+    pub remedy: String,
+}
+
+/// The added tables, each with its name at the target.
+pub struct Candidates<'a> {
+    pub rules: &'a Addition,
+    targets: BTreeMap<TableName, TableName>,
+}
+
+impl<'a> Candidates<'a> {
+    pub fn new(rules: &'a Addition, tables: &BTreeSet<TableName>) -> Result<Self, Failure> {
+        Ok(Self { rules, targets: rules.newer.feeders(tables.iter())?.into_iter().collect() })
+    }
+
+    /// A statement that the stream would execute over rows which were copied after it.
+    pub fn statement(&self, statement: &[DdlStatement]) -> Option<Obstacle> {
+        let merged_with = |name: &TableName| {
+            let target = self.rules.former.target_of(name).ok()??;
+            self.targets.iter().find(|(_, to)| same(to, &target)).map(|(added, _)| added)
+        };
+        let added = match self.rules.changed(statement, &self.rules.newer, self.targets.keys()) {
+            Changed::Both(added) => added,
+            Changed::Others => statement.iter().flat_map(changed_by).find_map(merged_with)?,
+            Changed::Added => return None,
+        };
+        let sql = short(&statement.iter().map(DdlStatement::canonical).collect::<Vec<_>>().join("; "));
+        let why = format!(
+            "the task has still to execute a statement that concerns {added} and tables that it had before: {sql}"
+        );
+        Some(Obstacle { why, remedy: CATCH_UP.to_owned() })
+    }
+
+    /// A foreign key on which the target acts: an earlier change of one table would meet later rows of the other.
+    pub async fn foreign_key(
+        &self,
+        source: &mut Conn,
+        identity: &SourceIdentity,
+        subtask: &SubtaskConfig,
+    ) -> Result<Option<Obstacle>, Failure> {
+        let checked = foreign_key_checks(subtask);
+        if identity.logs_cascades() && !checked {
+            return Ok(None);
+        }
+        let keys = database::foreign_keys(source).await;
+        let keys =
+            keys.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to read the foreign keys of the source"))?;
+        let joins = |added, other| self.targets.contains_key(added) && self.rules.former.migrates(other);
+        let mut acting = keys.iter().filter(|(_, _, cascades)| checked || *cascades);
+        Ok(acting.find(|(a, b, _)| joins(a, b) || joins(b, a)).map(|(child, parent, _)| Obstacle {
+            why: format!("the target acts on a foreign key of {child} to {parent}, and both have to be copied at one moment"),
+            remedy: load_anew().to_owned(),
+        }))
+    }
+
+    /// Rows at the target that may be those of an added table from an earlier time. `all`: the source's tables; `met`: those that the task
+    /// has had once.
+    pub async fn former_rows(
+        &self,
+        target: &mut Conn,
+        all: &[TableName],
+        others: &[SubtaskConfig],
+        met: &BTreeSet<TableName>,
+    ) -> Result<Option<Obstacle>, Failure> {
+        let others: Vec<Rules> = others.iter().map(Rules::new).collect::<Result<_, _>>()?;
+        let fed = self.rules.former.feeders(all.iter())?;
+        let mut filled = BTreeSet::new();
+        for (name, to) in &self.targets {
+            if look(target, &to.quoted()).await? != Found::Rows {
+                continue;
+            }
+            let merged =
+                fed.iter().any(|(_, fed)| same(fed, to)) || others.iter().any(|rules| rules.may_feed(to));
+            if !merged {
+                filled.insert(to.quoted());
+            } else if met.contains(name) {
+                let why = format!("{to} has rows of {name} from an earlier time among those of other tables");
+                return Ok(Some(Obstacle { why, remedy: load_anew().to_owned() }));
+            }
+        }
+        let filled = Vec::from_iter(filled).join(", ");
+        Ok((!filled.is_empty()).then(|| Obstacle {
+            why: format!("the target has rows in {}", short(&filled)),
+            remedy: format!("If these rows are an earlier copy, please execute this at the target first: DROP TABLE {filled};"),
+        }))
+    }
+}
+
+/// Whether two names may mean one table of the target.
+pub fn same(a: &TableName, b: &TableName) -> bool {
+    a.schema.eq_ignore_ascii_case(&b.schema) && a.table.eq_ignore_ascii_case(&b.table)
+}
