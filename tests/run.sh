@@ -8,6 +8,8 @@
 #   tests/run.sh -j N            so many tests at a time (default 2)
 #   tests/run.sh FILTER ...      only tests whose name contains FILTER
 #   tests/run.sh --no-install    nothing is installed; what is missing fails
+#   RAFT_DM_TARGET='mysql://USER:PASSWORD@HOST:4000' tests/run.sh target
+#                                migrations into a server of your own, such as a TiDB
 #
 # RAFT_DM_CACHE (default ~/.cache/raft-dm) holds what is kept between runs: build output, the MySQL root, database
 # templates. RAFT_DM_KEEP=1 keeps the scratch folders of tests that pass, too.
@@ -28,6 +30,14 @@ while [ $# -gt 0 ]; do
     esac
     shift
 done
+if [ -n "${RAFT_DM_TARGET:-}" ] && [ "${filters[*]-}" = target ]; then
+    echo "At ${RAFT_DM_TARGET##*@} each test creates two databases, raft_dm_test_XXXXXXXX and raft_dm_test_XXXXXXXX_meta, writes some"
+    echo 'thousand rows there, and drops both. It changes no setting, and kills no connection but its own.'
+    lint='' packages=(-p dm-tests) filters=(target::any_server::)
+else
+    # Nobody's server is written to without that word.
+    unset RAFT_DM_TARGET
+fi
 # Tests run programs with test switches (worker/src/test_switches.rs, raft-master/src/test_switches.rs); a plain or
 # release build never has them.
 switches=() features=() switched=()
@@ -120,6 +130,12 @@ if [ -n "$test" ]; then
             begin 'simulation'
             run_tests -p dm-sim
             end
+            if [ ${#filters[@]} -eq 0 ]; then
+                begin 'tests of the worker through the stand-in for TiDB'
+                filters=(load:: load_resume::mysql crash::mysql online_ddl::mysql xa:: safe_mode:: rules:: feeders:: validation::)
+                RAFT_DM_STAND_IN=1 run_tests --workspace --exclude dm-sim --test sync "${features[@]}"
+                end
+            fi
             ;;
         *)
             begin 'tests'

@@ -2,7 +2,7 @@
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Parser, Subcommand};
-use dm_chaos::run::{Options, Scenario};
+use dm_chaos::run::{Options, Scenario, Target};
 use dm_tests::Flavor;
 
 #[derive(Parser)]
@@ -36,9 +36,9 @@ enum Command {
         /// Time in which faults are injected.
         #[arg(long, default_value_t = 5.0)]
         minutes: f64,
-        /// The target's server: `mariadb` or `mysql`.
-        #[arg(long, default_value = "mariadb", value_parser = flavor)]
-        target: Flavor,
+        /// The target's server.
+        #[arg(long, default_value = "mariadb")]
+        target: Target,
         /// Folder for `report.json` and `report.html`.
         #[arg(long, default_value = "chaos-report")]
         out: PathBuf,
@@ -101,6 +101,12 @@ enum Command {
         /// The target's server.
         #[arg(long, default_value = "mariadb", value_parser = flavor)]
         target: Flavor,
+    },
+    /// What each guard statement costs; and rows through the stand-in for TiDB, 1 ms away, beside plain multi-row INSERTs.
+    BenchTarget {
+        /// Rows of each of four tables.
+        #[arg(long, default_value_t = 250_000)]
+        rows: u32,
     },
     /// Bytes of the target's binlog for one DDL, and for one checkpoint, by the number of tables.
     BenchDdl {
@@ -176,6 +182,7 @@ async fn main() -> ExitCode {
         Command::BenchLoad { rows, source, target } => {
             dm_chaos::bench::load::run(rows, source, target).await.map(|()| true)
         }
+        Command::BenchTarget { rows } => dm_chaos::bench::target::run(rows).await.map(|()| true),
         Command::BenchDdl { tables } => dm_chaos::bench::ddl::run(&tables).await.map(|()| true),
         Command::BenchSync { rows, only } => {
             dm_chaos::bench::sync::run(rows, only.as_deref()).await.map(|()| true)

@@ -59,6 +59,7 @@ pub fn reported(source: &str, report: &SubtaskReport, current: bool) -> SubTaskS
         unit: unit.into(),
         result: outcome(report.stage(), &report.errors),
         status: detail,
+        target_profile: Some(report.target_profile.clone()).filter(|text| !text.is_empty()),
         validation: report.validation.as_ref().map(|v| validation_status(&report.task, source, v)),
     }
 }

@@ -14,6 +14,7 @@ mod ports;
 mod process;
 mod proxy;
 mod scratch;
+mod stand_in;
 mod wait;
 mod workload;
 
@@ -28,5 +29,6 @@ pub use ports::free_port;
 pub use process::{Program, Running};
 pub use proxy::Proxy;
 pub use scratch::{Scratch, cache_dir};
+pub use stand_in::{Job, StandIn, Switch};
 pub use wait::{wait_until, wait_until_value, within};
 pub use workload::{Workload, WorkloadCounts, WorkloadOptions, check_workload, is_ending};

@@ -41,13 +41,16 @@ where
     Fut: Future<Output = Result<Option<T>>>,
 {
     let end = Instant::now() + deadline;
+    let mut last = None;
     loop {
         let left = end.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
-        let last = match tokio::time::timeout(left, observe()).await {
+        last = match tokio::time::timeout(left, observe()).await {
             Ok(Ok(Some(value))) => return Ok(value),
             Ok(Ok(None)) => None,
             Ok(Err(error)) => Some(error),
-            Err(_) => Some(anyhow::anyhow!("the observation itself did not end before the deadline")),
+            // What was seen before says more.
+            Err(_) => last
+                .or_else(|| Some(anyhow::anyhow!("the observation itself did not end before the deadline"))),
         };
         if Instant::now() >= end {
             match last {

@@ -160,7 +160,9 @@ pub fn from_mysql(error: &mysql_async::Error, scope: Scope, doing: impl Into<Str
             1044 | 1045 | NO_CLEAR_TEXT => (Code::DatabaseOpen, Next::Person),
             // Unknown database or table, syntax, privilege, variable: the same again will fail the same way.
             1049 | 1064 | 1142 | 1146 | 1193 | 1227 | 1231 => (Code::DatabaseQuery, Next::Person),
-            code if outcome(code) != Outcome::Final => (Code::DatabaseQuery, Next::Unreachable),
+            code if outcome(code, &error.to_string()) != Outcome::Final => {
+                (Code::DatabaseQuery, Next::Unreachable)
+            }
             _ => (Code::DatabaseQuery, Next::Retry),
         },
         mysql_async::Error::Io(_) | mysql_async::Error::Driver(_) => (Code::DatabaseOpen, Next::Unreachable),

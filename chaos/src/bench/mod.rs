@@ -7,6 +7,7 @@ mod replica;
 pub mod scale;
 pub mod speed;
 pub mod sync;
+pub mod target;
 mod usage;
 mod workload;
 

@@ -223,7 +223,7 @@ async fn lags(deployment: &Deployment, replicas: &Replicas, conns: &mut [Conn]) 
 }
 
 /// Number of the source's last binlog file, and where it ends.
-async fn binlog_end(conn: &mut Conn) -> Result<(f64, f64)> {
+pub(super) async fn binlog_end(conn: &mut Conn) -> Result<(f64, f64)> {
     let asked = conn.query_first("SHOW MASTER STATUS");
     let row: Option<Row> = within(DEADLINE, "read the binlog's end", asked).await?;
     let row = row.context("the binlog is off")?;
@@ -235,7 +235,7 @@ async fn binlog_end(conn: &mut Conn) -> Result<(f64, f64)> {
 
 /// Waits until the worker says that everything up to there is applied. Its own page, not `dmctl`, which would start many
 /// processes beside what is measured.
-async fn applied(deployment: &Deployment, end: (f64, f64)) -> Result<()> {
+pub(super) async fn applied(deployment: &Deployment, end: (f64, f64)) -> Result<()> {
     let name = deployment.worker().await?;
     let worker = deployment.cluster.member(&name)?;
     let label = "node=\"syncer\"";

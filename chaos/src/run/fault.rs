@@ -183,6 +183,14 @@ impl Scenario {
         self.faults.iter().any(|f| f.part() == "masters")
     }
 
+    /// Leaves out what ends a DDL inside the MySQL: the stand-in could not say what became of its job.
+    pub fn behind_stand_in(mut self) -> Result<Self> {
+        use Fault::{ConnectionsKilled, TargetKill, TargetPutBack, TargetStop};
+        self.faults.retain(|f| !matches!(f, TargetKill | TargetStop | TargetPutBack | ConnectionsKilled));
+        self.faults.first().with_context(|| format!("`{}` can't be done to the stand-in", self.name))?;
+        Ok(self)
+    }
+
     /// Leaves out what needs such a network; an error when nothing is left.
     pub fn without_network(mut self) -> Result<Self> {
         self.faults.retain(|f| f.part() != "masters");

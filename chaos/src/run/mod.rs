@@ -39,7 +39,7 @@ use self::{
 };
 
 pub use fault::{Fault, Scenario};
-pub use options::Options;
+pub use options::{Options, Target};
 
 /// Bound on starting everything, and on all checks together.
 const SETUP: Duration = Duration::from_secs(300);
@@ -51,6 +51,9 @@ const STUCK: Duration = Duration::from_secs(10);
 pub async fn run(mut options: Options) -> Result<bool> {
     println!("==> {}", options.command());
     let (mut network, mut left_out) = (None, None);
+    if options.target == Target::TidbStandIn {
+        options.scenario = options.scenario.behind_stand_in()?;
+    }
     if options.scenario.needs_network() {
         match within(SETUP, "start a network", System::network(options.seed)).await {
             Ok(made) => network = Some(made),

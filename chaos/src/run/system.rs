@@ -3,12 +3,13 @@ use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Disk, Flavor, Network, Proxy, SourceFile, TaskFile,
-    Workload, WorkloadOptions, clocks_can_move, free_port, wait_until, within,
+    Cluster, ClusterOptions, Database, DatabaseOptions, Disk, Flavor, Network, Proxy, SourceFile, StandIn,
+    Switch, TaskFile, Workload, WorkloadOptions, clocks_can_move, free_port, wait_until, within,
 };
 use mysql_async::prelude::Queryable;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 
+use super::options::Target;
 use super::{
     definer::Definer,
     history::{self, ASIDE, Tasks},
@@ -46,6 +47,8 @@ pub struct System {
     pub origins: Vec<Origin>,
     pub target: Database,
     pub to_target: Proxy,
+    /// Between that proxy and the target.
+    _stand_in: Option<StandIn>,
     /// The masters' way to each worker.
     pub sessions: Vec<(String, Proxy)>,
     /// Each member's folder is a file system of its own.
@@ -71,7 +74,7 @@ impl System {
     }
 
     /// Starts everything, with an empty task that is in sync. Without a network the masters talk to each other directly.
-    pub async fn start(network: Option<Network>, target: Flavor) -> Result<Self> {
+    pub async fn start(network: Option<Network>, kind: Target) -> Result<Self> {
         let network = network.map(Arc::new);
         let host = network.as_ref().map_or(Ipv4Addr::LOCALHOST, |network| network.host());
         let disks = match Disk::check() {
@@ -90,8 +93,15 @@ impl System {
         for (n, port) in ports.iter().enumerate() {
             sessions.push((format!("w{}", n + 1), Proxy::start_on(host, *port).await?));
         }
-        let target = Database::start(target, DatabaseOptions::default()).await.context("the target")?;
-        let to_target = Proxy::start(target.port()).await?;
+        let flavor = if kind == Target::Mariadb { Flavor::MariaDb } else { Flavor::MySql };
+        let target = Database::start(flavor, DatabaseOptions::default()).await.context("the target")?;
+        let switches = [Switch::tidb_8(), vec![Switch::CommitConflicts]].concat();
+        let stand_in = if kind == Target::TidbStandIn {
+            Some(StandIn::start(target.port(), &switches).await?)
+        } else {
+            None
+        };
+        let to_target = Proxy::start(stand_in.as_ref().map_or(target.port(), StandIn::port)).await?;
         let mut origins = Vec::new();
         for (n, flavor) in [Flavor::MariaDb, Flavor::MySql].into_iter().enumerate() {
             // Small files: some are always there that may be purged.
@@ -124,8 +134,17 @@ impl System {
             ..ClusterOptions::default()
         };
         let cluster = Cluster::start_with(options).await.context("the cluster")?;
-        let system =
-            Self { cluster, origins, target, to_target, sessions, disks, clocks, may_end: BTreeSet::new() };
+        let system = Self {
+            cluster,
+            origins,
+            target,
+            to_target,
+            _stand_in: stand_in,
+            sessions,
+            disks,
+            clocks,
+            may_end: BTreeSet::new(),
+        };
         system.start_task().await?;
         Ok(system)
     }

@@ -14,6 +14,16 @@ const REST: Duration = Duration::from_secs(4 * 60);
 
 /// Runs it; gives the exit code, what was printed, and the report.
 async fn run(scenario: &str, seed: u64, time: Duration, broken: &str) -> Result<(Option<i32>, String, Json)> {
+    run_at("mariadb", scenario, seed, time, broken).await
+}
+
+async fn run_at(
+    target: &str,
+    scenario: &str,
+    seed: u64,
+    time: Duration,
+    broken: &str,
+) -> Result<(Option<i32>, String, Json)> {
     let scratch = Scratch::new("chaos-run")?;
     let (printed, out) = (scratch.path().join("printed"), scratch.path().join("report"));
     let minutes = time.as_secs_f64() / 60.0;
@@ -29,6 +39,7 @@ async fn run(scenario: &str, seed: u64, time: Duration, broken: &str) -> Result<
             "--out",
         ])
         .arg(&out)
+        .args(["--target", target])
         .env("RAFT_DM_BROKEN", broken)
         .output_to(&printed)
         .start()?;
@@ -39,6 +50,14 @@ async fn run(scenario: &str, seed: u64, time: Duration, broken: &str) -> Result<
     let page = std::fs::read_to_string(out.join("report.html"))?;
     ensure!(page.contains("<svg") && page.contains(scenario), "the page is empty");
     Ok((ended.code(), text, serde_json::from_slice(&report)?))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn faults_of_workers_find_nothing_at_the_stand_in_for_tidb() -> Result<()> {
+    let (code, text, report) = run_at("tidb-stand-in", "worker", 4000, Duration::from_secs(60), "").await?;
+    ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
+    ensure!(report["injected"][1].is_object() && report["summary"]["ddls"].as_u64() > Some(10), "{text}");
+    Ok(())
 }
 
 /// Five minutes of everything. Longer: `dm-chaos run --minutes 30`.

@@ -209,7 +209,7 @@ pub struct Audit {
 pub struct QueryStatus {
     /// Name of the task, or its file
     pub task: Option<String>,
-    /// Show details also of all tasks
+    /// Show details also of all tasks, and what each target can do
     #[arg(long)]
     pub more: bool,
     /// Show the state as a table, again and again after so many seconds

@@ -55,7 +55,11 @@ pub(super) async fn query(
         return watch(context, &name, &sources, Duration::from_secs(seconds.max(1))).await;
     }
     let short = name.is_empty() && sources.is_empty() && !args.more;
-    let answer = ask(context, name, sources).await?;
+    let mut answer = ask(context, name, sources).await?;
+    if !args.more {
+        // Scripts count words in this output.
+        answer.sources.iter_mut().flat_map(|s| &mut s.sub_task_status).for_each(|s| s.target_profile = None);
+    }
     if context.output == Output::Table {
         return Ok(table::status(&answer));
     }

@@ -412,7 +412,7 @@ codes! {
         "The target refused a write, because its record of this task has changed meanwhile.",
         "Nothing needs to be done: the task connects anew and reads there how far it is.";
     FenceUnsupported 51005 "fence" Downstream High NeedsPerson,
-        "The target goes on with a packet after one of its statements has failed, so that two workers could write at once.",
+        "The target lacks something that keeps two workers from writing at once: it goes on with a packet after a failed statement, or hides a former worker's DDL.",
         "Please connect to the server directly and not through a proxy that splits statements.";
     RowMissed 51006 "sync-unit" Downstream High NeedsPerson,
         "An UPDATE or DELETE did not hit exactly one row at the target.",

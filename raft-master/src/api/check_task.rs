@@ -14,6 +14,8 @@ use crate::{context::LeaderContext, problem::Problem};
 
 /// Informs although nothing is wrong: which table is written where.
 const INFORMATION: &str = "table_map";
+/// The same of what the target can do; each source finds the same.
+const PROFILE: &str = "target_profile";
 
 /// The answer has the results of the checks in DM's form, then warnings about the file, then information about the tables.
 pub async fn handle(ctx: LeaderContext, request: CheckTaskRequest) -> Result<CheckTaskResponse, Problem> {
@@ -36,6 +38,9 @@ pub async fn handle(ctx: LeaderContext, request: CheckTaskRequest) -> Result<Che
     }
     for warning in &config.warnings {
         msg.push_str(&format!("\nwarning: {warning}"));
+    }
+    if let Some(item) = items.iter().find(|item| item.name == PROFILE && item.state == "success") {
+        msg.push_str(&format!("\ntarget: {}", item.message));
     }
     for item in items.iter().filter(|item| item.name == INFORMATION) {
         msg.push_str(&format!("\n{}", item.message));

@@ -16,6 +16,7 @@ mod shards;
 mod shards_kinds;
 mod shards_random;
 mod synced;
+mod target;
 mod tls_databases;
 mod transfer;
 mod validation;

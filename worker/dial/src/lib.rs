@@ -11,7 +11,7 @@ mod sql;
 mod tls;
 
 pub use error::DialError;
-pub use outcome::{Outcome, is_time_limit, outcome};
+pub use outcome::{Outcome, is_time_limit, is_too_large, outcome};
 pub use sha256::{PLUGIN as SHA256_PASSWORD, encrypted};
 pub use sql::connect;
 pub use tls::{Tls, request, upgrade};

@@ -76,8 +76,19 @@ const TABLE: &[(Outcome, &[u16])] = &[
     ),
 ];
 
-/// What the number says.
-pub fn outcome(code: u16) -> Outcome {
+/// TiDB's number for what has none of its own.
+const UNKNOWN_ERROR: u16 = 1105;
+
+/// Nothing happened, for the transaction was too large: smaller ones may pass.
+pub fn is_too_large(code: u16, message: &str) -> bool {
+    matches!(code, 8004 | 8175) || (code == UNKNOWN_ERROR && message.contains("Out Of Memory Quota"))
+}
+
+/// What the number says, or the text of an error without one.
+pub fn outcome(code: u16, message: &str) -> Outcome {
+    if code == UNKNOWN_ERROR && message.contains("Information schema is") {
+        return Outcome::Conflict;
+    }
     TABLE.iter().find(|(_, codes)| codes.contains(&code)).map_or(Outcome::Final, |(outcome, _)| *outcome)
 }
 
@@ -108,8 +119,10 @@ mod tests {
             (&[1062, 1064, 1146, 1153, 1406, 1045], Outcome::Final),
         ] {
             for code in codes {
-                assert_eq!(outcome(*code), expected, "{code}");
+                assert_eq!(outcome(*code, ""), expected, "{code}");
             }
         }
+        assert_eq!(outcome(1105, "Information schema is changed. [try again later]"), Outcome::Conflict);
+        assert_eq!(outcome(1105, "something else"), Outcome::Final);
     }
 }

@@ -160,7 +160,7 @@ fn classify(code: u16, message: &str) -> ReplicationErrorKind {
                 K::Server
             }
         }
-        code if outcome(code) != Outcome::Final => K::Lost,
+        code if outcome(code, "") != Outcome::Final => K::Lost,
         _ => K::Server,
     }
 }

@@ -32,6 +32,11 @@ const BYTE_ORDERED: [&str; 29] = [
     "armscii8", "geostd8", "gbk", "gb2312", "big5", "euckr", "dec8", "hp8",
 ];
 
+/// Whether MySQL or MariaDB has a character set of this name, in its normal spelling.
+pub(crate) fn is_charset(name: &str) -> bool {
+    BYTE_ORDERED.contains(&name) || char_bytes(name) > 1 || matches!(name, "swe7" | "tis620")
+}
+
 /// True for collations whose equality we implement exactly: equal values have equal bytes once trailing spaces are
 /// gone (under NO PAD the spaces count, but taking them off only makes unequal values look equal, which is safe).
 pub fn equality_is_bytes(charset: &str, collation: &str) -> bool {
@@ -49,16 +54,6 @@ pub fn default_collation(charset: &str) -> Option<&'static str> {
         "gbk" => "gbk_chinese_ci",
         _ => return None,
     })
-}
-
-/// Bytes of a charset's longest character.
-pub(crate) fn longest_character(charset: &str) -> u64 {
-    match charset {
-        "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030" => 4,
-        "utf8mb3" | "ujis" | "eucjpms" => 3,
-        "ucs2" | "gbk" | "gb2312" | "big5" | "sjis" | "cp932" | "euckr" => 2,
-        _ => 1,
-    }
 }
 
 /// Bytes of charsets that a session can't have as its own and whose space is not one byte.

@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use dm_binlog::Flavor;
 
+use crate::charset::{default_collation, is_charset, normalise_charset};
 use crate::collation::KnownCollations;
 use crate::lex::{Token, TokenKind, tokenize};
 use crate::sql_mode::SqlMode;
+use crate::unnamed::{Unnamed, charset_name};
 
 /// The families of both ends.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,12 +17,22 @@ pub struct Dialect {
     target: Flavor,
     /// Of the target; empty: nothing is known, and nothing replaced.
     collations: Arc<KnownCollations>,
+    /// A character set without a collation has another one at the target than in MySQL and MariaDB.
+    pub other_defaults: bool,
+    /// The target has other ways to execute an ALTER TABLE than InnoDB.
+    pub other_algorithms: bool,
 }
 
 impl Dialect {
     /// From a source to a target with these collations.
     pub fn between(source: Flavor, target: Flavor, collations: KnownCollations) -> Self {
-        Dialect { source, target, collations: Arc::new(collations) }
+        Dialect {
+            source,
+            target,
+            collations: Arc::new(collations),
+            other_defaults: false,
+            other_algorithms: false,
+        }
     }
 
     /// Both ends are of one family.
@@ -52,10 +64,34 @@ impl Dialect {
     /// Replaces what the target does not know by what has the same effect there: collations, type names, operators, ways to execute
     /// an ALTER TABLE. Each collation whose rules are others is reported to `replaced` with what it has become. Comments and literals stay
     /// untouched. Text as [`crate::ddl::DdlStatement::canonical`] gives it.
-    pub fn translate<'s>(&self, sql: &'s str, mut replaced: impl FnMut(&str, &str)) -> Cow<'s, str> {
+    pub fn translate<'s>(&self, sql: &'s str, replaced: impl FnMut(&str, &str)) -> Cow<'s, str> {
+        let default = |charset: &str| {
+            let differs = is_charset(charset) && (self.other_defaults || self.lacks(charset));
+            differs.then(|| {
+                default_collation(charset).map_or_else(|| format!("{charset}_general_ci"), str::to_owned)
+            })
+        };
+        match Unnamed::default().write_by(sql, SqlMode::default(), default) {
+            named if named == sql => self.replace_words(sql, replaced),
+            named => self.replace_words(&named, replaced).into_owned().into(),
+        }
+    }
+
+    fn lacks(&self, charset: &str) -> bool {
+        self.collations.charset(charset).is_some_and(|own| normalise_charset(own) != charset)
+    }
+
+    fn replace_words<'s>(&self, sql: &'s str, mut replaced: impl FnMut(&str, &str)) -> Cow<'s, str> {
         let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Cow::Borrowed(sql) };
         let mut changes: Vec<(usize, usize, String)> = Vec::new();
         for (index, token) in tokens.iter().enumerate() {
+            if let Some(name) = charset_name(tokens[..index].iter(), token)
+                // Older servers know utf8mb3 as utf8 only.
+                && let Some(own) = self.collations.charset(&name).filter(|own| *own != name)
+            {
+                changes.push((token.start, token.end, own.to_owned()));
+                continue;
+            }
             let to = match collation_name(&tokens[..index], token) {
                 Some(name) => {
                     let Some((to, others)) = self.collation(&name) else { continue };
@@ -97,11 +133,11 @@ impl Dialect {
         let added =
             |what: &str| tokens.windows(2).filter(|t| t[0].is_word("ADD") && t[1].is_word(what)).count();
         let copies = match self.target {
-            Flavor::MySql => added("FULLTEXT") > 1,
+            Flavor::MySql => added("FULLTEXT") > 1 && !self.other_algorithms,
             // It gives a second key without a name the name of the first.
             Flavor::MariaDb => added("FOREIGN") > 0,
         };
-        if self.is_same() && !copies {
+        if self.is_same() && !copies && !self.other_algorithms {
             return Vec::new();
         }
         let (mut changes, mut said, mut depth) = (Vec::new(), false, 0_u32);

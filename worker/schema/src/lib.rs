@@ -29,6 +29,7 @@ mod name;
 mod quote;
 mod row;
 mod sql_mode;
+mod transcode;
 mod unnamed;
 
 pub use charset::normalise_charset;
@@ -42,7 +43,7 @@ pub use filter::{
 };
 pub use merge::{
     Differs, Left, Merge, MergeNotes, MergeTurn, Other as OtherShard, SourceOf, left_of, renames_of,
-    same_table,
+    same_table, split_alter,
 };
 pub use model::{
     Column, ColumnType, ForeignKey, Generated, Key, KeyPart, ModelError, TableDefaults, TableModel, TypeKind,
@@ -58,4 +59,5 @@ pub use row::{
     TokenMode, WriteError, extract_misfits, misfits, narrower,
 };
 pub use sql_mode::SqlMode;
+pub use transcode::Transcoder;
 pub use unnamed::Unnamed;

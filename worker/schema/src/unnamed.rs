@@ -1,6 +1,7 @@
 //! Collations that a definition leaves to its server: another one has other defaults, under which other values are equal.
 use std::borrow::Cow;
 
+use crate::charset::normalise_charset;
 use crate::lex::{Cursor, Token, TokenKind, tokenize};
 use crate::sql_mode::SqlMode;
 
@@ -18,6 +19,16 @@ pub struct Unnamed<'c> {
 impl Unnamed<'_> {
     /// The statement with these collations written out. One that can't be read stays as it is.
     pub fn write_into<'s>(self, sql: &'s str, mode: SqlMode) -> Cow<'s, str> {
+        self.write_by(sql, mode, |charset| self.utf8mb4.filter(|_| charset == CHARSET).map(str::to_owned))
+    }
+
+    /// The same with a collation for each character set.
+    pub(crate) fn write_by<'s>(
+        self,
+        sql: &'s str,
+        mode: SqlMode,
+        default: impl Fn(&str) -> Option<String>,
+    ) -> Cow<'s, str> {
         let Ok(tokens) = tokenize(sql, mode) else { return Cow::Borrowed(sql) };
         let mut c = Cursor::new(&tokens);
         let creates = c.eat_word("CREATE");
@@ -36,18 +47,16 @@ impl Unnamed<'_> {
             if says(&["COLLATE", "BINARY"]) {
                 continue;
             }
-            if let Some(collation) = self.utf8mb4 {
-                places.extend(part.iter().enumerate().filter_map(|(i, token)| {
-                    is_charset(&part[..i], token).then_some((token.end, collation))
-                }));
-            }
+            places.extend(part.iter().enumerate().filter_map(|(i, token)| {
+                Some((token.end, default(&charset_name(part[..i].iter().copied(), token)?)?))
+            }));
             if creates
                 && database
                 && !says(&["CHARSET", "CHARACTER", "CHAR"])
                 && let (Some(collation), Some(last)) =
                     (self.database, part.iter().rfind(|t| !t.is_punct(';')))
             {
-                places.push((last.end, collation));
+                places.push((last.end, collation.to_owned()));
             }
         }
         places.sort_unstable();
@@ -106,19 +115,22 @@ fn lists_columns(before: &[Token<'_>]) -> bool {
     before.find(|t| !optional.iter().any(|w| t.is_word(w))).is_some_and(|t| t.is_word("ADD"))
 }
 
-/// The token names the character set, after `CHARACTER SET` or `CHARSET`.
-fn is_charset(before: &[&Token<'_>], token: &Token<'_>) -> bool {
+/// The character set that the token names, after `CHARACTER SET` or `CHARSET`.
+pub(crate) fn charset_name<'t>(
+    before: impl DoubleEndedIterator<Item = &'t Token<'t>>,
+    token: &Token<'_>,
+) -> Option<String> {
     let name = match token.kind {
         TokenKind::Str { .. } => token.string_value(),
         _ => token.identifier(),
     };
-    let mut before = before.iter().rev().skip_while(|t| t.is_punct('='));
+    let mut before = before.rev().skip_while(|t| t.is_punct('='));
     let said = before.next().is_some_and(|t| {
         t.is_word("CHARSET")
             || (t.is_word("SET")
                 && before.next().is_some_and(|t| t.is_word("CHARACTER") || t.is_word("CHAR")))
     });
-    said && name.is_some_and(|name| name.eq_ignore_ascii_case(CHARSET))
+    name.filter(|_| said).map(|name| normalise_charset(&name))
 }
 
 #[cfg(test)]

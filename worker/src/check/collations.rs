@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use dm_binlog::Flavor;
 use dm_proto::error::Scope;
 use dm_schema::{TableName, collation::same_rules};
+use dm_target::Profile;
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::Items;
@@ -22,7 +23,7 @@ const COLUMNS: &str = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, COLLATION_NAME 
 const MOST_TABLES: usize = 1000;
 
 /// Of these tables of the source, and their databases.
-pub async fn check(tables: &[&TableName], source: &mut Conn, target: &mut Conn, items: &mut Items) {
+pub async fn check(tables: &[&TableName], source: &mut Conn, target: &Profile, items: &mut Items) {
     match replaced(tables, source, target).await {
         Ok(replaced) if replaced.is_empty() => items.pass(ITEM),
         Ok(replaced) => {
@@ -41,7 +42,7 @@ pub async fn check(tables: &[&TableName], source: &mut Conn, target: &mut Conn, 
 async fn replaced(
     tables: &[&TableName],
     source: &mut Conn,
-    target: &mut Conn,
+    target: &Profile,
 ) -> Result<BTreeMap<String, String>, Failure> {
     let mut used: Vec<(String, String, String)> = Vec::new();
     for sql in [DEFAULTS, COLUMNS].into_iter().take(if tables.len() > MOST_TABLES { 1 } else { 2 }) {
@@ -61,9 +62,7 @@ async fn replaced(
         .map(|(_, _, name)| name)
         .collect();
     // Which family the source is of does not matter to collations.
-    let dialect = dialect::of_target(Flavor::MySql, target)
-        .await
-        .map_err(|e| from_mysql(&e, Scope::Downstream, "fail to list the target's collations"))?;
+    let dialect = dialect::between(Flavor::MySql, target);
     let mut replaced = BTreeMap::new();
     for name in used {
         dialect.translate(&format!("COLLATE {name}"), |from, to| {

@@ -10,6 +10,7 @@ use dm_schema::{
     SqlMode, TableDefaults, TableModel, TableName, TypeKind, becomes_innodb, extract_misfits, misfits,
     narrower, shown,
 };
+use dm_target::Profile;
 use mysql_async::{Conn, Row, prelude::Queryable};
 use tokio::time::Instant;
 
@@ -44,7 +45,7 @@ pub async fn check(
     rules: &Rules,
     pairs: &[(TableName, TableName)],
     source: &mut Conn,
-    target: &mut Conn,
+    target: (&mut Conn, &Profile),
     items: &mut Items,
 ) {
     if let Err(failure) = compare(subtask, goes_on, rules, pairs, source, target, items).await {
@@ -58,7 +59,7 @@ async fn compare(
     rules: &Rules,
     pairs: &[(TableName, TableName)],
     source: &mut Conn,
-    target: &mut Conn,
+    (target, profile): (&mut Conn, &Profile),
     items: &mut Items,
 ) -> Result<(), Failure> {
     let at = Server::look(target, Scope::Downstream).await?;
@@ -73,7 +74,7 @@ async fn compare(
         }
         compared += 1;
         let extracted = rules.extracted(name)?;
-        let Some(model) = definition(source, name, Scope::Upstream).await? else { continue };
+        let Some((model, create)) = with_text(source, name, Scope::Upstream).await? else { continue };
         if let Some(why) = unfit(&model) {
             let refused = if subtask.task_mode == TaskMode::Incremental { &mut lost } else { &mut bad };
             refused.push(format!("{name} can't be replicated: {why}"));
@@ -102,7 +103,9 @@ async fn compare(
             None => {
                 // Without a load the table comes from the person, or with a DDL of the binlog.
                 let missing = if subtask.task_mode == TaskMode::Incremental { &mut lost } else { &mut bad };
-                missing.extend(at.lacks(&model, from));
+                let (refused, ignored) = super::profile::lacking(profile, &model, &create);
+                missing.extend(at.lacks(&model, from, profile).into_iter().chain(refused));
+                lost.extend(ignored);
                 lost.extend(at.shows(&model));
             }
         }
@@ -202,15 +205,14 @@ impl Server {
     }
 
     /// What of a definition of the other end it can't create.
-    fn lacks(&self, model: &TableModel, from: Flavor) -> Vec<String> {
+    fn lacks(&self, model: &TableModel, from: Flavor, profile: &Profile) -> Vec<String> {
         let server = match self.flavor {
             Flavor::MySql => "MySQL",
             Flavor::MariaDb => "MariaDB",
         };
         let version = self.version.iter().map(ToString::to_string).collect::<Vec<_>>().join(".");
         let unknown = |kind: TypeKind| match (self.flavor, kind) {
-            (Flavor::MariaDb, TypeKind::Vector) => self.version.as_slice() < &[11, 7],
-            (Flavor::MySql, TypeKind::Vector) => self.version.as_slice() < &[9, 0],
+            (_, TypeKind::Vector) => !profile.vectors,
             (Flavor::MySql, kind) => {
                 matches!(kind, TypeKind::Uuid | TypeKind::Inet4 | TypeKind::Inet6 | TypeKind::Xml)
             }
@@ -254,6 +256,14 @@ pub(super) async fn definition(
     name: &TableName,
     scope: Scope,
 ) -> Result<Option<TableModel>, Failure> {
+    Ok(with_text(conn, name, scope).await?.map(|(model, _)| model))
+}
+
+async fn with_text(
+    conn: &mut Conn,
+    name: &TableName,
+    scope: Scope,
+) -> Result<Option<(TableModel, String)>, Failure> {
     let doing = || format!("fail to read the definition of {name}");
     let create = match conn.query_first::<Row, _>(format!("SHOW CREATE TABLE {}", name.quoted())).await {
         Ok(row) => row.and_then(|r| r.get_opt::<String, _>(1)).and_then(Result::ok),
@@ -263,7 +273,7 @@ pub(super) async fn definition(
     };
     let Some(create) = create else { return Ok(None) };
     TableModel::parse_create(&shown(&create), SqlMode::default(), &name.schema, &TableDefaults::default())
-        .map(Some)
+        .map(|model| Some((model, create.clone())))
         .map_err(|e| {
             Failure::new(Code::DdlUnparseable, doing()).scope(scope).cause(e).workaround(
                 "Please exclude the table with block-allow-list, or report its SHOW CREATE TABLE.",

@@ -11,6 +11,7 @@ mod grants;
 mod ignored;
 mod items;
 pub mod listing;
+mod profile;
 mod sequences;
 mod session;
 mod source;
@@ -88,12 +89,22 @@ async fn check(request: &CheckRequest, items: &mut Items) {
         connections::check(conn, at_target(&subtask), Scope::Downstream, items).await;
     }
     let from_files = subtask.task_mode == TaskMode::Load;
+    let mut profile = None;
     if target.is_some() {
         session::check(&subtask, items).await;
+        profile = Box::pin(profile::check(&subtask, items)).await;
     }
     // The source need not have what is in the files.
     if let (Some(mut conn), Some(mut target), false) = (checked, target, from_files) {
-        tables::check(&subtask, request.begins_anew, &mut conn, &mut target, items).await;
+        tables::check(
+            &subtask,
+            &profile.unwrap_or_default(),
+            request.begins_anew,
+            &mut conn,
+            &mut target,
+            items,
+        )
+        .await;
         start_point::check(request, &source, &subtask, &mut conn, &mut target, items).await;
         if !request.begins_anew {
             added::check(&source, &subtask, &others.unwrap_or_default(), &mut conn, &mut target, items).await;

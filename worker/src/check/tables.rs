@@ -4,6 +4,7 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_schema::TableName;
+use dm_target::Profile;
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{Items, binlog_db, checkpoint, collations, columns, expressions, sequences, table_map};
@@ -21,6 +22,7 @@ const OTHER_ENGINES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM inform
 /// Tables that exist at the target must be transactional; at least one table must be there to replicate.
 pub async fn check(
     subtask: &SubtaskConfig,
+    profile: &Profile,
     begins_anew: bool,
     source: &mut Conn,
     target: &mut Conn,
@@ -57,6 +59,9 @@ pub async fn check(
     if !matches!(subtask.task_mode, TaskMode::Full) {
         let schemas = pairs.iter().map(|(name, _)| name.schema.as_str()).collect();
         binlog_db::check(source, schemas, items).await;
+        if let Err(failure) = super::profile::cascades(profile, &pairs, source).await {
+            items.fail("table_schema", &failure);
+        }
     }
     left_out(&tables, &rules, items);
     let others: Vec<(String, String, String)> = match target.query(OTHER_ENGINES).await {
@@ -89,10 +94,11 @@ pub async fn check(
     };
     if !goes_on {
         let own: Vec<&TableName> = pairs.iter().map(|(name, _)| name).collect();
-        collations::check(&own, source, target, items).await;
+        collations::check(&own, source, profile, items).await;
+        super::profile::names(profile, &pairs, items);
     }
     expressions::check(subtask, goes_on, &rules, &pairs, source, items).await;
-    columns::check(subtask, goes_on, &rules, &pairs, source, target, items).await;
+    columns::check(subtask, goes_on, &rules, &pairs, source, (target, profile), items).await;
 }
 
 /// Tables that are taken for those of an online schema change, which nobody may have meant.

@@ -1,7 +1,7 @@
 //! What an attempt has learnt that the next ones of its subtask need.
 use std::sync::{
     Mutex, PoisonError,
-    atomic::{AtomicBool, AtomicU64, Ordering},
+    atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
 };
 
 /// The subtask's actor has it and gives it to each attempt: it outlives them, and no report shows it.
@@ -12,6 +12,8 @@ pub struct Lessons {
     refused_ddl: AtomicU64,
     load_with_statements: AtomicBool,
     keys_by_copy: AtomicBool,
+    /// How often batches were made smaller.
+    smaller_batches: AtomicU32,
     /// Rows with which the last attempt of a load began that gave up its snapshot.
     gave_up_with: Mutex<Option<u64>>,
 }
@@ -25,6 +27,18 @@ impl Lessons {
     /// Whether this attempt has to; asked once.
     pub fn take_one_by_one(&self) -> bool {
         self.send_one_by_one.swap(false, Ordering::Relaxed)
+    }
+
+    /// The target found a transaction too large: batches have a quarter of their size from here on. False where they are small already.
+    pub fn make_batches_smaller(&self) -> bool {
+        self.smaller_batches
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| (n < 4).then_some(n + 1))
+            .is_ok()
+    }
+
+    /// Bytes of a batch, where so many are usual.
+    pub fn batch_bytes(&self, usual: usize) -> usize {
+        usual >> (2 * self.smaller_batches.load(Ordering::Acquire))
     }
 
     /// The target has not carried out the DDL whose outcome no record tells.

@@ -2,6 +2,7 @@
 use std::sync::Arc;
 
 use dm_proto::config::{SourceConfig, SubtaskConfig};
+use dm_target::Profile;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -23,6 +24,8 @@ pub struct SubtaskContext {
     pub subtask: Arc<SubtaskConfig>,
     /// The server behind the source's address, as seen at the beginning of the attempt.
     pub identity: SourceIdentity,
+    /// What the target can do, as found at the beginning of the attempt.
+    pub profile: Arc<Profile>,
     /// The task's parts for its other sources, which may feed the same target tables.
     pub others: Vec<SubtaskConfig>,
     pub status: Arc<SubtaskStatus>,

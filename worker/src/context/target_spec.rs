@@ -49,6 +49,8 @@ pub fn target_spec(context: &SubtaskContext) -> TargetSpec {
     );
     spec.former_clusters.clone_from(&context.former_clusters);
     spec.foreign_key_checks = foreign_key_checks;
+    spec.profile.clone_from(&context.profile);
+    spec.split_ddl = dm_schema::split_alter;
     #[cfg(feature = "test-switches")]
     {
         spec.broken = crate::test_switches::broken();

@@ -1,12 +1,16 @@
 //! Table definitions, read at the target.
+use std::sync::Arc;
+
 use dm_proto::{
     config::Endpoint,
     error::{Code, Scope},
 };
-use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, quote_string, shown};
+use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, normalise_charset, quote_string, shown};
+use dm_target::Profile;
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::{
+    context::SubtaskContext,
     database,
     failure::{Failure, Next, from_mysql},
 };
@@ -18,12 +22,30 @@ const LISTING: std::time::Duration = std::time::Duration::from_secs(120);
 /// Reads on a connection that is opened when it is first needed and again after an error.
 pub struct TargetDefinitions {
     target: Endpoint,
+    profile: Arc<Profile>,
     conn: Option<Conn>,
 }
 
 impl TargetDefinitions {
-    pub fn new(target: Endpoint) -> Self {
-        Self { target, conn: None }
+    pub fn new(context: &SubtaskContext) -> Self {
+        Self { target: context.subtask.target.clone(), profile: Arc::clone(&context.profile), conn: None }
+    }
+
+    /// Adds to a definition what its text leaves to the server.
+    pub fn on_server(&self, mut model: TableModel) -> TableModel {
+        model.utf8_only = !self.profile.converts_text;
+        for column in &mut model.columns {
+            let Some(charset) = &column.charset else { continue };
+            let is_binary = |(own, default): (&String, &String)| {
+                default.ends_with("_bin") && normalise_charset(own) == *charset
+            };
+            if !self.profile.applies_collations {
+                column.collation = Some(format!("{charset}_nopad_bin"));
+            } else if column.collation.is_none() && self.profile.default_collations.iter().any(is_binary) {
+                column.collation = Some(format!("{charset}_bin"));
+            }
+        }
+        model
     }
 
     pub(super) fn target(&self) -> &Endpoint {
@@ -50,7 +72,7 @@ impl TargetDefinitions {
                         .scope(Scope::Downstream)
                         .cause(e)
                 })?;
-        Ok(Some(model.renamed(name.clone())))
+        Ok(Some(self.on_server(model.renamed(name.clone()))))
     }
 
     /// The same of a table that has to be there.

@@ -29,6 +29,7 @@ struct State {
     epoch_found: u64,
     /// Another cluster whose rows were found before a first start.
     meta_owner: String,
+    target_profile: String,
     released: bool,
     load: Option<LoadProgress>,
     stopped_at: Option<StopPoint>,
@@ -175,6 +176,10 @@ impl SubtaskStatus {
         self.lock().meta_owner = cluster.unwrap_or_default();
     }
 
+    pub fn set_target_profile(&self, text: String) {
+        self.lock().target_profile = text;
+    }
+
     pub fn set_released(&self, released: bool) {
         self.change(|s| s.released = released);
     }
@@ -240,6 +245,7 @@ impl SubtaskStatus {
             errors: s.errors.clone(),
             meta_wanted: s.meta_wanted.into(),
             meta_owner: s.meta_owner.clone(),
+            target_profile: s.target_profile.clone(),
             epoch_found: s.epoch_found,
             load: s.load.clone(),
             sync: (s.unit == "Sync").then(|| self.sync.progress()),

@@ -7,7 +7,8 @@ use dm_proto::{
     worker::{DefinitionRequest, MetaStage, Stage},
 };
 use dm_target::{
-    Attachment, LOAD_STREAM, Resume, TargetError, TargetSpec, create_meta, foreign_owner, remove_meta,
+    Attachment, LOAD_STREAM, Profile, Resume, TargetError, TargetSpec, create_meta, foreign_owner, probe,
+    remove_meta,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -15,7 +16,7 @@ use tracing::{info, warn};
 
 use super::take_overs::TakeOvers;
 use crate::{
-    context::{Lessons, Process, SubtaskContext, lanes, target_spec},
+    context::{Lessons, Process, SubtaskContext, lanes, target_address, target_spec},
     desired::Desired,
     failure::Failure,
     status::{NeededBinlog, SubtaskStatus},
@@ -48,11 +49,15 @@ pub struct Attempt {
 impl Attempt {
     /// Runs the units until the work is finished, drained or failed.
     pub async fn run(self) -> Result<UnitEnd, Failure> {
-        let Some(context) = self.until_drained(self.prepare()).await? else { return Ok(UnitEnd::Drained) };
+        let Some(mut context) = self.until_drained(self.prepare()).await? else {
+            return Ok(UnitEnd::Drained);
+        };
         if context.subtask.task_mode == TaskMode::Dump {
             return self.dump(&context).await;
         }
-        let Some(()) = self.until_drained(self.meta(&context)).await? else { return Ok(UnitEnd::Drained) };
+        let Some(()) = self.until_drained(self.meta(&mut context)).await? else {
+            return Ok(UnitEnd::Drained);
+        };
         let chosen = match self.until_drained(self.choose(&context)).await? {
             None => return Ok(UnitEnd::Drained),
             Some(chosen) => chosen,
@@ -124,7 +129,7 @@ impl Attempt {
         }
     }
 
-    /// Files and the source's identity.
+    /// Files, the source's identity and the target's profile.
     async fn prepare(&self) -> Result<SubtaskContext, Failure> {
         self.status.set_unit("Check");
         let source = Arc::new(SourceConfig::parse(&self.desired.source_config)?);
@@ -132,6 +137,7 @@ impl Attempt {
         let subtask = Arc::new(subtask_of(&task, &self.source_id)?.with_source(&source));
         takes_start_time(subtask.task_mode, &self.desired.start_time)?;
         let identity = self.identity(&source).await?;
+        let profile = self.profile(&subtask).await?;
         let (cluster_id, former_clusters) = self.process.clusters();
         Ok(SubtaskContext {
             process: Arc::clone(&self.process),
@@ -143,12 +149,24 @@ impl Attempt {
             source,
             subtask,
             identity,
+            profile,
             others: task.subtasks.iter().filter(|s| s.source_id != self.source_id).cloned().collect(),
             status: Arc::clone(&self.status),
             lessons: Arc::clone(&self.lessons),
             desired: self.changes.clone(),
             drain: self.drain.clone(),
         })
+    }
+
+    async fn profile(&self, subtask: &SubtaskConfig) -> Result<Arc<Profile>, Failure> {
+        if subtask.task_mode == TaskMode::Dump {
+            // Its target may not be there.
+            return Ok(Arc::default());
+        }
+        let found = probe(&target_address(subtask), &subtask.meta_schema, &self.task).await;
+        let profile = found.map_err(|e| self.target_error(&e))?;
+        self.status.set_target_profile(profile.to_string());
+        Ok(Arc::new(profile))
     }
 
     async fn identity(&self, source: &SourceConfig) -> Result<SourceIdentity, Failure> {
@@ -165,7 +183,7 @@ impl Attempt {
 
     /// Nothing is written to the target before the leader has committed that it will be; a missing row afterwards
     /// is a loss and not a first start.
-    async fn meta(&self, context: &SubtaskContext) -> Result<(), Failure> {
+    async fn meta(&self, context: &mut SubtaskContext) -> Result<(), Failure> {
         if self.desired.meta == MetaStage::MetaNone {
             // Whoever starts a task takes over what a cluster that was lost has left. From that one, once: what is committed now names it.
             let owner = foreign_owner(&target_spec(context)).await.map_err(|e| self.target_error(&e))?;
@@ -187,6 +205,10 @@ impl Attempt {
             }
             info!("progress tables exist at the target");
             self.wait_for_meta(MetaStage::MetaCreated).await?;
+        }
+        if context.profile.load_data.is_none() {
+            // Now there is a table for scratch rows.
+            context.profile = self.profile(&context.subtask).await?;
         }
         Ok(())
     }

@@ -22,7 +22,7 @@ mod verify_source;
 
 pub use rules_text::{copy_rules_text, rules_of, rules_text};
 pub use start::start_point;
-pub use target_error::target_failure;
+pub use target_error::{classify, target_failure};
 
 use dm_target::{Attachment, Resume};
 

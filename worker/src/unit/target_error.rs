@@ -15,11 +15,17 @@ pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &Ta
         process.metrics.packet_refused(task, source_id);
         warn!(error = %error, "the target refused a packet of this worker: another owner has taken over");
     }
+    classify(error)
+}
+
+/// Code, verdict and remedy.
+pub fn classify(error: &TargetError) -> Failure {
     let next = match error {
         TargetError::Fenced { epoch_found, .. } => Next::Fenced(*epoch_found),
-        TargetError::Lost { .. } | TargetError::Timeout { .. } | TargetError::DdlStillRunning { .. } => {
-            Next::Unreachable
-        }
+        TargetError::Lost { .. }
+        | TargetError::Timeout { .. }
+        | TargetError::DdlStillRunning { .. }
+        | TargetError::DdlJob { .. } => Next::Unreachable,
         error if error.passes() => Next::Unreachable,
         other => match other.verdict() {
             Verdict::Retryable => Next::Retry,
@@ -37,9 +43,9 @@ pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &Ta
         TargetError::Refused1242 { .. } => (Code::PacketRefused, "the target refused a packet"),
         TargetError::RowsMissed { .. } => (Code::RowMissed, "a change did not match exactly one row"),
         TargetError::Warned { .. } => (Code::ValueTruncated, "a change does not fit into its row or columns"),
-        TargetError::FenceNotHeld { .. } | TargetError::NotOneServer { .. } => {
-            (Code::FenceUnsupported, "the target can't be fenced")
-        }
+        TargetError::FenceNotHeld { .. }
+        | TargetError::NotOneServer { .. }
+        | TargetError::Unsupported { .. } => (Code::FenceUnsupported, "the target can't be fenced"),
         TargetError::Lost { .. } | TargetError::Timeout { .. } | TargetError::Closed => {
             (Code::DatabaseInvalidConnection, "the connections to the target were lost")
         }
@@ -47,7 +53,7 @@ pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &Ta
         TargetError::Unanswered { .. } => {
             (Code::DatabaseExecute, "a statement takes too long at the target (does its table lack a key?)")
         }
-        TargetError::DdlStillRunning { .. } => {
+        TargetError::DdlStillRunning { .. } | TargetError::DdlJob { .. } => {
             (Code::DatabaseInvalidConnection, "a DDL of the former owner still runs at the target")
         }
         TargetError::NoTls { .. } | TargetError::Sql { code: 1044 | 1045 | NO_CLEAR_TEXT, .. } => {
@@ -58,6 +64,10 @@ pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &Ta
         TargetError::Sql { code: 1021 | 1114 | 1153, .. } => {
             (Code::TargetFull, "the target has no room for a change")
         }
+        TargetError::Sql { code: ROW_TOO_LARGE, .. } => {
+            (Code::TargetFull, "a row is larger than the target takes")
+        }
+        error if error.is_too_large() => (Code::TargetFull, "a transaction is larger than the target takes"),
         error if error.passes() => (Code::DatabaseExecute, "the target takes no changes for now"),
         TargetError::Sql { .. } => (Code::DatabaseExecute, "execute statement failed"),
         TargetError::Corrupt { .. } => (Code::CheckpointBroken, "the target's progress rows can't be read"),
@@ -80,10 +90,23 @@ pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &Ta
              again once both of its tables are changed.",
         ),
         TargetError::Sql { code: CHECK_VIOLATED, message, .. } => failure.workaround(unenforced(message)),
+        TargetError::Unsupported { remedy, .. } => failure.workaround(remedy.clone()),
+        TargetError::DdlJob { id, state } if state == "paused" => failure.workaround(format!(
+            "Please execute `ADMIN RESUME DDL JOBS {id}` at the target: the task goes on when the job has ended."
+        )),
+        TargetError::DdlJob { .. } => failure.workaround("Nothing needs to be done: the task goes on when the job has ended."),
+        TargetError::Sql { code: ROW_TOO_LARGE, .. } => failure.workaround(
+            "Please raise `txn-entry-size-limit` of the TiDB servers and `raft-entry-max-size` of TiKV above the row's size, then execute `resume-task`.",
+        ),
+        error if error.is_too_large() => failure.workaround(
+            "Please raise `tidb_mem_quota_query` or `txn-total-size-limit` at the target, then execute `resume-task`.",
+        ),
         _ => failure,
     }
 }
 
+/// TiDB's error for a row above its limit.
+const ROW_TOO_LARGE: u16 = 8025;
 /// MySQL's error for a row that breaks a CHECK.
 const CHECK_VIOLATED: u16 = 3819;
 

@@ -1,6 +1,7 @@
 //! DDL with intent and done.
 
 use dm_binlog::BinlogPosition;
+use serde::{Deserialize, Serialize};
 
 use crate::txn::TxnId;
 
@@ -96,6 +97,37 @@ pub struct DdlRecord {
     pub before: Vec<(DdlObject, Option<String>)>,
     /// Executed; false = unfinished.
     pub done: bool,
+    /// At a server that executes DDL as jobs.
+    pub jobs: Option<DdlJobs>,
+}
+
+impl DdlRecord {
+    /// Some of its parts are executed: it must not begin anew, and [`DdlDecision::Run`] executes the others.
+    pub fn is_partly_executed(&self) -> bool {
+        self.jobs.as_ref().is_some_and(|jobs| jobs.executed > 0 && !jobs.are_executed())
+    }
+}
+
+/// How the jobs of one DDL are found. Field names are stored in targets.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DdlJobs {
+    /// Stands in a comment of each part, with the part's number.
+    pub(crate) marker: String,
+    /// The only connection that may send them.
+    pub(crate) connection: u64,
+    /// Its client's address and port: ids are used again.
+    pub(crate) client: String,
+    /// What is executed in place of the statement; empty: the statement itself.
+    pub(crate) parts: Vec<String>,
+    /// So many are executed, as the server's list says.
+    #[serde(skip)]
+    pub(crate) executed: usize,
+}
+
+impl DdlJobs {
+    pub(crate) fn are_executed(&self) -> bool {
+        self.executed >= self.parts.len().max(1)
+    }
 }
 
 /// What to do with an unfinished DDL.

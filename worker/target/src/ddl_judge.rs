@@ -48,6 +48,9 @@ impl Shared {
     }
 
     async fn judge(&self, link: &mut Link, record: &DdlRecord) -> Result<Option<DdlDecision>, TargetError> {
+        if let Some(jobs) = &record.jobs {
+            return Ok(Some(if jobs.are_executed() { DdlDecision::Executed } else { DdlDecision::Run }));
+        }
         match record.class {
             DdlClass::Repeatable => Ok(Some(DdlDecision::Run)),
             DdlClass::Neither => Ok(None),

@@ -3,11 +3,13 @@
 use dm_failpoints::{Failpoint, hold};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::ddl::{DdlDecision, DdlRecord, DdlStep};
+use crate::ddl::{DdlDecision, DdlJobs, DdlRecord, DdlStep};
+use crate::ddl_jobs::moved;
 use crate::error::TargetError;
 use crate::link::Link;
 use crate::literal::{self, text_string};
-use crate::rows::definitions_text;
+use crate::profile::DdlTracking;
+use crate::rows::{definitions_text, session_text};
 use crate::session;
 use crate::shared::{ControlLane, Shared};
 use crate::spec::MAIN_STREAM;
@@ -33,6 +35,10 @@ impl Shared {
         for object in &step.objects {
             before.push((object.clone(), self.definition(link, object).await?));
         }
+        let jobs = match self.spec.profile.ddl {
+            DdlTracking::UserLock => None,
+            DdlTracking::Jobs => Some(DdlJobs::new(&self.spec, &step.sql).sent_by(link, &self.spec).await?),
+        };
         let record = DdlRecord {
             txn_text,
             txn: step.txn,
@@ -44,6 +50,7 @@ impl Shared {
             session: step.session,
             before,
             done: false,
+            jobs,
         };
         let intent = self.intent_sql(&record);
         hold(Failpoint::BeforeIntent);
@@ -74,7 +81,7 @@ impl Shared {
         decision: DdlDecision,
     ) -> Result<(), TargetError> {
         if decision == DdlDecision::Run {
-            self.with_ddl(async |shared, link| shared.run_statement(link, record).await).await?;
+            self.with_ddl(async |shared, link| shared.run_again(link, record.clone()).await).await?;
             hold(Failpoint::AfterStatement);
         }
         self.ddl_done(record).await?;
@@ -109,19 +116,32 @@ impl Shared {
         control: &mut ControlLane,
         record: &DdlRecord,
     ) -> Result<(), TargetError> {
-        let sql = format!(
-            "DELETE FROM {} WHERE `source_id` = {} AND `stream` = {MAIN_STREAM} AND `txn` = {} AND `ordinal` = {} \
-             AND `state` = 'intent'",
-            self.names.ddl,
-            text_string(&self.spec.source_id),
-            text_string(&record.txn_text),
-            record.ordinal
-        );
+        let sql = format!("DELETE FROM {} WHERE {}", self.names.ddl, self.intent_of(record));
         hold(Failpoint::BeforeForget);
         self.control_packet(control, &[], |packet| packet.record_exactly(sql.as_bytes(), 1)).await?;
         hold(Failpoint::AfterForget);
         self.state().unfinished = false;
         Ok(())
+    }
+
+    async fn run_again(&self, link: &mut Link, mut record: DdlRecord) -> Result<(), TargetError> {
+        if let Some(jobs) = record.jobs.take() {
+            // The next owner has to wait for this connection.
+            record.jobs = Some(jobs.sent_by(link, &self.spec).await?);
+            let session = text_string(&session_text(&record));
+            let sql = format!(
+                "UPDATE {} SET `session` = {session} WHERE {}",
+                self.names.ddl,
+                self.intent_of(&record)
+            );
+            hold(Failpoint::BeforeIntent);
+            self.with_control_lane(async |shared, control| {
+                shared.control_packet(control, &[], |packet| packet.record_exactly(sql.as_bytes(), 1)).await
+            })
+            .await?;
+            hold(Failpoint::AfterIntent);
+        }
+        self.run_statement(link, &record).await
     }
 
     async fn run_statement(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
@@ -131,11 +151,35 @@ impl Shared {
         }
         hold(Failpoint::BeforeDdl);
         let begun = tokio::time::Instant::now();
+        match &record.jobs {
+            None => self.send_ddl(link, record, &record.sql).await?,
+            Some(jobs) => {
+                for packet in jobs.packets(&record.sql, self.spec.profile.guard) {
+                    self.send_ddl(link, record, &packet).await?;
+                }
+            }
+        }
+        self.state().times.add_ddl(begun.elapsed());
+        if !record.session.is_empty() {
+            for statement in session::for_writing(&self.spec) {
+                link.run(statement.as_bytes(), packet).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn send_ddl(&self, link: &mut Link, record: &DdlRecord, sql: &[u8]) -> Result<(), TargetError> {
+        let begun = tokio::time::Instant::now();
         loop {
-            match link.run(&record.sql, self.spec.limits.ddl).await {
-                Ok(_) => break,
-                // Somebody holds a lock on the table; nothing has been changed.
-                Err(error) if error.is_conflict() && begun.elapsed() < self.spec.limits.retry => {
+            match link.run(sql, self.spec.limits.ddl).await {
+                Ok(_) => return Ok(()),
+                Err(TargetError::Sql { code: 1242, .. }) if record.jobs.is_some() => return Err(moved(link)),
+                // Somebody holds a lock on the table; nothing has been changed. Whether there is a job only the server's list says.
+                Err(error)
+                    if error.is_conflict()
+                        && record.jobs.is_none()
+                        && begun.elapsed() < self.spec.limits.retry =>
+                {
                     self.state().stats.retries += 1;
                     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
                 }
@@ -147,29 +191,17 @@ impl Shared {
                 }
             }
         }
-        self.state().times.add_ddl(begun.elapsed());
-        if !record.session.is_empty() {
-            for statement in session::session_statements(&self.spec.address, self.spec.foreign_key_checks) {
-                link.run(statement.as_bytes(), packet).await?;
-            }
-        }
-        Ok(())
     }
 
     /// The second swap: stores done, and the transaction joins the set with its last statement.
     async fn ddl_done(&self, record: &DdlRecord) -> Result<(), TargetError> {
-        let key = format!(
-            "`source_id` = {} AND `stream` = {MAIN_STREAM} AND `txn` = {} AND `ordinal` = {}",
-            text_string(&self.spec.source_id),
-            text_string(&record.txn_text),
-            record.ordinal
-        );
+        let intent = self.intent_of(record);
         let joins: Vec<_> =
             record.txn.iter().filter(|_| record.last && !self.spec.breaks_ddl_set()).collect();
         let sql = if record.txn.is_some() {
-            format!("UPDATE {} SET `state` = 'done' WHERE {key} AND `state` = 'intent'", self.names.ddl)
+            format!("UPDATE {} SET `state` = 'done' WHERE {intent}", self.names.ddl)
         } else {
-            format!("DELETE FROM {} WHERE {key} AND `state` = 'intent'", self.names.ddl)
+            format!("DELETE FROM {} WHERE {intent}", self.names.ddl)
         };
         let records = u64::from(!self.spec.breaks_intent());
         self.with_control_lane(async |shared, control| {
@@ -182,6 +214,16 @@ impl Shared {
             self.state().ddl_done.push((txn.clone(), record.txn_text.clone()));
         }
         Ok(())
+    }
+
+    /// The condition for its row, while that is an intent.
+    fn intent_of(&self, record: &DdlRecord) -> String {
+        format!(
+            "`source_id` = {} AND `stream` = {MAIN_STREAM} AND `txn` = {} AND `ordinal` = {} AND `state` = 'intent'",
+            text_string(&self.spec.source_id),
+            text_string(&record.txn_text),
+            record.ordinal
+        )
     }
 
     fn intent_sql(&self, record: &DdlRecord) -> Vec<u8> {
@@ -199,9 +241,7 @@ impl Shared {
         .into_bytes();
         literal::blob(&mut sql, &record.sql);
         sql.extend_from_slice(b", ");
-        let session: Vec<serde_json::Value> =
-            record.session.iter().map(|s| serde_json::Value::String(s.clone())).collect();
-        literal::text(&mut sql, &serde_json::Value::Array(session).to_string());
+        literal::text(&mut sql, &session_text(record));
         sql.extend_from_slice(b", ");
         literal::text(&mut sql, &definitions_text(&record.before));
         sql.push(b')');

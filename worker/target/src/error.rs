@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use dm_dial::{Outcome, is_time_limit, outcome};
+use dm_dial::{Outcome, is_time_limit, is_too_large, outcome};
 
 /// Name of the connection on which DDL is executed.
 pub(crate) const DDL_LINK: &str = "ddl";
@@ -136,6 +136,22 @@ pub enum TargetError {
         /// What was seen instead of error 1242.
         what: String,
     },
+    /// The server lacks something without which a row or a DDL could come twice.
+    #[error("{what}")]
+    Unsupported {
+        /// What it lacks.
+        what: String,
+        /// What a person can do.
+        remedy: String,
+    },
+    /// The server's job for a DDL of an earlier attempt has not ended.
+    #[error("DDL job {id} is in state `{state}`")]
+    DdlJob {
+        /// Its id.
+        id: u64,
+        /// In the server's words.
+        state: String,
+    },
     /// The former owner's DDL connection is still there.
     #[error("connection {connection_id} of the former owner still runs a DDL after {waited:?}")]
     DdlStillRunning {
@@ -172,9 +188,12 @@ impl TargetError {
             | Self::Lost { .. }
             | Self::Timeout { .. }
             | Self::Unanswered { .. }
+            | Self::DdlJob { .. }
             | Self::DdlStillRunning { .. } => Verdict::Retryable,
             Self::Closed | Self::NotOneServer { .. } => Verdict::Retryable,
-            Self::Sql { code, .. } if outcome(*code) != Outcome::Final || is_time_limit(*code) => {
+            Self::Sql { code, message, .. }
+                if outcome(*code, message) != Outcome::Final || is_time_limit(*code) =>
+            {
                 Verdict::Retryable
             }
             Self::Foreign { .. }
@@ -183,6 +202,7 @@ impl TargetError {
             | Self::Warned { .. }
             | Self::Sql { .. }
             | Self::FenceNotHeld { .. }
+            | Self::Unsupported { .. }
             | Self::NoTls { .. }
             | Self::Corrupt { .. }
             | Self::Misuse { .. } => Verdict::NeedsPerson,
@@ -209,12 +229,17 @@ impl TargetError {
 
     /// The server says that nothing was carried out, and that it will do so by itself: it is read-only, full, not ready.
     pub fn passes(&self) -> bool {
-        matches!(self, Self::Sql { code, .. } if matches!(outcome(*code), Outcome::Conflict | Outcome::Later))
+        matches!(self, Self::Sql { code, message, .. } if matches!(outcome(*code, message), Outcome::Conflict | Outcome::Later))
+    }
+
+    /// The transaction was more than the server takes at once.
+    pub fn is_too_large(&self) -> bool {
+        matches!(self, Self::Sql { code, message, .. } if is_too_large(*code, message))
     }
 
     /// The same can be sent again at once, on the same connection.
     pub(crate) fn is_conflict(&self) -> bool {
-        matches!(self, Self::Sql { code, .. } if outcome(*code) == Outcome::Conflict)
+        matches!(self, Self::Sql { code, message, .. } if outcome(*code, message) == Outcome::Conflict)
     }
 
     /// Names what a refused statement belongs to.
@@ -227,7 +252,7 @@ impl TargetError {
 
     pub(crate) fn from_driver(error: &mysql_async::Error, connection: &str, doing: &str) -> Self {
         match error {
-            mysql_async::Error::Server(e) if outcome(e.code) == Outcome::Unknown => Self::Lost {
+            mysql_async::Error::Server(e) if outcome(e.code, &e.message) == Outcome::Unknown => Self::Lost {
                 connection: connection.to_owned(),
                 message: format!("{doing}: {} ({})", e.message, e.code),
             },

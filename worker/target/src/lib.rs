@@ -5,7 +5,7 @@
 //! begins with a compare-and-swap on a *lane row* carrying epoch, attempt and sequence number: a late writer, a packet
 //! sent twice or a lost commit make the target itself refuse the packet (error 1242) before any row statement.
 //!
-//! Use: [`create_meta`] once per subtask (meta stage CREATING), then [`Attachment::take_over`]; on any error drop the
+//! Use: [`probe`] for the specification's profile, [`create_meta`] once per subtask (meta stage CREATING), then [`Attachment::take_over`]; on any error drop the
 //! attachment (it is dead as a whole) and take over anew; what is applied is read from the target's own rows
 //! ([`Resume::executed`]), never remembered.
 
@@ -14,6 +14,7 @@ mod batch;
 mod broken;
 mod control;
 mod ddl;
+mod ddl_jobs;
 mod ddl_judge;
 mod ddl_run;
 mod definitions;
@@ -30,6 +31,8 @@ mod marks;
 mod meta;
 mod names;
 mod packet;
+mod probe;
+mod profile;
 mod remove;
 mod resume;
 mod rows;
@@ -47,13 +50,15 @@ pub use attachment::Attachment;
 pub use batch::{Batch, ChunkMark, Expected, PartMark};
 #[cfg(feature = "broken")]
 pub use broken::Broken;
-pub use ddl::{DdlBeside, DdlClass, DdlDecision, DdlObject, DdlRecord, DdlStep};
+pub use ddl::{DdlBeside, DdlClass, DdlDecision, DdlJobs, DdlObject, DdlRecord, DdlStep};
 pub use ddl_judge::without_counter;
 pub use definitions::{ALL as ALL_DEFINITIONS, has_moved};
 pub use error::{TargetError, Verdict};
 pub use executed::{ExecutedSet, MariaDbExecuted, PositionExecuted, ResumePoint};
 pub use load::{ChunkState, LoadChunk, LoadState};
 pub use meta::{create_meta, foreign_owner};
+pub use probe::probe;
+pub use profile::{DdlTracking, Feature, Guard, Profile};
 pub use remove::remove_meta;
 pub use resume::{AddedTables, CheckpointRow, CheckpointUpdate, Definition, Resume, StartPoint, TargetStats};
 pub use session::session_statements;

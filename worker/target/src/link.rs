@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use dm_dial::{Outcome, outcome};
 use futures::{StreamExt as _, stream};
 use mysql_async::prelude::{FromRow, Queryable as _};
 use mysql_async::{Conn, OptsBuilder};
@@ -10,7 +11,7 @@ use tokio::time::timeout;
 
 use crate::error::TargetError;
 use crate::session;
-use crate::spec::TargetSpec;
+use crate::spec::{TargetAddress, TargetSpec};
 
 /// Rows of a `LOAD DATA LOCAL` go in packets of so many bytes; none may reach the server's `max_allowed_packet`.
 const LINES_PACKET: usize = 128 << 10;
@@ -35,6 +36,8 @@ pub(crate) struct PacketError {
 pub(crate) struct Link {
     conn: Option<Wire>,
     pub(crate) name: String,
+    /// It tries what a server can do, and outlives what that refuses.
+    trying: bool,
 }
 
 /// What carries it.
@@ -51,35 +54,54 @@ impl Link {
             #[cfg(feature = "simulation")]
             if let Some(connecting) = crate::simulation::connect(spec) {
                 let mut session = connecting.await.map_err(mysql_async::Error::from)?;
-                for statement in session::session_statements(&spec.address, spec.foreign_key_checks) {
+                for statement in session::for_writing(spec) {
                     session.query(statement.as_bytes()).await?;
                 }
                 return Ok(Wire::Simulated(session));
             }
-            let opts = OptsBuilder::default()
-                .ip_or_hostname(spec.address.host.clone())
-                .tcp_port(spec.address.port)
-                .user(Some(spec.address.user.clone()))
-                .pass(Some(spec.address.password.clone()))
-                .prefer_socket(false)
-                .tcp_nodelay(true)
-                .tcp_keepalive(Some(Duration::from_secs(5)))
-                .stmt_cache_size(0)
-                // A change must match its row even where it changes nothing: count matched rows, not changed ones.
-                .client_found_rows(true);
-            let mut conn = dm_dial::connect(opts, spec.address.tls.as_ref()).await?;
-            for statement in session::session_statements(&spec.address, spec.foreign_key_checks) {
+            let mut conn = connect(&spec.address).await?;
+            for statement in session::for_writing(spec) {
                 conn.query_drop(statement).await?;
             }
             Ok::<_, mysql_async::Error>(Wire::Server(conn))
         };
-        match timeout(spec.limits.connect, opening).await {
-            Ok(Ok(conn)) => Ok(Self { conn: Some(conn), name: name.to_owned() }),
+        Self::opened(Box::pin(opening), name, spec.limits.connect).await
+    }
+
+    /// Connects for [`crate::probe`].
+    pub(crate) async fn for_trying(address: &TargetAddress, deadline: Duration) -> Result<Self, TargetError> {
+        let opening = async {
+            let mut conn = connect(address).await?;
+            conn.query_drop(session::FOR_TRYING).await?;
+            Ok(Wire::Server(conn))
+        };
+        Ok(Self { trying: true, ..Self::opened(Box::pin(opening), "probe", deadline).await? })
+    }
+
+    async fn opened(
+        opening: impl Future<Output = mysql_async::Result<Wire>>,
+        name: &str,
+        deadline: Duration,
+    ) -> Result<Self, TargetError> {
+        match timeout(deadline, opening).await {
+            Ok(Ok(conn)) => Ok(Self { conn: Some(conn), name: name.to_owned(), trying: false }),
             Ok(Err(e)) => Err(TargetError::from_driver(&e, name, "connecting")),
-            Err(_) => {
-                Err(TargetError::Timeout { what: format!("connecting {name}"), after: spec.limits.connect })
-            }
+            Err(_) => Err(TargetError::Timeout { what: format!("connecting {name}"), after: deadline }),
         }
+    }
+
+    /// Warnings of the last statement.
+    pub(crate) fn warnings(&self) -> u16 {
+        match &self.conn {
+            Some(Wire::Server(conn)) => conn.get_warnings(),
+            _ => 0,
+        }
+    }
+
+    /// The connection stays as it was.
+    fn outlives(&self, error: &mysql_async::Error) -> bool {
+        let mysql_async::Error::Server(e) = error else { return false };
+        self.trying || outcome(e.code, &e.message) == Outcome::Conflict
     }
 
     fn take(&mut self) -> Result<Wire, TargetError> {
@@ -110,7 +132,7 @@ impl Link {
                 Ok(answers)
             }
             Err(Some(e)) => {
-                if conflicts(&e) {
+                if self.outlives(&e) {
                     self.conn = Some(conn);
                 } else {
                     shut(conn).await;
@@ -151,7 +173,7 @@ impl Link {
                 Ok(rows)
             }
             Ok(Err(e)) => {
-                if conflicts(&e) {
+                if self.outlives(&e) {
                     self.conn = Some(conn);
                 } else {
                     shut(conn).await;
@@ -196,6 +218,21 @@ impl Link {
             shut(conn).await;
         }
     }
+}
+
+async fn connect(address: &TargetAddress) -> mysql_async::Result<Conn> {
+    let opts = OptsBuilder::default()
+        .ip_or_hostname(address.host.clone())
+        .tcp_port(address.port)
+        .user(Some(address.user.clone()))
+        .pass(Some(address.password.clone()))
+        .prefer_socket(false)
+        .tcp_nodelay(true)
+        .tcp_keepalive(Some(Duration::from_secs(5)))
+        .stmt_cache_size(0)
+        // A change must match its row even where it changes nothing: count matched rows, not changed ones.
+        .client_found_rows(true);
+    dm_dial::connect(opts, address.tls.as_ref()).await
 }
 
 async fn ping(wire: &mut Wire) -> mysql_async::Result<()> {
@@ -279,9 +316,4 @@ where
         }
     };
     rows.into_iter().map(|row| row.map_err(|e| mysql_async::Error::Other(Box::new(e)))).collect()
-}
-
-/// The connection stays as it was.
-fn conflicts(error: &mysql_async::Error) -> bool {
-    matches!(error, mysql_async::Error::Server(e) if dm_dial::outcome(e.code) == dm_dial::Outcome::Conflict)
 }

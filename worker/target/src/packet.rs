@@ -7,21 +7,9 @@ use crate::error::TargetError;
 use crate::link::PacketError;
 use crate::literal;
 use crate::names::{Names, stream_of};
+use crate::profile::Guard;
 use crate::session;
 use crate::spec::TargetSpec;
-
-/// Fails with error 1242 unless exactly `n` rows matched the statement before; nothing after it is executed then.
-/// `SET`, not `DO`: MariaDB goes on after a failing `DO`.
-fn guard_text(n: u64) -> String {
-    format!("SET @dm = IF(ROW_COUNT() = {n}, 1, (SELECT 1 UNION ALL SELECT 2));")
-}
-
-/// The same for a statement that must have so many warnings. A lost digit of a DECIMAL is a mere note, which no sql_mode
-/// turns into an error; notes count here too.
-fn warning_guard_text(n: Option<u64>, warnings: u64) -> String {
-    let rows = n.map_or_else(String::new, |n| format!("ROW_COUNT() = {n} AND "));
-    format!("SET @dm = IF({rows}@@warning_count = {warnings}, 1, (SELECT 1 UNION ALL SELECT 2));")
-}
 
 /// What a statement of a packet is for, to read its answer or its error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -58,18 +46,23 @@ pub(crate) struct Packet {
     /// What its `LOAD DATA LOCAL` reads.
     pub(crate) lines: Bytes,
     roles: Vec<Role>,
+    guard: Guard,
 }
 
 impl Packet {
     /// `ROLLBACK; BEGIN;` and the swap with its guard.
     pub(crate) fn begin(spec: &TargetSpec, names: &Names, swap: Swap<'_>) -> Self {
-        let mut packet =
-            Self { text: Vec::with_capacity(512), lines: Bytes::new(), roles: Vec::with_capacity(8) };
+        let mut packet = Self {
+            text: Vec::with_capacity(512),
+            lines: Bytes::new(),
+            roles: Vec::with_capacity(8),
+            guard: spec.profile.guard,
+        };
         if !spec.breaks_rollback() {
             packet.add(Role::Frame, b"ROLLBACK");
         }
         if !spec.breaks_begin() {
-            packet.add(Role::Frame, b"BEGIN");
+            packet.add(Role::Frame, spec.profile.begin.as_bytes());
         }
         let out = &mut packet.text;
         out.extend_from_slice(format!("UPDATE {} SET `seq` = `seq` + 1, `low` = ", names.lane).as_bytes());
@@ -90,8 +83,7 @@ impl Packet {
         }
         out.push(b';');
         packet.roles.push(Role::Frame);
-        packet.text.extend_from_slice(guard_text(1).as_bytes());
-        packet.roles.push(Role::Fence);
+        packet.add(Role::Fence, packet.guard.rows(1).as_bytes());
         packet
     }
 
@@ -122,11 +114,12 @@ impl Packet {
             }
             self.add(Role::Row { expected: rows }, sql);
             if let Some(warnings) = warnings {
-                self.text.extend_from_slice(warning_guard_text(rows.filter(|_| strict), warnings).as_bytes());
-                self.roles.push(Role::WarningGuard { statement: n });
+                // A lost digit of a DECIMAL is a mere note, which no sql_mode turns into an error; notes count here too.
+                let rows = rows.filter(|_| strict).map(|rows| ("ROW_COUNT()", rows));
+                let expected: Vec<_> = rows.into_iter().chain([("@@warning_count", warnings)]).collect();
+                self.add(Role::WarningGuard { statement: n }, self.guard.text(&expected).as_bytes());
             } else if let (Some(expected), true) = (rows, strict) {
-                self.text.extend_from_slice(guard_text(expected).as_bytes());
-                self.roles.push(Role::Guard { statement: n, expected });
+                self.add(Role::Guard { statement: n, expected }, self.guard.rows(expected).as_bytes());
             }
         }
         if is_non_strict {
@@ -142,8 +135,7 @@ impl Packet {
     /// Adds a statement on a meta table that must match exactly `n` rows.
     pub(crate) fn record_exactly(&mut self, sql: &[u8], n: u64) {
         self.add(Role::Frame, sql);
-        self.text.extend_from_slice(guard_text(n).as_bytes());
-        self.roles.push(Role::RecordGuard);
+        self.add(Role::RecordGuard, self.guard.rows(n).as_bytes());
     }
 
     /// Ends it.

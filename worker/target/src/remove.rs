@@ -55,7 +55,7 @@ async fn remove(
     present: &[String],
 ) -> Result<(), TargetError> {
     let source = text_string(&spec.source_id);
-    link.run(b"BEGIN", spec.limits.packet).await?;
+    link.run(spec.profile.begin.as_bytes(), spec.limits.packet).await?;
     // The rows are locked: a former owner's packet on its way commits before this, or is refused after it.
     for row in rows::lanes(link, spec, names, "", true).await? {
         spec.check_owner(&row.cluster_id)?;

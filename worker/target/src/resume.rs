@@ -1,7 +1,5 @@
 //! What a take-over has found.
 
-use dm_binlog::Flavor;
-
 use crate::batch::PartMark;
 use crate::ddl::DdlRecord;
 use crate::executed::{ExecutedSet, ResumePoint};
@@ -60,11 +58,7 @@ pub struct Resume {
     pub parts: Vec<PartMark>,
     /// The load, if one was planned.
     pub load: Option<LoadState>,
-    /// Identity of the target server.
-    pub target_identity: String,
-    /// Its family.
-    pub target_flavor: Flavor,
-    /// Its `max_allowed_packet` in bytes; a batch's text must stay below half of it.
+    /// The target's `max_allowed_packet` in bytes; a batch's text must stay below half of it.
     pub max_allowed_packet: usize,
     /// True when the epoch in the rows was another one before.
     pub epoch_changed: bool,

@@ -2,7 +2,7 @@
 
 use mysql_async::{Row, from_value_opt};
 
-use crate::ddl::{DdlClass, DdlObject, DdlRecord};
+use crate::ddl::{DdlClass, DdlJobs, DdlObject, DdlRecord};
 use crate::error::TargetError;
 use crate::link::Link;
 use crate::literal::{self, text_string};
@@ -193,6 +193,7 @@ fn ddl_record(mut row: Row, mode: Mode) -> Result<DdlRecord, TargetError> {
     let state: String = column(&mut row, 5)?;
     let session: String = column(&mut row, 7)?;
     let definitions: String = column(&mut row, 8)?;
+    let (session, jobs) = parse_session(&session).ok_or_else(|| bad("session"))?;
     Ok(DdlRecord {
         txn_text,
         txn,
@@ -201,7 +202,8 @@ fn ddl_record(mut row: Row, mode: Mode) -> Result<DdlRecord, TargetError> {
         hash: column(&mut row, 3)?,
         class: DdlClass::parse(&class).ok_or_else(|| bad("class"))?,
         sql: column(&mut row, 6)?,
-        session: serde_json::from_str(&session).map_err(|_| bad("session"))?,
+        session,
+        jobs,
         before: parse_definitions(&definitions).ok_or_else(|| bad("definitions"))?,
         done: match state.as_str() {
             "done" => true,
@@ -209,6 +211,19 @@ fn ddl_record(mut row: Row, mode: Mode) -> Result<DdlRecord, TargetError> {
             _ => return Err(bad("state")),
         },
     })
+}
+
+/// The session as JSON: `[statement, ...]`, or `[[statement, ...], jobs]`.
+pub(crate) fn session_text(record: &DdlRecord) -> String {
+    match &record.jobs {
+        None => serde_json::json!(record.session),
+        Some(jobs) => serde_json::json!([record.session, jobs]),
+    }
+    .to_string()
+}
+
+fn parse_session(text: &str) -> Option<(Vec<String>, Option<DdlJobs>)> {
+    serde_json::from_str(text).map(|session| (session, None)).or_else(|_| serde_json::from_str(text)).ok()
 }
 
 /// Definitions as JSON: `[[schema, table or null, text or null], ...]`.

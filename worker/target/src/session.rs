@@ -2,7 +2,7 @@
 
 use dm_proto::config::MODES_LEFT_OUT;
 
-use crate::spec::TargetAddress;
+use crate::spec::{TargetAddress, TargetSpec};
 
 /// Modes that every session has, whatever the user's `session` says.
 const MODES: [&str; 4] =
@@ -12,6 +12,10 @@ const MODES: [&str; 4] =
 /// does. Other servers can't, and read a comment. The user's variables come later and win.
 const CHECKS: &str = "SET SESSION autocommit = 1 /*M!100201 , SESSION check_constraint_checks = 0 */";
 
+/// Of the connections that try what a server can do.
+pub(crate) const FOR_TRYING: &str = "SET NAMES utf8mb4, sql_mode = '', autocommit = 1, innodb_lock_wait_timeout = 2, \
+     lock_wait_timeout = 5, wait_timeout = 10";
+
 /// The statements that set up a session: the user's variables first, so that ours win.
 pub fn session_statements(address: &TargetAddress, foreign_key_checks: bool) -> Vec<String> {
     let others = address.session.iter().filter(|(name, _)| !name.eq_ignore_ascii_case("sql_mode"));
@@ -19,6 +23,11 @@ pub fn session_statements(address: &TargetAddress, foreign_key_checks: bool) -> 
     out.extend(others.map(|(name, value)| format!("SET SESSION {} = {}", variable(name), value_text(value))));
     out.extend(fixed(&modes(address).join(","), foreign_key_checks));
     out
+}
+
+/// The same with what this server needs.
+pub(crate) fn for_writing(spec: &TargetSpec) -> Vec<String> {
+    [session_statements(&spec.address, spec.foreign_key_checks), spec.profile.settings.clone()].concat()
 }
 
 fn modes(address: &TargetAddress) -> Vec<String> {

@@ -65,6 +65,10 @@ pub fn adjust(spec: &mut TargetSpec) {
     }
 }
 
+pub(crate) fn is_installed() -> bool {
+    TARGET.get().is_some()
+}
+
 pub(crate) fn connect(spec: &TargetSpec) -> Option<Connecting> {
     let target = TARGET.get()?;
     Some((target.connect)(format!("{}:{}", spec.address.host, spec.address.port)))

@@ -1,9 +1,11 @@
 //! What a caller says about the target.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::error::TargetError;
+use crate::profile::Profile;
 use crate::txn::Mode;
 
 /// Stream of the binlog's main line.
@@ -71,6 +73,10 @@ pub struct TargetSpec {
     pub mode: Mode,
     /// Whether the sessions check foreign keys.
     pub foreign_key_checks: bool,
+    /// What the server can do.
+    pub profile: Arc<Profile>,
+    /// Cuts a DDL that a server with jobs would refuse as a whole; gives nothing where it can stay whole.
+    pub split_ddl: fn(&str) -> Vec<String>,
     /// Deadlines and bounds.
     pub limits: Limits,
     /// Promises to break, for tests of the tests.
@@ -106,6 +112,8 @@ impl TargetSpec {
             adopt_from: None,
             mode,
             foreign_key_checks: false,
+            profile: Arc::default(),
+            split_ddl: |_| Vec::new(),
             limits: Limits::default(),
             #[cfg(feature = "broken")]
             broken: crate::Broken::default(),

@@ -135,9 +135,9 @@ impl Shared {
         // "No more rows" is proven: every chunk is recorded as done, or the packet is refused.
         packet.record(
             format!(
-                "SET @dm = IF((SELECT COUNT(*) FROM {} WHERE `source_id` = {source} AND `chunk` >= 0 AND \
-                         `state` <> 'done') = 0, 1, (SELECT 1 UNION ALL SELECT 2))",
-                names.load
+                "SET @dm = (SELECT 1 UNION ALL SELECT 2 FROM {} WHERE `source_id` = {source} AND `chunk` >= 0 AND \
+                 `state` <> 'done')",
+names.load
             )
             .as_bytes(),
         );

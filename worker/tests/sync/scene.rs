@@ -6,7 +6,9 @@ use std::{
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{BoundSource, CheckRequest, CheckResponse, MetaStage, SourceReport, Stage, Subtask};
-use dm_tests::{Database, DatabaseOptions, Flavor, Program, Running, Scratch, free_port, wait_until};
+use dm_tests::{
+    Database, DatabaseOptions, Flavor, Program, Running, Scratch, StandIn, Switch, free_port, wait_until,
+};
 use mysql_async::prelude::Queryable;
 
 use crate::leader::{Leader, check};
@@ -19,6 +21,8 @@ pub const CAUGHT_UP: Duration = Duration::from_secs(60);
 pub struct Scene {
     pub source: Database,
     pub target: Database,
+    /// Between worker and target, in a run of the tests with `RAFT_DM_STAND_IN`.
+    stand_in: Option<StandIn>,
     pub scratch: Scratch,
     worker: Option<Running>,
     second: Option<Running>,
@@ -57,12 +61,19 @@ impl Scene {
 
     pub async fn start_between(
         source: (Flavor, DatabaseOptions),
-        target: (Flavor, DatabaseOptions),
+        mut target: (Flavor, DatabaseOptions),
     ) -> Result<Self> {
+        let as_tidb = std::env::var_os("RAFT_DM_STAND_IN").is_some();
+        if as_tidb {
+            target.0 = Flavor::MySql;
+        }
         let (source, target) =
             tokio::try_join!(Database::start(source.0, source.1), Database::start(target.0, target.1))?;
         let address = format!("127.0.0.1:{}", free_port());
+        let stand_in =
+            if as_tidb { Some(StandIn::start(target.port(), &Switch::tidb_8()).await?) } else { None };
         let mut scene = Self {
+            stand_in,
             source,
             target,
             scratch: Scratch::new("worker")?,
@@ -306,7 +317,9 @@ impl Scene {
             "name: {TASK}\ntask-mode: {}\ntarget-database:\n  host: 127.0.0.1\n  port: {}\n  user: {}\n  \
              password: {}\n{}mysql-instances:\n  - source-id: s1\n{}{instance}{sections}",
             self.mode,
-            self.target_port.unwrap_or_else(|| self.target.port()),
+            self.target_port
+                .or(self.stand_in.as_ref().map(StandIn::port))
+                .unwrap_or_else(|| self.target.port()),
             self.target_user,
             self.target.root_password(),
             self.target_lines,

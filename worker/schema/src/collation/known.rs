@@ -1,7 +1,7 @@
 //! Collations that a server knows, and which of them comes closest to one that it does not know.
 use std::collections::BTreeMap;
 
-use crate::charset::normalise_collation;
+use crate::charset::{is_charset, normalise_collation};
 
 /// Languages with rules of their own: in MySQL's names, in MariaDB's, and in those that all versions of both have.
 const LANGUAGES: [(&str, &str, &str); 20] = [
@@ -77,9 +77,23 @@ impl KnownCollations {
         self.names.get(&normalise_collation(name)).map(String::as_str)
     }
 
-    /// The closest one of the same character set; `None` where it has none.
+    /// A character set by the server's own name, or utf8mb4 where it lacks it; `None` for what is no character set.
+    pub fn charset(&self, name: &str) -> Option<&str> {
+        let own = self.same(&format!("{name}_bin")).or_else(|| self.same("utf8mb4_bin"));
+        own.filter(|_| is_charset(name))?.strip_suffix("_bin")
+    }
+
+    /// The closest one of the same character set, or else of utf8mb4.
     pub fn closest(&self, name: &str) -> Option<&str> {
-        let candidates = candidates(&normalise_collation(name));
+        let name = normalise_collation(name);
+        let mut candidates = candidates(&name);
+        if let Some((charset, rules)) = name.split_once('_')
+            && self.charset(charset) == Some("utf8mb4")
+        {
+            // Unicode's rules take letters for equal that those of other character sets keep apart: a unique key would refuse rows.
+            let rules = if charset.starts_with("utf") || charset == "ucs2" { rules } else { "bin" };
+            candidates.extend([format!("utf8mb4_{rules}"), "utf8mb4_bin".to_owned()]);
+        }
         candidates.iter().find_map(|candidate| self.names.get(candidate)).map(String::as_str)
     }
 }
@@ -192,7 +206,7 @@ mod tests {
             ("latin1_nopad_bin", mysql_5_7, Some("latin1_bin")),
             ("utf8mb4_general1400_as_ci", mysql_9, Some("utf8mb4_bin")),
             ("utf8mb4_thai_520_w2", mysql_9, Some("utf8mb4_unicode_520_ci")),
-            ("gb18030_chinese_ci", mariadb_11, None),
+            ("gb18030_chinese_ci", mariadb_11, Some("utf8mb4_bin")),
         ] {
             let known = KnownCollations::new(server.split_whitespace().map(str::to_owned));
             assert_eq!((known.same(name), known.closest(name)), (None, expected), "{name}");

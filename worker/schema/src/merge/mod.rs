@@ -11,6 +11,7 @@ mod parts;
 mod present;
 mod renames;
 mod shape;
+mod split;
 mod start;
 #[cfg(test)]
 mod tests;
@@ -19,5 +20,6 @@ mod verdict;
 pub use notes::{MergeNotes, MergeTurn};
 pub use present::{Differs, Left, left_of, same_table};
 pub use renames::renames_of;
+pub use split::split_alter;
 pub(crate) use start::is_left_out;
 pub use verdict::{Merge, Other, SourceOf};

@@ -48,6 +48,7 @@ impl TableModel {
             engine: None,
             sequence: false,
             system_versioned: false,
+            utf8_only: false,
         };
         // Options stand after the columns, but columns inherit from them.
         let body = c.index();

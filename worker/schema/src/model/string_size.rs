@@ -2,7 +2,7 @@
 
 use super::column::Column;
 use super::types::TypeKind;
-use crate::charset::longest_character;
+use crate::charset::char_bytes;
 
 /// Bytes of the longest VARCHAR that a row has room for. MariaDB makes TEXT of the few that are longer and would have a length
 /// of two bytes; MySQL refuses them.
@@ -14,7 +14,7 @@ pub(super) fn by_length(column: &mut Column) {
     let kind = column.ty.kind;
     let is_text = kind.is_text();
     let longest = match column.charset.as_deref() {
-        Some(charset) => longest_character(charset),
+        Some(charset) => char_bytes(charset),
         None if kind == TypeKind::VarChar => return,
         None => 1,
     };
@@ -37,7 +37,7 @@ pub(super) fn may_be_text(column: &Column) -> bool {
 
 /// The TEXT type that holds as many characters in a wider character set.
 pub(super) fn converted(kind: TypeKind, old: &str, new: &str) -> TypeKind {
-    let (old, new) = (longest_character(old), longest_character(new));
+    let (old, new) = (char_bytes(old), char_bytes(new));
     match text_bytes(kind) {
         Some(bytes) if new > old => TypeKind::by_size(bytes / old * new, true),
         _ => kind,
@@ -52,7 +52,7 @@ pub(super) fn as_before(column: &mut Column, before: &Column) {
     if !sized || column.ty.length.is_some() {
         return;
     }
-    let longest = |c: &Column| c.charset.as_deref().map_or(1, longest_character);
+    let longest = |c: &Column| c.charset.as_deref().map_or(1, char_bytes);
     let characters = match before.ty.kind {
         Char | VarChar | Binary | VarBinary => u64::from(before.ty.length.unwrap_or(1)),
         TinyBlob => 0xff,

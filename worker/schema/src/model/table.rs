@@ -42,6 +42,8 @@ pub struct TableModel {
     pub sequence: bool,
     /// MariaDB's system versioning: row events hold history rows too.
     pub system_versioned: bool,
+    /// Its server takes text only as UTF-8, whatever the character set of a column is, and vectors as text.
+    pub utf8_only: bool,
 }
 
 impl TableModel {

@@ -43,6 +43,17 @@ impl Absent {
             source.ty.kind == TypeKind::Timestamp && !text.trim_matches('\'').starts_with("0000-00-00");
         if moves { None } else { literal(source, text) }.map_or(Absent::Unknown, Absent::Default)
     }
+
+    /// Bytes of another character set mean nothing to a target that takes UTF-8 only.
+    pub fn for_target(self, target: &crate::model::TableModel) -> Self {
+        let is_foreign = |text: &[u8]| {
+            text.starts_with(b"_") && !text.starts_with(b"_utf8mb4") && !text.starts_with(b"_binary")
+        };
+        match self {
+            Absent::Default(text) if target.utf8_only && is_foreign(&text) => Absent::Unknown,
+            other => other,
+        }
+    }
 }
 
 /// The value that a literal gives to the column, as every session and every character set understands it.

@@ -2,6 +2,7 @@
 
 use serde_json::Value as Json;
 
+use super::digits::vector;
 use crate::model::TypeKind;
 
 /// Stands for a document that is too long to be read, and for whatever it says; no document itself.
@@ -22,6 +23,8 @@ pub(super) enum Alike {
     Members,
     /// As what the document says.
     Json,
+    /// As the numbers of a vector, which the target may give as text.
+    Vector,
 }
 
 impl Alike {
@@ -30,6 +33,8 @@ impl Alike {
         let either = |wanted: fn(T) -> bool| wanted(source) || wanted(target);
         if either(|kind| kind == T::Json) {
             Self::Json
+        } else if either(|kind| kind == T::Vector) {
+            Self::Vector
         } else if either(T::is_float) {
             Self::Float
         } else if either(|kind| kind.is_integer() || matches!(kind, T::Decimal | T::Bit | T::Year)) {
@@ -49,6 +54,7 @@ impl Alike {
         }
         match self {
             Self::Bytes => false,
+            Self::Vector => serde_json::from_slice::<Vec<f32>>(b).is_ok_and(|b| b == vector(a)),
             Self::Digits => digits(a) == digits(b),
             Self::Float => match (number(a), number(b)) {
                 (Some(a), Some(b)) => a == b,

@@ -70,8 +70,8 @@ impl RowComparer {
             if column.is_generated() || other.is_generated() {
                 continue;
             }
-            here.push(read_as(column, other));
-            there.push(read_as(other, column));
+            here.push(read_as(column, other, target.utf8_only));
+            there.push(read_as(other, column, target.utf8_only));
             columns.push((index, Alike::of(column.ty.kind, other.ty.kind)));
             names.push(column.name.clone());
         }
@@ -146,10 +146,11 @@ fn check_key(target: &TableModel, extracted: &[Extracted], finder: &RowFinder) -
 }
 
 /// How a column is read so that equal values have texts that [`Alike`] finds equal.
-fn read_as(column: &Column, other: &Column) -> String {
+fn read_as(column: &Column, other: &Column, utf8_only: bool) -> String {
     let name = quote_identifier(&column.name);
     let kind = column.ty.kind;
     let same_charset = match (&column.charset, &other.charset) {
+        _ if utf8_only => false,
         (Some(a), Some(b)) => normalise_charset(a) == normalise_charset(b),
         _ => true,
     };

@@ -19,3 +19,8 @@ pub(super) fn without_zeros(text: &[u8]) -> &[u8] {
         _ => &text[zeros.saturating_sub(1)..],
     }
 }
+
+/// The numbers of a vector as MySQL and MariaDB store it.
+pub(super) fn vector(stored: &[u8]) -> Vec<f32> {
+    stored.as_chunks().0.iter().map(|bytes| f32::from_le_bytes(*bytes)).collect()
+}

@@ -31,7 +31,7 @@ pub struct RowFinder {
 }
 
 impl RowFinder {
-    /// `None` for a table without a key that tells its rows apart exactly.
+    /// `None` for a table without a key that tells its rows apart exactly. Set `utf8_only` of the model where the target has it.
     pub fn new(source: &TableModel) -> Option<Self> {
         let all = plans(source, source).ok()?;
         let (_, columns) = source.identity_key()?;
@@ -44,7 +44,9 @@ impl RowFinder {
             ) {
                 return None;
             }
-            if let (true, Some(charset)) = (plan.source_kind.is_text(), &source.columns[index].charset) {
+            if let (true, Some(charset)) =
+                (plan.source_kind.is_text() && !source.utf8_only, &source.columns[index].charset)
+            {
                 plan.bytes = Bytes::Introduced(introducer(charset));
             }
             key.push((index, plan));

@@ -100,6 +100,7 @@ fn expression(plan: &ColumnPlan, field: &str) -> Option<Option<String>> {
             Some(Some(format!("CAST({field} AS UNSIGNED)")))
         }
         (_, Bytes::Uuid | Bytes::Inet4 | Bytes::Inet6) => converted("utf8mb4"),
+        (_, Bytes::Transcoded(..) | Bytes::VectorText) => None,
         (_, Bytes::Introduced(name)) if WARNED_OF.contains(&name.as_str()) => None,
         (_, Bytes::Introduced(name)) => converted(name.trim_start_matches('_')),
         (TypeKind::Geometry | TypeKind::Vector, _) => Some(Some(field.to_owned())),

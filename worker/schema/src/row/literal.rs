@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use dm_binlog::{DecodeError, Value, inflate_column};
 
 use super::byte_literal::{push_binary, push_characters};
-use super::digits::without_zeros;
+use super::digits::{vector, without_zeros};
 use super::fit::Fit;
 use super::plan::{Bytes, ColumnPlan};
 use crate::model::TypeKind;
@@ -24,6 +24,7 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
         Value::Null => out.extend_from_slice(b"NULL"),
         Value::Bytes(bytes) => push_bytes(out, plan, bytes),
         Value::CompressedBytes(bytes) => push_bytes(out, plan, &inflate_column(bytes)?),
+        Value::Vector(bytes) if plan.bytes == Bytes::VectorText => push_bytes(out, plan, bytes),
         Value::Geometry(bytes) | Value::Vector(bytes) => push_binary(out, bytes, 0),
         Value::Json(_) | Value::ChangedJson { .. } => {
             let mut text = Vec::new();
@@ -88,6 +89,15 @@ pub(super) fn push_bytes(out: &mut Vec<u8>, plan: &ColumnPlan, bytes: &[u8]) {
         Bytes::Introduced(introducer) => {
             out.extend_from_slice(introducer.as_bytes());
             push_quoted_bytes(out, bytes);
+        }
+        Bytes::Transcoded(transcoder, _) => match transcoder.to_utf8(bytes) {
+            Some(text) => push_characters(out, &text),
+            // Only in a condition: `ColumnPlan::check` lets no such value be written, so no row has it.
+            None => out.extend_from_slice(b"NULL"),
+        },
+        Bytes::VectorText => {
+            let numbers: Vec<String> = vector(bytes).iter().map(f32::to_string).collect();
+            push_characters(out, format!("[{}]", numbers.join(",")).as_bytes());
         }
         Bytes::Binary => push_binary(out, bytes, 0),
         Bytes::Padded(length) => push_binary(out, bytes, *length),
@@ -172,4 +182,27 @@ pub(super) fn uuid_text(stored: &[u8; 16]) -> String {
         }
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{alike::Alike, plan::plans};
+    use super::*;
+    use crate::{SqlMode, TableDefaults, TableModel};
+
+    #[test]
+    fn a_vector_goes_as_text_where_the_target_takes_no_other() {
+        let source = TableModel::parse_create(
+            "CREATE TABLE t (v VECTOR(2))",
+            SqlMode::default(),
+            "d",
+            &TableDefaults::default(),
+        )
+        .unwrap();
+        let plans = plans(&source, &TableModel { utf8_only: true, ..source.clone() }).unwrap();
+        let (stored, mut out) = ([0.1_f32, -2.0].map(f32::to_le_bytes).concat(), Vec::new());
+        push_value(&mut out, &plans[0], &Value::Vector(&stored)).unwrap();
+        assert_eq!(out, b"_utf8mb4'[0.1,-2]'");
+        assert!(Alike::Vector.same(&stored, b"[0.1,-2]") && !Alike::Vector.same(&stored, b"[0.1,2]"));
+    }
 }

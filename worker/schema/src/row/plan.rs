@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use dm_binlog::Value;
+use dm_binlog::{Value, inflate_column};
 
 use super::absent::Absent;
 use super::byte_literal::introducer;
@@ -13,6 +13,7 @@ use super::narrow::{Narrow, becomes_text};
 use crate::charset::normalise_charset;
 use crate::model::{Column, TableModel, TypeKind};
 use crate::quote::quote_identifier;
+use crate::transcode::Transcoder;
 
 /// How byte strings of a column become literals.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,6 +22,10 @@ pub(super) enum Bytes {
     Same,
     /// `_charset'..'`: the target converts.
     Introduced(String),
+    /// `_utf8mb4'..'`, converted here; with what is said of a value that can't be.
+    Transcoded(Transcoder, Arc<Misfit>),
+    /// A vector as `'[1,2]'`.
+    VectorText,
     /// `_binary'..'`.
     Binary,
     /// `_binary'..'`, filled up with zero bytes to this length (the binlog leaves them out).
@@ -77,14 +82,27 @@ pub fn narrower(source: &TableModel, target: &TableModel) -> Vec<Misfit> {
 impl ColumnPlan {
     /// Refuses a value that the target would cut.
     pub fn check(&self, value: &Value<'_>) -> Result<(), WriteError> {
+        match (value, &self.bytes) {
+            (Value::Bytes(bytes), _) => self.check_characters(bytes)?,
+            (Value::CompressedBytes(bytes), Bytes::Transcoded(..)) => {
+                self.check_characters(&inflate_column(bytes)?)?
+            }
+            _ => {}
+        }
         refuse(self.narrow.as_ref().and_then(|narrow| narrow.refuses(value)))
     }
 
     /// The same of a text as SELECT returned it.
     pub fn check_text(&self, text: Option<&[u8]>) -> Result<(), WriteError> {
+        text.map_or(Ok(()), |text| self.check_characters(text))?;
         let Some(narrow) = &self.narrow else { return Ok(()) };
         let number = self.source_kind.is_integer() || self.source_kind == TypeKind::Decimal;
         refuse(narrow.refuses_text(if number { text.map(without_zeros) } else { text }))
+    }
+
+    fn check_characters(&self, stored: &[u8]) -> Result<(), WriteError> {
+        let Bytes::Transcoded(transcoder, misfit) = &self.bytes else { return Ok(()) };
+        refuse(transcoder.to_utf8(stored).is_none().then(|| Misfit::clone(misfit)))
     }
 
     /// A value without the zeros for which the target has no digits: some servers warn that they cut them.
@@ -113,18 +131,29 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         table: target.name.quoted(),
         column: column.name.clone(),
     })?;
+    let misfit = |why| Misfit {
+        source_table: source.name.quoted(),
+        column: column.name.clone(),
+        source_type: describe(column),
+        table: target.name.quoted(),
+        target_column: other.name.clone(),
+        target_type: describe(other),
+        why,
+    };
+    let bytes = match column.charset.as_deref().unwrap_or("utf8mb4") {
+        charset if target.utf8_only && column.ty.kind.is_text() && !other.ty.kind.is_binary() => {
+            let why = format!(
+                "the target takes text as UTF-8, and a value in {charset} can't be converted exactly: the source's column has to become utf8mb4"
+            );
+            Bytes::Transcoded(Transcoder::of(charset), Arc::new(misfit(why)))
+        }
+        _ if target.utf8_only && other.ty.kind == TypeKind::Vector => Bytes::VectorText,
+        _ => bytes_of(column, other),
+    };
     let (fit, narrow) = match Fit::of(column, other) {
         Ok(fit) => (fit, None),
         Err(why) => {
-            let misfit = Misfit {
-                source_table: source.name.quoted(),
-                column: column.name.clone(),
-                source_type: describe(column),
-                table: target.name.quoted(),
-                target_column: other.name.clone(),
-                target_type: describe(other),
-                why,
-            };
+            let misfit = misfit(why);
             let narrow = Narrow::of(column, other, misfit.clone());
             let (fit, narrow) = narrow.ok_or_else(|| WriteError::DoesNotFit(Box::new(misfit)))?;
             (fit, Some(Arc::new(narrow)))
@@ -136,12 +165,12 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         source_kind: column.ty.kind,
         target_kind: other.ty.kind,
         target_charset: other.charset.clone(),
-        bytes: bytes_of(column, other),
+        bytes,
         fit,
         narrow,
         quoted_value: !column.ty.kind.is_text() && becomes_text(column.ty.kind) && other.ty.kind.is_text(),
         generated: other.is_generated(),
-        absent: Absent::of(column, other),
+        absent: Absent::of(column, other).for_target(target),
         on_update_now: other.on_update_now,
         loose: false,
     })

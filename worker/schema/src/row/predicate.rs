@@ -44,6 +44,7 @@ pub(super) fn push_exact_condition(
             wrapped(out, b"CAST(", plan, b" AS UNSIGNED)=");
             push_value(out, plan, value)
         }
+        Value::Vector(_) if plan.bytes == Bytes::VectorText => push_key_condition(out, plan, value),
         Value::Geometry(bytes) | Value::Vector(bytes) => {
             wrapped(out, b"HEX(", plan, b")=");
             out.push(b'\'');
@@ -71,7 +72,10 @@ fn zero_condition(out: &mut Vec<u8>, plan: &ColumnPlan, negative: bool) -> Resul
 }
 
 fn text_condition(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
-    wrapped(out, b"CAST(", plan, b" AS BINARY)=");
+    match plan.bytes {
+        Bytes::Transcoded(..) => wrapped(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY)="),
+        _ => wrapped(out, b"CAST(", plan, b" AS BINARY)="),
+    }
     let charset = plan.target_charset.as_deref().unwrap_or("utf8mb4");
     let converted = match (&plan.bytes, value) {
         (_, Value::Json(_)) => charset != "utf8mb4",

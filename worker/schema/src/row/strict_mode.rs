@@ -66,6 +66,9 @@ impl StrictMode {
         let noted = |c: &Column| c.ty.kind == TypeKind::Set && c.ty.labels.len() == 64;
         let provable =
             |p: &ColumnPlan| !p.source_kind.is_text() || proof(p.target_charset.as_deref()).is_some();
+        // As UTF-8 it may have more bytes than the same type holds.
+        let grows =
+            |p: &ColumnPlan| matches!(p.bytes, Bytes::Transcoded(from, _) if from != crate::Transcoder::Utf8);
         let mut written = columns.iter().filter(|p| !p.generated);
         let mut computed = target.columns.iter().filter(|c| c.is_generated()).peekable();
         let alike = |c: &Column| {
@@ -74,7 +77,7 @@ impl StrictMode {
         Self {
             guarded: warnings_count(columns),
             counts: !columns.iter().any(warned) && !target.columns.iter().any(noted),
-            whole: written.all(|p| p.fit == Fit::Same && provable(p))
+            whole: written.all(|p| p.fit == Fit::Same && provable(p) && !grows(p))
                 && target.columns.iter().all(|c| c.is_generated() || source.column(&c.name).is_some()),
             computes: computed.peek().is_some() && computed.all(alike),
         }
@@ -179,6 +182,16 @@ mod tests {
         assert!(all.iter().all(|c| all.len() == 1 || c.merges_with(&all[0], &pieces)), "they do not merge");
         let terms = w.statement(&mut out, &pieces, &all).terms;
         (String::from_utf8_lossy(&out).into_owned(), terms)
+    }
+
+    #[test]
+    fn text_that_grows_as_utf8_is_never_written_without_strict_mode() {
+        let source = model("CREATE TABLE t (a TINYTEXT, n INT AS (LENGTH(a)) STORED) CHARSET latin1");
+        for utf8_only in [false, true] {
+            let target = TableModel { utf8_only, ..source.clone() };
+            let columns = super::super::plan::plans(&source, &target).unwrap();
+            assert_eq!(StrictMode::of(&source, &target, &columns).whole, !utf8_only);
+        }
     }
 
     #[test]

@@ -10,6 +10,7 @@ mod expression_corpus;
 mod expression_draw;
 mod expressions;
 mod reserved;
+mod transcoding;
 mod weights;
 
 use std::collections::BTreeSet;

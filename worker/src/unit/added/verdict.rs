@@ -99,7 +99,7 @@ impl GoesOn<'_> {
         let names: Vec<(String, String)> =
             source.query(BASE_TABLES).await.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?;
         let names: Vec<TableName> = names.iter().map(|(s, t)| TableName::new(s, t)).collect();
-        let added = Added::between(self.former, &rules.former, &rules.newer, &names)?;
+        let mut added = Added::between(self.former, &rules.former, &rules.newer, &names)?;
         let loads = self.subtask.task_mode == TaskMode::All
             && self.former.certain
             && !self.subtask.ignore_checks.contains(ADDED_TABLES);
@@ -109,11 +109,12 @@ impl GoesOn<'_> {
         }
         let identity = SourceIdentity::read(source).await?;
         let candidates = Candidates::new(&rules, &added.tables)?;
-        let (mut missing, mut obstacle) = (added.tables.clone(), None);
+        let mut obstacle = None;
         // A full copy has no stream that could bring them.
-        if !missing.is_empty() && self.subtask.task_mode.syncs() {
-            obstacle = self.read_binlog(source, &identity, &candidates, &mut missing).await?;
+        if added != Added::default() && self.subtask.task_mode.syncs() {
+            obstacle = self.read_binlog(source, &identity, &candidates, &mut added).await?;
         }
+        let mut missing = added.tables;
         let mut moved = Vec::new();
         for table in added.moved {
             if let Some(remedy) = self.left_behind(target, &table, &rules.newer, &names).await? {
@@ -135,27 +136,31 @@ impl GoesOn<'_> {
         Ok(self.failure(&missing, obstacle, &moved).map_or(load, Verdict::Refuse))
     }
 
-    /// Looks through what the stream has still to read: takes the tables that it makes out of `tables`, and gives the first statement that
+    /// Looks through what the stream has still to read: takes the tables that it makes out of `added`, and gives the first statement that
     /// is in the way of a load.
     async fn read_binlog(
         &self,
         source: &mut Conn,
         identity: &SourceIdentity,
         candidates: &Candidates<'_>,
-        tables: &mut BTreeSet<TableName>,
+        added: &mut Added,
     ) -> Result<Option<Obstacle>, Failure> {
         let until = binlog_end(source).await?.unwrap_or_default().at.position;
-        let (mut made, mut obstacle) = (Made::default(), None);
+        let (mut made, mut created, mut obstacle) = (Made::default(), Made::default(), None);
         let had = |name: &TableName| candidates.rules.former.migrates(name);
         statements_since(self.source, identity, self.executed, &until, |statement, at| {
-            statement.iter().for_each(|part| made.take(part, at, had));
+            for part in statement {
+                made.take(part, at, had);
+                created.take(part, at, |_| false);
+            }
             obstacle = obstacle.take().or_else(|| candidates.statement(statement));
         })
         .await?;
-        for name in tables.clone() {
+        added.moved.retain(|table| !created.has(&table.source, None));
+        for name in added.tables.clone() {
             let at = if made.may_have(&name) { made_at(source, &name).await? } else { None };
             if made.has(&name, at) {
-                tables.remove(&name);
+                added.tables.remove(&name);
             }
         }
         Ok(obstacle)

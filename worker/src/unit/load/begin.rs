@@ -72,7 +72,7 @@ impl Load<'_> {
         let whole_rows = taken.iter().all(|t| t.whole_rows);
         let file = taken.first().map(|t| t.point.at.position.file.clone()).unwrap_or_default();
         let proof = proof_of(self.context, &file).await?;
-        let mut there = TargetDefinitions::new(self.context.subtask.target.clone());
+        let mut there = TargetDefinitions::new(self.context);
         let mut note = Note {
             snapshots: taken,
             tables: Vec::new(),
@@ -81,7 +81,7 @@ impl Load<'_> {
             added: self.added.clone(),
             strangers: former_sources(self.context).await?,
         };
-        let former = FormerRows::new(rules, dialect::look(self.context).await?, &note.strangers);
+        let former = FormerRows::new(rules, dialect::of(self.context), &note.strangers);
         let mut conn = downstream::connect(&self.context.subtask).await?;
         for table in &plan.tables {
             let target = &table.target;

@@ -95,7 +95,7 @@ impl Copy<'_> {
             copy: self,
             tables: shown.into_iter(),
             open: Vec::new(),
-            definitions: TargetDefinitions::new(self.context.subtask.target.clone()),
+            definitions: TargetDefinitions::new(self.context),
         });
         let parts = try_join_all(conns.map(|conn| self.read(conn, &jobs))).await?;
         let sum =

@@ -29,8 +29,8 @@ pub async fn create(
     plan: &Plan,
     rules: &Rules,
 ) -> Result<(), Failure> {
-    let target = dialect::look(context).await?;
-    let mut there = TargetDefinitions::new(context.subtask.target.clone());
+    let target = dialect::of(context);
+    let mut there = TargetDefinitions::new(context);
     let mut ordinal = 0;
     let mut done: Vec<String> = Vec::new();
     let databases = plan.databases.iter().map(|(source, name, create)| {
@@ -117,7 +117,7 @@ async fn execute(context: &SubtaskContext, attachment: &Attachment, step: DdlSte
 
 /// Tables to which a route adds columns are made by a person: their keys usually hold these columns.
 pub async fn has_extracted(context: &SubtaskContext, plan: &Plan) -> Result<(), Failure> {
-    let mut definitions = TargetDefinitions::new(context.subtask.target.clone());
+    let mut definitions = TargetDefinitions::new(context);
     for table in plan.tables.iter().filter(|t| !t.extracted.is_empty()) {
         let Some(there) = definitions.model(&table.target).await? else {
             return Err(no_extract_target(&table.source, &table.target, &table.extracted));

@@ -1,38 +1,26 @@
 //! Definitions of one server family at the other.
 use dm_binlog::Flavor;
-use dm_proto::error::Scope;
-use dm_schema::{Dialect, collation::KnownCollations, with_innodb};
-use mysql_async::{Conn, prelude::Queryable};
+use dm_schema::{Dialect, charset::default_collation, collation::KnownCollations, with_innodb};
+use dm_target::{Feature, Profile};
 use tracing::warn;
 
-use super::deadline::{ANSWER, within};
-use crate::{
-    context::SubtaskContext,
-    database, downstream,
-    failure::{Failure, from_mysql},
-    unit::sync::short,
-};
+use crate::{context::SubtaskContext, unit::sync::short};
 
-/// What both ends are, and the target's collations: it is asked.
-pub async fn look(context: &SubtaskContext) -> Result<Dialect, Failure> {
-    let doing = "ask the target for its version and collations";
-    let asking = async {
-        let mut conn = downstream::connect(&context.subtask).await?;
-        let dialect = of_target(context.identity.flavor, &mut conn).await;
-        // It was only read from.
-        drop(conn.disconnect().await);
-        dialect.map_err(|e| from_mysql(&e, Scope::Downstream, doing))
-    };
-    within(doing, ANSWER, asking).await.map_err(|failure| failure.scope(Scope::Downstream))
+/// From a subtask's source to its target.
+pub fn of(context: &SubtaskContext) -> Dialect {
+    between(context.identity.flavor, &context.profile)
 }
 
-/// The same over an open connection.
-pub async fn of_target(source: Flavor, target: &mut Conn) -> mysql_async::Result<Dialect> {
-    let version: Option<String> = target.query_first("SELECT VERSION()").await?;
-    let mariadb = version.is_some_and(|v| v.to_lowercase().contains("mariadb"));
-    let known = database::collations(target).await?.into_iter().map(|(_, name)| name);
-    let flavor = if mariadb { Flavor::MariaDb } else { Flavor::MySql };
-    Ok(Dialect::between(source, flavor, KnownCollations::new(known)))
+pub fn between(source: Flavor, target: &Profile) -> Dialect {
+    let flavor = if target.mariadb { Flavor::MariaDb } else { Flavor::MySql };
+    let mut dialect = Dialect::between(source, flavor, KnownCollations::new(target.collations.clone()));
+    // The one that all versions of MySQL and MariaDB agree on.
+    dialect.other_defaults = target
+        .default_collations
+        .get("latin1")
+        .is_some_and(|own| Some(own.as_str()) != default_collation("latin1"));
+    dialect.other_algorithms = target.lacks.contains(&Feature::AlterAlgorithms);
+    dialect
 }
 
 /// The statement in the target's dialect, for tables that take part in transactions.

@@ -54,9 +54,9 @@ impl Load<'_> {
         let own: Vec<(TableName, TableName)> =
             plan.tables.iter().map(|t| (t.source.clone(), t.target.clone())).collect();
         let writers = OtherWriters::new(self.context, own)?;
-        let dialect = super::dialect::look(self.context).await?;
+        let dialect = super::dialect::of(self.context);
         let former = FormerRows::new(rules, dialect, &former_sources(self.context).await?);
-        let mut there = TargetDefinitions::new(self.context.subtask.target.clone());
+        let mut there = TargetDefinitions::new(self.context);
         let mut conn = downstream::connect(&self.context.subtask).await?;
         for table in &mut plan.tables {
             let has_rows = goes_on || look(&mut conn, &table.target.quoted()).await? == Found::Rows;

@@ -42,7 +42,7 @@ pub async fn postpone(context: &SubtaskContext, note: &mut Note) -> Result<(), F
         }
     }
     // A child may be there already, and wait for its parent.
-    let there = TargetDefinitions::new(context.subtask.target.clone()).foreign_keys().await?;
+    let there = TargetDefinitions::new(context).foreign_keys().await?;
     let there: BTreeSet<TableName> = there.into_iter().map(|(_, parent, _)| parent).collect();
     for noted in &mut note.tables {
         noted.keys_later &= !parents.contains(&noted.source()) && !there.contains(&noted.target());
@@ -93,10 +93,10 @@ impl Load<'_> {
         rules: &Rules,
         mut whole: UnboundedReceiver<Whole>,
     ) -> Result<(), Failure> {
-        let target = dialect::look(self.context).await?;
+        let target = dialect::of(self.context);
         let later = note.tables.iter().filter(|t| t.keys_later && !t.gone);
         let mut left: BTreeMap<TableName, &NotedTable> = later.map(|t| (t.source(), t)).collect();
-        let mut definitions = TargetDefinitions::new(self.context.subtask.target.clone());
+        let mut definitions = TargetDefinitions::new(self.context);
         while let Some(Whole { source, index }) = whole.recv().await {
             if let Some(noted) = left.remove(&source) {
                 let tables = [index as u64];

@@ -43,20 +43,15 @@ mod unlocked;
 use std::{collections::BTreeSet, iter, sync::Arc, time::Duration};
 
 use dm_binlog::BinlogLocation;
-use dm_proto::{
-    config::OnDuplicate,
-    error::{Code, Scope},
-};
+use dm_proto::{config::OnDuplicate, error::Code};
 use dm_schema::TableName;
-use dm_target::{Attachment, Resume, StartPoint, TargetError};
-use mysql_async::prelude::Queryable;
+use dm_target::{Attachment, Feature, Resume, StartPoint, TargetError};
 use tokio::sync::mpsc::unbounded_channel;
 use tracing::{info, warn};
 
 use self::{
     binlog_hold::BinlogHold,
     copy::{Copied, Copy},
-    deadline::{ANSWER, within},
     job::Load,
     note::{Note, NotedTable},
     throttle::Throttle,
@@ -83,8 +78,7 @@ pub use self::{
 use super::{Unit, UnitEnd, added::AddedTo, start_point, target_failure, verify_source::still_has};
 use crate::{
     context::SubtaskContext,
-    downstream,
-    failure::{Failure, Next, from_mysql},
+    failure::{Failure, Next},
 };
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
@@ -200,7 +194,9 @@ impl Load<'_> {
             table.keys_later = later.contains(&table.source) && table.model.foreign_keys.is_empty();
         }
         definitions::create(self.context, self.attachment, &plan, &rules).await?;
-        let lines = self.takes_lines().await?;
+        // Lines cost the target less than statements.
+        let lines =
+            self.context.profile.load_data == Some(true) && !self.context.lessons.loads_with_statements();
         let (whole, tables) = unbounded_channel();
         let copying = async {
             let copy = Copy {
@@ -236,28 +232,12 @@ impl Load<'_> {
         Ok(end)
     }
 
-    /// Whether the target reads rows from us, which costs it less than statements.
-    async fn takes_lines(&self) -> Result<bool, Failure> {
-        if self.context.lessons.loads_with_statements() {
-            return Ok(false);
-        }
-        let doing = "look whether the target takes LOAD DATA LOCAL";
-        let asking = async {
-            let mut conn = downstream::connect(&self.context.subtask).await?;
-            let on = conn.query_first("SELECT @@GLOBAL.local_infile").await;
-            // A reading connection: how it ends changes nothing.
-            drop(conn.disconnect().await);
-            on.map_err(|e| from_mysql(&e, Scope::Downstream, doing))
-        };
-        let on: Option<u8> = within(doing, ANSWER, asking).await.map_err(|f| f.scope(Scope::Downstream))?;
-        Ok(on == Some(1))
-    }
-
     /// What another attempt does in another way. Of rows that `LOAD DATA` brings the target only says how many warnings there
     /// were; of a statement it names the row. Keys are sorted in the target's `tmpdir`, which may be small.
     fn ask_for_the_reason(&self, failure: Failure) -> Failure {
         let refused = self.attachment.failure().is_some_and(|error| error.refuses_ddl());
-        if refused && self.progress.makes_keys() && self.context.lessons.make_keys_by_copy() {
+        let can_copy = !self.context.profile.lacks.contains(&Feature::AlterAlgorithms);
+        if refused && can_copy && self.progress.makes_keys() && self.context.lessons.make_keys_by_copy() {
             warn!(%failure, "the target could not sort a table's keys: it makes them with a copy of the table");
             return failure.next(Next::Retry);
         }

@@ -80,7 +80,7 @@ impl Load<'_> {
         }
         let own = rules.feeders(list(&mut conn).await?.iter().map(|listed| &listed.source))?;
         let writers = OtherWriters::new(self.context, own)?;
-        let mut definitions = TargetDefinitions::new(self.context.subtask.target.clone());
+        let mut definitions = TargetDefinitions::new(self.context);
         let mut target = downstream::connect(&self.context.subtask).await?;
         let (mut moving, mut locked) = (BTreeSet::new(), BTreeSet::new());
         for (name, engine) in found {

@@ -97,7 +97,7 @@ impl Load<'_> {
         let since = if exact { now } else { now.saturating_sub(1) };
         let (conn, before) = (&mut snapshot.conn, &snapshot.before);
         let listed = list(conn).await?;
-        let target = TargetDefinitions::new(self.context.subtask.target.clone());
+        let target = TargetDefinitions::new(self.context);
         let mut ends = Ends { conn, before, rules, listed, target };
         self.look_for_others(&mut note, &ends).await?;
         let mut plan = Plan::default();

@@ -10,7 +10,7 @@ use super::{
     target::Target,
     transaction::recent::RecentTransactions,
 };
-use crate::{context::SubtaskContext, metrics::SubtaskSyncMetrics};
+use crate::{context::SubtaskContext, metrics::SubtaskSyncMetrics, unit::load::dialect};
 
 /// The applying half of one attempt.
 pub struct Applier<'a> {
@@ -46,7 +46,7 @@ impl<'a> Applier<'a> {
             safe_mode,
             operators: Operators::new(context),
             recent,
-            ddl: DdlState::new(context.identity.flavor, resume.target_flavor, done_ddl),
+            ddl: DdlState::new(dialect::of(context), done_ddl),
         }
     }
 

@@ -38,7 +38,7 @@ use crate::{
     context::SubtaskContext,
     failure::{Failure, Next},
     metrics::SubtaskSyncMetrics,
-    unit::{load::dialect, rules::Rules, stream::Reader},
+    unit::{rules::Rules, stream::Reader},
     upstream::{damaged, fingerprint},
 };
 
@@ -102,7 +102,6 @@ impl<'a> Pipeline<'a> {
     pub async fn run(&mut self, reader: &mut Reader) -> Result<(), Failure> {
         let applier = &mut self.applier;
         applier.operators.forget_executed(&applier.target.executed());
-        applier.ddl.dialect = dialect::look(self.context).await?;
         self.assembler.author.collations = Arc::new(applier.tables.source().collations().await?);
         applier.tables.list_source_tables().await;
         applier.tables.read_charsets().await?;

@@ -97,6 +97,11 @@ impl Unit for SyncUnit {
                 if attachment.failure().is_some_and(|error| error.refuses_ddl() && error.passes()) {
                     context.lessons.ddl_was_refused(context.epoch);
                 }
+                if attachment.failure().is_some_and(|error| error.is_too_large())
+                    && context.lessons.make_batches_smaller()
+                {
+                    return Err(failure.next(Next::Retry));
+                }
                 let told = told.into_inner().unwrap_or_else(PoisonError::into_inner);
                 let mut failure = blame(told.unwrap_or(failure), context, &attachment, &recent);
                 if matches!(attachment.failure(), Some(TargetError::Sql { code: DUPLICATE_KEY, .. })) {

@@ -100,7 +100,7 @@ impl Tables {
             rules: Rules::new(&context.subtask)?,
             others: context.others.iter().map(Rules::new).collect::<Result<_, _>>()?,
             source: Definitions::new(Arc::clone(&context.source)),
-            target: TargetDefinitions::new(context.subtask.target.clone()),
+            target: TargetDefinitions::new(context),
             whole,
             known: Vec::new(),
             numbers: HashMap::new(),
@@ -172,7 +172,7 @@ impl Tables {
             // Its only row is at the target what it is at the source, or of a moment ago.
             return Ok(Answer::LeaveOut(None));
         }
-        let Some(finder) = RowFinder::new(&model) else {
+        let Some(finder) = RowFinder::new(&self.target.on_server(model.clone())) else {
             return stop(self, "no primary key, and no unique key of NOT NULL columns");
         };
         // It may have got a key, or lost a filter, since.
@@ -186,7 +186,7 @@ impl Tables {
         }
         // Of before an ALTER; the events may tell the key themselves.
         let then = create_from_events(map, charset_of).and_then(|create| parse(&name, &create).ok());
-        match then.and_then(|model| RowFinder::new(&model)) {
+        match then.and_then(|model| RowFinder::new(&self.target.on_server(model.clone()))) {
             Some(then) if then.key_columns().eq(finder.key_columns()) => {
                 Ok(Answer::Rows(number, Arc::new(then)))
             }
@@ -266,10 +266,12 @@ impl Tables {
             return later("the table is not there at the target");
         };
         let there = match parse(target, &there) {
-            Ok(model) => model,
+            Ok(model) => self.target.on_server(model),
             Err(why) => return later(&why),
         };
-        let Some(finder) = RowFinder::new(&model) else { return later("its key is gone") };
+        let Some(finder) = RowFinder::new(&self.target.on_server(model.clone())) else {
+            return later("its key is gone");
+        };
         let extracted = self.rules.extracted(name)?;
         let shared = extracted.is_empty() && self.is_shared(name, target).await?;
         Ok(RowComparer::new(&model, &there, &extracted, &finder, self.whole).map(|comparer| Comparable {

@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::ddl::DdlJobs;
+use crate::ddl_jobs::{Listed, is_connected, listed};
 use crate::error::TargetError;
 use crate::link::Link;
 use crate::literal::text_string;
 use crate::names::{Names, ddl_lock_name, lock_name};
+use crate::profile::DdlTracking;
 use crate::rows::{self, LaneRow};
 use crate::spec::TargetSpec;
 
@@ -17,7 +20,7 @@ pub(super) async fn kill_former(
     spec: &TargetSpec,
     former: &[LaneRow],
 ) -> Result<(), TargetError> {
-    if spec.breaks_kill() {
+    if spec.breaks_kill() || !spec.profile.kills || spec.profile.ddl != DdlTracking::UserLock {
         return Ok(());
     }
     for row in former {
@@ -71,6 +74,36 @@ pub(super) async fn succeed_ddl(
     }
 }
 
+/// Waits until the outcome of an unfinished DDL is fixed: none of its jobs runs, and no further one can come. A job that runs is left
+/// alone, since killing its connection would cancel what may have taken hours.
+pub(super) async fn outlast_jobs(
+    link: &mut Link,
+    spec: &TargetSpec,
+    jobs: &mut DdlJobs,
+) -> Result<(), TargetError> {
+    let begun = Instant::now();
+    loop {
+        // In this order: a connection may begin a job just before it ends.
+        let connected = is_connected(link, spec, jobs).await?;
+        let Listed { executed, running } = listed(link, spec, jobs).await?;
+        jobs.executed = executed;
+        let waits_for = match running {
+            Some((id, state)) => TargetError::DdlJob { id, state },
+            None if connected == Some(false) || jobs.are_executed() => return Ok(()),
+            None => {
+                if connected == Some(true) {
+                    kill(spec, jobs.connection).await?;
+                }
+                TargetError::DdlStillRunning { connection_id: jobs.connection, waited: begun.elapsed() }
+            }
+        };
+        if begun.elapsed() > spec.limits.former_ddl {
+            return Err(waits_for);
+        }
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+}
+
 pub(super) fn overtaken(spec: &TargetSpec, row: &LaneRow) -> TargetError {
     if row.epoch > spec.epoch {
         TargetError::Fenced { epoch: spec.epoch, epoch_found: row.epoch }
@@ -95,6 +128,9 @@ async fn holder(link: &mut Link, spec: &TargetSpec, name: &str) -> Result<Option
 /// Ends a connection of our own user; one that is gone already is fine. On a connection of its own, because an error
 /// would cost it.
 async fn kill(spec: &TargetSpec, id: u64) -> Result<(), TargetError> {
+    if !spec.profile.kills {
+        return Ok(());
+    }
     let mut link = Link::open(spec, "kill").await?;
     let outcome = link.run(format!("KILL CONNECTION {id}").as_bytes(), spec.limits.packet).await;
     link.close().await;

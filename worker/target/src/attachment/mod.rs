@@ -320,9 +320,9 @@ impl Attachment {
         self.shared.state().generation
     }
 
-    /// The target's `max_allowed_packet`: each text that is stored has to fit in, quoted.
+    /// The target's `max_allowed_packet`, or its limit for a row: each text that is stored has to fit in, quoted.
     pub fn max_packet(&self) -> usize {
-        self.shared.max_packet
+        self.shared.max_packet.min(self.shared.spec.profile.max_row.unwrap_or(usize::MAX))
     }
 
     /// Counters.

@@ -18,11 +18,11 @@ pub(super) async fn prove_fence(mut link: Link, spec: &TargetSpec, names: &Names
         "UPDATE {} SET `seq` = `seq` + 1, `low` = 'x' WHERE {row} AND `epoch` = 7 AND `seq` = 5;",
         names.lane
     );
-    let guard = "SET @dm = IF(ROW_COUNT() = 1, 1, (SELECT 1 UNION ALL SELECT 2));";
+    let (begin, guard) = (spec.profile.begin, spec.profile.guard.rows(1));
     let text = format!(
-        "ROLLBACK;BEGIN;INSERT INTO {} (`source_id`, `stream`, `lane`, `cluster_id`, `epoch`, `attempt`, `seq`, \
+        "ROLLBACK;{begin};INSERT INTO {} (`source_id`, `stream`, `lane`, `cluster_id`, `epoch`, `attempt`, `seq`, \
          `generation`, `low`, `done`) VALUES ({}, {key}, -2, '', 7, 0, 5, 0, '', '');\
-         {swap}{guard}SET @dm_first = 1;{swap}{guard}SET @dm_second = 1;COMMIT",
+         {swap}{guard};SET @dm_first = 1;{swap}{guard};SET @dm_second = 1;COMMIT",
         names.lane,
         text_string(&spec.source_id),
     );

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use dm_binlog::Flavor;
 use dm_failpoints::{Failpoint, hold};
 use futures::future::try_join_all;
 use tokio::time::Instant;
 
-use super::former::{kill_former, lock, overtaken, succeed_ddl};
+use super::former::{kill_former, lock, outlast_jobs, overtaken, succeed_ddl};
 use super::proof::prove_fence;
 use crate::definitions;
 use crate::detector::Detector;
@@ -19,6 +18,7 @@ use crate::literal::text_string;
 use crate::marks::Done;
 use crate::meta::{add_definitions, check_engine};
 use crate::names::{CONTROL_LANE, Names, lock_name, stream_of};
+use crate::profile::DdlTracking;
 use crate::resume::Resume;
 use crate::rows::{self, LaneRow};
 use crate::shared::{ControlLane, Shared, State};
@@ -37,7 +37,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
 
     // (0) Look, before anything is touched.
     let mut control = Link::open(&spec, "lane -1").await?;
-    let (identity, target_flavor, max_allowed_packet) = identity(&mut control, &spec).await?;
+    let (identity, max_allowed_packet) = identity(&mut control, &spec).await?;
     check_engine(&mut control, &spec).await?;
     let former = rows::lanes(&mut control, &spec, &names, "", false).await?;
     check_owner(&spec, &former)?;
@@ -62,7 +62,9 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     hold(Failpoint::AfterTakeOver);
     // (3) What is left of the former attempt; its DDL connection must be gone.
     kill_former(&mut control, &spec, &former).await?;
-    succeed_ddl(&mut ddl_link, &spec, &names, attempt).await?;
+    if spec.profile.ddl == DdlTracking::UserLock {
+        succeed_ddl(&mut ddl_link, &spec, &names, attempt).await?;
+    }
     // (4) Read. Nobody else can commit any more.
     let found = rows::lanes(&mut control, &spec, &names, "", false).await?;
     let own = found.iter().find(|r| r.is_control());
@@ -105,7 +107,15 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     let begun_anew = rows::begun_anew(&mut control, &spec, &names).await?;
     let ddl = rows::ddl_records(&mut control, &spec, &names).await?;
     let load = rows::load_state(&mut control, &spec, &names).await?;
-    let unfinished = ddl.iter().find(|r| !r.done).cloned();
+    let mut unfinished = ddl.iter().find(|r| !r.done).cloned();
+    if let Some(jobs) = unfinished.as_mut().and_then(|record| record.jobs.as_mut()) {
+        // A later owner's statement is not ours to end.
+        let row = rows::control_row(&mut control, &spec, &names, false).await?;
+        if row.attempt != attempt {
+            return Err(overtaken(&spec, &row));
+        }
+        outlast_jobs(&mut ddl_link, &spec, jobs).await?;
+    }
     let done_ddl: Vec<_> = ddl.iter().filter(|r| r.done).cloned().collect();
 
     let mut lane_done = Vec::new();
@@ -164,8 +174,6 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         done_ddl,
         parts,
         load,
-        target_identity: identity,
-        target_flavor,
         max_allowed_packet,
         epoch_changed,
     };
@@ -213,10 +221,13 @@ async fn open_lanes(spec: &TargetSpec, attempt: u64, expected: &str) -> Result<V
     .await
 }
 
-/// Opens another connection, which has to end at the same server.
+/// Opens another connection, which has to end at the same server where user locks tell of former owners.
 async fn open_same(spec: &TargetSpec, name: &str, expected: &str) -> Result<Link, TargetError> {
     let mut link = Link::open(spec, name).await?;
-    let (found, _, _) = identity(&mut link, spec).await?;
+    if spec.profile.ddl != DdlTracking::UserLock {
+        return Ok(link);
+    }
+    let (found, _) = identity(&mut link, spec).await?;
     if found == expected {
         Ok(link)
     } else {
@@ -227,7 +238,7 @@ async fn open_same(spec: &TargetSpec, name: &str, expected: &str) -> Result<Link
 /// Marks a connection by the lock of its source, lane and attempt.
 async fn mark(link: &mut Link, spec: &TargetSpec, lane: i32, attempt: u64) -> Result<(), TargetError> {
     let name = lock_name(spec, stream_of(spec, lane), lane, attempt);
-    if lock(link, spec, &name).await? {
+    if spec.profile.ddl != DdlTracking::UserLock || lock(link, spec, &name).await? {
         Ok(())
     } else {
         Err(TargetError::Lost {
@@ -239,7 +250,7 @@ async fn mark(link: &mut Link, spec: &TargetSpec, lane: i32, attempt: u64) -> Re
 
 /// Which server is behind the connection, and its packet limit. MariaDB 10.11 has no server UUID; host name, port,
 /// server id and data folder together tell servers behind one address apart.
-async fn identity(link: &mut Link, spec: &TargetSpec) -> Result<(String, Flavor, usize), TargetError> {
+async fn identity(link: &mut Link, spec: &TargetSpec) -> Result<(String, usize), TargetError> {
     let deadline = spec.limits.packet;
     let query =
         "SELECT VERSION(), CONCAT_WS('|', @@hostname, @@port, @@server_id, @@datadir), @@max_allowed_packet";
@@ -248,12 +259,11 @@ async fn identity(link: &mut Link, spec: &TargetSpec) -> Result<(String, Flavor,
         what: "the server's identity".to_owned(),
         message: "no row".to_owned(),
     })?;
-    let flavor = if version.contains("MariaDB") { Flavor::MariaDb } else { Flavor::MySql };
-    let uuid = match flavor {
-        Flavor::MariaDb => String::new(),
-        Flavor::MySql => link.first::<String>("SELECT @@server_uuid", deadline).await?.unwrap_or_default(),
+    let uuid = match version.contains("MariaDB") {
+        true => String::new(),
+        false => link.first::<String>("SELECT @@server_uuid", deadline).await?.unwrap_or_default(),
     };
-    Ok((format!("{place}|{uuid}"), flavor, usize::try_from(packet).unwrap_or(usize::MAX)))
+    Ok((format!("{place}|{uuid}"), usize::try_from(packet).unwrap_or(usize::MAX)))
 }
 
 /// Step (2): lock lane -1 first, then all rows in key order; check again; write epoch and attempt to all. Gives the
@@ -287,7 +297,7 @@ async fn try_own_rows(
 ) -> Result<Vec<LaneRow>, TargetError> {
     let deadline = spec.limits.packet;
     link.run(b"ROLLBACK", deadline).await?;
-    link.run(b"BEGIN", deadline).await?;
+    link.run(spec.profile.begin.as_bytes(), deadline).await?;
     rows::control_row(link, spec, names, true).await?;
     let rows = rows::lanes(link, spec, names, "", true).await?;
     check_owner(spec, &rows)?;

@@ -123,7 +123,7 @@ impl Load<'_> {
         };
         let hold = BinlogHold::open(self.context, &note.start).await;
         definitions::create(self.context, self.attachment, &plan, &rules).await?;
-        let mut target = TargetDefinitions::new(self.context.subtask.target.clone());
+        let mut target = TargetDefinitions::new(self.context);
         let mut writers = Vec::new();
         for table in &plan.tables {
             writers.push(same_columns(table, &target.existing(&table.target).await?)?);
@@ -363,6 +363,15 @@ fn same_columns(table: &LoadTable, target: &TableModel) -> Result<LoadWriter, Fa
     for n in 0..from.len().max(to.len()) {
         let (Some(a), Some(b)) = (from.get(n), to.get(n)) else { return Err(other(from.get(n), to.get(n))) };
         let charset = |column: &Column| column.charset.as_deref().map(normalise_charset);
+        let is_utf8 = matches!(charset(a).as_deref(), None | Some("utf8mb4" | "utf8mb3" | "ascii"));
+        if target.utf8_only && (a.ty.kind == TypeKind::Vector || (a.ty.kind.is_text() && !is_utf8)) {
+            let message = format!(
+                "the files have column {} of {} as the source stores it, and the target takes UTF-8 only",
+                a.name, table.source
+            );
+            return Err(Failure::new(Code::LoadFailed, message)
+                .workaround("Please load this table with `task-mode: all`, which converts its values."));
+        }
         let strings = !a.ty.kind.is_text() || a.ty.kind == TypeKind::Json || charset(a) == charset(b);
         match Fit::of(a, b) {
             Ok(Fit::Same | Fit::Wider) if strings && a.name.eq_ignore_ascii_case(&b.name) => {}

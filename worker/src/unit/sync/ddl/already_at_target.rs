@@ -87,6 +87,9 @@ fn lacking(
         (_, there) => there.and_then(|there| Some((there.model?, there.create))),
     };
     let Some((model, create)) = there else { return Ok(Left::Whole) };
+    if matches!(part.kind, DdlKind::CreateTable | DdlKind::CreateTableLike) {
+        not_another_table(facts, subject, &create)?;
+    }
     match part.kind {
         DdlKind::CreateTable | DdlKind::CreateTableLike if !part.if_not_exists && !part.replaces() => {
             let Some(asked) = made(facts, part, step, zone)? else { return Ok(Left::Whole) };
@@ -102,6 +105,21 @@ fn lacking(
         }
         _ => Ok(Left::Whole),
     }
+}
+
+/// A target that takes names without regard to letter case shows another table of the task under the new one's name.
+fn not_another_table(facts: &Facts<'_>, new: &TableName, create: &str) -> Result<(), Failure> {
+    let shown = model(create, &new.schema).map(|model| model.name).filter(|shown| shown != new);
+    let Some(shown) = shown else { return Ok(()) };
+    let goes_there =
+        |name: &&TableName| matches!(facts.catalog.rules.target_of(name), Ok(Some(to)) if to == shown);
+    let Some(other) = facts.catalog.names().find(goes_there) else { return Ok(()) };
+    let message = format!(
+        "{new} and {shown}, which has the rows of {other}, are one table at the target: letter case does not count there"
+    );
+    Err(Failure::new(Code::DatabaseExecute, message).scope(Scope::Downstream).workaround(
+        "Please execute `stop-task`, set `case-sensitive: true`, give the new table a route to another name, then execute `start-task`.",
+    ))
 }
 
 fn there(facts: &Facts<'_>, name: &TableName, zone: Option<&str>) -> Result<Option<There>, Stop> {

@@ -1,6 +1,6 @@
 //! What the statements of one attempt are judged by, besides the definitions of tables.
-use dm_binlog::{BinlogPosition, Flavor};
-use dm_schema::{Dialect, collation::KnownCollations};
+use dm_binlog::BinlogPosition;
+use dm_schema::Dialect;
 use dm_target::{DdlRecord, TxnId};
 
 use crate::unit::sync::transaction::statement_changes::WithoutSideEffects;
@@ -18,13 +18,8 @@ pub struct DdlState {
 }
 
 impl DdlState {
-    pub fn new(source: Flavor, target: Flavor, done: Vec<DdlRecord>) -> Self {
-        Self {
-            dialect: Dialect::between(source, target, KnownCollations::default()),
-            side_effects: WithoutSideEffects::default(),
-            done,
-            older_until: None,
-        }
+    pub fn new(dialect: Dialect, done: Vec<DdlRecord>) -> Self {
+        Self { dialect, side_effects: WithoutSideEffects::default(), done, older_until: None }
     }
 
     /// Whether a statement of a transaction has run.

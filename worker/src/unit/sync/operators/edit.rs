@@ -119,7 +119,7 @@ async fn given(
         definition.ok_or_else(|| missing("source"))?.create
     } else if request.from_target {
         let target = Rules::new(&context.subtask)?.target_of(name)?.unwrap_or_else(|| name.clone());
-        let read = TargetDefinitions::new(context.subtask.target.clone()).read(&target).await?;
+        let read = TargetDefinitions::new(context).read(&target).await?;
         read.ok_or_else(|| missing("target"))?
     } else {
         request.create.trim().trim_end_matches(';').to_owned()

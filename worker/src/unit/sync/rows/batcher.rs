@@ -55,7 +55,7 @@ impl<'a> Batcher<'a> {
             merger: Merger::default(),
             strict: syncer.strict,
             max_rows: u64::from(syncer.batch).max(LEAST_ROWS),
-            max_bytes: (packet / 2).min(MOST_BYTES),
+            max_bytes: context.lessons.batch_bytes((packet / 2).min(MOST_BYTES)),
             packet,
             parts: resume.parts.iter().map(|p| (p.txn.clone(), p.clone())).collect(),
             alone: if context.lessons.take_one_by_one() { CAREFUL } else { 0 },

@@ -51,14 +51,16 @@ pub async fn settle(
         }
         return Ok(Settled::Done);
     }
-    if record.txn.is_some() && kind.is_none() && is_merged(context, record)? {
+    // Half of an ALTER is no state from which anything could be decided anew.
+    let begun = record.is_partly_executed();
+    if record.txn.is_some() && kind.is_none() && !begun && is_merged(context, record)? {
         // Others may have changed the table since, and what of the statement is needed is decided anew anyway.
         warn!(ddl = %sql, "the outcome of a shard's DDL is not recorded: it is looked at again");
         attachment.forget_ddl(record).await.map_err(target)?;
         return Ok(Settled::Forgotten);
     }
     warn!(ddl = %sql, "the outcome of a DDL is not recorded: looking at the target's definitions");
-    let refused = context.lessons.take_refused_ddl(context.epoch);
+    let refused = context.lessons.take_refused_ddl(context.epoch) && record.jobs.is_none();
     let decision = match refused {
         true => Some(DdlDecision::Run),
         false => attachment.decide_ddl(record).await.map_err(target)?,
@@ -67,7 +69,7 @@ pub async fn settle(
     let void = operator.as_ref().is_some_and(|o| !gave(o, record.ordinal));
     let replaced = kind == Some(OperatorKind::OperatorReplace);
     let run = matches!(decision, Some(DdlDecision::Run | DdlDecision::Skip));
-    if void && (run || (replaced && decision.is_none())) {
+    if void && ((run && !begun) || (replaced && (begun || decision.is_none()))) {
         warn!(transaction = %record.txn_text, ddl = %sql, "it is not recorded whether a DDL was executed at the target: an operator's statements take its place");
         attachment.forget_ddl(record).await.map_err(target)?;
         return Ok(Settled::Forgotten);
@@ -80,7 +82,7 @@ pub async fn settle(
         .workaround("Please look at the target. If it was executed, or is not wanted, skip it; if not, replace it with this statement or with one that does the rest of it."));
     };
     info!(?decision, "it is decided what becomes of the DDL");
-    if decision == DdlDecision::Run && record.txn.is_some() {
+    if decision == DdlDecision::Run && record.txn.is_some() && !begun {
         // The stream comes to it again, and rows of other tables need not wait for it then.
         attachment.forget_ddl(record).await.map_err(target)?;
         return Ok(Settled::Forgotten);

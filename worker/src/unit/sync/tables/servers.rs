@@ -17,7 +17,7 @@ impl Servers {
     pub fn new(context: &SubtaskContext) -> Self {
         Self {
             source: Definitions::new(std::sync::Arc::clone(&context.source)),
-            target: TargetDefinitions::new(context.subtask.target.clone()),
+            target: TargetDefinitions::new(context),
             others: OtherSources::new(context),
         }
     }

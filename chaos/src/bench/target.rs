@@ -1,0 +1,132 @@
+//! What the target protocol costs: each guard beside the other, and a backlog through the stand-in for TiDB beside plain INSERTs.
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use dm_tests::{Database, DatabaseOptions, Flavor, StandIn, Switch, TaskFile, within};
+use futures::future::try_join_all;
+use mysql_async::{Conn, Opts, OptsBuilder, prelude::Queryable};
+
+use super::{
+    percentile,
+    sync::{applied, binlog_end},
+    usage::Usage,
+};
+use crate::deployment::{Deployment, LANES, SOURCE, TASK};
+
+const DEADLINE: Duration = Duration::from_secs(1800);
+const ROUNDS: usize = 3;
+/// Rows of a plain INSERT: DM's default, and as many as our batches have.
+const STATEMENT_ROWS: [usize; 2] = [100, 1000];
+const GUARDS: [&str; 2] = [
+    "SET @dm = IF(ROW_COUNT() = 1, 1, (SELECT 1 UNION ALL SELECT 2))",
+    "SET @dm = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ROW_COUNT() <> 1)",
+];
+
+/// Prints both tables.
+pub async fn run(rows: u32) -> Result<()> {
+    let options = DatabaseOptions::default()
+        .line("innodb-buffer-pool-size=1G")
+        .line("loose-innodb-redo-log-capacity=1G");
+    let deployment = Deployment::start_with((Flavor::MariaDb, Flavor::MySql), 1, 1, options).await?;
+    println!("microseconds for an UPDATE and its guard\n{:<8} {:>8} {:>8}", "", "IF", "UNION");
+    for server in [&deployment.target, &deployment.source] {
+        let [branch, union] = within(DEADLINE, "measure the guards", guards(server)).await?;
+        println!("{:<8} {branch:>8.1} {union:>8.1}", server.flavor().name());
+    }
+    within(DEADLINE, "measure the backlogs", backlogs(&deployment, rows)).await
+}
+
+/// The median of packets that take turns.
+async fn guards(server: &Database) -> Result<[f64; 2]> {
+    const PAIRS: usize = 200;
+    server
+        .run(&[
+            "CREATE DATABASE g",
+            "CREATE TABLE g.t (id INT PRIMARY KEY, n INT)",
+            "INSERT INTO g.t VALUES (1, 0)",
+        ])
+        .await?;
+    let mut conn = server.conn().await?;
+    let mut times = [Vec::new(), Vec::new()];
+    for turn in 0..200 {
+        let pairs = format!("UPDATE g.t SET n = n + 1 WHERE id = 1;{};", GUARDS[turn % 2]).repeat(PAIRS);
+        let began = Instant::now();
+        conn.query_drop(format!("BEGIN;{pairs}COMMIT")).await?;
+        times[turn % 2].push(began.elapsed());
+    }
+    ensure!(
+        conn.query_first("SELECT n FROM g.t").await? == Some(200 * PAIRS),
+        "a guard has stopped its packet"
+    );
+    conn.disconnect().await?;
+    Ok(times.map(|times| percentile(&times, 50).unwrap_or_default().as_secs_f64() * 1e6 / PAIRS as f64))
+}
+
+async fn backlogs(deployment: &Deployment, rows: u32) -> Result<()> {
+    let Deployment { source, target, cluster } = deployment;
+    let tidb = StandIn::start(target.port(), &Switch::tidb_8()).await?;
+    // It has MySQL read statements twice, which TiDB does not.
+    tidb.set(Switch::ParseFirst, false);
+    tidb.delay(Duration::from_millis(1));
+    let distant: Opts = OptsBuilder::from_opts(target.opts()).tcp_port(tidb.port()).into();
+    source.run(&["CREATE DATABASE bench"]).await?;
+    for_tables(source, "CREATE TABLE ~ (id INT PRIMARY KEY, k INT NOT NULL, c CHAR(120) NOT NULL, pad CHAR(60) NOT NULL, KEY (k))").await?;
+    let mut task = TaskFile { target_port: tidb.port(), ..TaskFile::new(TASK, SOURCE, target, &["bench"]) };
+    task.instance.push(format!("syncer-thread: {LANES}"));
+    deployment.run_task(&task).await?;
+    deployment.wait_syncing(DEADLINE).await?;
+    let (worker, server) =
+        (Usage::of(cluster.member(&deployment.worker().await?)?.pid()?), Usage::of(target.pid()?));
+    let all = f64::from(rows) * LANES as f64;
+    println!(
+        "\nthousand rows/s over {LANES} connections, 1 ms away (microseconds of CPU a row: target, worker)"
+    );
+    println!("{:>22} {:>22} {:>22}", "INSERTs of 100 rows", "INSERTs of 1000 rows", "ours");
+    let values: Vec<String> = (0..u64::from(rows))
+        .map(|id| format!("({id},{},'{id:0>120}','{id:0>60}')", id * 7919 % 100_003))
+        .collect();
+    for _ in 0..ROUNDS {
+        cluster.dmctl(&["pause-task", TASK]).await?.success()?;
+        for_tables(source, "TRUNCATE TABLE ~").await?;
+        insert(&source.opts(), &values, STATEMENT_ROWS[0]).await?;
+        let end = binlog_end(&mut source.conn().await?).await?;
+        for plain in STATEMENT_ROWS.map(Some).into_iter().chain([None]) {
+            for_tables(target, "TRUNCATE TABLE ~").await?;
+            let (began, before) = (Instant::now(), [server.cpu()?, worker.cpu()?]);
+            if let Some(statement_rows) = plain {
+                insert(&distant, &values, statement_rows).await?;
+            } else {
+                cluster.dmctl(&["resume-task", TASK]).await?.success()?;
+                applied(deployment, end).await?;
+            }
+            let speed = all / 1e3 / began.elapsed().as_secs_f64();
+            let [server, worker] = [server.cpu()? - before[0], worker.cpu()? - before[1]]
+                .map(|cpu| cpu.as_secs_f64() * 1e6 / all);
+            print!("{:>22} ", format!("{speed:.1} ({server:.1}, {worker:.1})"));
+        }
+        println!();
+    }
+    let diff = deployment.wait_equal(&["bench"]).await?;
+    ensure!(diff.is_equal(), "not equal after the benchmark: {diff}");
+    Ok(())
+}
+
+/// `~` stands for each table.
+async fn for_tables(server: &Database, sql: &str) -> Result<()> {
+    for table in 0..LANES {
+        server.run(&["SET sql_log_bin = 0", &sql.replace('~', &format!("bench.t{table}"))]).await?;
+    }
+    Ok(())
+}
+
+/// A connection for each table; each statement is a transaction.
+async fn insert(server: &Opts, values: &[String], statement_rows: usize) -> Result<()> {
+    let writers = (0..LANES).map(async |table| {
+        let mut conn = Conn::new(server.clone()).await?;
+        for rows in values.chunks(statement_rows) {
+            conn.query_drop(format!("INSERT INTO bench.t{table} VALUES {}", rows.join(","))).await?;
+        }
+        conn.disconnect().await
+    });
+    Ok(try_join_all(writers).await.map(drop)?)
+}

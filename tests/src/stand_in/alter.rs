@@ -1,0 +1,59 @@
+//! Which ALTER TABLE with several changes TiDB refuses.
+
+use super::state::Refusal;
+use super::statement::Statement;
+
+const KEYS: [&str; 8] = ["KEY", "INDEX", "UNIQUE", "PRIMARY", "FULLTEXT", "CONSTRAINT", "FOREIGN", "CHECK"];
+
+/// Names of columns in one statement.
+#[derive(Default)]
+struct Columns {
+    changed: Vec<String>,
+    /// They are there before the statement or after it, and not both.
+    come_or_go: Vec<String>,
+    after: Vec<String>,
+    in_keys: Vec<String>,
+}
+
+pub(super) fn refusal(sql: &Statement<'_>) -> Option<Refusal> {
+    if !sql.is(0, "ALTER TABLE") {
+        return None;
+    }
+    let (mut columns, mut at) = (Columns::default(), if sql.is(3, ".") { 5 } else { 3 });
+    while at < sql.count() {
+        let end = sql.item_end(at);
+        columns.take(sql, at, end);
+        at = end + 1;
+    }
+    columns.changed.sort();
+    if let Some(twice) = columns.changed.windows(2).find(|pair| pair[0] == pair[1]) {
+        return Some((8200, format!("Unsupported operate same column '{}'", twice[0])));
+    }
+    let missing = |names: &[String]| names.iter().find(|name| columns.come_or_go.contains(name)).cloned();
+    let after = missing(&columns.after).map(|name| (1054, format!("Unknown column '{name}'")));
+    after.or_else(|| missing(&columns.in_keys).map(|name| (1072, format!("column does not exist: {name}"))))
+}
+
+impl Columns {
+    fn take(&mut self, sql: &Statement<'_>, at: usize, end: usize) {
+        if sql.is_any(at + 1, &KEYS) {
+            self.in_keys.extend((at..end).skip_while(|at| !sql.is(*at, "(")).map(|at| sql.name(at)));
+            return;
+        }
+        let name = at + 1 + usize::from(sql.is(at + 1, "COLUMN"));
+        let (mut names, mut stays) = match sql.name(at).as_str() {
+            "add" | "drop" => (vec![sql.name(name)], false),
+            "modify" | "alter" => (vec![sql.name(name)], true),
+            "change" => (vec![sql.name(name), sql.name(name + 1)], false),
+            "rename" if sql.is(at + 1, "COLUMN") => (vec![sql.name(name), sql.name(name + 2)], false),
+            _ => return,
+        };
+        if names.first() == names.get(1) {
+            names.pop();
+            stays = true;
+        }
+        self.come_or_go.extend(names.iter().filter(|_| !stays).cloned());
+        self.changed.extend(names);
+        self.after.extend(sql.is(end - 2, "AFTER").then(|| sql.name(end - 1)));
+    }
+}

@@ -1,0 +1,113 @@
+//! TiDB's character sets and collations.
+
+use super::state::{Refusal, State};
+use super::statement::Statement;
+use super::switch::Switch;
+
+const CHARSETS: [&str; 6] = ["ascii", "binary", "gbk", "latin1", "utf8", "utf8mb4"];
+const COLLATIONS: [&str; 13] = [
+    "ascii_bin",
+    "binary",
+    "gbk_bin",
+    "gbk_chinese_ci",
+    "latin1_bin",
+    "utf8_bin",
+    "utf8_general_ci",
+    "utf8_unicode_ci",
+    "utf8mb4_bin",
+    "utf8mb4_general_ci",
+    "utf8mb4_unicode_ci",
+    "utf8mb4_0900_ai_ci",
+    "utf8mb4_0900_bin",
+];
+/// TiDB's latin1 holds UTF-8. So MySQL has such a column in utf8mb4, with this collation, which TiDB lacks, as its mark.
+const FOR_LATIN1: &str = "utf8mb4_0900_as_cs";
+
+fn collations(state: &State) -> impl Iterator<Item = &'static str> {
+    COLLATIONS.into_iter().filter(|name| !(name.contains("0900") && state.has(Switch::OldCollations)))
+}
+
+fn default_of(charset: &str) -> String {
+    match charset {
+        "binary" => charset.to_owned(),
+        "gbk" => "gbk_chinese_ci".to_owned(),
+        _ => format!("{charset}_bin"),
+    }
+}
+
+/// A query with the rows of a table of `information_schema`.
+pub(super) fn table(name: &str, state: &State) -> Option<String> {
+    let rows: Vec<String> = match name {
+        "collations" if state.has(Switch::FewCollations) => {
+            collations(state).map(|name| format!("SELECT '{name}' COLLATION_NAME")).collect()
+        }
+        "character_sets" if state.has(Switch::BinaryDefaults) => CHARSETS
+            .map(|name| {
+                format!("SELECT '{name}' CHARACTER_SET_NAME, '{}' DEFAULT_COLLATE_NAME", default_of(name))
+            })
+            .into(),
+        _ => return None,
+    };
+    Some(rows.join(" UNION ALL "))
+}
+
+/// Introducers of literals.
+pub(super) fn literals(sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
+    for at in 0..sql.count() {
+        let [b'_', charset @ ..] = sql.token(at) else { continue };
+        match charset {
+            b"utf8mb4" | b"binary" | b"utf8" | b"utf8mb3" | b"ascii" => {}
+            _ if !matches!(sql.token(at + 1), [b'\'', ..] | b"X") => {}
+            b"latin1" if state.applies(Switch::RawLatin1) => sql.replace(at, at, "_binary"),
+            b"latin1" => {}
+            _ if state.applies(Switch::FewCollations) => {
+                return Err((1115, format!("Unsupported character introducer: '{}'", sql.name(at))));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Names in definitions and settings.
+pub(super) fn names(sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
+    let values = |words: &str| -> Vec<usize> {
+        let behind = sql.positions(words).into_iter().map(|at| at + words.split(' ').count());
+        behind.map(|at| at + usize::from(sql.is(at, "="))).collect()
+    };
+    let named = [values("COLLATE"), values("collation_server")].concat();
+    for at in [values("CHARACTER SET"), values("CHARSET")].concat() {
+        let mut charset = sql.name(at);
+        if !CHARSETS.contains(&charset.as_str()) && state.applies(Switch::FewCollations) {
+            return Err((1115, format!("Unknown character set: '{charset}'")));
+        }
+        let has_collation = (at..sql.item_end(at)).any(|at| sql.is_any(at, &["COLLATE", "BINARY"]));
+        let mut default = default_of(&charset);
+        if charset == "latin1" && state.applies(Switch::RawLatin1) {
+            (charset, default) = ("utf8mb4".to_owned(), FOR_LATIN1.to_owned());
+        }
+        let in_cast = (at.saturating_sub(7)..at).any(|at| sql.is(at, "AS CHAR"));
+        if !has_collation && !in_cast && state.applies(Switch::BinaryDefaults) {
+            charset += &format!(" COLLATE {default}");
+        }
+        sql.replace(at, at, charset);
+    }
+    for at in named {
+        let name = sql.name(at);
+        if !collations(state).any(|known| known == name) && state.applies(Switch::FewCollations) {
+            return Err((1273, format!("Unsupported collation when new collation is enabled: '{name}'")));
+        }
+        if name == "latin1_bin" && state.has(Switch::RawLatin1) {
+            sql.replace(at, at, FOR_LATIN1);
+        }
+    }
+    Ok(())
+}
+
+/// MySQL's definition with TiDB's names.
+pub(super) fn shown(create: &str) -> String {
+    let create = create.replace(FOR_LATIN1, "latin1_bin").replace("utf8mb3", "utf8");
+    create
+        .replace("utf8mb4 COLLATE latin1_bin", "latin1")
+        .replace("utf8mb4 COLLATE=latin1", "latin1 COLLATE=latin1")
+}

@@ -1,0 +1,218 @@
+//! Changes a statement, and its answer, so that MySQL does what TiDB would; or refuses it.
+
+use super::state::{Refusal, State, Table};
+use super::statement::{Statement, find, hex};
+use super::switch::Switch;
+use super::wire::Answer;
+use super::{alter, charsets};
+
+const MAX_ROW: usize = 6 << 20;
+const MAX_TRANSACTION: usize = 1 << 20;
+const EXPLICIT_RANDOM: &str = "allow_auto_random_explicit_insert";
+const VARIABLES: [(&str, &str); 4] = [
+    ("tidb_txn_mode", "optimistic"),
+    ("tidb_dml_batch_size", "0"),
+    ("tidb_constraint_check_in_place_pessimistic", "ON"),
+    (EXPLICIT_RANDOM, "OFF"),
+];
+
+/// What one connection has done so far.
+#[derive(Default)]
+pub(super) struct Rewriter {
+    /// MySQL's.
+    pub id: u64,
+    pub has_locks: bool,
+    optimistic: bool,
+    /// Bytes of the open transaction.
+    written: Option<usize>,
+    explicit_random: bool,
+}
+
+impl Rewriter {
+    pub fn new(id: u64) -> Self {
+        Self { id, ..Self::default() }
+    }
+
+    pub fn statement(&mut self, sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
+        self.tables(sql, state)?;
+        charsets::literals(sql, state)?;
+        if sql.is_any(0, &["BEGIN", "COMMIT", "ROLLBACK"]) {
+            self.written = sql.is(0, "BEGIN").then_some(0);
+            self.optimistic = sql.is(0, "BEGIN") && find(sql.text, b"PESSIMISTIC").is_none();
+        }
+        let locks = || sql.writes_rows() || !sql.positions("FOR UPDATE").is_empty();
+        if self.optimistic && locks() && state.applies(Switch::OptimisticBegin) {
+            return Err((1105, "an optimistic transaction takes no locks".to_owned()));
+        }
+        if sql.writes_rows() {
+            return self.sizes(sql, state);
+        }
+        if let Some(refusal) = alter::refusal(sql).filter(|_| state.applies(Switch::SeparateChanges)) {
+            return Err(refusal);
+        }
+        if sql.is_ddl() || sql.is(0, "SET") {
+            charsets::names(sql, state)?;
+        }
+        if sql.is(0, "SET") {
+            self.set(sql, state);
+        }
+        if sql.is(0, "KILL") {
+            return kill(sql, state);
+        }
+        self.functions(sql, state);
+        information_schema(sql, state);
+        Ok(())
+    }
+
+    /// The first name with its database is the statement's table.
+    fn tables(&self, sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
+        let Some(dot) = (1..sql.count()).find(|at| sql.token(*at) == b".") else { return Ok(()) };
+        let (key, name) = ((sql.name(dot - 1), sql.name(dot + 1)), sql.spelled(dot + 1));
+        let Some(table) = state.tables.get(&key) else {
+            if sql.is(0, "CREATE TABLE") {
+                state
+                    .tables
+                    .insert(key, Table { name, auto_random: find(sql.text, b"AUTO_RANDOM").is_some() });
+            }
+            return Ok(());
+        };
+        let (made_as, gives_random) =
+            (table.name.clone(), table.auto_random && sql.is_any(0, &["INSERT", "REPLACE"]));
+        if gives_random && !self.explicit_random && state.applies(Switch::AutoRandom) {
+            return Err((8216, "Explicit insertion on auto_random column is disabled".to_owned()));
+        }
+        if made_as != name && state.applies(Switch::FoldedNames) {
+            sql.replace(dot + 1, dot + 1, format!("`{made_as}`"));
+        }
+        if sql.is_any(0, &["DROP TABLE", "RENAME TABLE"]) {
+            state.tables.remove(&key);
+        }
+        Ok(())
+    }
+
+    fn sizes(&mut self, sql: &Statement<'_>, state: &mut State) -> Result<(), Refusal> {
+        let repeated = sql.positions("REPEAT (").into_iter().filter_map(|at| sql.name(at + 4).parse().ok());
+        let mut largest: usize = repeated.max().unwrap_or(0);
+        if sql.text.len() > MAX_ROW {
+            let rows = sql.positions("(").into_iter().map(|at| sql.between(at, sql.closing(at)).len());
+            largest = rows.chain((0..sql.count()).map(|at| sql.token(at).len())).max().unwrap_or(0);
+        }
+        if largest > MAX_ROW && state.applies(Switch::RowLimit) {
+            return Err((
+                8025,
+                format!("entry too large, the max entry size is {MAX_ROW}, the size of data is {largest}"),
+            ));
+        }
+        self.written = self.written.map(|bytes| bytes + sql.text.len());
+        if self.written > Some(MAX_TRANSACTION) && state.applies(Switch::TransactionLimit) {
+            return Err((8004, "Transaction is too large".to_owned()));
+        }
+        Ok(())
+    }
+
+    fn set(&mut self, sql: &mut Statement<'_>, state: &mut State) {
+        if sql.is(1, "SESSION") && (sql.name(2).starts_with("tidb_") || sql.is(2, EXPLICIT_RANDOM)) {
+            self.explicit_random |= sql.is(2, EXPLICIT_RANDOM) && sql.is(4, "1");
+            return sql.replace(0, sql.count(), "DO 0");
+        }
+        let mut head = b"SET".to_vec();
+        for at in sql.positions(", ( SELECT").into_iter().filter(|_| state.applies(Switch::EagerSubqueries)) {
+            head.extend([b" @planned = ", sql.between(at + 1, sql.closing(at + 1)), b","].concat());
+        }
+        sql.replace(0, 0, head);
+    }
+
+    fn functions(&mut self, sql: &mut Statement<'_>, state: &mut State) {
+        for at in sql.positions("@@hostname").into_iter().filter(|_| state.applies(Switch::SeveralServers)) {
+            sql.replace(at, at, format!("'tidb-{}'", self.id));
+        }
+        for at in sql.positions("CONNECTION_ID ( )") {
+            sql.replace(at, at + 2, (state.id_base() + self.id).to_string());
+        }
+        for at in
+            sql.positions("IS_USED_LOCK (").into_iter().filter(|_| state.applies(Switch::AnonymousLocks))
+        {
+            sql.replace(at, at, "1 + 0 * IS_USED_LOCK");
+        }
+        for at in sql.positions("GET_LOCK (").into_iter().filter(|_| state.applies(Switch::FadingLocks)) {
+            self.has_locks = true;
+            let wait = sql.closing(at + 1) - 1;
+            sql.replace(wait, wait, format!("GREATEST({}, 1)", sql.name(wait)));
+        }
+        for at in sql.positions("@@GLOBAL . tidb_enable_foreign_key") {
+            sql.replace(at, at + 2, if state.applies(Switch::NoForeignKeys) { "0" } else { "1" });
+        }
+    }
+}
+
+fn kill(sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
+    let id = sql.name(sql.count() - 1).parse::<u64>().ok().and_then(|id| id.checked_sub(state.id_base()));
+    if let Some(killed) = id.and_then(|id| state.sessions.get(&id)) {
+        killed.send_replace(true);
+    } else if !state.applies(Switch::SilentKill) {
+        return Err((1094, "Unknown thread id".to_owned()));
+    }
+    sql.replace(0, sql.count(), "DO 0");
+    Ok(())
+}
+
+fn information_schema(sql: &mut Statement<'_>, state: &mut State) {
+    for at in sql.positions("information_schema .") {
+        let query = match sql.name(at + 2).as_str() {
+            "ddl_jobs" if state.applies(Switch::JobList) => {
+                let jobs = state
+                    .jobs
+                    .iter()
+                    .enumerate()
+                    .rev()
+                    .map(|(id, job)| serde_json::json!([id, job.state, job.text]));
+                let jobs = hex(jobs.collect::<serde_json::Value>().to_string().as_bytes());
+                let columns = "JOB_ID BIGINT PATH _utf8mb4'$[0]', STATE TEXT PATH _utf8mb4'$[1]', QUERY LONGTEXT CHARSET utf8mb4 PATH _utf8mb4'$[2]'";
+                Some(format!(
+                    "SELECT * FROM JSON_TABLE(_utf8mb4 {jobs}, _utf8mb4'$[*]' COLUMNS ({columns})) jobs"
+                ))
+            }
+            "processlist" | "cluster_processlist" => {
+                let ids = state.sessions.keys().map(u64::to_string).collect::<Vec<_>>().join(",");
+                let id = format!("n + {} ID, CONCAT('client:', n) HOST", state.id_base());
+                Some(format!(
+                    "SELECT {id} FROM JSON_TABLE(_utf8mb4'[{ids}]', _utf8mb4'$[*]' COLUMNS (n BIGINT PATH _utf8mb4'$')) ids"
+                ))
+            }
+            other => charsets::table(other, state),
+        };
+        if let Some(query) = query {
+            sql.replace(at, at + 2, format!("({query}) listed"));
+        }
+    }
+}
+
+/// Of a statement that MySQL has executed.
+pub(super) fn answer(sql: &Statement<'_>, answer: &mut Answer, state: &State) {
+    if sql.is(0, "SHOW VARIABLES") {
+        answer.change_rows(|rows| {
+            for row in rows
+                .iter_mut()
+                .filter(|row| row[0] == "lower_case_table_names" && state.has(Switch::FoldedNames))
+            {
+                row[1] = "2".to_owned();
+            }
+            let asked = VARIABLES.into_iter().filter(|(name, _)| find(sql.text, name.as_bytes()).is_some());
+            rows.extend(asked.map(|(name, value)| vec![name.to_owned(), value.to_owned()]));
+        });
+    } else if sql.is(0, "SELECT @@character_set_database , @@collation_database") {
+        answer.change_rows(|rows| {
+            rows[0][1] = charsets::shown(&rows[0][1]);
+            rows[0][0] = rows[0][1].split('_').next().unwrap_or_default().to_owned();
+        });
+    } else if sql.is(0, "SHOW CREATE") {
+        let clustered = |line: &str| match line.rsplit_once(')').filter(|_| line.starts_with("  PRIMARY KEY"))
+        {
+            Some((key, rest)) => format!("{key}) /*T![clustered_index] CLUSTERED */{rest}"),
+            None => line.to_owned(),
+        };
+        answer.change_rows(|rows| {
+            rows[0][1] = charsets::shown(&rows[0][1]).split_inclusive('\n').map(clustered).collect()
+        });
+    }
+}

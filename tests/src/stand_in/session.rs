@@ -1,0 +1,216 @@
+//! One client's connection: its packets, statement by statement.
+
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+
+use super::rewrite::{self, Rewriter};
+use super::state::{Job, Shared};
+use super::statement::{Statement, hex, statements};
+use super::switch::Switch;
+use super::wire::{Answer, PING, QUERY, Wire, log_in};
+
+/// Stands for the hour after which a user lock is lost.
+const LOCK_LIFE: Duration = Duration::from_secs(1);
+/// Longer than a new take-over needs to reach the same row.
+const LATE_COMMIT: Duration = Duration::from_secs(1);
+/// One of so many commits.
+const CONFLICTS: u64 = 11;
+const UNKNOWN: u64 = 53;
+const SYNTAX_ERROR: u16 = 1064;
+
+struct Session {
+    client: Wire,
+    mysql: Wire,
+    shared: Arc<Shared>,
+    rewriter: Rewriter,
+    killed: watch::Receiver<bool>,
+}
+
+pub(super) async fn serve(client: TcpStream, port: u16, shared: Arc<Shared>) -> Result<()> {
+    let mut client = Wire::new(client)?;
+    let mut mysql = Wire::new(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?)?;
+    let id = log_in(&mut client, &mut mysql).await?;
+    let (kill, killed) = watch::channel(false);
+    shared.lock().sessions.insert(id, kill);
+    let mut session = Session { client, mysql, shared, rewriter: Rewriter::new(id), killed };
+    let ended = session.commands().await;
+    session.shared.lock().sessions.remove(&id);
+    ended
+}
+
+impl Session {
+    async fn query(&mut self, sql: impl AsRef<[u8]>) -> Result<Answer> {
+        self.mysql.command(QUERY, sql.as_ref(), &mut self.client).await
+    }
+
+    async fn commands(&mut self) -> Result<()> {
+        for (switch, set) in [
+            (Switch::NoGapLocks, "SET transaction_isolation = 'READ-COMMITTED'"),
+            (Switch::BinaryDefaults, "SET collation_server = utf8mb4_bin"),
+        ] {
+            if self.shared.lock().has(switch) {
+                self.query(set).await?;
+            }
+        }
+        loop {
+            tokio::select! {
+                biased;
+                _ = self.killed.changed() => return Ok(()),
+                // It only speaks unasked when it ends the connection.
+                _ = self.mysql.readable() => return Ok(()),
+                _ = self.client.readable() => {}
+                () = tokio::time::sleep(LOCK_LIFE), if self.rewriter.has_locks => {
+                    self.rewriter.has_locks = false;
+                    self.query("DO RELEASE_ALL_LOCKS()").await?;
+                    continue;
+                }
+            }
+            let command = self.client.read().await?;
+            let delay = self.shared.lock().delay;
+            if !delay.is_zero() {
+                // The runtime's timer would round a millisecond up to two.
+                tokio::task::spawn_blocking(move || std::thread::sleep(delay)).await?;
+            }
+            let last = match command.split_first() {
+                Some((&QUERY, text)) => self.packet(text).await?,
+                Some((&PING, _)) => self.mysql.command(PING, &[], &mut self.client).await?,
+                _ => return Ok(()),
+            };
+            last.0.iter().for_each(|packet| self.client.queue(packet));
+            self.client.flush().await?;
+        }
+    }
+
+    /// Gives the last answer; those before it are queued.
+    async fn packet(&mut self, text: &[u8]) -> Result<Answer> {
+        let mut all = statements(text);
+        let count = all.len();
+        if count > 1 && self.shared.applies(Switch::ParseFirst) {
+            // Rows are left to MySQL: it would read them twice.
+            for sql in all
+                .iter()
+                .filter(|sql| !sql.writes_rows() && !sql.is_any(0, &["BEGIN", "COMMIT", "ROLLBACK"]))
+            {
+                self.query(format!("SET @parsed = {}", hex(sql.text))).await?;
+                let parsed = self.query("PREPARE parsed FROM @parsed").await?;
+                if parsed.error() == Some(SYNTAX_ERROR) {
+                    return Ok(parsed);
+                }
+            }
+        }
+        for (number, sql) in (1..).zip(&mut all) {
+            let mut answer = self.statement(sql).await?;
+            if number == count || answer.error().is_some() {
+                return Ok(answer);
+            }
+            answer.announce_more();
+            answer.0.iter().for_each(|packet| self.client.queue(packet));
+        }
+        Ok((1065, "Query was empty".to_owned()).into())
+    }
+
+    async fn statement(&mut self, sql: &mut Statement<'_>) -> Result<Answer> {
+        let is_meant = |words: &mut String| !sql.positions(words).is_empty();
+        if self.shared.lock().hold_statement.take_if(is_meant).is_some() {
+            let mut released = self.shared.released.subscribe();
+            tokio::select! { _ = released.changed() => {}, _ = self.killed.changed() => {} }
+        }
+        ensure!(!*self.killed.borrow(), "killed");
+        ensure!(
+            !self.client.is_gone() || self.shared.applies(Switch::OrphanedPackets),
+            "the client has gone"
+        );
+        if let Err(refusal) = self.rewriter.statement(sql, &mut self.shared.lock()) {
+            return Ok(refusal.into());
+        }
+        if sql.is_ddl() {
+            return self.job(sql).await;
+        }
+        if sql.is(0, "COMMIT") {
+            return self.commit().await;
+        }
+        let mut answer = self.query(sql.rewritten()).await?;
+        if answer.error().is_none() {
+            rewrite::answer(sql, &mut answer, &self.shared.lock());
+            for (switch, then) in [(Switch::UncountedLoad, "DO 0"), (Switch::CommittingLoad, "COMMIT")] {
+                if sql.is(0, "LOAD DATA") && self.shared.applies(switch) {
+                    self.query(then).await?;
+                }
+            }
+        }
+        Ok(answer)
+    }
+
+    async fn commit(&mut self) -> Result<Answer> {
+        let number = {
+            let mut state = self.shared.lock();
+            state.commits += 1;
+            state.commits
+        };
+        if number.is_multiple_of(UNKNOWN) && self.shared.applies(Switch::UnknownCommits) {
+            self.client.close().await?;
+            if let Some(after) = [None, Some(Duration::ZERO), Some(LATE_COMMIT)][(number % 3) as usize] {
+                tokio::time::sleep(after).await;
+                self.query("COMMIT").await?;
+            }
+            bail!("the outcome of a commit is not known");
+        }
+        if number.is_multiple_of(CONFLICTS) && self.shared.applies(Switch::CommitConflicts) {
+            self.query("ROLLBACK").await?;
+            return Ok(([9007, 8022, 8028][(number % 3) as usize], "[try again later]".to_owned()).into());
+        }
+        self.query("COMMIT").await
+    }
+
+    async fn job(&mut self, sql: &mut Statement<'_>) -> Result<Answer> {
+        let text = String::from_utf8_lossy(sql.text).into_owned();
+        let (id, held) = {
+            let mut state = self.shared.lock();
+            let held = state.hold_job.take_if(|part| text.contains(&*part)).is_some();
+            state.jobs.push(Job { text, state: "running" });
+            (state.jobs.len() - 1, held)
+        };
+        let (state, answer) = if held && !self.outlasts_hold().await {
+            ("cancelled", Ok((8214, "Cancelled DDL job".to_owned()).into()))
+        } else {
+            match self.query(sql.rewritten()).await {
+                Ok(answer) if answer.error().is_none() => ("synced", Ok(answer)),
+                Ok(answer) => ("rollback done", Ok(answer)),
+                // MySQL has died, and nobody knows. A TiDB would.
+                lost => ("unknown to the stand-in", lost),
+            }
+        };
+        self.shared.lock().jobs[id].state = state;
+        ensure!(!*self.killed.borrow(), "killed");
+        answer
+    }
+
+    /// Whether a job that is held is still to be executed when it is released.
+    async fn outlasts_hold(&mut self) -> bool {
+        let mut released = self.shared.released.subscribe();
+        let mut has_client = true;
+        loop {
+            tokio::select! {
+                _ = released.changed() => return true,
+                Ok(()) = self.killed.changed() => {
+                    if self.shared.applies(Switch::KillCancelsJob) {
+                        return false;
+                    }
+                    self.shared.lock().sessions.remove(&self.rewriter.id);
+                    has_client &= self.client.close().await.is_ok();
+                }
+                _ = self.client.readable(), if has_client => {
+                    has_client = false;
+                    if !self.shared.applies(Switch::DetachedDdl) {
+                        return false;
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,187 @@
+//! As much of the MySQL protocol as it takes to pass statements on one by one.
+
+use anyhow::{Context as _, Result};
+use futures::FutureExt as _;
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::TcpStream;
+
+use super::state::Refusal;
+
+const LONGEST: usize = 0xff_ffff;
+pub(super) const QUERY: u8 = 3;
+pub(super) const PING: u8 = 14;
+const OK: u8 = 0;
+const WANTS_FILE: u8 = 0xfb;
+const EOF: u8 = 0xfe;
+const ERROR: u8 = 0xff;
+/// Compression, TLS, session tracking, results without EOF, and query attributes: not offered, so that all answers have one form.
+const WITHHELD: u32 = 1 << 5 | 1 << 11 | 1 << 23 | 1 << 24 | 1 << 26 | 1 << 27;
+
+/// One end of a connection.
+pub(super) struct Wire {
+    stream: BufReader<TcpStream>,
+    sequence: u8,
+    unsent: Vec<u8>,
+}
+
+impl Wire {
+    pub fn new(stream: TcpStream) -> Result<Self> {
+        stream.set_nodelay(true)?;
+        Ok(Self { stream: BufReader::new(stream), sequence: 0, unsent: Vec::new() })
+    }
+
+    /// Waits until something has come; false: the peer has gone.
+    pub async fn readable(&mut self) -> bool {
+        self.stream.fill_buf().await.is_ok_and(|bytes| !bytes.is_empty())
+    }
+
+    pub fn is_gone(&mut self) -> bool {
+        self.readable().now_or_never() == Some(false)
+    }
+
+    pub async fn read(&mut self) -> Result<Vec<u8>> {
+        let mut payload = Vec::new();
+        loop {
+            let head = self.stream.read_u32_le().await?;
+            let (length, from) = (head as usize & LONGEST, payload.len());
+            self.sequence = head.to_le_bytes()[3].wrapping_add(1);
+            payload.resize(from + length, 0);
+            self.stream.read_exact(&mut payload[from..]).await?;
+            if length < LONGEST {
+                return Ok(payload);
+            }
+        }
+    }
+
+    pub fn queue(&mut self, payload: &[u8]) {
+        for piece in payload.chunks(LONGEST).chain(payload.len().is_multiple_of(LONGEST).then_some(&[][..])) {
+            self.unsent.extend_from_slice(&piece.len().to_le_bytes()[..3]);
+            self.unsent.push(self.sequence);
+            self.unsent.extend_from_slice(piece);
+            self.sequence = self.sequence.wrapping_add(1);
+        }
+    }
+
+    pub async fn flush(&mut self) -> Result<()> {
+        Ok(self.stream.write_all(&std::mem::take(&mut self.unsent)).await?)
+    }
+
+    async fn send(&mut self, payload: &[u8]) -> Result<()> {
+        self.queue(payload);
+        self.flush().await
+    }
+
+    pub async fn close(&mut self) -> Result<()> {
+        Ok(self.stream.shutdown().await?)
+    }
+
+    /// Sends a command to the server; a file that it asks for comes from the client.
+    pub async fn command(&mut self, kind: u8, text: &[u8], client: &mut Self) -> Result<Answer> {
+        self.sequence = 0;
+        self.send(&[&[kind], text].concat()).await?;
+        let mut first = self.read().await?;
+        if first.first() == Some(&WANTS_FILE) {
+            client.send(&first).await?;
+            while !first.is_empty() {
+                first = client.read().await?;
+                self.send(&first).await?;
+            }
+            first = self.read().await?;
+        }
+        // Of a result: one behind the columns, one behind the rows.
+        let mut ends = if matches!(first.first(), Some(&(OK | ERROR))) { 0 } else { 2 };
+        let mut packets = vec![first];
+        while ends > 0 {
+            let packet = self.read().await?;
+            match packet.first() {
+                Some(&ERROR) => ends = 0,
+                Some(&EOF) if packet.len() < 9 => ends -= 1,
+                _ => {}
+            }
+            packets.push(packet);
+        }
+        Ok(Answer(packets))
+    }
+}
+
+/// Lets the client log in at the server; gives the server's id of the connection.
+pub(super) async fn log_in(client: &mut Wire, server: &mut Wire) -> Result<u64> {
+    let mut greeting = server.read().await?;
+    if greeting.first() == Some(&ERROR) {
+        client.send(&greeting).await?;
+        anyhow::bail!("MySQL takes no connection");
+    }
+    let id_at = 1 + greeting.iter().position(|b| *b == 0).context("a greeting without a version")?;
+    let id = u32::from_le_bytes(greeting[id_at..id_at + 4].try_into()?);
+    for (at, bits) in [13, 14, 18, 19].into_iter().zip(WITHHELD.to_le_bytes()) {
+        greeting[id_at + at] &= !bits;
+    }
+    client.send(&greeting).await?;
+    loop {
+        tokio::select! {
+            _ = client.readable() => server.send(&client.read().await?).await?,
+            _ = server.readable() => {
+                let packet = server.read().await?;
+                client.send(&packet).await?;
+                if packet.first() == Some(&OK) {
+                    return Ok(id.into());
+                }
+            }
+        }
+    }
+}
+
+/// The packets that answer one statement.
+pub(super) struct Answer(pub Vec<Vec<u8>>);
+
+impl From<Refusal> for Answer {
+    fn from((code, text): Refusal) -> Self {
+        Self(vec![[&[ERROR][..], &code.to_le_bytes(), b"#HY000", text.as_bytes()].concat()])
+    }
+}
+
+impl Answer {
+    pub fn error(&self) -> Option<u16> {
+        match self.0.last()?.as_slice() {
+            [ERROR, low, high, ..] => Some(u16::from_le_bytes([*low, *high])),
+            _ => None,
+        }
+    }
+
+    /// Says that the answer of another statement follows.
+    pub fn announce_more(&mut self) {
+        const MORE_RESULTS: u8 = 8;
+        let Some(last) = self.0.last_mut() else { return };
+        let status = if last[0] == EOF { 3 } else { number(last, number(last, 1).1).1 };
+        last[status] |= MORE_RESULTS;
+    }
+
+    /// Changes the rows of a result that has text in all columns.
+    pub fn change_rows(&mut self, change: impl FnOnce(&mut Vec<Vec<String>>)) {
+        let rows = usize::from(self.0[0][0]) + 2..self.0.len() - 1;
+        let decode = |row: &Vec<u8>| {
+            let (mut values, mut at) = (Vec::new(), 0);
+            while at < row.len() {
+                let (length, from) = number(row, at);
+                at = from + length;
+                values.push(String::from_utf8_lossy(&row[from..at]).into_owned());
+            }
+            values
+        };
+        let mut values = self.0[rows.clone()].iter().map(decode).collect();
+        change(&mut values);
+        let encode = |value: &String| [&[0xfd], &value.len().to_le_bytes()[..3], value.as_bytes()].concat();
+        self.0.splice(rows, values.iter().map(|row| row.iter().flat_map(encode).collect()));
+    }
+}
+
+/// A number of variable length, and where it ends.
+fn number(packet: &[u8], at: usize) -> (usize, usize) {
+    let bytes = match packet[at] {
+        0xfc => 2,
+        0xfd => 3,
+        0xfe => 8,
+        small => return (small.into(), at + 1),
+    };
+    (packet[at + 1..=at + bytes].iter().rfold(0, |n, byte| n << 8 | usize::from(*byte)), at + 1 + bytes)
+}

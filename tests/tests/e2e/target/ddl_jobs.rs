@@ -1,0 +1,115 @@
+//! A DDL is executed once where it outlives its connection and its worker.
+use anyhow::Result;
+use dm_tests::{StandIn, Switch, wait_until};
+
+use super::migration::{LONG, Migration, at, stand_in};
+
+/// Executed twice it takes itself back, and no definition shows it.
+const SWAP: &str = "ALTER TABLE t CHANGE a b INT, CHANGE b a INT AFTER id";
+
+async fn following(test: impl AsyncFnOnce(&mut Migration, &StandIn) -> Result<()>) -> Result<()> {
+    let (_mysql, tidb, opts) = stand_in(&Switch::tidb_8()).await?;
+    at(opts, async |m| {
+        m.run(&[
+            "CREATE TABLE t (id INT PRIMARY KEY, a INT, b INT)",
+            "INSERT INTO t VALUES (1, 2, 3), (2, 2, 4)",
+        ])
+        .await?;
+        m.start("", "").await?;
+        test(m, &tidb).await
+    })
+    .await
+}
+
+async fn held(tidb: &StandIn) -> Result<()> {
+    wait_until(LONG, "the statement at the target", async || Ok(tidb.holds())).await
+}
+
+fn alters(tidb: &StandIn) -> Vec<&'static str> {
+    tidb.jobs().iter().filter(|job| job.text.starts_with("ALTER")).map(|job| job.state).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_job_of_a_dead_worker_is_waited_for() -> Result<()> {
+    following(async |m, tidb| {
+        tidb.hold_job("ADD");
+        m.run(&["ALTER TABLE t ADD KEY (a)", "UPDATE t SET a = 5"]).await?;
+        held(tidb).await?;
+        m.kill_worker().await?;
+        m.until_status("is in state `running`").await?;
+        tidb.release();
+        m.equal(&["t"]).await?;
+        assert_eq!((alters(tidb), tidb.hits(Switch::DetachedDdl)), (vec!["synced"], 1));
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_whose_connection_ends_is_sent_again_only_if_it_was_cancelled() -> Result<()> {
+    following(async |m, tidb| {
+        for cancels in [true, false] {
+            tidb.set(Switch::KillCancelsJob, cancels);
+            tidb.hold_job("ADD");
+            m.run(&["ALTER TABLE t ADD KEY (a)", "UPDATE t SET a = a + 1"]).await?;
+            held(tidb).await?;
+            tidb.kill_all();
+            if !cancels {
+                m.until_status("is in state `running`").await?;
+                tidb.release();
+            }
+            m.equal(&["t"]).await?;
+        }
+        assert_eq!(alters(tidb), ["cancelled", "synced", "synced"]);
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_statement_that_is_on_its_way_never_arrives_after_a_take_over() -> Result<()> {
+    following(async |m, tidb| {
+        tidb.hold_statement("TRUNCATE TABLE");
+        m.run(&["TRUNCATE TABLE t", "INSERT INTO t VALUES (7, 7, 7)"]).await?;
+        held(tidb).await?;
+        m.kill_worker().await?;
+        m.equal(&["t"]).await?;
+        assert!(!tidb.holds(), "the former worker's TRUNCATE can still be executed");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_worker_is_killed_in_each_part_of_an_alter() -> Result<()> {
+    following(async |m, tidb| {
+        tidb.hold_job(".0 */");
+        m.run(&[SWAP, "INSERT INTO t VALUES (7, 8, 9)"]).await?;
+        for next in 1..=3 {
+            wait_until(LONG, "the next part", async || Ok(alters(tidb).len() == next && tidb.holds()))
+                .await?;
+            m.kill_worker().await?;
+            tidb.hold_job(&format!(".{next} */"));
+            tidb.release();
+        }
+        m.equal(&["t"]).await?;
+        assert_eq!(alters(tidb), ["synced"; 3]);
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_part_that_fails_is_where_the_task_resumes() -> Result<()> {
+    following(async |m, tidb| {
+        m.at_target("INSERT INTO ~.t VALUES (9, 9, 3)").await?;
+        m.run(&["ALTER TABLE t ADD c INT DEFAULT 1, ADD UNIQUE (b, c)"]).await?;
+        m.until_status("Error 1062").await?;
+        m.at_target("DELETE FROM ~.t WHERE id = 9").await?;
+        m.cluster.dmctl(&["resume-task", "t"]).await?.success()?;
+        m.equal(&["t"]).await?;
+        assert_eq!(alters(tidb), ["synced", "rollback done", "synced"]);
+        Ok(())
+    })
+    .await
+}

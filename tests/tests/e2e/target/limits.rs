@@ -1,0 +1,175 @@
+//! What TiDB lacks, limits or leaves open: it is told, worked around, or stops the task by name.
+use anyhow::{Result, ensure};
+use dm_tests::{Flavor, Switch, wait_until};
+use mysql_async::OptsBuilder;
+
+use super::{
+    any_server::{WORKLOAD, workload},
+    migration::{LONG, Migration, at, stand_in},
+};
+
+fn says(text: &str, parts: &[&str]) -> Result<()> {
+    let missing: Vec<_> = parts.iter().filter(|part| !text.contains(**part)).collect();
+    ensure!(missing.is_empty(), "{missing:?} is not in: {text}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_profile_follows_what_the_server_does() -> Result<()> {
+    let (mysql, tidb, opts) = stand_in(&Switch::tidb_6()).await?;
+    let shown =
+        async |m: &Migration| anyhow::Ok(m.cluster.dmctl(&["query-status", "t", "--more"]).await?.stdout);
+    at(mysql.opts(), async |m| {
+        m.start("", "").await?;
+        says(
+            &shown(m).await?,
+            &["guard: IF; DDL: ends with its connection; KILL works; load: LOAD DATA; text: as the source"],
+        )
+    })
+    .await?;
+    at(opts, async |m| {
+        says(
+            &m.task("check-task", "", "").await?,
+            &["guard: UNION; DDL: jobs; KILL works; load: tried when the task starts"],
+        )?;
+        ensure!(tidb.jobs().is_empty(), "the pre-check has changed the target");
+        m.start("", "").await?;
+        says(
+            &shown(m).await?,
+            &["load: INSERT; text: as UTF-8; 6 character sets, 11 collations; rows up to 6291456 bytes"],
+        )?;
+        for (switch, then) in [
+            (Switch::CommittingLoad, "load: INSERT"),
+            (Switch::UncountedLoad, "load: LOAD DATA"),
+            (Switch::EagerSubqueries, "guard: IF"),
+            (Switch::RawLatin1, "text: as the source has it"),
+            (Switch::JobList, "code=51005"),
+        ] {
+            tidb.set(switch, false);
+            says(&m.task("check-task", "", "").await?, &[then])?;
+        }
+        ensure!(
+            m.at_target("SELECT DISTINCT source_id FROM ~_meta.t_lane").await? == ["'s'"],
+            "scratch rows are left"
+        );
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pre_check_tells_what_tables_lose() -> Result<()> {
+    let (mysql, _tidb, opts) = stand_in(&Switch::tidb_6()).await?;
+    mysql.run(&["CREATE USER dm IDENTIFIED BY 'p'", "GRANT ALL ON `raft%`.* TO dm"]).await?;
+    let m =
+        Migration::to(OptsBuilder::from_opts(opts).user(Some("dm")).pass(Some("p")).into(), Flavor::MariaDb)
+            .await?;
+    let grant = "GRANT PROCESS ON *.* TO `dm`@`%`";
+    says(&m.task("start-task", "", "").await?, &["\"result\": false", "code=51005", grant])?;
+    mysql.run(&[grant]).await?;
+    m.run(&["CREATE TABLE t (id INT PRIMARY KEY, n INT ZEROFILL CHECK (n > 0), a TEXT CHARSET latin1, j TEXT CHARSET sjis, FULLTEXT (a), KEY (n DESC))"]).await?;
+    let told = [
+        "\"result\": true",
+        "FULLTEXT",
+        "descending",
+        "CHECK",
+        "ZEROFILL",
+        "latin1_swedish_ci becomes latin1_bin",
+        "sjis can't be converted",
+        "latin1 has more bytes as UTF-8",
+    ];
+    says(&m.task("check-task", "", "").await?, &told)?;
+    m.run(&[
+        "CREATE TABLE T (id INT PRIMARY KEY, p POINT, FOREIGN KEY (id) REFERENCES t (id) ON DELETE CASCADE)",
+    ])
+    .await?;
+    says(
+        &m.task("start-task", "", "").await?,
+        &["\"result\": false", "no spatial types", "would be one table", "cascades"],
+    )?;
+    ensure!(m.at_target("SHOW DATABASES LIKE '~%'").await?.is_empty(), "something was changed");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commits_that_fail_or_are_not_answered_bring_each_row_once() -> Result<()> {
+    let (_mysql, tidb, opts) = stand_in(Switch::ALL).await?;
+    at(opts, async |m| {
+        let workload = workload(m).await?;
+        m.start("", "").await?;
+        wait_until(LONG, "each outcome twice", async || Ok(tidb.hits(Switch::UnknownCommits) >= 6)).await?;
+        workload.stop().await?;
+        ensure!(tidb.hits(Switch::CommitConflicts) >= 3);
+        m.equal(&WORKLOAD).await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_transactions_go_in_parts_and_large_rows_are_named() -> Result<()> {
+    let (_mysql, tidb, opts) = stand_in(&[Switch::tidb_8(), vec![Switch::TransactionLimit]].concat()).await?;
+    at(opts, async |m| {
+        m.start("", "").await?;
+        let rows = "INSERT INTO t SELECT ID, REPEAT('x', 10000) FROM information_schema.COLLATIONS";
+        m.run(&["CREATE TABLE t (id INT, v LONGTEXT)", rows]).await?;
+        m.equal(&["t"]).await?;
+        ensure!(tidb.hits(Switch::TransactionLimit) > 0);
+        tidb.set(Switch::TransactionLimit, false);
+        m.run(&["INSERT INTO t VALUES (0, REPEAT('x', 7000000))"]).await?;
+        m.until_status("txn-entry-size-limit").await?;
+        m.until_status("startLocation").await?;
+        tidb.set(Switch::RowLimit, false);
+        m.cluster.dmctl(&["resume-task", "t"]).await?.success()?;
+        m.equal(&["t"]).await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn definitions_of_more_than_a_row_holds_are_stored() -> Result<()> {
+    let (_mysql, _tidb, opts) = stand_in(&Switch::tidb_8()).await?;
+    at(opts, async |m| {
+        let columns: String =
+            (0..900).map(|n| format!(", c{n} INT COMMENT '{}'", "x".repeat(1000))).collect();
+        for table in 0..8 {
+            m.run(&[&format!("CREATE TABLE t{table} (id INT PRIMARY KEY{columns})")]).await?;
+        }
+        m.start("", "").await?;
+        m.run(&["INSERT INTO t7 (id) VALUES (1)"]).await?;
+        m.equal(&["t7"]).await
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn auto_random_takes_rows_and_what_would_be_wrong_stops_the_task() -> Result<()> {
+    let (_mysql, _tidb, opts) = stand_in(&Switch::tidb_8()).await?;
+    at(opts, async |m| {
+        m.at_target("CREATE DATABASE ~").await?;
+        m.at_target("CREATE TABLE ~.t (id BIGINT PRIMARY KEY /*T![auto_rand] AUTO_RANDOM(5) */, j TEXT)")
+            .await?;
+        m.run(&[
+            "CREATE TABLE t (id BIGINT PRIMARY KEY, j VARCHAR(9) CHARSET sjis)",
+            "INSERT INTO t VALUES (1, 'a')",
+        ])
+        .await?;
+        m.start("", "").await?;
+        m.run(&["INSERT INTO t VALUES (2, 'b')"]).await?;
+        m.equal(&["t"]).await?;
+        m.run(&[
+            "INSERT INTO t VALUES (3, '日本')",
+            "CREATE TABLE T LIKE t",
+            "INSERT INTO T VALUES (4, 'c')",
+        ])
+        .await?;
+        m.until_status("a value in sjis can't be converted exactly").await?;
+        m.cluster.dmctl(&["binlog", "skip", "t"]).await?;
+        m.until_status("are one table at the target").await?;
+        m.cluster.dmctl(&["stop-task", "t"]).await?.success()?;
+        let route =
+            "routes: {r: {schema-pattern: ~, table-pattern: T, target-schema: ~, target-table: other}}";
+        m.start("route-rules: [r]", &format!("case-sensitive: true\n{route}")).await?;
+        m.same("SELECT * FROM ~.T", "SELECT * FROM ~.other").await
+    })
+    .await
+}

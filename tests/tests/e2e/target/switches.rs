@@ -1,0 +1,138 @@
+//! Each switch of the stand-in breaks a client that relies on what TiDB lacks. The other tests run the product with the switches on.
+use anyhow::{Result, ensure};
+use dm_tests::{StandIn, Switch, wait_until};
+use futures::{StreamExt as _, stream};
+use mysql_async::{Conn, Opts, OptsBuilder, Row, prelude::Queryable as _};
+
+use super::migration::{LONG, rows, stand_in};
+
+const LOAD: &str = "LOAD DATA LOCAL INFILE 'rows' INTO TABLE d.t (id)";
+
+/// The first value of a packet's answer, or the number of its error.
+async fn ask(conn: &mut Conn, sql: &str) -> String {
+    conn.set_infile_handler(async { Ok(stream::iter([Ok("1\n".into())]).boxed()) });
+    let asking = async {
+        let row: Option<Row> = conn.query_first(sql).await?;
+        Ok(row.and_then(|row| row.get::<Option<String>, _>(0)?).unwrap_or_default())
+    };
+    asking.await.unwrap_or_else(|error| match error {
+        mysql_async::Error::Server(error) => error.code.to_string(),
+        _ => "lost".to_owned(),
+    })
+}
+
+/// Packets of two connections (`+`: of the second), and the last answer without the switch and with it.
+fn case(switch: Switch) -> Option<(Vec<&'static str>, [&'static str; 2])> {
+    Some(match switch {
+        Switch::EagerSubqueries => (vec!["SET @a = IF(1, 1, (SELECT 1 UNION ALL SELECT 2))"], ["", "1242"]),
+        Switch::ParseFirst => (vec!["SET @a = 1; nonsense", "SELECT @a"], ["1", ""]),
+        Switch::SeveralServers => (vec!["SELECT @@hostname = CONCAT('tidb-', CONNECTION_ID())"], ["0", "1"]),
+        Switch::WideIds => (vec!["SELECT CONNECTION_ID() < 1 << 32"], ["1", "0"]),
+        Switch::SilentKill => (vec!["KILL 999999"], ["1094", ""]),
+        Switch::AnonymousLocks => {
+            (vec!["+SELECT GET_LOCK('a', 60)", "SELECT IS_USED_LOCK('a') > 1"], ["1", "0"])
+        }
+        Switch::FadingLocks => (vec!["+SELECT GET_LOCK('b', 60)", "SELECT GET_LOCK('b', 4)"], ["0", "1"]),
+        Switch::UncountedLoad => (vec![LOAD, "SELECT ROW_COUNT()"], ["1", "0"]),
+        Switch::CommittingLoad => (vec!["BEGIN", LOAD, "ROLLBACK", "SELECT COUNT(*) FROM d.t"], ["0", "1"]),
+        Switch::JobList => (
+            vec![
+                "DROP /* m */ TABLE d.t",
+                "SELECT STATE FROM information_schema.ddl_jobs WHERE QUERY LIKE '% m %'",
+            ],
+            ["1109", "synced"],
+        ),
+        Switch::SeparateChanges => (vec!["ALTER TABLE d.t ADD b INT, ADD c INT AFTER b"], ["", "1054"]),
+        Switch::FewCollations => (vec!["SET collation_server = 255"], ["", "1273"]),
+        Switch::OldCollations => (vec!["ALTER TABLE d.t COLLATE utf8mb4_0900_ai_ci"], ["", "1273"]),
+        Switch::BinaryDefaults => (
+            vec!["ALTER TABLE d.t ADD c TEXT CHARSET utf8mb4", "SELECT COLLATION(MAX(c)) FROM d.t"],
+            ["utf8mb4_0900_ai_ci", "utf8mb4_bin"],
+        ),
+        Switch::RawLatin1 => (
+            vec![
+                "ALTER TABLE d.t ADD c TEXT CHARSET latin1",
+                "INSERT INTO d.t VALUES (1, '', _latin1 X'E9')",
+            ],
+            ["", "1366"],
+        ),
+        Switch::RowLimit => (vec!["INSERT INTO d.t VALUES (1, REPEAT('x', 7000000))"], ["", "8025"]),
+        Switch::CommitConflicts => (vec!["COMMIT"; 11], ["", "8028"]),
+        Switch::UnknownCommits => (vec!["COMMIT"; 53], ["", "lost"]),
+        Switch::FoldedNames => (vec!["CREATE TABLE d.u (a INT)", "CREATE TABLE d.U (a INT)"], ["", "1050"]),
+        Switch::NoGapLocks => (
+            vec![
+                "+BEGIN; SELECT * FROM d.t FOR UPDATE",
+                "SET innodb_lock_wait_timeout = 1",
+                "INSERT INTO d.t VALUES (1, '')",
+            ],
+            ["1205", ""],
+        ),
+        Switch::OptimisticBegin => (vec!["BEGIN", "SELECT * FROM d.t FOR UPDATE"], ["", "1105"]),
+        Switch::AutoRandom => (
+            vec!["CREATE TABLE d.u (a BIGINT /*T! AUTO_RANDOM */)", "INSERT INTO d.u VALUES (1)"],
+            ["", "8216"],
+        ),
+        Switch::NoForeignKeys => (vec!["SELECT @@GLOBAL.tidb_enable_foreign_key"], ["1", "0"]),
+        // These need a client that dies or a large packet: see `ddl_jobs`, `limits`, and the test below.
+        Switch::DetachedDdl | Switch::KillCancelsJob | Switch::TransactionLimit | Switch::OrphanedPackets => {
+            return None;
+        }
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_switch_changes_what_a_client_sees() -> Result<()> {
+    let (mysql, ..) = stand_in(&[]).await?;
+    for (switch, (packets, expected)) in
+        Switch::ALL.iter().filter_map(|switch| Some((*switch, case(*switch)?)))
+    {
+        for (on, expected) in [false, true].into_iter().zip(expected) {
+            mysql
+                .run(&[
+                    "DROP DATABASE IF EXISTS d",
+                    "CREATE DATABASE d",
+                    "CREATE TABLE d.t (id INT PRIMARY KEY, v LONGTEXT)",
+                ])
+                .await?;
+            let tidb = StandIn::start(mysql.port(), &[]).await?;
+            tidb.set(Switch::FewCollations, switch == Switch::OldCollations);
+            tidb.set(switch, on);
+            let opts: Opts = OptsBuilder::from_opts(mysql.opts()).tcp_port(tidb.port()).into();
+            let mut conns = [Conn::new(opts.clone()).await?, Conn::new(opts).await?];
+            let mut last = String::new();
+            for packet in &packets {
+                last = ask(&mut conns[usize::from(packet.starts_with('+'))], packet.trim_start_matches('+'))
+                    .await;
+            }
+            assert_eq!(last, expected, "{switch:?} {on}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_fence_refuses_a_packet_that_outlives_its_worker() -> Result<()> {
+    let (mysql, tidb, opts) = stand_in(&Switch::tidb_8()).await?;
+    super::migration::at(opts, async |m| {
+        m.run(&["CREATE TABLE t (v INT)"]).await?;
+        m.start("", "").await?;
+        m.until_status("\"synced\":true").await?;
+        tidb.hold_statement("`lane` = 0 AND `epoch`");
+        m.run(&["INSERT INTO t VALUES (1)"]).await?;
+        wait_until(LONG, "the packet at the target", async || Ok(tidb.holds())).await?;
+        m.kill_worker().await?;
+        m.equal(&["t"]).await?;
+        let before = tidb.hits(Switch::OrphanedPackets);
+        tidb.release();
+        wait_until(LONG, "the packet's swap and guard", async || {
+            Ok(tidb.hits(Switch::OrphanedPackets) >= before + 2)
+        })
+        .await?;
+        // Waits for its transaction, if that has got the lane's row.
+        rows(&mysql.opts(), &format!("SELECT 1 FROM {}_meta.t_lane FOR UPDATE", m.database)).await?;
+        ensure!(m.at_target("SELECT v FROM ~.t").await? == ["'1'"], "the row came twice");
+        Ok(())
+    })
+    .await
+}

@@ -1,0 +1,67 @@
+//! Stored text as UTF-8, for targets that convert nothing themselves.
+use std::borrow::Cow;
+
+use encoding_rs::Encoding;
+
+use crate::charset::normalise_charset;
+
+/// Reads one character set exactly as the servers do; `tests/oracle` compares each character.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Transcoder {
+    /// It is UTF-8 already.
+    Utf8,
+    /// By a table of the Encoding Standard.
+    Table(&'static Encoding),
+    /// Four bytes a character.
+    Utf32,
+    /// The servers' table is not the standard's: only ASCII is certain.
+    AsciiOnly,
+    /// Not even that.
+    Unknown,
+}
+
+impl Transcoder {
+    /// For a character set of the servers.
+    pub fn of(charset: &str) -> Self {
+        Self::Table(match normalise_charset(charset).as_str() {
+            "utf8mb4" | "utf8mb3" => return Self::Utf8,
+            "utf32" => return Self::Utf32,
+            "swe7" => return Self::Unknown,
+            "ucs2" | "utf16" => encoding_rs::UTF_16BE,
+            "utf16le" => encoding_rs::UTF_16LE,
+            "latin1" => encoding_rs::WINDOWS_1252,
+            "latin2" => encoding_rs::ISO_8859_2,
+            "latin7" => encoding_rs::ISO_8859_13,
+            "cp1250" => encoding_rs::WINDOWS_1250,
+            "cp1251" => encoding_rs::WINDOWS_1251,
+            "cp1256" => encoding_rs::WINDOWS_1256,
+            "cp1257" => encoding_rs::WINDOWS_1257,
+            "koi8r" => encoding_rs::KOI8_R,
+            "macroman" => encoding_rs::MACINTOSH,
+            "gbk" => encoding_rs::GBK,
+            "cp932" => encoding_rs::SHIFT_JIS,
+            "euckr" => encoding_rs::EUC_KR,
+            _ => return Self::AsciiOnly,
+        })
+    }
+
+    /// `None` where the characters are not known.
+    pub fn to_utf8(self, stored: &[u8]) -> Option<Cow<'_, [u8]>> {
+        match self {
+            Self::Utf8 => Some(stored.into()),
+            Self::Table(table) => {
+                Some(match table.decode_without_bom_handling_and_without_replacement(stored)? {
+                    Cow::Borrowed(text) => text.as_bytes().into(),
+                    Cow::Owned(text) => text.into_bytes().into(),
+                })
+            }
+            Self::Utf32 => {
+                let characters =
+                    stored.chunks(4).map(|bytes| char::from_u32(u32::from_be_bytes(bytes.try_into().ok()?)));
+                Some(characters.collect::<Option<String>>()?.into_bytes().into())
+            }
+            Self::AsciiOnly => stored.is_ascii().then(|| stored.into()),
+            Self::Unknown => None,
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! DDL at a server that executes it as jobs, which outlive their connection. Each statement carries a marker, so that the server's own
+//! list says what became of it.
+
+use crate::ddl::DdlJobs;
+use crate::error::TargetError;
+use crate::link::Link;
+use crate::profile::Guard;
+use crate::spec::TargetSpec;
+
+/// What the server's list has of one DDL.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Listed {
+    /// So many of its parts are executed.
+    pub(crate) executed: usize,
+    /// Id and state of a job that has not ended.
+    pub(crate) running: Option<(u64, String)>,
+}
+
+impl DdlJobs {
+    /// For a statement that has never been sent.
+    pub(crate) fn new(spec: &TargetSpec, sql: &[u8]) -> Self {
+        let parts = std::str::from_utf8(sql).map(spec.split_ddl).unwrap_or_default();
+        Self { marker: format!("raft-dm:{:032x}", rand::random::<u128>()), parts, ..Self::default() }
+    }
+
+    /// The same, to be sent on this connection.
+    pub(crate) async fn sent_by(self, link: &mut Link, spec: &TargetSpec) -> Result<Self, TargetError> {
+        let own = "SELECT ID, HOST FROM information_schema.processlist WHERE ID = CONNECTION_ID()";
+        let (connection, client) = link.first(own, spec.limits.packet).await?.ok_or_else(|| moved(link))?;
+        Ok(Self { connection, client, ..self })
+    }
+
+    /// A packet for each part that is left. A proxy may move an idle session to another connection, which no later owner would wait
+    /// for: the guard refuses the statement there.
+    pub(crate) fn packets(&self, whole: &[u8], guard: Guard) -> Vec<Vec<u8>> {
+        let guard = guard.text(&[("CONNECTION_ID()", self.connection)]);
+        let parts = if self.parts.is_empty() {
+            vec![whole]
+        } else {
+            self.parts.iter().map(String::as_bytes).collect()
+        };
+        let marked = |(number, sql): (usize, &[u8])| {
+            // Behind the first word it is part of the statement's text, wherever the server takes that to begin.
+            let (verb, rest) = sql.split_at(sql.iter().take_while(|b| b.is_ascii_alphabetic()).count());
+            [guard.as_bytes(), b";", verb, format!(" /* {}.{number} */", self.marker).as_bytes(), rest]
+                .concat()
+        };
+        parts.into_iter().enumerate().skip(self.executed).map(marked).collect()
+    }
+
+    /// From id, state and text of its jobs.
+    fn read(&self, mut rows: Vec<(u64, String, Vec<u8>)>) -> Listed {
+        // The steps of an ALTER with several changes follow their job, with its id and with states of their own.
+        rows.dedup_by_key(|(id, ..)| *id);
+        let mut listed = Listed::default();
+        for (id, state, text) in rows {
+            let text = String::from_utf8_lossy(&text);
+            let number =
+                (0..self.parts.len()).find(|number| text.contains(&format!("{}.{number} ", self.marker)));
+            match state.as_str() {
+                // Parts before it have ended well, also those that needed no job.
+                "synced" => listed.executed = listed.executed.max(number.unwrap_or(0) + 1),
+                "cancelled" | "rollback done" => {}
+                _ => listed.running = Some((id, state)),
+            }
+        }
+        listed
+    }
+}
+
+/// The session is not on the connection that it was on.
+pub(crate) fn moved(link: &Link) -> TargetError {
+    TargetError::Lost {
+        connection: link.name.clone(),
+        message: "its session was moved to another server".to_owned(),
+    }
+}
+
+pub(crate) async fn listed(
+    link: &mut Link,
+    spec: &TargetSpec,
+    jobs: &DdlJobs,
+) -> Result<Listed, TargetError> {
+    let pattern = crate::literal::text_string(&format!("%{}%", jobs.marker));
+    let sql =
+        format!("SELECT JOB_ID, STATE, QUERY FROM information_schema.ddl_jobs WHERE QUERY LIKE {pattern}");
+    Ok(jobs.read(link.rows(&sql, spec.limits.packet).await?))
+}
+
+/// Whether the connection that may send them is still there; `None`: a server could not be asked.
+pub(crate) async fn is_connected(
+    link: &mut Link,
+    spec: &TargetSpec,
+    jobs: &DdlJobs,
+) -> Result<Option<bool>, TargetError> {
+    let sql =
+        format!("SELECT HOST FROM information_schema.cluster_processlist WHERE ID = {}", jobs.connection);
+    let found = link.rows::<String>(&sql, spec.limits.packet).await?.contains(&jobs.client);
+    Ok((found || link.warnings() == 0).then_some(found))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What is stored in targets must be read for ever.
+    const STORED: &str =
+        r#"{"marker":"m","connection":7,"client":"h:1","parts":["ALTER a","ALTER b","ALTER c"]}"#;
+
+    #[test]
+    fn only_parts_that_are_left_are_sent() {
+        let jobs = DdlJobs { executed: 2, ..serde_json::from_str(STORED).unwrap() };
+        let sent =
+            "SET @dm = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE CONNECTION_ID() <> 7);ALTER /* m.2 */ c";
+        assert_eq!(jobs.packets(b"", Guard::Union), [sent.as_bytes()]);
+        assert_eq!(serde_json::to_string(&jobs).unwrap(), STORED);
+    }
+
+    #[test]
+    fn a_job_counts_by_its_own_state() {
+        let jobs: DdlJobs = serde_json::from_str(STORED).unwrap();
+        let row =
+            |id, state: &str, part| (id, state.to_owned(), format!("ALTER /* m.{part} */").into_bytes());
+        let ended =
+            vec![row(9, "rollback done", 2), row(9, "none", 2), row(8, "synced", 1), row(8, "done", 1)];
+        assert_eq!(jobs.read(ended), Listed { executed: 2, running: None });
+        for state in ["queueing", "done", "rollingback", "paused", "of a later version"] {
+            assert_eq!(jobs.read(vec![row(1, state, 0)]).running, Some((1, state.to_owned())));
+        }
+    }
+}

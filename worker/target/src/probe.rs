@@ -1,0 +1,259 @@
+//! Finds a target's [`Profile`] by trying. Nothing stays behind: the only rows are scratch rows of the lane table.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use mysql_async::prelude::FromRow;
+
+use crate::error::{TargetError, Verdict};
+use crate::link::Link;
+use crate::literal::{ident, text_string};
+use crate::profile::{DdlTracking, Feature, Guard, Profile};
+use crate::spec::TargetAddress;
+
+/// For each answer.
+const DEADLINE: Duration = Duration::from_secs(10);
+/// A little more than the 6 MiB that a row may have in TiDB by default.
+const LARGE_ROW: usize = 6_500_000;
+/// Variables that some servers have, with the values that writing sessions need: duplicates are found by the statement that makes
+/// them, no statement commits in pieces, and AUTO_RANDOM columns take the source's values.
+const SETTINGS: [(&str, u8); 3] = [
+    ("tidb_constraint_check_in_place_pessimistic", 1),
+    ("tidb_dml_batch_size", 0),
+    ("allow_auto_random_explicit_insert", 1),
+];
+
+/// Tries what the server can do; fails where writing to it would not be safe.
+pub async fn probe(address: &TargetAddress, meta_schema: &str, task: &str) -> Result<Profile, TargetError> {
+    #[cfg(feature = "simulation")]
+    if crate::simulation::is_installed() {
+        return Ok(Profile::default());
+    }
+    let (link, other) =
+        tokio::try_join!(Link::for_trying(address, DEADLINE), Link::for_trying(address, DEADLINE))?;
+    let mut probe = Probe { link, other, name: format!("raft-dm.probe.{:016x}", rand::random::<u64>()) };
+    let found =
+        Box::pin(probe.all(&format!("{}.{}", ident(meta_schema), ident(&format!("{task}_lane"))))).await;
+    probe.link.close().await;
+    probe.other.close().await;
+    found
+}
+
+struct Probe {
+    link: Link,
+    /// Is looked for, and killed.
+    other: Link,
+    /// Of its lock and its scratch rows.
+    name: String,
+}
+
+/// `None` where the server refuses it for good. What may pass says nothing of its abilities, and stays an error.
+fn tried<T>(answer: Result<T, TargetError>) -> Result<Option<T>, TargetError> {
+    match answer {
+        Err(error @ TargetError::Sql { .. }) if error.verdict() == Verdict::NeedsPerson => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+fn unsafe_target(what: &str, remedy: impl Into<String>) -> TargetError {
+    TargetError::Unsupported { what: what.to_owned(), remedy: remedy.into() }
+}
+
+impl Probe {
+    async fn all(&mut self, lanes: &str) -> Result<Profile, TargetError> {
+        let names: String = SETTINGS.iter().map(|(name, _)| format!(", '{name}'")).collect();
+        let show = format!(
+            "SHOW VARIABLES WHERE Variable_name IN ('version', 'local_infile', 'lower_case_table_names', 'tidb_txn_mode'{names})"
+        );
+        let variables: BTreeMap<String, String> =
+            self.link.rows(&show, DEADLINE).await?.into_iter().collect();
+        let value = |name: &str| variables.get(name).map_or("", String::as_str);
+        let settings = SETTINGS.iter().filter(|(name, _)| variables.contains_key(*name));
+        let defaults =
+            "SELECT CHARACTER_SET_NAME, DEFAULT_COLLATE_NAME FROM information_schema.CHARACTER_SETS";
+        let mariadb = self.holds("0 /*M! + 1 */").await?;
+        let mut profile = Profile {
+            version: value("version").to_owned(),
+            mariadb,
+            guard: self.guard().await?,
+            settings: settings.map(|(name, value)| format!("SET SESSION {name} = {value}")).collect(),
+            converts_text: self.holds("HEX(CONVERT(_latin1 X'E9' USING utf8mb4)) = 'C3A9'").await?,
+            applies_collations: self.holds("_utf8mb4'a' COLLATE utf8mb4_general_ci = _utf8mb4'A'").await?,
+            folds_names: matches!(value("lower_case_table_names"), "1" | "2"),
+            collations: self.collations().await?,
+            default_collations: self.link.rows(defaults, DEADLINE).await?.into_iter().collect(),
+            ..Profile::default()
+        };
+        // That a DDL outlives its connection, and what a definition loses, could only be tried with DDL.
+        let vector = if variables.contains_key("tidb_txn_mode") {
+            (profile.begin, profile.ddl) = ("BEGIN /*T! PESSIMISTIC */", DdlTracking::Jobs);
+            profile.lacks = self.missing_in_tidb().await?;
+            "VEC_FROM_TEXT"
+        } else if mariadb {
+            "VEC_FromText"
+        } else {
+            "STRING_TO_VECTOR"
+        };
+        profile.vectors = self.holds(&format!("{vector}('[1]') IS NOT NULL")).await?;
+        profile.kills = self.kills(profile.ddl).await?;
+        let has_table =
+            self.holds(&format!("COUNT(*) = 0 FROM {lanes} WHERE `source_id` = '{}'", self.name)).await?;
+        if has_table && profile.ddl == DdlTracking::Jobs {
+            profile.max_row = self.max_row(&profile, lanes).await?;
+        }
+        profile.load_data = match (has_table, value("local_infile")) {
+            (false, _) => None,
+            (true, "ON" | "1") => Some(self.load_data(&profile, lanes).await?),
+            (true, _) => Some(false),
+        };
+        Ok(profile)
+    }
+
+    async fn rows<T: FromRow + Send + 'static>(&mut self, sql: &str) -> Result<Option<Vec<T>>, TargetError> {
+        tried(self.link.rows(sql, DEADLINE).await)
+    }
+
+    /// Whether the server understands a condition, and finds it true.
+    async fn holds(&mut self, condition: &str) -> Result<bool, TargetError> {
+        Ok(self.rows::<Option<u8>>(&format!("SELECT {condition}")).await? == Some(vec![Some(1)]))
+    }
+
+    /// The first one that lets a packet go on where it should, and stops it where it should.
+    async fn guard(&mut self) -> Result<Guard, TargetError> {
+        for guard in [Guard::Branch, Guard::Union] {
+            let packet = format!(
+                "SET @dm_step = 1;{};SET @dm_step = 2;{};SET @dm_step = 3",
+                guard.rows(0),
+                guard.rows(1)
+            );
+            let answer = self.link.run(packet.as_bytes(), DEADLINE).await;
+            let refused = matches!(answer, Err(TargetError::Sql { code: 1242, .. }));
+            tried(answer)?;
+            if refused && self.holds("@dm_step = 2").await? {
+                return Ok(guard);
+            }
+        }
+        Err(unsafe_target(
+            "no guard statement stops a packet of several statements where it should, and only there",
+            "Please connect without a proxy that splits or rewrites statements. In TiDB, take 43817 out of `tidb_opt_fix_control`.",
+        ))
+    }
+
+    async fn collations(&mut self) -> Result<Vec<String>, TargetError> {
+        // Those of MariaDB since 10.10 go with several character sets, and only here stand with their full names.
+        match self
+            .rows("SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY")
+            .await?
+        {
+            Some(names) => Ok(names),
+            None => {
+                self.link.rows("SELECT COLLATION_NAME FROM information_schema.COLLATIONS", DEADLINE).await
+            }
+        }
+    }
+
+    async fn missing_in_tidb(&mut self) -> Result<Vec<Feature>, TargetError> {
+        use Feature::*;
+        let mut lacks =
+            vec![FulltextKeys, DescendingKeys, NumberFormats, SpatialTypes, Subpartitions, AlterAlgorithms];
+        for (feature, switch) in
+            [(Checks, "tidb_enable_check_constraint"), (ForeignKeys, "tidb_enable_foreign_key")]
+        {
+            if !self.holds(&format!("CONCAT(@@GLOBAL.{switch}) IN ('1', 'ON')")).await? {
+                lacks.push(feature);
+            }
+        }
+        Ok(lacks)
+    }
+
+    /// Looks for the other connection as a take-over looks for those of a former owner, and kills it.
+    async fn kills(&mut self, ddl: DdlTracking) -> Result<bool, TargetError> {
+        let id: u64 = self.other.first("SELECT CONNECTION_ID()", DEADLINE).await?.unwrap_or_default();
+        let found = match ddl {
+            DdlTracking::UserLock => self.finds_by_lock(id).await?,
+            DdlTracking::Jobs => self.finds_in_lists(id).await?,
+        };
+        // Else the id may be a stranger's.
+        if !found {
+            return Ok(false);
+        }
+        tried(self.link.run(format!("KILL CONNECTION {id}").as_bytes(), DEADLINE).await)?;
+        // The first question may be answered while the connection ends.
+        Ok(self.other.ping(DEADLINE).await.is_err() || self.other.ping(DEADLINE).await.is_err())
+    }
+
+    async fn finds_by_lock(&mut self, id: u64) -> Result<bool, TargetError> {
+        let lock =
+            self.other.first::<Option<u8>>(&format!("SELECT GET_LOCK('{}', 0)", self.name), DEADLINE).await;
+        if tried(lock)? != Some(Some(Some(1))) {
+            return Err(unsafe_target(
+                "it has no user locks (GET_LOCK), by which a DDL of a former worker is waited for",
+                "Please connect to a server that has them, without a proxy that refuses them.",
+            ));
+        }
+        self.holds(&format!("IS_USED_LOCK('{}') = {id}", self.name)).await
+    }
+
+    async fn finds_in_lists(&mut self, id: u64) -> Result<bool, TargetError> {
+        // Without a global privilege the list of jobs has gaps, and some versions put one job's text beside another one's state.
+        let grants: Vec<String> = self.link.rows("SHOW GRANTS", DEADLINE).await?;
+        let global =
+            grants.iter().any(|grant| grant.contains(" ON *.* ") && !grant.starts_with("GRANT USAGE ON"));
+        let jobs = self.rows::<u64>("SELECT JOB_ID FROM information_schema.ddl_jobs LIMIT 1").await?;
+        let listed = self
+            .rows::<u64>(&format!("SELECT ID FROM information_schema.cluster_processlist WHERE ID = {id}"))
+            .await?;
+        if let Some(listed) = listed.filter(|listed| global && jobs.is_some() && !listed.is_empty()) {
+            return Ok(listed.len() == 1);
+        }
+        let account: String = self.link.first("SELECT CURRENT_USER()", DEADLINE).await?.unwrap_or_default();
+        let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
+        Err(unsafe_target(
+            "a DDL outlives its connection there, and the account does not see all of information_schema.ddl_jobs and its own rows of cluster_processlist",
+            format!(
+                "Please execute this at the target: GRANT PROCESS ON *.* TO {}@{};",
+                ident(user),
+                ident(host)
+            ),
+        ))
+    }
+
+    async fn max_row(&mut self, profile: &Profile, lanes: &str) -> Result<Option<usize>, TargetError> {
+        let row =
+            format!("({}, 0, -2, '', 0, 0, 0, 0, '', REPEAT('x', {LARGE_ROW}))", text_string(&self.name));
+        let answer = self
+            .link
+            .run(format!("{};INSERT INTO {lanes} VALUES {row}", profile.begin).as_bytes(), DEADLINE)
+            .await;
+        self.link.run(b"ROLLBACK", DEADLINE).await?;
+        match answer {
+            // "entry too large, the max entry size is N, the size of data is M"
+            Err(TargetError::Sql { code: 8025, message, .. }) => {
+                Ok(message.split(|c: char| !c.is_ascii_digit()).find_map(|number| number.parse().ok()))
+            }
+            answer => tried(answer).map(|_| None),
+        }
+    }
+
+    async fn load_data(&mut self, profile: &Profile, lanes: &str) -> Result<bool, TargetError> {
+        let line = Bytes::from(format!("{}\t0\t-2\t-\t0\t0\t0\t0\t-\t-\n", self.name));
+        let packet = format!(
+            "{};LOAD DATA LOCAL INFILE 'rows' INTO TABLE {lanes};{}",
+            profile.begin,
+            profile.guard.rows(1)
+        );
+        let counts = match self.link.packet(packet.as_bytes(), &line, DEADLINE).await.map_err(|e| e.error) {
+            // Some proxies end a connection whose server asks for a file. INSERT works everywhere.
+            Err(TargetError::Lost { .. }) => return Ok(false),
+            answer => tried(answer)?.is_some(),
+        };
+        self.link.run(b"ROLLBACK", DEADLINE).await?;
+        let row = format!("FROM {lanes} WHERE `source_id` = '{}'", self.name);
+        let undone = self.holds(&format!("COUNT(*) = 0 {row}")).await?;
+        if !undone {
+            self.link.run(format!("DELETE {row}").as_bytes(), DEADLINE).await?;
+        }
+        Ok(counts && undone)
+    }
+}
