@@ -98,6 +98,10 @@ async fn the_worker_is_killed_at_each_step_while_rows_change() -> Result<()> {
         let leader = scene.leader(epoch).await?;
         leader.assign(scene.bound(epoch, MetaStage::MetaCreated)).await?;
         scene.kill_at(failpoint).await?;
+        if failpoint == "before_begin" {
+            // All its chunks are recorded as done.
+            scene.target.run(&["DROP TABLE late.t"]).await?;
+        }
         for table in tables {
             scene.source.run(&[&format!("INSERT INTO {table} VALUES ({epoch})")]).await?;
         }
@@ -136,5 +140,38 @@ async fn a_cascading_key_to_a_table_of_the_task_is_refused() -> Result<()> {
     let why = refused(&scene, &leader, 2).await?;
     assert!(why.contains("foreign key of `late`.`t` to `shop`.`t`"), "{why}");
     assert!(rows(&scene.target, "SHOW DATABASES LIKE 'late'").await?.is_empty(), "something was changed");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_of_an_added_table_that_was_made_anew_are_passed_over() -> Result<()> {
+    let (mut scene, leader) = scene(Flavor::MariaDb, true).await?;
+    scene
+        .source
+        .run(&["INSERT INTO late.t VALUES (3)", "DROP TABLE late.t", "CREATE TABLE late.t SELECT 4 AS v"])
+        .await?;
+    take(&mut scene, "shop, late", "");
+    loads(&scene, &leader, 2, "`late`.`t`").await?;
+    equal(&scene, &["late.t"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_would_lose_or_double_copied_rows_is_refused() -> Result<()> {
+    let (mut scene, leader) = scene(Flavor::MariaDb, true).await?;
+    scene.target.run(&["ALTER TABLE shop.t DROP PRIMARY KEY"]).await?;
+    for (epoch, setting, words) in [
+        (2, "    mydumper: {extra-args: '-B shop'}\n", "`extra-args` leaves `late`.`t` out"),
+        (3, "    syncer: {safe-mode: true}\n", "in safe mode"),
+        (4, "", "may have rows of `late`.`t`"),
+    ] {
+        take(&mut scene, "shop, late", "{schema-pattern: late, target-schema: shop}");
+        scene.with_more_rules(setting, "");
+        let told = item(&scene).await?;
+        assert!(told.state == "failure" && told.message.contains(words), "{told:?}");
+        leader.assign(scene.bound(epoch, MetaStage::MetaCreated)).await?;
+        leader
+            .until(words, crate::scene::CAUGHT_UP, |s| s.errors.iter().any(|e| e.message.contains(words)))
+            .await?;
+    }
     Ok(())
 }

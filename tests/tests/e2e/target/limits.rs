@@ -117,7 +117,7 @@ async fn large_transactions_go_in_parts_and_large_rows_are_named() -> Result<()>
         tidb.set(Switch::TransactionLimit, false);
         m.run(&["INSERT INTO t VALUES (0, REPEAT('x', 7000000))"]).await?;
         m.until_status("txn-entry-size-limit").await?;
-        m.until_status("startLocation").await?;
+        m.until_status("], endLocation: [position: (").await?;
         tidb.set(Switch::RowLimit, false);
         m.cluster.dmctl(&["resume-task", "t"]).await?.success()?;
         m.equal(&["t"]).await

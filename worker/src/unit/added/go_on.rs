@@ -21,10 +21,17 @@ use crate::{
     upstream,
 };
 
+/// Another text once anything has been applied, also a part of a transaction.
+fn applied(resume: &Resume) -> String {
+    let parts = resume.parts.iter().map(|part| format!(" {}+{}", part.txn, part.ordinal));
+    let statements = resume.done_ddl.iter().map(|ddl| format!(" {}+{}", ddl.txn_text, ddl.ordinal));
+    resume.executed.to_string() + &parts.chain(statements).collect::<String>()
+}
+
 fn former(now: &str, resume: &Resume) -> Result<Former, Failure> {
     let note = resume.load.as_ref().map(|load| load.note.as_slice()).unwrap_or_default();
     let schemas = resume.checkpoint.as_ref().map(|c| c.schemas.as_slice()).unwrap_or_default();
-    Former::read(now, &resume.rules, note, schemas, &resume.executed.to_string())
+    Former::read(now, &resume.rules, note, schemas, &applied(resume))
 }
 
 /// Says whether added tables have to be loaded first, and refuses rules that would leave rows out.
@@ -63,7 +70,7 @@ pub async fn to_load(context: &SubtaskContext, resume: &Resume) -> Result<Option
             // The snapshot has to have all that the stream has passed.
             same_source(context, checkpoint, executed).await?;
             info!(%tables, "added tables are loaded before the stream goes on");
-            Ok(Some(AddedTo { rules, executed: executed.to_string() }))
+            Ok(Some(AddedTo { rules, executed: applied(resume) }))
         }
         Verdict::Refuse(failure) if former.certain && !subtask.ignore_checks.contains(ADDED_TABLES) => {
             Err(failure)
@@ -87,7 +94,7 @@ pub async fn store_rules(
     if former.unchanged {
         return Ok(());
     }
-    let rules = Some(former.then(now, &resume.executed.to_string()).encode());
+    let rules = Some(former.then(now, &applied(resume)).encode());
     let stored = attachment.checkpoint(CheckpointUpdate { rules, ..CheckpointUpdate::default() }).await;
     stored.map_err(|e| target_failure(&context.process, &context.task, &context.source_id, &e))
 }

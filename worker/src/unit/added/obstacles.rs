@@ -2,8 +2,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::{config::SubtaskConfig, error::Scope};
-use dm_schema::{TableName, ddl::DdlStatement};
-use mysql_async::Conn;
+use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, ddl::DdlStatement};
+use mysql_async::{Conn, prelude::Queryable};
 
 use super::addition::{Addition, Changed, changed_by};
 use crate::{
@@ -35,7 +35,11 @@ pub struct Candidates<'a> {
 
 impl<'a> Candidates<'a> {
     pub fn new(rules: &'a Addition, tables: &BTreeSet<TableName>) -> Result<Self, Failure> {
-        Ok(Self { rules, targets: rules.newer.feeders(tables.iter())?.into_iter().collect() })
+        let mut targets = BTreeMap::new();
+        for name in tables {
+            targets.extend(rules.newer.target_of(name)?.map(|to| (name.clone(), to)));
+        }
+        Ok(Self { rules, targets })
     }
 
     /// A statement that the stream would execute over rows which were copied after it.
@@ -54,6 +58,22 @@ impl<'a> Candidates<'a> {
             "the task has still to execute a statement that concerns {added} and tables that it had before: {sql}"
         );
         Some(Obstacle { why, remedy: CATCH_UP.to_owned() })
+    }
+
+    /// A setting of the task under which the load would leave a table out, or the stream would write over what it has copied. `all`: the
+    /// source's tables.
+    pub fn setting(&self, subtask: &SubtaskConfig, all: &[TableName]) -> Result<Option<Obstacle>, Failure> {
+        if let Some(name) = self.targets.keys().find(|name| !self.rules.newer.copies(name)) {
+            let remedy =
+                "Please name the added tables in `extra-args` of the `mydumpers` block, too.".to_owned();
+            return Ok(Some(Obstacle { why: format!("`extra-args` leaves {name} out of the copy"), remedy }));
+        }
+        let fed = self.rules.former.feeders(all.iter().filter(|_| subtask.syncer.safe_mode))?;
+        Ok(self.targets.values().find(|to| fed.iter().any(|(_, fed)| same(fed, to))).map(|to| Obstacle {
+            why: format!("in safe mode earlier changes of another shard could replace copied rows of {to}"),
+            remedy: "Please take `safe-mode` out of the task until it is `synced` with the added tables."
+                .to_owned(),
+        }))
     }
 
     /// A foreign key on which the target acts: an earlier change of one table would meet later rows of the other.
@@ -98,8 +118,9 @@ impl<'a> Candidates<'a> {
                 fed.iter().any(|(_, fed)| same(fed, to)) || others.iter().any(|rules| rules.may_feed(to));
             if !merged {
                 filled.insert(to.quoted());
-            } else if met.contains(name) {
-                let why = format!("{to} has rows of {name} from an earlier time among those of other tables");
+            } else if met.contains(name) || !has_key(target, to).await? {
+                let why =
+                    format!("{to} may have rows of {name} from an earlier time among those of other tables");
                 return Ok(Some(Obstacle { why, remedy: load_anew().to_owned() }));
             }
         }
@@ -109,6 +130,18 @@ impl<'a> Candidates<'a> {
             remedy: format!("If these rows are an earlier copy, please execute this at the target first: DROP TABLE {filled};"),
         }))
     }
+}
+
+/// Without one, rows that a load has left there which was given up would come a second time, unseen.
+async fn has_key(target: &mut Conn, table: &TableName) -> Result<bool, Failure> {
+    let shown =
+        target.query_first::<mysql_async::Row, _>(format!("SHOW CREATE TABLE {}", table.quoted())).await;
+    let shown = shown
+        .map_err(|e| from_mysql(&e, Scope::Downstream, format!("fail to read the definition of {table}")))?;
+    let create: String = shown.and_then(|row| row.get_opt(1)?.ok()).unwrap_or_default();
+    let model =
+        TableModel::parse_create(&create, SqlMode::default(), &table.schema, &TableDefaults::default());
+    Ok(model.is_ok_and(|model| model.identity_key().is_some()))
 }
 
 /// Whether two names may mean one table of the target.

@@ -5,7 +5,7 @@ use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
-use dm_schema::{TableName, quote_string};
+use dm_schema::{TableName, ddl::DdlKind, quote_string};
 use dm_target::ExecutedSet;
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -48,6 +48,8 @@ struct Added {
     /// Never copied.
     tables: BTreeSet<TableName>,
     moved: Vec<Moved>,
+    /// Never copied, and gone since: the stream has to pass over their last changes, which only the record of a load tells it.
+    removed: BTreeSet<TableName>,
 }
 
 impl Added {
@@ -111,7 +113,7 @@ impl GoesOn<'_> {
         let candidates = Candidates::new(&rules, &added.tables)?;
         let mut obstacle = None;
         // A full copy has no stream that could bring them.
-        if added != Added::default() && self.subtask.task_mode.syncs() {
+        if (loads || added != Added::default()) && self.subtask.task_mode.syncs() {
             obstacle = self.read_binlog(source, &identity, &candidates, &mut added).await?;
         }
         let mut missing = added.tables;
@@ -121,8 +123,11 @@ impl GoesOn<'_> {
                 moved.push((table, remedy));
             }
         }
-        if !loads || missing.is_empty() {
+        if !loads || (missing.is_empty() && added.removed.is_empty()) {
             return Ok(self.failure(&missing, None, &moved).map_or(Verdict::GoOn, Verdict::Refuse));
+        }
+        if obstacle.is_none() {
+            obstacle = candidates.setting(self.subtask, &names)?;
         }
         if obstacle.is_none() {
             obstacle = candidates.foreign_key(source, &identity, self.subtask).await?;
@@ -148,8 +153,14 @@ impl GoesOn<'_> {
         let until = binlog_end(source).await?.unwrap_or_default().at.position;
         let (mut made, mut created, mut obstacle) = (Made::default(), Made::default(), None);
         let had = |name: &TableName| candidates.rules.former.migrates(name);
+        let mut removed = BTreeSet::new();
         statements_since(self.source, identity, self.executed, &until, |statement, at| {
             for part in statement {
+                let removes = matches!(part.kind, DdlKind::DropTable | DdlKind::DropDatabase)
+                    || part.new_name.is_some();
+                let was_there =
+                    |name: &&TableName| removes && candidates.rules.has(name) && !made.has(name, None);
+                removed.extend(part.subject().filter(was_there).cloned());
                 made.take(part, at, had);
                 created.take(part, at, |_| false);
             }
@@ -163,6 +174,7 @@ impl GoesOn<'_> {
                 added.tables.remove(&name);
             }
         }
+        added.removed = removed;
         Ok(obstacle)
     }
 

@@ -13,6 +13,7 @@ use tracing::{info, warn};
 
 use super::{
     before::Before,
+    found::{Found, look},
     job::Load,
     nontransactional::Nontransactional,
     note::{Note, NotedTable, Taken},
@@ -23,7 +24,7 @@ use super::{
     table::{Chunk, LoadTable},
 };
 use crate::{
-    downstream::TargetDefinitions,
+    downstream::{self, TargetDefinitions},
     failure::{Failure, Next},
     unit::{anew::load_anew, copy_rules_text, rules::Rules, verify_source::still_has},
 };
@@ -100,6 +101,7 @@ impl Load<'_> {
         let target = TargetDefinitions::new(self.context);
         let mut ends = Ends { conn, before, rules, listed, target };
         self.look_for_others(&mut note, &ends).await?;
+        self.look_for_emptied(&mut note, state).await?;
         let mut plan = Plan::default();
         let mut cut = Vec::new();
         let mut removed = unnamed(state, &note);
@@ -231,6 +233,17 @@ impl Load<'_> {
             noted.may_empty &= alone;
             noted.replaces &= alone;
         }
+        Ok(())
+    }
+
+    /// A person may have dropped or emptied a table since: its chunks are recorded, and their rows are gone.
+    async fn look_for_emptied(&self, note: &mut Note, state: &LoadState) -> Result<(), Failure> {
+        let mut conn = downstream::connect(&self.context.subtask).await?;
+        for noted in note.tables.iter_mut().filter(|t| of(state, t).any(|c| c.done && c.rows > 0)) {
+            noted.empty |= look(&mut conn, &noted.target().quoted()).await? != Found::Rows;
+        }
+        // It was only read from.
+        drop(conn.disconnect().await);
         Ok(())
     }
 

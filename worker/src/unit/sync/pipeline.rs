@@ -314,7 +314,7 @@ impl<'a> Pipeline<'a> {
                 decided.map_err(stop)?
             }
         };
-        applier.recent.note(&txn, &start);
+        applier.recent.note(&txn, &start, transaction.end.pos);
         if let Some(joins) = joins {
             if replaced {
                 // Should the worker die in between, the operator is still there.

@@ -154,11 +154,8 @@ fn blame(
                 TxnId::Gtid(gtid) => Some(gtid),
                 TxnId::Position { .. } => None,
             };
-            let position = match gtid {
-                _ if ddl.is_some() => ddl.map(|ddl| ddl.place).unwrap_or_default(),
-                Some(gtid) => format!("startLocation: [position: {}, gtid-set: {gtid}]", start.text()),
-                None => format!("startLocation: [position: {}]", start.text()),
-            };
+            let position =
+                ddl.map(|ddl| ddl.place).or_else(|| recent.location_of(txn, gtid)).unwrap_or_default();
             stopped(failure.context(position), context, &start, gtid)
         }
         several => {

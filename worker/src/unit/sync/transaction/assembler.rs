@@ -190,12 +190,8 @@ impl Assembler {
 
     /// The same from a position on.
     pub(super) fn located_from(&self, start: &BinlogPosition, failure: Failure) -> Failure {
-        let (start, end) = (start.text(), self.position.text());
-        let gtid =
-            self.open.as_ref().and_then(|t| t.gtid.as_ref()).map(ToString::to_string).unwrap_or_default();
-        failure.context(format!(
-            "startLocation: [position: {start}, gtid-set: {gtid}], endLocation: [position: {end}, gtid-set: {gtid}]"
-        ))
+        let gtid = self.open.as_ref().and_then(|t| t.gtid.as_ref());
+        failure.context(super::location_text(start, &self.position, gtid))
     }
 
     /// As [`Assembler::step`]; what it says of an error names no place.

@@ -96,18 +96,19 @@ impl Transaction {
 
     /// Where it begins and ends in DM's form, from which operators cut positions.
     pub fn location(&self) -> String {
-        let gtid = self.gtid.as_ref().map(ToString::to_string).unwrap_or_default();
         let origin = self.ddl.as_ref().map(|ddl| format!(", origin SQL: [{}]", text::short(&ddl.sql)));
-        format!(
-            "startLocation: [position: {}, gtid-set: {gtid}], endLocation: [position: {}, gtid-set: {gtid}]{}",
-            self.position().text(),
-            self.end.text(),
-            origin.unwrap_or_default()
-        )
+        location_text(self.position(), &self.end, self.gtid.as_ref()) + &origin.unwrap_or_default()
     }
 
     /// Something of it was not understood.
     pub fn is_misread(&self) -> bool {
         self.misread.is_some()
     }
+}
+
+fn location_text(start: &BinlogPosition, end: &BinlogPosition, gtid: Option<&Gtid>) -> String {
+    let (start, end, gtid) = (start.text(), end.text(), gtid.map(ToString::to_string).unwrap_or_default());
+    format!(
+        "startLocation: [position: {start}, gtid-set: {gtid}], endLocation: [position: {end}, gtid-set: {gtid}]"
+    )
 }

@@ -4,7 +4,7 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use dm_binlog::BinlogPosition;
+use dm_binlog::{BinlogPosition, Gtid};
 use dm_target::TxnId;
 
 /// Places of the last transactions are kept for this many; a transaction that the target refuses is among them.
@@ -23,17 +23,17 @@ pub struct OpenDdl {
     pub head: BinlogPosition,
 }
 
-/// Where the last transactions began, by name; and the last DDL.
+/// Where the last transactions began and ended, by name; and the last DDL.
 #[derive(Default)]
-pub struct RecentTransactions(Mutex<VecDeque<(TxnId, BinlogPosition)>>, Mutex<Option<OpenDdl>>);
+pub struct RecentTransactions(Mutex<VecDeque<(TxnId, BinlogPosition, u64)>>, Mutex<Option<OpenDdl>>);
 
 impl RecentTransactions {
-    pub fn note(&self, txn: &TxnId, start: &BinlogPosition) {
+    pub fn note(&self, txn: &TxnId, start: &BinlogPosition, end: u64) {
         let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if recent.len() >= RECENT {
             recent.pop_front();
         }
-        recent.push_back((txn.clone(), start.clone()));
+        recent.push_back((txn.clone(), start.clone(), end));
     }
 
     pub fn begin_ddl(&self, ddl: OpenDdl) {
@@ -47,8 +47,15 @@ impl RecentTransactions {
 
     pub fn start_of(&self, txn: &TxnId) -> Option<BinlogPosition> {
         let recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let noted = recent.iter().rev().find(|(known, _)| known == txn).map(|(_, place)| place.clone());
+        let noted = recent.iter().rev().find(|(known, ..)| known == txn).map(|(_, place, _)| place.clone());
         noted.or_else(|| self.ddl_of(txn).map(|ddl| ddl.start))
+    }
+
+    /// Where it begins and ends, in DM's form.
+    pub fn location_of(&self, txn: &TxnId, gtid: Option<&Gtid>) -> Option<String> {
+        let recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (_, start, end) = recent.iter().rev().find(|(known, ..)| known == txn)?;
+        Some(super::location_text(start, &BinlogPosition::new(&start.file, *end), gtid))
     }
 
     /// Where the last DDL that was begun while the stream went on begins.
@@ -71,7 +78,7 @@ mod tests {
         let txn = |pos| TxnId::Position { generation: 1, end: BinlogPosition::new("b.000001", pos) };
         let start = BinlogPosition { file: "b.000001".to_owned(), pos: 4 };
         let recent = RecentTransactions::default();
-        recent.note(&txn(5), &start);
+        recent.note(&txn(5), &start, 5);
         recent.begin_ddl(OpenDdl {
             txn: txn(5),
             sql: String::new(),
@@ -80,7 +87,7 @@ mod tests {
             head: start.clone(),
         });
         for pos in 6..30_000 {
-            recent.note(&txn(pos), &BinlogPosition { file: "b.000001".to_owned(), pos: pos - 1 });
+            recent.note(&txn(pos), &BinlogPosition { file: "b.000001".to_owned(), pos: pos - 1 }, pos);
         }
         assert_eq!(recent.start_of(&txn(5)), Some(start));
         assert_eq!(recent.start_of(&txn(7)), None);
