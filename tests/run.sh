@@ -102,7 +102,10 @@ fi
 if [ -n "$test" ]; then
     begin 'build'
     # End-to-end tests start the programs of every crate, whichever packages are tested.
-    cargo build --locked --bins --workspace "${switches[@]}"
+    # Together with the tests, whose dependencies turn on more features: apart, every crate would be built twice.
+    targets=(--bins)
+    [ "${packages[*]}" != --workspace ] || targets+=(--tests)
+    cargo build --locked "${targets[@]}" --workspace --exclude dm-sim "${switches[@]}"
     # Links: building the tests of some packages may put a plain worker in the place of this one.
     export DM_BIN_DIR=$CARGO_TARGET_DIR/test-bins
     rm -rf "$DM_BIN_DIR"
