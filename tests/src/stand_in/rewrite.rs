@@ -50,6 +50,10 @@ impl Rewriter {
         if let Some(refusal) = alter::refusal(sql).filter(|_| state.applies(Switch::SeparateChanges)) {
             return Err(refusal);
         }
+        let hides = sql.positions("INVISIBLE").into_iter().any(|at| at > 0 && !sql.is(at - 1, ")"));
+        if hides && sql.is(0, "CREATE TABLE") && state.applies(Switch::VisibleColumns) {
+            return Err((1064, "syntax error near INVISIBLE".to_owned()));
+        }
         if sql.is_ddl() || sql.is(0, "SET") {
             charsets::names(sql, state)?;
         }
@@ -157,6 +161,13 @@ fn kill(sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
 }
 
 fn information_schema(sql: &mut Statement<'_>, state: &mut State) {
+    for (parents, own) in
+        [("UNIQUE_CONSTRAINT_SCHEMA", "CONSTRAINT_SCHEMA"), ("REFERENCED_TABLE_SCHEMA", "TABLE_SCHEMA")]
+    {
+        for at in sql.positions(parents).into_iter().filter(|_| state.applies(Switch::MislistedParents)) {
+            sql.replace(at, at, own);
+        }
+    }
     for at in sql.positions("information_schema .") {
         let query = match sql.name(at + 2).as_str() {
             "ddl_jobs" if state.applies(Switch::JobList) => {

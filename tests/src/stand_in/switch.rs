@@ -67,6 +67,10 @@ switches! {
     OptimisticBegin,
     /// An AUTO_RANDOM column takes given values only where the session allows it (page "Error Codes", 8216).
     AutoRandom,
+    /// The parent of a foreign key is listed with its child's database (executor/infoschema_reader.go).
+    MislistedParents,
+    /// There are no invisible columns; that they are a syntax error is inferred.
+    VisibleColumns,
     /// Foreign keys are said to be off, as before 6.6 (page "FOREIGN KEY").
     NoForeignKeys,
 }

@@ -6,7 +6,8 @@ use dm_binlog::Flavor;
 
 use crate::charset::{default_collation, is_charset, normalise_charset};
 use crate::collation::KnownCollations;
-use crate::lex::{Token, TokenKind, tokenize};
+use crate::lex::{Cursor, Token, TokenKind, tokenize};
+use crate::model::definitions;
 use crate::sql_mode::SqlMode;
 use crate::unnamed::{Unnamed, charset_name};
 
@@ -21,6 +22,8 @@ pub struct Dialect {
     pub other_defaults: bool,
     /// The target has other ways to execute an ALTER TABLE than InnoDB.
     pub other_algorithms: bool,
+    /// The target has no invisible columns.
+    pub all_visible: bool,
 }
 
 impl Dialect {
@@ -32,6 +35,7 @@ impl Dialect {
             collations: Arc::new(collations),
             other_defaults: false,
             other_algorithms: false,
+            all_visible: false,
         }
     }
 
@@ -107,6 +111,9 @@ impl Dialect {
             };
             changes.push((token.start, token.end, to.to_owned()));
         }
+        if self.all_visible {
+            changes.extend(visibilities(&tokens).map(|word| (word.start, word.end, String::new())));
+        }
         if self.is_to_mariadb() {
             changes.extend(json_paths(&tokens));
         }
@@ -167,6 +174,17 @@ impl Dialect {
         }
         changes
     }
+}
+
+/// The words that say whether a column is visible; keys have the same ones.
+fn visibilities<'t, 'a>(tokens: &'t [Token<'a>]) -> impl Iterator<Item = &'t Token<'a>> {
+    let attributes = definitions(tokens).into_iter().flat_map(|name| {
+        let mut c = Cursor::new(tokens);
+        c.go_to(name);
+        c.skip_item();
+        tokens.get(name + 1..c.index()).unwrap_or_default()
+    });
+    attributes.filter(|word| word.is_word("INVISIBLE") || word.is_word("VISIBLE"))
 }
 
 /// `column->'path'` and `column->>'path'` as the functions that they stand for.

@@ -99,10 +99,20 @@ pub fn lacking(profile: &Profile, model: &TableModel, create: &str) -> (Vec<Stri
                 (model.columns.iter().any(|c| c.ty.kind == TypeKind::Geometry), "spatial types")
             }
             Feature::Subpartitions => (says("SUBPARTITION"), "subpartitions"),
-            Feature::AlterAlgorithms => continue,
+            Feature::InvisibleColumns => {
+                (model.columns.iter().any(|c| c.invisible), "that columns are invisible")
+            }
+            Feature::ExpressionKeys => (
+                model.keys.iter().flat_map(|key| &key.parts).any(|part| part.column.is_none()),
+                "keys of expressions",
+            ),
+            Feature::AlterAlgorithms | Feature::ListedParents => continue,
         };
         match feature {
             _ if !used => {}
+            Feature::ExpressionKeys => {
+                ignored.push(format!("the target refuses most {what}: {}", model.name))
+            }
             Feature::SpatialTypes | Feature::Subpartitions => {
                 refused.push(format!("the target has no {what}: {}", model.name))
             }

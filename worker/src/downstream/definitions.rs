@@ -1,12 +1,12 @@
 //! Table definitions, read at the target.
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use dm_proto::{
     config::Endpoint,
     error::{Code, Scope},
 };
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, normalise_charset, quote_string, shown};
-use dm_target::Profile;
+use dm_target::{Feature, Profile};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::{
@@ -94,7 +94,19 @@ impl TargetDefinitions {
             let _ = conn.disconnect().await;
             Ok(keys)
         };
-        within_time(LISTING, doing, work).await
+        let listed: Vec<(TableName, TableName, bool)> = within_time(LISTING, doing, work).await?;
+        if !self.profile.lacks.contains(&Feature::ListedParents) {
+            return Ok(listed);
+        }
+        let mut keys = Vec::new();
+        for child in listed.into_iter().map(|(child, ..)| child).collect::<BTreeSet<_>>() {
+            for key in self.model(&child).await?.map(|model| model.foreign_keys).unwrap_or_default() {
+                let parent =
+                    TableName::new(key.parent_schema.as_ref().unwrap_or(&child.schema), key.parent_table);
+                keys.push((child.clone(), parent, key.cascades));
+            }
+        }
+        Ok(keys)
     }
 
     /// Columns to which these foreign keys refer, given by child and parent.
@@ -109,10 +121,15 @@ impl TargetDefinitions {
                 let [schema, table, parent_schema, parent_table] =
                     [&child.schema, &child.table, &parent.schema, &parent.table]
                         .map(|name| quote_string(name));
+                let listed_as = if self.profile.lacks.contains(&Feature::ListedParents) {
+                    &schema
+                } else {
+                    &parent_schema
+                };
                 let sql = format!(
                     "SELECT REFERENCED_COLUMN_NAME FROM information_schema.KEY_COLUMN_USAGE \
                      WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME = {table} \
-                     AND REFERENCED_TABLE_SCHEMA = {parent_schema} AND REFERENCED_TABLE_NAME = {parent_table}"
+                     AND REFERENCED_TABLE_SCHEMA IN ({parent_schema}, {listed_as}) AND REFERENCED_TABLE_NAME = {parent_table}"
                 );
                 columns.extend(conn.query::<String, _>(sql).await.map_err(failed)?);
             }

@@ -48,6 +48,20 @@ impl DdlJobs {
         parts.into_iter().enumerate().skip(self.executed).map(marked).collect()
     }
 
+    /// Whoever skips or replaces the statement has to know what the table is like now.
+    pub(crate) fn at_part(&self, part: usize, mut error: TargetError) -> TargetError {
+        if let TargetError::Sql { context, .. } = &mut error
+            && let Some((done @ [_, ..], left)) = self.parts.split_at_checked(part)
+        {
+            *context += &format!(
+                "; executed: [{}]; left, and lost by a skip: [{}]",
+                done.join("; "),
+                left.join("; ")
+            );
+        }
+        error
+    }
+
     /// From id, state and text of its jobs.
     fn read(&self, mut rows: Vec<(u64, String, Vec<u8>)>) -> Listed {
         // The steps of an ALTER with several changes follow their job, with its id and with states of their own.

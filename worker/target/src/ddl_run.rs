@@ -154,8 +154,10 @@ impl Shared {
         match &record.jobs {
             None => self.send_ddl(link, record, &record.sql).await?,
             Some(jobs) => {
-                for packet in jobs.packets(&record.sql, self.spec.profile.guard) {
-                    self.send_ddl(link, record, &packet).await?;
+                for (part, packet) in
+                    (jobs.executed..).zip(jobs.packets(&record.sql, self.spec.profile.guard))
+                {
+                    self.send_ddl(link, record, &packet).await.map_err(|error| jobs.at_part(part, error))?;
                 }
             }
         }

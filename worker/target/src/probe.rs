@@ -155,8 +155,17 @@ impl Probe {
 
     async fn missing_in_tidb(&mut self) -> Result<Vec<Feature>, TargetError> {
         use Feature::*;
-        let mut lacks =
-            vec![FulltextKeys, DescendingKeys, NumberFormats, SpatialTypes, Subpartitions, AlterAlgorithms];
+        let mut lacks = vec![
+            FulltextKeys,
+            DescendingKeys,
+            NumberFormats,
+            InvisibleColumns,
+            ExpressionKeys,
+            ListedParents,
+            SpatialTypes,
+            Subpartitions,
+            AlterAlgorithms,
+        ];
         for (feature, switch) in
             [(Checks, "tidb_enable_check_constraint"), (ForeignKeys, "tidb_enable_foreign_key")]
         {

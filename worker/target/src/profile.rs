@@ -54,6 +54,12 @@ pub enum Feature {
     ForeignKeys,
     /// The padding of ZEROFILL, and the rounding of FLOAT(m,d).
     NumberFormats,
+    /// Columns that `SELECT *` leaves out.
+    InvisibleColumns,
+    /// Keys of any expression.
+    ExpressionKeys,
+    /// `information_schema` names the database of a foreign key's parent.
+    ListedParents,
     /// Spatial types.
     SpatialTypes,
     /// Subpartitions.

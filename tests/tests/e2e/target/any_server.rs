@@ -23,6 +23,7 @@ async fn values_are_loaded_and_followed() -> Result<()> {
         };
         texts("loaded", ", PRIMARY KEY (k), KEY (m)").await?;
         texts("keyless", "").await?;
+ m.run(&["SET sql_generate_invisible_primary_key = ON", "CREATE TABLE hidden (v INT)", "INSERT INTO hidden VALUES (1)"]).await?;
         m.run(&[
             "CREATE TABLE types (id BIGINT UNSIGNED PRIMARY KEY, d DECIMAL(30,10), f DOUBLE, b BIT(9), x VARBINARY(9), y YEAR, \
              t TIMESTAMP(6) NULL, z DATETIME, h TIME(3), s SET('a','b'), j JSON, twice DECIMAL(31,10) AS (d * 2))",
@@ -40,6 +41,8 @@ async fn values_are_loaded_and_followed() -> Result<()> {
         }
         m.run(&["SET sql_mode = ''", "INSERT INTO types (id, d, f, b, x, y, t, z, h, s, j) SELECT 0, d, f, b, x, y, t, z, h, s, j FROM types"]).await?;
         m.equal(&["loaded", "keyless", "followed", "types"]).await?;
+        m.run(&["UPDATE hidden SET v = 2"]).await?;
+ m.same("SELECT my_row_id, v FROM ~.hidden", "SELECT my_row_id, v FROM ~.hidden").await?;
         // Columns that ignore letter case at the source do so at the target.
         let found = "SELECT k FROM ~.followed WHERE u = 'ä' AND m LIKE 'IT%'";
         m.same(found, found).await
@@ -58,7 +61,7 @@ async fn ddl_has_the_effect_that_it_had_at_the_source() -> Result<()> {
             "RENAME COLUMN b TO e, ADD KEY (e)",
             "CHANGE a c INT DEFAULT 4, CHANGE c a INT DEFAULT 5",
             "ADD d INT DEFAULT 6, DROP d, DROP KEY k",
-            "MODIFY c BIGINT AFTER d, ADD f INT, COMMENT 'a, b', ALGORITHM=COPY",
+            "MODIFY c BIGINT AFTER d, ADD f INT UNIQUE, COMMENT 'a, b', ALGORITHM=COPY",
         ];
         for (id, change) in changes.iter().enumerate() {
             m.run(&[&format!("INSERT INTO t (id) VALUES ({id})"), &format!("ALTER TABLE t {change}"), "UPDATE t SET a = a + 10"]).await?;

@@ -105,8 +105,12 @@ async fn a_part_that_fails_is_where_the_task_resumes() -> Result<()> {
         m.at_target("INSERT INTO ~.t VALUES (9, 9, 3)").await?;
         m.run(&["ALTER TABLE t ADD c INT DEFAULT 1, ADD UNIQUE (b, c)"]).await?;
         m.until_status("Error 1062").await?;
+        m.until_status("DEFAULT 1]; left, and lost by a skip: [ALTER").await?;
+        m.cluster.dmctl(&["binlog", "inject", "t", "ALTER TABLE t ADD d INT"]).await?;
+        m.until_status("nothing can be injected").await?;
         m.at_target("DELETE FROM ~.t WHERE id = 9").await?;
-        m.cluster.dmctl(&["resume-task", "t"]).await?.success()?;
+        m.cluster.dmctl(&["binlog", "revert", "t"]).await?.success()?;
+        m.cluster.dmctl(&["resume-task", "t"]).await?;
         m.equal(&["t"]).await?;
         assert_eq!(alters(tidb), ["synced", "rollback done", "synced"]);
         Ok(())

@@ -173,3 +173,24 @@ async fn auto_random_takes_rows_and_what_would_be_wrong_stops_the_task() -> Resu
     })
     .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cascades_that_the_source_does_not_log_reach_another_database() -> Result<()> {
+    let (_mysql, _tidb, opts) = stand_in(&Switch::tidb_8()).await?;
+    let m = Migration::to(opts, Flavor::MariaDb).await?;
+    let parent = format!("{}_other.p", m.database);
+    m.run(&[
+        &format!("CREATE DATABASE {}_other", m.database),
+        &format!("CREATE TABLE {parent} (id INT PRIMARY KEY) SELECT seq AS id FROM seq_1_to_3"),
+        &format!("CREATE TABLE c (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES {parent} (id) ON DELETE CASCADE ON UPDATE CASCADE)"),
+        "INSERT INTO c VALUES (1), (2), (3)",
+    ])
+    .await?;
+    m.start("", "").await?;
+    m.run(&[
+        &format!("DELETE FROM {parent} WHERE id = 1"),
+        &format!("UPDATE {parent} SET id = 9 WHERE id = 2"),
+    ])
+    .await?;
+    m.equal(&["c"]).await
+}

@@ -93,7 +93,7 @@ impl Migration {
         let to = &self.target;
         let target = json!({ "host": to.ip_or_hostname(), "port": to.tcp_port(), "user": to.user(), "password": to.pass().unwrap_or_default() });
         let rest = format!(
-            "name: t\ntask-mode: all\nmeta-schema: ~_meta\nblock-allow-list: {{b: {{do-dbs: [~]}}}}\n\
+            "name: t\ntask-mode: all\nmeta-schema: ~_meta\nblock-allow-list: {{b: {{do-dbs: [~*]}}}}\n\
              mysql-instances: [{{source-id: s, block-allow-list: b, syncer-thread: 4, loader-thread: 4, {instance}}}]\n{lines}\n"
         );
         let file = self

@@ -73,6 +73,17 @@ fn case(switch: Switch) -> Option<(Vec<&'static str>, [&'static str; 2])> {
             vec!["CREATE TABLE d.u (a BIGINT /*T! AUTO_RANDOM */)", "INSERT INTO d.u VALUES (1)"],
             ["", "8216"],
         ),
+        Switch::VisibleColumns => {
+            (vec!["CREATE TABLE d.u (a INT, b INT /*!80023 INVISIBLE */)"], ["", "1064"])
+        }
+        Switch::MislistedParents => (
+            vec![
+                "SET foreign_key_checks = 0",
+                "ALTER TABLE d.t ADD FOREIGN KEY (id) REFERENCES e.p (id)",
+                "SELECT UNIQUE_CONSTRAINT_SCHEMA FROM information_schema.REFERENTIAL_CONSTRAINTS",
+            ],
+            ["e", "d"],
+        ),
         Switch::NoForeignKeys => (vec!["SELECT @@GLOBAL.tidb_enable_foreign_key"], ["1", "0"]),
         // These need a client that dies or a large packet: see `ddl_jobs`, `limits`, and the test below.
         Switch::DetachedDdl | Switch::KillCancelsJob | Switch::TransactionLimit | Switch::OrphanedPackets => {

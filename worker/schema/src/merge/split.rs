@@ -10,6 +10,8 @@ pub fn split_alter(sql: &str) -> Vec<String> {
     let Some(alter) = Alter::parse(sql) else { return Vec::new() };
     let mut parts: Vec<Part> =
         alter.parts.iter().filter(|part| part.change != Change::How).cloned().collect();
+    let keys: Vec<Part> = parts.iter_mut().filter_map(take_key).collect();
+    parts.extend(keys);
     if !are_entangled(&parts) || sets_default_of_new_column(&parts) {
         return Vec::new();
     }
@@ -57,6 +59,17 @@ fn turn(part: &Part) -> Turn {
         Change::AddForeign | Change::Check => Turn::AddConstraint,
         Change::Partitions | Change::Other => Turn::Last,
     }
+}
+
+/// Takes UNIQUE out of a new column's definition, and gives it as a change of its own.
+fn take_key(part: &mut Part) -> Option<Part> {
+    let Change::AddColumn(name) = &part.change else { return None };
+    let tokens = tokenize(&part.text, SqlMode::default()).ok()?;
+    let at = tokens.iter().position(|token| token.is_word("UNIQUE"))?;
+    let words =
+        tokens[at].start..tokens.get(at + 1).filter(|next| next.is_word("KEY")).unwrap_or(&tokens[at]).end;
+    part.text.replace_range(words, "");
+    Some(Part { text: format!("ADD UNIQUE ({})", quote_identifier(name)), change: Change::AddKey })
 }
 
 fn same(a: &str, b: &str) -> bool {
@@ -128,6 +141,7 @@ mod tests {
             ("ADD a INT, ADD b INT, ADD KEY (c), DROP d, ALGORITHM=DEFAULT", ""),
             ("ADD a INT, ALTER a SET DEFAULT 1", ""),
             ("ADD KEY (a), ADD a INT, LOCK=DEFAULT", "ADD a INT; ADD KEY (a)"),
+            ("ADD a INT UNIQUE KEY FIRST", "ADD a INT  FIRST; ADD UNIQUE (`a`)"),
             ("ADD (b INT), ADD c INT AFTER b", "ADD b INT; ADD c INT AFTER b"),
             ("ADD a TEXT, DROP a, DROP KEY k", "DROP KEY k; DROP a; ADD a TEXT"),
             ("ADD c INT AFTER z, CHANGE b z INT", "CHANGE b z INT; ADD c INT AFTER z"),

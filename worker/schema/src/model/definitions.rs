@@ -5,7 +5,7 @@ use super::key_parser::element;
 use crate::lex::{Cursor, Token};
 
 /// Indices of the tokens that name the columns which the statement defines; empty for any other statement.
-pub(super) fn definitions(tokens: &[Token<'_>]) -> Vec<usize> {
+pub(crate) fn definitions(tokens: &[Token<'_>]) -> Vec<usize> {
     let mut c = Cursor::new(tokens);
     let mut found = Vec::new();
     if c.eat_word("CREATE") {

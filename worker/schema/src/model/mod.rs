@@ -30,6 +30,7 @@ mod wording;
 
 pub(crate) use column::same_name;
 pub use column::{Column, Generated};
+pub(crate) use definitions::definitions;
 pub use error::ModelError;
 pub use key::{ForeignKey, Key, KeyPart};
 pub use logged::create_from_events;

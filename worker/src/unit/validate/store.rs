@@ -76,6 +76,8 @@ impl Store {
     pub async fn create(&self, conn: &mut Conn) -> Result<(), Failure> {
         const KEY: &str = "VARCHAR(191) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
         const END: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+        /// Verdicts name ranges of ids, and each server of a TiDB would count in a range of its own. Other servers read a comment.
+        const RISING_IDS: &str = "/*T![auto_id_cache] AUTO_ID_CACHE=1 */";
         for sql in [
             format!(
                 "CREATE TABLE IF NOT EXISTS {} (`source_id` {KEY}, `revision` BIGINT UNSIGNED NOT NULL, \
@@ -89,7 +91,7 @@ impl Store {
                  `row_hash` CHAR(32) NOT NULL, `source_table` TEXT NOT NULL, `target_table` TEXT NOT NULL, \
                  `source_data` MEDIUMTEXT NOT NULL, `target_data` MEDIUMTEXT NOT NULL, `kind` INT NOT NULL, \
                  `state` INT NOT NULL, `found_at_ms` BIGINT UNSIGNED NOT NULL, PRIMARY KEY (`id`), \
-                 UNIQUE KEY `row_of_source` (`source_id`, `row_hash`)) {END}",
+                 UNIQUE KEY `row_of_source` (`source_id`, `row_hash`)) {END} {RISING_IDS}",
                 self.errors
             ),
         ] {

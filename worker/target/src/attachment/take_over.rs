@@ -114,6 +114,10 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         if row.attempt != attempt {
             return Err(overtaken(&spec, &row));
         }
+        // A long list of jobs takes longer to read than the others may be idle.
+        let patient = format!("SET SESSION wait_timeout = {}", 3 * spec.limits.packet.as_secs());
+        let idle = lanes.iter_mut().map(|lane| &mut lane.link).chain([&mut control]);
+        try_join_all(idle.map(|link| link.run(patient.as_bytes(), spec.limits.packet))).await?;
         outlast_jobs(&mut ddl_link, &spec, jobs).await?;
     }
     let done_ddl: Vec<_> = ddl.iter().filter(|r| r.done).cloned().collect();

@@ -69,7 +69,13 @@ pub async fn settle(
     let void = operator.as_ref().is_some_and(|o| !gave(o, record.ordinal));
     let replaced = kind == Some(OperatorKind::OperatorReplace);
     let run = matches!(decision, Some(DdlDecision::Run | DdlDecision::Skip));
-    if void && ((run && !begun) || (replaced && (begun || decision.is_none()))) {
+    if void && begun && !replaced {
+        let message =
+            format!("nothing can be injected before a statement of which parts are executed: {sql}");
+        return Err(Failure::new(Code::DdlUndecided, message)
+            .workaround("Please replace it with your statements and the parts that are left."));
+    }
+    if void && (run || (replaced && decision.is_none())) {
         warn!(transaction = %record.txn_text, ddl = %sql, "it is not recorded whether a DDL was executed at the target: an operator's statements take its place");
         attachment.forget_ddl(record).await.map_err(target)?;
         return Ok(Settled::Forgotten);
