@@ -14,10 +14,9 @@ use super::{
 use crate::deployment::{Deployment, LANES, SOURCE, TASK};
 
 const DEADLINE: Duration = Duration::from_secs(1800);
-const ROUNDS: usize = 5;
-/// Rows of a plain INSERT (DM's default, or as many as our batches have), and whether connections share the tables, as those must that
-/// follow one binlog.
-const RIVALS: [(usize, bool); 3] = [(100, false), (1000, true), (1000, false)];
+const ROUNDS: usize = 3;
+/// Rows of a plain INSERT: DM's default, and as many as our batches have.
+const STATEMENT_ROWS: [usize; 2] = [100, 1000];
 const GUARDS: [&str; 2] = [
     "SET @dm = IF(ROW_COUNT() = 1, 1, (SELECT 1 UNION ALL SELECT 2))",
     "SET @dm = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE ROW_COUNT() <> 1)",
@@ -82,23 +81,20 @@ async fn backlogs(deployment: &Deployment, rows: u32) -> Result<()> {
     println!(
         "\nthousand rows/s over {LANES} connections, 1 ms away (microseconds of CPU a row: target, worker)"
     );
-    println!(
-        "{:>22} {:>22} {:>22} {:>22}",
-        "100 rows, own table", "1000, shared tables", "1000, own table", "ours"
-    );
+    println!("{:>22} {:>22} {:>22}", "INSERTs of 100 rows", "INSERTs of 1000 rows", "ours");
     let values: Vec<String> = (0..u64::from(rows))
         .map(|id| format!("({id},{},'{id:0>120}','{id:0>60}')", id * 7919 % 100_003))
         .collect();
     for _ in 0..ROUNDS {
         cluster.dmctl(&["pause-task", TASK]).await?.success()?;
         for_tables(source, "TRUNCATE TABLE ~").await?;
-        insert(&source.opts(), &values, RIVALS[0]).await?;
+        insert(&source.opts(), &values, STATEMENT_ROWS[0]).await?;
         let end = binlog_end(&mut source.conn().await?).await?;
-        for plain in RIVALS.map(Some).into_iter().chain([None]) {
+        for plain in STATEMENT_ROWS.map(Some).into_iter().chain([None]) {
             for_tables(target, "TRUNCATE TABLE ~").await?;
             let (began, before) = (Instant::now(), [server.cpu()?, worker.cpu()?]);
-            if let Some(rival) = plain {
-                insert(&distant, &values, rival).await?;
+            if let Some(statement_rows) = plain {
+                insert(&distant, &values, statement_rows).await?;
             } else {
                 cluster.dmctl(&["resume-task", TASK]).await?.success()?;
                 applied(deployment, end).await?;
@@ -123,12 +119,11 @@ async fn for_tables(server: &Database, sql: &str) -> Result<()> {
     Ok(())
 }
 
-/// As many connections as tables; each statement is a transaction.
-async fn insert(server: &Opts, values: &[String], (statement_rows, shared): (usize, bool)) -> Result<()> {
-    let writers = (0..LANES).map(async |own| {
+/// A connection for each table; each statement is a transaction.
+async fn insert(server: &Opts, values: &[String], statement_rows: usize) -> Result<()> {
+    let writers = (0..LANES).map(async |table| {
         let mut conn = Conn::new(server.clone()).await?;
-        for (turn, rows) in (0..).zip(values.chunks(statement_rows)) {
-            let table = if shared { (own + turn) % LANES } else { own };
+        for rows in values.chunks(statement_rows) {
             conn.query_drop(format!("INSERT INTO bench.t{table} VALUES {}", rows.join(","))).await?;
         }
         conn.disconnect().await
