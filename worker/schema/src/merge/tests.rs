@@ -59,6 +59,16 @@ fn a_column_comes_with_the_first_and_goes_with_the_last() {
 }
 
 #[test]
+fn not_null_is_left_for_later_while_the_default_has_to_stay_null() {
+    let stands = Other {
+        stopped: true,
+        ..other("CREATE TABLE t (id INT NOT NULL, a INT NOT NULL DEFAULT 7, PRIMARY KEY (id))")
+    };
+    let mut merge = Merge::new(table(PLAIN), PLAIN, vec![stands], Vec::new(), MergeNotes::default());
+    assert_eq!(merge.alter("ALTER TABLE t MODIFY a INT NOT NULL DEFAULT 7"), Ok(None));
+}
+
+#[test]
 fn a_statement_is_taken_apart() {
     let sql = "ADD COLUMN c INT AFTER a, DROP COLUMN b, ADD INDEX i (c), ALGORITHM=INPLACE, LOCK=NONE";
     assert_eq!(runs(WITH_B, &[WITH_B], sql).unwrap(), "ADD COLUMN c INT AFTER a, ADD INDEX i (c)");

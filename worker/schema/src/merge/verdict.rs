@@ -307,8 +307,14 @@ impl Merge {
         }
         // Shards without the column go on with its present default.
         let none = || implicit(&there).filter(|_| !there.nullable).unwrap_or_else(|| "NULL".to_owned());
-        let same_default = with_default(&text, &there.default.clone().unwrap_or_else(none));
-        match self.take(alter, text).or_else(|why| self.take(alter, same_default).map_err(|_| why)) {
+        let default = there.default.clone().unwrap_or_else(none);
+        // NOT NULL DEFAULT NULL is no definition.
+        let same_default =
+            (asked.nullable || !default.eq_ignore_ascii_case("NULL")).then(|| with_default(&text, &default));
+        match self
+            .take(alter, text)
+            .or_else(|why| same_default.and_then(|text| self.take(alter, text).ok()).ok_or(why))
+        {
             // Where nothing is left to change it costs nothing, and brings what is not looked at here, as a comment.
             Ok(text) => Ok(Some(text)),
             Err(why) => {
