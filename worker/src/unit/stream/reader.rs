@@ -28,6 +28,8 @@ pub struct Reader {
     stop: CancellationToken,
     task: Option<JoinHandle<()>>,
     relayed: Arc<AtomicBool>,
+    /// Its first event came from the relay log.
+    pub began_relayed: bool,
 }
 
 impl Reader {
@@ -36,6 +38,7 @@ impl Reader {
         let (sender, queue) = mpsc::channel(QUEUE_EVENTS);
         let budget = Arc::new(Semaphore::new(QUEUE_BYTES));
         let stop = CancellationToken::new();
+        let began_relayed = feed.is_relayed();
         let relayed = Arc::new(AtomicBool::new(false));
         let task = tokio::spawn({
             let (stop, relayed) = (stop.clone(), Arc::clone(&relayed));
@@ -61,7 +64,7 @@ impl Reader {
             }
             .in_current_span()
         });
-        Self { queue, stop, task: Some(task), relayed }
+        Self { queue, stop, task: Some(task), relayed, began_relayed }
     }
 
     /// Events come from the relay log, which looks after the source by itself.

@@ -100,6 +100,9 @@ impl<'a> Pipeline<'a> {
 
     /// Follows the source until it fails or `context.drain` is cancelled; then everything read whole is handed over.
     pub async fn run(&mut self, reader: &mut Reader) -> Result<(), Failure> {
+        if reader.began_relayed {
+            self.order.begins_with_its_file();
+        }
         let applier = &mut self.applier;
         applier.operators.forget_executed(&applier.target.executed());
         self.assembler.author.collations = Arc::new(applier.tables.source().collations().await?);
@@ -180,6 +183,9 @@ impl<'a> Pipeline<'a> {
             decoded.map_err(|e| self.assembler.located(damaged(self.assembler.position().text(), e)))?;
         self.applier.metrics.event_size.observe(raw.len() as f64);
         self.candidates.event(&header, &event);
+        if let Event::MariaGtidList(list) = &event {
+            self.order.file_follows(&list.gtids);
+        }
         if let Event::Heartbeat(file) = &event {
             let mut here = self.assembler.position().clone();
             let pos = u64::from(header.log_pos);

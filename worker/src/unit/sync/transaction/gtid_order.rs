@@ -1,6 +1,6 @@
 //! Sequence numbers of MariaDB's GTIDs only grow within a domain, as long as `gtid_strict_mode` sees to it. Without, a transaction may
 //! have a number that counts as applied: it would be passed over.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::{BinlogPosition, Gtid, GtidSet};
 use dm_proto::error::Code;
@@ -12,6 +12,8 @@ use crate::failure::Failure;
 #[derive(Debug, Default)]
 pub struct GtidOrder {
     last: BTreeMap<u32, Gtid>,
+    /// Domains in which the stream has not come to its start yet.
+    before_start: BTreeSet<u32>,
 }
 
 impl GtidOrder {
@@ -24,6 +26,16 @@ impl GtidOrder {
         order
     }
 
+    /// A relay log gives the whole file that has the start; a source leaves out what is before it.
+    pub fn begins_with_its_file(&mut self) {
+        self.before_start = self.last.keys().copied().collect();
+    }
+
+    /// The last transactions before a file, as its head lists them.
+    pub fn file_follows(&mut self, listed: &[Gtid]) {
+        self.before_start.retain(|domain| self.last.get(domain).is_some_and(|start| !listed.contains(start)));
+    }
+
     fn note(&mut self, gtid: Gtid) {
         if let Gtid::MariaDb { domain, .. } = gtid {
             self.last.insert(domain, gtid);
@@ -33,6 +45,16 @@ impl GtidOrder {
     /// Looks at each transaction, applied or not, in the order of the binlog.
     pub fn check(&mut self, gtid: &Gtid, start: &BinlogPosition) -> Result<(), Failure> {
         let Gtid::MariaDb { domain, seq, .. } = gtid else { return Ok(()) };
+        if self.before_start.contains(domain)
+            && let Some(Gtid::MariaDb { seq: first, .. }) = self.last.get(domain)
+        {
+            if seq >= first {
+                self.before_start.remove(domain);
+            }
+            if seq <= first {
+                return Ok(());
+            }
+        }
         if let Some(before @ Gtid::MariaDb { seq: last, .. }) = self.last.get(domain)
             && seq <= last
         {
@@ -55,6 +77,24 @@ mod tests {
     use dm_binlog::Flavor;
 
     use super::*;
+
+    #[test]
+    fn what_a_relay_log_has_before_the_start_is_in_order() {
+        let gtid = |domain, seq| Gtid::MariaDb { domain, server: 1, seq };
+        let mut order =
+            GtidOrder::behind(&StartAt::Gtid(GtidSet::parse(Flavor::MariaDb, "0-1-10,7-1-3").unwrap()));
+        order.begins_with_its_file();
+        order.file_follows(&[gtid(0, 8), gtid(7, 3)]);
+        for (domain, seq, in_order) in
+            [(0, 9, true), (7, 2, false), (0, 10, true), (0, 9, false), (0, 11, true)]
+        {
+            assert_eq!(
+                order.check(&gtid(domain, seq), &BinlogPosition::default()).is_ok(),
+                in_order,
+                "{domain}-{seq}"
+            );
+        }
+    }
 
     #[test]
     fn numbers_of_a_domain_have_to_grow() {
