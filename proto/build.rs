@@ -1,8 +1,15 @@
 //! Compiles the wire files without a system `protoc`.
 use std::{env, error::Error, fs, path::PathBuf};
 
-const FILES: [&str; 6] =
-    ["dm/dmmaster.proto", "dm/dmworker.proto", "dmworker.proto", "raft.proto", "peer.proto", "etcd.proto"];
+const FILES: [&str; 7] = [
+    "dm/dmmaster.proto",
+    "dm/dmworker.proto",
+    "dm/overview.proto",
+    "dmworker.proto",
+    "raft.proto",
+    "peer.proto",
+    "etcd.proto",
+];
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed=proto");

@@ -39,6 +39,7 @@ pub use generated::raftdm::raft::v1 as raft;
 /// The leader and its workers (our own, versioned).
 pub use generated::raftdm::worker::v1 as worker;
 
+pub mod balance;
 pub mod config;
 mod ddl_text;
 pub mod error;

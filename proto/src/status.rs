@@ -115,6 +115,11 @@ fn signed(n: u64) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
 }
 
+/// Rows that are applied in a second. Workers of earlier versions count transactions only.
+pub fn recent_rps(sync: &SyncProgress) -> u64 {
+    sync.recent_rps.unwrap_or(sync.recent_tps)
+}
+
 fn sync_status(sync: &SyncProgress) -> SyncStatus {
     let blocking = (!sync.blocking_ddl.is_empty()).then(|| normal_ddl(&sync.blocking_ddl));
     SyncStatus {
@@ -130,8 +135,8 @@ fn sync_status(sync: &SyncProgress) -> SyncStatus {
         binlog_type: if sync.from_relay { "local" } else { "remote" }.into(),
         seconds_behind_master: signed(sync.seconds_behind),
         total_rows: signed(sync.total_rows),
-        total_rps: signed(sync.total_tps),
-        recent_rps: signed(sync.recent_tps),
+        total_rps: signed(sync.total_rps.unwrap_or(sync.total_tps)),
+        recent_rps: signed(recent_rps(sync)),
         ..Default::default()
     }
 }
@@ -152,7 +157,8 @@ fn row_bytes(load: &LoadProgress) -> f64 {
     if load.rows_done == 0 { 0.0 } else { load.bytes_done as f64 / load.rows_done as f64 }
 }
 
-fn load_status(load: &LoadProgress) -> LoadStatus {
+/// The progress of a load in DM's form.
+pub fn load_status(load: &LoadProgress) -> LoadStatus {
     let total = (load.rows_total.max(load.rows_done) as f64 * row_bytes(load)) as i64;
     LoadStatus {
         finished_bytes: signed(load.bytes_done),

@@ -84,6 +84,17 @@ pub fn moved_by_hand_at(state: &State) -> Option<u64> {
     entry.map(|entry| entry.at_ms)
 }
 
+/// Who has paused a subtask last, and when; `None` where the audit log does not go back so far.
+pub fn paused_by(state: &State, task: &str, source: &str) -> Option<(String, u64)> {
+    let command = format!("pause-task {task} on ");
+    state.audit.iter().rev().filter(|entry| entry.code == 0).find_map(|entry| {
+        let action = entry.action.as_ref()?;
+        let sources = action.what.strip_prefix(&command)?;
+        let meant = sources.ends_with('…') || sources.split(", ").any(|named| named == source);
+        meant.then(|| (action.who.clone(), entry.at_ms))
+    })
+}
+
 /// An entry with a text of its own.
 pub fn of_text(who: &str, what: &str) -> AuditedAction {
     let what = match what.char_indices().nth(MAX_CHARS) {

@@ -14,6 +14,7 @@ use tracing::warn;
 
 use crate::{
     audit,
+    history::History,
     leader::LeaderState,
     machine::ClusterMachine,
     metrics::Metrics,
@@ -31,6 +32,8 @@ pub struct Node {
     pub metrics: Metrics,
     /// Its state as the leader; `None` while it does not lead.
     pub leader: watch::Sender<Option<Arc<LeaderState>>>,
+    /// What the leaders have seen in the last hours.
+    pub history: History,
     /// The process is about to stop.
     pub stopping: CancellationToken,
 }

@@ -16,7 +16,9 @@ use tracing::{error, info, warn};
 
 use crate::{
     api::{MasterService, RelayWorkers},
-    duties, http,
+    duties,
+    history::{self, History},
+    http,
     machine::ClusterMachine,
     metrics::{Metrics, MetricsError},
     node::Node,
@@ -136,6 +138,7 @@ impl Server {
             settings,
             consensus,
             leader: watch::Sender::new(None),
+            history: History::default(),
             stopping: CancellationToken::new(),
         });
         let close_port = CancellationToken::new();
@@ -175,6 +178,8 @@ impl Server {
             fatal = fatal => Err(fatal),
             () = stop => Ok(()),
             never = self.node.settings.security.follow() => match never {},
+            // Nothing that a simulation checks depends on it.
+            never = history::keep(&self.node), if !cfg!(feature = "simulation") => match never {},
             ended = &mut self.port => {
                 Err(FatalError::Engine(format!("the client port was lost: {ended:?}")))
             }

@@ -375,6 +375,10 @@ master! {
             Ok(Response::new(pb::UpdateValidationResponse { result: true, msg: String::new(), sources: Vec::new() }))
         }
     }
+    get_overview(pb::GetOverviewRequest) -> pb::GetOverviewResponse;
+    get_history(pb::GetHistoryRequest) -> pb::GetHistoryResponse;
+    inspect_task(pb::InspectTaskRequest) -> pb::InspectTaskResponse;
+    diagnose(pb::DiagnoseRequest) -> pb::DiagnoseResponse;
     update_task(pb::UpdateTaskRequest) -> pb::UpdateTaskResponse;
     operate_document(pb::OperateDocumentRequest) -> pb::OperateDocumentResponse;
     check_task(pb::CheckTaskRequest) -> pb::CheckTaskResponse;

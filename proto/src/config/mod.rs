@@ -5,6 +5,7 @@
 
 mod consistency;
 mod dump_arguments;
+mod edit;
 mod effective;
 mod endpoint;
 mod filters;
@@ -33,6 +34,7 @@ mod yaml;
 
 pub use consistency::Consistency;
 pub use dump_arguments::{CopiedTables, CopyRule};
+pub use edit::with_value;
 pub use effective::effective;
 pub use endpoint::{Endpoint, is_hidden};
 pub use filters::{ExpressionFilterConfig, FilterAction, FilterConfig};

@@ -6,10 +6,12 @@ mod binlog_schema;
 mod check;
 mod check_task;
 mod check_text;
+mod diagnose;
 mod export;
 mod forward;
 mod get_cfg;
 mod handle_error;
+mod inspect_task;
 mod limit_load;
 mod list_member;
 mod offline_member;
@@ -17,6 +19,7 @@ mod operate_document;
 mod operate_leader;
 mod operate_source;
 mod operate_task;
+mod overview;
 mod query_status;
 mod register;
 mod relay;
@@ -41,8 +44,10 @@ mod validation;
 mod wait;
 
 pub use binlog_ends::BinlogEnds;
+pub use forward::MAX_MESSAGE_BYTES;
 pub use relay_workers::RelayWorkers;
 pub use service::MasterService;
+pub use show_locks::listed_locks;
 pub use transfer_source::{check_worker, hand_over, lock_source};
 
 /// Kind of the documents that are task templates.

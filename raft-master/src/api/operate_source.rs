@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use dm_proto::{
     config::{Flavor, SourceConfig, with_flavor},
     error::{Code, Error},
-    pb::{CommonWorkerResponse, OperateSourceRequest, OperateSourceResponse, SourceOp},
+    pb::{CommonWorkerResponse, EventCause, OperateSourceRequest, OperateSourceResponse, SourceOp},
     raft::{PutSource, RemoveSource, command::Body},
 };
 use futures::future::try_join_all;
@@ -169,7 +169,7 @@ async fn put(ctx: &LeaderContext, source: &Wanted, worker: &str) -> Result<(), P
         // Before the source exists, or the scheduler would choose a worker.
         let _reservation = ctx.leader.reserved.reserve(&source.id);
         ctx.propose(body).await?;
-        transfer_source::hand_over(ctx, &source.id, worker, incarnation).await?;
+        transfer_source::hand_over(ctx, &source.id, worker, incarnation, EventCause::Transferred).await?;
     }
     info!(source = %source.id, %worker, "source is created");
     Ok(())

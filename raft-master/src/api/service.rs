@@ -5,10 +5,10 @@ use dm_proto::pb::{master_server::Master, *};
 use tonic::{Request, Response, Status, async_trait};
 
 use super::{
-    audit, binlog_schema, check_task, export,
+    audit, binlog_schema, check_task, diagnose, export,
     forward::{Answer, Forwarder},
-    get_cfg, handle_error, limit_load, list_member, offline_member, operate_document, operate_leader,
-    operate_source, operate_task, query_status, register, relay,
+    get_cfg, handle_error, inspect_task, limit_load, list_member, offline_member, operate_document,
+    operate_leader, operate_source, operate_task, overview, query_status, register, relay,
     roles::{self, authorize},
     show_locks, start_task, transfer_source, unlock_lock, update_task, validation,
 };
@@ -71,9 +71,13 @@ rpcs! {
         get_sub_task_cfg(GetSubTaskCfgRequest) -> GetSubTaskCfgResponse, viewer("config"), get_cfg::subtasks;
         get_validation_status(GetValidationStatusRequest) -> GetValidationStatusResponse, viewer("validation status"), validation::status;
         show_audit(ShowAuditRequest) -> ShowAuditResponse, viewer("audit"), audit::handle;
+        get_overview(GetOverviewRequest) -> GetOverviewResponse, viewer("query-status"), overview::present;
+        get_history(GetHistoryRequest) -> GetHistoryResponse, viewer("top"), overview::past;
 
         start_task(StartTaskRequest) -> StartTaskResponse, operator("start-task"), start_task::handle;
         check_task(CheckTaskRequest) -> CheckTaskResponse, operator("check-task"), check_task::handle;
+        inspect_task(InspectTaskRequest) -> InspectTaskResponse, operator("check-task"), inspect_task::handle;
+        diagnose(DiagnoseRequest) -> DiagnoseResponse, operator("doctor"), diagnose::handle;
         operate_task(OperateTaskRequest) -> OperateTaskResponse, operator("stop-task, pause-task, resume-task"), operate_task::handle;
         update_task(UpdateTaskRequest) -> UpdateTaskResponse, operator("update-task"), update_task::handle;
         limit_load(LimitLoadRequest) -> LimitLoadResponse, operator("limit-load"), limit_load::handle;

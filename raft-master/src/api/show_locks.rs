@@ -5,7 +5,7 @@ use dm_proto::{
     normal_ddl,
     pb::{DdlLock, ShowDdlLocksRequest, ShowDdlLocksResponse},
 };
-use dm_state::{Shard, ShardLock, shard_locks};
+use dm_state::{Shard, ShardLock, State, shard_locks};
 
 use crate::{context::LeaderContext, problem::Problem};
 
@@ -14,14 +14,7 @@ pub async fn handle(
     ctx: LeaderContext,
     request: ShowDdlLocksRequest,
 ) -> Result<ShowDdlLocksResponse, Problem> {
-    let mut locks = ctx.state(|state| {
-        let mut locks = shard_locks(state, &request.task);
-        // The shards still differ, as a person wants it.
-        locks.retain(|lock| {
-            !lock.at_ddl.is_empty() || state.documents.get(UNLOCKED, &lock.id()) != Some(&noted(lock))
-        });
-        locks
-    });
+    let mut locks = ctx.state(|state| listed_locks(state, &request.task));
     if !request.sources.is_empty() {
         let wanted = |shard: &Shard| request.sources.contains(&shard.source_id);
         locks.retain(|lock| lock.synced.iter().chain(&lock.unsynced).any(wanted));
@@ -32,6 +25,15 @@ pub async fn handle(
     };
     let locks = locks.iter().map(|lock| shown(lock, mode(&ctx, &lock.task))).collect();
     Ok(ShowDdlLocksResponse { result: true, msg, locks })
+}
+
+/// The locks of a task, or of all; without those whose shards differ as a person wants it.
+pub fn listed_locks(state: &State, task: &str) -> Vec<ShardLock> {
+    let mut locks = shard_locks(state, task);
+    locks.retain(|lock| {
+        !lock.at_ddl.is_empty() || state.documents.get(UNLOCKED, &lock.id()) != Some(&noted(lock))
+    });
+    locks
 }
 
 /// Kind of the documents that say up to which statements a lock was unlocked.

@@ -18,7 +18,7 @@ use crate::context::LeaderContext;
 /// A JSON list in the row's text: schemas, tables of the schema `database`, or tables with their targets. Without a task it is about
 /// all that the source has.
 pub async fn list(ctx: &LeaderContext, request: &OperateSchemaRequest, source: &str) -> CommonWorkerResponse {
-    let (worker, answer) = match ask(ctx, request, source).await {
+    let (worker, answer) = match of_stored_task(ctx, &request.task, source).await {
         Ok(answered) => answered,
         Err(error) => return bad(error.to_string(), source, ""),
     };
@@ -46,24 +46,25 @@ fn target(t: &TableTarget) -> serde_json::Value {
     })
 }
 
-async fn ask(
+async fn of_stored_task(
     ctx: &LeaderContext,
-    request: &OperateSchemaRequest,
+    name: &str,
     source: &str,
 ) -> Result<(String, TablesResponse), Error> {
+    if name.is_empty() || !ctx.state(|state| state.sources.contains_key(source)) {
+        return ask(ctx, String::new(), source).await;
+    }
+    let missing = || Error::new(Code::TaskNotFound, format!("task {name} has no source {source}"));
+    let stored = ctx.state(|state| Some(state.subtask(name, source)?.config.clone())).ok_or_else(missing)?;
+    ask(ctx, ctx.open_config(&stored)?, source).await
+}
+
+/// The source's worker, and its answer about the tables of this task file; about all tables for an empty one.
+pub async fn ask(ctx: &LeaderContext, task: String, source: &str) -> Result<(String, TablesResponse), Error> {
     let stored = ctx.state(|state| state.sources.get(source).map(|s| s.config.clone()));
     let stored = stored.ok_or_else(|| {
         Error::new(Code::SourceNotFound, format!("source config with ID {source} not exists"))
     })?;
-    let task = match request.task.as_str() {
-        "" => String::new(),
-        name => {
-            let subtask =
-                |state: &dm_state::State| Some(state.tasks.get(name)?.subtasks.get(source)?.config.clone());
-            let missing = || Error::new(Code::TaskNotFound, format!("task {name} has no source {source}"));
-            ctx.open_config(&ctx.state(subtask).ok_or_else(missing)?)?
-        }
-    };
     let binding = ctx.binding(source);
     let channel = binding.as_ref().and_then(|b| ctx.owner(b)?.channel);
     let (Some(binding), Some(channel)) = (binding, channel) else {

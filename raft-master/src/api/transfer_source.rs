@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use dm_proto::{
     error::{Code, Error},
-    pb::{TransferSourceRequest, TransferSourceResponse},
+    pb::{EventCause, TransferSourceRequest, TransferSourceResponse},
     raft::{Bind, Unbind, command::Body},
     worker::Stage,
 };
@@ -18,7 +18,9 @@ use super::{
 };
 use crate::{
     context::LeaderContext,
+    history::Announced,
     leader::{Observation, OperationLock},
+    node::now_ms,
     problem::Problem,
 };
 
@@ -37,7 +39,7 @@ pub async fn handle(
     let (source_id, worker) = (&request.source, &request.worker);
     let _lock = lock_source(&ctx, source_id).await?;
     let incarnation = check_worker(&ctx, source_id, worker).await?;
-    let msg = hand_over(&ctx, source_id, worker, incarnation).await?;
+    let msg = hand_over(&ctx, source_id, worker, incarnation, EventCause::Transferred).await?;
     Ok(TransferSourceResponse { result: true, msg })
 }
 
@@ -68,6 +70,7 @@ pub async fn hand_over(
     source_id: &str,
     worker: &str,
     incarnation: u64,
+    cause: EventCause,
 ) -> Result<String, Problem> {
     if ctx.binding(source_id).is_some_and(|b| b.worker == worker) {
         return Ok(String::new());
@@ -75,6 +78,9 @@ pub async fn hand_over(
     let reservation = ctx.leader.reserved.reserve(source_id);
     let former = ctx.state(|state| state.sources.get(source_id).and_then(|s| s.binding.clone()));
     let begun = Instant::now();
+    ctx.node
+        .history
+        .announce(source_id, Announced { cause, who: ctx.call.caller.name.clone(), at_ms: now_ms() });
     let drained = match &former {
         Some(former) => unbind(ctx, source_id, former).await?,
         None => true,

@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dm_proto::pb::EventCause;
 use dm_state::{Move, State, next_move};
 use tokio::time::MissedTickBehavior;
 use tracing::{debug, info};
@@ -105,5 +106,5 @@ async fn carry_out(node: &Arc<Node>, wanted: &Move) -> Result<bool, Problem> {
     if !is_there || ctx.state(|state| disturbance(state, &ctx.leader, Instant::now())).is_some() {
         return Ok(false);
     }
-    hand_over(&ctx, source_id, to, incarnation).await.map(|_| true)
+    hand_over(&ctx, source_id, to, incarnation, EventCause::Balanced).await.map(|_| true)
 }

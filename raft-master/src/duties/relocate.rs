@@ -5,6 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use dm_proto::pb::EventCause;
 use futures::{StreamExt, stream};
 use rand::seq::SliceRandom;
 use tokio::time::MissedTickBehavior;
@@ -82,7 +83,7 @@ async fn search(ctx: &LeaderContext, source_id: String) {
             if !unreachable(&ctx.node, &ctx.leader).contains(&source_id) {
                 return Ok(false);
             }
-            hand_over(ctx, &source_id, worker, incarnation).await.map(|_| true)
+            hand_over(ctx, &source_id, worker, incarnation, EventCause::SourceUnreachable).await.map(|_| true)
         };
         match moving.await {
             Ok(false) => {

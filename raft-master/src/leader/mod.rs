@@ -3,6 +3,7 @@
 
 mod answered;
 mod assignment;
+mod config_facts;
 mod dial;
 mod move_limit;
 mod observation;
@@ -17,6 +18,7 @@ mod workers;
 
 pub use answered::AnsweredRequests;
 pub use assignment::{Assignments, WorkerAssignment};
+pub use config_facts::{SourceFacts, TaskFacts};
 pub use dial::{DialError, dial};
 pub use move_limit::MoveLimit;
 pub use observation::{Link, Observation};

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    answered::AnsweredRequests, assignment::Assignments, move_limit::MoveLimit,
+    answered::AnsweredRequests, assignment::Assignments, config_facts::ConfigFacts, move_limit::MoveLimit,
     operation_locks::OperationLocks, reserved::Reserved, unreachable::UnreachableSources,
     workers::ObservedWorkers,
 };
@@ -37,6 +37,8 @@ pub struct LeaderState {
     pub unreachable: UnreachableSources,
     /// Requests that this leader has answered.
     pub answered: AnsweredRequests,
+    /// What the overview shows of the configurations.
+    pub facts: ConfigFacts,
     /// Cancelled when this master stops leading.
     pub end: CancellationToken,
 }
@@ -59,6 +61,7 @@ impl LeaderState {
             reserved: Reserved::default(),
             unreachable: UnreachableSources::default(),
             answered: AnsweredRequests::default(),
+            facts: ConfigFacts::default(),
             end: CancellationToken::new(),
         }
     }

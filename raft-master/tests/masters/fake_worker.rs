@@ -262,7 +262,7 @@ impl Script {
             });
             source.subtasks.extend(gone.cloned().collect::<Vec<_>>());
         }
-        Report { obeyed: Some(self.seen.clone()), sources, leaving: self.leaving }
+        Report { obeyed: Some(self.seen.clone()), sources, leaving: self.leaving, disk: None }
     }
 }
 

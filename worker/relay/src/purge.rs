@@ -44,6 +44,17 @@ pub struct Space {
     pub available: u64,
 }
 
+impl Space {
+    /// Of the disk that a folder is on.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn of(path: &std::path::Path) -> Result<Self, RelayError> {
+        let found = statvfs(path).map_err(|e| RelayError::io("look at the disk of", path)(e.into()))?;
+        Ok(Self { capacity: found.f_blocks * found.f_frsize, available: found.f_bavail * found.f_frsize })
+    }
+}
+
 /// Files that went.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Purged {
@@ -59,9 +70,7 @@ impl RelayLog {
     /// # Errors
     /// The system's.
     pub fn space(&self) -> Result<Space, RelayError> {
-        let path = self.folder.path();
-        let found = statvfs(path).map_err(|e| RelayError::io("look at the disk of", path)(e.into()))?;
-        Ok(Space { capacity: found.f_blocks * found.f_frsize, available: found.f_bavail * found.f_frsize })
+        Space::of(self.folder.path())
     }
 
     /// The worker itself, and others, need some of the disk: it is full for us before it is full.

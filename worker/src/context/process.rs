@@ -7,8 +7,9 @@ use std::{
 use dm_net::Security;
 use dm_proto::{
     config::WorkerConfig,
-    worker::{Assignment, Authority},
+    worker::{Assignment, Authority, Disk},
 };
+use dm_relay::Space;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -82,6 +83,15 @@ impl Process {
 
     pub fn stopping(&self) -> bool {
         self.shutdown.is_cancelled()
+    }
+
+    /// The fuller one of the disks that it writes to. A folder that is not made yet has none; nor has a simulation, which has to be repeatable.
+    pub fn disk(&self) -> Option<Disk> {
+        let folders = [Some(&self.settings.data_dir), self.settings.relay_dir.as_ref()];
+        let folders = folders.into_iter().flatten().filter(|_| !cfg!(feature = "simulation"));
+        let space =
+            folders.filter_map(|folder| Space::of(folder).ok()).min_by_key(|space| space.available)?;
+        Some(Disk { bytes: space.capacity, free_bytes: space.available })
     }
 
     pub fn assignments(&self) -> watch::Receiver<Option<Arc<Assignment>>> {

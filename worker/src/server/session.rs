@@ -224,6 +224,7 @@ fn send_report(process: &Process, questions: &mut Questions, out: &Out) -> Resul
             end.question = of_source.answered;
         }
     }
+    report.disk = process.disk();
     let leaving = report.leaving;
     send(process, out, up::Body::Report(report))?;
     Ok(leaving)

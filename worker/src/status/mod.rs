@@ -3,6 +3,7 @@ mod binlog_end;
 mod change_signal;
 mod definition_call;
 mod needed_binlog;
+mod rate;
 mod registry;
 mod relay;
 mod subtask;

@@ -173,6 +173,7 @@ impl Statuses {
         let mut report = Report {
             obeyed: inner.obeyed.clone(),
             leaving: inner.leaving,
+            disk: None,
             sources: inner
                 .sources
                 .iter()

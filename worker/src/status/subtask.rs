@@ -25,6 +25,8 @@ struct State {
     errors: Vec<ProcessError>,
     /// The errors say that the source is not reached from here.
     source_unreachable: bool,
+    /// The same of source or target.
+    waits_for_server: bool,
     meta_wanted: MetaStage,
     epoch_found: u64,
     /// Another cluster whose rows were found before a first start.
@@ -125,6 +127,7 @@ impl SubtaskStatus {
         self.change(|s| {
             s.stopped_at = failure.and_then(|f| f.at.clone());
             s.errors = failure.iter().map(|f| self.shown(&f.error)).collect();
+            s.waits_for_server = failure.is_some_and(|f| f.next == Next::Unreachable);
             s.source_unreachable = failure
                 .is_some_and(|f| f.next == Next::Unreachable && f.error.scope == Scope::Upstream.as_str());
             s.epoch_found = match failure.map(|f| f.next) {
@@ -143,7 +146,7 @@ impl SubtaskStatus {
     pub fn set_idle(&self, stage: Stage) {
         self.change(|s| {
             s.stage = stage;
-            s.source_unreachable = false;
+            (s.source_unreachable, s.waits_for_server) = (false, false);
             s.meta_wanted = MetaStage::MetaNone;
             s.released = true;
         });
@@ -243,6 +246,7 @@ impl SubtaskStatus {
             stage: s.stage.into(),
             unit: s.unit.to_owned(),
             errors: s.errors.clone(),
+            waits_for_server: s.waits_for_server,
             meta_wanted: s.meta_wanted.into(),
             meta_owner: s.meta_owner.clone(),
             target_profile: s.target_profile.clone(),

@@ -5,16 +5,16 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+    time::{Instant, SystemTime, UNIX_EPOCH},
 };
 
 use dm_binlog::{BinlogPosition, GtidSet};
 use dm_proto::worker::SyncProgress;
 use dm_target::{ExecutedSet, TxnId};
 
+use super::rate::Rate;
 use crate::upstream::SourceEnd;
 
-const TPS_WINDOW: Duration = Duration::from_secs(1);
 /// More marks than this are merged: lag gets coarser, memory stays bounded.
 const MAX_MARKS: usize = 4096;
 
@@ -25,6 +25,7 @@ struct Mark {
     txn: TxnId,
     /// Source time of its oldest transaction.
     timestamp: u32,
+    rows: u64,
 }
 
 #[derive(Debug, Default)]
@@ -41,6 +42,9 @@ struct State {
     level_at: Option<Instant>,
     events: u64,
     rows: u64,
+    /// Of the batch that grows.
+    batch_rows: u64,
+    rows_applied: u64,
     rows_missed: u64,
     rows_filtered: u64,
     /// Transactions committed in this attachment.
@@ -59,8 +63,8 @@ struct State {
     blocking_ddl: String,
     prepared_xa: String,
     started: Option<Instant>,
-    window: Option<(Instant, u64)>,
-    recent_tps: u64,
+    transaction_rate: Rate,
+    row_rate: Rate,
 }
 
 /// Written by the unit, read by reports and metrics; lag is computed when asked.
@@ -96,14 +100,13 @@ impl SyncStats {
         s.server = server;
         s.low = None;
         s.marks.clear();
-        s.batch = None;
+        (s.batch, s.batch_rows) = (None, 0);
         s.transactions = 0;
         s.open = None;
         s.drained = false;
         s.known = [false; 2];
         s.blocking_ddl.clear();
         s.prepared_xa.clear();
-        s.window = None;
         s.started.get_or_insert_with(Instant::now);
     }
 
@@ -129,6 +132,7 @@ impl SyncStats {
     pub fn added(&self, rows: u64) {
         let mut s = self.lock();
         s.rows += rows;
+        s.batch_rows += rows;
         let open = s.open.take();
         s.batch = s.batch.or(open);
     }
@@ -136,15 +140,15 @@ impl SyncStats {
     /// The batch, of which this is one transaction, is handed to the target protocol.
     pub fn submitted(&self, txn: &TxnId) {
         let mut s = self.lock();
-        let batch = s.batch.take();
-        s.mark(txn, batch);
+        let (batch, rows) = (s.batch.take(), std::mem::take(&mut s.batch_rows));
+        s.mark(txn, batch, rows);
     }
 
     /// Its DDL is executed while later transactions go on.
     pub fn begun(&self, txn: &TxnId) {
         let mut s = self.lock();
         let open = s.open.take();
-        s.mark(txn, open);
+        s.mark(txn, open, 0);
     }
 
     /// Nothing is left to do for the transaction that was read last, unless it is in a batch or a DDL that goes on.
@@ -155,18 +159,15 @@ impl SyncStats {
     /// What the attachment says of all that was handed to it.
     pub fn acknowledged(&self, executed: &ExecutedSet, transactions: u64, rows_missed: u64) {
         let mut s = self.lock();
-        s.marks.retain(|m| !executed.contains(&m.txn));
+        let mut rows = 0;
+        s.marks.retain(|mark| {
+            let applied = executed.contains(&mark.txn);
+            rows += if applied { mark.rows } else { 0 };
+            !applied
+        });
+        s.rows_applied += rows;
         s.transactions = transactions;
         s.rows_missed = rows_missed;
-        match s.window {
-            Some((since, before)) if since.elapsed() >= TPS_WINDOW => {
-                let per_second = transactions.saturating_sub(before) as f64 / since.elapsed().as_secs_f64();
-                s.recent_tps = per_second.round() as u64;
-                s.window = Some((Instant::now(), transactions));
-            }
-            Some(_) => {}
-            None => s.window = Some((Instant::now(), transactions)),
-        }
     }
 
     /// Everything up to this place is applied; empty: that is not known.
@@ -243,7 +244,10 @@ impl SyncStats {
     }
 
     pub fn progress(&self) -> SyncProgress {
-        let s = self.lock();
+        let mut s = self.lock();
+        let (now, transactions, rows) = (Instant::now(), s.transactions, s.rows_applied);
+        let recent_tps = s.transaction_rate.per_second(now, transactions);
+        let recent_rps = s.row_rate.per_second(now, rows);
         let reached_end = s.has_reached_end();
         let synced = s.idle() && (s.end.is_none() || reached_end);
         let uptime = s.started.map_or(1, |at| at.elapsed().as_secs().max(1));
@@ -268,7 +272,9 @@ impl SyncStats {
             total_events: s.events,
             total_rows: s.rows,
             total_tps: s.transactions / uptime,
-            recent_tps: s.recent_tps,
+            recent_tps,
+            total_rps: Some(rows / uptime),
+            recent_rps: Some(recent_rps),
             synced,
             reached_end,
             seconds_behind: s.behind(),
@@ -293,14 +299,15 @@ impl SyncStats {
 }
 
 impl State {
-    fn mark(&mut self, txn: &TxnId, timestamp: Option<u32>) {
+    fn mark(&mut self, txn: &TxnId, timestamp: Option<u32>, rows: u64) {
         let Some(timestamp) = timestamp else { return };
         let txn = txn.clone();
         if self.marks.len() < MAX_MARKS {
-            self.marks.push_back(Mark { txn, timestamp });
+            self.marks.push_back(Mark { txn, timestamp, rows });
         } else if let Some(last) = self.marks.back_mut() {
             // The older timestamp of the two is the one that lag is measured by.
             last.txn = txn;
+            last.rows += rows;
         }
     }
 

@@ -132,7 +132,7 @@ impl Service {
             end: Some(SourceEnd { question: taken.question, known: true, ..SourceEnd::default() }),
             ..SourceReport::default()
         });
-        Report { obeyed: Some(taken.authority.clone()), sources: sources.collect(), leaving: false }
+        Report { obeyed: Some(taken.authority.clone()), sources: sources.collect(), ..Report::default() }
     }
 
     async fn talk(self, mut down: Streaming<Down>, up: mpsc::Sender<Result<Up, Status>>) -> Result<()> {

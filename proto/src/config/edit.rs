@@ -1,0 +1,91 @@
+//! Changes one setting of a file, whatever else it holds.
+use super::node::Node;
+use crate::error::{Code, Error};
+
+/// The file with `value` (YAML or JSON) at the end of `path`; without that setting for `None`. A path has keys, and numbers for the entries
+/// of lists: the one after the last adds an entry. Comments are lost.
+pub fn with_value(file: &str, path: &[String], value: Option<&str>) -> Result<String, Error> {
+    let mut root = Node::parse(file)?;
+    let value = value.map(Node::parse).transpose()?;
+    set(&mut root, path, value).ok_or_else(|| {
+        Code::ConfigYaml.error(format!("the configuration has no place for `{}`", path.join(".")))
+    })?;
+    root.text()
+}
+
+fn set(mut node: &mut Node, path: &[String], value: Option<Node>) -> Option<()> {
+    let (last, before) = path.split_last()?;
+    for key in before {
+        node = match place(node, key, value.is_some())? {
+            Some(at) => child(node, at)?,
+            None => return Some(()),
+        };
+    }
+    let Some(at) = place(node, last, value.is_some())? else { return Some(()) };
+    match (value, node) {
+        (Some(value), node) => *child(node, at)? = value,
+        (None, Node::Map(entries)) => drop(entries.remove(at)),
+        (None, Node::List(items)) => drop(items.remove(at)),
+        (None, _) => {}
+    }
+    Some(())
+}
+
+/// Where a node has this key, which is added if `add` says so. `Some(None)`: it does not have it. `None`: it can't have it.
+fn place(node: &mut Node, key: &str, add: bool) -> Option<Option<usize>> {
+    if add && *node == Node::Null {
+        *node = Node::Map(Vec::new());
+    }
+    match node {
+        Node::Null => Some(None),
+        Node::Map(entries) => {
+            if add && entries.iter().all(|(known, _)| known != key) {
+                entries.push((key.to_owned(), Node::Null));
+            }
+            Some(entries.iter().position(|(known, _)| known == key))
+        }
+        Node::List(items) => {
+            let at: usize = key.parse().ok()?;
+            if add && at == items.len() {
+                items.push(Node::Null);
+            }
+            (at < items.len()).then_some(Some(at))
+        }
+        _ => None,
+    }
+}
+
+fn child(node: &mut Node, at: usize) -> Option<&mut Node> {
+    match node {
+        Node::Map(entries) => entries.get_mut(at).map(|(_, value)| value),
+        Node::List(items) => items.get_mut(at),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::same;
+
+    #[test]
+    fn all_other_settings_stay() {
+        let file = "name: 0001\nbig: 18446744073709551615\nto: {host: h, other: [1, 2]}\nlist: [{id: a}]\n";
+        let edit = |path: &str, value| {
+            with_value(file, &path.split('.').map(str::to_owned).collect::<Vec<_>>(), value)
+        };
+        let gives = |path, value, (old, new): (&str, &str)| {
+            let edited = edit(path, value).unwrap();
+            assert!(same(&edited, &file.replace(old, new)).unwrap(), "{path}: {edited}");
+        };
+        gives("to.host", Some("\"1.10\""), ("host: h", "host: '1.10'"));
+        gives("to.host", None, ("host: h, ", ""));
+        gives("to.session.x", Some("1"), ("2]}", "2], session: {x: 1}}"));
+        gives("list.1", Some(r#"{"id": "b"}"#), ("{id: a}", "{id: a}, {id: b}"));
+        gives("list.0", None, ("{id: a}", ""));
+        gives("absent.key", None, ("", ""));
+        for path in ["name.key", "list.5", "list.key"] {
+            assert!(edit(path, Some("1")).unwrap_err().message.contains(path));
+        }
+    }
+}

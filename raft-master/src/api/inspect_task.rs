@@ -1,0 +1,101 @@
+//! The pre-check for an editor: each result with the setting that it speaks of, and where each table goes. Nothing is changed.
+use std::collections::BTreeSet;
+
+use dm_proto::{
+    config::{TaskConfig, kept},
+    pb::{CheckLine, InspectTaskRequest, InspectTaskResponse, TableRoute},
+    worker::CheckItem,
+};
+use futures::future::join_all;
+
+use super::{
+    check::is_failure,
+    tables,
+    tasks::{check_sources_exist, check_start_time, owners, pre_check, stored_config},
+};
+use crate::{context::LeaderContext, problem::Problem};
+
+/// Tables in one answer; the others are counted.
+const MAX_TABLES: usize = 10_000;
+
+/// Failures first, then warnings.
+pub async fn handle(ctx: LeaderContext, request: InspectTaskRequest) -> Result<InspectTaskResponse, Problem> {
+    let mut file = ctx.read(&request.task)?;
+    let name = TaskConfig::check_yaml(&file)?.unwrap_or_default();
+    if let Some(stored) = stored_config(&ctx, &name) {
+        file = kept(&file, &ctx.open_config(&stored)?)?;
+    }
+    let config = TaskConfig::parse(&file)?;
+    let sources: BTreeSet<String> = config.sources().map(str::to_owned).collect();
+    check_sources_exist(&ctx, &sources)?;
+    check_start_time(&config, &request.start_time)?;
+    let owners = owners(&ctx, &sources).await?;
+    let items = pre_check(&ctx, &name, &file, (request.remove_meta, &request.start_time), &owners).await?;
+    let mut answer = InspectTaskResponse { result: !items.iter().any(is_failure), ..Default::default() };
+    answer.lines = items.into_iter().map(line).collect();
+    answer.lines.extend(config.warnings.into_iter().map(|text| warning("task_config", text)));
+    let listed = join_all(sources.iter().map(|id| tables::ask(&ctx, file.clone(), id))).await;
+    for (source, listed) in sources.iter().zip(listed) {
+        match listed.and_then(|(_, listed)| listed.error.map_or(Ok(listed.tables), |error| Err(error.into())))
+        {
+            Ok(tables) => {
+                let room = MAX_TABLES - answer.tables.len();
+                answer.tables_left_out += tables.len().saturating_sub(room) as u64;
+                answer.tables.extend(tables.into_iter().take(room).map(|t| TableRoute {
+                    source: source.clone(),
+                    schema: t.schema,
+                    table: t.table,
+                    target_schema: t.target_schema,
+                    target_table: t.target_table,
+                }));
+            }
+            Err(error) => answer.lines.push(warning("table_map", error.message.clone())),
+        }
+    }
+    // Each source finds the same about the target.
+    let mut seen = BTreeSet::new();
+    answer.lines.retain(|line| seen.insert((line.name.clone(), line.state.clone(), line.message.clone())));
+    answer.lines.sort_by_key(|line| (line.state != "failure", line.state != "warning"));
+    Ok(answer)
+}
+
+fn warning(name: &str, message: String) -> CheckLine {
+    CheckLine { name: name.to_owned(), state: "warning".to_owned(), message, ..Default::default() }
+}
+
+fn line(item: CheckItem) -> CheckLine {
+    let setting = setting(&item).into_iter().map(str::to_owned).collect();
+    let state = if is_failure(&item) { "failure".to_owned() } else { item.state };
+    let message = match item.error.filter(|error| !error.raw_cause.is_empty()) {
+        Some(error) => format!("{}: {}", item.message, error.raw_cause),
+        None => item.message,
+    };
+    CheckLine { name: item.name, state, message, instruction: item.instruction, setting }
+}
+
+/// The keys that lead to what a person would change.
+fn setting(item: &CheckItem) -> Vec<&str> {
+    // A rule is named as in: route `orders`, block-allow-list `shop`: do-dbs `a`.
+    let mut words = item.rule.split('`');
+    match (words.next().map(str::trim), words.next(), words.next()) {
+        (Some("route"), Some(name), _) => return vec!["routes", name],
+        (Some("filter"), Some(name), _) => return vec!["filters", name],
+        (Some("block-allow-list"), Some(name), list) => {
+            return vec!["block-allow-list", name, list.unwrap_or_default().trim_matches([':', ' '])];
+        }
+        _ => {}
+    }
+    let scope = item.error.as_ref().map(|error| error.scope.as_str());
+    match item.name.as_str() {
+        "task_config" | "deadline" => vec![],
+        "target_session" => vec!["target-database", "session"],
+        "target_privilege" => vec!["target-database", "user"],
+        "meta_position" => vec!["mysql-instances", "meta"],
+        "start_time" | "dump_lock" => vec!["task-mode"],
+        "online_ddl" => vec!["online-ddl"],
+        "table_map" | "rules" | "table_schema" | "table_keys" | "table_engine" | "foreign_keys"
+        | "sequences" | "collations" | "added_tables" | "target_columns" => vec!["block-allow-list"],
+        name if name.starts_with("target_") || scope == Some("downstream") => vec!["target-database"],
+        _ => vec!["mysql-instances"],
+    }
+}

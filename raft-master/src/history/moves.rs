@@ -1,0 +1,127 @@
+//! Notices when a source has moved, why, and how long its tasks stood still.
+use std::{collections::BTreeMap, time::Instant};
+
+use dm_proto::{
+    pb::{ClusterEvent, EventCause},
+    worker::Stage,
+};
+use dm_state::{Binding, State};
+
+use crate::{context::LeaderContext, node::now_ms};
+
+/// A hand-over that was announced earlier than this has failed.
+const ANNOUNCED_MS: u64 = 60_000;
+
+/// What one leader remembers of the bindings.
+#[derive(Default)]
+pub struct Moves {
+    /// The last binding of each source, also while it has none.
+    bindings: BTreeMap<String, Binding>,
+    /// When each worker process was heard last.
+    heard_ms: BTreeMap<(String, u64), u64>,
+    /// Moves after which the tasks don't run yet, with the beginning of the stop.
+    open: BTreeMap<String, (ClusterEvent, u64)>,
+}
+
+impl Moves {
+    /// Records what has happened since the last look.
+    pub fn look(&mut self, ctx: &LeaderContext) {
+        let (now, now_ms) = (Instant::now(), now_ms());
+        let wall_ms =
+            |at: Instant| now_ms.saturating_sub(now.saturating_duration_since(at).as_millis() as u64);
+        ctx.state(|state| {
+            self.bindings.retain(|id, _| state.sources.contains_key(id));
+            self.open.retain(|id, _| state.sources.contains_key(id));
+            for (id, source) in &state.sources {
+                let Some(binding) = source.binding.as_ref().filter(|b| self.bindings.get(id) != Some(b))
+                else {
+                    continue;
+                };
+                if let Some(former) = self.bindings.insert(id.clone(), binding.clone()) {
+                    let event =
+                        self.moved(ctx, state, id, (&former, binding), now_ms, wall_ms(ctx.leader.began));
+                    ctx.node.history.record(event);
+                }
+            }
+            self.open.retain(|id, (event, stopped_ms)| {
+                let runs = runs(ctx, state, id);
+                if runs {
+                    let stood_ms = Some(now_ms.saturating_sub(*stopped_ms));
+                    ctx.node.history.record(ClusterEvent { stood_ms, ..event.clone() });
+                }
+                !runs
+            });
+        });
+        let owners: BTreeMap<(&String, u64), &Binding> =
+            self.bindings.values().map(|b| ((&b.worker, b.incarnation), b)).collect();
+        self.heard_ms.retain(|(worker, incarnation), _| owners.contains_key(&(worker, *incarnation)));
+        for binding in owners.values() {
+            if let Some(heard) = ctx.owner(binding).and_then(|observation| observation.heard) {
+                self.heard_ms.insert((binding.worker.clone(), binding.incarnation), wall_ms(heard));
+            }
+        }
+    }
+
+    fn moved(
+        &mut self,
+        ctx: &LeaderContext,
+        state: &State,
+        source: &str,
+        (former, binding): (&Binding, &Binding),
+        now_ms: u64,
+        began_ms: u64,
+    ) -> ClusterEvent {
+        let mut event = ClusterEvent {
+            at_ms: now_ms,
+            source: source.to_owned(),
+            from: former.worker.clone(),
+            to: binding.worker.clone(),
+            ..Default::default()
+        };
+        let announced = ctx.node.history.take_announced(source).filter(|a| a.at_ms + ANNOUNCED_MS > now_ms);
+        let mut stopped_ms = match announced {
+            Some(announced) => {
+                event.set_cause(announced.cause);
+                event.who = announced.who;
+                announced.at_ms
+            }
+            None => {
+                event.set_cause(unplanned(ctx, state, former, binding));
+                let heard_ms = self.heard_ms.get(&(former.worker.clone(), former.incarnation));
+                event.stood_longer = heard_ms.is_none();
+                heard_ms.copied().unwrap_or(began_ms)
+            }
+        };
+        // It has not run since an earlier move.
+        if let Some((earlier, since_ms)) = self.open.remove(source) {
+            (stopped_ms, event.stood_longer) = (since_ms, earlier.stood_longer);
+        }
+        self.open.insert(source.to_owned(), (event.clone(), stopped_ms));
+        event
+    }
+}
+
+/// Why the scheduler has bound a source anew.
+fn unplanned(ctx: &LeaderContext, state: &State, former: &Binding, binding: &Binding) -> EventCause {
+    let has_left = ctx.owner(former).and_then(|o| o.report).is_some_and(|(report, _)| report.leaving);
+    match state.workers.get(&former.worker).map(|worker| worker.incarnation) {
+        _ if binding.incarnation == former.incarnation => EventCause::Rebound,
+        _ if has_left => EventCause::WorkerStopped,
+        Some(0) => EventCause::WorkerStopped,
+        Some(incarnation) if incarnation != former.incarnation => EventCause::WorkerRestarted,
+        _ => EventCause::WorkerLost,
+    }
+}
+
+/// Whether the owner has taken up every task of the source that should run. One that an error has stopped does not wait for the move.
+fn runs(ctx: &LeaderContext, state: &State, source: &str) -> bool {
+    let Some(binding) = state.binding(source) else { return false };
+    let Some(owner) = ctx.owner(binding) else { return false };
+    state.tasks_of(source).filter(|(_, subtask)| subtask.desired == Stage::Running).all(|(task, _)| {
+        owner.subtask(source, binding.epoch, task).is_some_and(|report| match report.stage() {
+            Stage::Running => report.errors.is_empty(),
+            Stage::Paused => !report.waits_for_server,
+            stage => stage == Stage::Finished,
+        })
+    })
+}

@@ -1,0 +1,110 @@
+//! Lag and speed of one subtask over time: recent samples as they were taken, older ones by the minute.
+use std::collections::VecDeque;
+
+/// Between two samples.
+pub const STEP_MS: u64 = 2000;
+/// Samples are kept as they are for this time.
+const FINE_MS: u64 = 15 * MINUTE_MS;
+const MINUTE_MS: u64 = 60_000;
+/// And by the minute for this one.
+const KEPT_MS: u64 = 24 * 60 * MINUTE_MS;
+
+/// One moment, or a stretch that begins there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sample {
+    pub at_ms: u64,
+    /// Negative: not known.
+    pub lag_seconds: i32,
+    pub rows_per_second: u32,
+}
+
+/// At most some 1,900 samples of 16 bytes, the oldest first.
+#[derive(Debug, Default)]
+pub struct Samples {
+    minutes: VecDeque<Sample>,
+    fine: VecDeque<Sample>,
+}
+
+impl Samples {
+    /// Adds the newest one. Those that claim to be later give way: a clock was set back, or another leader has seen that time.
+    pub fn push(&mut self, sample: Sample) {
+        for samples in [&mut self.minutes, &mut self.fine] {
+            samples.truncate(samples.partition_point(|known| known.at_ms < sample.at_ms));
+        }
+        self.fine.push_back(sample);
+        let old_minute = sample.at_ms.saturating_sub(FINE_MS) / MINUTE_MS;
+        let old = self.fine.partition_point(|known| known.at_ms / MINUTE_MS < old_minute);
+        let old: Vec<Sample> = self.fine.drain(..old).collect();
+        self.minutes.extend(merged(&old, MINUTE_MS));
+        let expired = self.minutes.partition_point(|known| known.at_ms + KEPT_MS < sample.at_ms);
+        self.minutes.drain(..expired);
+    }
+
+    /// Those of `from_ms..=now_ms`, merged to about `points` (0: not merged), and the longest step between them that is no gap.
+    pub fn read(&self, from_ms: u64, now_ms: u64, points: u32) -> (Vec<Sample>, u64) {
+        let all = self.minutes.iter().chain(&self.fine);
+        let samples: Vec<Sample> = all.filter(|sample| sample.at_ms >= from_ms).copied().collect();
+        let has_minutes = self.minutes.back().is_some_and(|last| last.at_ms >= from_ms);
+        let step_ms = if has_minutes { MINUTE_MS } else { STEP_MS };
+        let span_ms = samples.first().map_or(0, |first| now_ms.saturating_sub(first.at_ms));
+        match span_ms.checked_div(points.into()).filter(|stretch_ms| *stretch_ms > STEP_MS) {
+            Some(stretch_ms) => (merged(&samples, stretch_ms), step_ms.max(stretch_ms)),
+            None => (samples, step_ms),
+        }
+    }
+}
+
+/// One sample for each stretch. A peak of the lag must not vanish in a mean.
+fn merged(samples: &[Sample], stretch_ms: u64) -> Vec<Sample> {
+    let stretches = samples.chunk_by(|a, b| a.at_ms / stretch_ms == b.at_ms / stretch_ms);
+    let merge = |stretch: &[Sample]| {
+        let rows: u64 = stretch.iter().map(|sample| u64::from(sample.rows_per_second)).sum();
+        Some(Sample {
+            at_ms: stretch.first()?.at_ms,
+            lag_seconds: stretch.iter().map(|sample| sample.lag_seconds).max()?,
+            rows_per_second: u32::try_from(rows / stretch.len() as u64).ok()?,
+        })
+    };
+    stretches.filter_map(merge).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const START: u64 = 1000 * KEPT_MS;
+
+    fn sample(after_ms: u64, lag_seconds: i32) -> Sample {
+        Sample { at_ms: START + after_ms, lag_seconds, rows_per_second: 10 }
+    }
+
+    #[test]
+    fn a_day_is_kept_in_bounded_memory_with_its_peaks() {
+        let mut samples = Samples::default();
+        let (end, peak) = (2 * KEPT_MS, KEPT_MS + 90 * MINUTE_MS + STEP_MS);
+        for at in (0..=end).step_by(STEP_MS as usize) {
+            samples.push(sample(at, if at == peak { 77 } else { 0 }));
+        }
+        let (all, step_ms) = samples.read(0, START + end, 0);
+        assert!((1800..2000).contains(&all.len()) && step_ms == MINUTE_MS, "{}", all.len());
+        assert!(all.is_sorted_by_key(|s| s.at_ms) && all[0].at_ms == START + KEPT_MS);
+        let (few, _) = samples.read(0, START + end, 100);
+        assert!(few.len() <= 101 && few.iter().all(|s| s.rows_per_second == 10));
+        assert_eq!(few.iter().filter(|s| s.lag_seconds == 77).count(), 1);
+        assert_eq!(
+            samples.read(START + end - 10_000, START + end, 100),
+            (all[all.len() - 6..].to_vec(), STEP_MS)
+        );
+
+        let mut copy = Samples::default();
+        all.iter().for_each(|sample| copy.push(*sample));
+        assert_eq!(copy.read(0, START + end, 0).0, all, "a follower has the same");
+    }
+
+    #[test]
+    fn a_clock_that_is_set_back_keeps_the_order() {
+        let mut samples = Samples::default();
+        [0, 2000, 4000, 1000].into_iter().for_each(|at| samples.push(sample(at, 0)));
+        assert_eq!(samples.read(0, START + 1000, 0).0, [sample(0, 0), sample(1000, 0)]);
+    }
+}

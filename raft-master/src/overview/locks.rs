@@ -1,0 +1,56 @@
+//! Who waits for whom at a shard DDL lock.
+use dm_proto::{
+    normal_ddl,
+    pb::{LockView, ShardView},
+};
+use dm_state::{Shard, ShardLock};
+
+use super::remedy::remedy;
+
+/// Shards in one list; there may be tens of thousands.
+const MAX_SHARDS: usize = 100;
+
+pub fn view(lock: &ShardLock) -> LockView {
+    let id = lock.id();
+    let waiting = lock.at_ddl.iter().map(|at| {
+        let Shard { source_id, schema, table } = &at.shard;
+        let unlock = |name, action| {
+            remedy(
+                name,
+                &[
+                    "shard-ddl-lock",
+                    "unlock",
+                    &id,
+                    "-s",
+                    source_id,
+                    "-d",
+                    schema,
+                    "-t",
+                    table,
+                    "--action",
+                    action,
+                ],
+            )
+        };
+        let remedies = vec![unlock("lock-skip", "skip"), unlock("lock-exec", "exec")];
+        ShardView { reason: at.reason.clone(), remedies, ..shard(&at.shard) }
+    });
+    let passed: Vec<&Shard> =
+        lock.synced.iter().filter(|s| lock.at_ddl.iter().all(|at| at.shard != **s)).collect();
+    LockView {
+        task: lock.task.clone(),
+        table: format!("`{}`.`{}`", lock.schema, lock.table),
+        ddls: lock.ddls.iter().map(|ddl| normal_ddl(ddl)).collect(),
+        waiting: waiting.collect(),
+        awaited: lock.unsynced.iter().take(MAX_SHARDS).map(shard).collect(),
+        awaited_count: lock.unsynced.len() as u64,
+        passed_count: passed.len() as u64,
+        passed: passed.into_iter().take(MAX_SHARDS).map(shard).collect(),
+        id,
+    }
+}
+
+fn shard(shard: &Shard) -> ShardView {
+    let Shard { source_id, schema, table } = shard.clone();
+    ShardView { source: source_id, schema, table, ..Default::default() }
+}

@@ -1,0 +1,55 @@
+//! Masters and workers.
+use std::time::{Duration, Instant};
+
+use dm_consensus::SILENCE;
+use dm_proto::{
+    balance::even_moves,
+    pb::{MasterView, PlannedMove, WorkerView},
+};
+use dm_state::{Condition, State};
+
+use crate::context::LeaderContext;
+
+/// A master is online while it confirms the leader's heartbeats.
+pub async fn masters(ctx: &LeaderContext) -> Vec<MasterView> {
+    // Only a new leader has to wait: later a silent member is down.
+    let patience = Duration::from_millis(500).saturating_sub(ctx.leader.began.elapsed());
+    let silences = ctx.node.consensus.silences(patience).await;
+    let members = ctx.node.consensus.members().into_iter();
+    let mut masters: Vec<MasterView> = members
+        .map(|member| MasterView {
+            online: silences.get(&member.id).copied().flatten().is_some_and(|silence| silence < SILENCE),
+            name: member.name,
+            address: member.client_addr,
+        })
+        .collect();
+    masters.sort_by(|a, b| a.name.cmp(&b.name));
+    masters
+}
+
+/// A worker is online until it counts as dead, as for the scheduler.
+pub fn workers(ctx: &LeaderContext, state: &State, now: Instant, now_ms: u64) -> Vec<WorkerView> {
+    let workers = state.workers.iter().map(|(name, worker)| {
+        let condition = ctx.leader.workers.condition(name, now);
+        let online = worker.incarnation != 0 && !matches!(condition, Condition::Dead | Condition::Released);
+        let observation = ctx.leader.workers.get(name).filter(|_| online);
+        let uptime = observation.as_ref().and_then(|o| Some(now.saturating_duration_since(o.started?)));
+        let disk = observation.and_then(|o| o.report?.0.disk).unwrap_or_default();
+        WorkerView {
+            name: name.clone(),
+            address: worker.address.clone(),
+            online,
+            sources: state.sources_of(name).filter(|_| online).map(|(id, _)| id.clone()).collect(),
+            started_ms: uptime.map_or(0, |uptime| now_ms.saturating_sub(uptime.as_millis() as u64)),
+            disk_bytes: disk.bytes,
+            disk_free_bytes: disk.free_bytes,
+        }
+    });
+    workers.collect()
+}
+
+/// What `dmctl balance-sources` would do.
+pub fn balance(workers: &[WorkerView]) -> Vec<PlannedMove> {
+    let online = workers.iter().filter(|worker| worker.online);
+    even_moves(online.map(|w| (w.name.as_str(), w.sources.iter().map(String::as_str).collect())).collect())
+}

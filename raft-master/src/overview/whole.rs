@@ -1,0 +1,111 @@
+//! Puts the overview together.
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
+
+use dm_proto::{
+    pb::{GetOverviewResponse, SourceView, SubtaskState},
+    status::relay_status,
+    worker::Stage,
+};
+use dm_state::State;
+
+use super::{
+    findings, locks, members,
+    subtasks::{self, Served},
+};
+use crate::{
+    api::listed_locks,
+    audit::paused_by,
+    context::LeaderContext,
+    leader::{SourceFacts, TaskFacts},
+    node::now_ms,
+};
+
+/// The whole cluster, from the last reports of the workers.
+pub async fn of(ctx: &LeaderContext) -> GetOverviewResponse {
+    let masters = members::masters(ctx).await;
+    let files = ctx.state(|state| ctx.leader.facts.files(state));
+    let (sources, tasks) = ctx.leader.facts.of(files, &ctx.node.settings.vault);
+    let leader = ctx.node.settings.name.clone();
+    let mut all =
+        GetOverviewResponse { result: true, now_ms: now_ms(), leader, masters, ..Default::default() };
+    ctx.state(|state| add_observed(&mut all, ctx, state, &sources, &tasks));
+    all.balance = members::balance(&all.workers);
+    all.findings.extend(all.locks.iter().flat_map(findings::of_lock));
+    all.findings.extend(all.workers.iter().filter_map(findings::of_worker));
+    all.findings.extend(all.masters.iter().filter_map(findings::of_master));
+    add_times(&mut all, ctx);
+    all.findings.sort_by_key(|finding| (Reverse(finding.severity), finding.since_ms));
+    all
+}
+
+fn add_observed(
+    all: &mut GetOverviewResponse,
+    ctx: &LeaderContext,
+    state: &State,
+    sources: &BTreeMap<String, SourceFacts>,
+    tasks: &BTreeMap<String, TaskFacts>,
+) {
+    let now = Instant::now();
+    all.workers = members::workers(ctx, state, now, all.now_ms);
+    all.locks = listed_locks(state, "").iter().map(locks::view).collect();
+    let waiting = all.locks.iter().flat_map(|lock| {
+        lock.waiting.iter().filter(|shard| !shard.reason.is_empty()).map(|shard| (&lock.task, &shard.source))
+    });
+    let waiting: BTreeSet<(&String, &String)> = waiting.collect();
+    for (id, source) in &state.sources {
+        let binding = source.binding.clone().filter(|b| state.binding_is_current(b) && !ctx.is_dead(b));
+        let owner = binding.and_then(|binding| ctx.owner(&binding).map(|observation| (binding, observation)));
+        let served = Served { owner, enabled: sources.get(id).is_none_or(|facts| facts.enabled) };
+        let relay = served.owner.as_ref().and_then(|(b, owner)| owner.source(id, b.epoch)?.relay.as_ref());
+        let view = SourceView {
+            source: id.clone(),
+            address: sources.get(id).map(|facts| facts.address.clone()).unwrap_or_default(),
+            enabled: served.enabled,
+            worker: served.worker(),
+            relay: relay.map(relay_status),
+        };
+        let has_tasks = state.tasks_of(id).any(|(_, subtask)| subtask.desired == Stage::Running);
+        all.findings.extend(findings::of_source(&view, has_tasks));
+        all.sources.push(view);
+        for (task, wanted) in state.tasks_of(id) {
+            let mut view = subtasks::view((task, id), wanted, &served, waiting.contains(&(task, id)), now);
+            let facts = tasks.get(task).cloned().unwrap_or_default();
+            (view.mode, view.target, view.meta_schema) = (facts.mode, facts.target, facts.meta_schema);
+            if wanted.desired == Stage::Paused {
+                (view.paused_by, view.since_ms) = paused_by(state, task, id).unwrap_or_default();
+            }
+            let since_ms = view.since_ms;
+            let mut found = findings::of_subtask(&view, served.report(id, task));
+            found.iter_mut().filter(|finding| finding.kind == "paused").for_each(|f| f.since_ms = since_ms);
+            all.findings.extend(found);
+            all.subtasks.push(view);
+        }
+    }
+    all.subtasks.sort_by(|a, b| (&a.task, &a.source).cmp(&(&b.task, &b.source)));
+}
+
+/// Since when each state and each finding is there, where the audit log has not said it.
+fn add_times(all: &mut GetOverviewResponse, ctx: &LeaderContext) {
+    let complete =
+        all.subtasks.iter().all(|s| s.state() != SubtaskState::StateUnknown || s.report_age_ms > 0);
+    let mut keys: Vec<String> =
+        all.subtasks.iter().map(|s| format!("{}/{}/{}", s.state, s.task, s.source)).collect();
+    keys.extend(
+        all.findings.iter().map(|f| format!("{}/{}/{}/{}/{}", f.kind, f.task, f.source, f.member, f.place)),
+    );
+    let times = all
+        .subtasks
+        .iter_mut()
+        .map(|s| &mut s.since_ms)
+        .chain(all.findings.iter_mut().map(|f| &mut f.since_ms));
+    for (time, seen) in
+        times.zip(ctx.node.history.since(&keys, all.now_ms, complete)).filter(|(time, _)| **time == 0)
+    {
+        *time = seen;
+    }
+    all.findings.iter_mut().for_each(|finding| findings::escalate(finding, all.now_ms));
+}
