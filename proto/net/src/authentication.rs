@@ -19,7 +19,7 @@ use tracing::info;
 use crate::{Peer, Security};
 
 /// Paths that pages in a browser may request.
-const PATHS_FOR_PAGES: &str = "/api/v1/";
+const PATHS_FOR_PAGES: [&str; 2] = ["/api/v1/", "/dashboard/"];
 
 /// Refuses callers that are not accepted, or whose role is too low for a path. Puts the [`Caller`](crate::Caller) into the extensions of the
 /// request.
@@ -42,7 +42,7 @@ impl Authentication {
         let path = request.uri().path().to_owned();
         // Any host name can be made to lead to this address, and its pages then count as pages of this server. So pages may only request paths that
         // check the host name.
-        if is_from_page(&request) && !path.starts_with(PATHS_FOR_PAGES) {
+        if is_from_page(&request) && !PATHS_FOR_PAGES.iter().any(|allowed| path.starts_with(allowed)) {
             info!(from = %peer.address, %path, "a request of a page in a browser was refused");
             return (StatusCode::FORBIDDEN, "a page in a browser may not ask for this\n").into_response();
         }

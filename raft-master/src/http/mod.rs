@@ -1,8 +1,12 @@
 //! HTTP on the client port, beside gRPC.
 
+mod dashboard;
 mod gateway;
+mod json_rpc;
+mod origin;
 mod progress;
 mod routes;
 mod v1;
+mod web_files;
 
 pub use routes::routes;

@@ -1,4 +1,4 @@
-//! Everything that is not gRPC: `/metrics`, `/status`, `/health`, `/api/v1`, `/apis/v1alpha1`.
+//! Everything that is not gRPC: `/metrics`, `/status`, `/health`, `/api/v1`, `/apis/v1alpha1`, `/dashboard`.
 use std::{sync::Arc, time::Duration};
 
 use axum::{
@@ -10,12 +10,13 @@ use axum::{
 };
 use serde_json::json;
 
-use super::{gateway, progress, v1};
+use super::{dashboard, gateway, progress, v1, web_files};
 use crate::{api::MasterService, context::LeaderContext, node::Node, problem::Problem};
 
 /// Everything that is not gRPC.
 pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router {
     let gateway = gateway::routes(Arc::clone(&node), &service);
+    let dashboard = dashboard::routes(Arc::clone(&node), &service);
     let api = match node.settings.openapi {
         true => v1::routes(Arc::clone(&node), service),
         false => Router::new().fallback(disabled),
@@ -28,6 +29,8 @@ pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router {
         .route("/api/v1/progress", get(show_progress))
         .with_state(node)
         .nest("/apis/v1alpha1", gateway)
+        .nest("/dashboard/api", dashboard)
+        .merge(web_files::routes())
 }
 
 async fn disabled() -> Response {

@@ -7,6 +7,7 @@ use std::{
 use dm_proto::{
     config::{Endpoint, SourceConfig, TaskConfig},
     error::Error,
+    worker::LoadLimit,
 };
 use dm_state::State;
 
@@ -30,6 +31,8 @@ pub struct TaskFacts {
     pub target: String,
     /// Its `meta-schema`.
     pub meta_schema: String,
+    /// How fast each source's load may write.
+    pub load_limits: Arc<BTreeMap<String, LoadLimit>>,
 }
 
 /// Facts by name, each with the stored file that it is from.
@@ -70,10 +73,15 @@ impl ConfigFacts {
         });
         let tasks = current(&self.tasks, files.tasks, |stored| {
             let task = TaskConfig::parse(&vault.open(stored)?)?;
+            let limits = task.subtasks.iter().map(|subtask| {
+                let (rows, bytes) = (subtask.loader.max_rows_per_second, subtask.loader.max_bytes_per_second);
+                (subtask.source_id.clone(), LoadLimit { rows_per_second: rows, bytes_per_second: bytes })
+            });
             let facts = task.subtasks.first().map(|subtask| TaskFacts {
                 mode: task.mode.as_str().to_owned(),
                 target: address(&subtask.target),
                 meta_schema: subtask.meta_schema.clone(),
+                load_limits: Arc::new(limits.collect()),
             });
             Ok(facts.unwrap_or_default())
         });

@@ -2,7 +2,7 @@
 use std::time::{Duration, Instant};
 
 use dm_proto::{
-    pb::{SubtaskState, SubtaskView},
+    pb::{ComparedTable, SubtaskState, SubtaskView},
     status::{load_status, recent_rps},
     validated::{judged, validation_status},
     worker::{RowCounts, Stage, SubtaskReport},
@@ -60,15 +60,12 @@ pub fn view(
             None => SubtaskState::Starting,
         },
     };
-    let limit = wanted.load_limit.unwrap_or_default();
     let mut view = SubtaskView {
         task: task.to_owned(),
         source: source.to_owned(),
         worker: served.worker(),
         state: state.into(),
         report_age_ms: age.map_or(0, |age| age.as_millis() as u64),
-        rows_limit: limit.rows_per_second,
-        bytes_limit: limit.bytes_per_second,
         ..Default::default()
     };
     let Some(report) = report else { return view };
@@ -90,6 +87,9 @@ pub fn view(
         view.validation = Some(validation_status(task, source, &validation));
         (view.rows_validated, view.rows_pending) = (rows(validation.processed), rows(validation.pending));
         view.rows_differing = validation.errors_new;
+        let differing = validation.tables.into_iter().filter(|table| !table.columns.is_empty());
+        view.differing_tables =
+            differing.map(|t| ComparedTable { table: t.source, columns: t.columns }).collect();
     }
     view
 }

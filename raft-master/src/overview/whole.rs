@@ -74,6 +74,8 @@ fn add_observed(
         for (task, wanted) in state.tasks_of(id) {
             let mut view = subtasks::view((task, id), wanted, &served, waiting.contains(&(task, id)), now);
             let facts = tasks.get(task).cloned().unwrap_or_default();
+            let limit = wanted.load_limit.or(facts.load_limits.get(id).copied()).unwrap_or_default();
+            (view.rows_limit, view.bytes_limit) = (limit.rows_per_second, limit.bytes_per_second);
             (view.mode, view.target, view.meta_schema) = (facts.mode, facts.target, facts.meta_schema);
             if wanted.desired == Stage::Paused {
                 (view.paused_by, view.since_ms) = paused_by(state, task, id).unwrap_or_default();

@@ -6,6 +6,7 @@ use std::{
 };
 
 use dm_proto::worker::{Authority, Report, RowError, SourceReport, ValidatedTable};
+use prost::Message;
 use tokio::sync::{mpsc, watch};
 
 use super::{BinlogEndQuestions, ChangeSignal, DefinitionCall, RelayStatus, SubtaskStatus};
@@ -211,7 +212,7 @@ fn shorten(report: &mut Report) {
     let subtasks = report.sources.iter_mut().flat_map(|s| &mut s.subtasks);
     for validation in subtasks.filter_map(|s| s.validation.as_mut()) {
         // Those with a message stand first.
-        let size = |t: &ValidatedTable| 16 + t.source.len() + t.target.len() + t.message.len();
+        let size = |table: &ValidatedTable| 4 + table.encoded_len();
         let kept = fitting(validation.tables.iter().map(size), &mut tables);
         validation.tables.truncate(kept);
         // The newest ones stay.

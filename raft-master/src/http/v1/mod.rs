@@ -5,7 +5,6 @@ mod bodies;
 mod client;
 mod cluster;
 mod operations;
-mod origin;
 mod page;
 mod parameters;
 mod schema;
@@ -24,7 +23,6 @@ use crate::{api::MasterService, node::Node};
 use client::Client;
 pub(super) use operations::MAX_BODY_BYTES;
 use operations::Operations;
-pub(super) use origin::has_own_host;
 
 /// The operations, the OpenAPI document, and the same as a page for people. Paths are below `/api/v1`.
 pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router<Arc<Node>> {

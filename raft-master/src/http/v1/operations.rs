@@ -16,10 +16,10 @@ use super::{
     api_error::ApiError,
     bodies::{RequestBody, ResponseBody, is_empty},
     client::Client,
-    origin::{is_cross_origin, refusal},
     parameters::{Parameters, Query},
     schema::ErrorWithMessage,
 };
+use crate::http::origin::{is_cross_origin, refusal};
 
 /// Largest body: task files grow with their rules.
 pub const MAX_BODY_BYTES: usize = 16 << 20;

@@ -45,6 +45,11 @@ pub struct RowComparer {
 }
 
 impl RowComparer {
+    /// The columns that are compared, in the order of their values.
+    pub fn column_names(&self) -> &[String] {
+        &self.names
+    }
+
     /// `whole`: all columns; else only whether the row is there.
     pub fn new(
         source: &TableModel,

@@ -6,7 +6,7 @@ use std::{
 };
 
 use dm_binlog::TableMap;
-use dm_proto::worker::ValidatedTable;
+use dm_proto::worker::{RowError, ValidatedTable};
 use dm_schema::{
     Incomparable, RowComparer, RowFinder, SqlMode, TableDefaults, TableModel, TableName, create_from_events,
 };
@@ -325,8 +325,8 @@ impl Tables {
     }
 
     /// For the report.
-    pub fn shown(&self) -> Vec<ValidatedTable> {
-        let mut shown: Vec<ValidatedTable> = self.known.iter().map(Known::shown).collect();
+    pub fn shown(&self, errors: &[RowError]) -> Vec<ValidatedTable> {
+        let mut shown: Vec<ValidatedTable> = self.known.iter().map(|known| known.shown(errors)).collect();
         shown.sort_by_key(|table| (!table.stopped, table.message.is_empty()));
         shown.truncate(REPORTED);
         shown
@@ -334,7 +334,7 @@ impl Tables {
 }
 
 impl Known {
-    fn shown(&self) -> ValidatedTable {
+    fn shown(&self, errors: &[RowError]) -> ValidatedTable {
         let mut said = Vec::new();
         said.extend(self.stopped.clone());
         said.extend(self.trouble.as_ref().map(|(_, why, _)| format!("its rows wait: {why}")));
@@ -344,8 +344,11 @@ impl Known {
         if self.comparable.as_ref().is_some_and(|c| c.shared) {
             said.push("rows that stay after a DELETE can't be told from those of other tables".to_owned());
         }
+        let source = self.source.quoted();
+        let differs = self.comparable.as_ref().filter(|_| errors.iter().any(|error| error.source == source));
         ValidatedTable {
-            source: self.source.quoted(),
+            columns: differs.map(|table| table.comparer.column_names().to_vec()).unwrap_or_default(),
+            source,
             target: self.target.quoted(),
             stopped: self.stopped.is_some(),
             message: said.join("; "),

@@ -88,7 +88,7 @@ impl<'a> Validator<'a> {
         (report.processed, report.pending) = (Some(processed), Some(waiting));
         // The other half may be asking a server for a definition.
         if let Ok(tables) = self.tables.try_lock() {
-            report.tables = tables.shown();
+            report.tables = tables.shown(&report.rows);
         }
     }
 }

@@ -1,0 +1,149 @@
+//! `/dashboard/api`: what the web page calls. It changes with the page, so scripts use `/api/v1`.
+use std::sync::Arc;
+
+use axum::{
+    Extension, Json, Router,
+    extract::{DefaultBodyLimit, Request, State},
+    http::header,
+    middleware::{Next, from_fn_with_state},
+    response::{IntoResponse, Response},
+    routing::post,
+};
+use dm_net::Caller;
+use dm_proto::{
+    config::{shown, tree, with_value},
+    error::{Code, Error},
+    pb::master_server::Master,
+};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tonic::Status;
+
+use super::{
+    json_rpc::{Form, JsonRpc, refusal},
+    origin::{self, has_own_host, is_cross_origin},
+    v1::MAX_BODY_BYTES,
+};
+use crate::{api::MasterService, node::Node};
+
+/// Calls of the gRPC service under their own names, with the caller's role; and three for the page alone.
+pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
+    let calls = JsonRpc { service: Arc::clone(service), form: Form::Page };
+    let mut router = Router::new();
+    macro_rules! rpcs {
+        ($($name:literal $rpc:ident,)*) => {
+            $(router = router.route(concat!("/", $name), post(calls.handler($name, |s, r| s.$rpc(r))));)*
+        };
+    }
+    rpcs! {
+        "GetOverview" get_overview,
+        "GetHistory" get_history,
+        "ShowAudit" show_audit,
+        "InspectTask" inspect_task,
+        "StartTask" start_task,
+        "UpdateTask" update_task,
+        "OperateTask" operate_task,
+        "LimitLoad" limit_load,
+        "HandleError" handle_error,
+        "UnlockDDLLock" unlock_ddl_lock,
+        "OperateSource" operate_source,
+        "TransferSource" transfer_source,
+        "OperateRelay" operate_relay,
+        "OperateWorkerRelayTask" operate_worker_relay_task,
+        "OfflineMember" offline_member,
+        "StartValidation" start_validation,
+        "StopValidation" stop_validation,
+        "GetValidationError" get_validation_error,
+        "OperateValidationError" operate_validation_error,
+    }
+    router
+        .route("/session", post(session).with_state(Arc::clone(&node)))
+        .route("/file", post(file).with_state(Arc::clone(service)))
+        .route("/edit", post(edit))
+        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
+        .layer(from_fn_with_state(node, own_page_only))
+}
+
+/// A browser sends a person's certificate, and reaches the person's network, for the pages of any host.
+async fn own_page_only(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
+    let (parts, body) = request.into_parts();
+    let settings = &node.settings;
+    let advertised = (settings.security.scheme() == "http").then_some(settings.advertise.as_str());
+    let allowed = &settings.allowed_origins;
+    if is_cross_origin(&parts, advertised, allowed) || !has_own_host(&parts, advertised, allowed) {
+        return refusal(&Status::permission_denied(origin::refusal(&parts)));
+    }
+    // A form of another host can send any other type.
+    if parts.headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
+        return refusal(&Status::invalid_argument("the request needs `Content-Type: application/json`"));
+    }
+    next.run(Request::from_parts(parts, body)).await
+}
+
+async fn session(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Value> {
+    let tls = node.settings.security.scheme() == "https";
+    Json(json!({
+        "result": true,
+        "name": if tls { caller.name.as_str() } else { "" },
+        "role": caller.role.as_str(),
+        "master": node.settings.name,
+        "version": env!("CARGO_PKG_VERSION"),
+    }))
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum FileOf {
+    Task(String),
+    Source(String),
+}
+
+/// The file of a task or a source without its secrets, and without the defaults that `dmctl config` adds.
+async fn file(State(service): State<Arc<MasterService>>, Json(of): Json<FileOf>) -> Response {
+    // In the name of this program, since the secrets are hidden below.
+    let mut request = tonic::Request::new(());
+    request.extensions_mut().insert(Caller::default());
+    let (listed, name, missing) = match of {
+        FileOf::Task(name) => {
+            let listed = service.list_task_configs(request).await.map(tonic::Response::into_inner);
+            let missing = Code::TaskNotFound.error(format!("task {name} has no source or not exist"));
+            (listed.map(|l| (l.result, l.msg, l.task_configs)), name, missing)
+        }
+        FileOf::Source(id) => {
+            let listed = service.list_source_configs(request).await.map(tonic::Response::into_inner);
+            let missing = Code::SourceNotFound.error(format!("source config with ID {id} not exists"));
+            (listed.map(|l| (l.result, l.msg, l.source_configs)), id, missing)
+        }
+    };
+    match listed {
+        Ok((true, _, files)) => answer(files.get(&name).ok_or(missing).and_then(|file| shown(file))),
+        Ok((false, msg, _)) => Json(json!({ "result": false, "msg": msg })).into_response(),
+        Err(status) => refusal(&status),
+    }
+}
+
+#[derive(Deserialize)]
+struct Edit {
+    file: String,
+    changes: Vec<Change>,
+}
+
+/// Without a value the setting is removed.
+#[derive(Deserialize)]
+struct Change {
+    path: Vec<String>,
+    value: Option<Value>,
+}
+
+/// Changes settings of a file that the page sends, so that a form needs no YAML parser. Nothing is stored.
+async fn edit(Json(Edit { file, changes }): Json<Edit>) -> Response {
+    answer(changes.into_iter().try_fold(file, |file, Change { path, value }| {
+        with_value(&file, &path, value.map(|value| value.to_string()).as_deref())
+    }))
+}
+
+/// The file as text and as a tree.
+fn answer(file: Result<String, Error>) -> Response {
+    let answer = file.and_then(|file| Ok(json!({ "result": true, "tree": tree(&file)?, "file": file })));
+    Json(answer.unwrap_or_else(|error| json!({ "result": false, "msg": error.to_string() }))).into_response()
+}

@@ -1,0 +1,164 @@
+//! Calls of the gRPC service with JSON for messages, by reflection.
+use std::sync::{Arc, LazyLock};
+
+use axum::{
+    RequestPartsExt,
+    body::to_bytes,
+    extract::{Path, Query, Request},
+    http::{HeaderName, StatusCode, header, request::Parts},
+    response::{IntoResponse, Response},
+};
+use dm_proto::metadata::FORGET_META;
+use futures::future::BoxFuture;
+use prost::Message;
+use prost_reflect::{
+    DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, SerializeOptions,
+};
+use serde_json::{Map, Serializer, Value, json};
+use tonic::{Code, Status, metadata::MetadataMap};
+
+use super::v1::MAX_BODY_BYTES;
+use crate::api::MasterService;
+
+type Called<'a, A> = BoxFuture<'a, Result<tonic::Response<A>, Status>>;
+
+/// How answers are written.
+#[derive(Clone, Copy)]
+pub enum Form {
+    /// As DM's gateway does: indented, integers of 64 bits as strings.
+    Gateway,
+    /// For the web page: compact, all numbers as numbers.
+    Page,
+}
+
+/// Makes handlers of calls.
+#[derive(Clone)]
+pub struct JsonRpc {
+    pub service: Arc<MasterService>,
+    pub form: Form,
+}
+
+impl JsonRpc {
+    /// One call: its message is made of the body, then the query, then the path.
+    pub fn handler<Q, A, F>(
+        &self,
+        name: &'static str,
+        call: F,
+    ) -> impl Fn(Request) -> BoxFuture<'static, Response> + Clone + Send + Sync + 'static + use<Q, A, F>
+    where
+        Q: Message + Default + 'static,
+        A: Message + 'static,
+        F: for<'a> Fn(&'a MasterService, tonic::Request<Q>) -> Called<'a, A> + Clone + Send + Sync + 'static,
+    {
+        let calls = self.clone();
+        move |request| {
+            let (Self { service, form }, call) = (calls.clone(), call.clone());
+            Box::pin(async move {
+                let answer = async {
+                    let (input, output) = types(name)?;
+                    let (mut parts, body) = request.into_parts();
+                    let body = to_bytes(body, MAX_BODY_BYTES).await;
+                    let body = body.map_err(|error| Status::invalid_argument(error.to_string()))?;
+                    let message = message(input, &mut parts, &body).await?;
+                    let forget = parts
+                        .headers
+                        .remove(FORGET_META)
+                        .map(|value| (HeaderName::from_static(FORGET_META), value));
+                    let metadata = MetadataMap::from_headers(forget.into_iter().collect());
+                    let asked = tonic::Request::from_parts(metadata, parts.extensions, message);
+                    text(output, &call(&service, asked).await?.into_inner(), form)
+                };
+                match answer.await {
+                    Ok(text) => ([(header::CONTENT_TYPE, "application/json")], text).into_response(),
+                    Err(status) => refusal(&status),
+                }
+            })
+        }
+    }
+}
+
+fn internal(error: impl ToString) -> Status {
+    Status::internal(error.to_string())
+}
+
+/// The types of a call's request and answer.
+fn types(name: &str) -> Result<(MessageDescriptor, MessageDescriptor), Status> {
+    static POOL: LazyLock<Option<DescriptorPool>> =
+        LazyLock::new(|| DescriptorPool::decode(dm_proto::DESCRIPTORS).ok());
+    let service = POOL.as_ref().and_then(|pool| pool.get_service_by_name("pb.Master"));
+    let method = service.and_then(|service| service.methods().find(|method| method.name() == name));
+    method.map(|method| (method.input(), method.output())).ok_or_else(|| internal(format!("no call {name}")))
+}
+
+async fn message<Q: Message + Default>(
+    kind: MessageDescriptor,
+    parts: &mut Parts,
+    body: &[u8],
+) -> Result<Q, Status> {
+    let bad = |error: &dyn std::fmt::Display| Status::invalid_argument(error.to_string());
+    let mut json: Map<String, Value> = match body.trim_ascii() {
+        [] => Map::new(),
+        body => serde_json::from_slice(body).map_err(|e| bad(&e))?,
+    };
+    let query = parts.extract::<Query<Vec<(String, String)>>>().await.map_err(|e| bad(&e))?;
+    let path = parts.extract::<Path<Vec<(String, String)>>>().await.map_err(|e| bad(&e))?;
+    for (name, text) in query.0.into_iter().chain(path.0) {
+        let field = kind.get_field_by_name(&name);
+        let field = field.ok_or_else(|| bad(&format!("{} has no field `{name}`", kind.name())))?;
+        let value = value(&field, text);
+        match json.get_mut(&name) {
+            Some(Value::Array(list)) if field.is_list() => list.push(value),
+            _ if field.is_list() => drop(json.insert(name, json!([value]))),
+            _ => drop(json.insert(name, value)),
+        }
+    }
+    let message = DynamicMessage::deserialize(kind, Value::Object(json)).map_err(|e| bad(&e))?;
+    message.transcode_to().map_err(internal)
+}
+
+/// A parameter as a JSON value.
+fn value(field: &FieldDescriptor, text: String) -> Value {
+    match (field.kind(), text.parse::<i32>()) {
+        (Kind::Bool, _) if ["true", "false"].contains(&text.as_str()) => Value::Bool(text == "true"),
+        (Kind::Enum(_), Ok(number)) => number.into(),
+        _ => text.into(),
+    }
+}
+
+/// An answer as JSON, with the field names of the protobuf message and with fields that are not set.
+fn text(kind: MessageDescriptor, answer: &impl Message, form: Form) -> Result<Vec<u8>, Status> {
+    let mut message = DynamicMessage::new(kind);
+    message.transcode_from(answer).map_err(internal)?;
+    let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false);
+    let mut text = Vec::new();
+    let written = match form {
+        Form::Gateway => message.serialize_with_options(&mut Serializer::pretty(&mut text), &options),
+        Form::Page => message.serialize_with_options(
+            &mut Serializer::new(&mut text),
+            &options.stringify_64_bit_integers(false),
+        ),
+    };
+    written.map_err(internal)?;
+    Ok(text)
+}
+
+/// `google.rpc.Status`, with the status that gRPC gateways give it.
+pub fn refusal(status: &Status) -> Response {
+    let http = match status.code() {
+        Code::Ok => StatusCode::OK,
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        Code::Cancelled | Code::Unknown | Code::Internal | Code::DataLoss => {
+            StatusCode::INTERNAL_SERVER_ERROR
+        }
+    };
+    let body = json!({ "code": i32::from(status.code()), "message": status.message(), "details": [] });
+    (http, axum::Json(body)).into_response()
+}

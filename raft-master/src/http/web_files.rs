@@ -1,0 +1,56 @@
+//! `/dashboard/`: the files of the web page, which are part of the program. Their sources are in `raft-master/web`; nothing builds them.
+use axum::{
+    Router,
+    extract::Path,
+    http::{StatusCode, header},
+    response::{IntoResponse, Redirect, Response},
+    routing::get,
+};
+
+macro_rules! files {
+    ($($name:literal)*) => { &[$(($name, include_str!(concat!("../../web/", $name)))),*] };
+}
+
+const FILES: &[(&str, &str)] = files! {
+    "index.html" "style.css" "icon.svg"
+    "main.js" "api.js" "dom.js" "store.js" "i18n.js" "zh.js" "format.js" "diff.js" "yaml_lines.js"
+    "parts/basics.js" "parts/chart.js" "parts/dialog.js" "parts/findings.js" "parts/load.js" "parts/shell.js" "parts/state.js"
+    "parts/task_actions.js" "parts/task_form.js" "parts/inspection.js" "parts/validation.js"
+    "views/activity.js" "views/cluster.js" "views/editor.js" "views/locks.js" "views/overview.js" "views/sources.js" "views/task.js"
+};
+
+/// Nothing is loaded from another host or sent to one, no text becomes markup or code, and no other page frames this one.
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
+                      form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
+
+pub fn routes() -> Router {
+    // Relative, so that a proxy may put a path of its own before.
+    let to_page = get(async || Redirect::temporary("dashboard/"));
+    Router::new()
+        .route("/", to_page.clone())
+        .route("/dashboard", to_page)
+        .route("/dashboard/", get(async || file("index.html")))
+        .route("/dashboard/{*name}", get(async |Path(name): Path<String>| file(&name)))
+}
+
+fn file(name: &str) -> Response {
+    let Some((_, text)) = FILES.iter().find(|(known, _)| *known == name) else {
+        return (StatusCode::NOT_FOUND, "the web page has no such file; it is at /dashboard/\n")
+            .into_response();
+    };
+    let kind = match name.rsplit('.').next() {
+        Some("html") => "text/html; charset=utf-8",
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/javascript; charset=utf-8",
+    };
+    let headers = [
+        (header::CONTENT_TYPE, kind),
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "same-origin"),
+        // After an upgrade no old file meets a new one.
+        (header::CACHE_CONTROL, "no-cache"),
+    ];
+    (headers, *text).into_response()
+}

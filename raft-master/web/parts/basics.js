@@ -1,0 +1,68 @@
+// Small parts that all views use.
+import { h } from "../dom.js";
+import { plainError } from "../format.js";
+import { t } from "../i18n.js";
+import { may, notify } from "../store.js";
+
+export const taskHref = (name) => `#/tasks/${encodeURIComponent(name)}`;
+export const taskLink = (name) => h("a", { href: taskHref(name) }, name);
+
+/** `tone`: ok, info, warn, bad or idle. */
+export const badge = (tone, text) => h(`span.badge.${tone}`, text);
+
+/** Not shown to who lacks the role. */
+export function button(text, onclick, { role = "operator", style = "", ...props } = {}) {
+  return may(role) && h("button", { type: "button", class: style, onclick, ...props }, text);
+}
+
+export const heading = (level, text, ...actions) => h("div.heading", h(level, text), h("div.actions", actions));
+
+export const empty = (text) => h("p.empty", text);
+
+export const errorBox = (error) => error && h("p.error", { role: "alert" }, plainError(error.message));
+
+/** A title that begins with "#" is that of numbers. `rows` are `[key, ...cells]`. On a phone each row becomes a card. */
+export function table(titles, rows) {
+  const columns = titles.map((title) => ({ title: title.replace(/^#/, ""), class: title[0] === "#" && "number" }));
+  const cell = (content, at) => h("td", { "data-title": columns[at].title, class: columns[at].class }, h("div", [content]));
+  const title = (column) => (column.title ? h("th", { scope: "col", class: column.class }, column.title) : h("td"));
+  const body = rows.map(([key, ...cells]) => h("tr", { key }, cells.map(cell)));
+  return h("div.table", h("table", h("thead", h("tr", columns.map(title))), h("tbody", body)));
+}
+
+/** Pairs of a name and a value. */
+export const facts = (...pairs) =>
+  h(
+    "dl.facts",
+    pairs.filter(Boolean).map(([name, value]) => h("div", h("dt", name), h("dd", [value]))),
+  );
+
+/** A command with a button that copies it. */
+export function command(text) {
+  const copy = async (event) => {
+    getSelection().selectAllChildren(event.currentTarget.previousSibling);
+    // Without TLS a page has no `navigator.clipboard`.
+    if (navigator.clipboard) await navigator.clipboard.writeText(text);
+    else if (!document.execCommand("copy")) return;
+    notify(t("Copied."));
+  };
+  return h("div.command", h("code", text), h("button.quiet", { type: "button", onclick: copy }, t("Copy")));
+}
+
+/** One of some choices, which are `[value, text]`. */
+export function tabs(label, choices, chosen, choose) {
+  const tab = ([value, text]) =>
+    h("button", { type: "button", "aria-pressed": String(value === chosen), onclick: () => choose(value) }, text);
+  return h("div.tabs", { role: "group", "aria-label": label }, choices.map(tab));
+}
+
+export const bar = (label, share, tone = "") => h("progress", { class: tone, max: 1, value: share, "aria-label": label });
+
+export const field = (label, control) => h("label.field", h("span", label), control);
+
+export const select = (choices, value, choose) =>
+  h(
+    "select",
+    { value, onchange: (event) => choose(event.target.value) },
+    choices.map(([value, text]) => h("option", { value }, text)),
+  );

@@ -1,0 +1,93 @@
+// What surrounds every view: navigation, the age of the data, the dialog.
+import { Unanswered } from "../api.js";
+import { h } from "../dom.js";
+import { duration, plainError } from "../format.js";
+import { language, setLanguage, t } from "../i18n.js";
+import { ageMs, isStale, preference, store } from "../store.js";
+import { empty } from "./basics.js";
+import { dialog } from "./dialog.js";
+
+export function shell(view) {
+  const skip = (event) => {
+    event.preventDefault();
+    document.querySelector("main").focus();
+  };
+  const { overview, session, error } = store;
+  const content = overview ? h("div", { key: location.hash }, view.draw()) : !error && empty(t("Loading…"));
+  return [
+    h("a.skip", { href: "#/", onclick: skip }, t("Skip to the content")),
+    h("header", h("div.inner", brand(), navigation(view), h("div.tools", age(), languages(), themes()))),
+    h("div", { role: "alert" }, (error || (overview && isStale())) && outOfDate()),
+    h("main", { tabindex: -1, class: overview && isStale() && "stale" }, content),
+    h("footer", session && footer(session)),
+    h("div.notice", { role: "status" }, store.notice && h("p", store.notice)),
+    dialog(),
+  ];
+}
+
+const brand = () => h("a.brand", { href: "#/" }, h("img", { src: "icon.svg", alt: "", width: 24, height: 24 }), "raft-dm");
+
+function navigation(view) {
+  const findings = store.overview?.findings ?? [];
+  const link = (section, text, number = 0) =>
+    h(
+      "a",
+      { href: `#/${section}`, "aria-current": view.section === section && "page" },
+      text,
+      number > 0 && h("span.count", number),
+    );
+  return h(
+    "nav",
+    link("", t("Overview"), findings.filter((finding) => finding.severity === "Critical").length),
+    link("sources", t("Sources")),
+    link("cluster", t("Cluster")),
+    link("locks", t("Shard locks"), findings.filter((finding) => finding.kind === "shard-lock").length),
+    link("activity", t("Activity")),
+  );
+}
+
+const age = () =>
+  store.overview && h("span.age", { class: isStale() && "late" }, t("Updated {age} ago", { age: duration(ageMs() / 1000) }));
+
+function languages() {
+  const [other, name] = language() === "en" ? ["zh-CN", "中文"] : ["en", "English"];
+  const onclick = () => {
+    setLanguage(other);
+    store.draw();
+  };
+  return h("button.quiet", { type: "button", lang: other, onclick }, name);
+}
+
+function themes() {
+  const theme = preference("theme");
+  const isDark = theme ? theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
+  const onclick = () => {
+    preference("theme", isDark ? "light" : "dark");
+    store.draw();
+  };
+  return h("button.quiet", { type: "button", onclick }, isDark ? t("Light") : t("Dark"));
+}
+
+function outOfDate() {
+  const { overview, session, error } = store;
+  const silent = !error || error instanceof Unanswered;
+  const others = (overview?.masters ?? []).filter((master) => master.name !== session.master);
+  const link = (master) => {
+    const isAddress = /^[\w.:[\]-]+$/.test(master.address);
+    const href = `${location.protocol}//${master.address}/dashboard/${location.hash}`;
+    return isAddress && [" ", h("a", { href }, master.name)];
+  };
+  return h(
+    "div.banner",
+    h("strong", overview ? t("What you see is out of date.") : t("The cluster can't be shown.")),
+    " ",
+    silent ? t("The master that serves this page does not answer.") : plainError(error.message),
+    others.length > 0 && [" ", t("Other masters:"), others.map(link)],
+  );
+}
+
+function footer({ name, role, master, version }) {
+  const served = t("Served by {master}, leader {leader}", { master, leader: store.overview?.leader ?? "?" });
+  const who = name ? `${name} (${role})` : t("No TLS: whoever reaches this port may do everything");
+  return [`raft-dm ${version}`, served, who].map((text) => h("span", text));
+}

@@ -1,0 +1,272 @@
+//! Chromium, driven through the WebDriver protocol as a person would: by the texts on the page.
+
+use std::{os::unix::fs::MetadataExt as _, path::Path, time::Duration};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use base64::{Engine as _, prelude::BASE64_STANDARD};
+use dm_tests::{Program, Running, Scratch, cache_dir, free_port, wait_until_value};
+use serde_json::{Value as Json, json};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
+    net::TcpStream,
+};
+
+pub const LONG: Duration = Duration::from_secs(40);
+pub const TAB: &str = "\u{e004}";
+pub const ENTER: &str = "\u{e007}";
+pub const ESCAPE: &str = "\u{e00c}";
+pub const END: &str = "\u{e010}";
+const SELECT_ALL: &str = "\u{e009}a\u{e000}";
+const DESKTOP: (u32, u32) = (1280, 800);
+const PHONE: (u32, u32) = (375, 720);
+
+/// One browser with an empty profile; it ends when dropped.
+pub struct Browser {
+    driver: String,
+    session: String,
+    _processes: [Running; 2],
+    _profile: Scratch,
+}
+
+impl Browser {
+    pub async fn start() -> Result<Self> {
+        Self::start_with(Scratch::new("browser")?).await
+    }
+
+    /// In a home folder that may hold certificates.
+    pub async fn start_with(home: Scratch) -> Result<Self> {
+        let (debugger, port) = (free_port(), free_port());
+        let is_root = std::fs::metadata(home.path())?.uid() == 0;
+        let browser = Program::new("chromium")
+            .args([
+                "--headless",
+                "--disable-gpu",
+                "--disable-quic",
+                "--no-first-run",
+                "--disable-sync",
+                "--lang=en-US",
+            ])
+            .args(["--disable-background-networking", "--disable-component-update", "--hide-scrollbars"])
+            .args(["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"])
+            .args(is_root.then_some("--no-sandbox"))
+            .arg(format!("--remote-debugging-port={debugger}"))
+            .arg(format!("--user-data-dir={}", home.path().join("profile").display()))
+            .arg("about:blank")
+            .env("HOME", home.path())
+            .output_to(home.path().join("chromium.log"))
+            .start()?;
+        let driver = Program::new("chromedriver").arg(format!("--port={port}"));
+        let driver = driver.output_to(home.path().join("chromedriver.log")).start()?;
+        let address = format!("127.0.0.1:{port}");
+        let wanted = json!({"capabilities": {"alwaysMatch": {
+            "goog:chromeOptions": {"debuggerAddress": format!("127.0.0.1:{debugger}")},
+            "goog:loggingPrefs": {"browser": "SEVERE"},
+        }}});
+        let session = wait_until_value(LONG, "the browser", async || {
+            Ok(post(&address, "/session", &wanted).await?["sessionId"].as_str().map(str::to_owned))
+        })
+        .await?;
+        let browser = Self { driver: address, session, _processes: [driver, browser], _profile: home };
+        browser.resize(DESKTOP).await?;
+        Ok(browser)
+    }
+
+    async fn command(&self, name: &str, body: Json) -> Result<Json> {
+        post(&self.driver, &format!("/session/{}/{name}", self.session), &body).await
+    }
+
+    async fn devtools(&self, cmd: &str, params: Json) -> Result<Json> {
+        self.command("goog/cdp/execute", json!({"cmd": cmd, "params": params})).await
+    }
+
+    async fn resize(&self, (width, height): (u32, u32)) -> Result<()> {
+        let screen = json!({"width": width, "height": height, "deviceScaleFactor": 1, "mobile": false});
+        self.devtools("Emulation.setDeviceMetricsOverride", screen).await.map(drop)
+    }
+
+    pub async fn open(&self, url: &str) -> Result<()> {
+        self.command("url", json!({"url": url})).await.map(drop)
+    }
+
+    /// The value of a script, which gets `arguments`.
+    pub async fn script(&self, script: &str, arguments: &[&str]) -> Result<Json> {
+        self.command("execute/sync", json!({"script": script, "args": arguments})).await
+    }
+
+    /// What all elements of a selector show, with single blanks.
+    pub async fn text(&self, selector: &str) -> Result<String> {
+        let script = "return [...document.querySelectorAll(arguments[0])].map(e => e.innerText).join(' ')";
+        let text = self.script(script, &[selector]).await?;
+        Ok(text.as_str().context("no text")?.split_whitespace().collect::<Vec<_>>().join(" "))
+    }
+
+    /// Waits until the elements show all of these texts, and gives all that they show.
+    pub async fn sees(&self, selector: &str, texts: &[&str]) -> Result<String> {
+        wait_until_value(LONG, format!("{texts:?} in `{selector}`"), async || {
+            let text = self.text(selector).await?;
+            ensure!(
+                texts.iter().all(|wanted| text.contains(wanted)),
+                "the page shows: {}",
+                self.text("body").await?
+            );
+            Ok(Some(text))
+        })
+        .await
+    }
+
+    /// Waits until a script says `true`.
+    pub async fn until(&self, script: &str) -> Result<()> {
+        wait_until_value(LONG, script, async || {
+            ensure!(self.script(script, &[]).await? == true, "the page shows: {}", self.text("body").await?);
+            Ok(Some(()))
+        })
+        .await
+    }
+
+    /// Does something with the first element that a script finds, once it can be done.
+    async fn with(&self, script: &str, arguments: &[&str], action: &str, body: Json) -> Result<()> {
+        wait_until_value(LONG, format!("{action} at {arguments:?}"), async || {
+            let found = self.script(script, arguments).await?;
+            let Some(id) = found.as_object().and_then(|found| found.values().next()?.as_str()) else {
+                bail!("the page shows: {}", self.text("body").await?);
+            };
+            self.command(&format!("element/{id}/{action}"), body.clone()).await.map(Some)
+        })
+        .await
+        .map(drop)
+    }
+
+    /// Clicks the button, link or choice that begins with this text, inside a selector.
+    pub async fn click(&self, within: &str, text: &str) -> Result<()> {
+        let script = "return [...document.querySelectorAll(`${arguments[0]} :is(button, a, label.choice):not([aria-disabled=true])`)]
+            .find(e => e.innerText.trim().startsWith(arguments[1]))";
+        self.with(script, &[within, text], "click", json!({})).await
+    }
+
+    /// Presses a button of the dialog, and waits until that has closed.
+    pub async fn confirm(&self, text: &str) -> Result<()> {
+        self.click("dialog .actions", text).await?;
+        self.dialog_closes().await
+    }
+
+    pub async fn dialog_closes(&self) -> Result<()> {
+        self.until("return !document.querySelector('dialog').open").await
+    }
+
+    /// Types over what the field with this label holds, and leaves it.
+    pub async fn fill(&self, label: &str, text: &str) -> Result<()> {
+        self.keys(label, &format!("{SELECT_ALL}{text}{TAB}")).await
+    }
+
+    /// Presses keys in the field with this label.
+    pub async fn keys(&self, label: &str, keys: &str) -> Result<()> {
+        let script = "return [...document.querySelectorAll('input, textarea, select')]
+            .find(e => (e.labels[0]?.innerText ?? e.ariaLabel ?? '').startsWith(arguments[0]))";
+        self.with(script, &[label], "value", json!({"text": keys})).await
+    }
+
+    /// Presses a key, wherever the focus is.
+    pub async fn press(&self, key: &str) -> Result<()> {
+        let strokes = json!([{"type": "keyDown", "value": key}, {"type": "keyUp", "value": key}]);
+        self.command("actions", json!({"actions": [{"type": "key", "id": "keyboard", "actions": strokes}]}))
+            .await
+            .map(drop)
+    }
+
+    /// Presses Tab until the element with this text has the focus.
+    pub async fn tab_to(&self, text: &str) -> Result<()> {
+        for _ in 0..40 {
+            self.press(TAB).await?;
+            if self.text(":focus").await? == text {
+                return Ok(());
+            }
+        }
+        bail!("the keyboard does not reach `{text}`")
+    }
+
+    /// Keeps pictures of the page on a desktop and on a phone, and checks what holds for every page.
+    pub async fn screenshot(&self, name: &str) -> Result<()> {
+        for (size, suffix) in [(PHONE, "-phone"), (DESKTOP, "")] {
+            self.resize(size).await?;
+            let page = self
+                .script("const e = document.documentElement; return [e.scrollWidth, e.scrollHeight]", &[])
+                .await?;
+            let clip = json!({"x": 0, "y": 0, "width": size.0, "height": page[1], "scale": 1});
+            let picture = self
+                .devtools("Page.captureScreenshot", json!({"captureBeyondViewport": true, "clip": clip}))
+                .await?;
+            let folder = cache_dir().join("screenshots");
+            std::fs::create_dir_all(&folder)?;
+            let bytes = BASE64_STANDARD.decode(picture["data"].as_str().context("no picture")?)?;
+            std::fs::write(folder.join(format!("{name}{suffix}.png")), bytes)?;
+            ensure!(page[0] == size.0, "{name} is {} pixels wide on a screen of {}", page[0], size.0);
+        }
+        let text = self.text("body").await?;
+        ensure!(
+            ["undefined", "NaN", "[object"].iter().all(|word| !text.contains(word)),
+            "{name} shows: {text}"
+        );
+        let foreign = "return performance.getEntriesByType('resource').map(e => e.name).filter(url => !url.startsWith(location.origin))";
+        let foreign = self.script(foreign, &[]).await?;
+        ensure!(foreign == json!([]), "the page has asked other hosts for {foreign}");
+        // A master that a test has killed is no fault of the page.
+        let log = self.command("se/log", json!({"type": "browser"})).await?;
+        let faults: Vec<&Json> =
+            log.as_array().context("no log")?.iter().filter(|line| line["source"] != "network").collect();
+        ensure!(faults.is_empty(), "the page has logged {faults:?}");
+        Ok(())
+    }
+
+    /// Keeps a picture of what the page showed when a test has failed.
+    pub async fn finish(&self, name: &str, outcome: Result<()>) -> Result<()> {
+        match outcome {
+            Ok(()) => Ok(()),
+            Err(error) => Err(error.context(format!(
+                "screenshot {name}-failed: {:?}",
+                self.screenshot(&format!("{name}-failed")).await
+            ))),
+        }
+    }
+}
+
+/// A home folder whose browser trusts `ca.pem` of a folder, and shows a person's certificate from there without asking.
+pub fn home_with_certificate(certificates: &Path, person: &str) -> Result<Scratch> {
+    let home = Scratch::new("browser")?;
+    let script = r#"set -e; mkdir -p .pki/nssdb profile/Default; db=sql:.pki/nssdb
+        certutil -N -d $db --empty-password
+        certutil -A -d $db -n ca -t C,, -i "$1/ca.pem"
+        openssl pkcs12 -export -in "$1/$2.pem" -inkey "$1/$2.key" -out person.p12 -passout pass:
+        pk12util -d $db -i person.p12 -W ''"#;
+    let mut shell = std::process::Command::new("sh");
+    let output =
+        shell.args(["-c", script, "sh"]).arg(certificates).arg(person).current_dir(home.path()).output()?;
+    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let rule = json!({"auto_select_certificate": {"https://127.0.0.1:*,*": {"setting": {"filters": [{}]}}}});
+    let preferences = json!({"profile": {"content_settings": {"exceptions": rule}}});
+    std::fs::write(home.path().join("profile/Default/Preferences"), preferences.to_string())?;
+    Ok(home)
+}
+
+/// The driver keeps a connection open after its answer, so the answer is read by its length.
+async fn post(driver: &str, path: &str, body: &Json) -> Result<Json> {
+    let exchange = async {
+        let mut stream = BufReader::new(TcpStream::connect(driver).await?);
+        let body = body.to_string();
+        let request =
+            format!("POST {path} HTTP/1.1\r\nHost: {driver}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
+        stream.write_all(request.as_bytes()).await?;
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            ensure!(stream.read_line(&mut head).await? > 0, "the driver's answer ends early: {head}");
+        }
+        let length = head
+            .lines()
+            .find_map(|line| line.to_lowercase().strip_prefix("content-length:")?.trim().parse().ok());
+        let mut answer = vec![0; length.context("the driver's answer has no length")?];
+        stream.read_exact(&mut answer).await?;
+        let value = serde_json::from_slice::<Json>(&answer)?["value"].take();
+        ensure!(head.starts_with("HTTP/1.1 200"), "{path}: {}", value["message"]);
+        Ok(value)
+    };
+    tokio::time::timeout(LONG, exchange).await.context("the driver does not answer")?
+}

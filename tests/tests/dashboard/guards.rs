@@ -1,0 +1,75 @@
+//! Roles, TLS, and pages of other hosts.
+
+use anyhow::{Result, ensure};
+use dm_tests::{
+    Authority, Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Scratch, SourceFile, TaskFile,
+    replace, send_http,
+};
+use serde_json::json;
+
+use crate::browser::{Browser, home_with_certificate};
+
+#[tokio::test]
+async fn a_browser_may_do_what_its_certificate_allows() -> Result<()> {
+    let (ca, certificates) = (Authority::new("dashboard")?, Scratch::new("certificates")?);
+    let dir = certificates.path();
+    replace(&dir.join("ca.pem"), &ca.pem)?;
+    ca.node(dir, "node", "dm")?;
+    ca.person(dir, "watcher")?;
+    ca.person(dir, "on-call")?;
+    replace(
+        &dir.join("masters.toml"),
+        "cert-allowed-cn = ['dm']\n[roles]\nviewer = ['watcher']\noperator = ['on-call']\n",
+    )?;
+    let options = ClusterOptions {
+        masters: 1,
+        workers: 1,
+        certificates: Some(dir.to_owned()),
+        master_args: vec![format!("--config={}", dir.join("masters.toml").display())],
+        ..ClusterOptions::default()
+    };
+    let database = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
+    let (source, target, cluster) = tokio::try_join!(database(), database(), Cluster::start_with(options))?;
+    source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    cluster.create_source(&SourceFile::new("shop-1", &source)).await?;
+    cluster.start_task(&TaskFile::new("shop", "shop-1", &target, &["shop"])).await?;
+    let page = format!("https://{}/dashboard/#/tasks/shop", cluster.member("m1")?.addr());
+
+    let operator = Browser::start_with(home_with_certificate(dir, "on-call")?).await?;
+    operator.open(&page).await?;
+    operator.click("main", "Pause").await?;
+    operator.sees("main", &["Paused by on-call at"]).await?;
+    drop(operator);
+
+    let viewer = Browser::start_with(home_with_certificate(dir, "watcher")?).await?;
+    viewer.open(&page).await?;
+    viewer.sees("body", &["Paused by on-call at", "watcher (viewer)"]).await?;
+    let buttons = viewer.text("main :is(.actions, .remedy) > button").await?;
+    ensure!(buttons.is_empty(), "a viewer is offered {buttons}");
+    let resume = "return fetch('api/OperateTask', {method: 'POST', headers: {'Content-Type': 'application/json'},
+        body: JSON.stringify({op: 'Resume', name: 'shop'})}).then(async answer => [answer.status, (await answer.json()).message])";
+    let answer = viewer.script(resume, &[]).await?;
+    ensure!(answer[0] == 403 && answer[1].to_string().contains("51056"), "{answer}");
+    viewer.click("main", "Show the file").await?;
+    viewer.until("const file = document.querySelector('textarea[readonly]'); return file?.value.includes(\"password: '******'\")").await?;
+    viewer.screenshot("viewer").await
+}
+
+#[tokio::test]
+async fn pages_of_other_hosts_get_nothing() -> Result<()> {
+    let cluster = Cluster::start(1, 0).await?;
+    let master = cluster.member("m1")?.addr();
+    for (headers, wanted) in [
+        (format!("Host: {master}\r\nOrigin: http://{master}"), 200),
+        (format!("Host: {master}\r\nOrigin: http://other.example"), 403),
+        (format!("Host: {master}\r\nSec-Fetch-Site: cross-site"), 403),
+        (format!("Host: {master}\r\nContent-Type: text/plain"), 400),
+        ("Host: other.example\r\nOrigin: http://other.example".to_owned(), 403),
+        ("Host: other.example".to_owned(), 403),
+    ] {
+        let (status, body) =
+            send_http(&master, "POST", "/dashboard/api/GetOverview", &headers, &json!({})).await?;
+        ensure!(status == wanted, "{headers}: {status} {body}");
+    }
+    Ok(())
+}

@@ -1,0 +1,191 @@
+//! From an empty cluster to a task that is loaded, validated, changed and deleted, all on the page.
+
+use anyhow::{Result, ensure};
+use dm_tests::{Cluster, Database, DatabaseOptions, Flavor, SourceFile, compare_databases, wait_until};
+use mysql_async::prelude::Queryable as _;
+
+use crate::browser::{Browser, END, LONG};
+
+/// As a name or value it has to stay text.
+const MARKUP: &str = "<img src=x onerror=alert(1)>";
+
+#[tokio::test]
+async fn a_task_from_its_form_to_its_deletion() -> Result<()> {
+    let (source, target, cluster, browser) = tokio::try_join!(
+        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+        Cluster::start(1, 1),
+        Browser::start(),
+    )?;
+    source
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.customers (id INT PRIMARY KEY, name VARCHAR(60), city VARCHAR(60))",
+            "CREATE TABLE shop.orders (id INT PRIMARY KEY, amount INT)",
+            &format!("CREATE TABLE shop.`{MARKUP}` (id INT PRIMARY KEY)"),
+            "INSERT INTO shop.customers VALUES (1, 'one', '上海'), (2, 'two', 'Köln')",
+            "INSERT INTO shop.orders SELECT seq, seq % 100 FROM shop.seq_1_to_60000",
+        ])
+        .await?;
+    let journey = async {
+        browser.open(&format!("http://{}/", cluster.member("m1")?.addr())).await?;
+        add_source(&browser, &source).await?;
+        fill_form(&browser, &target).await?;
+        start_and_load(&browser).await?;
+        let differences = compare_databases(&source, &target, &["shop"]).await?;
+        ensure!(differences.is_equal(), "{differences}");
+        graphs(&browser, &source).await?;
+        validate(&browser, &source, &target).await?;
+        edit(&browser, &cluster).await?;
+        pause_and_delete(&browser, &cluster, &target).await
+    };
+    browser.finish("task", journey.await).await.inspect_err(|_| cluster.keep())
+}
+
+async fn add_source(browser: &Browser, source: &Database) -> Result<()> {
+    browser.sees("main", &["Nothing needs a person now", "Add a source first"]).await?;
+    browser.click("main", "New source").await?;
+    browser.fill("File", &SourceFile::new("shop-1", source).yaml()).await?;
+    let shown = browser.sees(".diff", &["+ source-id: \"shop-1\""]).await?;
+    ensure!(shown.contains("password: '******'"), "{shown}");
+    browser.click("main", "Save").await?;
+    browser.sees("dialog", &["dmctl operate-source create shop-1.yaml"]).await?;
+    browser.confirm("Save").await?;
+    browser.sees("main table", &["shop-1", &format!("127.0.0.1:{}", source.port()), "w1"]).await.map(drop)
+}
+
+async fn fill_form(browser: &Browser, target: &Database) -> Result<()> {
+    browser.click("nav", "Overview").await?;
+    browser.click("main", "New task").await?;
+    let port = target.port().to_string();
+    for (label, text) in
+        [("Name", "shop"), ("Host", "127.0.0.1"), ("Port", &port), ("User", "root"), ("Password", "wrong")]
+    {
+        browser.fill(label, text).await?;
+    }
+    browser.fill("List databases", "shop").await?;
+    browser.click(".form", "shop-1").await?;
+    browser.click("main", "Check").await?;
+    browser.sees(".checks li", &["target-database:", "Failed", "Access denied"]).await?;
+    browser.sees("fieldset:has([type=password])", &["Access denied"]).await?;
+    browser.screenshot("form-refused").await?;
+
+    browser.fill("Password", target.root_password()).await?;
+    browser.click("main", "Add a route").await?;
+    browser.fill("Source database", "shoq").await?;
+    browser.fill("Target database", "copy").await?;
+    browser.click(".panel", "Tables").await?;
+    browser.click("main", "Check").await?;
+    browser
+        .sees(".panel", &["Rules that match nothing", "route `route-1`", "shop.orders shop.orders", MARKUP])
+        .await?;
+    browser.sees(".route", &["names no replicated table"]).await?;
+    browser.screenshot("form-tables").await?;
+    browser.click(".route", "Remove").await?;
+
+    // Settings that the form does not have.
+    browser.click(".editor", "File").await?;
+    browser.until("return document.querySelector('textarea')?.value.includes('route-1') === false").await?;
+    let file = browser.script("return document.querySelector('textarea').value", &[]).await?;
+    let own = "source-id: shop-1\n  loader: {max-rows-per-second: 200}\n  validator-config-name: quick";
+    let file = file.as_str().unwrap().replace("source-id: shop-1", own);
+    ensure!(file.contains(own), "{file}");
+    browser
+        .fill(
+            "File",
+            &format!("{file}validators:\n  quick: {{validate-interval: 200ms, row-error-delay: 1s}}\n"),
+        )
+        .await
+}
+
+async fn start_and_load(browser: &Browser) -> Result<()> {
+    browser.click("main", "Start").await?;
+    let options = browser
+        .sees("dialog", &["From the beginning", "Deletes what task shop has stored in dm_meta"])
+        .await?;
+    ensure!(!options.contains("point in time"), "a task that copies can't start at a time: {options}");
+    browser.screenshot("start").await?;
+    browser.confirm("Start").await?;
+    browser.sees(".load", &["`shop`.`orders`", "Time left", "200 rows/s"]).await?;
+    browser.until("return /\\d (s|min)$/.test(document.querySelectorAll('.load dd')[1].innerText)").await?;
+    browser.screenshot("load").await?;
+    // At 200 rows a second the load would outlast every deadline here.
+    browser.keys("Speed limit", END).await?;
+    browser.sees("main", &["Replicating"]).await.map(drop)
+}
+
+/// One transaction of many rows counts as its rows.
+async fn graphs(browser: &Browser, source: &Database) -> Result<()> {
+    wait_until(LONG, "rows a second, not transactions", async || {
+        source.run(&["UPDATE shop.orders SET amount = amount + 1 WHERE id <= 500"]).await?;
+        let script =
+            "return Number(document.querySelectorAll('.card dd')[2].innerText.replace(',', '')) >= 200";
+        Ok(browser.script(script, &[]).await? == true)
+    })
+    .await?;
+    browser.until("return [...document.querySelectorAll('.chart .line')].filter(e => e.getAttribute('d').includes('L')).length == 2").await
+}
+
+async fn validate(browser: &Browser, source: &Database, target: &Database) -> Result<()> {
+    browser.click(".validation", "Start the validation").await?;
+    browser.confirm("Start").await?;
+    browser.sees(".validation table", &["Running", ".0000"]).await?;
+    target
+        .run(&[&format!(
+            "CREATE TRIGGER shop.spoil BEFORE UPDATE ON shop.customers FOR EACH ROW SET NEW.name = '{MARKUP}'"
+        )])
+        .await?;
+    source.run(&["UPDATE shop.customers SET name = 'uno' WHERE id = 1"]).await?;
+    let differs = browser.sees(".differs", &["name"]).await?;
+    ensure!(differs == format!("name uno {MARKUP}"), "{differs}");
+    browser.sees(".sides", &["city 上海 上海"]).await?;
+    browser.sees(".finding", &["Critical", "rows differ", "dmctl validation show-error shop"]).await?;
+    browser.until("return !document.querySelector('main img')").await?;
+    browser.screenshot("task").await?;
+    browser.click(".difference", "Ignore").await?;
+    browser.until("return !document.querySelector('.difference, .finding, dialog[open]')").await
+}
+
+async fn edit(browser: &Browser, cluster: &Cluster) -> Result<()> {
+    browser.click("main", "Edit").await?;
+    browser.click(".editor", "Form").await?;
+    browser.sees(".form", &["validators"]).await?;
+    browser.fill("List databases", "shop, later").await?;
+    let changes = browser.sees(".diff :is(ins, del)", &["later"]).await?;
+    ensure!(changes == "+ - later", "the form has changed more: {changes}");
+    browser.screenshot("edit").await?;
+    browser.click("main", "Save").await?;
+    browser.sees("dialog", &["The task is paused, gets the new file"]).await?;
+    browser.confirm("Save").await?;
+    browser.sees("main", &["Replicating"]).await?;
+    let file = cluster.dmctl(&["config", "task", "shop"]).await?.success()?["cfg"].to_string();
+    ensure!(file.contains("later") && file.contains("row-error-delay: 1s"), "{file}");
+    Ok(())
+}
+
+async fn pause_and_delete(browser: &Browser, cluster: &Cluster, target: &Database) -> Result<()> {
+    browser.click("main", "Pause").await?;
+    browser.sees(".state", &["Paused by 127.0.0.1"]).await?;
+    browser.dialog_closes().await?;
+    browser.click("main", "Delete").await?;
+    browser
+        .sees(
+            "dialog",
+            &[&format!("These stay at 127.0.0.1:{}", target.port()), "dm_meta", "Keep the position"],
+        )
+        .await?;
+    browser.click("dialog", "Forget the position").await?;
+    browser.screenshot("delete").await?;
+    browser.confirm("Delete").await?;
+    browser.sees("main", &["There is no task yet"]).await?;
+
+    // The position is forgotten: the next task of this name copies again, and so mends the row.
+    target.run(&["DROP TRIGGER shop.spoil"]).await?;
+    cluster.start_task(&dm_tests::TaskFile::new("shop", "shop-1", target, &["shop"])).await?;
+    wait_until(LONG, "the row to be copied again", async || {
+        let name: Option<String> =
+            target.conn().await?.query_first("SELECT name FROM shop.customers WHERE id = 1").await?;
+        Ok(name.as_deref() == Some("uno"))
+    })
+    .await
+}

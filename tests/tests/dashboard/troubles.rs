@@ -1,0 +1,250 @@
+//! Errors, shard locks and lost processes, as a page at a follower shows them and as its buttons mend them.
+
+use anyhow::{Context as _, Result, ensure};
+use dm_tests::{Cluster, Database, DatabaseOptions, Flavor, SourceFile, TaskFile, wait_until};
+use mysql_async::prelude::Queryable as _;
+
+use crate::browser::{Browser, ENTER, ESCAPE, LONG};
+
+struct Scene {
+    east: Database,
+    west: Database,
+    target: Database,
+    cluster: Cluster,
+    /// The follower that serves the page.
+    master: String,
+}
+
+#[tokio::test]
+async fn what_needs_a_person_is_shown_and_mended() -> Result<()> {
+    let database = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
+    let (east, west, target, cluster, browser) =
+        tokio::try_join!(database(), database(), database(), Cluster::start(3, 2), Browser::start())?;
+    let leader = cluster.leader().await?;
+    let master = cluster.names(true).into_iter().find(|name| *name != leader).context("no follower")?;
+    let mut scene = Scene { east, west, target, cluster, master };
+    let journey = async {
+        start(&scene, &browser).await?;
+        errors(&scene, &browser).await?;
+        lock(&scene, &browser).await?;
+        moves(&mut scene, &browser).await?;
+        lost_masters(&mut scene, &browser).await
+    };
+    let outcome = journey.await;
+    browser.finish("troubles", outcome).await.inspect_err(|_| scene.cluster.keep())
+}
+
+async fn start(scene: &Scene, browser: &Browser) -> Result<()> {
+    for (id, source, key) in [("east", &scene.east, 1), ("west", &scene.west, 2)] {
+        let row = format!("INSERT INTO shop.orders_1 VALUES ({key}, 0)");
+        source
+            .run(&[
+                "CREATE DATABASE shop",
+                "CREATE TABLE shop.orders_1 (id INT PRIMARY KEY, amount INT)",
+                &row,
+            ])
+            .await?;
+        scene.cluster.create_source(&SourceFile::new(id, source)).await?;
+    }
+    scene.east.run(&["CREATE DATABASE crm", "CREATE TABLE crm.people (id INT PRIMARY KEY)"]).await?;
+    let mut merged = TaskFile::new("orders", "east", &scene.target, &["shop"]);
+    merged.sources.push("west".to_owned());
+    merged.instance.push("route-rules: [all]".to_owned());
+    let route =
+        "{schema-pattern: shop, table-pattern: 'orders_*', target-schema: shop, target-table: orders}";
+    merged.extra.push(format!("shard-mode: pessimistic\nroutes:\n  all: {route}"));
+    scene.cluster.start_task(&merged).await?;
+    scene.cluster.start_task(&TaskFile::new("crm", "east", &scene.target, &["crm"])).await?;
+    browser.open(&format!("http://{}/dashboard", scene.cluster.member(&scene.master)?.addr())).await?;
+    all_replicate(browser).await
+}
+
+async fn all_replicate(browser: &Browser) -> Result<()> {
+    browser.until("return document.querySelectorAll('.tasks .badge.ok').length == 3 && !document.querySelector('dialog[open]')").await
+}
+
+async fn has_columns(target: &Database, table: &str, columns: &str) -> Result<()> {
+    let sql = format!(
+        "SELECT GROUP_CONCAT(column_name ORDER BY ordinal_position) FROM information_schema.columns WHERE table_name = '{table}'"
+    );
+    wait_until(LONG, &format!("columns {columns}"), async || {
+        Ok(target.conn().await?.query_first::<String, _>(&sql).await?.as_deref() == Some(columns))
+    })
+    .await
+}
+
+/// A statement that the target refuses.
+async fn refused(scene: &Scene, browser: &Browser, column: &str) -> Result<()> {
+    scene.target.run(&[&format!("ALTER TABLE crm.people ADD CONSTRAINT `{column}` CHECK (id > 0)")]).await?;
+    scene
+        .east
+        .run(&[&format!("ALTER TABLE crm.people ADD {column} INT, ADD CONSTRAINT `{column}` CHECK (id > 0)")])
+        .await?;
+    let cause = format!("Duplicate CHECK constraint name '{column}'");
+    browser
+        .sees(".finding", &["Task crm on source east has stopped", &cause, "Binlog position"])
+        .await
+        .map(drop)
+}
+
+async fn errors(scene: &Scene, browser: &Browser) -> Result<()> {
+    scene.cluster.dmctl(&["pause-task", "orders", "-s", "west"]).await?.success()?;
+    refused(scene, browser, "a").await?;
+    let order = browser.text(".finding .badge").await?;
+    ensure!(order == "Critical Notice", "the worst is first, although it is the newer one: {order}");
+    browser.screenshot("overview").await?;
+    browser.click("header", "Dark").await?;
+    browser.click("header", "中文").await?;
+    browser.sees("main", &["需要处理", "任务 crm 在数据源 east 上已停止"]).await?;
+    browser.screenshot("overview-dark-chinese").await?;
+    browser.click("header", "English").await?;
+    browser.click("header", "Light").await?;
+
+    // The command beside a button works as it is written.
+    let command = browser.text(".finding.idle .command code").await?;
+    scene.cluster.dmctl(&command.split(' ').skip(1).collect::<Vec<_>>()).await?.success()?;
+
+    scene.target.run(&["ALTER TABLE crm.people DROP CONSTRAINT a"]).await?;
+    browser.click(".finding.bad", "Resume").await?;
+    has_columns(&scene.target, "people", "id,a").await?;
+    all_replicate(browser).await?;
+
+    refused(scene, browser, "b").await?;
+    browser.click(".finding", "Replace").await?;
+    browser.fill("Statements", "ALTER TABLE crm.people ADD b INT").await?;
+    browser
+        .sees(
+            "dialog .command",
+            &["dmctl binlog replace crm -s east -b ", " 'ALTER TABLE crm.people ADD b INT'"],
+        )
+        .await?;
+    browser.screenshot("replace").await?;
+    browser.confirm("Replace").await?;
+    has_columns(&scene.target, "people", "id,a,b").await?;
+    all_replicate(browser).await?;
+
+    // With the keyboard alone. The focus is back where it was when a dialog has closed.
+    refused(scene, browser, "c").await?;
+    browser.tab_to("Skip…").await?;
+    browser.press(ENTER).await?;
+    browser.sees("dialog :focus", &["Cancel"]).await?;
+    browser.press(ESCAPE).await?;
+    browser.sees("main :focus", &["Skip…"]).await?;
+    browser.press(ENTER).await?;
+    browser.tab_to("Skip").await?;
+    browser.press(ENTER).await?;
+    all_replicate(browser).await?;
+    has_columns(&scene.target, "people", "id,a,b").await
+}
+
+async fn lock(scene: &Scene, browser: &Browser) -> Result<()> {
+    let rename = "ALTER TABLE shop.orders_1 CHANGE amount total INT";
+    scene.east.run(&[rename]).await?;
+    browser.sees(".tasks", &["Waits at a shard lock"]).await?;
+    browser.click(".finding", "Execute").await?;
+    browser
+        .sees(
+            ".shards",
+            &["Stand at the statement · 1 east shop.orders_1", "Have not come to it · 1 west shop.orders_1"],
+        )
+        .await?;
+    browser
+        .sees(
+            ".way",
+            &[
+                "`shop`.`orders` stays as it is",
+                "--action skip",
+                "runs on `shop`.`orders` now",
+                "--action exec",
+            ],
+        )
+        .await?;
+    browser.screenshot("locks").await?;
+    browser.click(".lock", "Execute").await?;
+    browser.confirm("Execute").await?;
+    has_columns(&scene.target, "orders", "id,total").await?;
+    scene.west.run(&[rename]).await?;
+    browser.click("nav", "Overview").await?;
+    all_replicate(browser).await
+}
+
+async fn moves(scene: &mut Scene, browser: &Browser) -> Result<()> {
+    browser.click("nav", "Sources").await?;
+    browser.click("tbody tr:first-child", "Transfer").await?;
+    browser.sees("dialog", &["dmctl transfer-source east w"]).await?;
+    browser.confirm("Transfer").await?;
+    browser.click("tbody tr:first-child", "Start relay").await?;
+    browser.confirm("Start").await?;
+    browser.sees("tbody tr:first-child", &["Up to date"]).await?;
+    browser.screenshot("sources").await?;
+    browser.click("nav", "Cluster").await?;
+    browser.sees(".worker", &["It has no source", "free of", "Up to date"]).await?;
+    browser.click("main", "Balance").await?;
+    browser.sees("dialog", &["west moves from", "dmctl balance-sources"]).await?;
+    browser.confirm("Balance").await?;
+    browser.sees("main", &["The sources are spread evenly"]).await?;
+
+    let lost = scene.cluster.bound_worker("west").await?.context("no worker")?;
+    let other = scene.cluster.bound_worker("east").await?.context("no worker")?;
+    scene.cluster.kill9(&lost)?;
+    browser.sees(".worker", &[&format!("{lost} Offline")]).await?;
+    browser.screenshot("cluster").await?;
+    browser.click("nav", "Activity").await?;
+    let failover = format!(
+        "Failover west moved from {lost} to {other} Worker {lost} no longer answered. It stood still for"
+    );
+    browser
+        .sees(".timeline", &[&failover, "Hand-over east moved", "asked for it. It stood still for"])
+        .await?;
+    browser
+        .sees(".audit", &["binlog skip crm on east", "shard-ddl-lock unlock", "transfer-source east"])
+        .await?;
+
+    scene.cluster.stop(&other).await?;
+    browser.click("nav", "Overview").await?;
+    browser
+        .sees("main", &["Source east has no worker", "No worker for", &format!("Worker {lost} is offline")])
+        .await?;
+    scene.cluster.restart(&lost)?;
+    all_replicate(browser).await?;
+
+    scene.cluster.dmctl(&["pause-task", "orders", "-s", "west"]).await?.success()?;
+    browser.click("nav", "Sources").await?;
+    browser.click("main", "west").await?;
+    browser.until("return document.querySelector('textarea')?.value.includes('******')").await?;
+    let file = browser.script("return document.querySelector('textarea').value", &[]).await?;
+    browser.fill("File", &format!("{}enable: false\n", file.as_str().unwrap())).await?;
+    browser.click("main", "Save").await?;
+    browser.confirm("Save").await?;
+    browser.click("nav", "Overview").await?;
+    browser.sees(".tasks", &["Source disabled"]).await.map(drop)
+}
+
+async fn lost_masters(scene: &mut Scene, browser: &Browser) -> Result<()> {
+    let mut leader = scene.cluster.leader().await?;
+    if leader == scene.master {
+        // On a busy machine leadership may have changed since the start.
+        scene.master =
+            scene.cluster.names(true).into_iter().find(|name| *name != leader).context("no follower")?;
+        browser.open(&format!("http://{}/dashboard/", scene.cluster.member(&scene.master)?.addr())).await?;
+        leader = scene.cluster.leader().await?;
+    }
+    scene.cluster.kill9(&leader)?;
+    browser.sees(".finding", &[&format!("Master {leader} is offline")]).await?;
+    // The next leader has what the former one has seen.
+    browser.click("nav", "Activity").await?;
+    browser
+        .sees(".timeline", &[&format!("Before it, {leader} led"), "Hand-over east moved", "was shut down"])
+        .await?;
+    browser.screenshot("activity").await?;
+    let copied = "return fetch('api/GetHistory', {method: 'POST', headers: {'Content-Type': 'application/json'}})
+        .then(answer => answer.json()).then(h => h.series[0].atMs[0] < h.events.find(e => e.cause == 'Transferred').atMs)";
+    browser.until(copied).await?;
+
+    scene.cluster.kill9(&scene.master.clone())?;
+    browser.sees(".banner", &["out of date", "does not answer", &leader]).await?;
+    browser.until("return Number(document.querySelector('.age.late').innerText.match(/\\d+/)) >= 3").await?;
+    browser.screenshot("out-of-date").await?;
+    scene.cluster.restart(&scene.master.clone())?;
+    browser.until("return !document.querySelector('.banner, .stale')").await
+}
