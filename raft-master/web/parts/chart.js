@@ -42,8 +42,10 @@ function plot(lines, [fromMs, toMs], top) {
 const BOX = { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none" };
 const highest = (lines) => Math.max(0, ...lines.flat().map(([, value]) => value));
 
-export function sparkline(series, values, span) {
-  const lines = runs(series, values, span[0]);
+/** Fills its width with what there is of the span. */
+export function sparkline(series, values, [fromMs, toMs]) {
+  const lines = runs(series, values, fromMs);
+  const span = [Math.min(Math.max(fromMs, series?.atMs[0] ?? fromMs), toMs - 20_000), toMs];
   const { paths } = plot(lines, span, Math.max(highest(lines), 5));
   return h(`svg.sparkline.${values}`, { ...BOX, "aria-hidden": "true" }, paths);
 }

@@ -127,7 +127,9 @@ function control(finding, remedy) {
     case "lock-exec":
       return link("#/locks", t("Execute…"));
     case "show-rows":
-      return may("operator") && link(taskHref(task), t("Show rows"));
+      return location.hash === taskHref(task)
+        ? button(t("Show rows"), () => document.querySelector(".validation").scrollIntoView())
+        : may("operator") && link(taskHref(task), t("Show rows"));
     case "remove-worker":
     case "remove-master":
       return button(t("Remove…"), () => removeMember(remedy.action.slice(7), member), { role: "admin" });

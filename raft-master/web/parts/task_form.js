@@ -28,7 +28,7 @@ export function taskForm(tree, isNew, found, change) {
   const form = { tree, instances, input, change };
   const others = Object.keys(tree).filter((key) => !KNOWN.includes(key));
   const modes = [
-    ["all", t("Copy, then replicate")],
+    ["all", t("Copy + replicate")],
     ["full", t("Copy only")],
     ["incremental", t("Replicate only")],
   ];
@@ -103,7 +103,7 @@ function databases({ tree, input }) {
       .map((name) => name.trim())
       .filter(Boolean);
   return lists.map(([name, list]) =>
-    input(t("List {name}: names or patterns, with commas between them", { name }), ["block-allow-list", name, "do-dbs"], {
+    input(t("Names or patterns, with commas between them (list “{name}”)", { name }), ["block-allow-list", name, "do-dbs"], {
       value: [list?.["do-dbs"] ?? []].flat().join(", "),
       parse,
     }),

@@ -63,7 +63,7 @@ async fn fill_form(browser: &Browser, target: &Database) -> Result<()> {
     {
         browser.fill(label, text).await?;
     }
-    browser.fill("List databases", "shop").await?;
+    browser.fill("Names or patterns", "shop").await?;
     browser.click(".form", "shop-1").await?;
     browser.click("main", "Check").await?;
     browser.sees(".checks li", &["target-database:", "Failed", "Access denied"]).await?;
@@ -107,7 +107,8 @@ async fn start_and_load(browser: &Browser) -> Result<()> {
     browser.screenshot("start").await?;
     browser.confirm("Start").await?;
     browser.sees(".load", &["`shop`.`orders`", "Time left", "200 rows/s"]).await?;
-    browser.until("return /\\d (s|min)$/.test(document.querySelectorAll('.load dd')[1].innerText)").await?;
+    // The time left goes by the limit, although the first chunk came at once.
+    browser.until("return /\\d min$/.test(document.querySelectorAll('.load dd')[1].innerText)").await?;
     browser.screenshot("load").await?;
     // At 200 rows a second the load would outlast every deadline here.
     browser.keys("Speed limit", END).await?;
@@ -150,7 +151,7 @@ async fn edit(browser: &Browser, cluster: &Cluster) -> Result<()> {
     browser.click("main", "Edit").await?;
     browser.click(".editor", "Form").await?;
     browser.sees(".form", &["validators"]).await?;
-    browser.fill("List databases", "shop, later").await?;
+    browser.fill("Names or patterns", "shop, later").await?;
     let changes = browser.sees(".diff :is(ins, del)", &["later"]).await?;
     ensure!(changes == "+ - later", "the form has changed more: {changes}");
     browser.screenshot("edit").await?;

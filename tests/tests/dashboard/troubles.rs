@@ -73,14 +73,15 @@ async fn has_columns(target: &Database, table: &str, columns: &str) -> Result<()
     .await
 }
 
-/// A statement that the target refuses.
+/// A statement that the target refuses, for rows of its own.
 async fn refused(scene: &Scene, browser: &Browser, column: &str) -> Result<()> {
-    scene.target.run(&[&format!("ALTER TABLE crm.people ADD CONSTRAINT `{column}` CHECK (id > 0)")]).await?;
+    let own_rows = if column == "a" { "(id) VALUES (1), (2)" } else { "(id, a) VALUES (1, 1), (2, 2)" };
+    scene.target.run(&[&format!("INSERT IGNORE INTO crm.people {own_rows}")]).await?;
     scene
         .east
-        .run(&[&format!("ALTER TABLE crm.people ADD {column} INT, ADD CONSTRAINT `{column}` CHECK (id > 0)")])
+        .run(&[&format!("ALTER TABLE crm.people ADD {column} INT DEFAULT 0, ADD UNIQUE ({column})")])
         .await?;
-    let cause = format!("Duplicate CHECK constraint name '{column}'");
+    let cause = format!("Duplicate entry '0' for key '{column}'");
     browser
         .sees(".finding", &["Task crm on source east has stopped", &cause, "Binlog position"])
         .await
@@ -104,7 +105,7 @@ async fn errors(scene: &Scene, browser: &Browser) -> Result<()> {
     let command = browser.text(".finding.idle .command code").await?;
     scene.cluster.dmctl(&command.split(' ').skip(1).collect::<Vec<_>>()).await?.success()?;
 
-    scene.target.run(&["ALTER TABLE crm.people DROP CONSTRAINT a"]).await?;
+    scene.target.run(&["DELETE FROM crm.people"]).await?;
     browser.click(".finding.bad", "Resume").await?;
     has_columns(&scene.target, "people", "id,a").await?;
     all_replicate(browser).await?;

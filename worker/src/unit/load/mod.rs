@@ -283,7 +283,8 @@ impl Load<'_> {
     }
 
     fn show(&self) {
-        self.context.status.set_load(self.progress.report(self.attachment.stats().rows));
+        let report = self.progress.report(self.attachment.stats().rows);
+        self.context.status.set_load(progress::within_limit(report, &throttle::limit(self.context)));
     }
 
     fn target(&self, error: &dm_target::TargetError) -> Failure {

@@ -4,7 +4,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dm_proto::worker::{LoadProgress, TableProgress};
+use dm_proto::worker::{LoadLimit, LoadProgress, TableProgress};
 
 #[derive(Debug, Default, Clone)]
 struct Table {
@@ -145,18 +145,7 @@ impl Progress {
             report.bytes_done += shown.bytes_done;
             report.tables.push(shown);
         }
-        report.rows_per_second = rate(all_new, elapsed);
-        // In reading order: each table waits for those before it.
-        let mut before = 0;
-        for table in &mut report.tables {
-            before += table.rows_total - table.rows_done;
-            if report.rows_per_second > 0.0 && !table.finished {
-                table.eta_seconds = (before as f64 / report.rows_per_second).ceil() as u64;
-            }
-        }
-        if report.rows_per_second > 0.0 {
-            report.eta_seconds = (before as f64 / report.rows_per_second).ceil() as u64;
-        }
+        estimate(&mut report, rate(all_new, elapsed));
         report
     }
 
@@ -189,6 +178,31 @@ impl Table {
             eta_seconds: 0,
         }
     }
+}
+
+/// A load goes on no faster than its limit, however fast it was so far.
+pub fn within_limit(mut report: LoadProgress, limit: &LoadLimit) -> LoadProgress {
+    let by_bytes = limit.bytes_per_second as f64 * report.rows_done as f64 / report.bytes_done.max(1) as f64;
+    let limits = [limit.rows_per_second as f64, by_bytes].into_iter().filter(|limit| *limit > 0.0);
+    let rate = limits.fold(report.rows_per_second, f64::min);
+    estimate(&mut report, rate);
+    report
+}
+
+/// The time left at so many rows a second. In reading order: each table waits for those before it.
+fn estimate(report: &mut LoadProgress, rate: f64) {
+    report.rows_per_second = rate;
+    if rate <= 0.0 {
+        return;
+    }
+    let mut before = 0;
+    for table in &mut report.tables {
+        before += table.rows_total - table.rows_done;
+        if !table.finished {
+            table.eta_seconds = (before as f64 / rate).ceil() as u64;
+        }
+    }
+    report.eta_seconds = (before as f64 / rate).ceil() as u64;
 }
 
 /// How long the source would still keep its binlogs without the load's own connection.

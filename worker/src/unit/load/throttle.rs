@@ -57,6 +57,15 @@ impl Owed {
     }
 }
 
+/// What a person has said last; before, what the task file says.
+pub fn limit(context: &SubtaskContext) -> LoadLimit {
+    let said = context.desired.borrow().as_ref().and_then(|desired| desired.load_limit);
+    said.unwrap_or(LoadLimit {
+        rows_per_second: context.subtask.loader.max_rows_per_second,
+        bytes_per_second: context.subtask.loader.max_bytes_per_second,
+    })
+}
+
 /// Shared by the readers of one load.
 pub struct Throttle<'a> {
     context: &'a SubtaskContext,
@@ -81,21 +90,12 @@ impl<'a> Throttle<'a> {
         self
     }
 
-    /// What a person has said last; before, what the task file says.
-    fn limit(&self) -> LoadLimit {
-        let said = self.context.desired.borrow().as_ref().and_then(|desired| desired.load_limit);
-        said.unwrap_or(LoadLimit {
-            rows_per_second: self.context.subtask.loader.max_rows_per_second,
-            bytes_per_second: self.context.subtask.loader.max_bytes_per_second,
-        })
-    }
-
     /// Waits until so much more may be handed to the target.
     pub async fn pass(&self, rows: u64, bytes: u64) {
         // The sender lives as long as this.
         drop(self.held.subscribe().wait_for(|held| !held).await);
         loop {
-            let wait = self.lock().wait(Instant::now(), &self.limit());
+            let wait = self.lock().wait(Instant::now(), &limit(self.context));
             if wait.is_zero() {
                 break;
             }
