@@ -7,7 +7,8 @@ set -eu
 # command that shows the package is there : package
 needed='mariadbd:mariadb-server mariadb:mariadb-client sysbench:sysbench mydumper:mydumper
 pt-online-schema-change:percona-toolkit faketime:faketime mkfs.ext4:e2fsprogs
-debootstrap:debootstrap openssl:openssl ip:iproute2 ps:procps setpriv:util-linux cc:gcc flock:util-linux'
+debootstrap:debootstrap openssl:openssl ip:iproute2 ps:procps setpriv:util-linux cc:gcc flock:util-linux
+shellcheck:shellcheck npx:npm chromium:chromium chromedriver:chromium-driver certutil:libnss3-tools'
 [ "${1:-}" != --demo ] || needed='mariadbd:mariadb-server mariadb:mariadb-client setpriv:util-linux cc:gcc flock:util-linux'
 
 PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"
@@ -16,6 +17,8 @@ for pair in $needed; do
     command -v "${pair%%:*}" >/dev/null 2>&1 || missing="$missing ${pair#*:}"
 done
 [ "${1:-}" = --demo ] || python3 -c 'import ensurepip, venv' 2>/dev/null || missing="$missing python3-venv"
+# For Chinese in the screenshots of the web page.
+[ "${1:-}" = --demo ] || [ -d /usr/share/fonts/truetype/wqy ] || missing="$missing fonts-wqy-microhei"
 [ -n "$missing" ] || exit 0
 
 if [ "$(id -u)" -eq 0 ]; then

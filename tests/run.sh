@@ -40,17 +40,18 @@ else
 fi
 # Tests run programs with test switches (worker/src/test_switches.rs, raft-master/src/test_switches.rs); a plain or
 # release build never has them.
-switches=() features=() switched=()
+switches=() features=()
 for program in dm-worker dm-master; do
     switches+=(--features "$program/test-switches")
     case " ${packages[*]-} " in
-        '  ' | *" $program "*)
-            features+=(--features "$program/test-switches")
-            switched+=(-p "$program" --features "$program/test-switches")
-            ;;
+        '  ' | *" $program "*) features+=(--features "$program/test-switches") ;;
     esac
 done
-[ ${#packages[@]} -gt 0 ] || packages=(--workspace)
+# Cargo builds a dependency anew for each set of features, and the set follows from the packages that are named. So all
+# steps name the same ones as far as they can. The simulation needs seams that nothing else is tested with.
+whole=''
+[ ${#packages[@]} -gt 0 ] || whole=1 packages=(--workspace --exclude dm-sim --exclude raft-dm)
+simulation=(--workspace --exclude raft-dm --test sim)
 
 export RAFT_DM_CACHE=${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$RAFT_DM_CACHE/target}
@@ -75,27 +76,33 @@ trap closing EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 
-if [ -n "$test" ] && [ -n "$install" ]; then
+if [ -n "$install" ]; then
     begin 'install'
     ./deploy/install-deps.sh
-    ./deploy/server-root.sh
-    ./deploy/schemathesis.sh
+    if [ -n "$test" ]; then
+        ./deploy/server-root.sh
+        ./deploy/schemathesis.sh
+    fi
     end
 fi
 if [ -n "$lint" ]; then
     begin 'formatting'
-    cargo fmt --check
+    cargo fmt --all --check
     # Build output outlives checkouts: a test that remembers where it was built looks for its files in a folder that is
     # gone. `std::env::var` asks where it runs.
     if git grep -n 'env!("CARGO_MANIFEST_DIR")' -- '*.rs'; then
         echo 'ask std::env::var("CARGO_MANIFEST_DIR") when the test runs' >&2
         exit 1
     fi
+    git grep -lE '^#!.*(ba|/)sh$' -- ':!*.rs' ':!*.md' | xargs shellcheck
+    (cd raft-master/web && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings --colors=off)
     end
     begin 'clippy'
     cargo clippy --locked "${packages[@]}" --all-targets -- -D warnings
-    if [ ${#switched[@]} -gt 0 ]; then
-        cargo clippy --locked "${switched[@]}" -- -D warnings
+    if [ -n "$whole" ]; then
+        cargo clippy --locked --workspace --bins --test sim "${switches[@]}" -- -D warnings
+    elif [ ${#features[@]} -gt 0 ]; then
+        cargo clippy --locked "${packages[@]}" "${features[@]}" -- -D warnings
     fi
     end
 fi
@@ -104,15 +111,14 @@ if [ -n "$test" ]; then
     # End-to-end tests start the programs of every crate, whichever packages are tested.
     # Together with the tests, whose dependencies turn on more features: apart, every crate would be built twice.
     targets=(--bins)
-    [ "${packages[*]}" != --workspace ] || targets+=(--tests)
-    cargo build --locked "${targets[@]}" --workspace --exclude dm-sim "${switches[@]}"
+    [ -z "$whole" ] || targets+=(--tests)
+    cargo build --locked "${targets[@]}" "${switches[@]}"
     # Links: building the tests of some packages may put a plain worker in the place of this one.
     export DM_BIN_DIR=$CARGO_TARGET_DIR/test-bins
     rm -rf "$DM_BIN_DIR"
     mkdir "$DM_BIN_DIR"
     ln "$CARGO_TARGET_DIR"/debug/{dm-master,dm-worker,dmctl,dm-chaos} "$DM_BIN_DIR"
     end
-    # The simulation is built with seams that nothing else is tested with: by itself.
     run_tests() {
         if cargo nextest --version >/dev/null 2>&1; then
             cargo nextest run --locked "$@" --no-fail-fast --no-tests=warn --test-threads "$jobs" \
@@ -121,30 +127,27 @@ if [ -n "$test" ]; then
             # A filter of `cargo test` is one word: several are several runs.
             for filter in "${filters[@]+"${filters[@]}"}" ''; do
                 [ -n "$filter" ] || [ ${#filters[@]} -eq 0 ] || continue
-                cargo test --locked "$@" --all-targets --no-fail-fast -- --test-threads "$jobs" ${filter:+"$filter"}
+                cargo test --locked "$@" --no-fail-fast -- --test-threads "$jobs" ${filter:+"$filter"}
             done
         fi
     }
-    case "${packages[*]}" in
-        --workspace)
-            begin 'tests'
-            run_tests --workspace --exclude dm-sim "${features[@]+"${features[@]}"}"
-            end
-            begin 'simulation'
-            run_tests -p dm-sim
-            end
-            if [ ${#filters[@]} -eq 0 ]; then
-                begin 'tests of the worker through the stand-in for TiDB'
-                filters=(load:: load_resume::mysql crash::mysql online_ddl::mysql xa:: safe_mode:: rules:: feeders:: validation::)
-                RAFT_DM_STAND_IN=1 run_tests --workspace --exclude dm-sim --test sync "${features[@]}"
-                end
-            fi
-            ;;
-        *)
-            begin 'tests'
-            run_tests "${packages[@]}" "${features[@]+"${features[@]}"}"
-            end
-            ;;
-    esac
+    begin 'tests'
+    run_tests "${packages[@]}" "${features[@]+"${features[@]}"}"
+    end
+    if [ -n "$whole" ] && [ ${#filters[@]} -eq 0 ]; then
+        begin 'tests of the worker through the stand-in for TiDB'
+        filters=(load:: load_resume::mysql crash::mysql online_ddl::mysql xa:: safe_mode:: rules:: feeders:: validation::)
+        RAFT_DM_STAND_IN=1 run_tests "${packages[@]}" --test sync "${features[@]}"
+        filters=()
+        end
+    fi
+    if [ -n "$whole" ]; then
+        begin 'build of the simulation'
+        cargo build --locked "${simulation[@]}"
+        end
+        begin 'simulation'
+        run_tests "${simulation[@]}"
+        end
+    fi
 fi
 green=1

@@ -37,8 +37,16 @@ pub fn explain(deployment: &Deployment) -> Result<()> {
         std::process::id()
     );
     println!("    started and removes the databases. To look around, from another terminal:");
+    println!("    {dmctl} top");
     println!("    {dmctl} list-member");
     println!("    {dmctl} query-status {TASK}");
+    for master in deployment.cluster.names(true) {
+        let master = deployment.cluster.member(&master)?;
+        if master.was_started() {
+            println!("    http://{}/dashboard/    # in a browser", master.addr());
+            break;
+        }
+    }
     for (what, database) in [("source", &deployment.source), ("target", &deployment.target)] {
         println!(
             "    mariadb -h 127.0.0.1 -P {} -u root -p'{}'    # the {what}",

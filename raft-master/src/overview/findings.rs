@@ -22,11 +22,23 @@ fn finding(severity: Severity, kind: &str, summary: String) -> Finding {
 }
 
 fn with_error(finding: Finding, error: ProcessError) -> Finding {
+    // The database's words say most, and a finding has its place apart.
+    let message = without_locations(&error.message);
     let cause = match error.raw_cause.as_str() {
-        "" => error.message,
-        cause => format!("{}: {cause}", error.message),
+        "" => message.to_owned(),
+        cause => format!("{cause}\n{message}"),
     };
     Finding { cause, advice: error.workaround, code: error.err_code, ..finding }
+}
+
+/// Without DM's `startLocation: [..], endLocation: [..]` at its beginning.
+fn without_locations(mut message: &str) -> &str {
+    for location in ["startLocation: [", "endLocation: ["] {
+        if let Some((_, rest)) = message.strip_prefix(location).and_then(|rest| rest.split_once(']')) {
+            message = rest.trim_start_matches([',', ':', ' ']);
+        }
+    }
+    message
 }
 
 fn advised(finding: Finding, advice: impl Into<String>) -> Finding {
@@ -85,6 +97,8 @@ fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, it: &str) -> Opt
                     let words = ["binlog", "replace", task, "-s", source, "-b", &place, "STATEMENT"];
                     stopped.remedies.push(remedy("replace", &words));
                 }
+                // The remedies have these commands.
+                stopped.advice.truncate(stopped.advice.find(" To skip it:").unwrap_or(usize::MAX));
                 stopped.place = place;
             }
             stopped

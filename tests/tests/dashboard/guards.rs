@@ -1,13 +1,14 @@
 //! Roles, TLS, and pages of other hosts.
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
     Authority, Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Scratch, SourceFile, TaskFile,
-    replace, send_http,
+    replace, send_http, wait_until,
 };
+use mysql_async::prelude::Queryable as _;
 use serde_json::json;
 
-use crate::browser::{Browser, home_with_certificate};
+use crate::browser::{Browser, LONG, home_with_certificate};
 
 #[tokio::test]
 async fn a_browser_may_do_what_its_certificate_allows() -> Result<()> {
@@ -30,13 +31,24 @@ async fn a_browser_may_do_what_its_certificate_allows() -> Result<()> {
     };
     let database = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
     let (source, target, cluster) = tokio::try_join!(database(), database(), Cluster::start_with(options))?;
-    source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    let before: String = source.conn().await?.query_first("SELECT CAST(NOW() AS CHAR)").await?.context("no time")?;
+    source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (7)"]).await?;
     cluster.create_source(&SourceFile::new("shop-1", &source)).await?;
-    cluster.start_task(&TaskFile::new("shop", "shop-1", &target, &["shop"])).await?;
+    cluster.start_task(&TaskFile { mode: "incremental".to_owned(), ..TaskFile::new("shop", "shop-1", &target, &["shop"]) }).await?;
     let page = format!("https://{}/dashboard/#/tasks/shop", cluster.member("m1")?.addr());
 
     let operator = Browser::start_with(home_with_certificate(dir, "on-call")?).await?;
     operator.open(&page).await?;
+    operator.click("main", "Pause").await?;
+    operator.sees("main", &["Paused by on-call at"]).await?;
+    // The task has begun at the end of the binlog; from an earlier time on it brings the row.
+    operator.click("main", "Start again").await?;
+    operator.click("dialog", "At a point in time").await?;
+    let pick = "const e = document.querySelector('[type=datetime-local]'); e.value = arguments[0]; e.dispatchEvent(new Event('input'))";
+    operator.script(pick, &[&before.replace(' ', "T")]).await?;
+    operator.sees("dialog", &[&format!("dmctl start-task --start-time '{before}' shop.yaml")]).await?;
+    operator.confirm("Start").await?;
+    wait_until(LONG, "the earlier row", async || Ok(target.conn().await?.query_first("SELECT id FROM shop.t").await? == Some(7))).await?;
     operator.click("main", "Pause").await?;
     operator.sees("main", &["Paused by on-call at"]).await?;
     drop(operator);
