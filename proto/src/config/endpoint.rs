@@ -1,6 +1,6 @@
 //! How to reach one database server: `target-database` of a task, `from` of a source.
 
-use super::{DatabaseTls, Secret, filled, secret::HIDDEN, security::SecurityYaml};
+use super::{DatabaseTls, Secret, SecretKey, filled, secret::HIDDEN, security::SecurityYaml};
 use crate::error::{Code, Error};
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -44,7 +44,7 @@ pub(crate) struct DatabaseYaml {
     port: Option<u16>,
     /// Name of the account. Required.
     user: Option<String>,
-    /// Password of the account, in clear or as `dmctl encrypt` gives it.
+    /// Password of the account, in clear or as `dmctl encrypt` gives it, also that of a DM before version 8.
     password: Option<Secret>,
     /// No effect: the server is asked for its own.
     max_allowed_packet: Option<i64>,
@@ -65,7 +65,7 @@ impl DatabaseYaml {
         let host = filled(self.host).ok_or_else(|| missing("host"))?;
         let port = self.port.filter(|p| *p != 0).ok_or_else(|| missing("port"))?;
         let user = filled(self.user).ok_or_else(|| missing("user"))?;
-        let password = self.password.unwrap_or_default();
+        let mut password = self.password.unwrap_or_default();
         if password.expose() == HIDDEN {
             let message =
                 format!("{block}: the password is {HIDDEN}, which stands for one that is not shown");
@@ -74,7 +74,16 @@ impl DatabaseYaml {
                 .with_workaround("Please put the password in its place."));
         }
         // The masters have opened what their key opens.
-        if password.looks_encrypted() {
+        if let Some(plain) = SecretKey::decrypt_of_dm_7(password.expose()) {
+            // An empty one is the same with every key.
+            if !plain.is_empty() {
+                warnings.push(format!(
+                    "{block}: the password is encrypted with the built-in key of DM before version 8, which everybody has: give \
+                     the masters a `secret-key-path`, and encrypt the password anew with `dmctl encrypt`"
+                ));
+            }
+            password = Secret::new(plain);
+        } else if password.looks_encrypted() {
             warnings.push(format!(
                 "{block}: the password has the form that `dmctl encrypt` gives, and is used as it is written: the masters have \
                  no `secret-key-path`, or another key"

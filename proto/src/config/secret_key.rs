@@ -13,6 +13,8 @@ use crate::error::{Code, Error};
 const VECTOR: usize = 16;
 /// Between both, as DM has it.
 const MARK: u8 = b'@';
+/// The key that every DM before version 8 has built in. It is public, so nothing is ever encrypted with it here.
+const KEY_OF_DM_7: &str = "a529b7665997f043a30ac8fadcb51d6aa032c226ab5b7750530b12b8c1a16a48";
 
 /// 32 bytes, written as 64 hexadecimal digits in a file that every master has.
 ///
@@ -56,7 +58,18 @@ impl SecretKey {
 
     /// What DM or [`Self::encrypt`] has encrypted; `None` for any other text. With a wrong key the result is no text, or nonsense.
     pub fn decrypt(&self, text: &str) -> Option<String> {
-        self.open(text).map(|(plain, _)| plain)
+        let (plain, vector) = self.open(text)?;
+        // Of a short password a wrong key makes text now and then, but seldom text that somebody could type.
+        let meant = can_be_typed(&plain)
+            || self.vector(plain.as_bytes()) == vector
+            || Self::decrypt_of_dm_7(text).is_none();
+        meant.then_some(plain)
+    }
+
+    /// A password that a DM before version 8 has encrypted.
+    pub(crate) fn decrypt_of_dm_7(text: &str) -> Option<String> {
+        let (plain, _) = Self::parse(KEY_OF_DM_7).ok()?.open(text)?;
+        can_be_typed(&plain).then_some(plain)
     }
 
     /// Only what [`Self::encrypt`] gave with this very key.
@@ -86,6 +99,10 @@ impl SecretKey {
         vector.copy_from_slice(&mac.finalize().into_bytes()[..VECTOR]);
         vector
     }
+}
+
+fn can_be_typed(text: &str) -> bool {
+    !text.contains(char::is_control)
 }
 
 #[cfg(test)]
@@ -119,6 +136,25 @@ mod tests {
         let secret = "MDAwMDAwMDAwMDAwMDAwMEAepf1dw8oQ";
         assert_eq!(key("5").decrypt(secret).as_deref(), Some("hunter2"));
         assert_eq!(key("5").decrypt_own(secret), None);
+    }
+
+    /// The first text is the example of DM's manual.
+    #[test]
+    fn what_dm_7_encrypted_is_not_taken_for_a_text_of_another_key() {
+        let example = "MKxn0Qo3m3XOyjCnhEMtsUCm83EhGQDZ/T4=";
+        assert_eq!(SecretKey::decrypt_of_dm_7(example).as_deref(), Some("abc!@#123"));
+        assert_eq!(SecretKey::decrypt_of_dm_7(&key("5").encrypt("a longer password")), None);
+        let (former, ours) = (SecretKey::parse(KEY_OF_DM_7).unwrap(), key("5"));
+        let mut garbled = 0;
+        for password in (0..1000).map(|n| format!("{n:03}")) {
+            let secret = former.encrypt(&password);
+            if ours.open(&secret).is_some_and(|(plain, _)| !can_be_typed(&plain)) {
+                garbled += 1;
+                assert_eq!(ours.decrypt(&secret), None);
+            }
+            assert_eq!(ours.decrypt(&ours.encrypt(&password)), Some(password));
+        }
+        assert!(garbled > 0);
     }
 
     #[test]

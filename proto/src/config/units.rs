@@ -10,6 +10,7 @@ use std::time::Duration;
 /// Where dumped files go unless the task says so, as in DM.
 const DUMP_DIR: &str = "./dumped_data";
 /// DM's own values, which files repeat; any other one asks for something.
+const MYDUMPER_PATH: &str = "./bin/mydumper";
 const QUEUE_SIZE: u32 = 1024;
 const FLUSH_INTERVAL: u64 = 30;
 
@@ -199,7 +200,7 @@ impl MydumperYaml {
             DumpArguments::parse(&filled(self.extra_args).unwrap_or_default(), warnings)?;
         let condition = condition.or(self.condition.filter(|c| !c.trim().is_empty()));
         let unused = [
-            ("mydumper-path", self.mydumper_path.is_some()),
+            ("mydumper-path", self.mydumper_path.is_some_and(|path| path != MYDUMPER_PATH)),
             ("rows", self.rows.is_some_and(|n| n != 0)),
             ("skip-tz-utc", self.skip_tz_utc.is_some_and(|on| !on)),
         ];

@@ -186,6 +186,15 @@ pub(super) fn resolve(
         Code::SyncerTwice,
         &source,
     )?;
+    let older = [
+        ("mydumper-thread", instance.mydumper_thread, "threads", "mydumpers"),
+        ("loader-thread", instance.loader_thread, "pool-size", "loaders"),
+        ("syncer-thread", instance.syncer_thread, "worker-count", "syncers"),
+    ];
+    // DM's `config export` writes each of them, as 0.
+    for (key, _, newer, section) in older.into_iter().filter(|(_, count, ..)| count.is_some_and(|n| n > 0)) {
+        warnings.push(format!("`{key}` is an older form of `{newer}` in `{section}`, and wins over it"));
+    }
     let syncer = syncer.validate(instance.syncer_thread.unwrap_or(0), warnings)?;
     if foreign_key_checks(&common.session) && (syncer.compact || syncer.multiple_rows) {
         let message = format!("source `{source}`: `foreign_key_checks` is on in the target's session");

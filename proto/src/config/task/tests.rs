@@ -98,8 +98,9 @@ fn a_file_with_everything_means_what_it_says() {
     assert_eq!(
         task.warnings,
         [
-            "`is-sharding` is deprecated: use `shard-mode`",
+            "`mydumper-thread` is an older form of `threads` in `mydumpers`, and wins over it",
             "source `mysql-replica-01`: `meta` has no effect in task-mode `all`",
+            "`syncer-thread` is an older form of `worker-count` in `syncers`, and wins over it",
             "no instance uses `spare` in `syncers`",
         ]
     );

@@ -121,19 +121,19 @@ pub(super) struct InstanceYaml {
     pub mydumper_config_name: Option<String>,
     /// Such a block, written in place.
     pub mydumper: Option<MydumperYaml>,
-    /// Wins over `threads` of the block.
+    /// Older form of `threads` of the block, over which it wins.
     pub mydumper_thread: Option<u32>,
     /// Name of a block in `loaders`.
     pub loader_config_name: Option<String>,
     /// Such a block, written in place.
     pub loader: Option<LoaderYaml>,
-    /// Wins over `pool-size` of the block.
+    /// Older form of `pool-size` of the block, over which it wins.
     pub loader_thread: Option<u32>,
     /// Name of a block in `syncers`.
     pub syncer_config_name: Option<String>,
     /// Such a block, written in place.
     pub syncer: Option<SyncerYaml>,
-    /// Wins over `worker-count` of the block.
+    /// Older form of `worker-count` of the block, over which it wins.
     pub syncer_thread: Option<u32>,
     /// Name of a block in `validators`.
     pub validator_config_name: Option<String>,

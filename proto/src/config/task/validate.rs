@@ -131,10 +131,11 @@ fn deprecated(task: &TaskYaml, warnings: &mut Vec<String>) {
     if task.remove_meta == Some(true) {
         warnings.push("`remove-meta` has no effect: use `start-task --remove-meta`".to_owned());
     }
-    if task.is_sharding.is_some() {
+    // DM's `config export` writes both keys into every file.
+    if task.is_sharding == Some(true) {
         warnings.push("`is-sharding` is deprecated: use `shard-mode`".to_owned());
     }
-    if task.black_white_list.is_some() {
+    if task.black_white_list.as_ref().is_some_and(|lists| !lists.is_empty()) {
         warnings.push("`black-white-list` is deprecated: use `block-allow-list`".to_owned());
     }
 }
