@@ -1,8 +1,13 @@
 //! What `/metrics` shows. Every series exists with 0 before its first event.
-use std::{collections::BTreeSet, time::Instant};
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, PoisonError},
+    time::Instant,
+};
 
 use dm_net::Security;
 use dm_process::metrics::Description;
+use dm_proto::worker::Stage;
 use dm_state::{Condition, State, waiting_tables};
 use prometheus::{GaugeVec, IntCounter, IntGauge, Opts};
 
@@ -17,6 +22,9 @@ pub struct Metrics {
     worker_state: GaugeVec,
     ddl_waits: GaugeVec,
     unbound: IntGauge,
+    without_worker: GaugeVec,
+    /// Gauges are emptied and filled for each answer: another answer must not see them in between.
+    answering: Mutex<()>,
     security: Security,
     expires: IntGauge,
     stale: IntGauge,
@@ -57,6 +65,14 @@ impl Metrics {
                 "dm_master_sources_unbound",
                 "Sources without a worker, as the leader knows them; 0 at all other masters",
             )?)?,
+            without_worker: shown.add(GaugeVec::new(
+                Opts::new(
+                    "dm_master_source_without_worker",
+                    "1 while a task is to run on the source, and no worker that is online has it; only the leader shows it",
+                ),
+                &["source_id"],
+            )?)?,
+            answering: Mutex::default(),
             expires: shown.add(IntGauge::new(
                 "dm_master_certificate_expires",
                 "When the certificate in use expires, in seconds since 1970; 0 without TLS",
@@ -79,22 +95,32 @@ impl Metrics {
     fn observe(&self, leader: Option<&LeaderState>, state: &State) {
         self.worker_state.reset();
         self.ddl_waits.reset();
+        self.without_worker.reset();
         self.unbound.set(0);
         let Some(leader) = leader else { return };
         let now = Instant::now();
         let bindings = state.sources.values().filter_map(|source| source.binding.as_ref());
         let bound: BTreeSet<&str> = bindings.map(|binding| binding.worker.as_str()).collect();
+        let offline =
+            |name: &str| matches!(leader.workers.condition(name, now), Condition::Dead | Condition::Released);
         for name in state.workers.keys() {
-            let value = match leader.workers.condition(name, now) {
-                Condition::Dead | Condition::Released => 0.0,
-                _ if bound.contains(name.as_str()) => 2.0,
-                _ => 1.0,
+            let value = match (offline(name), bound.contains(name.as_str())) {
+                (true, _) => 0.0,
+                (false, false) => 1.0,
+                (false, true) => 2.0,
             };
             self.worker_state.with_label_values(&[name]).set(value);
         }
         for (name, task) in &state.tasks {
             let waits = self.ddl_waits.with_label_values(&[name.as_str(), "Un-synced"]);
             waits.set(waiting_tables(task) as f64);
+        }
+        let subtasks = state.tasks.values().flat_map(|task| &task.subtasks);
+        let wanted: BTreeSet<_> =
+            subtasks.filter(|(_, s)| s.desired == Stage::Running).map(|(id, _)| id).collect();
+        for (id, source) in &state.sources {
+            let served = source.binding.as_ref().is_some_and(|binding| !offline(&binding.worker));
+            self.without_worker.with_label_values(&[id]).set(u8::from(wanted.contains(id) && !served).into());
         }
         let unbound = state.sources.values().filter(|s| s.binding.is_none()).count();
         self.unbound.set(i64::try_from(unbound).unwrap_or(i64::MAX));
@@ -107,6 +133,7 @@ impl Metrics {
         leader: Option<&LeaderState>,
         state: &State,
     ) -> Result<Vec<u8>, MetricsError> {
+        let _alone = self.answering.lock().unwrap_or_else(PoisonError::into_inner);
         self.is_leader.set(leads.into());
         self.observe(leader, state);
         if let Some(health) = self.security.health() {

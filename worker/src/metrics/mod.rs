@@ -1,12 +1,16 @@
 //! Metrics under the names that DM's dashboards and alerts use, and our own beside them.
+mod catching_up;
+mod load;
 mod relay;
 mod reported;
+mod rows;
 mod sync;
 mod validation;
 mod worker;
 
 pub use relay::{RelayMetrics, SourceRelayMetrics};
-pub use reported::ReportedMetrics;
+use reported::ReportedMetrics;
+pub use rows::RowMetrics;
 pub use sync::{SubtaskSyncMetrics, SyncMetrics};
 pub use validation::ValidationMetrics;
 pub use worker::Metrics;

@@ -132,6 +132,11 @@ impl RelayMetrics {
         self.space.with_label_values(&["available"]).set(bytes(space.available));
     }
 
+    /// No relay log is kept here, so nobody looks at the disk any more.
+    pub(super) fn forget_space(&self) {
+        self.space.reset();
+    }
+
     pub fn exited(&self, failure: &Failure) {
         let resumable = if failure.error.retryable() { "true" } else { "false" };
         self.exits.with_label_values(&[resumable]).inc();

@@ -1,64 +1,106 @@
-//! What reports say anyway, under DM's names, as of when it is asked for.
-use dm_process::metrics::Metrics;
-use dm_proto::{status::percent, worker::Report};
-use prometheus::{IntGaugeVec, Opts};
+//! What reports say anyway, as of when it is asked for.
+use std::{collections::HashMap, time::Instant};
 
-const LABELS: &[&str] = &["task", "source_id"];
+use dm_process::metrics::Metrics;
+use dm_proto::worker::{Report, Stage, SubtaskReport};
+use prometheus::{GaugeVec, Opts};
+
+use super::{catching_up::CatchingUp, load::LoadMetrics};
+
+/// By task and source.
+type Trends = HashMap<[String; 2], CatchingUp>;
 
 /// The families.
-pub struct ReportedMetrics {
-    rows_done: IntGaugeVec,
-    rows_total: IntGaugeVec,
-    chunks: IntGaugeVec,
-    shard_waits: IntGaugeVec,
+pub(super) struct ReportedMetrics {
+    worker: String,
+    load: LoadMetrics,
+    lag: GaugeVec,
+    remaining: GaugeVec,
+    shard_waits: GaugeVec,
+    task_error: GaugeVec,
+    relay_error: GaugeVec,
+    trends: Trends,
 }
 
 impl ReportedMetrics {
-    pub(super) fn new(metrics: &mut Metrics) -> prometheus::Result<Self> {
-        let chunks = metrics.add(IntGaugeVec::new(
-            Opts::new(
-                "lightning_chunks",
-                "Thousandths of the copy: those that are done (`state=\"finished\"`), and all of them (`state=\"estimated\"`)",
-            ),
-            &["task", "source_id", "state"],
-        )?)?;
-        let mut gauge =
-            |name: &str, help: &str| metrics.add(IntGaugeVec::new(Opts::new(name, help), LABELS)?);
+    pub(super) fn new(worker: &str, metrics: &mut Metrics) -> prometheus::Result<Self> {
+        let load = LoadMetrics::new(metrics)?;
+        let mut gauge = |name: &str, help: &str, labels: &[&str]| {
+            metrics.add(GaugeVec::new(Opts::new(name, help), labels)?)
+        };
         Ok(Self {
-            chunks,
-            rows_done: gauge("dumpling_dump_finished_rows", "Rows that are copied so far")?,
-            rows_total: gauge(
-                "dumpling_dump_estimate_total_rows",
-                "Rows that are to be copied, an estimate",
+            worker: worker.to_owned(),
+            load,
+            lag: gauge(
+                "dm_syncer_replication_lag_gauge",
+                "Seconds that the target is behind the source",
+                &["task", "source_id", "worker"],
+            )?,
+            remaining: gauge(
+                "dm_syncer_remaining_time",
+                "Seconds until the task is expected to have caught up with the source; not there while its lag does not shrink",
+                &["task", "source_id", "worker"],
             )?,
             shard_waits: gauge(
                 "dm_syncer_shard_lock_resolving",
                 "1 while the source waits at a DDL statement for other shards",
+                &["task", "source_id"],
             )?,
+            task_error: gauge(
+                "dm_worker_task_error",
+                "1 while the task has an error, and not there otherwise; `unit` is `Check`, `Dump`, `Load` or `Sync`",
+                &["task", "source_id", "worker", "unit", "code"],
+            )?,
+            relay_error: gauge(
+                "dm_relay_error",
+                "1 while the relay log has an error, and not there otherwise",
+                &["source_id", "code"],
+            )?,
+            trends: Trends::new(),
         })
     }
 
-    pub(super) fn set(&self, report: &Report) {
-        for family in [&self.rows_done, &self.rows_total, &self.chunks, &self.shard_waits] {
+    pub(super) fn set(&mut self, report: &Report) {
+        self.load.reset();
+        for family in [&self.lag, &self.remaining, &self.shard_waits, &self.task_error, &self.relay_error] {
             family.reset();
         }
-        let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
+        let mut trends = std::mem::take(&mut self.trends);
         for source in &report.sources {
-            for subtask in &source.subtasks {
-                let labels = [subtask.task.as_str(), source.source_id.as_str()];
-                if let Some(load) = &subtask.load {
-                    self.rows_done.with_label_values(&labels).set(number(load.rows_done));
-                    self.rows_total.with_label_values(&labels).set(number(load.rows_total));
-                    let [task, source] = labels;
-                    let done = (percent(load) * 10.0) as i64;
-                    self.chunks.with_label_values(&[task, source, "finished"]).set(done);
-                    self.chunks.with_label_values(&[task, source, "estimated"]).set(1000);
-                }
-                if let Some(shards) = &subtask.shards {
-                    let waits = shards.ddl.as_ref().is_some_and(|ddl| ddl.waits);
-                    self.shard_waits.with_label_values(&labels).set(waits.into());
-                }
+            let id = source.source_id.as_str();
+            if let Some(error) = source.relay.as_ref().and_then(|relay| relay.errors.first()) {
+                self.relay_error.with_label_values(&[id, &error.code.to_string()]).set(1.0);
             }
+            // One that has moved to another worker stays in the report for a while.
+            for subtask in source.subtasks.iter().filter(|subtask| subtask.stage() != Stage::Stopped) {
+                self.subtask(id, subtask, &mut trends);
+            }
+        }
+    }
+
+    fn subtask(&mut self, source: &str, subtask: &SubtaskReport, trends: &mut Trends) {
+        let (task, worker, unit) = (subtask.task.as_str(), self.worker.as_str(), subtask.unit.as_str());
+        if let Some(error) = subtask.errors.first() {
+            self.task_error
+                .with_label_values(&[task, source, worker, unit, &error.code.to_string()])
+                .set(1.0);
+        }
+        if let Some(load) = &subtask.load {
+            let under_way = matches!(unit, "Dump" | "Load") && subtask.stage() != Stage::Finished;
+            self.load.set([task, source], load, under_way);
+        }
+        if let Some(shards) = &subtask.shards {
+            let waits = shards.ddl.as_ref().is_some_and(|ddl| ddl.waits);
+            self.shard_waits.with_label_values(&[task, source]).set(u8::from(waits).into());
+        }
+        if let Some(sync) = &subtask.sync {
+            let (lag, now, key) = (sync.seconds_behind, Instant::now(), [task, source].map(str::to_owned));
+            self.lag.with_label_values(&[task, source, worker]).set(lag as f64);
+            let mut trend = trends.remove(&key).unwrap_or_else(|| CatchingUp::new(lag, now));
+            if let Some(seconds) = trend.remaining(lag, now) {
+                self.remaining.with_label_values(&[task, source, worker]).set(seconds);
+            }
+            self.trends.insert(key, trend);
         }
     }
 }

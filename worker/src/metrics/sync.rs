@@ -1,18 +1,17 @@
 //! Metrics of the sync unit.
 use dm_process::metrics::Metrics;
 use prometheus::{
-    Gauge, GaugeVec, Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge,
-    IntGaugeVec, Opts, exponential_buckets, linear_buckets,
+    Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
+    exponential_buckets, linear_buckets,
 };
 
+use super::RowMetrics;
 use crate::status::SyncStats;
 
 /// The families; one subtask's samples come from [`SyncMetrics::of`].
 pub struct SyncMetrics {
     worker: String,
-    lag_gauge: GaugeVec,
     lag: HistogramVec,
-    remaining: GaugeVec,
     finished_transactions: IntCounterVec,
     binlog_file: IntGaugeVec,
     binlog_pos: IntGaugeVec,
@@ -32,9 +31,8 @@ pub struct SyncMetrics {
 
 /// The samples of one subtask.
 pub struct SubtaskSyncMetrics {
-    pub lag_gauge: Gauge,
     pub lag: Histogram,
-    pub remaining: Gauge,
+    pub rows: RowMetrics,
     pub finished_transactions: IntCounter,
     pub source_file: IntGauge,
     pub source_pos: IntGauge,
@@ -42,7 +40,6 @@ pub struct SubtaskSyncMetrics {
     pub applied_pos: IntGauge,
     pub event_size: Histogram,
     pub event_rows: Histogram,
-    pub batch_statements: Histogram,
     pub batch_rows: Histogram,
     pub read_duration: Histogram,
     pub transaction_duration: Histogram,
@@ -54,9 +51,8 @@ pub struct SubtaskSyncMetrics {
 }
 
 impl SubtaskSyncMetrics {
-    /// How far the subtask is, and how far behind.
+    /// How far the source and the subtask are.
     pub fn show(&self, sync: &SyncStats) {
-        self.lag_gauge.set(sync.lag_seconds() as f64);
         let (source, applied) = sync.places();
         let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
         self.source_file.set(source.file_number().cast_signed());
@@ -70,7 +66,6 @@ impl SyncMetrics {
     pub(super) fn new(worker: &str, metrics: &mut Metrics) -> prometheus::Result<Self> {
         let durations = exponential_buckets(0.000_005, 2.0, 25)?;
         let batches = linear_buckets(1.0, 50.0, 20)?;
-        let gauge = |name: &str, help: &str, labels: &[&str]| GaugeVec::new(Opts::new(name, help), labels);
         let int_gauge =
             |name: &str, help: &str, labels: &[&str]| IntGaugeVec::new(Opts::new(name, help), labels);
         let counter =
@@ -82,21 +77,11 @@ impl SyncMetrics {
             &["type", "task", "queueNo", "source_id", "worker", "target_schema", "target_table"];
         Ok(Self {
             worker: worker.to_owned(),
-            lag_gauge: metrics.add(gauge(
-                "dm_syncer_replication_lag_gauge",
-                "Seconds that the target is behind the source",
-                &["task", "source_id", "worker"],
-            )?)?,
             lag: metrics.add(histogram(
                 "dm_syncer_replication_lag",
                 "Seconds between a commit at the source and at the target",
                 &["task", "source_id", "worker"],
                 vec![0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0],
-            )?)?,
-            remaining: metrics.add(gauge(
-                "dm_syncer_remaining_time",
-                "Seconds until the task is expected to have caught up with the source",
-                &["task", "source_id", "worker"],
             )?)?,
             finished_transactions: metrics.add(counter(
                 "dm_syncer_finished_transaction_total",
@@ -128,13 +113,13 @@ impl SyncMetrics {
             )?)?,
             batch: metrics.add(histogram(
                 "dm_syncer_replication_transaction_batch",
-                "Size of each transaction at the target: `type` is `statements` or `rows`",
+                "Rows that each transaction of the source changes at the target; `type` is `rows`",
                 &["worker", "task", "source_id", "queueNo", "type"],
                 batches.clone(),
             )?)?,
             read_duration: metrics.add(histogram(
                 "dm_syncer_read_binlog_duration",
-                "Seconds until the next binlog event was there",
+                "Seconds for which the task had nothing to do until the next binlog event came",
                 &["task", "source_id"],
                 durations.clone(),
             )?)?,
@@ -152,7 +137,7 @@ impl SyncMetrics {
             )?)?,
             finished_jobs: metrics.add(counter(
                 "dm_syncer_finished_jobs_total",
-                "Row changes that are applied at the target, by table",
+                "Row changes that are applied at the target, by table; `type` is `insert`, `update` or `delete`",
                 JOB,
             )?)?,
             added_jobs: metrics.add(counter(
@@ -188,9 +173,11 @@ impl SyncMetrics {
     pub fn of(&self, task: &str, source: &str) -> SubtaskSyncMetrics {
         let worker = self.worker.as_str();
         SubtaskSyncMetrics {
-            lag_gauge: self.lag_gauge.with_label_values(&[task, source, worker]),
             lag: self.lag.with_label_values(&[task, source, worker]),
-            remaining: self.remaining.with_label_values(&[task, source, worker]),
+            rows: RowMetrics::new(
+                [self.added_jobs.clone(), self.finished_jobs.clone()],
+                [task, source, worker],
+            ),
             finished_transactions: self.finished_transactions.with_label_values(&[task, worker, source]),
             source_file: self.binlog_file.with_label_values(&["master", task, source]),
             source_pos: self.binlog_pos.with_label_values(&["master", task, source]),
@@ -198,7 +185,6 @@ impl SyncMetrics {
             applied_pos: self.binlog_pos.with_label_values(&["syncer", task, source]),
             event_size: self.event_size.with_label_values(&[task, worker, source]),
             event_rows: self.event_rows.with_label_values(&[worker, task, source]),
-            batch_statements: self.batch.with_label_values(&[worker, task, source, "0", "statements"]),
             batch_rows: self.batch.with_label_values(&[worker, task, source, "0", "rows"]),
             read_duration: self.read_duration.with_label_values(&[task, source]),
             transaction_duration: self.transaction_duration.with_label_values(&[task, worker, source]),
@@ -210,17 +196,12 @@ impl SyncMetrics {
         }
     }
 
-    /// Counts row changes of one target table that were handed to a lane.
-    pub fn jobs(&self, kind: &str, task: &str, source: &str, schema: &str, table: &str) -> [IntCounter; 2] {
-        let labels = [kind, task, "0", source, self.worker.as_str(), schema, table];
-        [self.added_jobs.with_label_values(&labels), self.finished_jobs.with_label_values(&labels)]
-    }
-
     pub(super) fn forget(&self, task: &str, source: &str) {
         let worker = self.worker.as_str();
         // Absent label sets are no error here: the subtask may never have synced.
-        let _ = self.lag_gauge.remove_label_values(&[task, source, worker]);
-        let _ = self.remaining.remove_label_values(&[task, source, worker]);
+        for family in [&self.rows_missed, &self.spool_bytes, &self.rows_filtered] {
+            let _ = family.remove_label_values(&[worker, task, source]);
+        }
         for node in ["master", "syncer"] {
             let _ = self.binlog_file.remove_label_values(&[node, task, source]);
             let _ = self.binlog_pos.remove_label_values(&[node, task, source]);

@@ -1,4 +1,6 @@
 //! All metrics of the process.
+use std::sync::{Mutex, PoisonError};
+
 use dm_net::Security;
 use dm_process::metrics::Description;
 use dm_proto::worker::{Report, Stage};
@@ -23,7 +25,8 @@ pub struct Metrics {
     pub sync: SyncMetrics,
     pub validation: ValidationMetrics,
     pub relay: RelayMetrics,
-    reported: ReportedMetrics,
+    /// Its gauges are emptied and filled for each answer: another answer must not see them in between.
+    reported: Mutex<ReportedMetrics>,
 }
 
 impl Metrics {
@@ -34,6 +37,9 @@ impl Metrics {
                 format!("Errors that have stopped {what}; `resumable_err`: the task tries again by itself");
             IntCounterVec::new(Opts::new(name, help), &["task", "source_id", "resumable_err"])
         };
+        let info = Opts::new("dm_worker_info", "Always 1; the labels say which worker this is");
+        let info = shown.add(IntGaugeVec::new(info, &["worker", "version"])?)?;
+        info.with_label_values(&[worker, env!("CARGO_PKG_VERSION")]).set(1);
         let metrics = Self {
             task_state: shown.add(IntGaugeVec::new(
                 Opts::new(
@@ -76,7 +82,7 @@ impl Metrics {
             sync: SyncMetrics::new(worker, &mut shown)?,
             validation: ValidationMetrics::new(&mut shown)?,
             relay: RelayMetrics::new(&mut shown)?,
-            reported: ReportedMetrics::new(&mut shown)?,
+            reported: Mutex::new(ReportedMetrics::new(worker, &mut shown)?),
             worker: worker.to_owned(),
             security,
             shown,
@@ -92,7 +98,11 @@ impl Metrics {
 
     /// The text form for Prometheus; the report is that of now.
     pub fn render(&self, report: &Report) -> prometheus::Result<Vec<u8>> {
-        self.reported.set(report);
+        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        reported.set(report);
+        if report.sources.iter().all(|source| source.relay.is_none()) {
+            self.relay.forget_space();
+        }
         for (source, subtask) in report.sources.iter().flat_map(|s| s.subtasks.iter().map(move |t| (s, t))) {
             self.task_state(&subtask.task, &source.source_id, subtask.stage());
         }

@@ -147,6 +147,7 @@ impl<'a> Pipeline<'a> {
                 None if applier.batches.is_empty() => {
                     // Of a transaction that comes in pieces the rest is missing.
                     self.context.status.sync.set_drained(!self.assembler.is_open());
+                    let _waiting = applier.metrics.read_duration.start_timer();
                     tokio::select! {
                         event = reader.next() => event?,
                         ended = applier.target.ddl_ended(), if applier.tables.has_running_ddl() => {

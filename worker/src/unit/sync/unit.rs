@@ -69,7 +69,7 @@ impl Unit for SyncUnit {
         let end = tokio::select! {
             biased;
             error = attachment.failed() => Err(target(error)),
-            error = checkpoint.run(|| observe(context, &attachment, &checkpoint, &metrics, &counted)) => Err(error),
+            error = checkpoint.run(&metrics.flush_interval, || observe(context, &attachment, &checkpoint, &metrics, &counted)) => Err(error),
             end = Box::pin(async {
                 let end =
                     Box::pin(follow(context, &attachment, &resume, &checkpoint, &metrics, &recent, &told)).await;
@@ -286,9 +286,10 @@ fn observe(
         context.status.set_needed_binlog(need);
     }
     sync.applied(checkpoint.dm.applied(&low));
+    metrics.rows.applied(&low);
     sync.set_low(low);
     metrics.show(sync);
-    metrics.lag.observe(metrics.lag_gauge.get());
+    metrics.lag.observe(sync.lag_seconds() as f64);
     metrics.spool_bytes.set(i64::try_from(sync.spool_bytes()).unwrap_or(i64::MAX));
     metrics.rows_filtered.set(i64::try_from(sync.rows_filtered()).unwrap_or(i64::MAX));
     metrics.rows_missed.set(i64::try_from(stats.rows_missed).unwrap_or(i64::MAX));

@@ -3,7 +3,11 @@ use std::{sync::Arc, time::Duration};
 
 use dm_schema::TableName;
 use dm_target::CheckpointUpdate;
-use tokio::{sync::Mutex, time::MissedTickBehavior};
+use prometheus::Histogram;
+use tokio::{
+    sync::Mutex,
+    time::{Instant, MissedTickBehavior},
+};
 
 use super::{dm_row::DmRow, latest_proof::LatestProof};
 use crate::{
@@ -108,17 +112,21 @@ impl<'a> CheckpointWriter<'a> {
     }
 
     /// Writes for ever; gives the error that ends it.
-    pub async fn run(&self, mut observe: impl FnMut()) -> Failure {
+    pub async fn run(&self, intervals: &Histogram, mut observe: impl FnMut()) -> Failure {
         let mut ticks = tokio::time::interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut looks = tokio::time::interval(OBSERVE_EVERY);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut written = None;
         loop {
             tokio::select! {
                 _ = looks.tick() => observe(),
                 _ = ticks.tick() => {
                     if let Err(error) = self.write().await {
                         return error;
+                    }
+                    if let Some(before) = written.replace(Instant::now()) {
+                        intervals.observe(before.elapsed().as_secs_f64());
                     }
                 }
             }

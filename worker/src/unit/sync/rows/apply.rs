@@ -21,6 +21,7 @@ impl Applier<'_> {
     /// Rows into the batch; a large transaction leaves in parts.
     pub async fn rows(&mut self, txn: &TxnId, transaction: &Transaction) -> Result<(), Failure> {
         self.safe_mode.begin(transaction);
+        self.metrics.rows.begin(txn);
         let mut changes = Changes::default();
         let applied = self.batches.applied_part(txn).cloned();
         let mut total = 0;
@@ -97,6 +98,7 @@ impl Applier<'_> {
                     self.context.status.sync.filtered(skipped);
                 }
                 self.metrics.event_rows.observe(count as f64);
+                self.metrics.rows.read(table.writer.target(), rows.kind, count);
                 Ok(count)
             }
             table => {
