@@ -1,0 +1,50 @@
+//! Certificates whose end a test chooses.
+
+use std::{
+    net::Ipv4Addr,
+    path::Path,
+    time::{Duration, SystemTime},
+};
+
+use anyhow::Result;
+use dm_tests::{Scratch, replace};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, SanType};
+
+/// A folder with `ca.pem`, and `.pem` and `.key` of `node` and `prometheus`.
+pub struct Certificates {
+    dir: Scratch,
+    issuer: Issuer<'static, KeyPair>,
+    /// Of every certificate, so that a new one is one file.
+    key: KeyPair,
+}
+
+impl Certificates {
+    pub fn new() -> Result<Self> {
+        let (dir, mut params, key) = (Scratch::new("certificates")?, named("CA")?, KeyPair::generate()?);
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        replace(&dir.path().join("ca.pem"), &params.self_signed(&key)?.pem())?;
+        let made = Self { dir, issuer: Issuer::new(params, key), key: KeyPair::generate()? };
+        for name in ["node", "prometheus"] {
+            replace(&made.dir().join(format!("{name}.key")), &made.key.serialize_pem())?;
+            made.issue(name, 365)?;
+        }
+        Ok(made)
+    }
+
+    pub fn dir(&self) -> &Path {
+        self.dir.path()
+    }
+
+    pub fn issue(&self, name: &str, days: u64) -> Result<()> {
+        let mut params = named(name)?;
+        params.subject_alt_names = vec![SanType::IpAddress(Ipv4Addr::LOCALHOST.into())];
+        params.not_after = (SystemTime::now() + Duration::from_secs(days * 24 * 3600)).into();
+        replace(&self.dir().join(format!("{name}.pem")), &params.signed_by(&self.key, &self.issuer)?.pem())
+    }
+}
+
+fn named(name: &str) -> Result<CertificateParams> {
+    let mut params = CertificateParams::new(Vec::new())?;
+    params.distinguished_name.push(DnType::CommonName, name);
+    Ok(params)
+}

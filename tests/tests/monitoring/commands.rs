@@ -1,0 +1,56 @@
+//! The commands that documents and alerts name are commands of dmctl.
+
+use anyhow::{Result, anyhow};
+use clap::Parser as _;
+use dmctl::args::Root;
+
+use crate::read;
+
+/// Commands in back quotes.
+pub fn quoted(text: &str) -> Vec<String> {
+    let quoted = text.split('`').skip(1).step_by(2).map(|span| span.replace('\n', " "));
+    quoted.filter(|span| span.starts_with("dmctl ")).collect()
+}
+
+/// The lines of a document's shell blocks.
+pub fn shell_lines(document: &str) -> Vec<&str> {
+    let blocks = document.split("```").skip(1).step_by(2).filter_map(|block| block.strip_prefix("sh\n"));
+    blocks.flat_map(str::lines).map(str::trim).filter(|line| !line.is_empty()).collect()
+}
+
+/// As a shell splits them, with both kinds of quotes and comments.
+pub fn words(command: &str) -> Vec<String> {
+    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
+    for c in command.chars() {
+        match (quote, c) {
+            (None, '#') if word.is_none() => break,
+            (None, ' ') => words.extend(word.take()),
+            (None, '\'' | '"') => quote = Some(c),
+            (Some(open), _) if open == c => quote = None,
+            _ => word.get_or_insert_default().push(c),
+        }
+    }
+    words.extend(word);
+    words
+}
+
+pub fn accepted(command: &str) -> Result<()> {
+    Root::try_parse_from(words(command)).map(drop).map_err(|error| anyhow!("{command}: {}", error.kind()))
+}
+
+#[test]
+fn documents_name_commands_that_dmctl_accepts() {
+    let mut refused = Vec::new();
+    for name in ["monitoring", "coming-from-dm", "troubleshooting"] {
+        let document = read(&format!("docs/{name}.md"));
+        let prose: String = document.split("```").step_by(2).collect();
+        let lines = shell_lines(&document).into_iter().filter(|line| line.starts_with("dmctl "));
+        let commands: Vec<String> = lines.map(str::to_owned).chain(quoted(&prose)).collect();
+        assert!(!commands.is_empty(), "{name} has no command");
+        refused.extend(
+            commands.iter().filter_map(|c| accepted(c).err()).map(|error| format!("{name}: {error}")),
+        );
+    }
+    assert!(refused.is_empty(), "{refused:#?}");
+    assert!(accepted("dmctl binlog skip").is_err(), "the parser refuses nothing");
+}

@@ -1,0 +1,77 @@
+//! Every query of every dashboard, asked of a Prometheus that has seen a cluster's life.
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value as Json;
+
+use crate::{
+    path,
+    prometheus::{Prometheus, RANGE},
+};
+
+/// What a person has chosen at the top of the page.
+const CHOICES: [(&str, &str); 4] =
+    [("$cluster", "main"), ("$task", "shop"), ("$source", "(s1|s2)"), ("$__rate_interval", RANGE)];
+
+/// `times`: of the first and the last sample, in seconds since 1970.
+pub async fn every_query_has_data(prometheus: &Prometheus, times: (u64, u64)) -> Result<()> {
+    let (mut wrong, mut asked) = (Vec::new(), 0);
+    for file in std::fs::read_dir(path("deploy/monitoring"))? {
+        let file = file?.path();
+        if file.extension().is_none_or(|extension| extension != "json") {
+            continue;
+        }
+        let dashboard: Json = serde_json::from_str(&std::fs::read_to_string(&file)?)?;
+        for (title, query, legend) in queries(&dashboard)? {
+            asked += 1;
+            if let Err(error) = has_data(prometheus, &query, &legend, times).await {
+                wrong.push(format!("{}, {title}: {query}: {error:#}", dashboard["title"]));
+            }
+        }
+    }
+    ensure!(asked > 0 && wrong.is_empty(), "of {asked} queries: {wrong:#?}");
+    eprintln!("{asked} queries of dashboards have data");
+    Ok(())
+}
+
+/// Title, query and legend: of the lists to choose from, and of the panels.
+fn queries(dashboard: &Json) -> Result<Vec<(String, String, String)>> {
+    let list = |value: &Json| value.as_array().cloned().with_context(|| format!("no list: {value}"));
+    let text = |value: &Json| value.as_str().unwrap_or_default().to_owned();
+    let mut queries = Vec::new();
+    for variable in list(&dashboard["templating"]["list"])?.iter().filter(|v| v["type"] == "query") {
+        let call = text(&variable["query"]);
+        let arguments = call.strip_prefix("label_values(").and_then(|rest| rest.strip_suffix(')'));
+        let (query, label) = arguments.and_then(|a| a.rsplit_once(", ")).context(call.clone())?;
+        queries.push((text(&variable["name"]), query.to_owned(), format!("{{{{{label}}}}}")));
+    }
+    for panel in list(&dashboard["panels"])? {
+        if panel["type"] == "row" {
+            ensure!(list(&panel["panels"])?.is_empty(), "panels of a closed row are not looked at");
+            continue;
+        }
+        for target in list(&panel["targets"])? {
+            queries.push((text(&panel["title"]), text(&target["expr"]), text(&target["legendFormat"])));
+        }
+    }
+    Ok(queries)
+}
+
+async fn has_data(prometheus: &Prometheus, query: &str, legend: &str, times: (u64, u64)) -> Result<()> {
+    let query = CHOICES.iter().fold(query.to_owned(), |query, (name, value)| query.replace(name, value));
+    let series = prometheus.series(&query, times).await?;
+    let values = series.iter().filter_map(|one| one["values"].as_array()).flatten();
+    let mut numbers = values.filter_map(|value| value[1].as_str()?.parse::<f64>().ok());
+    // A metric that nothing feeds is there too, with 0. Only what counts a fault may stay so.
+    let never_zero = query.contains("rate(");
+    ensure!(numbers.any(|n| n.is_finite() && (n > 0.0 || !never_zero)), "no data");
+    for label in legend.split("{{").filter_map(|rest| Some(rest.split_once("}}")?.0)) {
+        ensure!(
+            series.iter().all(|one| one["metric"][label].is_string()),
+            "a series lacks {label} of the legend"
+        );
+    }
+    if legend.contains("{{task}} / {{source_id}}") {
+        ensure!(series.len() == 2, "{} series for the two sources of one worker", series.len());
+    }
+    Ok(())
+}

@@ -1,0 +1,229 @@
+//! Each alert's fault is made and mended, under the eyes of Debian's Prometheus.
+
+use std::{
+    collections::BTreeSet,
+    process::Command,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use dm_tests::{Disk, TaskFile, replace};
+use mysql_async::prelude::Queryable as _;
+
+use crate::{LONG, dashboards, prometheus, read, watched::Watched};
+
+/// Of each shard, before the task begins.
+const ROWS: u32 = 40_000;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_alert_fires_and_ends_and_every_panel_has_data() -> Result<()> {
+    let program = Command::new("prometheus").arg("--version").output().context("prometheus is not installed");
+    if let Err(why) = program.and_then(|_| Disk::check()) {
+        ensure!(std::env::var_os("CI").is_none(), why);
+        eprintln!("\n*** NOT TESTED: alerts and dashboards, because {why:#} ***\n");
+        return Ok(());
+    }
+    prometheus::check_files()?;
+    let mut watched = Watched::start().await?;
+    let outcome = scenario(&mut watched).await;
+    if outcome.is_err() {
+        watched.cluster.keep();
+    }
+    outcome.with_context(|| {
+        format!("logs in {}\n{}", watched.cluster.dir().display(), watched.cluster.last_words())
+    })
+}
+
+async fn scenario(w: &mut Watched) -> Result<()> {
+    let now = || SystemTime::now().duration_since(UNIX_EPOCH).map(|time| time.as_secs());
+    let began = now()?;
+    copies_that_stand_still(w).await?;
+    rows_are_counted(w).await?;
+    a_target_that_takes_nothing(w).await?;
+    a_shard_that_waits_and_a_full_disk(w).await?;
+    a_target_that_differs(w).await?;
+    lost_workers(w).await?;
+    lost_masters(w).await?;
+    let (rules, document) = (w.prometheus.rules().await?, read("docs/monitoring.md"));
+    let names: BTreeSet<String> =
+        rules.iter().filter_map(|rule| Some(rule["name"].as_str()?.to_owned())).collect();
+    let untried: Vec<_> = names.difference(&w.fired).collect();
+    ensure!(untried.is_empty(), "this test makes no fault for {untried:?}");
+    ensure!(names.len() == rules.len(), "two rules have one name, and one fault may be of either");
+    let untold: Vec<_> = names.iter().filter(|name| !document.contains(&format!("`{name}`"))).collect();
+    ensure!(untold.is_empty(), "docs/monitoring.md lacks {untold:?}");
+    dashboards::every_query_has_data(&w.prometheus, (began, now()?)).await
+}
+
+/// Task `shop` merges both sources, and finds its table locked. Task `archive` finds a row in its way.
+async fn copies_that_stand_still(w: &mut Watched) -> Result<()> {
+    for (n, source) in (1..).zip(&w.sources) {
+        source
+            .run(&[
+                "CREATE DATABASE shop",
+                "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(250))",
+                &format!(
+                    "INSERT INTO shop.t SELECT {n}000000 + seq, REPEAT('v', 250) FROM shop.seq_1_to_{ROWS}"
+                ),
+            ])
+            .await?;
+    }
+    for database in [&w.sources[1], &w.target] {
+        database
+            .run(&[
+                "CREATE DATABASE old",
+                "CREATE TABLE old.t (id INT PRIMARY KEY)",
+                "INSERT INTO old.t VALUES (1)",
+            ])
+            .await?;
+    }
+    // Without it rows go in smaller pieces, one each second at this speed.
+    w.target.run(&["SET GLOBAL local_infile = OFF"]).await?;
+    w.until("sum(up)", 4.0).await?;
+    w.alerts(&[]).await?;
+
+    let mut shop = TaskFile::new("shop", "s1", &w.target, &["shop"]);
+    shop.sources.push("s2".to_owned());
+    shop.instance =
+        vec!["loader: {max-rows-per-second: 1000}".to_owned(), "validator-config-name: quick".to_owned()];
+    shop.extra = vec![
+        "shard-mode: pessimistic".to_owned(),
+        "validators: {quick: {mode: full, validate-interval: 200ms, row-error-delay: 1s}}".to_owned(),
+    ];
+    let mut archive = TaskFile::new("archive", "s2", &w.target, &["old"]);
+    archive.mode = "full".to_owned();
+    w.cluster.start_task(&archive).await?;
+    w.cluster.start_task(&shop).await?;
+    w.until("count(0 < dm_loader_progress{task='shop'} < 1)", 2.0).await?;
+    w.alerts(&["DM_load_process_exists_with_error s2"]).await?;
+    let mut lock = w.target.conn().await?;
+    lock.query_drop("LOCK TABLES shop.t WRITE").await?;
+    w.alerts(&["DM_no_rows_arrive s1", "DM_no_rows_arrive s2", "DM_load_process_exists_with_error s2"])
+        .await?;
+
+    lock.disconnect().await?;
+    w.cluster.dmctl(&["limit-load", "shop", "--rows", "0"]).await?.success()?;
+    w.target.run(&["DELETE FROM old.t"]).await?;
+    w.follow_advice("DM_load_process_exists_with_error", "resume-task").await?;
+    for source in ["s1", "s2"] {
+        w.cluster.wait_subtask(LONG, ("shop", source), ("Running", "Sync")).await?;
+    }
+    w.alerts(&[]).await?;
+    w.until("absent(dm_loader_progress)", 1.0).await?;
+    w.until("sum(dumpling_dump_finished_rows{task='shop'})", f64::from(2 * ROWS)).await
+}
+
+/// Exactly, and by kind.
+async fn rows_are_counted(w: &mut Watched) -> Result<()> {
+    for (n, source) in (1..).zip(&w.sources) {
+        source
+            .run(&[
+                &format!("INSERT INTO shop.t VALUES ({n}1, 0), ({n}2, 0), ({n}3, 0)"),
+                &format!("UPDATE shop.t SET v = 1 WHERE id IN ({n}1, {n}2)"),
+                &format!("DELETE FROM shop.t WHERE id = {n}3"),
+            ])
+            .await?;
+    }
+    for (kind, rows) in [("insert", 3), ("update", 2), ("delete", 1)] {
+        let series =
+            format!("dm_syncer_finished_jobs_total{{type='{kind}', target_schema='shop', target_table='t'}}");
+        w.until(&format!("count({series} == {rows})"), 2.0).await?;
+    }
+    for histogram in ["read_binlog_duration", "flush_checkpoints_time_interval"] {
+        w.until(&format!("count(dm_syncer_{histogram}_sum > 0)"), 2.0).await?;
+    }
+    Ok(())
+}
+
+/// Only the source that has something to write is named. Meanwhile the certificates near their end.
+async fn a_target_that_takes_nothing(w: &mut Watched) -> Result<()> {
+    let mut lock = w.target.conn().await?;
+    lock.query_drop("LOCK TABLES shop.t WRITE").await?;
+    // As a source that is a delayed replica logs it.
+    w.sources[0]
+        .run(&["SET timestamp = UNIX_TIMESTAMP() - 3600", "UPDATE shop.t SET v = 2 WHERE id = 11"])
+        .await?;
+    w.certificates.issue("node", 13)?;
+    w.alerts(
+        &[&["DM_no_rows_arrive s1", "DM_replication_lag s1"][..], &["DM_certificate_expires"; 4]].concat(),
+    )
+    .await?;
+    w.until("sum(dm_syncer_added_jobs_total) - sum(dm_syncer_finished_jobs_total)", 1.0).await?;
+
+    lock.disconnect().await?;
+    w.certificates.issue("node", 365)?;
+    w.alerts(&[]).await?;
+    w.until("sum(dm_syncer_added_jobs_total) - sum(dm_syncer_finished_jobs_total)", 0.0).await
+}
+
+async fn a_shard_that_waits_and_a_full_disk(w: &mut Watched) -> Result<()> {
+    let rename = "ALTER TABLE shop.t CHANGE v w VARCHAR(250)";
+    w.sources[1].run(&[rename]).await?;
+    w.disk.fill()?;
+    w.sources[0]
+        .run(&["CREATE DATABASE other", "CREATE TABLE other.t AS SELECT REPEAT('x', 1000000) AS text"])
+        .await?;
+    replace(&w.certificates.dir().join("node.pem"), "no certificate")?;
+    let relay = ["DM_remain_storage_of_relay_log", "DM_relay_process_exits_with_error s1"];
+    // dmctl can't use that file either, so it is mended first.
+    w.alerts(&[&["DM_pending_DDL"][..], &relay, &["DM_certificate_stale"; 4]].concat()).await?;
+    w.certificates.issue("node", 365)?;
+    let lock = w.follow_advice("DM_pending_DDL", "shard-ddl-lock").await?;
+    ensure!(lock.contains("of source s1 has not reached this change"), "{lock}");
+
+    w.disk.free()?;
+    w.follow_advice("DM_relay_process_exits_with_error", "resume-relay").await?;
+    w.sources[0].run(&[rename]).await?;
+    w.alerts(&[]).await
+}
+
+/// It has a row too many for one source, and lacks one of the other.
+async fn a_target_that_differs(w: &mut Watched) -> Result<()> {
+    w.target.run(&["INSERT INTO shop.t VALUES (14, 99)", "DELETE FROM shop.t WHERE id = 21"]).await?;
+    w.sources[0].run(&["INSERT INTO shop.t VALUES (14, 0)"]).await?;
+    w.sources[1].run(&["UPDATE shop.t SET w = 3 WHERE id = 21"]).await?;
+    w.alerts(&["DM_sync_process_exists_with_error s1", "DM_validation_errors s2"]).await?;
+    let status = w.follow_advice("DM_sync_process_exists_with_error", "query-status").await?;
+    ensure!(status.contains("Duplicate entry"), "{status}");
+
+    w.target.run(&["DELETE FROM shop.t WHERE id = 14", "INSERT INTO shop.t VALUES (21, 3)"]).await?;
+    w.follow_advice("DM_sync_process_exists_with_error", "resume-task").await?;
+    w.follow_advice("DM_validation_errors", "resolve-error").await?;
+    w.alerts(&[]).await?;
+
+    // A pause and a source that is away are told apart.
+    w.cluster.dmctl(&["pause-task", "shop", "-s", "s1"]).await?.success()?;
+    w.sources[1].kill9()?;
+    w.alerts(&["DM_task_state s1", "DM_sync_process_exists_with_error s2"]).await?;
+
+    w.follow_advice("DM_task_state", "resume-task").await?;
+    w.sources[1].restart().await?;
+    w.alerts(&[]).await
+}
+
+async fn lost_workers(w: &mut Watched) -> Result<()> {
+    w.cluster.kill9("w1")?;
+    w.alerts(&["DM_worker_offline w1", "DM_source_without_worker s1", "DM_source_without_worker s2"]).await?;
+
+    w.cluster.add_worker("w2", &[]).await?;
+    w.alerts(&["DM_worker_offline w1", "DM_worker_not_scraped w2"]).await?;
+
+    w.follow_advice("DM_worker_offline", "offline-member").await?;
+    w.scrape_all()?;
+    w.alerts(&[]).await
+}
+
+async fn lost_masters(w: &mut Watched) -> Result<()> {
+    let mut masters = w.cluster.names(true);
+    // The leader is left: it has to say that it leads no more.
+    let leader = w.cluster.leader().await?;
+    masters.sort_by_key(|name| *name == leader);
+    let also: [&[&str]; 3] = [&[], &["DM_master_no_leader"], &["DM_master_all_down"]];
+    for (lost, (master, also)) in (1..).zip(masters.iter().zip(also)) {
+        w.cluster.kill9(master)?;
+        w.alerts(&[&vec!["DM_master_down"; lost], also].concat()).await?;
+    }
+    masters.iter().try_for_each(|master| w.cluster.restart(master))?;
+    w.until("sum(dm_master_is_leader)", 1.0).await?;
+    w.alerts(&[]).await
+}

@@ -1,0 +1,129 @@
+//! A real Prometheus with the files of deploy/monitoring, in which only addresses and times are others.
+
+use std::{
+    fmt::Write as _,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use dm_tests::{Program, Running, free_port, replace};
+use rustix::process::Signal;
+use serde_json::Value as Json;
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+};
+
+use crate::{path, read};
+
+/// In place of every range: three samples.
+pub const RANGE: &str = "3s";
+
+pub struct Prometheus {
+    process: Running,
+    config: PathBuf,
+    addr: String,
+}
+
+/// `promtool` accepts the sample configuration and its rules as they are.
+pub fn check_files() -> Result<()> {
+    let config = path("deploy/monitoring/prometheus.yml");
+    let output = Command::new("promtool").args(["check", "config", "--lint-fatal"]).arg(config).output()?;
+    let said = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success() && said.contains("rules found"), "{said}");
+    Ok(())
+}
+
+impl Prometheus {
+    /// In the folder with the certificates; scrapes these masters and workers.
+    pub fn start(dir: &Path, targets: [Vec<String>; 2]) -> Result<Self> {
+        let (config, addr) = (dir.join("prometheus.yml"), format!("127.0.0.1:{}", free_port()));
+        std::fs::write(dir.join("alerts.yml"), quick_rules())?;
+        std::fs::write(&config, configuration(targets)?)?;
+        let program = Program::new("prometheus")
+            .arg(format!("--config.file={}", config.display()))
+            .arg(format!("--storage.tsdb.path={}", dir.join("samples").display()))
+            .arg(format!("--web.listen-address={addr}"))
+            .output_to(dir.join("prometheus.log"));
+        Ok(Self { process: program.start()?, config, addr })
+    }
+
+    /// Other masters and workers from now on.
+    pub fn scrape(&self, targets: [Vec<String>; 2]) -> Result<()> {
+        replace(&self.config, &configuration(targets)?)?;
+        self.process.signal(Signal::HUP)
+    }
+
+    /// The alerting rules, each with its `health` and its `alerts`.
+    pub async fn rules(&self) -> Result<Vec<Json>> {
+        let data = self.get("rules").await?;
+        let groups = data["groups"].as_array().context("no groups")?;
+        Ok(groups.iter().filter_map(|group| group["rules"].as_array()).flatten().cloned().collect())
+    }
+
+    /// The value of a query with one result.
+    pub async fn number(&self, query: &str) -> Result<f64> {
+        let data = self.get(&format!("query?query={}", encoded(query))).await?;
+        Ok(data["result"][0]["value"][1].as_str().with_context(|| format!("{query}: {data}"))?.parse()?)
+    }
+
+    /// The series of a query, second by second between two times.
+    pub async fn series(&self, query: &str, (start, end): (u64, u64)) -> Result<Vec<Json>> {
+        let data =
+            self.get(&format!("query_range?query={}&start={start}&end={end}&step=1", encoded(query))).await?;
+        data["result"].as_array().cloned().context("no result")
+    }
+
+    async fn get(&self, call: &str) -> Result<Json> {
+        let mut stream = TcpStream::connect(&self.addr).await?;
+        // With this version the answer does not come in chunks.
+        stream.write_all(format!("GET /api/v1/{call} HTTP/1.0\r\n\r\n").as_bytes()).await?;
+        let mut text = String::new();
+        stream.read_to_string(&mut text).await?;
+        let body = text.split_once("\r\n\r\n").context("the answer ends early")?.1;
+        let mut answer: Json = serde_json::from_str(body).with_context(|| body.to_owned())?;
+        ensure!(answer["status"] == "success", "{answer}");
+        Ok(answer["data"].take())
+    }
+}
+
+fn encoded(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut all, byte| {
+        write!(all, "%{byte:02x}").unwrap();
+        all
+    })
+}
+
+/// The sample with its lines for TLS, and with none of its addresses.
+fn configuration(targets: [Vec<String>; 2]) -> Result<String> {
+    let (mut targets, mut text) = (targets.into_iter(), String::new());
+    for line in read("deploy/monitoring/prometheus.yml").lines() {
+        let line = match line.split_once("targets:") {
+            Some((before, _)) => format!("{before}targets: {:?}", targets.next().context("a third job")?),
+            None => line
+                .replace("15s", "1s")
+                .replace("# scheme:", "scheme:")
+                .replace("# tls_config:", "tls_config:"),
+        };
+        writeln!(text, "{line}")?;
+    }
+    ensure!(targets.next().is_none(), "the sample lacks a job");
+    Ok(text)
+}
+
+/// The rules with minutes made seconds: every `for` is one, and every range and offset [`RANGE`]. Thresholds stay.
+fn quick_rules() -> String {
+    let quick = |line: &str| match line.split_once(" for: ") {
+        Some((indent, _)) if indent.trim().is_empty() => format!("{indent} for: 1s\n"),
+        _ => {
+            let line = line.replace("offset 10m", &format!("offset {RANGE}"));
+            let pieces = line.split('[').map(|piece| match piece.split_once("m]") {
+                Some((minutes, rest)) if minutes.parse::<u32>().is_ok() => format!("{RANGE}]{rest}"),
+                _ => piece.to_owned(),
+            });
+            pieces.collect::<Vec<_>>().join("[") + "\n"
+        }
+    };
+    read("deploy/monitoring/alerts.yml").lines().map(quick).collect()
+}

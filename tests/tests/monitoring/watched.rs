@@ -1,0 +1,156 @@
+//! A cluster with TLS whose one worker has two sources, and a Prometheus that watches it.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result, ensure};
+use dm_tests::{
+    Cluster, ClusterOptions, Database, DatabaseOptions, Disk, Flavor, Scratch, SourceFile, wait_until_value,
+};
+use serde_json::Value as Json;
+
+use crate::{LONG, certificates::Certificates, commands, prometheus::Prometheus};
+
+/// Prometheus has something new each second.
+const LOOK: Duration = Duration::from_millis(200);
+
+pub struct Watched {
+    pub prometheus: Prometheus,
+    pub cluster: Cluster,
+    /// `s1`, with a relay log, and `s2`.
+    pub sources: [Database; 2],
+    pub target: Database,
+    pub certificates: Certificates,
+    /// Of the relay log; after the processes that use it.
+    pub disk: Disk,
+    _disk_folder: Scratch,
+    /// Names of the alerts that were expected, and have fired.
+    pub fired: BTreeSet<String>,
+    /// Those that fire now.
+    firing: Vec<Json>,
+}
+
+impl Watched {
+    pub async fn start() -> Result<Self> {
+        let start = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
+        let (certificates, folder) = (Certificates::new()?, Scratch::new("relay")?);
+        let options = ClusterOptions {
+            masters: 3,
+            workers: 1,
+            certificates: Some(certificates.dir().to_owned()),
+            master_args: vec!["--balance-after=0".to_owned()],
+            ..ClusterOptions::default()
+        };
+        let (one, two, target, cluster) =
+            tokio::try_join!(start(), start(), start(), Cluster::start_with(options))?;
+        let prometheus = Prometheus::start(certificates.dir(), targets(&cluster))?;
+        let relay_dir = folder.path().join("disk");
+        let disk = Disk::mount(&relay_dir, 64)?;
+        let mut relayed = SourceFile::new("s1", &one);
+        relayed.extra = vec!["enable-relay: true".to_owned(), format!("relay-dir: {}", relay_dir.display())];
+        cluster.create_source(&relayed).await?;
+        cluster.create_source(&SourceFile::new("s2", &two)).await?;
+        let (fired, firing) = Default::default();
+        Ok(Self {
+            prometheus,
+            cluster,
+            sources: [one, two],
+            target,
+            certificates,
+            disk,
+            _disk_folder: folder,
+            fired,
+            firing,
+        })
+    }
+
+    /// Prometheus learns of the workers that were added.
+    pub fn scrape_all(&self) -> Result<()> {
+        self.prometheus.scrape(targets(&self.cluster))
+    }
+
+    /// Waits until these alerts fire, and no other one fires or is about to. Each is its name, and its source or worker if it has one.
+    pub async fn alerts(&mut self, wanted: &[&str]) -> Result<()> {
+        let (mut wanted, began) = (wanted.to_vec(), Instant::now());
+        wanted.sort_unstable();
+        let alerts = wait_until_value(LONG, format!("the alerts {wanted:?}"), async || {
+            tokio::time::sleep(LOOK).await;
+            let rules = self.prometheus.rules().await?;
+            if let Some(broken) = rules.iter().find(|rule| rule["health"] == "err") {
+                return Ok(Some(Err(anyhow::anyhow!("a rule can't be evaluated: {broken}"))));
+            }
+            let alerts: Vec<Json> =
+                rules.iter().filter_map(|r| r["alerts"].as_array()).flatten().cloned().collect();
+            let mut seen: Vec<String> = alerts.iter().map(named).collect();
+            seen.sort_unstable();
+            ensure!(seen == wanted && !rules.is_empty(), "there are {seen:?}");
+            Ok(Some(Ok(alerts)))
+        });
+        self.firing = alerts.await??;
+        eprintln!("{wanted:?} after {:.1?}", began.elapsed());
+        for alert in &self.firing {
+            readable(alert)?;
+            self.fired.insert(text(&alert["labels"]["alertname"]).to_owned());
+        }
+        Ok(())
+    }
+
+    /// Executes the command with this word that the description of a firing alert names; gives what dmctl has printed.
+    pub async fn follow_advice(&self, name: &str, word: &str) -> Result<String> {
+        let alert = self
+            .firing
+            .iter()
+            .find(|alert| alert["labels"]["alertname"] == name)
+            .context("it does not fire")?;
+        let advised = commands::quoted(text(&alert["annotations"]["description"]));
+        let command = advised
+            .iter()
+            .find(|c| c.contains(word))
+            .with_context(|| format!("{name} does not name {word}"))?;
+        let output = self.cluster.dmctl(&commands::words(command)[1..]).await?;
+        ensure!(output.json()?["result"] == true, "{command}: {output:?}");
+        Ok(output.stdout)
+    }
+
+    /// Waits until a query has this value.
+    pub async fn until(&self, query: &str, wanted: f64) -> Result<()> {
+        wait_until_value(LONG, format!("{query} = {wanted}"), async || {
+            tokio::time::sleep(LOOK).await;
+            let value = self.prometheus.number(query).await?;
+            ensure!(value == wanted, "it is {value}");
+            Ok(Some(()))
+        })
+        .await
+    }
+}
+
+fn targets(cluster: &Cluster) -> [Vec<String>; 2] {
+    [true, false].map(|masters| {
+        cluster.names(masters).iter().map(|name| cluster.member(name).unwrap().addr()).collect()
+    })
+}
+
+fn text(value: &Json) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn named(alert: &Json) -> String {
+    let labels = &alert["labels"];
+    let pending = Some("(pending)").filter(|_| alert["state"] != "firing");
+    let subject = labels["source_id"].as_str().or(labels["worker"].as_str());
+    [labels["alertname"].as_str(), subject, pending].into_iter().flatten().collect::<Vec<_>>().join(" ")
+}
+
+/// Its texts have no holes, and it says what to type.
+fn readable(alert: &Json) -> Result<()> {
+    let [summary, description] = ["summary", "description"].map(|key| text(&alert["annotations"][key]));
+    for text in [summary, description] {
+        let whole = !text.is_empty() && text == text.trim();
+        ensure!(whole && !["  ", "''", "<", "{"].iter().any(|hole| text.contains(hole)), "{alert}");
+    }
+    let advised = commands::quoted(description);
+    ensure!(!advised.is_empty(), "no command in {alert}");
+    advised.iter().try_for_each(|command| commands::accepted(command))
+}
