@@ -1,19 +1,4 @@
 #!/bin/sh
 # Puts schemathesis, which tests an HTTP API by its OpenAPI document, into the cache; prints where its program is.
 # Safe to run again, and several times at once. Needs python3-venv (deploy/install-deps.sh installs it).
-set -eu
-
-cache=${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}
-versions=$(dirname "$0")/schemathesis.txt
-folder=$cache/schemathesis
-mkdir -p "$cache"
-exec 9>"$folder.lock"
-flock 9
-if ! cmp -s "$versions" "$folder/versions.txt"; then
-    rm -rf "$folder"
-    python3 -m venv "$folder" >&2
-    "$folder/bin/pip" install --quiet --disable-pip-version-check --requirement "$versions" >&2
-    # Last: a folder without it is made anew.
-    cp "$versions" "$folder/versions.txt"
-fi
-echo "$folder/bin/schemathesis"
+exec "$(dirname "$0")/python-tool.sh" schemathesis

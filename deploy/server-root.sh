@@ -1,6 +1,7 @@
 #!/bin/sh
-# Makes folders with a small Debian root that holds a database server, for the tests to run with chroot:
-#   deploy/server-root.sh [SERVER...]      mysql, mariadb-10.5, mariadb-11.8; all of them without an argument
+# Makes folders with a small Debian root that holds a database server, for the tests to run with chroot, and one with
+# systemd, which they boot to install the package:
+#   deploy/server-root.sh [SERVER...]      mysql, mariadb-10.5, mariadb-11.8, systemd; all of them without an argument
 #   ${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/SERVER-root
 # Does nothing for one that is there. A root that is cut short is never left under that name.
 set -eu
@@ -30,6 +31,7 @@ mirror_from_apt() {
 
 make_root() {
     server=$1 suite=$2 packages=$3 program=$4
+    shift 4
     root=$cache/$server-root
     # One at a time: two runs side by side would build into the same folder.
     exec 9>"$root.lock"
@@ -51,7 +53,7 @@ make_root() {
         exit 1
     fi
     # Checked before it gets its name.
-    $as_root chroot "$partial" "$program" --no-defaults --version
+    $as_root chroot "$partial" "$program" "$@" --version
     if [ -n "$as_root" ]; then
         # The tests, run by this user, write data folders into it.
         $as_root install -d -o "$(id -u)" -g "$(id -g)" "$partial/var/lib/raft-dm-templates"
@@ -64,12 +66,16 @@ make_root() {
     $as_root mv "$partial" "$root"
 }
 
-[ $# -gt 0 ] || set -- mysql mariadb-10.5 mariadb-11.8
+[ $# -gt 0 ] || set -- mysql mariadb-10.5 mariadb-11.8 systemd
 for server; do
     case $server in
-        mysql) make_root mysql "${RAFT_DM_MYSQL_SUITE:-sid}" mysql-server /usr/sbin/mysqld ;;
-        mariadb-10.5) make_root "$server" bullseye mariadb-server-core-10.5,mariadb-client-core-10.5 /usr/sbin/mariadbd ;;
-        mariadb-11.8) make_root "$server" trixie mariadb-server-core,mariadb-client-core /usr/sbin/mariadbd ;;
+        mysql) make_root mysql "${RAFT_DM_MYSQL_SUITE:-sid}" mysql-server /usr/sbin/mysqld --no-defaults ;;
+        mariadb-10.5) make_root "$server" bullseye mariadb-server-core-10.5,mariadb-client-core-10.5 /usr/sbin/mariadbd --no-defaults ;;
+        mariadb-11.8) make_root "$server" trixie mariadb-server-core,mariadb-client-core /usr/sbin/mariadbd --no-defaults ;;
+        systemd)
+            make_root "$server" bookworm systemd,systemd-sysv,dbus,sudo,openssh-server,openssl,curl,man-db,mariadb-client-core \
+                /usr/bin/systemctl
+            ;;
         *) echo "no server is called $server" >&2; exit 2 ;;
     esac
 done

@@ -1,6 +1,7 @@
 //! dm-master: parse, load the configuration, start logging, run.
 use std::{process::ExitCode, time::Duration};
 
+use clap::CommandFactory;
 use dm_consensus::EXIT_FATAL;
 use dm_master::{
     options::{Action, Options},
@@ -8,6 +9,8 @@ use dm_master::{
     server::Server,
     settings::Settings,
 };
+use dm_process::{Port, announce_data};
+use dm_proto::config::{MasterConfig, MasterFile};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
@@ -18,18 +21,12 @@ const LAST_RESORT: Duration = Duration::from_secs(20);
 
 fn main() -> ExitCode {
     let options = Options::of(std::env::args_os());
-    if let Some(Action::Recover { from, force_new_cluster, flags }) = options.action {
-        let recovered = match force_new_cluster {
-            true => flags.load().map_err(RecoverError::from).and_then(|config| recover(&from, Some(&config))),
-            false => recover(&from, None),
-        };
-        return match recovered {
-            Ok(text) => {
-                print!("{text}");
-                ExitCode::SUCCESS
-            }
-            Err(error) => failed(&error),
-        };
+    if let Some(action) = options.action {
+        return act(action);
+    }
+    if options.print_sample_config {
+        print!("{}", MasterFile::SAMPLE);
+        return ExitCode::SUCCESS;
     }
     let print = options.print_config;
     let config = match options.flags.load() {
@@ -39,6 +36,9 @@ fn main() -> ExitCode {
             return ExitCode::from(EXIT_USAGE);
         }
     };
+    if options.check_config {
+        return check(&config);
+    }
     if print {
         return match config.to_toml() {
             Ok(text) => {
@@ -77,17 +77,75 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return failed(&error),
     };
+    runtime.block_on(announce(&settings, config.tls.is_some()));
     let code = runtime.block_on(run(settings, stop));
     // Threads that hang on a dead disk must not keep the process; what was done in order has been waited for.
     runtime.shutdown_background();
     code
 }
 
+fn act(action: Action) -> ExitCode {
+    let recovered = match action {
+        Action::Manual(manual) => {
+            return manual.write(Options::command()).map_or_else(|e| failed(&e), |()| ExitCode::SUCCESS);
+        }
+        Action::Recover { from, force_new_cluster: true, flags } => {
+            flags.load().map_err(RecoverError::from).and_then(|config| recover(&from, Some(&config)))
+        }
+        Action::Recover { from, .. } => recover(&from, None),
+    };
+    match recovered {
+        Ok(text) => {
+            print!("{text}");
+            ExitCode::SUCCESS
+        }
+        Err(error) => failed(&error),
+    }
+}
+
+/// Reads what a start reads, but for the data directory: another process may have that.
+fn check(config: &MasterConfig) -> ExitCode {
+    match Settings::from_config(config) {
+        Ok(settings) => {
+            println!("the configuration of dm-master {} can be used", settings.name);
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::from(EXIT_USAGE)
+        }
+    }
+}
+
+/// Before the server starts, which may wait long for other masters with its ports open.
+async fn announce(settings: &Settings, tls: bool) {
+    announce_data(&settings.data_dir);
+    let client = Port {
+        key: "master-addr",
+        serves: "dmctl, workers and HTTP",
+        risk: "can change every task, act as a worker, and is then sent the passwords of the databases",
+        address: &settings.listen,
+        advertised: &settings.advertise,
+    };
+    let peer = Port {
+        key: "peer-urls",
+        serves: "other masters",
+        risk: "can act as a master, and is then sent all sources and tasks",
+        address: &settings.consensus.peer_listen,
+        advertised: &settings.consensus.advertise_peer,
+    };
+    client.announce(tls).await;
+    peer.announce(tls).await;
+    info!(url = %format!("{}://{}/dashboard/", settings.security.scheme(), settings.advertise), "web page");
+}
+
 /// Libraries are heard from `warn` on.
 fn log_filter(level: &str) -> String {
     match level {
         "error" => "error".to_owned(),
-        _ => format!("warn,dm_master={level},dm_consensus={level},dm_state={level},dm_net={level}"),
+        _ => format!(
+            "warn,dm_master={level},dm_consensus={level},dm_state={level},dm_net={level},dm_process={level}"
+        ),
     }
 }
 

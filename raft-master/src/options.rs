@@ -2,6 +2,7 @@
 use std::{ffi::OsString, path::PathBuf};
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
+use dm_process::Manual;
 use dm_proto::{
     config::{MasterConfig, MasterFile, two_dashes},
     error::{Code, Error},
@@ -23,6 +24,12 @@ pub struct Options {
     /// Print the configuration that results from file and flags, and exit
     #[arg(long)]
     pub print_config: bool,
+    /// Print a configuration file to begin with, with comments, and exit
+    #[arg(long)]
+    pub print_sample_config: bool,
+    /// Check the configuration and the files with certificates and keys that it names, and exit
+    #[arg(long)]
+    pub check_config: bool,
     /// Something else than to run.
     #[command(subcommand)]
     pub action: Option<Action>,
@@ -58,6 +65,9 @@ pub enum Action {
         #[command(flatten)]
         flags: Box<Flags>,
     },
+    /// Completion and manual pages.
+    #[command(flatten)]
+    Manual(Manual),
 }
 
 /// What the configuration is made of.

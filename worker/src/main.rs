@@ -2,6 +2,9 @@
 use std::process::ExitCode;
 
 use anyhow::Context;
+use clap::CommandFactory;
+use dm_net::Security;
+use dm_proto::config::WorkerFile;
 use dm_worker::runtime::{Args, LAST_RESORT, bound_driver_memory, run};
 
 fn main() -> ExitCode {
@@ -21,7 +24,19 @@ fn main() -> ExitCode {
 }
 
 fn start(args: &Args) -> anyhow::Result<()> {
+    if let Some(manual) = &args.manual {
+        return Ok(manual.write(Args::command())?);
+    }
+    if args.print_sample_config {
+        print!("{}", WorkerFile::SAMPLE);
+        return Ok(());
+    }
     let settings = args.settings()?;
+    if args.check_config {
+        Security::of_node(settings.tls.as_ref())?;
+        println!("the configuration of dm-worker {} can be used", settings.name);
+        return Ok(());
+    }
     if args.print_config {
         print!("{}", settings.to_toml()?);
         return Ok(());

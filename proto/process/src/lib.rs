@@ -1,10 +1,14 @@
-//! What dm-master, dm-worker and dmctl have in common as processes: the log, the metrics, and the signals that end them.
+//! What dm-master, dm-worker and dmctl have in common as processes: the log, the metrics, the manual, and the signals that end them.
+mod announce;
 mod line;
 mod log;
+mod manual;
 pub mod metrics;
 mod process_metrics;
 mod rotating_file;
 mod signals;
 
+pub use announce::{Port, announce_data};
 pub use log::start_log;
+pub use manual::Manual;
 pub use signals::{Signals, stop_on_signal};

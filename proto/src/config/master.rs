@@ -225,6 +225,9 @@ impl MasterConfig {
 }
 
 impl MasterFile {
+    /// A file to begin with: every key that has an effect, with comments.
+    pub const SAMPLE: &str = include_str!("sample-master.toml");
+
     /// Reads a TOML file; unknown keys are refused by name and line.
     pub fn parse(text: &str) -> Result<Self, Error> {
         decode(text, "dm-master configuration", Code::MasterConfigToml)

@@ -130,6 +130,9 @@ impl WorkerConfig {
 }
 
 impl WorkerFile {
+    /// A file to begin with: every key that has an effect, with comments.
+    pub const SAMPLE: &str = include_str!("sample-worker.toml");
+
     /// Reads a TOML file; unknown keys are refused by name and line.
     pub fn parse(text: &str) -> Result<Self, Error> {
         decode(text, "dm-worker configuration", Code::WorkerConfigToml)

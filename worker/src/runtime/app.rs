@@ -7,6 +7,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use dm_net::{Listener, Peer, Security};
+use dm_process::{Port, announce_data};
 use dm_proto::config::WorkerConfig;
 
 use super::registration::stay_registered;
@@ -40,6 +41,15 @@ pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Res
         .and_then(|mut found| found.next())
         .with_context(|| format!("worker-addr {listen:?} can't be resolved"))?;
     let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
+    announce_data(&settings.data_dir);
+    let port = Port {
+        key: "worker-addr",
+        serves: "masters and HTTP",
+        risk: "can act as a master, and have this worker read and write databases",
+        address: &address.to_string(),
+        advertised: &settings.advertise_addr,
+    };
+    port.announce(settings.tls.is_some()).await;
     let listener = Listener::new(listener, security.clone());
     run_on(settings, authority, security, listener, stop).await
 }

@@ -3,11 +3,17 @@ use std::{ffi::OsString, path::PathBuf};
 
 use anyhow::Context;
 use clap::{CommandFactory, Parser};
+use dm_process::Manual;
 use dm_proto::config::{WorkerConfig, WorkerFile, two_dashes};
 
 /// Copies the tables of its sources into the targets, and follows their binlogs
 #[derive(Debug, Parser, Default)]
-#[command(name = "dm-worker", disable_version_flag = true, args_override_self = true)]
+#[command(
+    name = "dm-worker",
+    disable_version_flag = true,
+    args_override_self = true,
+    args_conflicts_with_subcommands = true
+)]
 pub struct Args {
     /// Keys of the file that are flags as well.
     #[command(flatten)]
@@ -21,6 +27,15 @@ pub struct Args {
     /// Print the configuration that results from file and flags, and exit
     #[arg(long)]
     pub print_config: bool,
+    /// Print a configuration file to begin with, with comments, and exit
+    #[arg(long)]
+    pub print_sample_config: bool,
+    /// Check the configuration and the files with certificates and keys that it names, and exit
+    #[arg(long)]
+    pub check_config: bool,
+    /// Something else than to run.
+    #[command(subcommand)]
+    pub manual: Option<Manual>,
 }
 
 impl Args {

@@ -1,0 +1,118 @@
+# Three masters. They need the secret raft-dm-key: see docs/install.md.
+apiVersion: v1
+kind: Service
+metadata:
+  name: dm-master
+spec:
+  clusterIP: None
+  # A master is ready only with a leader, and to elect one the masters have to find each other.
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
+  ports:
+    - {name: client, port: 8261}
+    - {name: peer, port: 8291}
+---
+# For dmctl and the web page: any master that hears a leader.
+apiVersion: v1
+kind: Service
+metadata:
+  name: raft-dm
+spec:
+  selector: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
+  ports:
+    - {name: client, port: 8261}
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: dm-master
+spec:
+  serviceName: dm-master
+  # As many as --initial-cluster names.
+  replicas: 3
+  # The cluster begins when all three are up.
+  podManagementPolicy: Parallel
+  selector:
+    matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      # The program ends within 20 s whatever hangs.
+      terminationGracePeriodSeconds: 30
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}
+      containers:
+        - name: dm-master
+          image: localhost/raft-dm:0.1.0
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          env:
+            - name: POD
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            # For `kubectl exec dm-master-0 -- dmctl ...`.
+            - {name: DM_MASTER_ADDR, value: "127.0.0.1:8261"}
+          command:
+            - dm-master
+            - --name=$(POD)
+            - --master-addr=0.0.0.0:8261
+            - --advertise-addr=$(POD).dm-master:8261
+            - --peer-urls=http://0.0.0.0:8291
+            - --advertise-peer-urls=http://$(POD).dm-master:8291
+            - --initial-cluster=dm-master-0=http://dm-master-0.dm-master:8291,dm-master-1=http://dm-master-1.dm-master:8291,dm-master-2=http://dm-master-2.dm-master:8291
+            - --data-dir=/var/lib/raft-dm/master
+            - --secret-key-path=/etc/raft-dm/secret.key
+          ports:
+            - {name: client, containerPort: 8261}
+            - {name: peer, containerPort: 8291}
+          readinessProbe:
+            httpGet: {path: /health, port: client}
+            periodSeconds: 2
+          # Not /health: a master without a leader has to live, or none is ever elected.
+          livenessProbe:
+            httpGet: {path: /status, port: client}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          resources:
+            requests: {cpu: 250m, memory: 256Mi}
+            limits: {memory: 1Gi}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/raft-dm}
+            - {name: key, mountPath: /etc/raft-dm, readOnly: true}
+      volumes:
+        - name: key
+          secret: {secretName: raft-dm-key, defaultMode: 288} # 0440
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 1Gi}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: dm-master
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: raft-dm, app.kubernetes.io/component: master}

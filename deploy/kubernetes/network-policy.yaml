@@ -1,0 +1,20 @@
+# These pods speak without TLS: whoever reaches them can act as a node and is sent the passwords of the databases.
+# So only they reach each other, and pods of this namespace with the label raft-dm/client=true, such as a Prometheus.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: raft-dm
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: raft-dm}
+  policyTypes: [Ingress]
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: raft-dm}
+    - from:
+        - podSelector:
+            matchLabels: {raft-dm/client: "true"}
+      ports:
+        - {port: 8261}
+        - {port: 8262}

@@ -1,0 +1,62 @@
+#!/bin/bash
+# Builds what people install: static programs, a tarball, a Debian package and a container image.
+# Needs Debian 12 or later with Rust, gcc, jq and buildah. See docs/install.md.
+#
+#   deploy/release.sh [--out DIR]      into DIR (default: dist in cargo's build folder), whose former release goes
+#   deploy/release.sh [--out DIR] --from-build CARGO-COMMAND...
+#                                      for tests: from the libraries of that build, such as `cargo build --bins`.
+#                                      Only the three main.rs are compiled, and the build's own programs stay.
+set -euo pipefail
+umask 022
+
+out='' build=()
+while [ $# -gt 0 ]; do
+    case $1 in
+        --out) out=$(realpath -m "${2:?--out needs a folder}"); shift 2 ;;
+        --from-build) : "${2:?--from-build needs a cargo command}"; build=("${@:2}"); break ;;
+        -h | --help) sed -n '2,/^set/{/^set/d;s/^# \{0,1\}//;p}' "$0"; exit 0 ;;
+        *) echo "unknown argument $1; see --help" >&2; exit 2 ;;
+    esac
+done
+cd "$(dirname "$0")/.."
+for pair in cc:gcc jq:jq buildah:buildah dpkg-deb:dpkg; do
+    if ! command -v "${pair%:*}" >/dev/null; then
+        echo "${pair%:*} is missing: sudo apt-get install ${pair#*:}" >&2
+        exit 1
+    fi
+done
+
+work=$(mktemp -d)
+# Without root, buildah's files belong to other user ids.
+trap 'if [ "$(id -u)" -ne 0 ] && [ -d "$work/storage" ]; then buildah unshare rm -rf "$work"; else rm -rf "$work"; fi' EXIT
+mkdir "$work/bin" "$work/out"
+cargo metadata --locked --format-version 1 --filter-platform "$(rustc --print host-tuple)" >"$work/metadata.json"
+jq '.packages[] | select(.name == "raft-dm")' "$work/metadata.json" >"$work/crate.json"
+version=$(jq -r .version "$work/crate.json")
+out=${out:-$(jq -r .target_directory "$work/metadata.json")/dist}
+mkdir -p "$out"
+name=raft-dm-$version-linux-$(uname -m)
+glibc=$(dpkg-query --show --showformat '${source:Version}' "libc6:$(dpkg --print-architecture)")
+programs=(dm-master dm-worker dmctl)
+# Files have the time of the commit.
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
+export SOURCE_DATE_EPOCH
+level=9
+[ ${#build[@]} -eq 0 ] || level=1
+
+# shellcheck source=deploy/release/programs.sh
+. deploy/release/programs.sh
+# shellcheck source=deploy/release/copyright.sh
+. deploy/release/copyright.sh
+# shellcheck source=deploy/release/packages.sh
+. deploy/release/packages.sh
+
+for step in static_programs copyright tree tarball debian_package image; do
+    echo "== $step"
+    "make_$step"
+done
+(cd "$work/out" && sha256sum -- raft-dm* >SHA256SUMS)
+rm -f "$out"/raft-dm_*.deb "$out"/raft-dm-*-linux-*.tar.gz
+mv "$work"/out/* "$out"
+(cd "$work/bin" && du -h -- *)
+du -h "$out"/raft-dm*

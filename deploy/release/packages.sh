@@ -1,0 +1,75 @@
+# shellcheck shell=bash disable=SC2154
+# Part of deploy/release.sh: tarball, Debian package and image, in $work/out.
+
+# What tarball and package have in common, laid out as under /usr.
+make_tree() {
+    local program tree=$work/$name
+    local share=$tree/share
+    local doc=$share/doc/raft-dm
+    mkdir -p "$tree"/lib/{systemd/system,sysusers.d} "$share"/{bash-completion/completions,zsh/vendor-completions} \
+        "$share/fish/vendor_completions.d" "$doc" "$share/raft-dm"
+    cp -rl "$work/bin" "$tree/bin"
+    cp deploy/systemd/*.service "$tree/lib/systemd/system"
+    cp deploy/systemd/raft-dm.sysusers "$tree/lib/sysusers.d/raft-dm.conf"
+    for program in "${programs[@]}"; do
+        "$tree/bin/$program" man "$share/man/man1" >/dev/null
+        "$tree/bin/$program" completion bash >"$share/bash-completion/completions/$program"
+        "$tree/bin/$program" completion zsh >"$share/zsh/vendor-completions/_$program"
+        "$tree/bin/$program" completion fish >"$share/fish/vendor_completions.d/$program.fish"
+    done
+    gzip -9n "$share"/man/man1/*
+
+    # Not among the documents, which small systems leave out.
+    cp -r deploy/{samples,kubernetes} "$share/raft-dm"
+    [ ! -d deploy/monitoring ] || cp -r deploy/monitoring "$share/raft-dm"
+    "$tree/bin/dm-master" --print-sample-config >"$share/raft-dm/samples/dm-master.toml"
+    "$tree/bin/dm-worker" --print-sample-config >"$share/raft-dm/samples/dm-worker.toml"
+    "$tree/bin/dmctl" operate-source --print-sample-config >"$share/raft-dm/samples/source.yaml"
+    sed -i "s|image: localhost/raft-dm:.*|image: localhost/raft-dm:$version|" "$share"/raft-dm/kubernetes/*.yaml
+
+    cp -r README.md CHANGELOG.md docs "$work/copyright" "$doc"
+    chmod -R u=rwX,go=rX "$tree"
+}
+
+make_tarball() {
+    local top=$work/top/$name
+    mkdir -p "$top/share/doc/raft-dm"
+    cp LICENSE "$top/share/doc/raft-dm"
+    cp /usr/share/common-licenses/LGPL-2.1 "$top/share/doc/raft-dm/LICENSE.glibc"
+    cp -rl "$work/$name"/* "$top"
+    # It is unpacked into /usr/local.
+    sed -i 's|=/usr/bin/|=/usr/local/bin/|' "$top"/lib/systemd/system/*
+    mv "$top"/share/zsh/{vendor-completions,site-functions}
+    tar -C "$work/top" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -c "$name" \
+        | gzip -n "-$level" >"$work/out/$name.tar.gz"
+}
+
+make_debian_package() {
+    local root=$work/debian architecture maintainer compression=xz
+    architecture=$(dpkg --print-architecture)
+    maintainer=${RAFT_DM_MAINTAINER:-raft-dm maintainers <raft-dm@example.invalid>}
+    [ "$level" -ne 1 ] || compression=gzip
+    mkdir -p "$root"/{DEBIAN,etc/raft-dm,var/lib/raft-dm}
+    cp -rl "$work/$name" "$root/usr"
+    cp "$root"/usr/share/raft-dm/samples/*.toml "$root/etc/raft-dm"
+    gzip -9n <CHANGELOG.md >"$root/usr/share/doc/raft-dm/changelog.gz"
+    install -m 755 deploy/debian/{postinst,prerm,postrm} "$root/DEBIAN"
+    install -m 644 deploy/debian/conffiles "$root/DEBIAN"
+    sed -e "s|@VERSION@|$version|; s|@ARCHITECTURE@|$architecture|; s|@GLIBC@|$glibc|; s|@MAINTAINER@|$maintainer|" \
+        -e "s|@SIZE@|$(du -sk "$root" | cut -f 1)|" deploy/debian/control >"$root/DEBIAN/control"
+    (cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
+    dpkg-deb --root-owner-group "-Z$compression" "-z$level" --build "$root" \
+        "$work/out/raft-dm_${version}_$architecture.deb" >/dev/null
+}
+
+make_image() {
+    # A store of its own: the machine's images stay as they are.
+    local buildah=(buildah --root "$work/storage" --runroot "$work/run" --storage-driver vfs)
+    mkdir -p "$work/image/data"
+    cp -rl "$work/bin" "$work/copyright" "$work/image"
+    "${buildah[@]}" build --quiet --isolation chroot --timestamp "$SOURCE_DATE_EPOCH" --tag "localhost/raft-dm:$version" \
+        --label "org.opencontainers.image.version=$version" --file deploy/container/Containerfile "$work/image" >/dev/null
+    # The form that docker, podman and containerd all load.
+    "${buildah[@]}" push --quiet "localhost/raft-dm:$version" "docker-archive:$work/image.tar:localhost/raft-dm:$version"
+    gzip -n "-$level" <"$work/image.tar" >"$work/out/$name-image.tar.gz"
+}

@@ -1,0 +1,57 @@
+# A task: which tables of which sources go to which target.
+# `dmctl check-task FILE` checks it and changes nothing; `dmctl start-task FILE` starts it.
+
+# Unique in the cluster. The target keeps the task's progress under this name.
+name: shop
+
+# all: copy the tables, then follow the binlog. full: only copy. incremental: only follow the binlog.
+task-mode: all
+
+# The account needs SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, DROP and INDEX, also on the database dm_meta.
+target-database:
+  host: "127.0.0.1"
+  port: 4000
+  user: "dm"
+  # In clear, or as `dmctl encrypt` gives it.
+  password: ""
+
+# One entry for each source. A rule below counts only where an entry names it.
+mysql-instances:
+  - source-id: "mysql-replica-01"
+    block-allow-list: shop
+    #route-rules: [rename]
+    #filter-rules: [keep-history]
+    #expression-filters: [no-test-orders]
+    #loader-config-name: gentle
+    #syncer-config-name: wide
+    #validator-config-name: compare
+
+# Which tables are replicated.
+block-allow-list:
+  shop:
+    do-dbs: ["shop"]
+    #ignore-tables: [{db-name: "shop", tbl-name: "tmp_*"}]
+
+# Other names at the target.
+#routes:
+  #rename: {schema-pattern: "shop", target-schema: "shop_copy"}
+
+# Events that are skipped.
+#filters:
+  #keep-history: {schema-pattern: "shop", events: ["truncate table", "drop table"], action: Ignore}
+
+# Rows that are skipped.
+#expression-filter:
+  #no-test-orders: {schema: "shop", table: "orders", insert-value-expr: "customer = 0"}
+
+# The copy: connections to the target, and a limit that `dmctl limit-load` changes while it runs.
+#loaders:
+  #gentle: {pool-size: 4, max-bytes-per-second: "20MiB"}
+
+# Following the binlog: connections to the target.
+#syncers:
+  #wide: {worker-count: 32}
+
+# Compare each row that changes, at both ends.
+#validators:
+  #compare: {mode: full}

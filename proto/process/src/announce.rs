@@ -1,0 +1,66 @@
+//! What a master or worker says at its start: its ports, its data, and whether strangers can reach it.
+use std::{net::SocketAddr, path::Path, time::Duration};
+
+use tokio::{net::lookup_host, time::timeout};
+use tracing::{info, warn};
+
+/// The start does not wait longer for a name server.
+const LOOKUP: Duration = Duration::from_secs(5);
+
+/// A port of the process.
+#[derive(Clone, Copy, Debug)]
+pub struct Port<'a> {
+    /// The key of the configuration that sets it.
+    pub key: &'static str,
+    /// Who comes there.
+    pub serves: &'static str,
+    /// What a stranger who reaches it can do where there is no TLS.
+    pub risk: &'static str,
+    /// `host:port` that is listened on.
+    pub address: &'a str,
+    /// `host:port` by which others reach it.
+    pub advertised: &'a str,
+}
+
+impl Port<'_> {
+    /// Logs the port, and warns if other machines can reach it without TLS.
+    pub async fn announce(self, tls: bool) {
+        let Self { key, serves, risk, address, advertised } = self;
+        info!(key, address, advertised, tls, "listening for {serves}");
+        if !tls && !is_loopback(address).await {
+            warn!(
+                key,
+                address,
+                "listening beyond this machine without TLS: whoever reaches the port {risk}. Set ssl-ca, ssl-cert and \
+                 ssl-key on all masters and workers, or close the port to others with a firewall"
+            );
+        }
+    }
+}
+
+/// Logs where the data is, as a path that does not depend on the working directory.
+pub fn announce_data(dir: &Path) {
+    let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+    info!(path = %dir.display(), "data directory");
+}
+
+/// A name that can't be resolved counts as reachable.
+async fn is_loopback(address: &str) -> bool {
+    let Ok(Ok(mut found)) = timeout(LOOKUP, lookup_host(address)).await else { return false };
+    found.all(|address: SocketAddr| address.ip().to_canonical().is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn only_loopback_addresses_stay_on_this_machine() {
+        for address in ["127.0.0.1:1", "127.8.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1", "localhost:1"] {
+            assert!(is_loopback(address).await, "{address}");
+        }
+        for address in ["0.0.0.0:1", "[::]:1", "10.0.0.1:1", "no port"] {
+            assert!(!is_loopback(address).await, "{address}");
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! The folder that `deploy/release.sh` has filled.
+use std::{env, fs, path::PathBuf};
+
+use crate::VERSION;
+
+pub struct Dist(pub PathBuf);
+
+impl Dist {
+    /// `None`, with a word, on a person's own machine that has none.
+    pub fn given() -> Option<Self> {
+        let Some(dir) = env::var_os("RAFT_DM_DIST") else {
+            let advice = "RAFT_DM_DIST has to name a folder that deploy/release.sh has filled";
+            assert!(env::var_os("CI").is_none(), "{advice}");
+            eprintln!("NOT TESTED: {advice}");
+            return None;
+        };
+        Some(Self(fs::canonicalize(dir).expect("the folder that RAFT_DM_DIST names")))
+    }
+
+    pub fn package(&self) -> PathBuf {
+        let mut files = fs::read_dir(&self.0).unwrap().map(|entry| entry.unwrap().path());
+        files.find(|file| file.extension().is_some_and(|end| end == "deb")).expect("a Debian package")
+    }
+
+    pub fn tarball(&self) -> PathBuf {
+        self.0.join(format!("raft-dm-{VERSION}-linux-{}.tar.gz", env::consts::ARCH))
+    }
+
+    pub fn image(&self) -> PathBuf {
+        self.0.join(format!("raft-dm-{VERSION}-linux-{}-image.tar.gz", env::consts::ARCH))
+    }
+}

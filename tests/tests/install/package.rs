@@ -1,0 +1,127 @@
+//! The Debian package and the tarball on one host, by the commands of docs/install.md.
+use dm_tests::Network;
+
+use crate::{
+    EXPOSED, PROGRAMS,
+    command::assert_has,
+    dist::Dist,
+    host::{HOME, Host},
+    page::commands_under,
+};
+
+const WORKER_IS_FREE: &str = "dmctl --master-addr 127.0.0.1:8261 list-member --worker | grep '\"free\"'";
+const PIDS: &str = "systemctl show --value --property MainPID dm-master dm-worker";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_host_runs_the_package_and_then_the_tarball() {
+    let Some(dist) = Dist::given() else { return };
+    let network = Network::start(1, 0).await.unwrap();
+    let host = Host::boot(&network, "m1", "single", "").await.unwrap();
+    host.put(&dist.package(), HOME).unwrap();
+    host.put(&dist.tarball(), HOME).unwrap();
+
+    let [install, start] = &commands_under("docs/install.md", "Debian package")[..] else {
+        panic!("two blocks")
+    };
+    host.admin(install).await.unwrap();
+    let state =
+        host.root("systemctl show -p ActiveState -p UnitFileState dm-master dm-worker").await.unwrap();
+    assert_eq!(state.matches("ActiveState=inactive\nUnitFileState=disabled").count(), 2, "{state}");
+    assert_eq!(host.root("dpkg --verify raft-dm").await.unwrap(), "");
+    units_and_manuals(&host, "/usr").await;
+    host.admin(start).await.unwrap();
+    host.until(WORKER_IS_FREE).await.unwrap();
+    what_they_say(&host).await;
+    confinement(&host).await;
+    reload_and_restart(&host).await;
+
+    let purged = host.root("dpkg --purge raft-dm").await.unwrap();
+    assert_has(&purged, &["/var/lib/raft-dm and the user raft-dm are kept"]);
+    let left = "ls -d /var/lib/raft-dm/*; find /etc /usr -name 'dm-master*' -o -name 'dm-worker*'; \
+                find /proc -maxdepth 1 -user raft-dm";
+    assert_eq!(host.root(left).await.unwrap(), "/var/lib/raft-dm/master\n/var/lib/raft-dm/worker\n");
+
+    host.root("userdel raft-dm; mv /var/lib/raft-dm /var/lib/former").await.unwrap();
+    host.admin(&commands_under("docs/install.md", "Tarball").join("\n")).await.unwrap();
+    units_and_manuals(&host, "/usr/local").await;
+    host.until(WORKER_IS_FREE).await.unwrap();
+    a_master_that_needs_a_person_stays_down(&host).await;
+}
+
+async fn units_and_manuals(host: &Host, prefix: &str) {
+    let verify = format!("systemd-analyze verify {prefix}/lib/systemd/system/dm-{{master,worker}}.service");
+    assert_eq!(host.root(&verify).await.unwrap(), "");
+    // Of 100, at which a unit is not confined at all.
+    host.root("systemd-analyze security --threshold=20 dm-master dm-worker").await.unwrap();
+    for (program, flag) in PROGRAMS.into_iter().zip(["--peer-urls", "--spool-limit-mb", "--rpc-timeout"]) {
+        assert_has(&host.admin(&format!("man {program}")).await.unwrap(), &[flag]);
+        let complete = format!(
+            "set +e; . {prefix}/share/bash-completion/completions/{program}
+             COMP_WORDS=({program} {begun}) COMP_CWORD=1
+             $(complete -p {program} | sed 's/.*-F //') {begun} {program}; echo \"${{COMPREPLY[*]}}\"
+             ls {prefix}/share/zsh/*/_{program} {prefix}/share/fish/vendor_completions.d/{program}.fish > /dev/null",
+            begun = &flag[..5]
+        );
+        assert_eq!(host.admin(&complete).await.unwrap().trim(), flag);
+    }
+}
+
+async fn what_they_say(host: &Host) {
+    let log = host.root("journalctl --sync; journalctl -o cat -u dm-master -u dm-worker").await.unwrap();
+    assert_has(
+        &log,
+        &[
+            "[key=master-addr] [address=127.0.0.1:8261]",
+            "[key=peer-urls] [address=127.0.0.1:8291]",
+            "[key=worker-addr] [address=127.0.0.1:8262]",
+            "[path=/var/lib/raft-dm/master]",
+            "[path=/var/lib/raft-dm/worker]",
+            "http://127.0.0.1:8261/dashboard/",
+        ],
+    );
+    assert!(!log.contains(EXPOSED), "{log}");
+}
+
+async fn confinement(host: &Host) {
+    for (unit, own, other) in [("dm-master", "master", "worker"), ("dm-worker", "worker", "master")] {
+        let script = format!(
+            "pid=$(systemctl show --value --property MainPID {unit})
+             stat -c 'user %U' /proc/$pid; grep -E '^(CapBnd|NoNewPrivs)' /proc/$pid/status
+             stat -c 'data %U %a' /var/lib/raft-dm/{own}
+             for dir in /etc/raft-dm /var/lib/raft-dm/{{{own},{other}}} /var/log/raft-dm; do
+                 if nsenter -m -t $pid -S $(id -u raft-dm) -G $(id -g raft-dm) test -w $dir; then echo writes $dir; fi
+             done"
+        );
+        let expected = format!(
+            "user raft-dm\nCapBnd:\t0000000000000000\nNoNewPrivs:\t1\ndata raft-dm 700\n\
+             writes /var/lib/raft-dm/{own}\nwrites /var/log/raft-dm\n"
+        );
+        assert_eq!(host.root(&script).await.unwrap(), expected);
+    }
+}
+
+async fn reload_and_restart(host: &Host) {
+    let pids = host.root(PIDS).await.unwrap();
+    host.root("systemctl reload dm-master dm-worker").await.unwrap();
+    host.root("sed -i 's/^#ssl-/ssl-/' /etc/raft-dm/*.toml").await.unwrap();
+    for unit in ["dm-master", "dm-worker"] {
+        host.root(&format!("systemctl reload {unit}")).await.unwrap_err();
+        host.until(&format!("journalctl -u {unit} | grep /etc/raft-dm/ca.pem")).await.unwrap();
+    }
+    assert_eq!(host.root(PIDS).await.unwrap(), pids, "a reload that fails ends nothing");
+    host.root("systemctl restart dm-worker").await.unwrap_err();
+
+    // Both come back by themselves: the worker from its wrong file, the master from a kill.
+    host.root("sed -i 's/^ssl-/#ssl-/' /etc/raft-dm/*.toml; systemctl kill -s KILL dm-master").await.unwrap();
+    host.until("systemctl show -p NRestarts dm-master | grep -x NRestarts=1").await.unwrap();
+    host.until("curl -fsS 127.0.0.1:8262/health").await.unwrap();
+    host.until(WORKER_IS_FREE).await.unwrap();
+}
+
+async fn a_master_that_needs_a_person_stays_down(host: &Host) {
+    // The data directory is then another master's.
+    let rename = "sed -i 's/^#name/name/' /etc/raft-dm/dm-master.toml; systemctl restart dm-master";
+    host.root(rename).await.unwrap();
+    let state = "systemctl is-failed dm-master; systemctl show -p ExecMainStatus -p NRestarts dm-master";
+    assert_has(&host.until(state).await.unwrap(), &["ExecMainStatus=78", "NRestarts=0"]);
+}

@@ -1,0 +1,20 @@
+//! The commands of a document.
+use std::fs;
+
+use crate::workspace;
+
+/// Each heading that has blocks of `sh`, with these blocks.
+pub fn commands(document: &str) -> Vec<(String, Vec<String>)> {
+    let text = fs::read_to_string(workspace().join(document)).unwrap();
+    let sections = text.split("\n## ").map(|section| {
+        let blocks = section.split("\n```sh\n").skip(1);
+        let blocks = blocks.map(|rest| rest.split_once("\n```").expect("the end of a block").0.to_owned());
+        (section.lines().next().unwrap().to_owned(), blocks.collect::<Vec<_>>())
+    });
+    sections.filter(|(_, blocks)| !blocks.is_empty()).collect()
+}
+
+/// The blocks under one heading.
+pub fn commands_under(document: &str, heading: &str) -> Vec<String> {
+    commands(document).into_iter().find(|(title, _)| title == heading).expect("the heading").1
+}

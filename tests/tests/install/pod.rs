@@ -1,0 +1,101 @@
+//! One pod of a StatefulSet, run as a kubelet would run it.
+use std::{
+    fs,
+    net::Ipv4Addr,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result};
+use dm_tests::{Network, Program, Running, send_http};
+use serde_json::Value;
+
+pub struct Pod {
+    pub name: String,
+    pub address: Ipv4Addr,
+    pub running: Running,
+    container: Value,
+    log: PathBuf,
+}
+
+impl Pod {
+    /// With the image's files in `root`, read-only. `dir` has `resolv.conf`, each secret as a folder, and gets the volumes.
+    pub fn start(set: &Value, name: &str, root: &Path, dir: &Path, at: (&Network, &str)) -> Result<Self> {
+        let spec = &set["spec"]["template"]["spec"];
+        let container = spec["containers"][0].clone();
+        let (user, group) = (&spec["securityContext"]["runAsUser"], &spec["securityContext"]["runAsGroup"]);
+        let own = dir.join(name);
+        fs::create_dir_all(own.join("root"))?;
+
+        let mut script = format!(
+            "cd '{}'; mkdir -p upper/proc upper/etc work; cp ../resolv.conf upper/etc
+             mount -t overlay overlay -o 'lowerdir={},upperdir=upper,workdir=work' root; mount -t proc proc root/proc\n",
+            own.display(),
+            root.display()
+        );
+        for mount in list(&container["volumeMounts"]) {
+            let (volume, path) = (text(&mount["name"])?, text(&mount["mountPath"])?);
+            let secret = list(&spec["volumes"]).iter().find(|v| v["name"] == volume).map(|v| &v["secret"]);
+            // What `fsGroup` makes of a volume: it stays root's.
+            script += &match secret {
+                Some(secret) => {
+                    let mode = secret["defaultMode"].as_u64().context("a mode")?;
+                    format!(
+                        "cp -rT ../{} {volume}; chmod {mode:o} {volume}/*\n",
+                        text(&secret["secretName"])?
+                    )
+                }
+                None => format!("mkdir -p {volume}/lost+found; chmod 2775 {volume}\n"),
+            };
+            let fs_group = &spec["securityContext"]["fsGroup"];
+            script += &format!(
+                "chgrp -R {fs_group} {volume}; mkdir -p root{path}; mount --bind {volume} root{path}\n"
+            );
+        }
+        script += &format!(
+            "mount -o remount,bind,ro root; exec unshare --root root --wd /var/lib/raft-dm -S {user} -G {group} \"$@\""
+        );
+
+        let mut command: Vec<String> = serde_json::from_value(container["command"].clone())?;
+        for variable in list(&container["env"]) {
+            let value = match variable["valueFrom"]["fieldRef"]["fieldPath"] == "metadata.name" {
+                true => name,
+                false => text(&variable["value"])?,
+            };
+            let place = format!("$({})", text(&variable["name"])?);
+            command.iter_mut().for_each(|word| *word = word.replace(&place, value));
+        }
+        let (network, member) = at;
+        let log = own.join("log");
+        // The shell stays as the first process: the kernel ends the pod with it, which a change of the user would undo.
+        let running = Program::new("unshare")
+            .args(["--pid", "--fork", "--kill-child", "--mount-proc", "--"])
+            .args(network.enter(member)?)
+            .args(["sh", "-ec", &format!("({script}); exit"), "sh"])
+            .args(command)
+            .output_to(&log)
+            .start()?;
+        Ok(Self { name: name.to_owned(), address: network.address(member)?, running, container, log })
+    }
+
+    /// Whether `livenessProbe` or `readinessProbe` succeeds.
+    pub async fn probe(&self, probe: &str) -> Result<bool> {
+        let get = &self.container[probe]["httpGet"];
+        let port = list(&self.container["ports"]).iter().find(|port| port["name"] == get["port"]);
+        let address = format!("{}:{}", self.address, port.context("the port of the probe")?["containerPort"]);
+        let answer =
+            send_http(&address, "GET", text(&get["path"])?, &format!("Host: {address}"), &Value::Null).await;
+        Ok(answer.with_context(|| self.log())?.0 == 200)
+    }
+
+    pub fn log(&self) -> String {
+        fs::read_to_string(&self.log).unwrap()
+    }
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+fn text(value: &Value) -> Result<&str> {
+    value.as_str().with_context(|| format!("{value} is no text"))
+}

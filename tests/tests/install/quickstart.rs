@@ -1,0 +1,163 @@
+//! docs/quickstart.md, command by command, on three hosts with systemd and ssh.
+use std::fs;
+
+use anyhow::Result;
+use dm_tests::{
+    Database, DatabaseOptions, Flavor, Network, Program, Running, Scratch, compare_databases, wait_until,
+};
+
+use crate::{
+    DEADLINE, EXPOSED,
+    command::{assert_has, shell},
+    dist::Dist,
+    host::{HOME, Host},
+    page::commands,
+};
+
+/// The members of the network.
+const NAMES: [&str; 5] = ["dm1", "dm2", "dm3", "source-db", "target-db"];
+const PIDS: &str = "systemctl show --value --property MainPID dm-master dm-worker";
+const WORK: &str = "/home/admin/work";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_command_of_the_quickstart_works() {
+    let Some(dist) = Dist::given() else { return };
+    let network = Network::start(NAMES.len(), 0).await.unwrap();
+    let (hosts, (source, _source_port), (target, _target_port)) = tokio::try_join!(
+        hosts(&network),
+        database(&network, "m4", Flavor::MySql),
+        database(&network, "m5", Flavor::MariaDb)
+    )
+    .unwrap();
+    let table = "CREATE TABLE shop.orders (id INT AUTO_INCREMENT PRIMARY KEY, note TEXT)";
+    source
+        .run(&["CREATE DATABASE shop", table, "INSERT INTO shop.orders (note) VALUES ('first')"])
+        .await
+        .unwrap();
+    let dm1 = &hosts[0];
+    dm1.put(&dist.package(), WORK).unwrap();
+    dm1.put(&newer(&dist).await.path().join("raft-dm_newer.deb"), &format!("{WORK}/new")).unwrap();
+
+    let mut checked = Vec::new();
+    for (heading, blocks) in commands("docs/quickstart.md") {
+        let before = dm1.root(PIDS).await.unwrap();
+        let said = type_in(dm1, &blocks.join("\n")).await;
+        println!("## {heading}\n{said}");
+        assert!(!said.contains("\"result\": false"), "{heading}");
+        let after = dm1.root(PIDS).await.unwrap();
+        match heading.as_str() {
+            "A source and a task" => follows(&source, &target, "loaded").await,
+            "Renew the certificate" => {
+                assert_eq!(before, after);
+                serve_the_new_certificate(dm1).await;
+            }
+            "Backup" => {
+                let files = type_in(dm1, "tar tzf raft-dm-backup.tar.gz").await;
+                assert_has(
+                    &files,
+                    &["exported/tasks/shop.yaml", "exported/sources/shop-1.yaml", "secret.key"],
+                );
+            }
+            "Upgrade" => {
+                assert_has(&said, &["dm-master still runs the former program"]);
+                assert!(before.split_whitespace().all(|pid| !after.split_whitespace().any(|p| p == pid)));
+                follows(&source, &target, "upgraded").await;
+            }
+            _ => continue,
+        }
+        checked.push(heading);
+    }
+    assert_eq!(checked.len(), 4, "{checked:?}");
+
+    for host in &hosts {
+        let log = host.root("journalctl -o cat -u dm-master -u dm-worker").await.unwrap();
+        assert_has(&log, &["[address=0.0.0.0:8291]", "[address=0.0.0.0:8262]", "[tls=true]"]);
+        assert!(!log.contains(EXPOSED), "{log}");
+    }
+    // The host that has the source fails.
+    let workers = type_in(dm1, "dmctl query-status shop").await;
+    let lost = NAMES.iter().position(|name| workers.contains(&format!("\"worker\": \"{name}\""))).unwrap();
+    let mut hosts = hosts;
+    drop(hosts.remove(lost));
+    follows(&source, &target, "failed_over").await;
+}
+
+/// As in one shell: variables, functions and umask last from one call to the next.
+async fn type_in(host: &Host, commands: &str) -> String {
+    let script = format!(
+        "cd {WORK}; . ~/shell; set -a; exec 2>&1\n{commands}\n{{ export -p; declare -f; umask -p; }} > ~/shell"
+    );
+    host.admin(&script).await.unwrap()
+}
+
+/// What the page asks for at its beginning.
+async fn hosts(network: &Network) -> Result<Vec<Host>> {
+    let boot = async |n: usize| {
+        let mut others = String::new();
+        for other in (0..NAMES.len()).filter(|other| *other != n) {
+            others += &format!("{} {}\n", network.address(&format!("m{}", other + 1))?, NAMES[other]);
+        }
+        Host::boot(network, &format!("m{}", n + 1), NAMES[n], &others).await
+    };
+    let hosts = futures::future::try_join_all((0..3).map(boot)).await?;
+    let prepare = format!(
+        "mkdir -p {WORK}/new .ssh; touch shell; printf '[client]\\nuser=boss\\npassword=boss\\n' > .my.cnf
+         printf 'StrictHostKeyChecking accept-new\\nControlMaster auto\\nControlPath ~/.ssh/%%h\\nControlPersist yes\\n' > .ssh/config
+         ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519"
+    );
+    hosts[0].admin(&prepare).await?;
+    let key = fs::read_to_string(hosts[0].path(&format!("{HOME}/.ssh/id_ed25519.pub")))?;
+    for host in &hosts {
+        host.admin(&format!("mkdir -p .ssh; echo '{key}' > .ssh/authorized_keys")).await?;
+    }
+    Ok(hosts)
+}
+
+/// A server with an administrator, which a member of the network offers at port 3306.
+async fn database(network: &Network, member: &str, flavor: Flavor) -> Result<(Database, Running)> {
+    let options = DatabaseOptions { gtid: true, ..DatabaseOptions::default() };
+    let database =
+        Database::start(flavor, options.line(format!("bind-address=127.0.0.1,{}", network.host()))).await?;
+    let boss = ["CREATE USER boss IDENTIFIED BY 'boss'", "GRANT ALL ON *.* TO boss WITH GRANT OPTION"];
+    database.run(&boss).await?;
+    let port = Program::new("unshare")
+        .args(["--pid", "--fork", "--kill-child", "--"])
+        .args(network.enter(member)?)
+        .args(["socat", "TCP-LISTEN:3306,fork,nodelay"])
+        .arg(format!("TCP:{}:{},nodelay", network.host(), database.port()))
+        .start()?;
+    Ok((database, port))
+}
+
+/// The same package with a later version, and a changed configuration file.
+async fn newer(dist: &Dist) -> Scratch {
+    let scratch = Scratch::new("newer").unwrap();
+    let script = format!(
+        "dpkg-deb --raw-extract '{}' root; sed -i 's/^Version: .*/&.1/' root/DEBIAN/control
+         echo '# New.' >> root/etc/raft-dm/dm-master.toml; dpkg-deb -Zzstd -z1 --build root raft-dm_newer.deb",
+        dist.package().display()
+    );
+    shell(scratch.path(), &script).await.unwrap();
+    scratch
+}
+
+/// Rows and DDL arrive, with no more privileges than the page grants.
+async fn follows(source: &Database, target: &Database, column: &str) {
+    let alter = format!("ALTER TABLE shop.orders ADD {column} INT");
+    source.run(&[&alter, &format!("INSERT INTO shop.orders ({column}) VALUES (1)")]).await.unwrap();
+    wait_until(DEADLINE, &format!("the row `{column}` at the target"), async || {
+        let diff = compare_databases(source, target, &["shop"]).await?;
+        Ok(diff.is_equal() && diff.rows_compared > 1)
+    })
+    .await
+    .unwrap();
+}
+
+async fn serve_the_new_certificate(dm1: &Host) {
+    let script = format!(
+        "cd {WORK}; for port in dm{{1,2,3}}:{{8261,8262}}; do
+             openssl s_client -connect $port -cert admin.pem -key admin.key 2>&1 | openssl x509 | cmp - node.pem
+         done"
+    );
+    dm1.until(&script).await.unwrap();
+}

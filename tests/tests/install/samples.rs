@@ -1,0 +1,73 @@
+//! The sample files: as they are, and with every setting that they show in a comment.
+use std::fs;
+
+use dm_proto::config::{MasterFile, SourceConfig, TaskConfig, WorkerFile, with_tls_files};
+use regex::Regex;
+use schemars::{JsonSchema, schema_for};
+
+use crate::workspace;
+
+/// A setting follows its `#` at once; a sentence after a blank.
+fn both(sample: &str) -> [String; 2] {
+    [sample.to_owned(), Regex::new(r"(?m)^( *)#(\S)").unwrap().replace_all(sample, "$1$2").into_owned()]
+}
+
+fn assert_shows_every_key<T: JsonSchema>(sample: &str) {
+    let schema = schema_for!(T).to_value();
+    for (key, about) in schema["properties"].as_object().unwrap() {
+        let about = about["description"].as_str().unwrap();
+        let idle = ["No effect", "Refused", "Older"].iter().any(|word| about.starts_with(word));
+        let shown = Regex::new(&format!(r"(?m)^#?({key} =|\[{key}\])")).unwrap().is_match(sample);
+        assert_eq!(shown, !idle, "{key} in the sample of {}", T::schema_name());
+    }
+}
+
+#[test]
+fn those_of_master_and_worker_are_valid_and_complete() {
+    let [plain, full] =
+        both(MasterFile::SAMPLE).map(|text| MasterFile::parse(&text).unwrap().validate().unwrap());
+    assert!(plain.tls.is_none() && full.tls.is_some() && full.initial_cluster.len() == 3);
+    // Where a sample shows a default, it is the default.
+    assert_eq!(
+        (
+            plain.lease_ttl,
+            plain.heartbeat_interval,
+            plain.master_loss_grace,
+            plain.balance_after,
+            plain.rpc_timeout
+        ),
+        (
+            full.lease_ttl,
+            full.heartbeat_interval,
+            full.master_loss_grace,
+            full.balance_after,
+            full.rpc_timeout
+        )
+    );
+    assert_shows_every_key::<MasterFile>(MasterFile::SAMPLE);
+
+    let [plain, full] =
+        both(WorkerFile::SAMPLE).map(|text| WorkerFile::parse(&text).unwrap().validate().unwrap());
+    assert!(plain.tls.is_none() && full.tls.is_some());
+    assert_eq!(plain.spool_limit_bytes, full.spool_limit_bytes);
+    assert_shows_every_key::<WorkerFile>(WorkerFile::SAMPLE);
+}
+
+#[test]
+fn those_of_sources_and_tasks_are_valid() {
+    let read = |file: &str| fs::read_to_string(workspace().join(file)).unwrap();
+    // dmctl puts the content of the file in the place of its name.
+    let ca = dm_tests::Authority::new("ca").unwrap().pem;
+    let scratch = dm_tests::Scratch::new("samples").unwrap();
+    let file = scratch.path().join("ca.pem");
+    fs::write(&file, ca).unwrap();
+    for text in both(&read("ctl/src/commands/sample-source.yaml")) {
+        let text = text.replace("source-ca.pem", file.to_str().unwrap());
+        SourceConfig::parse(&with_tls_files(&text).unwrap()).unwrap();
+    }
+    for file in ["deploy/samples/task.yaml", "deploy/samples/task-merge.yaml"] {
+        for text in both(&read(file)) {
+            TaskConfig::parse(&text).unwrap_or_else(|error| panic!("{file}: {error}"));
+        }
+    }
+}
