@@ -38,9 +38,8 @@ mkdir -p "$out"
 name=raft-dm-$version-linux-$(uname -m)
 glibc=$(dpkg-query --show --showformat '${source:Version}' "libc6:$(dpkg --print-architecture)")
 programs=(dm-master dm-worker dmctl)
-# Files have the time of the commit.
-SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
-export SOURCE_DATE_EPOCH
+# Files have the time of the commit. Not exported: cargo would build C code again, and all that uses it.
+epoch=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 level=9
 [ ${#build[@]} -eq 0 ] || level=1
 
@@ -56,7 +55,7 @@ for step in static_programs copyright tree tarball debian_package image; do
     "make_$step"
 done
 (cd "$work/out" && sha256sum -- raft-dm* >SHA256SUMS)
-rm -f "$out"/raft-dm_*.deb "$out"/raft-dm-*-linux-*.tar.gz
+rm -f "$out"/raft-dm_*.deb "$out"/raft-dm-*-linux-*.tar{,.gz}
 mv "$work"/out/* "$out"
 (cd "$work/bin" && du -h -- *)
 du -h "$out"/raft-dm*

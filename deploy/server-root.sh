@@ -17,13 +17,13 @@ as_root=''
 mirror_from_apt() {
     {
         # .sources: "URIs: a b"; a stanza that says "Enabled: no" is rare enough to be tried last by order.
-        cat /etc/apt/sources.list.d/*.sources 2>/dev/null | sed -n 's/^URIs:[[:space:]]*//p' | tr ' \t' '\n\n'
+        cat /etc/apt/sources.list.d/*.sources 2>/dev/null | sed -n 's/^URIs:[[:space:]]*//p' | tr -s "[:blank:]" "\n"
         # .list: "deb [options] uri suite components"
         cat /etc/apt/sources.list /etc/apt/sources.list.d/*.list 2>/dev/null \
             | sed -n 's/^deb[[:space:]]\{1,\}\(\[[^]]*\][[:space:]]*\)\{0,1\}\([^[:space:]]*\).*/\2/p'
     } | while read -r uri; do
         case $uri in
-            mirror+file:*) cat "${uri#mirror+file:}" 2>/dev/null | sed 's/[[:space:]].*//' ;;
+            mirror+file:*) sed 's/[[:space:]].*//' "${uri#mirror+file:}" 2>/dev/null ;;
             *) echo "$uri" ;;
         esac
     done | sed 's:/*$::' | grep -E '^https?://.*/debian$' | head -n 1

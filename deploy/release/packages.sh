@@ -24,7 +24,7 @@ make_tree() {
     [ ! -d deploy/monitoring ] || cp -r deploy/monitoring "$share/raft-dm"
     "$tree/bin/dm-master" --print-sample-config >"$share/raft-dm/samples/dm-master.toml"
     "$tree/bin/dm-worker" --print-sample-config >"$share/raft-dm/samples/dm-worker.toml"
-    "$tree/bin/dmctl" operate-source --print-sample-config >"$share/raft-dm/samples/source.yaml"
+    cp ctl/src/commands/sample-source.yaml "$share/raft-dm/samples/source.yaml"
     sed -i "s|image: localhost/raft-dm:.*|image: localhost/raft-dm:$version|" "$share"/raft-dm/kubernetes/*.yaml
 
     cp -r README.md CHANGELOG.md docs "$work/copyright" "$doc"
@@ -40,7 +40,7 @@ make_tarball() {
     # It is unpacked into /usr/local.
     sed -i 's|=/usr/bin/|=/usr/local/bin/|' "$top"/lib/systemd/system/*
     mv "$top"/share/zsh/{vendor-completions,site-functions}
-    tar -C "$work/top" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -c "$name" \
+    tar -C "$work/top" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$epoch" -c "$name" \
         | gzip -n "-$level" >"$work/out/$name.tar.gz"
 }
 
@@ -52,13 +52,12 @@ make_debian_package() {
     mkdir -p "$root"/{DEBIAN,etc/raft-dm,var/lib/raft-dm}
     cp -rl "$work/$name" "$root/usr"
     cp "$root"/usr/share/raft-dm/samples/*.toml "$root/etc/raft-dm"
-    gzip -9n <CHANGELOG.md >"$root/usr/share/doc/raft-dm/changelog.gz"
     install -m 755 deploy/debian/{postinst,prerm,postrm} "$root/DEBIAN"
     install -m 644 deploy/debian/conffiles "$root/DEBIAN"
     sed -e "s|@VERSION@|$version|; s|@ARCHITECTURE@|$architecture|; s|@GLIBC@|$glibc|; s|@MAINTAINER@|$maintainer|" \
         -e "s|@SIZE@|$(du -sk "$root" | cut -f 1)|" deploy/debian/control >"$root/DEBIAN/control"
     (cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
-    dpkg-deb --root-owner-group "-Z$compression" "-z$level" --build "$root" \
+    SOURCE_DATE_EPOCH=$epoch dpkg-deb --root-owner-group "-Z$compression" "-z$level" --build "$root" \
         "$work/out/raft-dm_${version}_$architecture.deb" >/dev/null
 }
 
@@ -67,9 +66,9 @@ make_image() {
     local buildah=(buildah --root "$work/storage" --runroot "$work/run" --storage-driver vfs)
     mkdir -p "$work/image/data"
     cp -rl "$work/bin" "$work/copyright" "$work/image"
-    "${buildah[@]}" build --quiet --isolation chroot --timestamp "$SOURCE_DATE_EPOCH" --tag "localhost/raft-dm:$version" \
+    "${buildah[@]}" build --quiet --isolation chroot --timestamp "$epoch" --tag "localhost/raft-dm:$version" \
         --label "org.opencontainers.image.version=$version" --file deploy/container/Containerfile "$work/image" >/dev/null
-    # The form that docker, podman and containerd all load.
-    "${buildah[@]}" push --quiet "localhost/raft-dm:$version" "docker-archive:$work/image.tar:localhost/raft-dm:$version"
-    gzip -n "-$level" <"$work/image.tar" >"$work/out/$name-image.tar.gz"
+    # As `docker save` writes it. Not compressed: older versions of buildah could not read it then.
+    "${buildah[@]}" push --quiet "localhost/raft-dm:$version" \
+        "docker-archive:$work/out/$name-image.tar:localhost/raft-dm:$version"
 }

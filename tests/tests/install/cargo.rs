@@ -24,11 +24,13 @@ async fn cargo_finds_each_crate_and_its_programs_in_a_repository() {
 
     let crates = PROGRAMS.iter().map(|program| (*program, std::slice::from_ref(program)));
     for (name, programs) in crates.chain([("raft-dm", &PROGRAMS[..])]) {
-        // Asked for no program in particular, cargo lists those that there are.
-        let install =
-            format!("CARGO_HOME=$PWD/home cargo install --locked --git file://$PWD/repository {name} --bin");
+        // Asked for a program that the crate has not, cargo resolves the lock file and lists those that it has.
+        let install = format!(
+            "CARGO_HOME=$PWD/home CARGO_TARGET_DIR=$PWD/target \
+             cargo install --color never --locked --git file://$PWD/repository {name} --bin none"
+        );
         let said = shell(dir, &install).await.unwrap_err().to_string();
-        let listed = said.split_once("Available binaries:").unwrap_or_else(|| panic!("{said}")).1;
+        let listed = said.split_once("available bin targets:").unwrap_or_else(|| panic!("{said}")).1;
         assert_eq!(listed.split_whitespace().collect::<Vec<_>>(), programs, "{said}");
     }
 }

@@ -2,7 +2,7 @@
 use std::{path::Path, process::Stdio};
 
 use anyhow::{Result, ensure};
-use dm_tests::within;
+use dm_tests::{Network, Program, within};
 use tokio::process::Command;
 
 use crate::DEADLINE;
@@ -19,6 +19,12 @@ pub async fn run(command: &mut Command) -> Result<String> {
 /// A script of bash in a folder; it ends at the first command that fails.
 pub async fn shell(dir: &Path, script: &str) -> Result<String> {
     run(Command::new("bash").args(["-euo", "pipefail", "-c", script]).current_dir(dir)).await
+}
+
+/// Runs its arguments at a member of the network, with mounts and processes of their own: all end with the test.
+pub fn contained(network: &Network, member: &str) -> Result<Program> {
+    let own = ["unshare", "--pid", "--fork", "--kill-child", "--mount-proc", "--"];
+    Ok(Program::new("env").args(network.enter(member)?).args(own))
 }
 
 /// Shows the text where a part is missing.

@@ -27,6 +27,6 @@ impl Dist {
     }
 
     pub fn image(&self) -> PathBuf {
-        self.0.join(format!("raft-dm-{VERSION}-linux-{}-image.tar.gz", env::consts::ARCH))
+        self.0.join(format!("raft-dm-{VERSION}-linux-{}-image.tar", env::consts::ARCH))
     }
 }

@@ -6,10 +6,14 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{Network, Program, Running, Scratch, cache_dir, wait_until_value};
+use dm_tests::{Network, Running, Scratch, cache_dir, wait_until_value};
 use tokio::process::Command;
 
-use crate::{DEADLINE, command::run, workspace};
+use crate::{
+    DEADLINE,
+    command::{contained, run},
+    workspace,
+};
 
 /// The home of the user `admin`, who may use `sudo`.
 pub const HOME: &str = "/home/admin";
@@ -38,9 +42,7 @@ impl Host {
         fs::write(etc.join("hosts"), format!("127.0.0.1 localhost\n127.0.1.1 {name}\n{hosts}"))?;
 
         let cgroup = Cgroup(format!("raft-dm-{}-{name}", std::process::id()));
-        let running = Program::new("unshare")
-            .args(["--pid", "--fork", "--kill-child", "--mount-proc", "--"])
-            .args(network.enter(member)?)
+        let running = contained(network, member)?
             .args([&workspace().join("tests/tests/install/boot.sh"), &root, scratch.path()] as [&Path; 3])
             .args([name, &cgroup.0])
             .output_to(&log)
@@ -52,7 +54,7 @@ impl Host {
         })
         .await?;
         let host = Self { init, _running: running, _cgroup: cgroup, _scratch: scratch };
-        host.until("systemctl is-system-running --wait").await?;
+        host.until("grep -Ex 'running|degraded' <(systemctl is-system-running --wait)").await?;
         host.root("useradd -m -s /bin/bash admin; echo 'admin ALL=NOPASSWD: ALL' > /etc/sudoers.d/admin")
             .await?;
         Ok(host)

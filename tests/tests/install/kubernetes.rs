@@ -95,6 +95,8 @@ async fn the_image_runs_the_pods_of_the_manifests() {
 
     // A pod comes back with its volume at another address, and is needed for the majority.
     pods[0].running.kill9().unwrap();
+    let ended = async || Ok(pods[0].probe("livenessProbe").await.is_err());
+    wait_until(DEADLINE, "the former pod to end", ended).await.unwrap();
     pods[0] = start(&masters, 0, "m6");
     publish(&dns, dir, &pods).await;
     all_work(&pods).await;

@@ -6,8 +6,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use dm_tests::{Network, Program, Running, send_http};
+use dm_tests::{Network, Running, send_http};
 use serde_json::Value;
+
+use crate::command::contained;
 
 pub struct Pod {
     pub name: String,
@@ -24,11 +26,15 @@ impl Pod {
         let container = spec["containers"][0].clone();
         let (user, group) = (&spec["securityContext"]["runAsUser"], &spec["securityContext"]["runAsGroup"]);
         let own = dir.join(name);
-        fs::create_dir_all(own.join("root"))?;
+        for folder in ["root", "new"] {
+            fs::create_dir_all(own.join(folder))?;
+        }
 
         let mut script = format!(
-            "cd '{}'; mkdir -p upper/proc upper/etc work; cp ../resolv.conf upper/etc
-             mount -t overlay overlay -o 'lowerdir={},upperdir=upper,workdir=work' root; mount -t proc proc root/proc\n",
+            "cd '{}'; mount -t tmpfs tmpfs new; mkdir -p new/upper/{{dev,etc,proc}} new/work
+             cp ../resolv.conf new/upper/etc
+             mount -t overlay overlay -o 'lowerdir={},upperdir=new/upper,workdir=new/work' root
+             mount -t proc proc root/proc; mount --bind /dev root/dev\n",
             own.display(),
             root.display()
         );
@@ -67,10 +73,8 @@ impl Pod {
         let (network, member) = at;
         let log = own.join("log");
         // The shell stays as the first process: the kernel ends the pod with it, which a change of the user would undo.
-        let running = Program::new("unshare")
-            .args(["--pid", "--fork", "--kill-child", "--mount-proc", "--"])
-            .args(network.enter(member)?)
-            .args(["sh", "-ec", &format!("({script}); exit"), "sh"])
+        let running = contained(network, member)?
+            .args(["bash", "-ec", &format!("({script}); exit"), "bash"])
             .args(command)
             .output_to(&log)
             .start()?;

@@ -2,13 +2,11 @@
 use std::fs;
 
 use anyhow::Result;
-use dm_tests::{
-    Database, DatabaseOptions, Flavor, Network, Program, Running, Scratch, compare_databases, wait_until,
-};
+use dm_tests::{Database, DatabaseOptions, Flavor, Network, Running, Scratch, compare_databases, wait_until};
 
 use crate::{
     DEADLINE, EXPOSED,
-    command::{assert_has, shell},
+    command::{assert_has, contained, shell},
     dist::Dist,
     host::{HOME, Host},
     page::commands,
@@ -120,10 +118,8 @@ async fn database(network: &Network, member: &str, flavor: Flavor) -> Result<(Da
         Database::start(flavor, options.line(format!("bind-address=127.0.0.1,{}", network.host()))).await?;
     let boss = ["CREATE USER boss IDENTIFIED BY 'boss'", "GRANT ALL ON *.* TO boss WITH GRANT OPTION"];
     database.run(&boss).await?;
-    let port = Program::new("unshare")
-        .args(["--pid", "--fork", "--kill-child", "--"])
-        .args(network.enter(member)?)
-        .args(["socat", "TCP-LISTEN:3306,fork,nodelay"])
+    let port = contained(network, member)?
+        .args(["socat", "TCP-LISTEN:3306,fork,nodelay,backlog=256"])
         .arg(format!("TCP:{}:{},nodelay", network.host(), database.port()))
         .start()?;
     Ok((database, port))

@@ -1,12 +1,12 @@
 //! The programs of the tarball, on a Linux that is older than the one that built them.
 use std::fs;
 
-use dm_tests::{Network, Program, Scratch, cache_dir, call_http, wait_until};
+use dm_tests::{Network, Scratch, cache_dir, call_http, wait_until};
 use serde_json::Value;
 
 use crate::{
     DEADLINE, PROGRAMS,
-    command::{assert_has, shell},
+    command::{assert_has, contained, shell},
     dist::Dist,
     workspace,
 };
@@ -53,9 +53,8 @@ async fn the_programs_are_static_and_resolve_names_on_an_older_debian() {
         dir.display(),
         cache_dir().join("mariadb-10.5-root").display()
     );
-    let _running = Program::new("unshare")
-        .args(["--pid", "--fork", "--kill-child", "--mount-proc", "--"])
-        .args(network.enter("m1").unwrap())
+    let _running = contained(&network, "m1")
+        .unwrap()
         .args(["sh", "-ec", &script])
         .output_to(dir.join("log"))
         .start()
