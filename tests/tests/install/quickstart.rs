@@ -45,6 +45,11 @@ async fn every_command_of_the_quickstart_works() {
         let after = dm1.root(PIDS).await.unwrap();
         match heading.as_str() {
             "A source and a task" => follows(&source, &target, "loaded").await,
+            "The web page" => {
+                let browse = "curl -fsS --cacert ca.pem --cert-type P12 --cert admin.p12:$(cat p12-password) \
+                              https://dm1:8261/dashboard/";
+                assert_has(&type_in(dm1, browse).await, &["<html"]);
+            }
             "Renew the certificate" => {
                 assert_eq!(before, after);
                 serve_the_new_certificate(dm1).await;
@@ -65,7 +70,7 @@ async fn every_command_of_the_quickstart_works() {
         }
         checked.push(heading);
     }
-    assert_eq!(checked.len(), 4, "{checked:?}");
+    assert_eq!(checked.len(), 5, "{checked:?}");
 
     for host in &hosts {
         let log = host.root("journalctl -o cat -u dm-master -u dm-worker").await.unwrap();
