@@ -12,7 +12,8 @@
 #                                migrations into a server of your own, such as a TiDB
 #
 # RAFT_DM_CACHE (default ~/.cache/raft-dm) holds what is kept between runs: build output, the MySQL root, database
-# templates. RAFT_DM_KEEP=1 keeps the scratch folders of tests that pass, too.
+# templates. RAFT_DM_KEEP=1 keeps the scratch folders of tests that pass, too. RAFT_DM_DIST names a folder that
+# deploy/release.sh has filled: its files are installed and tried, in place of packages of the tests' own build.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -82,6 +83,7 @@ if [ -n "$install" ]; then
     if [ -n "$test" ]; then
         ./deploy/server-root.sh
         ./deploy/schemathesis.sh
+        ./deploy/python-tool.sh kubernetes-validate
     fi
     end
 fi
@@ -94,7 +96,7 @@ if [ -n "$lint" ]; then
         echo 'ask std::env::var("CARGO_MANIFEST_DIR") when the test runs' >&2
         exit 1
     fi
-    git grep -lE '^#!.*(ba|/)sh$' -- ':!*.rs' ':!*.md' | xargs shellcheck
+    git grep -lE '^#!.*(ba|/)sh$' -- ':!*.rs' ':!*.md' | xargs shellcheck --external-sources --check-sourced
     (cd raft-master/web && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings --colors=off)
     end
     begin 'clippy'
@@ -118,6 +120,14 @@ if [ -n "$test" ]; then
     rm -rf "$DM_BIN_DIR"
     mkdir "$DM_BIN_DIR"
     ln "$CARGO_TARGET_DIR"/debug/{dm-master,dm-worker,dmctl,dm-chaos} "$DM_BIN_DIR"
+    case " ${packages[*]} " in
+        *' --workspace '* | *' dm-tests '*)
+            if [ -z "${RAFT_DM_DIST:-}${RAFT_DM_TARGET:-}" ]; then
+                export RAFT_DM_DIST=$CARGO_TARGET_DIR/test-dist
+                ./deploy/release.sh --out "$RAFT_DM_DIST" --from-build cargo build --locked "${targets[@]}" "${switches[@]}"
+            fi
+            ;;
+    esac
     end
     run_tests() {
         if cargo nextest --version >/dev/null 2>&1; then
