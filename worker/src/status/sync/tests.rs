@@ -133,7 +133,7 @@ fn what_is_not_read_is_behind_since_all_was_applied() {
     stats.restart("s".to_owned());
     stats.event(now(), &BinlogPosition { file: "b.000001".to_owned(), pos: 100 });
     stats.set_drained(true);
-    stats.lock().level_at = Instant::now().checked_sub(Duration::from_secs(50));
+    stats.lock().level_at = Instant::now().checked_sub(std::time::Duration::from_secs(50));
     assert_eq!(stats.lag_seconds(), 0);
     stats.set_end(end("s", 300, ""));
     assert!((50..60).contains(&stats.lag_seconds()));
