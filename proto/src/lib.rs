@@ -43,6 +43,7 @@ pub mod balance;
 pub mod config;
 mod ddl_text;
 pub mod error;
+pub mod finding;
 mod kept;
 pub mod metadata;
 pub mod status;

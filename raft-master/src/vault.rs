@@ -25,6 +25,11 @@ impl Vault {
         Self { key }
     }
 
+    /// Whether `secret-key-path` is set.
+    pub fn has_key(&self) -> bool {
+        self.key.is_some()
+    }
+
     /// A file as a person gave it, with its passwords decrypted, and with the certificate files that dmctl could not read.
     pub fn read(&self, file: &str) -> Result<String, Error> {
         self.read_text(&with_tls_files(file)?)

@@ -78,7 +78,10 @@ pub async fn subtasks(
 
 /// The configuration of this master. It is not asked of the leader.
 pub async fn this_master(node: &Arc<Node>, _: &Caller, _: GetMasterCfgRequest) -> GetMasterCfgResponse {
-    GetMasterCfgResponse { cfg: node.settings.file.clone() }
+    let settings = &node.settings;
+    let mut process = dm_net::process_facts(&settings.security, &settings.listen);
+    process.has_secret_key = settings.vault.has_key();
+    GetMasterCfgResponse { cfg: settings.file.clone(), process: Some(process) }
 }
 
 async fn master(ctx: &LeaderContext, name: &str) -> Result<String, Error> {

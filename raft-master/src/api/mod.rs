@@ -7,6 +7,8 @@ mod check;
 mod check_task;
 mod check_text;
 mod diagnose;
+mod diagnose_ask;
+mod diagnose_members;
 mod export;
 mod forward;
 mod get_cfg;

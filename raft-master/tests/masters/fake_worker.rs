@@ -10,9 +10,9 @@ use dm_proto::{
     pb::{RegisterWorkerRequest, RegisterWorkerResponse},
     worker::{
         Assignment, Authority, CheckItem, CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse,
-        Down, Hello, MetaStage, Pong, PurgeRelayAnswer, PurgeRelayOrder, RelayReport, Report, ShardReport,
-        SourceEnd, SourceReport, Stage, SubtaskReport, SyncProgress, TableTarget, TablesRequest,
-        TablesResponse, Up, down, up,
+        Down, ExamineRequest, ExamineResponse, Hello, MetaStage, Pong, PurgeRelayAnswer, PurgeRelayOrder,
+        RelayReport, Report, ShardReport, SourceEnd, SourceReport, Stage, SubtaskReport, SyncProgress,
+        TableTarget, TablesRequest, TablesResponse, Up, down, up,
         worker_session_server::{WorkerSession, WorkerSessionServer},
     },
 };
@@ -350,6 +350,10 @@ impl WorkerSession for Service {
     }
 
     /// One table, which every task replicates into the schema `d`.
+    async fn examine(&self, _: Request<ExamineRequest>) -> Result<Response<ExamineResponse>, Status> {
+        Err(Status::unimplemented("examine"))
+    }
+
     async fn tables(&self, _: Request<TablesRequest>) -> Result<Response<TablesResponse>, Status> {
         let place = ["shop", "orders", "d", "orders"].map(str::to_owned);
         let [schema, table, target_schema, target_table] = place;

@@ -35,7 +35,7 @@ pub async fn check(conn: &mut Conn, needed: u64, scope: Scope, items: &mut Items
 }
 
 /// The most that there can be, and those in use.
-async fn read(conn: &mut Conn) -> mysql_async::Result<(u64, u64)> {
+pub async fn read(conn: &mut Conn) -> mysql_async::Result<(u64, u64)> {
     let most: Option<u64> = conn.query_first("SELECT @@GLOBAL.max_connections").await?;
     let used: Option<(String, u64)> = conn.query_first("SHOW GLOBAL STATUS LIKE 'Threads_connected'").await?;
     Ok((limit(most), used.map_or(0, |(_, used)| used)))

@@ -6,6 +6,7 @@ mod collations;
 mod columns;
 mod connections;
 mod dump_lock;
+pub mod examine;
 mod expressions;
 mod grants;
 mod ignored;

@@ -2,9 +2,9 @@
 use std::{collections::BTreeMap, pin::Pin, sync::Arc, time::Duration};
 
 use dm_proto::worker::{
-    CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse, Down, Hello, Pong, PurgeRelayAnswer,
-    PurgeRelayOrder, Question, TablesRequest, TablesResponse, Up, down, up,
-    worker_session_server::WorkerSession,
+    CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse, Down, ExamineRequest,
+    ExamineResponse, Hello, Pong, PurgeRelayAnswer, PurgeRelayOrder, Question, TablesRequest, TablesResponse,
+    Up, down, up, worker_session_server::WorkerSession,
 };
 use dm_proto::{KeptConfigs, error::Code};
 use tokio::{sync::mpsc, time::MissedTickBehavior};
@@ -75,6 +75,10 @@ impl WorkerSession for SessionService {
 
     async fn check(&self, request: Request<CheckRequest>) -> Result<Response<CheckResponse>, Status> {
         Ok(Response::new(check::run(request.get_ref()).await))
+    }
+
+    async fn examine(&self, request: Request<ExamineRequest>) -> Result<Response<ExamineResponse>, Status> {
+        Ok(Response::new(check::examine::run(&self.process, request.get_ref()).await))
     }
 
     async fn tables(&self, request: Request<TablesRequest>) -> Result<Response<TablesResponse>, Status> {

@@ -27,4 +27,4 @@ pub use proof::{AppliedEvent, BinlogStart, ReachedFile, SourceProof, fingerprint
 pub use reader::reader;
 pub use source_gtids::{SourceGtids, domain_of};
 pub use start_position::{effective_start, has_binlog_from};
-pub use start_time::{find_start_time, in_range, takes_start_time};
+pub use start_time::{created, find_start_time, in_range, takes_start_time};

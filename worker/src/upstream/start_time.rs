@@ -121,7 +121,7 @@ async fn ask(source: &SourceConfig, text: &str) -> Result<StartTime, Failure> {
 }
 
 /// When the server made a binlog file.
-async fn created(source: &SourceConfig, identity: &SourceIdentity, file: &str) -> Result<u64, Failure> {
+pub async fn created(source: &SourceConfig, identity: &SourceIdentity, file: &str) -> Result<u64, Failure> {
     let reading = async {
         let mut client = connect_binlog(source, identity, StartAt::file(file)).await?;
         let mut decoder = Decoder::new(identity.flavor);

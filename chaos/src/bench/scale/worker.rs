@@ -13,8 +13,8 @@ use dm_proto::{
     pb::{RegisterWorkerRequest, master_client::MasterClient},
     worker::{
         Assignment, Authority, CheckRequest, CheckResponse, DefinitionRequest, DefinitionResponse, Down,
-        Hello, MetaStage, Pong, PurgeRelayAnswer, PurgeRelayOrder, Report, SourceEnd, SourceReport,
-        SubtaskReport, SyncProgress, TablesRequest, TablesResponse, Up, down, up,
+        ExamineRequest, ExamineResponse, Hello, MetaStage, Pong, PurgeRelayAnswer, PurgeRelayOrder, Report,
+        SourceEnd, SourceReport, SubtaskReport, SyncProgress, TablesRequest, TablesResponse, Up, down, up,
         worker_session_server::{WorkerSession, WorkerSessionServer},
     },
 };
@@ -242,6 +242,10 @@ impl WorkerSession for Service {
 
     async fn purge_relay(&self, _: Request<PurgeRelayOrder>) -> Result<Response<PurgeRelayAnswer>, Status> {
         Err(Status::unimplemented("purge_relay"))
+    }
+
+    async fn examine(&self, _: Request<ExamineRequest>) -> Result<Response<ExamineResponse>, Status> {
+        Err(Status::unimplemented("examine"))
     }
 
     async fn tables(&self, _: Request<TablesRequest>) -> Result<Response<TablesResponse>, Status> {

@@ -1,0 +1,20 @@
+//! What a master or worker says of itself.
+use std::time::{Duration, SystemTime};
+
+use dm_proto::pb::ProcessFacts;
+
+use crate::Security;
+
+/// Of this process, which listens at this address.
+pub fn process_facts(security: &Security, listen: &str) -> ProcessFacts {
+    let ms = |since_1970: Duration| u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX);
+    let health = security.health();
+    ProcessFacts {
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        now_ms: ms(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()),
+        listen: listen.to_owned(),
+        certificate_expires_ms: health.map_or(0, |health| ms(health.expires)),
+        certificate_stale: health.is_some_and(|health| health.stale),
+        has_secret_key: false,
+    }
+}
