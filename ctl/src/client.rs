@@ -38,7 +38,7 @@ pub struct CallOptions {
 }
 
 /// A cluster's masters, and the connection to the first that answered.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Masters {
     security: Security,
     addresses: Vec<String>,
@@ -63,6 +63,15 @@ impl Masters {
     /// Whether more than one master was named.
     pub fn are_several(&self) -> bool {
         self.addresses.len() > 1
+    }
+
+    /// More addresses, which are dialled after those that it has.
+    pub fn learn(&mut self, addresses: impl IntoIterator<Item = String>) {
+        for address in addresses {
+            if !self.addresses.contains(&address) {
+                self.addresses.push(address);
+            }
+        }
     }
 
     /// Sends `message`. When the master is gone or says that it is unavailable, dials anew from the first address and
@@ -92,6 +101,14 @@ impl Masters {
             answer = send(self.client.clone(), repeated(message.clone(), options, &name)).await;
         }
         Ok(answer?.into_inner())
+    }
+}
+
+/// The answer to a call that masters of an earlier version don't know: `None` from those.
+pub fn if_known<R>(answer: Result<Response<R>, Status>) -> Result<Response<Option<R>>, Status> {
+    match answer {
+        Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(None)),
+        answer => answer.map(|response| response.map(Some)),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Why a command failed, and what dmctl prints then.
 
+use crate::terminal::visible;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use dm_proto::error::Error;
 use tonic::{Code, Status};
@@ -15,6 +16,8 @@ pub enum Failure {
     UnknownCommand(String),
     /// Not a failure: help was asked for.
     Help(String),
+    /// The report of `doctor`, which has found something critical.
+    Critical(String),
 }
 
 /// Printed after the help of a command.
@@ -29,18 +32,22 @@ impl Failure {
     /// The texts for standard output and for standard error.
     pub fn texts(&self) -> (String, String) {
         match self {
-            Self::Message(text) => (String::new(), format!("Error: {text}\n")),
+            Self::Message(text) => (String::new(), format!("Error: {}\n", visible(text))),
             Self::Usage(help) => (help.clone(), format!("Error: {SEE_OUTPUT}\n")),
             Self::UnknownCommand(text) => {
                 (String::new(), format!("Error: {text}\nRun 'dmctl --help' for usage.\n"))
             }
-            Self::Help(text) => (text.clone(), String::new()),
+            Self::Help(text) | Self::Critical(text) => (text.clone(), String::new()),
         }
     }
 
     /// Exit code of a one-shot command.
     pub fn exit_code(&self) -> u8 {
-        u8::from(!matches!(self, Self::Help(_)))
+        match self {
+            Self::Help(_) => 0,
+            Self::Critical(_) => 2,
+            Self::Message(_) | Self::Usage(_) | Self::UnknownCommand(_) => 1,
+        }
     }
 
     /// An error of clap, in the words of DM's dmctl. `root` gives the help texts.

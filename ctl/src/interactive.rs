@@ -6,6 +6,7 @@ use crate::context::Context;
 use crate::failure::Failure;
 use crate::output::say;
 use crate::shell_words;
+use crate::terminal::Screen;
 use clap::{CommandFactory, Parser};
 use std::io::IsTerminal;
 use tokio::io::{AsyncBufReadExt, BufReader};
@@ -19,7 +20,7 @@ pub async fn run(context: &mut Context) -> Result<(), Failure> {
     let mut input = BufReader::new(tokio::io::stdin());
     loop {
         if terminal {
-            say("\u{1b}[31m»\u{1b}[0m ");
+            say(if Screen::now().colour { "\u{1b}[31m»\u{1b}[0m " } else { "» " });
         }
         let mut bytes = Vec::new();
         let mut bounded = tokio::io::AsyncReadExt::take(&mut input, LINE_MAX_BYTES);

@@ -12,19 +12,25 @@ mod manual;
 mod output;
 mod shell_words;
 mod table;
+mod terminal;
+mod view;
 
-use args::{Connection, ONE_DASH, Output, Root, plain_flags};
+use args::{Command, Connection, ONE_DASH, Output, Root, plain_flags};
 use clap::{CommandFactory, Parser};
 use client::Masters;
-use context::Context;
+use context::{Context, shows_progress};
 use dm_net::Security;
 use dm_process::Signals;
 use dm_proto::config::{TlsConfig, TlsKeys, parse_duration, two_dashes};
 use dm_proto::error::Code;
 use failure::Failure;
 use output::say;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
+use terminal::{Line, Progress, Screen, Tone, is_attended};
 use tokio::signal::unix::SignalKind;
+
+/// For a person who gets the status as JSON without having asked for that.
+const HINT: &str = "As a table: --output table. On every terminal: export DMCTL_OUTPUT=auto";
 
 /// Runs dmctl with the words after the program's name; gives the exit code.
 pub async fn run(words: Vec<String>) -> u8 {
@@ -42,8 +48,19 @@ pub async fn run(words: Vec<String>) -> u8 {
         return finish(done);
     }
     let interactive = root.command.is_none();
+    let hint = matches!(&root.command, Some(Command::QueryStatus(args)) if args.watch.is_none())
+        && root.output.is_none()
+        && std::io::stdout().is_terminal()
+        && is_attended();
     tokio::select! {
-        result = run_command(root) => finish(result),
+        result = run_command(root) => {
+            let code = finish(result);
+            if hint && code == 0 {
+                // A closed standard error is no failure of the command.
+                let _ = writeln!(std::io::stderr(), "{}", Line::of(Tone::Faint, HINT).text(Screen::now().colour));
+            }
+            code
+        }
         code = ended_by_signal(interactive) => code,
     }
 }
@@ -56,7 +73,7 @@ async fn run_command(root: Root) -> Result<String, Failure> {
     }
 }
 
-async fn connect(flags: &Connection, output: Output) -> Result<Context, Failure> {
+async fn connect(flags: &Connection, output: Option<Output>) -> Result<Context, Failure> {
     if let Some(path) = &flags.config {
         // As in DM the file's addresses never count; only a file that can't be read is an error.
         std::fs::read_to_string(path).map_err(|e| Failure::message(format!("open {path}: {e}")))?;
@@ -76,7 +93,9 @@ async fn connect(flags: &Connection, output: Output) -> Result<Context, Failure>
     let rpc_timeout = parse_duration(&flags.rpc_timeout).filter(|d| !d.is_zero()).ok_or_else(|| {
         Failure::message(format!("--rpc-timeout `{}` is not a duration above zero", flags.rpc_timeout))
     })?;
-    Ok(Context { masters: Masters::connect(security, addresses).await?, rpc_timeout, output })
+    let progress = Progress::new("connecting to the masters");
+    let masters = progress.during(shows_progress(output), Masters::connect(security, addresses)).await?;
+    Ok(Context { masters, rpc_timeout, output, progress })
 }
 
 /// Prints the result; gives the exit code.

@@ -6,6 +6,7 @@ mod relay;
 mod validation;
 mod words;
 
+use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -33,21 +34,29 @@ pub struct Root {
     /// Print the version and exit
     #[arg(short = 'V', long)]
     pub version: bool,
-    /// Form of the answers
-    #[arg(long, global = true, value_enum, default_value_t, env = "DMCTL_OUTPUT", hide_env = true)]
-    pub output: Output,
+    /// Form of the answers. Default: the environment variable `DMCTL_OUTPUT`, else json (`doctor`: auto).
+    #[arg(long, global = true, value_enum, env = "DMCTL_OUTPUT", hide_env = true)]
+    pub output: Option<Output>,
     #[command(subcommand)]
     pub command: Option<Command>,
 }
 
 /// How answers are printed.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
     /// as DM prints them, for scripts
-    #[default]
     Json,
     /// for people
     Table,
+    /// table on a terminal, json elsewhere
+    Auto,
+}
+
+impl Output {
+    /// Whether standard output gets the form for people.
+    pub fn is_table(self) -> bool {
+        self == Self::Table || (self == Self::Auto && std::io::stdout().is_terminal())
+    }
 }
 
 /// How to reach the masters.
@@ -103,6 +112,10 @@ pub enum Command {
     LimitLoad(LimitLoad),
     /// Show the state of tasks
     QueryStatus(QueryStatus),
+    /// Watch the whole cluster: what needs a person, lag, loads, workers, masters, failovers
+    Top(Top),
+    /// Examine cluster, sources and targets, and say what will hurt; exit code 2 if something is critical
+    Doctor,
     /// Show who has changed what in the cluster
     Audit(Audit),
     /// List masters and workers

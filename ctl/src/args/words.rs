@@ -217,6 +217,13 @@ pub struct QueryStatus {
     pub watch: Option<u64>,
 }
 
+/// `top`.
+#[derive(Debug, Args)]
+pub struct Top {
+    /// Only this task: its name, or its file
+    pub task: Option<String>,
+}
+
 /// `list-member`.
 #[derive(Debug, Args)]
 pub struct ListMember {

@@ -40,8 +40,15 @@ pub(super) async fn balance(context: &mut Context, dry_run: bool) -> Result<Stri
         _ => None,
     });
     let mut outcome = Outcome { result: true, msg: String::new(), moves: Vec::new() };
-    for mut next in moves(&workers.unwrap_or_default()) {
+    let moves = moves(&workers.unwrap_or_default());
+    let steps = moves.len();
+    for (done, mut next) in moves.into_iter().enumerate() {
         if !dry_run {
+            context.progress.step(
+                done,
+                steps,
+                &format!("moving {} from {} to {}", next.source, next.from, next.to),
+            );
             let request = TransferSourceRequest { source: next.source.clone(), worker: next.to.clone() };
             let answer =
                 context.masters.call(request, options, async |mut c, r| c.transfer_source(r).await).await?;

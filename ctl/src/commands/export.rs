@@ -96,7 +96,13 @@ pub(super) async fn import(context: &mut Context, dir: &Path) -> Result<String, 
         let text = outcome.unwrap_or_else(|failure| failure.texts().1.trim_end().to_owned());
         messages.push(format!("{}: {text}", file.display()));
     };
+    let (progress, steps, mut done) = (context.progress.clone(), sources.len() + tasks.len(), 0);
+    let mut begin = |what: &str, file: &Path| {
+        progress.step(done, steps, &format!("{what} {}", file.file_stem().unwrap_or_default().display()));
+        done += 1;
+    };
     for (file, text) in sources {
+        begin("creating source", &file);
         let request = OperateSourceRequest {
             op: SourceOp::StartSource.into(),
             config: vec![text],
@@ -107,12 +113,14 @@ pub(super) async fn import(context: &mut Context, dir: &Path) -> Result<String, 
         note(&file, answer.and_then(|a| outcome(a.result, &a.msg, &a.sources)));
     }
     for (file, task) in tasks {
+        begin("starting task", &file);
         let request = StartTaskRequest { task, ..Default::default() };
         let options = CallOptions::default();
         let answer = context.masters.call(request, options, async |mut c, r| c.start_task(r).await).await;
         note(&file, answer.and_then(|a| outcome(a.result, &a.msg, &a.sources)));
     }
     for source in relayed(&dir.join(RELAY_WORKERS))? {
+        progress.step(steps, steps, &format!("starting the relay log of {source}"));
         let request = OperateRelayRequest { op: RelayOpV2::StartRelayV2.into(), source, worker: Vec::new() };
         let (options, file) = (CallOptions::default(), format!("{RELAY_WORKERS}, {}", request.source));
         let answer = context.masters.call(request, options, async |mut c, r| c.operate_relay(r).await).await;

@@ -7,22 +7,27 @@ mod binlog_schema;
 mod compact;
 mod config;
 mod dm_1_0;
+mod doctor;
 mod export;
 mod locks;
 mod member;
+mod overview;
 mod relay;
 mod secret;
 mod source;
 mod split;
 mod status;
 mod task;
+mod top;
 mod validation;
 mod whole_source;
 
-use crate::args::{Command, LockVerb, Output};
-use crate::context::Context;
+use crate::args::{Command, LockVerb};
+use crate::context::{Context, shows_progress};
 use crate::failure::Failure;
+use crate::terminal::{Progress, escaped};
 use crate::{manual, table};
+use std::io::IsTerminal;
 
 /// Runs one command; `sources` are those of `-s`. Gives the text for standard output.
 pub async fn execute(
@@ -30,11 +35,40 @@ pub async fn execute(
     command: Command,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    use dm_proto::pb::{RelayOp, RelayOpV2, TaskOp};
     if let Some(done) = run_locally(&command) {
         return done;
     }
+    let doing = doing(&command);
+    let progress = Progress::new(doing.unwrap_or_default());
+    context.progress = progress.clone();
+    let wanted = doing.is_some() && shows_progress(context.output);
+    progress.during(wanted, Box::pin(ask(context, command, sources))).await
+}
+
+/// What stands beside the spinner; `None` for commands that draw on the screen themselves.
+fn doing(command: &Command) -> Option<&'static str> {
+    Some(match command {
+        Command::Top(_) => return None,
+        Command::QueryStatus(args) if args.watch.is_some() => return None,
+        Command::StartTask(_) => "checking the databases, then starting the task",
+        Command::CheckTask(_) => "checking the databases",
+        Command::StopTask(_) | Command::PauseTask(_) => "waiting until the workers have stopped writing",
+        Command::ResumeTask(_) => "waiting until the task runs",
+        Command::TransferSource(_) => "moving the source",
+        Command::Doctor => "examining cluster, sources and targets",
+        _ => "waiting for the cluster",
+    })
+}
+
+async fn ask(context: &mut Context, command: Command, sources: Vec<String>) -> Result<String, Failure> {
+    use dm_proto::pb::{RelayOp, RelayOpV2, TaskOp};
     let mut text = match command {
+        // These have forms of their own for people.
+        Command::Top(args) => return top::run(context, args, sources).await,
+        Command::Doctor => return doctor::run(context, &sources).await,
+        Command::QueryStatus(args) if context.prints_tables() || args.watch.is_some() => {
+            return status::show(context, args, sources).await;
+        }
         Command::OperateSource(args) => source::operate(context, args, sources).await,
         Command::StartTask(args) => task::start(context, args, sources).await,
         Command::CheckTask(args) => task::check(context, args).await,
@@ -70,8 +104,10 @@ pub async fn execute(
         Command::UnlockDdlLock(args) => locks::unlock(context, args, sources).await,
         old => dm_1_0::run(context, old, sources).await,
     }?;
-    if context.output == Output::Table {
+    if context.prints_tables() {
         text = table::of(&text);
+    } else if std::io::stdout().is_terminal() {
+        text = escaped(&text);
     }
     text.push('\n');
     Ok(text)

@@ -1,7 +1,7 @@
 //! `start-task`, `check-task`, `stop-task`, `pause-task`, `resume-task`.
 
 use super::whole_source;
-use crate::args::{CheckTask, LimitLoad, Output, StartTask, TaskArgs};
+use crate::args::{CheckTask, LimitLoad, StartTask, TaskArgs};
 use crate::client::CallOptions;
 use crate::context::Context;
 use crate::failure::Failure;
@@ -51,7 +51,7 @@ fn is_raw(text: &str) -> bool {
 }
 
 fn print_checked(context: &Context, mut answer: CheckTaskResponse) -> Result<String, Failure> {
-    if context.output == Output::Table {
+    if context.prints_tables() {
         return Ok(table::checked(&answer.msg));
     }
     if !is_raw(&answer.msg) {
@@ -62,7 +62,7 @@ fn print_checked(context: &Context, mut answer: CheckTaskResponse) -> Result<Str
 }
 
 fn print_started(context: &Context, mut answer: StartTaskResponse) -> Result<String, Failure> {
-    if context.output == Output::Table {
+    if context.prints_tables() {
         let text = std::mem::take(&mut answer.check_result);
         let rows = jsonpb::print(&answer, "StartTaskResponse")?;
         return Ok(format!("{}\n{}", table::checked(&text), table::of(&rows)));
@@ -116,6 +116,7 @@ pub(super) async fn operate(
     match context.operate_task(op, name.clone(), sources).await {
         Ok(answer) => jsonpb::print(&answer, "OperateTaskResponse"),
         Err(failure) => {
+            context.progress.clear();
             say(&format!("can not {} task {name}\n", op.as_str_name().to_lowercase()));
             Err(failure)
         }

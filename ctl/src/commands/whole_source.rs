@@ -59,8 +59,11 @@ pub(super) async fn operate(
         return jsonpb::plain(&outcome);
     }
     // The tasks are operated one after another, which fits any --batch-size.
-    for subtask in answer.sources.swap_remove(0).sub_task_status {
+    let subtasks = answer.sources.swap_remove(0).sub_task_status;
+    let steps = subtasks.len();
+    for (done, subtask) in subtasks.into_iter().enumerate() {
         let name = subtask.name;
+        context.progress.step(done, steps, &format!("task {name}"));
         let (result, msg, sources) = match context.operate_task(op, name.clone(), vec![source.clone()]).await
         {
             Ok(answer) => (answer.result, answer.msg, answer.sources),

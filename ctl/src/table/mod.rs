@@ -6,8 +6,7 @@ mod status;
 pub use checked::checked;
 pub use status::status;
 
-use std::fmt::Write;
-
+use crate::terminal::{self, visible};
 use serde_json::{Map, Value};
 
 /// Titles, then rows of as many cells.
@@ -33,33 +32,20 @@ impl Table {
             (0..self.titles.len()).filter(|&c| cells(c).any(|cell| !cell.is_empty())).collect();
         let width = |column: usize| {
             let title = self.titles.get(column).into_iter();
-            title.chain(cells(column)).map(|cell| cell.chars().count()).max().unwrap_or(0)
+            title.chain(cells(column)).map(|cell| terminal::width(cell)).max().unwrap_or(0)
         };
+        let widths: Vec<usize> = shown.iter().map(|&c| width(c)).collect();
         let mut out = String::new();
         for row in std::iter::once(&self.titles).chain(&self.rows) {
-            let cells =
-                shown.iter().map(|&c| format!("{:<1$}", row.get(c).map_or("", String::as_str), width(c)));
+            let cells = shown.iter().zip(&widths).map(|(&c, width)| {
+                let cell = row.get(c).map_or("", String::as_str);
+                format!("{cell}{}", " ".repeat(width - terminal::width(cell)))
+            });
             out.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
             out.push('\n');
         }
         out
     }
-}
-
-/// Characters that a terminal would obey are written as their numbers; lines stay lines.
-fn visible(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        // Also those that change the direction of writing, and what follows would look like something else.
-        let obeyed = c.is_control()
-            || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-        match obeyed && c != '\n' && c != '\t' {
-            // Writing to a String can't fail.
-            true => drop(write!(out, "\\u{{{:x}}}", u32::from(c))),
-            false => out.push(c),
-        }
-    }
-    out
 }
 
 /// An answer as text: its message, and a table for each list or object in it. Text that is no JSON stays as it is.

@@ -91,3 +91,13 @@ async fn a_reader_that_went_away_is_no_failure() {
         assert_eq!((output.status.code(), String::from_utf8_lossy(&output.stderr).as_ref()), (Some(0), ""));
     }
 }
+
+/// The scripted master has no overview, as those of earlier versions.
+#[tokio::test(flavor = "multi_thread")]
+async fn top_and_doctor_say_that_the_masters_are_too_old() {
+    let address = FakeMaster::default().serve().await.to_string();
+    for command in ["top", "doctor"] {
+        let run = dmctl_with(&[command], Some(&address), "").await;
+        assert!(run.code == 1 && run.out.is_empty() && run.err.contains("earlier version"), "{}", run.err);
+    }
+}

@@ -1,0 +1,93 @@
+//! `top`: a live view of the whole cluster.
+
+use super::overview::{self, unknown_to_masters};
+use crate::args::Top;
+use crate::client::{CallOptions, Masters};
+use crate::context::Context;
+use crate::failure::Failure;
+use crate::files::task_name;
+use crate::terminal::{FullScreen, Key, Screen};
+use crate::view::Live;
+use dm_proto::pb::GetHistoryRequest;
+use std::cell::RefCell;
+use std::time::{Duration, Instant};
+
+const ASK_EVERY: Duration = Duration::from_secs(1);
+const ANSWER_WITHIN: Duration = Duration::from_secs(10);
+/// Between two looks at the keyboard and at the size of the screen.
+const LOOK_EVERY: Duration = Duration::from_millis(50);
+const DRAW_EVERY: Duration = Duration::from_millis(250);
+
+/// What is asked of whom.
+struct Question {
+    masters: Masters,
+    task: String,
+    sources: Vec<String>,
+}
+
+/// Runs until it is quit. Where there is no terminal to draw on it gives one picture.
+pub(super) async fn run(context: &Context, args: Top, sources: Vec<String>) -> Result<String, Failure> {
+    let task = args.task.map(task_name).unwrap_or_default();
+    let mut question = Question { masters: context.masters.clone(), task, sources };
+    let live = RefCell::new(Live::default());
+    // What is wrong at the start, such as an unknown task, is an error as with any command.
+    question.ask(&live).await?;
+    let screen = Screen::now();
+    if !screen.moves_cursor {
+        return Ok(live.borrow().text(&Screen { rows: usize::MAX, ..screen }) + "\n");
+    }
+    let ask = async {
+        loop {
+            tokio::time::sleep(ASK_EVERY).await;
+            let asked = question.ask(&live).await;
+            let said = |failure: Failure| failure.texts().1.trim_start_matches("Error: ").to_owned();
+            live.borrow_mut().trouble = asked.err().map(said);
+        }
+    };
+    tokio::select! {
+        shown = show(&live) => shown.map(|()| String::new()).map_err(|e| Failure::message(format!("use the terminal: {e}"))),
+        never = ask => never,
+    }
+}
+
+impl Question {
+    async fn ask(&mut self, live: &RefCell<Live>) -> Result<(), Failure> {
+        let answer = overview::ask(&mut self.masters, &self.task, &self.sources, ANSWER_WITHIN).await?;
+        let answer = answer.ok_or_else(|| unknown_to_masters("top"))?;
+        if !answer.result {
+            return Err(Failure::message(answer.msg));
+        }
+        // The only master that was named may be the one that dies.
+        self.masters.learn(answer.masters.iter().map(|master| master.address.clone()));
+        live.borrow_mut().seen = Some((answer, Instant::now()));
+        live.borrow_mut().trouble = None;
+        let request = GetHistoryRequest { events_only: true, ..Default::default() };
+        let options = CallOptions { timeout: Some(ANSWER_WITHIN), ..Default::default() };
+        let history = self.masters.call(request, options, async |mut c, r| c.get_history(r).await).await?;
+        if !history.result {
+            return Err(Failure::message(history.msg));
+        }
+        live.borrow_mut().events = history.events;
+        Ok(())
+    }
+}
+
+/// Never waits for a master, so keys work and the age grows while none answers.
+async fn show(live: &RefCell<Live>) -> std::io::Result<()> {
+    let mut terminal = FullScreen::enter()?;
+    let mut drawn: Option<(Screen, Instant)> = None;
+    loop {
+        let (keys, screen) = (terminal.keys()?, Screen::now());
+        if keys.contains(&Key::Quit) {
+            return Ok(());
+        }
+        keys.iter().for_each(|key| live.borrow_mut().scroll(*key, &screen));
+        if !keys.is_empty() || drawn.is_none_or(|(on, at)| on != screen || at.elapsed() >= DRAW_EVERY) {
+            if !terminal.draw(&screen, &live.borrow_mut().picture(&screen)) {
+                return Ok(());
+            }
+            drawn = Some((screen, Instant::now()));
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}

@@ -1,0 +1,101 @@
+//! One line for a terminal. All text enters by [`Line::with`], so none of it can move the cursor or set a colour.
+
+use super::text::{beginning, visible, width};
+use console::Style;
+
+/// How a piece of text looks where there is colour.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tone {
+    Plain,
+    Strong,
+    Faint,
+    Good,
+    Warning,
+    Bad,
+    /// Work in progress, and commands to type.
+    Accent,
+}
+
+impl Tone {
+    fn style(self) -> Style {
+        let style = Style::new().force_styling(true);
+        match self {
+            Self::Plain => style,
+            Self::Strong => style.bold(),
+            Self::Faint => style.dim(),
+            Self::Good => style.green(),
+            Self::Warning => style.yellow(),
+            Self::Bad => style.red().bold(),
+            Self::Accent => style.cyan(),
+        }
+    }
+}
+
+/// Pieces of text, each in its tone.
+#[derive(Clone, Debug, Default)]
+pub struct Line(Vec<(Tone, String)>);
+
+impl Line {
+    pub fn of(tone: Tone, text: impl AsRef<str>) -> Self {
+        Self::default().with(tone, text)
+    }
+
+    pub fn plain(text: impl AsRef<str>) -> Self {
+        Self::of(Tone::Plain, text)
+    }
+
+    pub fn blanks(cells: usize) -> Self {
+        Self::plain(" ".repeat(cells))
+    }
+
+    #[must_use]
+    pub fn with(mut self, tone: Tone, text: impl AsRef<str>) -> Self {
+        if !text.as_ref().is_empty() {
+            self.0.push((tone, visible(text.as_ref()).replace(['\n', '\t'], " ")));
+        }
+        self
+    }
+
+    #[must_use]
+    pub fn then(mut self, other: Self) -> Self {
+        self.0.extend(other.0);
+        self
+    }
+
+    /// All of it in one tone.
+    #[must_use]
+    pub fn toned(self, tone: Tone) -> Self {
+        Self(self.0.into_iter().map(|(_, text)| (tone, text)).collect())
+    }
+
+    pub fn width(&self) -> usize {
+        self.0.iter().map(|(_, text)| width(text)).sum()
+    }
+
+    /// At most so many cells; `mark` shows that something is missing.
+    #[must_use]
+    pub fn cut(self, cells: usize, mark: &str) -> Self {
+        if self.width() <= cells {
+            return self;
+        }
+        let (mut left, mut out) = (cells.saturating_sub(width(mark)), Self::default());
+        for (tone, text) in &self.0 {
+            let head = beginning(text, left);
+            left = left.saturating_sub(width(head));
+            out = out.with(*tone, head);
+            if head.len() < text.len() {
+                break;
+            }
+        }
+        out.with(Tone::Faint, beginning(mark, cells))
+    }
+
+    /// As it is printed, without blanks at its end.
+    pub fn text(&self, colour: bool) -> String {
+        let pieces = self.0.iter().map(|(tone, text)| match colour {
+            true => tone.style().apply_to(text).to_string(),
+            false => text.clone(),
+        });
+        pieces.collect::<String>().trim_end().to_owned()
+    }
+}

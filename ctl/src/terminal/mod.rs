@@ -1,0 +1,15 @@
+//! What dmctl knows of terminals: their size and colours, text that fits them, progress, the full screen.
+
+mod full_screen;
+mod grid;
+mod line;
+mod progress;
+mod screen;
+mod text;
+
+pub use full_screen::{FullScreen, Key};
+pub use grid::{Column, Grid};
+pub use line::{Line, Tone};
+pub use progress::Progress;
+pub use screen::{Screen, is_attended};
+pub use text::{escaped, visible, width, wrap};

@@ -1,0 +1,52 @@
+//! Workers and masters.
+
+use super::units::{bytes, since};
+use crate::terminal::{Column, Grid, Line, Screen, Tone};
+use dm_proto::pb::{GetOverviewResponse, MasterView, WorkerView};
+
+pub fn workers(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
+    let columns = [
+        Column::text("WORKER", 0),
+        Column::text("STATE", 0),
+        Column::text("ADDRESS", 4),
+        Column::number("UP", 3),
+        Column::number("DISK FREE", 2),
+        Column::text("SOURCES", 1),
+    ];
+    let row = |worker: &WorkerView| {
+        let while_online = |text: String| Line::plain(if worker.online { text } else { String::new() });
+        [
+            Line::plain(&worker.name),
+            if worker.online { Line::of(Tone::Good, "online") } else { Line::of(Tone::Bad, "offline") },
+            Line::plain(&worker.address),
+            while_online(since(worker.started_ms, overview.now_ms)),
+            while_online(if worker.disk_bytes == 0 { String::new() } else { bytes(worker.disk_free_bytes) }),
+            Line::plain(worker.sources.join(", ")),
+        ]
+    };
+    Grid::new(columns, overview.workers.iter().map(row)).lines(screen)
+}
+
+pub fn masters(overview: &GetOverviewResponse, screen: &Screen) -> Vec<Line> {
+    let columns = [Column::text("MASTER", 0), Column::text("STATE", 0), Column::text("ADDRESS", 1)];
+    let row = |master: &MasterView| {
+        let state = match (master.name == overview.leader, master.online) {
+            (true, _) => Line::of(Tone::Good, "leader"),
+            (false, true) => Line::of(Tone::Good, "online"),
+            (false, false) => Line::of(Tone::Bad, "offline"),
+        };
+        [Line::plain(&master.name), state, Line::plain(&master.address)]
+    };
+    Grid::new(columns, overview.masters.iter().map(row)).lines(screen)
+}
+
+/// `3/3 masters, 1/2 workers`.
+pub fn tally(overview: &GetOverviewResponse) -> Line {
+    let part = |online: usize, all: usize, what: &str| {
+        Line::of(if online == all { Tone::Plain } else { Tone::Warning }, format!("{online}/{all} {what}"))
+    };
+    let (masters, workers) = (&overview.masters, &overview.workers);
+    part(masters.iter().filter(|m| m.online).count(), masters.len(), "masters")
+        .with(Tone::Plain, ", ")
+        .then(part(workers.iter().filter(|w| w.online).count(), workers.len(), "workers"))
+}

@@ -1,0 +1,48 @@
+//! The latest failovers and hand-overs.
+
+use super::units::{since, time};
+use crate::terminal::{Column, Grid, Line, Screen};
+use dm_proto::pb::{ClusterEvent, EventCause};
+
+const LATEST: usize = 5;
+
+/// The newest first.
+pub fn lines(events: &[ClusterEvent], now_ms: u64, screen: &Screen) -> Vec<Line> {
+    let columns = [
+        Column::text("MOVED", 0),
+        Column::text("FROM", 3),
+        Column::text("TO", 0),
+        Column::number("AGO", 0),
+        Column::number("STOOD", 2),
+        Column::text("WHY", 1),
+    ];
+    let row = |event: &ClusterEvent| {
+        let what = if event.cause() == EventCause::LeaderElected { "leadership" } else { &event.source };
+        [what, &event.from, &event.to, &since(event.at_ms, now_ms), &stood(event), &why(event)]
+            .map(Line::plain)
+    };
+    Grid::new(columns, events.iter().rev().take(LATEST).map(row)).lines(screen)
+}
+
+fn stood(event: &ClusterEvent) -> String {
+    let at_least = if event.stood_longer { "over " } else { "" };
+    match event.stood_ms {
+        None => String::new(),
+        Some(ms @ ..10_000) => format!("{at_least}{:.1} s", ms as f64 / 1000.0),
+        Some(ms) => format!("{at_least}{}", time(ms / 1000)),
+    }
+}
+
+fn why(event: &ClusterEvent) -> String {
+    let why = match event.cause() {
+        EventCause::LeaderElected => "election",
+        EventCause::WorkerLost => "worker lost",
+        EventCause::WorkerRestarted => "worker restarted",
+        EventCause::WorkerStopped => "worker stopped",
+        EventCause::Transferred => "transferred",
+        EventCause::Balanced => "balanced",
+        EventCause::SourceUnreachable => "source not reached",
+        EventCause::Rebound => "bound anew",
+    };
+    if event.who.is_empty() { why.to_owned() } else { format!("{why} by {}", event.who) }
+}

@@ -1,0 +1,91 @@
+//! A line for each subtask, those that need a person first.
+
+use super::units::{count, since, time};
+use crate::terminal::{Column, Grid, Line, Screen, Tone};
+use dm_proto::pb::{GetOverviewResponse, SubtaskState, SubtaskView};
+
+/// Workers report every second; the age of an older report is shown.
+const OLD_REPORT_MS: u64 = 5000;
+/// Lag from which it is coloured.
+const LATE_SECONDS: u64 = 60;
+
+const COLUMNS: [Column; 11] = [
+    Column::text("TASK", 0),
+    Column::text("SOURCE", 0),
+    Column::text("STATE", 0),
+    Column::number("FOR", 2),
+    Column::number("LAG", 1),
+    Column::number("ROWS/S", 3),
+    Column::text("WORKER", 5),
+    Column::text("POSITION", 6),
+    Column::text("TARGET", 7),
+    Column::text("GTID", 8),
+    Column::text("NOTE", 4),
+];
+
+/// Its place in the list, its words and its colour.
+fn state(state: SubtaskState) -> (u8, &'static str, Tone) {
+    match state {
+        SubtaskState::Failed => (0, "failed", Tone::Bad),
+        SubtaskState::NoWorker => (0, "no worker", Tone::Bad),
+        SubtaskState::Retrying => (1, "retrying", Tone::Warning),
+        SubtaskState::WaitsAtLock => (1, "waits at lock", Tone::Warning),
+        SubtaskState::StateUnknown => (1, "unknown", Tone::Warning),
+        SubtaskState::PausedByUser => (2, "paused", Tone::Warning),
+        SubtaskState::SourceDisabled => (2, "source disabled", Tone::Warning),
+        SubtaskState::Starting => (3, "starting", Tone::Accent),
+        SubtaskState::Loading => (3, "loading", Tone::Accent),
+        SubtaskState::Replicating => (3, "replicating", Tone::Good),
+        SubtaskState::NotStarted => (4, "not started", Tone::Faint),
+        SubtaskState::Done => (4, "done", Tone::Faint),
+    }
+}
+
+/// With `more` also each one's target and GTID set.
+pub fn lines(overview: &GetOverviewResponse, more: bool, screen: &Screen) -> Vec<Line> {
+    let mut subtasks: Vec<&SubtaskView> = overview.subtasks.iter().collect();
+    subtasks.sort_by_key(|s| (state(s.state()).0, &s.task, &s.source));
+    Grid::new(COLUMNS, subtasks.into_iter().map(|s| row(s, overview.now_ms, more))).lines(screen)
+}
+
+fn row(subtask: &SubtaskView, now_ms: u64, more: bool) -> [Line; 11] {
+    let (_, word, tone) = state(subtask.state());
+    let moves = matches!(subtask.state(), SubtaskState::Loading | SubtaskState::Replicating);
+    let lag = match subtask.lag_seconds {
+        Some(lag) => Line::of(if lag < LATE_SECONDS { Tone::Plain } else { Tone::Warning }, time(lag)),
+        None => Line::default(),
+    };
+    let detail = |text: &str| Line::of(Tone::Faint, if more { text } else { "" });
+    [
+        Line::plain(&subtask.task),
+        Line::plain(&subtask.source),
+        Line::of(tone, word),
+        Line::plain(since(subtask.since_ms, now_ms)),
+        lag,
+        if moves { Line::plain(count(subtask.rows_per_second)) } else { Line::default() },
+        Line::plain(&subtask.worker),
+        Line::of(Tone::Faint, position(&subtask.position)),
+        detail(&subtask.target),
+        detail(&subtask.gtid),
+        note(subtask),
+    ]
+}
+
+/// `(file, 4)` as commands take it.
+fn position(text: &str) -> String {
+    text.trim_start_matches('(').trim_end_matches(')').replace(", ", ":")
+}
+
+fn note(subtask: &SubtaskView) -> Line {
+    if subtask.report_age_ms >= OLD_REPORT_MS {
+        Line::of(Tone::Warning, format!("as of {} ago", time(subtask.report_age_ms / 1000)))
+    } else if subtask.rows_differing > 0 {
+        Line::of(Tone::Bad, format!("rows that differ: {}", count(subtask.rows_differing)))
+    } else if subtask.state() == SubtaskState::PausedByUser && !subtask.paused_by.is_empty() {
+        Line::plain(format!("by {}", subtask.paused_by))
+    } else if subtask.state() == SubtaskState::Loading && subtask.rows_limit + subtask.bytes_limit > 0 {
+        Line::plain("limited")
+    } else {
+        Line::default()
+    }
+}

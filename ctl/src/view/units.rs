@@ -1,0 +1,44 @@
+//! Numbers as people read them.
+
+use crate::terminal::{Line, Screen, Tone};
+
+/// `45 s`, `12 min`, `5 h 12 min`, `3 d 4 h`.
+pub fn time(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", seconds / 60),
+        7200..172_800 => format!("{} h {} min", seconds / 3600, seconds % 3600 / 60),
+        _ => format!("{} d {} h", seconds / 86_400, seconds % 86_400 / 3600),
+    }
+}
+
+/// The time since a moment, both by the leader's clock; empty where the moment is not known.
+pub fn since(moment_ms: u64, now_ms: u64) -> String {
+    if moment_ms == 0 { String::new() } else { time(now_ms.saturating_sub(moment_ms) / 1000) }
+}
+
+/// `1,234,567`.
+pub fn count(number: u64) -> String {
+    indicatif::HumanCount(number).to_string()
+}
+
+/// `1.50 GiB`.
+pub fn bytes(number: u64) -> String {
+    indicatif::HumanBytes(number).to_string()
+}
+
+/// `1 task`, `2 tasks`.
+pub fn plural(number: usize, thing: &str) -> String {
+    format!("{number} {thing}{}", if number == 1 { "" } else { "s" })
+}
+
+/// A bar and its percentage, of work that is not finished.
+pub fn bar(percent: f64, screen: &Screen) -> Line {
+    let percent = percent.clamp(0.0, 99.9);
+    let cells = if screen.columns < 80 { 8 } else { 16 };
+    let done = (percent / 100.0 * cells as f64) as usize;
+    let (full, empty) = if screen.unicode { ("█", "░") } else { ("#", ".") };
+    Line::of(Tone::Accent, full.repeat(done))
+        .with(Tone::Faint, empty.repeat(cells - done))
+        .with(Tone::Plain, format!(" {percent:4.1} %"))
+}

@@ -1,0 +1,153 @@
+//! `query-status`, and progress on long waits.
+
+use anyhow::{Context as _, Result, ensure};
+use dm_tests::SourceFile;
+use serde_json::Value as Json;
+
+use crate::{
+    scene::Scene,
+    tmux::{Terminal, cells, line},
+};
+
+const TABLE: &str = "dmctl --output table query-status";
+const HINT: &str = "DMCTL_OUTPUT=auto";
+
+#[tokio::test]
+async fn a_person_sees_what_is_wrong_and_scripts_see_what_they_know() -> Result<()> {
+    let mut scene = Scene::start(1, 1).await?;
+    let terminal = Terminal::open(&scene.cluster.master_addrs(), 100, 40).await?;
+    line(&terminal.run(TABLE).await?, &["No sources", "dmctl operate-source create"])?;
+    scene.start_shop().await?;
+    json_stays(&scene, &terminal).await?;
+    scene.start_slow_load("订单迁移").await?;
+    loads_and_widths(&terminal).await?;
+    an_error(&scene, &terminal).await?;
+    long_waits(&mut scene, &terminal).await?;
+
+    terminal.run("dmctl pause-task shop").await?;
+    scene.cluster.kill9("w1")?;
+    scene.cluster.kill9("w2")?;
+    let text = terminal.run_until(TABLE, &["订单迁移", "no worker"]).await?;
+    line(&text, &["shop", "s1", "paused"])?;
+    line(text.lines().next().unwrap_or_default(), &["CRITICAL", "source s1 has no worker"]).map(drop)
+}
+
+async fn json_stays(scene: &Scene, terminal: &Terminal) -> Result<()> {
+    let piped = scene.cluster.dmctl(&["query-status"]).await?;
+    ensure!(piped.stderr.is_empty(), "{piped:?}");
+    let json = piped.success()?;
+    let text = terminal.run("dmctl query-status").await?;
+    let (shown, hint) = text.rsplit_once('\n').context("a hint")?;
+    ensure!(serde_json::from_str::<Json>(shown)? == json && hint.contains(HINT), "{text}");
+    for command in [
+        "dmctl --output json query-status",
+        "dmctl query-status | cat",
+        "DMCTL_OUTPUT=auto dmctl query-status | cat",
+        "DMCTL_OUTPUT=auto dmctl --output json query-status",
+        // As `ssh -t` and `docker run -t` do it: a terminal of its own, whose output a script reads.
+        "script -qec 'dmctl query-status' /dev/null | cat",
+    ] {
+        let text = terminal.run(command).await?;
+        ensure!(serde_json::from_str::<Json>(&text).is_ok_and(|shown| shown == json), "{command}:\n{text}");
+    }
+    let text = terminal.run("DMCTL_OUTPUT=auto dmctl query-status").await?;
+    line(&text, &["shop", "s1", "replicating", "w1"])?;
+    let piped = scene.cluster.dmctl(&["--output", "table", "query-status"]).await?.stdout;
+    ensure!(
+        piped.starts_with(
+            "TASK  SOURCE  WORKER  STAGE    UNIT  RATE      BEHIND\nshop  s1      w1      Running  Sync"
+        ),
+        "{piped}"
+    );
+    ensure!(piped.lines().count() == 2, "{piped}");
+    Ok(())
+}
+
+async fn loads_and_widths(terminal: &Terminal) -> Result<()> {
+    let text = terminal.run_until(TABLE, &["PROGRESS", "LEFT"]).await?;
+    line(&text, &["订单迁移 on s1", "█", "░", "%"])?;
+    line(&text, &["`big`.`t`", "░", "%"])?;
+    let column = |words: &[&str], word: &str| {
+        let line = line(&text, words)?;
+        anyhow::Ok(cells(&format!("{}.", &line[..line.find(word).context("the word")?])))
+    };
+    let title = column(&["TASK", "STATE"], "STATE")?;
+    ensure!(
+        column(&["loading"], "loading")? == title && column(&["replicating"], "replicating")? == title,
+        "{text}"
+    );
+    line(&terminal.run(&format!("LANG=C {TABLE}")).await?, &["`big`.`t`", "....", "%"]).map(drop)
+}
+
+async fn an_error(scene: &Scene, terminal: &Terminal) -> Result<()> {
+    // Obeyed, this would give the window another title. The server's message quotes a DDL as it is.
+    let sql = "ALTER TABLE shop.t ADD c INT COMMENT '\u{1b}]2;obeyed\u{7}'";
+    scene.target.run(&["ALTER TABLE shop.t ADD c TEXT"]).await?;
+    scene.source.run(&[sql]).await?;
+    let text = terminal.run_until(TABLE, &["shop", "s1", "failed"]).await?;
+    line(
+        text.lines().next().unwrap_or_default(),
+        &["CRITICAL", "task shop on source s1", "(error 10006, for "],
+    )?;
+    ensure!(text.contains(r"\u{1b}]2;obeyed\u{7}"), "{text}");
+    line(&terminal.coloured().await?, &["\u{1b}[31m", "CRITICAL"])?;
+    terminal.run("dmctl query-status shop").await?;
+    terminal.begin(r"dmctl top $'\e]2;obeyed\a'").await?;
+    let (refused, code) = terminal.end().await?;
+    ensure!(code == 1 && refused.contains("obeyed"), "{refused}");
+    ensure!(terminal.says("#{pane_title}").await? != "obeyed");
+    for plain in [format!("NO_COLOR=1 {TABLE}"), format!("TERM=dumb {TABLE}"), format!("{TABLE} | cat")] {
+        line(&terminal.run(&plain).await?, &["CRITICAL"])?;
+        let screen = terminal.coloured().await?;
+        ensure!(!screen.contains('\u{1b}'), "{plain}: {screen:?}");
+    }
+    let piped = scene.cluster.dmctl(&["--output", "table", "query-status", "shop"]).await?.stdout;
+    ensure!(piped.starts_with("TASK  SOURCE  WORKER  STAGE"), "{piped}");
+    line(&piped, &["shop  s1      w1      Paused  Sync"])?;
+    line(&piped, &["$ dmctl resume-task shop"])?;
+
+    terminal.resize(44, 40).await?;
+    let text = terminal.run(TABLE).await?;
+    line(&text, &["shop", "s1", "failed"])?;
+    // Commands stay whole, so that they can be copied.
+    ensure!(text.lines().all(|line| cells(line) <= 44 || line.contains("$ dmctl")), "{text}");
+    terminal.resize(100, 40).await?;
+    scene.target.run(&["ALTER TABLE shop.t MODIFY c INT"]).await?;
+    terminal.run(line(&text, &["$ dmctl binlog skip"])?.trim().trim_start_matches("$ ")).await?;
+    let text = terminal.run_until(TABLE, &["shop", "s1", "replicating"]).await?;
+    ensure!(!text.contains("CRITICAL"), "{text}");
+    Ok(())
+}
+
+/// A database that does not answer holds the commands up.
+async fn long_waits(scene: &mut Scene, terminal: &Terminal) -> Result<()> {
+    let spins = |screen: &str, words: &[&str]| {
+        line(screen, words).is_ok_and(|line| line.contains(|c| "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏".contains(c)))
+    };
+    let dir = scene.cluster.dir().display();
+    scene.target.freeze()?;
+    terminal.begin(&format!("dmctl --output table check-task {dir}/shop.yaml")).await?;
+    terminal.until("a spinner", |screen| spins(screen, &["s checking the databases"])).await?;
+    scene.target.thaw()?;
+    let (text, _) = terminal.end().await?;
+    ensure!(text.contains("check") && !text.contains("checking the databases"), "{text}");
+
+    std::fs::create_dir_all(scene.cluster.dir().join("export/sources"))?;
+    scene.cluster.write("export/sources/a.yaml", &SourceFile::new("a", &scene.source).yaml())?;
+    scene.cluster.write("export/sources/b.yaml", &SourceFile::new("b", &scene.target).yaml())?;
+    scene.target.freeze()?;
+    terminal.begin(&format!("dmctl config import --path {dir}/export")).await?;
+    terminal.until("a bar", |screen| spins(screen, &["██████████░░░░░░░░░░ 1/2 creating source b"])).await?;
+    scene.target.thaw()?;
+    let (text, _) = terminal.end().await?;
+    ensure!(text.contains("a.yaml: done") && !text.contains('█'), "{text}");
+
+    scene.cluster.add_worker("w2", &[]).await?;
+    line(&terminal.run("dmctl doctor").await?, &["$ dmctl balance-sources"])?;
+    scene.source.freeze()?;
+    terminal.begin("dmctl balance-sources").await?;
+    terminal.until("a bar", |screen| spins(screen, &["░ 0/1 moving s1 from w1 to w2"])).await?;
+    scene.source.thaw()?;
+    serde_json::from_str::<Json>(&terminal.end().await?.0)?;
+    Ok(())
+}

@@ -1,0 +1,145 @@
+//! A terminal with an interactive shell.
+
+use std::{path::PathBuf, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use dm_tests::{Program, Running, Scratch, wait_until_value};
+
+pub const LONG: Duration = Duration::from_secs(120);
+/// Begins the line with which the shell says that a command has ended.
+const ENDED: &str = "ended with ";
+
+/// A tmux server on a socket of its own, with one window; it ends when this is dropped.
+pub struct Terminal {
+    _server: Running,
+    scratch: Scratch,
+}
+
+/// Where dmctl is: beside the masters that the test starts.
+pub fn programs() -> Result<PathBuf> {
+    if let Some(dir) = std::env::var_os("DM_BIN_DIR") {
+        return Ok(dir.into());
+    }
+    let exe = std::env::current_exe()?;
+    Ok(exe.ancestors().find(|dir| dir.join("dmctl").is_file()).context("dmctl is not built")?.to_owned())
+}
+
+impl Terminal {
+    /// A shell in which `dmctl` talks to these masters.
+    pub async fn open(masters: &str, columns: usize, rows: usize) -> Result<Self> {
+        let scratch = Scratch::new("terminal")?;
+        let server =
+            Program::new("tmux").args(["-D", "-f", "/dev/null", "-S"]).arg(scratch.path().join("socket"));
+        let server = server.env("LC_ALL", "C.UTF-8").output_to(scratch.path().join("output"));
+        let terminal = Self { _server: server.start().context("tmux is not installed")?, scratch };
+        let path = format!("PATH={}:/usr/bin:/bin", programs()?.display());
+        let (masters, columns, rows) =
+            (format!("DM_MASTER_ADDR={masters}"), columns.to_string(), rows.to_string());
+        let session = ["new-session", "-d", "-x", &columns, "-y", &rows, "env", "-i", &path, &masters];
+        let shell = ["TERM=screen", "LANG=C.UTF-8", "PS1=> ", "HISTFILE=", "bash", "--norc", "--noprofile"];
+        let words = [&session[..], &shell].concat();
+        wait_until_value(LONG, "tmux", || async { terminal.tmux(&words).await.map(Some) }).await?;
+        terminal.until("the prompt", |screen| screen.starts_with('>')).await?;
+        Ok(terminal)
+    }
+
+    pub async fn tmux(&self, words: &[&str]) -> Result<String> {
+        let mut command = tokio::process::Command::new("tmux");
+        command.args(["-N", "-u", "-S"]).arg(self.scratch.path().join("socket")).args(words);
+        let output = command.kill_on_drop(true).output().await?;
+        ensure!(output.status.success(), "tmux {words:?}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
+    }
+
+    /// What tmux says of the window, such as `#{alternate_on}`.
+    pub async fn says(&self, format: &str) -> Result<String> {
+        Ok(self.tmux(&["display-message", "-p", format]).await?.trim().to_owned())
+    }
+
+    pub async fn resize(&self, columns: usize, rows: usize) -> Result<()> {
+        self.tmux(&["resize-window", "-x", &columns.to_string(), "-y", &rows.to_string()]).await?;
+        // tmux tells the shell a little later.
+        let (device, size) = (self.says("#{pane_tty}").await?, format!("{rows} {columns}\n"));
+        wait_until_value(LONG, "the new size", || async {
+            let said = tokio::process::Command::new("stty").args(["-F", &device, "size"]).output().await?;
+            Ok((said.stdout == size.as_bytes()).then_some(()))
+        })
+        .await
+    }
+
+    pub async fn press(&self, key: &str) -> Result<()> {
+        self.tmux(&["send-keys", key]).await.map(drop)
+    }
+
+    /// The text since the command began; a line that the terminal has wrapped is one line.
+    pub async fn screen(&self) -> Result<String> {
+        Ok(self.tmux(&["capture-pane", "-p", "-J", "-S", "-"]).await?.trim_end().to_owned())
+    }
+
+    /// The same with the sequences that set colours.
+    pub async fn coloured(&self) -> Result<String> {
+        self.tmux(&["capture-pane", "-p", "-e", "-J", "-S", "-"]).await
+    }
+
+    pub async fn until(&self, what: &str, holds: impl Fn(&str) -> bool) -> Result<String> {
+        let screen = wait_until_value(LONG, what, || async {
+            let screen = self.screen().await?;
+            ensure!(holds(&screen), "the screen is:\n{screen}");
+            Ok(Some(screen))
+        });
+        let screen = screen.await?;
+        println!("--- {what}\n{screen}");
+        Ok(screen)
+    }
+
+    /// Waits for a line with all these words.
+    pub async fn until_line(&self, words: &[&str]) -> Result<String> {
+        self.until(&format!("a line with {words:?}"), |screen| line(screen, words).is_ok()).await
+    }
+
+    /// Types a command on an empty screen.
+    pub async fn begin(&self, command: &str) -> Result<()> {
+        self.tmux(&["send-keys", "-R", ";", "clear-history"]).await?;
+        let typed = format!(r"printf '\033[H\033[2J\033[3J'; {command}; echo {ENDED}$?");
+        self.tmux(&["send-keys", "-l", &typed, ";", "send-keys", "Enter"]).await.map(drop)
+    }
+
+    /// Waits for its end; gives what it has left on the screen, and its exit code.
+    pub async fn end(&self) -> Result<(String, u8)> {
+        let parts = |screen: &str| {
+            let (text, rest) = screen.rsplit_once(ENDED)?;
+            Some((text.trim_end().to_owned(), rest.split_once("\n>")?.0.trim().parse().ok()?))
+        };
+        parts(&self.until("the command's end", |screen| parts(screen).is_some()).await?)
+            .context("it has ended")
+    }
+
+    /// Runs a command that succeeds.
+    pub async fn run(&self, command: &str) -> Result<String> {
+        self.begin(command).await?;
+        let (text, code) = self.end().await?;
+        ensure!(code == 0, "`{command}` ended with {code}:\n{text}");
+        Ok(text)
+    }
+
+    /// Runs it until it prints a line with all these words.
+    pub async fn run_until(&self, command: &str, words: &[&str]) -> Result<String> {
+        wait_until_value(LONG, command, || async {
+            let text = self.run(command).await?;
+            line(&text, words)?;
+            Ok(Some(text))
+        })
+        .await
+    }
+}
+
+/// The first line with all these words.
+pub fn line<'a>(text: &'a str, words: &[&str]) -> Result<&'a str> {
+    let found = text.lines().find(|line| words.iter().all(|word| line.contains(word)));
+    found.with_context(|| format!("no line with {words:?} in:\n{text}"))
+}
+
+/// The cells of a terminal that the text takes; the wide characters of these tests are Chinese.
+pub fn cells(text: &str) -> usize {
+    text.trim_end().chars().map(|c| if ('\u{4e00}'..='\u{9fff}').contains(&c) { 2 } else { 1 }).sum()
+}

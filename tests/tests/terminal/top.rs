@@ -1,0 +1,113 @@
+//! `dmctl top`.
+
+use anyhow::{Context as _, Result, ensure};
+
+use crate::{
+    scene::Scene,
+    tmux::{Terminal, cells, line},
+};
+
+#[tokio::test]
+async fn the_live_view_follows_faults_and_gives_the_terminal_back() -> Result<()> {
+    let mut scene = Scene::start(3, 2).await?;
+    scene.start_shop().await?;
+    scene.start_slow_load("copy").await?;
+    let leader = scene.cluster.leader().await?;
+    // It is told of no other master.
+    let terminal = Terminal::open(&scene.cluster.member(&leader)?.addr(), 110, 40).await?;
+    the_terminal_comes_back(&terminal).await?;
+
+    terminal.begin("dmctl top").await?;
+    terminal.until_line(&["shop", "s1", "replicating", "0 s"]).await?;
+    line(&terminal.until_line(&["PROGRESS", "LEFT"]).await?, &["copy on s1", "█", "%"])?;
+    terminal.until_line(&["3/3 masters, 2/2 workers"]).await?;
+
+    let worker = scene.cluster.bound_worker("s1").await?.context("a worker")?;
+    scene.cluster.kill9(&worker)?;
+    terminal.until_line(&["s1", &worker, "worker lost"]).await?;
+    terminal.until_line(&["shop", "s1", "replicating"]).await?;
+    scene.break_shop("twice").await?;
+    let screen = terminal.until_line(&["CRITICAL", "task shop on source s1"]).await?;
+    ensure!(
+        screen.find("CRITICAL") < screen.find("WARNING") && screen.find("WARNING") < screen.find("TASK"),
+        "{screen}"
+    );
+
+    line(&screen, &["Duplicate"])?;
+
+    scene.cluster.kill9(&leader)?;
+    terminal.until_line(&["2/3 masters"]).await?;
+    follows_the_size(&terminal).await?;
+
+    // The last master has no majority.
+    let second = scene.cluster.leader().await?;
+    scene.cluster.freeze(&second)?;
+    let age = |screen: &str| {
+        let said = line(screen, &["NO ANSWER"]).ok()?.strip_suffix(" s ago")?;
+        said.rsplit(' ').next()?.parse::<u64>().ok()
+    };
+    let first = age(&terminal.until("the age", |screen| age(screen).is_some()).await?);
+    let screen = terminal.until("a greater age", |screen| age(screen) > first).await?;
+    ensure!(screen.contains("TASK") && screen.contains("MASTER"), "the last picture stays:\n{screen}");
+    ensure!(!terminal.coloured().await?.contains("\u{1b}[32m"), "nothing old looks well");
+    scene.cluster.thaw(&second)?;
+    terminal.until_line(&["2/3 masters"]).await?;
+    terminal.press("q").await?;
+    ensure!(terminal.end().await?.1 == 0);
+
+    let piped = scene.cluster.dmctl(&["top"]).await?;
+    ensure!(piped.code == 0 && !piped.stdout.contains('\u{1b}'), "{piped:?}");
+    line(&piped.stdout, &["shop", "s1"]).map(drop)
+}
+
+async fn the_terminal_comes_back(terminal: &Terminal) -> Result<()> {
+    let modes = terminal.run("stty -g").await?;
+    for way in ["q", "C-c", "SIGTERM"] {
+        terminal.begin("echo before; dmctl top && stty -g").await?;
+        terminal.until_line(&["q quit"]).await?;
+        ensure!(terminal.says("#{alternate_on} #{cursor_flag} #{wrap_flag}").await? == "1 0 0");
+        match way {
+            "SIGTERM" => terminate_child_of(&terminal.says("#{pane_pid}").await?)?,
+            key => terminal.press(key).await?,
+        }
+        let ended = terminal.end().await?;
+        ensure!(ended == (format!("before\n{modes}"), 0), "{way}: {ended:?}");
+        ensure!(terminal.says("#{alternate_on} #{cursor_flag} #{wrap_flag}").await? == "0 1 1", "{way}");
+    }
+    // In the interactive mode the next line is not lost.
+    terminal.begin("dmctl").await?;
+    terminal.until_line(&["»"]).await?;
+    terminal.tmux(&["send-keys", "top", "Enter"]).await?;
+    terminal.until_line(&["q quit"]).await?;
+    terminal.press("q").await?;
+    terminal.until("the prompt", |screen| screen.matches('»').count() == 2).await?;
+    terminal.tmux(&["send-keys", "exit", "Enter"]).await?;
+    terminal.end().await.map(drop)
+}
+
+fn terminate_child_of(shell: &str) -> Result<()> {
+    let stats = std::fs::read_dir("/proc")?
+        .flatten()
+        .filter_map(|entry| std::fs::read_to_string(entry.path().join("stat")).ok());
+    let mut children = stats.filter_map(|stat| {
+        let (pid, rest) = stat.split_once(" (dmctl) ")?;
+        rustix::process::Pid::from_raw(pid.parse().ok()?).filter(|_| rest.split(' ').nth(1) == Some(shell))
+    });
+    Ok(rustix::process::kill_process(children.next().context("dmctl runs")?, rustix::process::Signal::TERM)?)
+}
+
+async fn follows_the_size(terminal: &Terminal) -> Result<()> {
+    terminal.resize(50, 16).await?;
+    let screen = terminal.until_line(&["lines 1-13 of"]).await?;
+    ensure!(screen.lines().all(|line| cells(line) <= 50) && !screen.contains("MASTER"), "{screen}");
+    line(&screen, &["CRITICAL"])?;
+    terminal.press("End").await?;
+    terminal.until_line(&["MOVED"]).await?;
+    terminal.resize(110, 40).await?;
+    terminal
+        .until("all of it", |screen| {
+            screen.contains("CRITICAL") && screen.contains("POSITION") && screen.contains("MOVED")
+        })
+        .await
+        .map(drop)
+}
