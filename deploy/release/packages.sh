@@ -24,7 +24,7 @@ make_tree() {
     [ ! -d deploy/monitoring ] || cp -r deploy/monitoring "$share/raft-dm"
     "$tree/bin/dm-master" --print-sample-config >"$share/raft-dm/samples/dm-master.toml"
     "$tree/bin/dm-worker" --print-sample-config >"$share/raft-dm/samples/dm-worker.toml"
-    cp ctl/src/commands/sample-source.yaml "$share/raft-dm/samples/source.yaml"
+    "$tree/bin/dmctl" operate-source --print-sample-config >"$share/raft-dm/samples/source.yaml"
     sed -i "s|image: localhost/raft-dm:.*|image: localhost/raft-dm:$version|" "$share"/raft-dm/kubernetes/*.yaml
 
     cp -r README.md CHANGELOG.md docs "$work/copyright" "$doc"

@@ -1,4 +1,6 @@
 //! What the audit log says of each replicated command: the command of dmctl that does the same.
+use std::net::SocketAddr;
+
 use dm_proto::{
     raft::{AuditedAction, command::Body},
     worker::{OperatorKind, RowVerdictKind, Stage},
@@ -91,8 +93,13 @@ pub fn paused_by(state: &State, task: &str, source: &str) -> Option<(String, u64
         let action = entry.action.as_ref()?;
         let sources = action.what.strip_prefix(&command)?;
         let meant = sources.ends_with('…') || sources.split(", ").any(|named| named == source);
-        meant.then(|| (action.who.clone(), entry.at_ms))
+        meant.then(|| (person(&action.who), entry.at_ms))
     })
+}
+
+/// A caller in a sentence: the port of one without a certificate says nothing.
+pub fn person(who: &str) -> String {
+    who.parse::<SocketAddr>().map_or_else(|_| who.to_owned(), |address| address.ip().to_string())
 }
 
 /// An entry with a text of its own.

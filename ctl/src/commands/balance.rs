@@ -6,7 +6,8 @@ use crate::client::CallOptions;
 use crate::context::Context;
 use crate::failure::Failure;
 use crate::jsonpb;
-use dm_proto::pb::{ListMemberRequest, TransferSourceRequest, WorkerInfo, members::Member};
+use dm_proto::balance::even_moves;
+use dm_proto::pb::{ListMemberRequest, PlannedMove, TransferSourceRequest, WorkerInfo, members::Member};
 use serde::Serialize;
 
 /// The object that is printed.
@@ -64,7 +65,7 @@ pub(super) async fn balance(context: &mut Context, dry_run: bool) -> Result<Stri
     jsonpb::plain(&outcome)
 }
 
-/// Moves from the worker with the most sources to the one with the fewest, until they differ by one at most. Offline workers are left out.
+/// Offline workers are left out.
 fn moves(workers: &[WorkerInfo]) -> Vec<Move> {
     let mut sources: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for worker in workers.iter().filter(|w| w.stage != "offline") {
@@ -72,26 +73,8 @@ fn moves(workers: &[WorkerInfo]) -> Vec<Move> {
         let of_worker = worker.source.split(", ").filter(|source| !source.is_empty());
         sources.entry(&worker.name).or_default().extend(of_worker);
     }
-    let mut moves = Vec::new();
-    loop {
-        let count = |of: &(&&str, &Vec<&str>)| of.1.len();
-        let (Some(most), Some(least)) = (sources.iter().max_by_key(count), sources.iter().min_by_key(count))
-        else {
-            return moves;
-        };
-        if most.1.len() < least.1.len() + 2 {
-            return moves;
-        }
-        let (from, to) = (*most.0, *least.0);
-        let Some(source) = sources.get_mut(from).and_then(Vec::pop) else { return moves };
-        sources.entry(to).or_default().push(source);
-        moves.push(Move {
-            source: source.to_owned(),
-            from: from.to_owned(),
-            to: to.to_owned(),
-            msg: String::new(),
-        });
-    }
+    let moves = even_moves(sources).into_iter();
+    moves.map(|PlannedMove { source, from, to }| Move { source, from, to, msg: String::new() }).collect()
 }
 
 #[cfg(test)]

@@ -8,7 +8,6 @@ use crate::failure::Failure;
 use crate::terminal::{Screen, escaped};
 use crate::{jsonpb, view};
 use dm_proto::pb::{DiagnoseRequest, Severity};
-use std::time::SystemTime;
 
 pub(super) async fn run(context: &mut Context, sources: &[String]) -> Result<String, Failure> {
     if !sources.is_empty() {
@@ -23,16 +22,11 @@ pub(super) async fn run(context: &mut Context, sources: &[String]) -> Result<Str
     }
     // No script of DM's time calls it, so a terminal gets the form for people unasked.
     let text = match context.output.unwrap_or(Output::Auto).is_table() {
-        true => view::diagnosis(&answer, now_ms(), &Screen::now()),
+        true => view::diagnosis(&answer, answer.now_ms, &Screen::now()),
         false => escaped(&jsonpb::print(&answer, "DiagnoseResponse")?),
     } + "\n";
     match answer.findings.iter().any(|finding| finding.severity() == Severity::Critical) {
         true => Err(Failure::Critical(text)),
         false => Ok(text),
     }
-}
-
-fn now_ms() -> u64 {
-    let since_1970 = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
 }

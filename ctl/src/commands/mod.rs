@@ -118,6 +118,7 @@ pub fn run_locally(command: &Command) -> Option<Result<String, Failure>> {
     match command {
         Command::Completion { shell } => Some(manual::completion(*shell)),
         Command::Man { dir } => Some(manual::pages(dir)),
+        Command::OperateSource(args) if args.print_sample_config => Some(Ok(source::SAMPLE.to_owned())),
         _ => secret::run_locally(command).map(|done| done.map(|text| text + "\n")),
     }
 }

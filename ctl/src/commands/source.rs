@@ -9,16 +9,13 @@ use crate::jsonpb;
 use dm_proto::config::SourceConfig;
 use dm_proto::pb::{OperateSourceRequest, SourceOp, TransferSourceRequest};
 
-const SAMPLE: &str = include_str!("sample-source.yaml");
+pub(super) const SAMPLE: &str = include_str!("sample-source.yaml");
 
 pub(super) async fn operate(
     context: &mut Context,
     args: OperateSource,
     sources: Vec<String>,
 ) -> Result<String, Failure> {
-    if args.print_sample_config {
-        return Ok(SAMPLE.trim_end().to_owned());
-    }
     let mut words = args.words.into_iter();
     let word = words.next().unwrap_or_default();
     let op = match word.as_str() {

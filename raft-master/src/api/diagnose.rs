@@ -14,7 +14,7 @@ use super::{
     diagnose_members::{listed, of_numbers, of_processes},
     query_status::first_reports,
 };
-use crate::{context::LeaderContext, overview, problem::Problem};
+use crate::{context::LeaderContext, node::now_ms, overview, problem::Problem};
 
 /// For all sources together. A worker gives up on one after 15 s.
 const DEADLINE: Duration = Duration::from_secs(45);
@@ -37,7 +37,7 @@ pub async fn handle(ctx: LeaderContext, _: DiagnoseRequest) -> Result<DiagnoseRe
     let (mut said, mut named) = (BTreeSet::new(), BTreeSet::new());
     findings.retain(|finding| said.insert((finding.summary.clone(), finding.cause.clone())));
     examined.retain(|line| named.insert(line.clone()));
-    Ok(DiagnoseResponse { result: true, msg: String::new(), findings, examined })
+    Ok(DiagnoseResponse { result: true, msg: String::new(), findings, examined, now_ms: now_ms() })
 }
 
 async fn members(ctx: &LeaderContext, overview: &GetOverviewResponse) -> Part {

@@ -17,6 +17,7 @@ use super::{
     wait::{Expected, wait_for},
 };
 use crate::{
+    audit::person,
     context::LeaderContext,
     history::Announced,
     leader::{Observation, OperationLock},
@@ -80,7 +81,7 @@ pub async fn hand_over(
     let begun = Instant::now();
     ctx.node
         .history
-        .announce(source_id, Announced { cause, who: ctx.call.caller.name.clone(), at_ms: now_ms() });
+        .announce(source_id, Announced { cause, who: person(&ctx.call.caller.name), at_ms: now_ms() });
     let drained = match &former {
         Some(former) => unbind(ctx, source_id, former).await?,
         None => true,

@@ -5,7 +5,7 @@ use dm_proto::{
     pb::{ComparedTable, SubtaskState, SubtaskView},
     status::{load_status, recent_rps},
     validated::{judged, validation_status},
-    worker::{RowCounts, Stage, SubtaskReport},
+    worker::{RowCounts, Stage, SubtaskReport, Verdict},
 };
 use dm_state::{Binding, Subtask};
 
@@ -96,8 +96,12 @@ pub fn view(
 
 fn reported_state(report: &SubtaskReport, waits: bool) -> SubtaskState {
     let has_error = !report.errors.is_empty();
+    let is_resumed =
+        !report.waits_for_server && report.errors.iter().any(|e| e.verdict() != Verdict::Retryable);
     match (report.stage(), report.unit.as_str()) {
         (Stage::Paused, _) if has_error && !report.waits_for_server => SubtaskState::Failed,
+        // The error from before a resume stays in the reports until the task runs.
+        _ if is_resumed => SubtaskState::Starting,
         _ if has_error => SubtaskState::Retrying,
         (Stage::Finished, _) => SubtaskState::Done,
         (Stage::Running, "Sync") if waits => SubtaskState::WaitsAtLock,

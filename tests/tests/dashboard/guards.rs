@@ -31,10 +31,22 @@ async fn a_browser_may_do_what_its_certificate_allows() -> Result<()> {
     };
     let database = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
     let (source, target, cluster) = tokio::try_join!(database(), database(), Cluster::start_with(options))?;
-    let before: String = source.conn().await?.query_first("SELECT CAST(NOW() AS CHAR)").await?.context("no time")?;
-    source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (7)"]).await?;
+    let before: String =
+        source.conn().await?.query_first("SELECT CAST(NOW() AS CHAR)").await?.context("no time")?;
+    source
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY)",
+            "INSERT INTO shop.t VALUES (7)",
+        ])
+        .await?;
     cluster.create_source(&SourceFile::new("shop-1", &source)).await?;
-    cluster.start_task(&TaskFile { mode: "incremental".to_owned(), ..TaskFile::new("shop", "shop-1", &target, &["shop"]) }).await?;
+    cluster
+        .start_task(&TaskFile {
+            mode: "incremental".to_owned(),
+            ..TaskFile::new("shop", "shop-1", &target, &["shop"])
+        })
+        .await?;
     let page = format!("https://{}/dashboard/#/tasks/shop", cluster.member("m1")?.addr());
 
     let operator = Browser::start_with(home_with_certificate(dir, "on-call")?).await?;
@@ -48,7 +60,10 @@ async fn a_browser_may_do_what_its_certificate_allows() -> Result<()> {
     operator.script(pick, &[&before.replace(' ', "T")]).await?;
     operator.sees("dialog", &[&format!("dmctl start-task --start-time '{before}' shop.yaml")]).await?;
     operator.confirm("Start").await?;
-    wait_until(LONG, "the earlier row", async || Ok(target.conn().await?.query_first("SELECT id FROM shop.t").await? == Some(7))).await?;
+    wait_until(LONG, "the earlier row", async || {
+        Ok(target.conn().await?.query_first("SELECT id FROM shop.t").await? == Some(7))
+    })
+    .await?;
     operator.click("main", "Pause").await?;
     operator.sees("main", &["Paused by on-call at"]).await?;
     drop(operator);

@@ -3,6 +3,7 @@
 
 mod cargo;
 mod command;
+mod databases;
 mod dist;
 mod host;
 mod image;
@@ -11,6 +12,7 @@ mod package;
 mod page;
 mod pod;
 mod quickstart;
+mod readme;
 mod samples;
 mod tarball;
 

@@ -2,11 +2,12 @@
 use std::fs;
 
 use anyhow::Result;
-use dm_tests::{Database, DatabaseOptions, Flavor, Network, Running, Scratch, compare_databases, wait_until};
+use dm_tests::{Flavor, Network, Scratch};
 
 use crate::{
-    DEADLINE, EXPOSED,
-    command::{assert_has, contained, shell},
+    EXPOSED,
+    command::{assert_has, shell},
+    databases::{database, follows},
     dist::Dist,
     host::{HOME, Host},
     page::commands,
@@ -116,20 +117,6 @@ async fn hosts(network: &Network) -> Result<Vec<Host>> {
     Ok(hosts)
 }
 
-/// A server with an administrator, which a member of the network offers at port 3306.
-async fn database(network: &Network, member: &str, flavor: Flavor) -> Result<(Database, Running)> {
-    let options = DatabaseOptions { gtid: true, ..DatabaseOptions::default() };
-    let database =
-        Database::start(flavor, options.line(format!("bind-address=127.0.0.1,{}", network.host()))).await?;
-    let boss = ["CREATE USER boss IDENTIFIED BY 'boss'", "GRANT ALL ON *.* TO boss WITH GRANT OPTION"];
-    database.run(&boss).await?;
-    let port = contained(network, member)?
-        .args(["socat", "TCP-LISTEN:3306,fork,nodelay,backlog=256"])
-        .arg(format!("TCP:{}:{},nodelay", network.host(), database.port()))
-        .start()?;
-    Ok((database, port))
-}
-
 /// The same package with a later version, and a changed configuration file.
 async fn newer(dist: &Dist) -> Scratch {
     let scratch = Scratch::new("newer").unwrap();
@@ -140,18 +127,6 @@ async fn newer(dist: &Dist) -> Scratch {
     );
     shell(scratch.path(), &script).await.unwrap();
     scratch
-}
-
-/// Rows and DDL arrive, with no more privileges than the page grants.
-async fn follows(source: &Database, target: &Database, column: &str) {
-    let alter = format!("ALTER TABLE shop.orders ADD {column} INT");
-    source.run(&[&alter, &format!("INSERT INTO shop.orders ({column}) VALUES (1)")]).await.unwrap();
-    wait_until(DEADLINE, &format!("the row `{column}` at the target"), async || {
-        let diff = compare_databases(source, target, &["shop"]).await?;
-        Ok(diff.is_equal() && diff.rows_compared > 1)
-    })
-    .await
-    .unwrap();
 }
 
 async fn serve_the_new_certificate(dm1: &Host) {

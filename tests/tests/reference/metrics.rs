@@ -8,7 +8,7 @@ use crate::page::{About, code, compare, table};
 const HEAD: &str = "# Metrics
 
 Masters and workers serve their metrics in the text form of Prometheus: `/metrics` at `master-addr` and `worker-addr`. Many have the names that
-they have in DM, so that its dashboards and alerts work.
+they have in DM. Alert rules and dashboards: [Prometheus and Grafana](../monitoring.md).
 
 Labels: `task`, `source_id` and `worker` are names. A histogram has the series `_bucket`, `_sum` and `_count`.
 ";

@@ -1,5 +1,3 @@
-use std::time::Duration;
-
 use super::*;
 
 fn txn(pos: u64) -> TxnId {

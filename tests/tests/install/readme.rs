@@ -1,0 +1,41 @@
+//! The README's lines, from the package to a first migration.
+use dm_tests::{Flavor, Network};
+
+use crate::{
+    command::assert_has,
+    databases::{database, follows},
+    dist::Dist,
+    host::{HOME, Host},
+    page::commands_under,
+};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_migration_works() {
+    let Some(dist) = Dist::given() else { return };
+    let network = Network::start(3, 0).await.unwrap();
+    let [source, target] = ["m2", "m3"].map(|member| network.address(member).unwrap());
+    let names = format!("{source} source-db\n{target} target-db\n");
+    let (host, (source, _source_port), (target, _target_port)) = tokio::try_join!(
+        Host::boot(&network, "m1", "first", &names),
+        database(&network, "m2", Flavor::MariaDb),
+        database(&network, "m3", Flavor::MariaDb)
+    )
+    .unwrap();
+    for database in [&source, &target] {
+        database.run(&["CREATE USER dm IDENTIFIED BY 'secret'", "GRANT ALL ON *.* TO dm"]).await.unwrap();
+    }
+    let table = "CREATE TABLE shop.orders (id INT AUTO_INCREMENT PRIMARY KEY)";
+    source.run(&["CREATE DATABASE shop", table, "INSERT INTO shop.orders VALUES (1)"]).await.unwrap();
+
+    let install = commands_under("README.md", "Install").join("\n");
+    let (release, install) = install.split_once('\n').unwrap();
+    assert_eq!(release, "./deploy/release.sh --out dist", "what has made the package");
+    host.admin("mkdir dist").await.unwrap();
+    host.put(&dist.package(), &format!("{HOME}/dist")).unwrap();
+    host.admin(install).await.unwrap();
+    host.until("curl -fsS 127.0.0.1:8262/health").await.unwrap();
+    let said = host.admin(&commands_under("README.md", "A first migration").join("\n")).await.unwrap();
+    assert!(!said.contains("\"result\": false"), "{said}");
+    assert_has(&said, &["TASK", "shop-1"]);
+    follows(&source, &target, "followed").await;
+}
