@@ -7,6 +7,7 @@ mod outcome;
 mod packet;
 mod relay;
 mod sha256;
+mod signature;
 mod sql;
 mod tls;
 

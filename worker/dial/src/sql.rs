@@ -9,7 +9,9 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixListener, UnixStream};
 
 use crate::packet::{answer, read, send};
-use crate::{DialError, Tls, relay::relay, request, sha256, upgrade};
+use crate::{DialError, Tls, relay::relay, request, sha256, signature, upgrade};
+
+const ACCESS_DENIED: u16 = 1045;
 
 /// Opens one connection. Deadlines are the caller's: whoever gives up closes it.
 ///
@@ -21,6 +23,10 @@ pub async fn connect(opts: impl Into<Opts>, tls: Option<&Tls>) -> Result<Conn, E
         return match Conn::new(opts.clone()).await {
             Err(Error::Driver(DriverError::UnknownAuthPlugin { name })) if name == sha256::PLUGIN => {
                 between(opts, None).await
+            }
+            // Perhaps for a nonce that the driver has cut. If not, the server's refusal stands.
+            Err(Error::Server(refusal)) if refusal.code == ACCESS_DENIED => {
+                between(opts, None).await.map_err(|_| Error::Server(refusal))
             }
             connected => connected,
         };
@@ -91,6 +97,7 @@ async fn let_in(
     secure: bool,
 ) -> Result<(), DialError> {
     let more = u8::from(secure);
+    let mut signs = false;
     loop {
         let next = response[3].wrapping_add(1);
         response[3] = response[3].wrapping_add(more);
@@ -99,11 +106,14 @@ async fn let_in(
         loop {
             let mut said = read(server).await?;
             said[3] = said[3].wrapping_sub(more);
+            if said.get(4) == Some(&answer::SWITCH) {
+                signs = signature::end_nonce(&mut said);
+            }
             if let Some(nonce) = sha256::asked(&said) {
                 let number = said[3].wrapping_add(more);
                 said = sha256::log_in(server, number, (password, &nonce), secure).await?;
                 said[3] = next;
-            } else if !secure && !matches!(said[4..], [answer::OK | answer::ERR, ..]) {
+            } else if !secure && !may_pass_in_clear(&said, signs) {
                 // The driver takes its socket for a safe place, and might say the password itself.
                 let message = "the account's way to log in has changed meanwhile";
                 return Err(io::Error::new(io::ErrorKind::ConnectionAborted, message).into());
@@ -118,6 +128,11 @@ async fn let_in(
         }
         response = read(client).await?;
     }
+}
+
+/// Whether the driver can't take a packet for a request of the password itself. `signs`: it was asked for a signature, and for nothing since.
+fn may_pass_in_clear(said: &[u8], signs: bool) -> bool {
+    signs || matches!(said[4..], [answer::OK | answer::ERR, ..])
 }
 
 /// What the server can do: two bytes behind version, connection id, nonce and a zero.

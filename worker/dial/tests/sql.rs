@@ -99,8 +99,16 @@ async fn accounts_of_mariadb_with_ed25519_can_log_in() -> Result<()> {
     let create = "CREATE USER modern IDENTIFIED VIA ed25519 USING PASSWORD('secret')";
     database.run(&["INSTALL SONAME 'auth_ed25519'", create]).await?;
     let modern = OptsBuilder::from_opts(tcp(&database, "modern")).pass(Some("secret"));
-    let mut conn = connect(modern, Some(&tls)).await?;
-    assert_eq!(conn.query_first("SELECT 1").await?, Some(1));
+    // One nonce in 256 ends with a zero.
+    for tls in [Some(&tls), None] {
+        for _ in 0..800 {
+            let mut conn = connect(modern.clone(), tls).await?;
+            assert_eq!(conn.query_first("SELECT 1").await?, Some(1));
+            conn.disconnect().await?;
+        }
+        let refused = connect(modern.clone().pass(Some("wrong")), tls).await.unwrap_err();
+        assert!(matches!(&refused, Error::Server(error) if error.code == 1045), "{refused}");
+    }
     Ok(())
 }
 
