@@ -37,9 +37,9 @@ pub fn explain(deployment: &Deployment) -> Result<()> {
         std::process::id()
     );
     println!("    started and removes the databases. To look around, from another terminal:");
-    println!("    {dmctl} top");
     println!("    {dmctl} list-member");
     println!("    {dmctl} query-status {TASK}");
+    println!("    {dmctl} top");
     for master in deployment.cluster.names(true) {
         let master = deployment.cluster.member(&master)?;
         if master.was_started() {

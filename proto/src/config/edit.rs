@@ -1,15 +1,24 @@
-//! Changes one setting of a file, whatever else it holds.
+//! Changes single settings of a file, whatever else it holds.
 use super::node::Node;
 use crate::error::{Code, Error};
 
-/// The file with `value` (YAML or JSON) at the end of `path`; without that setting for `None`. A path has keys, and numbers for the entries
-/// of lists: the one after the last adds an entry. Comments are lost.
-pub fn with_value(file: &str, path: &[String], value: Option<&str>) -> Result<String, Error> {
+/// No setting lies deeper; a tree of any depth would overflow the stack when it is written.
+const MAX_DEPTH: usize = 16;
+
+/// The file with each value (YAML or JSON) at the end of its path; without that setting for `None`. A path has keys, and numbers for the
+/// entries of lists: the one after the last adds an entry. Comments are lost.
+pub fn with_values(
+    file: &str,
+    changes: impl IntoIterator<Item = (Vec<String>, Option<String>)>,
+) -> Result<String, Error> {
     let mut root = Node::parse(file)?;
-    let value = value.map(Node::parse).transpose()?;
-    set(&mut root, path, value).ok_or_else(|| {
-        Code::ConfigYaml.error(format!("the configuration has no place for `{}`", path.join(".")))
-    })?;
+    for (path, value) in changes {
+        let value = value.as_deref().map(Node::parse).transpose()?;
+        if path.len() > MAX_DEPTH || set(&mut root, &path, value).is_none() {
+            let named = path[..path.len().min(MAX_DEPTH + 1)].join(".");
+            return Err(Code::ConfigYaml.error(format!("the configuration has no place for `{named}`")));
+        }
+    }
     root.text()
 }
 
@@ -71,8 +80,8 @@ mod tests {
     #[test]
     fn all_other_settings_stay() {
         let file = "name: 0001\nbig: 18446744073709551615\nto: {host: h, other: [1, 2]}\nlist: [{id: a}]\n";
-        let edit = |path: &str, value| {
-            with_value(file, &path.split('.').map(str::to_owned).collect::<Vec<_>>(), value)
+        let edit = |path: &str, value: Option<&str>| {
+            with_values(file, [(path.split('.').map(str::to_owned).collect(), value.map(str::to_owned))])
         };
         let gives = |path, value, (old, new): (&str, &str)| {
             let edited = edit(path, value).unwrap();
@@ -84,7 +93,7 @@ mod tests {
         gives("list.1", Some(r#"{"id": "b"}"#), ("{id: a}", "{id: a}, {id: b}"));
         gives("list.0", None, ("{id: a}", ""));
         gives("absent.key", None, ("", ""));
-        for path in ["name.key", "list.5", "list.key"] {
+        for path in ["name.key", "list.5", "list.key", &["a"; MAX_DEPTH + 1].join(".")] {
             assert!(edit(path, Some("1")).unwrap_err().message.contains(path));
         }
     }

@@ -34,7 +34,7 @@ mod yaml;
 
 pub use consistency::Consistency;
 pub use dump_arguments::{CopiedTables, CopyRule};
-pub use edit::with_value;
+pub use edit::with_values;
 pub use effective::effective;
 pub use endpoint::{Endpoint, is_hidden};
 pub use filters::{ExpressionFilterConfig, FilterAction, FilterConfig};

@@ -82,9 +82,11 @@ impl History {
     /// The answer to a client, or to a follower.
     pub fn read(&self, request: &GetHistoryRequest, now_ms: u64) -> GetHistoryResponse {
         let kept = self.lock();
-        let is_wanted =
-            |task: &str| !request.events_only && (request.task.is_empty() || request.task == task);
-        let series = kept.series.iter().filter(|((task, _), _)| is_wanted(task));
+        let series = kept.series.iter().filter(|((task, source), _)| {
+            !request.events_only
+                && (request.task.is_empty() || request.task == *task)
+                && (request.sources.is_empty() || request.sources.contains(source))
+        });
         let series = series.map(|((task, source), samples)| {
             let (samples, step_ms) = samples.read(request.after_ms, now_ms, request.points);
             Series {

@@ -11,7 +11,7 @@ use axum::{
 };
 use dm_net::Caller;
 use dm_proto::{
-    config::{shown, tree, with_value},
+    config::{shown, tree, with_values},
     error::{Code, Error},
     pb::master_server::Master,
 };
@@ -137,9 +137,7 @@ struct Change {
 
 /// Changes settings of a file that the page sends, so that a form needs no YAML parser. Nothing is stored.
 async fn edit(Json(Edit { file, changes }): Json<Edit>) -> Response {
-    answer(changes.into_iter().try_fold(file, |file, Change { path, value }| {
-        with_value(&file, &path, value.map(|value| value.to_string()).as_deref())
-    }))
+    answer(with_values(&file, changes.into_iter().map(|c| (c.path, c.value.map(|value| value.to_string())))))
 }
 
 /// The file as text and as a tree.

@@ -1,6 +1,6 @@
 // Small parts that all views use.
 import { h } from "../dom.js";
-import { plainError } from "../format.js";
+import { count, plainError } from "../format.js";
 import { t } from "../i18n.js";
 import { may, notify } from "../store.js";
 
@@ -18,6 +18,9 @@ export function button(text, onclick, { role = "operator", style = "", ...props 
 export const heading = (level, text, ...actions) => h("div.heading", h(level, text), h("div.actions", actions));
 
 export const empty = (text) => h("p.empty", text);
+
+/** Counts what a list leaves out. */
+export const andMore = (n) => n > 0 && h("p.hint", t("and {n} more", { n: count(n) }));
 
 export const errorBox = (error) => error && h("p.error", { role: "alert" }, plainError(error.message));
 

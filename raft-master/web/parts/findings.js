@@ -4,9 +4,10 @@ import { h } from "../dom.js";
 import { moment, since } from "../format.js";
 import { language, t } from "../i18n.js";
 import { may, store } from "../store.js";
-import { badge, button, command, field, taskHref } from "./basics.js";
+import { andMore, badge, button, command, field, taskHref } from "./basics.js";
 import { confirm, perform } from "./dialog.js";
 
+const MAX_FINDINGS = 20;
 const SEVERITIES = {
   Critical: ["bad", () => t("Critical")],
   Warning: ["warn", () => t("Warning")],
@@ -139,7 +140,10 @@ function control(finding, remedy) {
 /** Commands in an advice stand between back quotes. */
 const withCode = (text) => text.split("`").map((piece, at) => (at % 2 ? h("code", piece) : piece));
 
-export function finding(f) {
+export const findingList = (all) =>
+  h("div.findings", all.slice(0, MAX_FINDINGS).map(finding), andMore(all.length - MAX_FINDINGS));
+
+function finding(f) {
   const [tone, severity] = SEVERITIES[f.severity];
   const about = [
     f.task && h("a", { href: taskHref(f.task) }, t("Task {task}", f)),

@@ -1,9 +1,8 @@
 // What the pre-check has found, and where each table goes.
 import { h } from "../dom.js";
-import { count } from "../format.js";
 import { t } from "../i18n.js";
 import { lineOf } from "../yaml_lines.js";
-import { badge, empty, table } from "./basics.js";
+import { andMore, badge, empty, table } from "./basics.js";
 
 const MAX_ROWS = 300;
 
@@ -56,6 +55,6 @@ export function preview(inspection, filter, setFilter) {
     routes.length
       ? table([t("Source"), t("Source table"), t("Target table")], routes.slice(0, MAX_ROWS).map(row))
       : empty(t("No table.")),
-    more > 0 && h("p.hint", t("and {n} more", { n: count(more) })),
+    andMore(more),
   ];
 }

@@ -4,7 +4,7 @@ import { h } from "../dom.js";
 import { bytes, count, duration } from "../format.js";
 import { t } from "../i18n.js";
 import { may, store } from "../store.js";
-import { bar, facts, table } from "./basics.js";
+import { andMore, bar, facts, table } from "./basics.js";
 import { perform } from "./dialog.js";
 
 /** Rows a second at each stop of the slider; 0 is no limit. */
@@ -73,6 +73,6 @@ export function load(subtask) {
     ),
     subtask.state !== "Done" && slider(subtask),
     table([t("Table"), t("Progress"), `#${t("Rows")}`, `#${t("Time left")}`], shown.map(tableRow)),
-    tables.length > shown.length && h("p.hint", t("and {n} more", { n: count(tables.length - shown.length) })),
+    andMore(tables.length - shown.length),
   );
 }

@@ -2,7 +2,8 @@
 import { h } from "../dom.js";
 import { count, duration, moment, since } from "../format.js";
 import { t } from "../i18n.js";
-import { badge } from "./basics.js";
+import { store } from "../store.js";
+import { andMore, badge } from "./basics.js";
 
 const STATES = {
   StateUnknown: ["warn", () => t("No report")],
@@ -37,3 +38,26 @@ export const rate = (subtask) =>
 
 /** Whether a person wants it to run. */
 export const shouldRun = (subtask) => !["NotStarted", "PausedByUser", "SourceDisabled"].includes(subtask.state);
+
+const TONES = ["bad", "warn"];
+/** Troubles first; the others keep their order. */
+const rank = (subtask) => TONES.indexOf(STATES[subtask.state]?.[0]) + 1 || TONES.length + 1;
+
+/** A list of subtasks that may be long: `of(all)` gives at most `most` of them, `search(all)` a filter, `rest(all)` a count of the others. */
+export function subtaskList(most) {
+  let filter = "";
+  const matching = (all) => all.filter(({ task, source, worker }) => `${task} ${source} ${worker}`.includes(filter));
+  const oninput = (event) => {
+    filter = event.target.value;
+    store.draw();
+  };
+  return {
+    of: (all) =>
+      matching(all)
+        .sort((a, b) => rank(a) - rank(b))
+        .slice(0, most),
+    search: (all) =>
+      all.length > 10 && h("input", { type: "search", placeholder: t("Filter"), "aria-label": t("Filter"), oninput }),
+    rest: (all) => andMore(matching(all).length - most),
+  };
+}

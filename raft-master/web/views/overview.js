@@ -1,21 +1,19 @@
 // First what needs a person, then all tasks.
 import { call } from "../api.js";
 import { h } from "../dom.js";
-import { count } from "../format.js";
 import { t } from "../i18n.js";
 import { bar, empty, heading, table, taskLink } from "../parts/basics.js";
 import { sparkline } from "../parts/chart.js";
-import { finding } from "../parts/findings.js";
+import { findingList } from "../parts/findings.js";
 import { share, timeLeft } from "../parts/load.js";
-import { lag, rate, state } from "../parts/state.js";
+import { lag, rate, state, subtaskList } from "../parts/state.js";
 import { isStale, may, store } from "../store.js";
 
 const SPAN_MS = 10 * 60_000;
-const MAX_FINDINGS = 20;
 
 export function overview() {
   let series = new Map();
-  let filter = "";
+  const list = subtaskList(100);
   const keyOf = ({ task, source }) => JSON.stringify([task, source]);
 
   function row(subtask) {
@@ -38,42 +36,38 @@ export function overview() {
     const { subtasks, sources } = store.overview;
     if (!subtasks.length)
       return empty(sources.length ? t("There is no task yet.") : t("There is no task yet. Add a source first."));
-    const shown = subtasks.filter(({ task, source, worker }) => `${task} ${source} ${worker}`.includes(filter));
     return table(
       [t("Task"), t("Source"), t("Worker"), t("State"), `#${t("Lag or progress")}`, `#${t("Rows/s")}`],
-      shown.map(row),
+      list.of(subtasks).map(row),
     );
   }
 
   function draw() {
     const { findings, subtasks, sources } = store.overview;
     const calm = !isStale() && findings.every(({ severity }) => severity === "Notice");
-    const oninput = (event) => {
-      filter = event.target.value;
-      store.draw();
-    };
     return [
       heading("h1", t("Needs attention")),
       calm && h("p.calm", t("Nothing needs a person now.")),
-      h("div.findings", findings.slice(0, MAX_FINDINGS).map(finding)),
-      findings.length > MAX_FINDINGS && h("p.hint", t("and {n} more", { n: count(findings.length - MAX_FINDINGS) })),
+      findingList(findings),
       h(
         "section.card.tasks",
         heading(
           "h2",
           t("Tasks"),
-          subtasks.length > 10 && h("input", { type: "search", placeholder: t("Filter"), "aria-label": t("Filter"), oninput }),
+          list.search(subtasks),
           sources.length
             ? may("operator") && h("a.button.primary", { href: "#/new/task" }, t("New task"))
             : may("admin") && h("a.button.primary", { href: "#/new/source" }, t("New source")),
         ),
         tasks(),
+        list.rest(subtasks),
       ),
     ];
   }
 
   async function load(options) {
-    const history = await call("GetHistory", { afterMs: store.overview.nowMs - SPAN_MS, points: 40 }, options);
+    const sources = list.of(store.overview.subtasks).map(({ source }) => source);
+    const history = await call("GetHistory", { afterMs: store.overview.nowMs - SPAN_MS, points: 40, sources }, options);
     series = new Map(history.series.map((one) => [keyOf(one), one]));
   }
 

@@ -5,9 +5,9 @@ import { compact, duration } from "../format.js";
 import { t } from "../i18n.js";
 import { button, empty, facts, heading, tabs, taskHref } from "../parts/basics.js";
 import { chart } from "../parts/chart.js";
-import { finding } from "../parts/findings.js";
+import { findingList } from "../parts/findings.js";
 import { load } from "../parts/load.js";
-import { lag, rate, shouldRun, state } from "../parts/state.js";
+import { lag, rate, shouldRun, state, subtaskList } from "../parts/state.js";
 import { operate, remove, start } from "../parts/task_actions.js";
 import { validation } from "../parts/validation.js";
 import { may, store } from "../store.js";
@@ -21,6 +21,7 @@ const SPANS = [
 
 export function task(name) {
   let [minutes, series, differing] = [5, [], []];
+  const list = subtaskList(20);
   const subtasks = () => store.overview.subtasks.filter((subtask) => subtask.task === name);
   const span = () => [store.overview.nowMs - minutes * 60_000, store.overview.nowMs];
 
@@ -76,6 +77,7 @@ export function task(name) {
       h(
         "div.heading",
         facts([t("Mode"), mode], [t("Target"), target], [t("Meta schema"), metaSchema]),
+        list.search(all),
         tabs(
           t("Time span of the graphs"),
           SPANS.map(([value, text]) => [value, text()]),
@@ -83,14 +85,16 @@ export function task(name) {
           choose,
         ),
       ),
-      h("div.findings", store.overview.findings.filter(isOwn).map(finding)),
-      h("div", all.map(source)),
+      findingList(store.overview.findings.filter(isOwn)),
+      h("div", list.of(all).map(source)),
+      list.rest(all),
       ["all", "incremental", "load&sync"].includes(mode) && validation(name, all, differing),
     ];
   }
 
   async function loadData(options) {
-    ({ series } = await call("GetHistory", { task: name, afterMs: span()[0], points: 300 }, options));
+    const sources = list.of(subtasks()).map(({ source }) => source);
+    ({ series } = await call("GetHistory", { task: name, afterMs: span()[0], points: 300, sources }, options));
     const differs = may("operator") && subtasks().some((subtask) => subtask.rowsDiffering);
     // It has the rows of the other sources also where one has no worker.
     const answer = differs && (await ask("GetValidationError", { taskName: name, errState: "NewErr" }, options));

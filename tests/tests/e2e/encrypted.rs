@@ -216,7 +216,9 @@ async fn a_viewer_changes_nothing_by_any_rpc() -> Result<()> {
     }
     let looks = [
         "GetCfg",
+        "GetHistory",
         "GetMasterCfg",
+        "GetOverview",
         "GetSubTaskCfg",
         "GetValidationStatus",
         "ListMember",
