@@ -95,12 +95,13 @@ async fn accounts_with_sha256_password_can_log_in() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_of_mariadb_with_ed25519_can_log_in() -> Result<()> {
-    let (database, tls) = start(Flavor::MariaDb).await?;
-    let create = "CREATE USER modern IDENTIFIED VIA ed25519 USING PASSWORD('secret')";
-    database.run(&["INSTALL SONAME 'auth_ed25519'", create]).await?;
-    let modern = OptsBuilder::from_opts(tcp(&database, "modern")).pass(Some("secret"));
-    // One nonce in 256 ends with a zero.
-    for tls in [Some(&tls), None] {
+    let (encrypted, tls) = start(Flavor::MariaDb).await?;
+    let plain = Database::start(Flavor::MariaDb, DatabaseOptions::default()).await?;
+    for (database, tls) in [(encrypted, Some(&tls)), (plain, None)] {
+        let create = "CREATE USER modern IDENTIFIED VIA ed25519 USING PASSWORD('secret')";
+        database.run(&["INSTALL SONAME 'auth_ed25519'", create]).await?;
+        let modern = OptsBuilder::from_opts(tcp(&database, "modern")).pass(Some("secret"));
+        // One nonce in 256 ends with a zero.
         for _ in 0..800 {
             let mut conn = connect(modern.clone(), tls).await?;
             assert_eq!(conn.query_first("SELECT 1").await?, Some(1));
