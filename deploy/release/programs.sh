@@ -9,10 +9,13 @@ make_static_programs() {
 }
 
 compile_release() {
-    local program built
+    local program built small
     for program in "${programs[@]}"; do
+        # Much of the master is generic, and compiled with its main.rs. No row passes through it.
+        small=()
+        [ "$program" != dm-master ] || small=(-C opt-level=z -C lto=fat -C 'link-arg=-Wl,--icf=all,-z,pack-relative-relocs')
         built=$(cargo rustc --locked --release -p raft-dm --bin "$program" --message-format json-render-diagnostics \
-            -- "${static[@]}" | jq -r '.executable // empty')
+            -- "${static[@]}" "${small[@]}" | jq -r '.executable // empty')
         cp "$built" "$work/bin/$program"
     done
 }
