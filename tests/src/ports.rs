@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::net::TcpListener;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 
 /// Ports below the kernel's ephemeral range (32768 and up): a server that is killed and started again on the same port
 /// must not find that some outgoing connection has been given its port meanwhile.

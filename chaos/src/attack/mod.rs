@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use dm_proto::pb::QueryStatusListRequest;
 use dm_tests::{Workload, WorkloadOptions, wait_until, within};
 use mysql_async::{Conn, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::plan::{Plan, Source};

@@ -10,7 +10,7 @@ use std::{
 use anyhow::Result;
 use dm_tests::within;
 use mysql_async::{Conn, Opts, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use tokio::time::MissedTickBehavior;
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 

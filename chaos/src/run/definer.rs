@@ -4,7 +4,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use dm_tests::{is_ending, within};
 use mysql_async::{Conn, Opts, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 const TABLES: u32 = 3;

@@ -4,7 +4,7 @@ use std::time::Duration;
 use anyhow::Result;
 use dm_tests::{DataCopy, Link, Network, within};
 use mysql_async::prelude::Queryable;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt as _, rngs::StdRng};
 
 use super::{fault::Fault, patience::CALM, switch, system::System};
 

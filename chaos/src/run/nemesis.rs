@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use dm_tests::wait_until_value;
 use futures::future::try_join_all;
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom};
 use serde::Serialize;
 
 use super::{

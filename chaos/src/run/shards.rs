@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 use anyhow::{Context, Result, bail};
 use dm_tests::{is_ending, within};
 use mysql_async::{Conn, Opts, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 /// Schema of the shards at each source, and what they become.

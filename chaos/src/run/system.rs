@@ -7,7 +7,7 @@ use dm_tests::{
     Switch, TaskFile, Workload, WorkloadOptions, clocks_can_move, free_port, wait_until, within,
 };
 use mysql_async::prelude::Queryable;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use super::options::Target;
 use super::{

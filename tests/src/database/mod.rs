@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, anyhow, bail};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, OptsBuilder};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 pub use build::{Flavor, Release};
 pub use config::{DatabaseOptions, Flush};

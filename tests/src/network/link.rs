@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 /// One direction between two of a network's members; healthy by default.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]

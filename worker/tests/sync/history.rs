@@ -10,7 +10,7 @@ use std::{
 use anyhow::Result;
 use dm_tests::Database;
 use mysql_async::{Conn, Opts, Row, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 /// Sessions that write side by side.
 const WRITERS: u64 = 4;

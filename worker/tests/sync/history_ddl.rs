@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::Result;
 use mysql_async::{Conn, Opts, prelude::Queryable};
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt as _, rngs::StdRng};
 
 /// Alters `e1` and `e2` until it is told to stop.
 pub async fn alter(opts: Opts, mut random: StdRng, stop: Arc<AtomicBool>) -> Result<()> {

@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result, bail};
 use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::{DatabaseOptions, Flavor, Flush, wait_until};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use crate::{
     history::History,

@@ -4,7 +4,7 @@ use std::time::Duration;
 use anyhow::Result;
 use dm_proto::worker::MetaStage;
 use mysql_async::prelude::Queryable;
-use rand::{Rng, rngs::StdRng};
+use rand::{RngExt as _, rngs::StdRng};
 
 use crate::{
     leader::Leader,

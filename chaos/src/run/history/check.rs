@@ -63,7 +63,7 @@ pub fn last_before_contradiction(operations: &[Operation], most: usize) -> Vec<O
 
 #[cfg(test)]
 mod tests {
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
     use super::*;
 

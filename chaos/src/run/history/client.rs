@@ -7,7 +7,7 @@ use dm_proto::pb::{
     CommonWorkerResponse, OperateSourceRequest, OperateSourceResponse, SourceOp, master_client::MasterClient,
 };
 use dm_tests::{SourceFile, wait_until};
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom};
 use tonic::transport::Channel;
 
 use super::{

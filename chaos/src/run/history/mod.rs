@@ -17,7 +17,7 @@ use std::{
 use anyhow::Result;
 use dm_tests::{SourceFile, within};
 use futures::future::try_join_all;
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use self::{

@@ -9,7 +9,7 @@ use dm_proto::pb::{
 };
 use dm_tests::{wait_until, within};
 use mysql_async::{Conn, Opts, prelude::Queryable};
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::transport::Channel;
 

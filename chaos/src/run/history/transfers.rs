@@ -5,7 +5,7 @@ use anyhow::Result;
 use dm_net::Security;
 use dm_proto::pb::{TransferSourceRequest, master_client::MasterClient};
 use dm_tests::within;
-use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
+use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use tonic::transport::Channel;
 

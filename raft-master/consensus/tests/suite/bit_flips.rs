@@ -6,7 +6,7 @@ use dm_consensus::{
     internals::{DataDir, Entry, FatalFlag, LogStore, Vote, log_id},
 };
 use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use crate::{nodes::copy_dir, storage::entry};
 

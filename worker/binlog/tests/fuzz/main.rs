@@ -10,7 +10,7 @@ mod harness;
 use dm_binlog::{
     ChecksumAlgorithm, Decoder, Event, Flavor, Value, changed_json_to_text, jsonb_to_text, type_code as code,
 };
-use rand::{Rng as _, rngs::StdRng};
+use rand::{RngExt as _, rngs::StdRng};
 
 use crate::captured::{Captured, framed, walk};
 use crate::harness::{fuzz, mutate};

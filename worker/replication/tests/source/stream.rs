@@ -3,7 +3,7 @@
 use dm_binlog::{ChecksumAlgorithm, DecodeErrorKind, Decoder, Event, GtidSet, RowsKind, Value, maria_flags};
 use dm_replication::StartAt;
 use dm_tests::{DatabaseOptions, Flavor};
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::support::{Stream, config, executed, of, source};
 

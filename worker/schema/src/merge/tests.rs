@@ -269,7 +269,7 @@ fn a_column_is_renamed_with_the_first_shard_of_a_source() {
 mod histories {
     use std::collections::BTreeSet;
 
-    use rand::{Rng, SeedableRng, rngs::StdRng};
+    use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
     use super::*;
 

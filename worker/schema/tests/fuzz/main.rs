@@ -8,7 +8,7 @@ mod harness;
 mod corpus;
 
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, ddl, lex};
-use rand::{Rng as _, rngs::StdRng};
+use rand::{RngExt as _, rngs::StdRng};
 
 use crate::harness::{fuzz, mutate};
 

@@ -10,7 +10,7 @@ use dm_schema::collation::{COLLATIONS, Coding, Fold};
 use dm_tests::{Database, DatabaseOptions, Flavor};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use crate::weights::{Kept, Weights, charset, is_ideograph, kept_of, table_text, unit, units};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dm_target::Mode;
 use dm_tests::Flavor;
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use crate::history::{History, NO_KEYS};
 use crate::support::{Child, DEADLINE, gtid_mode, prepare, read, server};

@@ -3,7 +3,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use dm_schema::TableName;
 use dm_target::{CheckpointRow, CheckpointUpdate, Definition, ExecutedSet};
-use rand::{Rng, SeedableRng, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use super::{
     at_target::AtTarget,
