@@ -36,6 +36,12 @@ enum Command {
         /// Time in which faults are injected.
         #[arg(long, default_value_t = 5.0)]
         minutes: f64,
+        /// Goes on past that time until so many faults were injected.
+        #[arg(long, default_value_t = 0)]
+        faults: usize,
+        /// Round trips between the masters in milliseconds, such as `0,30,200`; each holds for an equal share of the time.
+        #[arg(long, value_delimiter = ',')]
+        distances: Vec<u64>,
         /// The target's server.
         #[arg(long, default_value = "mariadb")]
         target: Target,
@@ -73,6 +79,19 @@ enum Command {
         /// Transactions per second that the writers try to keep up at the source; fewer than 500 are a failure.
         #[arg(long, default_value_t = 600)]
         tps: u32,
+    },
+    /// Elections without a cause, and the time until a killed leader is replaced: near, on a busy machine with a slow disk, and
+    /// 30 and 200 ms apart.
+    BenchElections {
+        /// Seconds without a fault, in each setting.
+        #[arg(long, default_value_t = 60)]
+        seconds: u64,
+        /// Kills of the leader, in each setting.
+        #[arg(long, default_value_t = 100)]
+        kills: u32,
+        /// Only the settings whose name holds this.
+        #[arg(long, default_value = "")]
+        only: String,
     },
     /// The masters with 1,000 sources, 3,000 subtasks and 50 simulated workers: CPU, traffic, memory, disk, rates, failover.
     BenchScale {
@@ -151,11 +170,13 @@ fn flavor(name: &str) -> Result<Flavor, String> {
 async fn main() -> ExitCode {
     let done = match Args::parse().command {
         Command::Demo { keep } => dm_chaos::demo::run(keep).await,
-        Command::Run { scenario, seed, minutes, target, out } => {
+        Command::Run { scenario, seed, minutes, faults, distances, target, out } => {
             let seed = seed.unwrap_or_else(rand::random);
             let time = Duration::try_from_secs_f64(minutes * 60.0);
             match time {
-                Ok(time) => dm_chaos::run::run(Options { scenario, seed, time, target, out }).await,
+                Ok(time) => {
+                    dm_chaos::run::run(Options { scenario, seed, time, faults, distances, target, out }).await
+                }
                 Err(error) => Err(anyhow::anyhow!("--minutes {minutes}: {error}")),
             }
         }
@@ -172,6 +193,9 @@ async fn main() -> ExitCode {
         }
         Command::BenchFailover { kills, tps } => {
             dm_chaos::bench::failover::run(kills, tps).await.map(|()| true)
+        }
+        Command::BenchElections { seconds, kills, only } => {
+            dm_chaos::bench::elections::run(Duration::from_secs(seconds), kills, &only).await.map(|()| true)
         }
         Command::BenchScale { changes, kills } => {
             dm_chaos::bench::scale::run(dm_chaos::bench::scale::Options { changes, kills })

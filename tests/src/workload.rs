@@ -1,5 +1,7 @@
 //! Writers that change a source all the time.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -65,6 +67,7 @@ pub fn is_ending(error: &mysql_async::ServerError) -> bool {
 #[derive(Debug)]
 pub struct Workload {
     stop: watch::Sender<bool>,
+    held: Arc<AtomicBool>,
     committed: watch::Receiver<u64>,
     writers: JoinSet<Result<(u32, WorkloadCounts)>>,
 }
@@ -76,16 +79,22 @@ impl Workload {
         prepared.context("the source does not answer")?.context("preparing the workload's tables")?;
         let (stop, stopped) = watch::channel(false);
         let (count, committed) = watch::channel(0);
+        let held = Arc::new(AtomicBool::new(false));
         let mut writers = JoinSet::new();
         for writer in 0..options.connections {
             let (source, options) = (source.clone(), options.clone());
-            let (stopped, count) = (stopped.clone(), count.clone());
+            let (stopped, held, count) = (stopped.clone(), held.clone(), count.clone());
             writers.spawn(async move {
-                let counts = write(source, &options, writer, stopped, count).await;
+                let counts = write(source, &options, writer, stopped, &held, count).await;
                 counts.map(|c| (writer, c)).with_context(|| format!("writer {writer}"))
             });
         }
-        Ok(Self { stop, committed, writers })
+        Ok(Self { stop, held, committed, writers })
+    }
+
+    /// While this is set, the writers leave their transactions out.
+    pub fn held(&self) -> Arc<AtomicBool> {
+        self.held.clone()
     }
 
     /// Transactions committed until now.
@@ -169,6 +178,7 @@ async fn write(
     options: &WorkloadOptions,
     writer: u32,
     mut stopped: watch::Receiver<bool>,
+    held: &AtomicBool,
     count: watch::Sender<u64>,
 ) -> Result<WorkloadCounts> {
     let mut random = StdRng::seed_from_u64(options.seed ^ (u64::from(writer) << 32));
@@ -182,6 +192,9 @@ async fn write(
             biased;
             _ = stopped.wait_for(|s| *s) => break,
             _ = clock.tick() => {}
+        }
+        if held.load(Ordering::Relaxed) {
+            continue;
         }
         let (mut conn, serial) = match connected.take() {
             Some(pair) => pair,

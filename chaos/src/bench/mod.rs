@@ -1,5 +1,7 @@
 //! Benchmarks that print a table, each figure beside its rival where there is one.
+mod clients;
 pub mod ddl;
+pub mod elections;
 pub mod failover;
 mod lag;
 pub mod load;

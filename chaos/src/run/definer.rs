@@ -1,5 +1,11 @@
 //! A writer that changes definitions between its rows.
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use anyhow::{Context, Result, bail};
 use dm_tests::{is_ending, within};
@@ -22,10 +28,10 @@ pub struct Definer {
 }
 
 impl Definer {
-    /// Starts to make, change, empty and drop tables of a schema, and to write rows into them.
-    pub fn start(source: Opts, schema: &str, seed: u64) -> Self {
+    /// Starts to make, change, empty and drop tables of a schema, and to write rows into them; not while it is `held`.
+    pub fn start(source: Opts, schema: &str, seed: u64, held: Arc<AtomicBool>) -> Self {
         let stop = CancellationToken::new();
-        let task = define(source, schema.to_owned(), StdRng::seed_from_u64(seed), stop.clone());
+        let task = define(source, schema.to_owned(), StdRng::seed_from_u64(seed), held, stop.clone());
         Self { stop, task: AbortOnDropHandle::new(tokio::spawn(task)) }
     }
 
@@ -38,7 +44,13 @@ impl Definer {
     }
 }
 
-async fn define(source: Opts, schema: String, mut random: StdRng, stop: CancellationToken) -> Result<u64> {
+async fn define(
+    source: Opts,
+    schema: String,
+    mut random: StdRng,
+    held: Arc<AtomicBool>,
+    stop: CancellationToken,
+) -> Result<u64> {
     let mut conn: Option<Conn> = None;
     let mut ddls = 0;
     let mut serial = 0u64;
@@ -46,6 +58,9 @@ async fn define(source: Opts, schema: String, mut random: StdRng, stop: Cancella
         let rest = Duration::from_millis(random.random_range(REST));
         if stop.run_until_cancelled(tokio::time::sleep(rest)).await.is_none() {
             break;
+        }
+        if held.load(Ordering::Relaxed) {
+            continue;
         }
         serial += 1;
         // The source may be away on purpose, and what came of a statement that lost its connection is not known: the next

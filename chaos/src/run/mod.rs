@@ -11,6 +11,7 @@ pub(crate) mod masters;
 pub(crate) mod members;
 pub(crate) mod nemesis;
 mod options;
+mod pace;
 pub(crate) mod page;
 mod patience;
 pub(crate) mod report;
@@ -54,9 +55,12 @@ pub async fn run(mut options: Options) -> Result<bool> {
     if options.target == Target::TidbStandIn {
         options.scenario = options.scenario.behind_stand_in()?;
     }
-    if options.scenario.needs_network() {
+    if options.scenario.needs_network() || !options.distances.is_empty() {
         match within(SETUP, "start a network", System::network(options.seed)).await {
             Ok(made) => network = Some(made),
+            Err(error) if !options.distances.is_empty() => {
+                return Err(error.context("--distances needs a network between the masters"));
+            }
             Err(error) => {
                 options.scenario =
                     options.scenario.without_network().with_context(|| format!("{error:#}"))?;
@@ -101,9 +105,14 @@ async fn chaos(options: &Options, system: &mut System, left_out: Option<String>)
         _ => true,
     };
     let faults: Vec<Fault> = faults.filter(possible).collect();
-    let end = tokio::time::Instant::now() + options.time;
-    let (mut findings, mut patience) = (Vec::new(), CALM);
-    while tokio::time::Instant::now() < end {
+    let begun = tokio::time::Instant::now();
+    let (mut findings, mut patience, mut distance) = (Vec::new(), CALM, None);
+    while begun.elapsed() < options.time || nemesis.injected.len() < options.faults {
+        if let Some(now) = options.distance_at(begun.elapsed()).filter(|now| distance != Some(*now)) {
+            distance = Some(now);
+            system.cluster.network()?.set_round_trip(Duration::from_millis(now));
+            timeline.note(format!("the masters are {now} ms apart"));
+        }
         // What does not come back is found here; more faults would hide it.
         if let Err(error) = nemesis.strike(system, &load, &faults).await {
             findings.push(format!("after {}: {error:#}", nemesis.last()));

@@ -23,6 +23,10 @@ pub struct Options {
     pub target: Target,
     /// Time in which faults are injected.
     pub time: Duration,
+    /// The run goes on past its time until so many faults were injected.
+    pub faults: usize,
+    /// Round trips between the masters in milliseconds, each for an equal share of the time.
+    pub distances: Vec<u64>,
     /// Where the report goes.
     pub out: PathBuf,
 }
@@ -36,9 +40,23 @@ impl Options {
             Target::Mysql => " --target mysql",
             Target::TidbStandIn => " --target tidb-stand-in",
         };
-        format!(
+        let mut command = format!(
             "dm-chaos run --scenario {} --seed {} --minutes {minutes}{target}",
             self.scenario.name, self.seed
-        )
+        );
+        if self.faults > 0 {
+            command += &format!(" --faults {}", self.faults);
+        }
+        if !self.distances.is_empty() {
+            let distances: Vec<String> = self.distances.iter().map(u64::to_string).collect();
+            command += &format!(" --distances {}", distances.join(","));
+        }
+        command
+    }
+
+    /// The round trip between the masters so long after the beginning.
+    pub fn distance_at(&self, elapsed: Duration) -> Option<u64> {
+        let share = elapsed.as_millis() * self.distances.len() as u128 / self.time.as_millis().max(1);
+        usize::try_from(share).ok().and_then(|n| self.distances.get(n)).or(self.distances.last()).copied()
     }
 }

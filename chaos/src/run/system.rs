@@ -217,9 +217,10 @@ impl System {
                 heap_in: 10,
                 keyless: seed % 2 == 0,
             };
-            load.writers.push(Workload::start(origin.database.opts(), options).await?);
+            let writers = Workload::start(origin.database.opts(), options).await?;
             load.probes.push(Probe::start(origin.database.opts(), self.target.opts(), &origin.schema).await?);
-            load.definers.push(Definer::start(origin.database.opts(), &origin.schema, seed));
+            load.definers.push(Definer::start(origin.database.opts(), &origin.schema, seed, writers.held()));
+            load.writers.push(writers);
             load.shards.push(Shards::start(origin.database.opts(), seed));
         }
         Ok(load)

@@ -9,7 +9,7 @@ use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 use super::{
     leaders::{self, NewLeader},
-    members,
+    members, pace,
     samples::{Sample, samples},
     system::{Load, System, TASK},
     timeline::{Kind, Timeline},
@@ -28,6 +28,7 @@ pub struct Watch {
     members: AbortOnDropHandle<Result<()>>,
     samples: AbortOnDropHandle<Vec<Vec<Sample>>>,
     leaders: AbortOnDropHandle<Vec<NewLeader>>,
+    pace: AbortOnDropHandle<()>,
 }
 
 impl Watch {
@@ -38,6 +39,7 @@ impl Watch {
         let owners = owners(system.target.opts(), timeline.clone(), stop.clone());
         let gauges = load.probes.iter().map(crate::probe::Probe::gauge).collect();
         let leaders = leaders::watch(&system.cluster, timeline.clone(), stop.clone());
+        let pace = pace::keep(load, timeline.clone(), stop.clone());
         let samples = samples(gauges, timeline, stop.clone());
         Self {
             stop,
@@ -45,12 +47,14 @@ impl Watch {
             members: AbortOnDropHandle::new(tokio::spawn(members)),
             samples: AbortOnDropHandle::new(tokio::spawn(samples)),
             leaders: AbortOnDropHandle::new(tokio::spawn(leaders)),
+            pace: AbortOnDropHandle::new(tokio::spawn(pace)),
         }
     }
 
     /// Ends it; gives the samples of each source, and who began to lead.
     pub async fn stop(self) -> Result<(Vec<Vec<Sample>>, Vec<NewLeader>)> {
         self.stop.cancel();
+        within(2 * ANSWER, "end the pacing of the writers", self.pace).await?;
         within(2 * ANSWER, "end the watch of the owners", self.owners).await?;
         within(2 * ANSWER, "end the watch of the members", self.members).await??;
         let leaders = within(2 * ANSWER, "end the watch of the leaders", self.leaders).await?;

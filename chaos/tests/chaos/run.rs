@@ -9,19 +9,15 @@ use serde_json::Value as Json;
 
 use crate::scene::dm_chaos;
 
-/// Starting, checking and ending take so long at most, beside the time of the faults.
-const REST: Duration = Duration::from_secs(4 * 60);
+/// Starting, checking and ending take so long at most, and faults that come after their time.
+const REST: Duration = Duration::from_secs(6 * 60);
 
 /// Runs it; gives the exit code, what was printed, and the report.
-async fn run(scenario: &str, seed: u64, time: Duration, broken: &str) -> Result<(Option<i32>, String, Json)> {
-    run_at("mariadb", scenario, seed, time, broken).await
-}
-
-async fn run_at(
-    target: &str,
+async fn run(
     scenario: &str,
     seed: u64,
     time: Duration,
+    more: &[&str],
     broken: &str,
 ) -> Result<(Option<i32>, String, Json)> {
     let scratch = Scratch::new("chaos-run")?;
@@ -39,7 +35,7 @@ async fn run_at(
             "--out",
         ])
         .arg(&out)
-        .args(["--target", target])
+        .args(more)
         .env("RAFT_DM_BROKEN", broken)
         .output_to(&printed)
         .start()?;
@@ -54,16 +50,18 @@ async fn run_at(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn faults_of_workers_find_nothing_at_the_stand_in_for_tidb() -> Result<()> {
-    let (code, text, report) = run_at("tidb-stand-in", "worker", 4000, Duration::from_secs(60), "").await?;
+    let (code, text, report) =
+        run("worker", 4000, Duration::from_secs(45), &["--target=tidb-stand-in", "--faults=2"], "").await?;
     ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
     ensure!(report["injected"][1].is_object() && report["summary"]["ddls"].as_u64() > Some(10), "{text}");
     Ok(())
 }
 
-/// Five minutes of everything. Longer: `dm-chaos run --minutes 30`.
+/// Three minutes of everything, and 15 faults however slow the machine is. Longer: `dm-chaos run --minutes 30`.
 #[tokio::test(flavor = "multi_thread")]
 async fn mixed_faults_find_nothing() -> Result<()> {
-    let (code, text, report) = run("mixed", 20_261_125, Duration::from_secs(5 * 60), "").await?;
+    let (code, text, report) =
+        run("mixed", 20_261_125, Duration::from_secs(3 * 60), &["--faults=15"], "").await?;
     println!("{text}");
     ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
     let injected = report["injected"].as_array().context("no faults")?;
@@ -77,19 +75,20 @@ async fn mixed_faults_find_nothing() -> Result<()> {
         count("transactions") > 10_000
             && count("rows") > 10_000
             && count("lane_writes") > 1_000
-            && count("ddls") > 100
+            && count("ddls") > 50
             && count("silences") > 0
             && count("transfers") > 0
-            && report["summary"]["operations"][0].as_u64().is_some_and(|answered| answered > 500),
+            && report["summary"]["operations"][0].as_u64().is_some_and(|answered| answered > 200),
         "{text}"
     );
     Ok(())
 }
 
-/// As many faults between masters as 75 seconds have room for. All of their kinds: `dm-chaos run --scenario masters --minutes 6`.
+/// As many faults between masters as 75 seconds have room for, at three distances. All of their kinds: `dm-chaos run --scenario masters --minutes 6`.
 #[tokio::test(flavor = "multi_thread")]
 async fn faults_between_masters_find_nothing() -> Result<()> {
-    let (code, text, report) = run("masters", 4, Duration::from_secs(75), "").await?;
+    let (code, text, report) =
+        run("masters", 4, Duration::from_secs(75), &["--faults=4", "--distances=0,30,200"], "").await?;
     println!("{text}");
     ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
     let injected = report["injected"].as_array().context("no faults")?;
@@ -104,7 +103,7 @@ async fn faults_between_masters_find_nothing() -> Result<()> {
 async fn rows_that_come_twice_are_found() -> Result<()> {
     let broken = "no_epoch,no_seq,no_kill,no_ddl_kill,no_ddl_wait";
     for seed in 6..9 {
-        let (code, text, report) = run("worker-asleep", seed, Duration::from_secs(40), broken).await?;
+        let (code, text, report) = run("worker-asleep", seed, Duration::from_secs(40), &[], broken).await?;
         println!("{text}");
         let findings = report["findings"].as_array().context("no findings")?;
         ensure!(code == Some(i32::from(!findings.is_empty())), "exit code {code:?}: {text}");

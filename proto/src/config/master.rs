@@ -10,8 +10,8 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Where nothing is said: for masters less than 50 ms apart, there and back.
-const HEARTBEAT: Duration = Duration::from_millis(50);
+/// Where nothing is said: for masters up to 300 ms apart, there and back.
+const HEARTBEAT: Duration = Duration::from_millis(150);
 /// A failover takes many of them, and `list-member` takes a master for dead after a second.
 const HEARTBEATS: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_millis(300);
 
@@ -86,7 +86,7 @@ pub struct MasterFile {
     #[arg(skip)]
     pub lease_ttl: Option<String>,
     /// Time between heartbeats of the leading master, `20ms` to `300ms`. A message has to reach the other masters and come back within
-    /// it. The same on every master. Default: `50ms`.
+    /// two of them; a lost leader is replaced after about seven. The same on every master. Default: `150ms`.
     #[arg(skip)]
     pub heartbeat_interval: Option<String>,
     /// How long workers go on with their tasks while they hear from no master; `0`: for ever. Default: `10m`.

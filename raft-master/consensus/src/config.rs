@@ -27,9 +27,9 @@ pub struct ConsensusConfig {
     pub security: Security,
     /// Time between heartbeats of the leader.
     pub heartbeat: Duration,
-    /// Shortest silence after which a member stands for election.
+    /// Deadline of a vote. The engine's own election timer, which only backs ours up, waits at least so long after the lease.
     pub election_min: Duration,
-    /// Longest such silence; also the leader's lease. Failover takes about max + U(min, max) + 50 ms.
+    /// The leader's lease: no member votes for another one so soon after a heartbeat.
     pub election_max: Duration,
     /// Deadline of one call to another member that may wait for its disk.
     pub peer_timeout: Duration,
@@ -79,16 +79,27 @@ impl ConsensusConfig {
             #[cfg(feature = "simulation")]
             memory_log: None,
         };
-        config.set_heartbeat(Duration::from_millis(50));
+        config.set_heartbeat(Duration::from_millis(150));
         config
     }
 
-    /// Sets the time between heartbeats, and the election timeouts that follow from it. It must be longer than a round trip between the
-    /// members: a heartbeat that is not confirmed when the next one is due counts as lost.
+    /// Sets the time between heartbeats, and the election timeouts that follow from it.
     pub fn set_heartbeat(&mut self, heartbeat: Duration) {
         self.heartbeat = heartbeat;
         self.election_min = heartbeat * 4;
         self.election_max = heartbeat * 6;
+    }
+
+    /// A heartbeat that is confirmed later counts as lost. It has the round trip, and the follower's disk, to wait for. Two in a row fit
+    /// into the lease.
+    pub(crate) fn heartbeat_deadline(&self) -> Duration {
+        (self.election_max / 2).min(self.election_min * 3 / 4)
+    }
+
+    /// A leader without a majority is quiet for so long, then tries for as long, in turns: time for the others' leases to end, and for
+    /// their election.
+    pub(crate) fn quiet_period(&self) -> Duration {
+        self.election_max * 2
     }
 
     /// Parses `m1=http://h:p,m2=http://h:p` as the command line has it.

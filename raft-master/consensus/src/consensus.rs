@@ -10,7 +10,7 @@ use std::{
 };
 
 use dm_net::Listener;
-use futures::Stream;
+use futures::{FutureExt as _, Stream};
 use openraft::{
     Config, Instant, Raft, ReadPolicy, SnapshotPolicy,
     async_runtime::watch::WatchReceiver,
@@ -29,14 +29,15 @@ use tonic::transport::server::Connected;
 use crate::{
     ConsensusConfig, FatalError, Leadership, Machine, Member, ProposeError, ReadError, StartError,
     bootstrap::Bootstrap,
-    disk,
+    disk, distance,
     fatal::FatalFlag,
     identity::Identity,
-    leadership,
+    joint, leadership,
     network::{self, Channels, NetworkFactory, PeerService},
     snapshot::SnapshotFolder,
     state::AppliedState,
     store::{Log, Watchdog},
+    timers::Timers,
     types::{Command, PeerNode, TypeConfig},
 };
 
@@ -129,12 +130,13 @@ impl<M: Machine> Consensus<M> {
         let opened = disk::blocking(opening).await;
         let (identity, store, state) = opened.map_err(|error| StartError::Engine(error.to_string()))??;
 
-        let channels = Arc::new(Channels::new(config.security.clone()));
+        let channels = Arc::new(Channels::new(config.security.clone(), config.election_max));
+        let quiet = Arc::new(AtomicBool::new(false));
         let network = NetworkFactory {
             identity: identity.clone(),
             channels: channels.clone(),
             timeout: config.peer_timeout,
-            heartbeat_timeout: config.election_min / 2,
+            quiet: quiet.clone(),
         };
         let engine = Arc::new(engine_config(&config)?);
         let started = Raft::new(identity.node_id, engine, network, store.clone(), state.clone()).await;
@@ -186,7 +188,8 @@ impl<M: Machine> Consensus<M> {
             join: config.join.clone(),
             timeout: config.peer_timeout,
             admission: ADMISSION_DEADLINE,
-            contact_time: network::CONNECT + config.election_max,
+            contact_time: (network::CONNECT + config.election_max)
+                .max(config.quiet_period() + config.heartbeat),
             fatal_flag: fatal_flag.clone(),
         };
         let joining = {
@@ -196,22 +199,32 @@ impl<M: Machine> Consensus<M> {
                 stop.run_until_cancelled(bootstrap.run()).await;
             }
         };
-        let silencing = {
+        let timers = Timers { raft: raft.clone(), config: config.clone(), evicted: evicted.clone(), quiet };
+        let timing = {
             let (stop, fatal_flag, raft) = (stop.clone(), fatal_flag.clone(), raft.clone());
             async move {
-                if let Some(error) = stop.run_until_cancelled(fatal_flag.wait()).await {
-                    // The process may take a while to end. The other members can elect a leader without waiting for that.
-                    raft.runtime_config().heartbeat(false);
-                    raft.runtime_config().elect(false);
-                    tracing::error!(%error, "this member must end");
+                tokio::select! {
+                    biased;
+                    () = stop.cancelled() => {}
+                    error = fatal_flag.wait() => {
+                        // The process may take a while to end. The other members can elect a leader without waiting for that.
+                        raft.runtime_config().heartbeat(false);
+                        raft.runtime_config().elect(false);
+                        tracing::error!(%error, "this member must end");
+                    }
+                    never = timers.run() => match never {},
                 }
             }
         };
+        let finishing = joint::finish(raft.clone(), config.election_max);
+        let measuring = distance::warn(raft.clone(), identity.clone(), channels.clone(), config.clone());
+        let until_stop = stop.clone().run_until_cancelled_owned(futures::future::join(finishing, measuring));
         let tasks = vec![
             tokio::spawn(leadership_task),
             tokio::spawn(serving),
             tokio::spawn(joining),
-            tokio::spawn(silencing),
+            tokio::spawn(timing),
+            tokio::spawn(until_stop.map(drop)),
         ];
         let in_flight = Semaphore::new(config.max_in_flight);
         let inner = Inner {
@@ -476,7 +489,9 @@ fn millis(duration: Duration) -> u64 {
 fn engine_config(config: &ConsensusConfig) -> Result<Config, StartError> {
     let engine = Config {
         cluster_name: "raft-dm".into(),
-        heartbeat_interval: millis(config.heartbeat),
+        // The engine takes this for the deadline of a heartbeat, too. `Timers` sends the heartbeats in between.
+        heartbeat_interval: millis(config.heartbeat_deadline()),
+        quorum_loss_probe_interval: Some(millis(config.quiet_period())),
         election_timeout_min: millis(config.election_min),
         election_timeout_max: millis(config.election_max),
         install_snapshot_timeout: millis(SNAPSHOT_DEADLINE),

@@ -105,7 +105,7 @@ async fn prepare(node: &Arc<Node>) -> Option<String> {
             Ok(_) => {}
             Err(ReadError::NoQuorum(reason)) => {
                 let heartbeat_ms = node.settings.consensus.heartbeat.as_millis();
-                warn!(%reason, heartbeat_ms, "leading, but no majority confirms it within `heartbeat-interval`");
+                warn!(%reason, heartbeat_ms, "leading, but no majority confirms it within three times `heartbeat-interval`");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }

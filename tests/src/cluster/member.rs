@@ -23,6 +23,7 @@ pub(super) struct Setup {
     pub env: Vec<(String, String)>,
     /// Masters are in it; workers are at its host.
     pub network: Option<Arc<Network>>,
+    pub sync_delay: Option<Duration>,
 }
 
 impl Setup {
@@ -63,7 +64,12 @@ impl Member {
             format!("--peer-urls=http://{host}:{peer_port}"),
             format!("--advertise-peer-urls=http://{host}:{peer_port}"),
         ];
-        let enter = setup.network.as_ref().map_or(Ok(Vec::new()), |network| network.enter(name))?;
+        let mut enter = setup.network.as_ref().map_or(Ok(Vec::new()), |network| network.enter(name))?;
+        if let Some(delay) = setup.sync_delay {
+            // With -D the master keeps the process id, and strace ends with it.
+            let strace = "strace -D -f -qq --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync -e inject=fsync,fdatasync";
+            enter.extend(format!("{strace}:delay_exit={}", delay.as_micros()).split(' ').map(OsString::from));
+        }
         let addr = SocketAddrV4::new(host, port);
         Ok(Self::new(setup, (enter, "dm-master"), name, addr, &[&own, args].concat()))
     }

@@ -38,6 +38,8 @@ pub struct ClusterOptions {
     pub env: Vec<(String, String)>,
     /// Size in MiB of a file system of its own for each member's folder.
     pub disks: Option<u64>,
+    /// Each `fsync` and `fdatasync` of a master takes so much longer; needs strace.
+    pub sync_delay: Option<Duration>,
     /// Each member's wall clock can be moved ([`Cluster::move_clock`]); needs [`clocks_can_move`].
     pub clocks: bool,
     /// Folder with `ca.pem`, and `node.pem` and `node.key` of every member: all connections are encrypted.
@@ -358,6 +360,7 @@ impl Cluster {
             dir: self.scratch.path().to_owned(),
             env: self.options.env.clone(),
             network: self.options.network.clone(),
+            sync_delay: self.options.sync_delay,
         }
     }
 

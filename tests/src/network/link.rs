@@ -38,6 +38,8 @@ type Connection = ([u8; 6], [u8; 6]);
 pub(super) struct Links {
     /// Per port of the sender and of the receiver.
     links: Vec<Vec<Link>>,
+    /// The way between two ports that are not ours, which no fault shortens.
+    pub distance: Duration,
     /// Connections made since a link has forgotten the others.
     fresh: HashSet<Connection>,
     random: StdRng,
@@ -47,6 +49,7 @@ impl Links {
     pub fn new(ports: usize, seed: u64) -> Self {
         Self {
             links: vec![vec![Link::default(); ports]; ports],
+            distance: Duration::ZERO,
             fresh: HashSet::new(),
             random: StdRng::seed_from_u64(seed),
         }
@@ -78,9 +81,10 @@ impl Links {
                 return Fate::Lost;
             }
         }
+        let distance = if from == 0 || port == 0 { Duration::ZERO } else { self.distance };
         match link.loss > 0.0 && self.random.random_bool(link.loss.min(1.0)) {
             true => Fate::Lost,
-            false => Fate::Arrives { port, after: link.delay },
+            false => Fate::Arrives { port, after: link.delay + distance },
         }
     }
 }

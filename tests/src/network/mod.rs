@@ -6,6 +6,7 @@ mod switch;
 
 use std::ffi::OsString;
 use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 
@@ -121,6 +122,11 @@ impl Network {
     pub fn set_both(&self, one: &str, other: &str, link: Link) -> Result<()> {
         self.set(one, other, link)?;
         self.set(other, one, link)
+    }
+
+    /// From now on a round trip between two members takes so long, and what their links add.
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.switch.links(|links| links.distance = round_trip / 2);
     }
 
     /// All links are as new.

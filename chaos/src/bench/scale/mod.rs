@@ -1,5 +1,4 @@
 //! The control plane with many workers, sources and tasks; the workers are simulated, the masters are real.
-mod clients;
 mod worker;
 
 use std::{
@@ -12,7 +11,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Cluster, wait_until, wait_until_value};
 
 use self::worker::{Traffic, Worker};
-use super::{percentile, usage::Usage};
+use super::{clients, percentile, usage::Usage};
 
 const SOURCES: usize = 1000;
 const TASKS_PER_SOURCE: usize = 3;

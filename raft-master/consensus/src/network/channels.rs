@@ -23,7 +23,7 @@ pub enum Purpose {
     Snapshot,
 }
 
-/// Longest wait for a connection.
+/// Longest wait for a connection, unless the lease is longer.
 pub const CONNECT: Duration = Duration::from_secs(1);
 /// Connections that are kept: a bound for those to former addresses.
 const MAX_OPEN: usize = 128;
@@ -32,6 +32,7 @@ const MAX_OPEN: usize = 128;
 #[derive(Debug)]
 pub struct Channels {
     security: Security,
+    connect: Duration,
     open: Mutex<HashMap<(String, Purpose), Channel>>,
     /// Addresses by the newest membership: the engine keeps its clients when only an address changes.
     addresses: Mutex<HashMap<u64, String>>,
@@ -41,8 +42,15 @@ pub struct Channels {
 
 impl Channels {
     /// Without connections.
-    pub fn new(security: Security) -> Self {
-        Self { security, open: Mutex::default(), addresses: Mutex::default(), moved: Mutex::default() }
+    pub fn new(security: Security, lease: Duration) -> Self {
+        let connect = CONNECT.max(lease);
+        Self {
+            security,
+            connect,
+            open: Mutex::default(),
+            addresses: Mutex::default(),
+            moved: Mutex::default(),
+        }
     }
 
     /// Takes the addresses of a new membership.
@@ -76,7 +84,7 @@ impl Channels {
             return Ok(channel.clone());
         }
         let channel = Endpoint::from_shared(format!("http://{addr}"))?
-            .connect_timeout(CONNECT)
+            .connect_timeout(self.connect)
             .tcp_nodelay(true)
             .tcp_keepalive(Some(Duration::from_secs(5)))
             // Without these a connection whose packets are dropped looks alive for ever.
@@ -103,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_member_is_found_where_it_was_before() {
-        let channels = Channels::new(Security::default());
+        let channels = Channels::new(Security::default(), CONNECT);
         let set_members = |peer_addr: &str| {
             let (name, client_addr) = ("m1".to_owned(), String::new());
             channels.set_members(&[Member {

@@ -1,5 +1,12 @@
 //! Calls to other members, each with a deadline.
-use std::{future::Future, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use dm_proto::peer::{self as pb, peer_client::PeerClient};
 use openraft::{
@@ -27,8 +34,9 @@ pub struct NetworkFactory {
     pub channels: Arc<Channels>,
     /// Deadline of a call that waits for the other's disk.
     pub timeout: Duration,
-    /// Deadline of a heartbeat.
-    pub heartbeat_timeout: Duration,
+    /// Whether this member leads without a majority and lets the others elect. The engine holds back only its heartbeats then, but
+    /// entries and snapshots renew a follower's lease as well.
+    pub quiet: Arc<AtomicBool>,
 }
 
 impl NetworkFactory {
@@ -77,6 +85,15 @@ impl Client {
         match self.factory.identity.header(self.target) {
             Some(header) => Ok(Some(header)),
             None => Err(unreachable(&Malformed("this member does not belong to a cluster yet"))),
+        }
+    }
+
+    fn unless_quiet(&self) -> Rpc<()> {
+        match self.purpose != Purpose::Heartbeat && self.factory.quiet.load(Ordering::Relaxed) {
+            true => {
+                Err(unreachable(&Malformed("no majority confirms this leader; it lets the others elect")))
+            }
+            false => Ok(()),
         }
     }
 
@@ -144,6 +161,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+        self.unless_quiet()?;
         let message = pb::AppendRequest {
             header: self.header()?,
             vote: Some(codec::vote_to_pb(&request.vote)),
@@ -151,9 +169,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
             entries: request.entries.iter().map(codec::entry_to_pb).collect(),
             leader_commit: request.leader_commit.as_ref().map(codec::log_id_to_pb),
         };
-        // The engine's own bound for entries is one heartbeat, less than a sync on a busy disk takes.
+        // The engine's own bound for entries is that of a heartbeat, less than many entries on a busy disk take.
         let timeout = match self.purpose {
-            Purpose::Heartbeat => option.hard_ttl().max(self.factory.heartbeat_timeout),
+            Purpose::Heartbeat => option.hard_ttl(),
             _ => self.factory.timeout,
         };
         let response = self
@@ -195,6 +213,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        self.unless_quiet()?;
         let header = self.header()?;
         let cluster_id = self.factory.identity.cluster_id().unwrap_or_default();
         let first = pb::SnapshotChunk {

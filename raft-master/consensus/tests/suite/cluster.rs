@@ -1,5 +1,5 @@
 //! Three members in one process.
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dm_consensus::{Consensus, FatalError, MembershipError, ProposeError, ReadError, StartError};
 
@@ -171,37 +171,4 @@ async fn an_unknown_command_stops_the_node_loudly() {
             node.shutdown().await;
         }
     }
-}
-
-/// A measurement, not a test: `cargo test -p dm-consensus --test suite failover -- --ignored --nocapture`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-#[ignore = "a measurement"]
-async fn failover_times_with_default_timing() {
-    let temp = tempfile::tempdir().unwrap();
-    let mut configs = configs(temp.path(), &["m1", "m2", "m3"]);
-    let default = dm_consensus::ConsensusConfig::new("x", "/x");
-    for config in &mut configs {
-        config.heartbeat = default.heartbeat;
-        config.election_min = default.election_min;
-        config.election_max = default.election_max;
-        config.request_timeout = Duration::from_millis(500);
-    }
-    let mut nodes = start_all(&configs).await;
-    let mut times = Vec::new();
-    for round in 0..10_u32 {
-        put(&nodes, &round.to_be_bytes()).await;
-        let first = leader(&nodes).await;
-        let at = nodes.iter().position(|node| node.node_id() == first.node_id()).unwrap();
-        nodes.remove(at);
-        let gone = configs.iter().find(|config| config.name == first.name()).unwrap();
-        let started = Instant::now();
-        first.shutdown().await;
-        put(&nodes, b"after").await;
-        times.push(started.elapsed().as_millis());
-        drop(first);
-        nodes.push(start(gone).await);
-    }
-    times.sort_unstable();
-    println!("leader stopped -> first commit by another, ms: {times:?}");
-    stop_all(nodes).await;
 }

@@ -1,11 +1,11 @@
 //! Members that lag, come, move and go.
-use std::time::Duration;
+use std::{task::Poll, time::Duration};
 
 use dm_consensus::{ConsensusConfig, FatalError};
 use dm_proto::peer::{Header, VoteRequest, peer_client::PeerClient};
 
 use crate::nodes::{
-    PATIENCE, applied, config, configs, eventually, free_addr, leader, ledger, put, start, start_all,
+    Node, PATIENCE, applied, config, configs, eventually, free_addr, leader, ledger, put, start, start_all,
     stop_all,
 };
 
@@ -249,4 +249,41 @@ async fn members_find_each_other_when_all_have_moved() {
     })
     .await;
     stop_all(nodes).await;
+}
+
+/// Starts to remove a follower of four members, and drops that call between its two entries. Gives the leader and the follower's id.
+async fn half_a_removal(nodes: &[Node]) -> (Node, u64) {
+    let first = leader(nodes).await;
+    let before = put(std::slice::from_ref(&first), b"before").await;
+    let id = nodes.iter().map(Node::node_id).find(|id| *id != first.node_id()).unwrap();
+    // The first entry is applied before its caller hears of it.
+    let mut removal = Box::pin(first.remove_member(id));
+    let cut = std::future::poll_fn(|context| match *first.applied().borrow() > before {
+        true => Poll::Ready(None),
+        false => removal.as_mut().poll(context).map(Some),
+    });
+    assert!(cut.await.is_none(), "the removal was not cut");
+    drop(removal);
+    assert_eq!(first.members().len(), 4);
+    (first, id)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 3)]
+async fn a_change_that_was_cut_in_two_is_finished_by_the_next_leader_or_the_same() {
+    for leader_ends in [true, false] {
+        let temp = tempfile::tempdir().unwrap();
+        let mut nodes = start_all(&configs(temp.path(), &["m1", "m2", "m3", "m4"])).await;
+        let (first, removed) = half_a_removal(&nodes).await;
+        if leader_ends {
+            first.shutdown().await;
+            nodes.retain(|node| node.node_id() != first.node_id());
+        }
+        let (gone, rest): (Vec<_>, Vec<_>) = nodes.into_iter().partition(|node| node.node_id() == removed);
+        let finished = |node: &Node| node.members().iter().all(|member| member.id != removed);
+        eventually("the end of the removal", async || rest.iter().all(finished).then_some(())).await;
+        // Two of four would be no majority.
+        stop_all(gone).await;
+        put(&rest, b"after").await;
+        stop_all(rest).await;
+    }
 }

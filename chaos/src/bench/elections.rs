@@ -1,0 +1,136 @@
+//! Whether masters with their default timing keep a leader that lives, and how soon they replace one that is killed.
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, Result};
+use dm_tests::{Cluster, ClusterOptions, DatabaseOptions, Flavor, Network, wait_until_value};
+
+use super::{clients, percentile};
+use crate::deployment::{Deployment, TASK};
+
+const DEADLINE: Duration = Duration::from_secs(60);
+/// Between two changes while nothing is broken.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// Where the masters run.
+struct Setting {
+    name: &'static str,
+    round_trip_ms: u64,
+    /// Four threads for each core compete for it, and each sync takes [`SLOW_SYNC`] more.
+    busy: bool,
+}
+
+/// A hard disk that others use too.
+const SLOW_SYNC: Duration = Duration::from_millis(25);
+const SETTINGS: [Setting; 4] = [
+    Setting { name: "near", round_trip_ms: 0, busy: false },
+    Setting { name: "busy, slow disk", round_trip_ms: 0, busy: true },
+    Setting { name: "30 ms apart", round_trip_ms: 30, busy: false },
+    Setting { name: "200 ms apart", round_trip_ms: 200, busy: false },
+];
+
+/// Prints a line for each setting whose name holds `only`.
+pub async fn run(calm: Duration, kills: u32, only: &str) -> Result<()> {
+    println!(
+        "three masters: {} s of changes without a fault, then {kills} kills of the leader",
+        calm.as_secs()
+    );
+    println!("{:<18} {:>8} {:>8} {:>10}   first change after a kill, ms (goal p99: 2000)", "", "", "", "");
+    println!(
+        "{:<18} {:>8} {:>8} {:>10} {:>8} {:>8} {:>8}",
+        "", "changes", "failed", "elections", "p50", "p99", "max"
+    );
+    for setting in SETTINGS.iter().filter(|setting| setting.name.contains(only)) {
+        let network = match setting.round_trip_ms {
+            0 => None,
+            _ => Some(Arc::new(Network::start(3, 0).await?)),
+        };
+        let options = ClusterOptions {
+            masters: 3,
+            workers: 1,
+            network: network.clone(),
+            sync_delay: setting.busy.then_some(SLOW_SYNC),
+            ..ClusterOptions::default()
+        };
+        let flavors = (Flavor::MariaDb, Flavor::MariaDb);
+        let mut deployment = Deployment::start_cluster(flavors, options, DatabaseOptions::default()).await?;
+        deployment.source.run(&["CREATE DATABASE work", "CREATE TABLE work.t (id INT PRIMARY KEY)"]).await?;
+        deployment.start_task(&["work"]).await?;
+        deployment.wait_syncing(DEADLINE).await?;
+        if let Some(network) = network {
+            network.set_round_trip(Duration::from_millis(setting.round_trip_ms));
+        }
+        let _competitors = setting.busy.then(Competitors::start);
+        let cluster = &mut deployment.cluster;
+        let measured = measure(cluster, calm, kills).await;
+        println!("{:<18} {}", setting.name, measured.with_context(|| cluster.last_words())?);
+    }
+    Ok(())
+}
+
+async fn measure(cluster: &mut Cluster, calm: Duration, kills: u32) -> Result<String> {
+    let mut master = clients::connect(&cluster.member(&cluster.leader().await?)?.addr()).await?;
+    let (begun, before) = (Instant::now(), leaderships(cluster)?);
+    let (mut changes, mut failed) = (0, 0);
+    while begun.elapsed() < calm {
+        changes += 1;
+        failed += u32::from(clients::change(&mut master, TASK, changes).await.is_err());
+        tokio::time::sleep(PAUSE).await;
+    }
+    let elections = leaderships(cluster)? - before;
+
+    let mut times = Vec::new();
+    for n in 0..kills {
+        let leader = cluster.leader().await?;
+        let others: Vec<String> = cluster.names(true).into_iter().filter(|name| *name != leader).collect();
+        let master = clients::connect(&cluster.member(&others[n as usize % others.len()])?.addr()).await?;
+        let begun = Instant::now();
+        cluster.kill9(&leader)?;
+        wait_until_value(DEADLINE, "a change to be accepted", async || {
+            clients::change(&mut master.clone(), TASK, changes + 1 + u64::from(n)).await.map(Some)
+        })
+        .await?;
+        times.push(begun.elapsed());
+        cluster.restart(&leader)?;
+        cluster.wait_ready().await?;
+    }
+    let ms = |percent| percentile(&times, percent).unwrap_or_default().as_millis();
+    Ok(format!("{changes:>8} {failed:>8} {elections:>10} {:>8} {:>8} {:>8}", ms(50), ms(99), ms(100)))
+}
+
+/// How often a master has begun to lead.
+fn leaderships(cluster: &Cluster) -> Result<usize> {
+    let of = |name: &String| {
+        Ok(cluster.member(name)?.log_text()?.matches("the duties of the leader begin").count())
+    };
+    cluster.names(true).iter().map(of).sum()
+}
+
+/// Threads that only compute, until this is dropped.
+struct Competitors(Arc<AtomicBool>);
+
+impl Competitors {
+    fn start() -> Self {
+        let running = Arc::new(AtomicBool::new(true));
+        for _ in 0..4 * std::thread::available_parallelism().map_or(1, usize::from) {
+            let running = running.clone();
+            std::thread::spawn(move || {
+                while running.load(Ordering::Relaxed) {
+                    std::hint::spin_loop();
+                }
+            });
+        }
+        Self(running)
+    }
+}
+
+impl Drop for Competitors {
+    fn drop(&mut self) {
+        self.0.store(false, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,94 @@
+//! Tells the operator of members that are too far away for the heartbeat.
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use openraft::{Raft, async_runtime::watch::WatchReceiver};
+use tokio::time::Instant;
+
+use crate::{
+    ConsensusConfig, Machine,
+    identity::Identity,
+    leadership,
+    network::{Channels, hello},
+    state::AppliedState,
+    types::TypeConfig,
+};
+
+/// The longest `heartbeat-interval` that a master accepts, in milliseconds.
+const LONGEST: u128 = 300;
+/// Pause before a member that did not answer is asked again.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// Measures the round trip to each member once, as soon as it answers. Runs until it is dropped.
+pub async fn warn<M: Machine>(
+    raft: Raft<TypeConfig, AppliedState<M>>,
+    identity: Arc<Identity>,
+    channels: Arc<Channels>,
+    config: ConsensusConfig,
+) {
+    let mut measured = BTreeSet::from([identity.node.name.clone()]);
+    // The last third of a heartbeat's deadline is for the follower's disk.
+    let allowed = config.heartbeat * 2;
+    loop {
+        let members = leadership::members(&raft.metrics().borrow_watched());
+        let members = members.into_iter().map(|member| (member.name, member.peer_addr));
+        // Too far apart, members don't even learn the first membership.
+        for (name, addr) in members.chain(config.initial_cluster.clone()) {
+            if measured.contains(&name) {
+                continue;
+            }
+            let Some(trip) = round_trip(&identity, &channels, &addr, &config, allowed).await else {
+                continue;
+            };
+            if trip > allowed {
+                let (round_trip_ms, heartbeat_ms) = (trip.as_millis(), config.heartbeat.as_millis());
+                tracing::warn!(master = %name, round_trip_ms, heartbeat_ms, "this master is too far away: {}", advice(trip));
+            }
+            measured.insert(name);
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// The first round trip within `allowed`, or the shortest of five: the first one connects, and a busy machine delays some.
+async fn round_trip(
+    identity: &Identity,
+    channels: &Channels,
+    addr: &str,
+    config: &ConsensusConfig,
+    allowed: Duration,
+) -> Option<Duration> {
+    let mut shortest = Duration::MAX;
+    for _ in 0..5 {
+        let asked = Instant::now();
+        hello(identity, channels, addr, config.peer_timeout).await.ok()?;
+        shortest = shortest.min(asked.elapsed());
+        if shortest <= allowed {
+            break;
+        }
+    }
+    Some(shortest)
+}
+
+fn advice(trip: Duration) -> String {
+    match trip.as_millis().div_ceil(2).next_multiple_of(50) {
+        heartbeat @ ..=LONGEST => format!(
+            "set heartbeat-interval to {heartbeat}ms in the file of every master, and restart them one after the other"
+        ),
+        _ => format!(
+            "no heartbeat-interval is long enough; place the masters within {} ms of each other",
+            LONGEST * 2
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_advised_heartbeat_is_half_a_round_trip_or_more() {
+        let advice = |ms| advice(Duration::from_millis(ms));
+        assert!(advice(301).contains(" 200ms ") && advice(600).contains(" 300ms "));
+        assert!(advice(601).contains("within 600 ms"));
+    }
+}
