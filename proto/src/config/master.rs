@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Where nothing is said: for masters up to 300 ms apart, there and back.
 const HEARTBEAT: Duration = Duration::from_millis(150);
-/// A failover takes many of them, and `list-member` takes a master for dead after a second.
+/// A failover takes seven of them, and should be over before the lease of a worker.
 const HEARTBEATS: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_millis(300);
 
 /// The keys of `dm-master.toml`. Those that are flags as well take their help from here; a flag wins over the file.

@@ -22,10 +22,12 @@ use crate::{
     types::{PeerNode, TypeConfig},
 };
 
-/// A member that confirms no heartbeat for so long does not answer.
-pub const SILENCE: Duration = Duration::from_secs(1);
-
 impl<M: Machine> Consensus<M> {
+    /// A member that has confirmed no heartbeat that is younger does not answer.
+    fn longest_silence(&self) -> Duration {
+        self.inner.config.election_max.max(Duration::from_secs(1))
+    }
+
     /// Whether this member stands for election. It votes all the same, and others can hand it leadership.
     pub fn stand_for_election(&self, stands: bool) {
         // A member that must end never stands for election again.
@@ -134,7 +136,7 @@ impl<M: Machine> Consensus<M> {
         self.change(self.inner.config.request_timeout, removing).await
     }
 
-    /// Waits until the members that have answered a heartbeat are `enough`, for [`SILENCE`] at most. Only heartbeats that are sent from now
+    /// Waits until the members that have answered a heartbeat are `enough`, for [`Self::longest_silence`] at most. Only heartbeats that are sent from now
     /// on count: a member may have died after an earlier answer.
     async fn answering(&self, enough: impl Fn(&BTreeSet<u64>) -> bool) -> Result<bool, MembershipError> {
         let own = self.inner.identity.node_id;
@@ -155,12 +157,12 @@ impl<M: Machine> Consensus<M> {
                 }
             }
         };
-        tokio::time::timeout(SILENCE, heard).await.unwrap_or(Ok(false))
+        tokio::time::timeout(self.longest_silence(), heard).await.unwrap_or(Ok(false))
     }
 
-    /// Time since each member has confirmed a heartbeat of this leader; `None` for a member that never has. The method waits for those,
-    /// `patience` at most. The map is empty on a member that does not lead.
-    pub async fn silences(&self, patience: Duration) -> BTreeMap<u64, Option<Duration>> {
+    /// The members that confirm this leader's heartbeats; none on a member that does not lead. Waits for those that never have,
+    /// `patience` at most.
+    pub async fn heard_members(&self, patience: Duration) -> BTreeSet<u64> {
         let own = self.inner.identity.node_id;
         let watch = self.inner.raft.metrics();
         let silences = || {
@@ -179,7 +181,9 @@ impl<M: Machine> Consensus<M> {
         };
         // Past the deadline the answer says who has not been heard.
         let _ = tokio::time::timeout(patience, all_heard).await;
-        silences()
+        let heard =
+            |silence: &Option<Duration>| silence.is_some_and(|silence| silence < self.longest_silence());
+        silences().into_iter().filter(|(_, silence)| heard(silence)).map(|(id, _)| id).collect()
     }
 
     async fn change(

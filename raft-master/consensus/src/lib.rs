@@ -29,7 +29,6 @@ mod store;
 mod timers;
 mod types;
 
-pub use change::SILENCE;
 pub use config::ConsensusConfig;
 pub use consensus::{Consensus, Proposed};
 pub use error::{EXIT_FATAL, EXIT_REFUSED, FatalError, MembershipError, ProposeError, ReadError, StartError};

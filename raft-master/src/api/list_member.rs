@@ -1,10 +1,10 @@
 //! `list-member`.
 use std::{
-    collections::BTreeMap,
+    collections::BTreeSet,
     time::{Duration, Instant},
 };
 
-use dm_consensus::{Member, SILENCE};
+use dm_consensus::Member;
 use dm_proto::pb::{
     ListLeaderMember, ListMasterMember, ListMemberRequest, ListMemberResponse, ListWorkerMember, MasterInfo,
     Members, WorkerInfo, members,
@@ -27,10 +27,10 @@ pub async fn handle(ctx: LeaderContext, request: ListMemberRequest) -> Result<Li
     if all || request.master {
         // Only a new leader has to wait: later a silent member is dead.
         let patience = SETTLE.saturating_sub(ctx.leader.began.elapsed());
-        let silences = ctx.node.consensus.silences(patience).await;
+        let heard = ctx.node.consensus.heard_members(patience).await;
         let members = ctx.node.consensus.members().into_iter().filter(|m| shown(&m.name));
         let scheme = ctx.node.settings.security.scheme();
-        let masters = members.map(|m| master(m, scheme, &silences)).collect();
+        let masters = members.map(|m| master(m, scheme, &heard)).collect();
         sections.push(members::Member::Master(ListMasterMember { masters, ..Default::default() }));
     }
     if all || request.worker {
@@ -54,9 +54,9 @@ fn leader(ctx: &LeaderContext, shown: impl Fn(&str) -> bool) -> ListLeaderMember
 }
 
 /// A master is alive while it confirms the leader's heartbeats.
-fn master(member: Member, scheme: &str, silences: &BTreeMap<u64, Option<Duration>>) -> MasterInfo {
+fn master(member: Member, scheme: &str, heard: &BTreeSet<u64>) -> MasterInfo {
     MasterInfo {
-        alive: silences.get(&member.id).copied().flatten().is_some_and(|silence| silence < SILENCE),
+        alive: heard.contains(&member.id),
         peer_ur_ls: vec![format!("{scheme}://{}", member.peer_addr)],
         client_ur_ls: vec![format!("{scheme}://{}", member.client_addr)],
         member_id: member.id,

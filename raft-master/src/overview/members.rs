@@ -1,7 +1,6 @@
 //! Masters and workers.
 use std::time::{Duration, Instant};
 
-use dm_consensus::SILENCE;
 use dm_proto::{
     balance::even_moves,
     pb::{MasterView, PlannedMove, WorkerView},
@@ -14,11 +13,11 @@ use crate::context::LeaderContext;
 pub async fn masters(ctx: &LeaderContext) -> Vec<MasterView> {
     // Only a new leader has to wait: later a silent member is down.
     let patience = Duration::from_millis(500).saturating_sub(ctx.leader.began.elapsed());
-    let silences = ctx.node.consensus.silences(patience).await;
+    let heard = ctx.node.consensus.heard_members(patience).await;
     let members = ctx.node.consensus.members().into_iter();
     let mut masters: Vec<MasterView> = members
         .map(|member| MasterView {
-            online: silences.get(&member.id).copied().flatten().is_some_and(|silence| silence < SILENCE),
+            online: heard.contains(&member.id),
             name: member.name,
             address: member.client_addr,
         })

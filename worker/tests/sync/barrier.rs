@@ -16,7 +16,11 @@ pub const B: &str = "SELECT * FROM shop.b";
 
 /// Tables `a` and `b` at both ends; somebody holds `a` at the target.
 pub async fn scene(source: Flavor, target: Flavor, gtid: bool) -> Result<(Scene, Leader, Conn)> {
-    let scene = Scene::start(source, target, gtid).await?;
+    held(Scene::start(source, target, gtid).await?).await
+}
+
+/// The same of a scene that is not followed yet.
+pub async fn held(scene: Scene) -> Result<(Scene, Leader, Conn)> {
     let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
     scene
         .source

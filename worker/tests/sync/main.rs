@@ -6,6 +6,7 @@ mod added_load;
 mod advice;
 mod barrier;
 mod barrier_operators;
+mod barrier_source_lost;
 mod checks;
 mod crash;
 mod data;

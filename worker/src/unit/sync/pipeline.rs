@@ -13,6 +13,7 @@ use dm_binlog::{BinlogPosition, Decoder, Event};
 use dm_proto::error::Code;
 use dm_replication::StartAt;
 use dm_target::{ExecutedSet, Resume, TxnId};
+use tracing::warn;
 
 use super::{
     applier::Applier,
@@ -38,7 +39,10 @@ use crate::{
     context::SubtaskContext,
     failure::{Failure, Next},
     metrics::SubtaskSyncMetrics,
-    unit::{rules::Rules, stream::Reader},
+    unit::{
+        rules::Rules,
+        stream::{LastEvent, Reader},
+    },
     upstream::{damaged, fingerprint},
 };
 
@@ -61,6 +65,8 @@ pub struct Pipeline<'a> {
     applier: Applier<'a>,
     /// Since the source was last asked for the end of its binlog.
     heartbeats: u32,
+    /// Kept only while a DDL runs.
+    last_event: LastEvent,
 }
 
 impl<'a> Pipeline<'a> {
@@ -95,6 +101,7 @@ impl<'a> Pipeline<'a> {
             order,
             applier,
             heartbeats: 0,
+            last_event: LastEvent::default(),
         })
     }
 
@@ -136,6 +143,14 @@ impl<'a> Pipeline<'a> {
             // Whole transactions from before the failure; where the target itself is the reason, they are read again.
             tracing::debug!(%failure, %error, "transactions that were read before the failure can't be sent to the target: they are read again");
         }
+        if let Err(failure) = &result
+            && matches!(failure.next, Next::Retry | Next::Unreachable)
+            && self.applier.target.has_ddl()
+        {
+            warn!(%failure, "the next attempt waits for the end of the DDL at the target");
+            // Whatever is wrong with the target, the unit hears it from there.
+            self.context.drain.run_until_cancelled(self.applier.target.ddl_ended()).await;
+        }
         result
     }
 
@@ -143,13 +158,13 @@ impl<'a> Pipeline<'a> {
         loop {
             let applier = &mut self.applier;
             let event = match reader.try_next() {
-                Some(event) => event?,
+                Some(event) => event,
                 None if applier.batches.is_empty() => {
                     // Of a transaction that comes in pieces the rest is missing.
                     self.context.status.sync.set_drained(!self.assembler.is_open());
                     let _waiting = applier.metrics.read_duration.start_timer();
                     tokio::select! {
-                        event = reader.next() => event?,
+                        event = reader.next() => event,
                         ended = applier.target.ddl_ended(), if applier.tables.has_running_ddl() => {
                             ended?;
                             applier.look_at_ddl().await?;
@@ -165,16 +180,47 @@ impl<'a> Pipeline<'a> {
                         applier.batches.flush().await?;
                         continue;
                     }
-                    event = reader.next() => event?,
+                    event = reader.next() => event,
                     () = self.context.drain.cancelled() => return applier.batches.flush().await,
                 },
+            };
+            let event = match event {
+                Ok(event) => event,
+                Err(failure) => {
+                    self.reconnect(reader, failure).await?;
+                    continue;
+                }
             };
             if self.context.drain.is_cancelled() {
                 return applier.batches.flush().await;
             }
             self.context.status.sync.set_relayed(reader.is_relayed());
             self.event(&event).await?;
+            match self.applier.tables.has_running_ddl() {
+                true => self.last_event.follow(&event),
+                false => self.last_event = LastEvent::default(),
+            }
         }
+    }
+
+    /// A new attempt would end the DDL that runs, perhaps for hours already, and begin it anew. So while one runs, a lost stream is
+    /// continued here. The error is the stream's own: no DDL runs (any more), or the stream can't be continued.
+    async fn reconnect(&mut self, reader: &mut Reader, lost: Failure) -> Result<(), Failure> {
+        if !self.applier.tables.has_running_ddl() || lost.next != Next::Unreachable {
+            return Err(lost);
+        }
+        warn!(failure = %lost, "the stream is lost; the DDL at the target goes on");
+        self.applier.batches.flush().await?;
+        self.context.status.sync.set_drained(false);
+        let continued = tokio::select! {
+            continued = self.last_event.continue_behind(self.context, &self.assembler.position().file) => continued,
+            ended = self.applier.target.ddl_ended() => ended.map(|()| None)?,
+            () = self.context.drain.cancelled() => None,
+        };
+        std::mem::replace(reader, continued.ok_or(lost)?).stop().await;
+        // A stream by position does not leave out what is applied.
+        self.order.begins_with_its_file();
+        Ok(())
     }
 
     async fn event(&mut self, raw: &Bytes) -> Result<(), Failure> {
