@@ -107,7 +107,7 @@ async fn start_and_load(browser: &Browser) -> Result<()> {
     browser.screenshot("start").await?;
     browser.confirm("Start").await?;
     browser.sees(".load", &["`shop`.`orders`", "Time left", "200 rows/s"]).await?;
-    // The time left goes by the limit, although the first chunk came at once.
+    // The time left goes by the limit, also where the first piece had most of the rows.
     browser.until("return /\\d min$/.test(document.querySelectorAll('.load dd')[1].innerText)").await?;
     browser.screenshot("load").await?;
     // At 200 rows a second the load would outlast every deadline here.

@@ -56,7 +56,7 @@ impl Altering {
 
 /// The connection that executes the ALTER.
 async fn altering(scene: &Scene) -> Result<Option<u64>> {
-    let sql = "SELECT id FROM information_schema.processlist WHERE info LIKE '%ALTER TABLE%' AND id <> CONNECTION_ID()";
+    let sql = "SELECT id FROM information_schema.processlist WHERE info LIKE '%ALTER TABLE%' AND info NOT LIKE '%processlist%'";
     Ok(scene.target.conn().await?.query_first(sql).await?)
 }
 

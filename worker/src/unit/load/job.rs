@@ -3,13 +3,14 @@ use std::sync::Arc;
 
 use dm_target::Attachment;
 
-use super::progress::Progress;
+use super::{progress::Progress, throttle::Throttle};
 use crate::{context::SubtaskContext, unit::added::AddedTo};
 
 pub struct Load<'a> {
     pub context: &'a SubtaskContext,
     pub attachment: &'a Attachment,
     pub progress: Arc<Progress>,
+    pub throttle: Throttle<'a>,
     /// Its rows take the place of those with the same keys: a person has asked for it, or has had the progress of an earlier life
     /// removed, whose rows they are.
     pub replaces: bool,

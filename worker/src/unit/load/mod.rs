@@ -106,6 +106,7 @@ impl Unit for LoadUnit {
             context,
             attachment: &attachment,
             progress: Arc::new(Progress::new()),
+            throttle: Throttle::new(context),
             replaces: asked || resume.begun_anew,
             added: self.added,
         };
@@ -158,7 +159,7 @@ impl Load<'_> {
             Some(first) => Some(BinlogHold::open(self.context, &first).await),
             None => None,
         };
-        let throttle = Throttle::new(self.context);
+        let throttle = &self.throttle;
         throttle.purged().await?;
         let wanted = |name: &TableName| rules.copied_as(name).map(|target| target.is_some());
         let readers = self.context.subtask.mydumper.threads;
@@ -204,7 +205,7 @@ impl Load<'_> {
                 attachment: self.attachment,
                 progress: &self.progress,
                 resume: &resume,
-                throttle: &throttle,
+                throttle,
                 rules: &rules,
                 lines,
                 lock: &plain.lock,
@@ -284,7 +285,8 @@ impl Load<'_> {
 
     fn show(&self) {
         let report = self.progress.report(self.attachment.stats().rows);
-        self.context.status.set_load(progress::within_limit(report, &throttle::limit(self.context)));
+        let (limit, pause) = self.throttle.state();
+        self.context.status.set_load(progress::within_limit(report, &limit, pause));
     }
 
     fn target(&self, error: &dm_target::TargetError) -> Failure {

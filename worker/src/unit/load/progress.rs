@@ -180,12 +180,14 @@ impl Table {
     }
 }
 
-/// A load goes on no faster than its limit, however fast it was so far.
-pub fn within_limit(mut report: LoadProgress, limit: &LoadLimit) -> LoadProgress {
+/// A load goes on no faster than its limit, however fast it was so far, and only after the `pause` that pays for its last rows.
+pub fn within_limit(mut report: LoadProgress, limit: &LoadLimit, pause: Duration) -> LoadProgress {
     let by_bytes = limit.bytes_per_second as f64 * report.rows_done as f64 / report.bytes_done.max(1) as f64;
     let limits = [limit.rows_per_second as f64, by_bytes].into_iter().filter(|limit| *limit > 0.0);
     let rate = limits.fold(report.rows_per_second, f64::min);
     estimate(&mut report, rate);
+    let left = report.tables.iter_mut().map(|table| &mut table.eta_seconds).chain([&mut report.eta_seconds]);
+    left.filter(|left| **left > 0).for_each(|left| *left = left.saturating_add(pause.as_secs()));
     report
 }
 
@@ -233,6 +235,17 @@ mod tests {
         assert_eq!((report.rows_done, report.rows_total, report.eta_seconds), (25, 25, 0));
         progress.add_table("d", "u", 75);
         assert_eq!(progress.report(25).rows_total, 100);
+    }
+
+    #[test]
+    fn the_time_left_has_the_pause_behind_a_large_piece() {
+        let progress = Progress::new();
+        let t = progress.add_table("d", "t", 60_000);
+        progress.add_read(t, 50_000, 100);
+        let report = LoadProgress { rows_per_second: 1e6, ..progress.report(50_000) };
+        let limit = LoadLimit { rows_per_second: 200, bytes_per_second: 0 };
+        let report = within_limit(report, &limit, Duration::from_secs(250));
+        assert_eq!((report.eta_seconds, report.tables[0].eta_seconds), (300, 300));
     }
 
     #[test]

@@ -58,7 +58,7 @@ impl Owed {
 }
 
 /// What a person has said last; before, what the task file says.
-pub fn limit(context: &SubtaskContext) -> LoadLimit {
+fn limit(context: &SubtaskContext) -> LoadLimit {
     let said = context.desired.borrow().as_ref().and_then(|desired| desired.load_limit);
     said.unwrap_or(LoadLimit {
         rows_per_second: context.subtask.loader.max_rows_per_second,
@@ -81,13 +81,14 @@ pub struct Throttle<'a> {
 impl<'a> Throttle<'a> {
     pub fn new(context: &'a SubtaskContext) -> Self {
         let owed = Mutex::new(Owed { at: Instant::now(), rows: 0.0, bytes: 0.0 });
-        Self { context, owed, held: watch::Sender::new(false), kept: AtomicU64::new(0), snapshot: true }
+        let snapshot = !context.subtask.task_mode.reads_files();
+        Self { context, owed, held: watch::Sender::new(false), kept: AtomicU64::new(0), snapshot }
     }
 
-    /// For rows out of files: what the source keeps is not for this load.
-    pub fn without_snapshot(mut self) -> Self {
-        self.snapshot = false;
-        self
+    /// The limit, and how long nothing more may be handed over under it.
+    pub fn state(&self) -> (LoadLimit, Duration) {
+        let limit = limit(self.context);
+        (limit, self.lock().wait(Instant::now(), &limit))
     }
 
     /// Waits until so much more may be handed to the target.
@@ -95,7 +96,7 @@ impl<'a> Throttle<'a> {
         // The sender lives as long as this.
         drop(self.held.subscribe().wait_for(|held| !held).await);
         loop {
-            let wait = self.lock().wait(Instant::now(), &limit(self.context));
+            let (_, wait) = self.state();
             if wait.is_zero() {
                 break;
             }

@@ -136,7 +136,7 @@ impl Load<'_> {
             self.progress.begin(index);
             jobs.extend(table.chunks.iter().map(|chunk| (table, index, chunk, writer)));
         }
-        let throttle = Throttle::new(self.context).without_snapshot();
+        let throttle = &self.throttle;
         let readers = self.context.subtask.mydumper.threads as usize;
         let reading = stream::iter(jobs).map(Ok::<_, Failure>).try_for_each_concurrent(
             readers,
@@ -148,7 +148,7 @@ impl Load<'_> {
                     piece_bytes: note.piece_bytes,
                     packet_bytes: resume.max_allowed_packet,
                 };
-                self.read_file(table, (index, chunk), file, &throttle).await
+                self.read_file(table, (index, chunk), file, throttle).await
             },
         );
         tokio::select! {
