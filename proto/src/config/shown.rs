@@ -121,6 +121,18 @@ mod tests {
     }
 
     #[test]
+    fn numbers_and_booleans_in_quotes_mean_the_same() {
+        let meant = |online: &str, port: &str| {
+            let file = format!(
+                "name: t\ntask-mode: all\nonline-ddl: {online}\ntarget-database: {{host: h, port: {port}, user: u}}\n\
+                 mysql-instances: [{{source-id: s}}]\n"
+            );
+            format!("{:?}", TaskConfig::parse(&file).unwrap())
+        };
+        assert_eq!(meant("'false'", "\"4000\""), meant("false", "4000"));
+    }
+
+    #[test]
     fn passwords_are_encrypted_and_come_back() {
         let key = SecretKey::parse(&"7".repeat(64)).unwrap();
         for password in ["s3cret", "0123", "true", "it's", "a: b"] {
