@@ -68,6 +68,7 @@ pub fn of_command(who: &str, body: &Body) -> Option<AuditedAction> {
         }
         Body::InitCluster(_)
         | Body::RegisterWorker(_)
+        | Body::SetWorkerFormat(_)
         | Body::Unbind(_)
         | Body::SetMeta(_)
         | Body::SetShards(_)

@@ -18,7 +18,11 @@ use dm_state::Binding;
 use tonic::Response;
 
 use super::{binlog_ends::BinlogEnds, forward::Reply};
-use crate::{context::LeaderContext, leader::shards_too_large, problem::Problem};
+use crate::{
+    context::LeaderContext,
+    leader::{shards_too_large, too_old},
+    problem::Problem,
+};
 
 /// Longest wait of a new leader for the first reports.
 const FIRST_REPORTS: Duration = Duration::from_secs(1);
@@ -118,6 +122,10 @@ fn status(
             let mut answer = unbound(source, wanted);
             if let Some(pause) = ctx.leader.move_limit.pause(source, Instant::now()) {
                 answer.msg = format!("{}; {pause}", answer.msg);
+            }
+            let live = ctx.leader.workers.live(Instant::now());
+            if let Some(error) = ctx.state(|state| too_old(state, source, &live)) {
+                answer.msg = format!("{}; {error}", answer.msg);
             }
             (answer, Duration::ZERO)
         }

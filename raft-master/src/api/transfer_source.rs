@@ -20,7 +20,7 @@ use crate::{
     audit::person,
     context::LeaderContext,
     history::Announced,
-    leader::{Observation, OperationLock},
+    leader::{Observation, OperationLock, too_old},
     node::now_ms,
     problem::Problem,
 };
@@ -52,13 +52,16 @@ pub async fn lock_source(ctx: &LeaderContext, source_id: &str) -> Result<Operati
     })
 }
 
-/// Checks that another worker reaches a source, while the present one goes on. Gives the worker's incarnation.
+/// Checks that another worker reads the checkpoints of a source and reaches it, while the present one goes on. Gives its incarnation.
 pub async fn check_worker(ctx: &LeaderContext, source_id: &str, worker: &str) -> Result<u64, Problem> {
     let Some(config) = ctx.state(|state| state.sources.get(source_id).map(|s| s.config.clone())) else {
         let message = format!("source config with ID {source_id} not exists");
         return Err(Error::new(Code::SourceNotFound, message).into());
     };
     let incarnation = online(ctx, worker).await?;
+    if let Some(error) = ctx.state(|state| too_old(state, source_id, &[worker.to_owned()])) {
+        return Err(error.into());
+    }
     if ctx.binding(source_id).is_none_or(|b| b.worker != worker) {
         check::reaches(ctx, worker, source_id, &ctx.open_config(&config)?).await?;
     }
@@ -121,7 +124,7 @@ pub(super) async fn online(ctx: &LeaderContext, worker: &str) -> Result<u64, Pro
             _ => ctx.leader.workers.condition(worker, std::time::Instant::now()),
         };
         let settled = match condition {
-            Condition::Live => return Ok(incarnation),
+            Condition::Live => return record_format(ctx, worker, incarnation).await.map(|()| incarnation),
             Condition::Unknown => timeout_at(until, observed.changed()).await.is_err(),
             Condition::Leaving | Condition::Released | Condition::Dead => true,
         };
@@ -129,6 +132,16 @@ pub(super) async fn online(ctx: &LeaderContext, worker: &str) -> Result<u64, Pro
             let message = format!("dm-worker with name {worker} is offline, so it can't take over a source");
             return Err(Error::new(Code::WorkerOffline, message).into());
         }
+    }
+}
+
+/// A worker gets no source before its checkpoint format is recorded, and the scheduler may not have come to that yet.
+async fn record_format(ctx: &LeaderContext, worker: &str, incarnation: u64) -> Result<(), Problem> {
+    let observation = ctx.leader.workers.get(worker).filter(|o| o.incarnation == incarnation);
+    let told = observation.map_or(0, |o| o.checkpoint_format);
+    match ctx.state(|state| state.format_to_record(worker, incarnation, told)) {
+        Some(command) => ctx.node.propose(command).await.map(drop),
+        None => Ok(()),
     }
 }
 

@@ -125,6 +125,12 @@ async fn act(node: &Node, leader: &LeaderState, commands: Vec<Body>) -> bool {
                     warn!(source = %bind.source_id, "{pause}");
                 }
             }
+            (Ok(_), Body::Unbind(unbind)) => {
+                warn!(source = %unbind.source_id, "the source is taken from its worker, which now runs a version that can't read its checkpoints");
+            }
+            (Ok(_), Body::SetWorkerFormat(set)) => {
+                info!(worker = %set.name, format = set.checkpoint_format, "the worker's checkpoint format is recorded");
+            }
             (Ok(_), Body::WorkerGone(gone)) => info!(worker = %gone.name, "worker has left"),
             (Ok(_), Body::SetMeta(meta)) => {
                 info!(task = %meta.task, source = %meta.source_id, meta = meta.meta, "meta stage is committed");

@@ -74,7 +74,10 @@ async fn search(ctx: &LeaderContext, source_id: String) {
     }
     let Some(owner) = ctx.binding(&source_id).map(|b| b.worker) else { return };
     let mut others = ctx.leader.workers.live(Instant::now());
-    others.retain(|worker| *worker != owner);
+    ctx.state(|state| {
+        let format = state.checkpoint_format(&source_id);
+        others.retain(|worker| *worker != owner && state.reads(worker, format));
+    });
     others.shuffle(&mut rand::rng());
     others.truncate(ASKED);
     for worker in &others {

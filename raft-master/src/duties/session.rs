@@ -6,7 +6,7 @@ use std::{
 
 use dm_proto::{
     error::Code,
-    worker::{Authority, Down, Ping, Up, down, up, worker_session_client::WorkerSessionClient},
+    worker::{Authority, Down, Hello, Ping, Up, down, up, worker_session_client::WorkerSessionClient},
 };
 use prost::Message;
 use tokio::{sync::mpsc, time::MissedTickBehavior};
@@ -168,6 +168,8 @@ impl Session {
                                 let uptime = Duration::from_millis(hello.uptime_ms);
                                 let started = last_up.checked_sub(uptime).filter(|_| !uptime.is_zero());
                                 self.leader.workers.started(&self.worker, self.incarnation, started);
+                                // Of the process that says it: another one may answer at the address.
+                                self.leader.workers.told_format(&self.worker, message.incarnation, checkpoint_format(hello));
                                 if hello.answers_questions {
                                     self.leader.workers.answers(&self.worker, self.incarnation, Arc::clone(&questions));
                                 }
@@ -318,6 +320,15 @@ impl Session {
         if down.try_send(message).is_ok() {
             sent.pinged();
         }
+    }
+}
+
+/// Two released versions do not tell it. Format 2 began together with the answers to questions.
+fn checkpoint_format(hello: &Hello) -> u32 {
+    match hello.checkpoint_format {
+        0 if hello.answers_questions => 2,
+        0 => 1,
+        told => told,
     }
 }
 

@@ -28,6 +28,8 @@ pub struct Observation {
     pub since: Instant,
     /// When the process started; `None` where its version does not say it, or has not yet.
     pub started: Option<Instant>,
+    /// The checkpoint format that it has told; 0 = none yet.
+    pub checkpoint_format: u32,
     /// When its last message came.
     pub heard: Option<Instant>,
     /// Connection.
@@ -51,6 +53,7 @@ impl Observation {
             incarnation,
             since: now,
             started: None,
+            checkpoint_format: 0,
             heard: None,
             link: Link::Down,
             report: None,

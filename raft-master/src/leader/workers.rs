@@ -79,6 +79,11 @@ impl ObservedWorkers {
         self.observe(worker, incarnation, |observation| observation.started = at);
     }
 
+    /// It has said which checkpoint format it writes.
+    pub fn told_format(&self, worker: &str, incarnation: u64, format: u32) {
+        self.observe(worker, incarnation, |observation| observation.checkpoint_format = format);
+    }
+
     /// The worker answers questions about its sources.
     pub fn answers(&self, worker: &str, incarnation: u64, questions: Arc<Questions>) {
         self.observe(worker, incarnation, |observation| observation.questions = Some(questions));
@@ -174,7 +179,8 @@ impl ObservedWorkers {
         let workers = self.lock();
         let conditions = workers.iter().map(|(name, observation)| {
             let condition = observation.condition(now, self.timeouts);
-            (name.clone(), WorkerLiveness { incarnation: observation.incarnation, condition })
+            let Observation { incarnation, checkpoint_format, .. } = *observation;
+            (name.clone(), WorkerLiveness { incarnation, condition, checkpoint_format })
         });
         Liveness { workers: conditions.collect(), ..Liveness::default() }
     }

@@ -1,6 +1,6 @@
 //! What needs a person, in words and with the commands that help.
 use dm_proto::{
-    error::shell_word,
+    error::{Error, shell_word},
     pb::{
         Finding, LockView, MasterView, ProcessError, Severity, SourceView, Stage, SubtaskState, SubtaskView,
         WorkerView,
@@ -139,13 +139,24 @@ fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, it: &str) -> Opt
     })
 }
 
-/// `has_tasks`: some task should run on it.
-pub fn of_source(view: &SourceView, has_tasks: bool) -> Option<Finding> {
+/// `has_tasks`: some task should run on it. `too_old`: why none of the workers that are online may have it.
+pub fn of_source(
+    view: &SourceView,
+    has_tasks: bool,
+    too_old: impl FnOnce() -> Option<Error>,
+) -> Option<Finding> {
     let source = &view.source;
     let found = if view.worker.is_empty() {
         let severity = if has_tasks { Severity::Critical } else { Severity::Warning };
-        let advice = "Please start a dm-worker: it gets the source by itself.";
-        advised(finding(severity, "no-worker", format!("source {source} has no worker")), advice)
+        let found = finding(severity, "no-worker", format!("source {source} has no worker"));
+        match too_old() {
+            Some(error) => Finding {
+                cause: error.message.clone(),
+                code: error.code,
+                ..advised(found, error.workaround.clone())
+            },
+            None => advised(found, "Please start a dm-worker: it gets the source by itself."),
+        }
     } else {
         let relay = view.relay.as_ref()?;
         let error = relay.result.as_ref()?.errors.first()?.clone();

@@ -20,7 +20,7 @@ use crate::{
     api::listed_locks,
     audit::paused_by,
     context::LeaderContext,
-    leader::{SourceFacts, TaskFacts},
+    leader::{SourceFacts, TaskFacts, too_old},
     node::now_ms,
 };
 
@@ -56,6 +56,7 @@ fn add_observed(
         lock.waiting.iter().filter(|shard| !shard.reason.is_empty()).map(|shard| (&lock.task, &shard.source))
     });
     let waiting: BTreeSet<(&String, &String)> = waiting.collect();
+    let live = ctx.leader.workers.live(now);
     for (id, source) in &state.sources {
         let binding = source.binding.clone().filter(|b| state.binding_is_current(b) && !ctx.is_dead(b));
         let owner = binding.and_then(|binding| ctx.owner(&binding).map(|observation| (binding, observation)));
@@ -69,7 +70,7 @@ fn add_observed(
             relay: relay.map(relay_status),
         };
         let has_tasks = state.tasks_of(id).any(|(_, subtask)| subtask.desired == Stage::Running);
-        all.findings.extend(findings::of_source(&view, has_tasks));
+        all.findings.extend(findings::of_source(&view, has_tasks, || too_old(state, id, &live)));
         all.sources.push(view);
         for (task, wanted) in state.tasks_of(id) {
             let mut view = subtasks::view((task, id), wanted, &served, waiting.contains(&(task, id)), now);

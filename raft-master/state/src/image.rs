@@ -85,7 +85,12 @@ fn image(state: &State) -> StateImage {
 }
 
 fn worker_image(name: &str, worker: &Worker) -> WorkerImage {
-    WorkerImage { name: name.to_owned(), address: worker.address.clone(), incarnation: worker.incarnation }
+    WorkerImage {
+        name: name.to_owned(),
+        address: worker.address.clone(),
+        incarnation: worker.incarnation,
+        checkpoint_format: worker.checkpoint_format,
+    }
 }
 
 fn source_image(id: &str, source: &Source) -> SourceImage {
@@ -127,6 +132,7 @@ fn task_image(name: &str, task: &Task, configs_once: bool) -> TaskImage {
         shards: s.shards.as_ref().map(Shards::image),
         validation: s.validation.clone(),
         adopts: s.adopts.clone(),
+        checkpoint_format: s.checkpoint_format,
     });
     TaskImage { name: name.to_owned(), subtasks: subtasks.collect() }
 }
@@ -148,8 +154,8 @@ pub fn restore(image: StateImage) -> Result<State, RestoreError> {
         meta_to_remove: image.forgotten.into_iter().map(|f| (f.task, f.source_id)).collect(),
         ..State::default()
     };
-    for w in image.workers {
-        state.workers.insert(w.name, Worker { address: w.address, incarnation: w.incarnation });
+    for WorkerImage { name, address, incarnation, checkpoint_format } in image.workers {
+        state.workers.insert(name, Worker { address, incarnation, checkpoint_format });
     }
     for s in image.sources {
         let binding =
@@ -197,6 +203,7 @@ fn subtask(s: SubtaskImage, before: &mut Arc<str>) -> Result<(String, Subtask), 
             .map_err(|value| RestoreError::BadValue { field: "shard verdict", value })?,
         validation: s.validation,
         adopts: s.adopts,
+        checkpoint_format: s.checkpoint_format,
     };
     Ok((s.source_id, subtask))
 }

@@ -6,6 +6,7 @@
 mod apply;
 mod audit;
 mod documents;
+mod formats;
 mod image;
 mod incompatible;
 mod liveness;
@@ -24,6 +25,7 @@ mod versions;
 pub use apply::{AUDIT_SINCE, MAX_VERDICTS, apply};
 pub use audit::AuditLog;
 pub use documents::{Documents, MAX_DOCUMENTS};
+pub use formats::FORMATS_SINCE;
 pub use image::{FORMAT, RestoreError, decode, encode, restore};
 pub use incompatible::Incompatible;
 pub use liveness::{Condition, Liveness, WorkerLiveness};

@@ -19,6 +19,8 @@ pub struct WorkerLiveness {
     pub incarnation: u64,
     /// Its condition.
     pub condition: Condition,
+    /// The checkpoint format that it has told; 0 = none yet.
+    pub checkpoint_format: u32,
 }
 
 /// What the leader takes a worker process for. A mistake costs time and never rows: the fence at the target keeps a former owner out.

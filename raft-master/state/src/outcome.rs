@@ -28,6 +28,8 @@ pub mod code {
     pub const OPERATION_INVALID: i32 = 38041;
     /// The cluster was initialised with another id.
     pub const FOREIGN_CLUSTER: i32 = 38038;
+    /// The worker can't read a checkpoint of the source.
+    pub const WORKER_TOO_OLD: i32 = 51091;
 }
 
 /// A command with the proposer's time (milliseconds since 1970).

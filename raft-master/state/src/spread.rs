@@ -17,8 +17,8 @@ pub struct Move {
     pub to: String,
 }
 
-/// The next source to move; `None` when no move makes the load more even. Only `receivers` get sources, and those in `stays` don't move. Each
-/// move brings two workers closer to each other, so none is ever taken back.
+/// The next source to move; `None` when no move makes the load more even. Only `receivers` get sources, whose checkpoints they
+/// read, and those in `stays` don't move. Each move brings two workers closer to each other, so none is ever taken back.
 pub fn next_move(state: &State, receivers: &BTreeSet<String>, stays: &BTreeSet<String>) -> Option<Move> {
     let mut of_worker: BTreeMap<&String, Vec<(u64, &String)>> = state
         .workers
@@ -33,16 +33,20 @@ pub fn next_move(state: &State, receivers: &BTreeSet<String>, stays: &BTreeSet<S
             sources.push((binding.epoch, id));
         }
     }
-    let (to, least) = of_worker
-        .iter()
-        .filter(|(name, _)| receivers.contains(**name))
-        .map(|(name, sources)| (*name, sources.len()))
-        .min_by_key(|(name, count)| (*count, *name))?;
-    let movable = of_worker.iter().filter_map(|(from, sources)| {
-        // The one that came last: most likely it fled from the worker that is empty now.
-        let last = sources.iter().filter(|(_, id)| !stays.contains(*id)).max()?;
-        (sources.len() >= least + 2).then_some((Reverse(sources.len()), *from, last.1))
-    });
-    let (_, from, source) = movable.min()?;
-    Some(Move { source_id: source.clone(), from: from.clone(), to: to.clone() })
+    let counted = of_worker.iter().map(|(name, sources)| (sources.len(), *name));
+    let emptiest_first: BTreeSet<(usize, &String)> =
+        counted.filter(|(_, name)| receivers.contains(*name)).collect();
+    let formats = state.checkpoint_formats();
+    emptiest_first.into_iter().find_map(|(least, to)| {
+        let fuller = of_worker.iter().filter(|(_, sources)| sources.len() >= least + 2);
+        let movable = fuller.filter_map(|(from, sources)| {
+            let may_go =
+                |id: &String| !stays.contains(id) && state.reads(to, formats.get(id).copied().unwrap_or(0));
+            // The one that came last: most likely it fled from the worker that is empty now.
+            let last = sources.iter().filter(|(_, id)| may_go(id)).max()?;
+            Some((Reverse(sources.len()), *from, last.1))
+        });
+        let (_, from, source) = movable.min()?;
+        Some(Move { source_id: source.clone(), from: from.clone(), to: to.clone() })
+    })
 }

@@ -54,6 +54,8 @@ pub struct Worker {
     pub address: String,
     /// Names one process; 0 after the process left explicitly.
     pub incarnation: u64,
+    /// The format of checkpoints that this process writes, and the latest that it reads; 0 = not recorded.
+    pub checkpoint_format: u32,
 }
 
 /// An upstream database.
@@ -118,6 +120,8 @@ pub struct Subtask {
     pub shards: Option<Shards>,
     /// Its validation, if it was started, stopped or changed by a command. It counts more than the task's file.
     pub validation: Option<Validation>,
+    /// The latest format that its rows at the target may have; 0 = not known.
+    pub checkpoint_format: u32,
 }
 
 impl State {
@@ -200,6 +204,7 @@ impl Subtask {
         self.validation = former.validation;
         if !self.begins_anew() {
             self.meta = former.meta;
+            self.checkpoint_format = former.checkpoint_format;
             self.remove_meta = former.remove_meta;
             self.start_time = former.start_time;
             self.adopt_meta |= former.adopt_meta;

@@ -125,7 +125,10 @@ fn settle(state: &mut State, liveness: &Liveness) -> usize {
 fn liveness_of(state: &State, conditions: &[Condition]) -> Liveness {
     let mut liveness = Liveness::default();
     for ((name, w), c) in state.workers.iter().zip(conditions) {
-        liveness.workers.insert(name.clone(), WorkerLiveness { incarnation: w.incarnation, condition: *c });
+        liveness.workers.insert(
+            name.clone(),
+            WorkerLiveness { incarnation: w.incarnation, condition: *c, checkpoint_format: 0 },
+        );
     }
     liveness
 }

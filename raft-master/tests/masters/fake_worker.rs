@@ -64,6 +64,8 @@ pub struct Script {
     /// The last question about the ends of sources; it answers none when its version is an earlier one.
     pub question: u64,
     pub earlier_version: bool,
+    /// What its hello says; 0 = nothing.
+    pub checkpoint_format: u32,
     /// Nothing is said of them: the sources hang.
     pub sources_hang: bool,
     /// Pings that were heard.
@@ -279,9 +281,9 @@ impl WorkerSession for Service {
         let this = self.clone();
         tokio::spawn(async move {
             let say = |body| Ok(Up { incarnation: this.incarnation, body: Some(body) });
-            let (seen, earlier) = {
+            let (seen, earlier, checkpoint_format) = {
                 let script = this.script.lock().unwrap();
-                (script.seen.clone(), script.earlier_version)
+                (script.seen.clone(), script.earlier_version, script.checkpoint_format)
             };
             let hello = Hello {
                 worker: this.name.clone(),
@@ -289,6 +291,7 @@ impl WorkerSession for Service {
                 keeps_configs: false,
                 answers_questions: !earlier,
                 uptime_ms: 1,
+                checkpoint_format,
             };
             if up.send(say(up::Body::Hello(hello))).await.is_err() {
                 return;

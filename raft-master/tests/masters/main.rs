@@ -11,6 +11,7 @@ mod ends;
 mod failover;
 mod fake_worker;
 mod files;
+mod formats;
 mod gateway;
 mod http;
 mod life;

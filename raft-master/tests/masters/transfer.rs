@@ -6,7 +6,7 @@ use dm_proto::{
 
 use crate::{bad_input::failing_check, cluster::Cluster, fake_worker::FakeWorker, files, wait::until};
 
-async fn transfer(cluster: &Cluster, source: &str, worker: &str) -> TransferSourceResponse {
+pub async fn transfer(cluster: &Cluster, source: &str, worker: &str) -> TransferSourceResponse {
     let request = TransferSourceRequest { source: source.into(), worker: worker.into() };
     cluster.via_follower().await.transfer_source(request).await.unwrap().into_inner()
 }

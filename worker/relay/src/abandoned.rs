@@ -21,7 +21,7 @@ pub fn remove_abandoned(base: &Path, named: &[String], untouched: Duration) -> R
         if named.iter().any(|n| n == name) || newest(&path) > limit {
             continue;
         }
-        // Whoever has it keeps it.
+        // Whoever has it keeps it, and so does a later version.
         if let Ok(folder) = Folder::open(&path) {
             fs::remove_dir_all(folder.path()).map_err(RelayError::io("remove", &path))?;
             info!(folder = %path.display(), "the relay log of a source that has moved away is removed");

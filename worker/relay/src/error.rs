@@ -22,6 +22,16 @@ pub enum RelayError {
     /// Another process keeps its relay log here.
     #[error("{} is used by another process", .0.display())]
     InUse(PathBuf),
+    /// A later version has written it.
+    #[error("{} has format {found}, and this dm-worker reads up to {known}", path.display())]
+    Later {
+        /// The file that says so.
+        path: PathBuf,
+        /// Its format.
+        found: i64,
+        /// The latest one that this version reads.
+        known: i64,
+    },
     /// Bytes that are no event of a binlog, or not where they should be.
     #[error("{0}")]
     Damaged(String),

@@ -9,7 +9,7 @@ use std::{
 
 use dm_binlog::file_number;
 
-use crate::{error::RelayError, name};
+use crate::{durable::replace, error::RelayError, meta::check_format, name};
 
 const INDEX: &str = "server-uuid.index";
 const LOCK: &str = "relay.lock";
@@ -36,6 +36,8 @@ impl Folder {
         // Rows of the source are in it.
         let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
         made.map_err(RelayError::io("create", path))?;
+        // Before anything in it is written, purged or removed.
+        check_format(path)?;
         let file = path.join(LOCK);
         let lock = File::create(&file).map_err(RelayError::io("create", &file))?;
         match lock.try_lock() {
@@ -117,18 +119,4 @@ pub(crate) fn files(dir: &Path) -> Result<Vec<LogFile>, RelayError> {
     }
     found.sort_by_key(|file| file_number(&file.name));
     Ok(found)
-}
-
-/// Writes a small file so that at any moment the old one or the new one is there, whole.
-pub(crate) fn replace(path: &Path, text: &str) -> Result<(), RelayError> {
-    let beside = path.with_extension("tmp");
-    fs::write(&beside, text).map_err(RelayError::io("write", &beside))?;
-    sync(&beside)?;
-    fs::rename(&beside, path).map_err(RelayError::io("write", path))?;
-    sync(path.parent().unwrap_or(path))
-}
-
-/// Makes a file, or the names in a folder, durable.
-pub(crate) fn sync(path: &Path) -> Result<(), RelayError> {
-    File::open(path).and_then(|f| f.sync_all()).map_err(RelayError::io("flush", path))
 }

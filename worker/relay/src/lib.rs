@@ -7,6 +7,7 @@
 //! Nothing here connects to a source.
 
 mod abandoned;
+mod durable;
 mod error;
 mod events;
 mod folder;

@@ -61,7 +61,7 @@ impl RelayLog {
     /// Opens the log in this folder, or makes it. Nobody can read before a [`crate::Writer`] has shown that it is this source's.
     ///
     /// # Errors
-    /// The disk's, or another process has it.
+    /// The disk's, another process has it, or a later version has written it.
     pub fn open(path: &Path, flavor: Flavor) -> Result<Arc<Self>, RelayError> {
         let folder = Folder::open(path)?;
         Ok(Arc::new(Self { folder, head: watch::Sender::new(Head::default()), flavor }))

@@ -6,9 +6,10 @@ use dm_binlog::{Decoder, Event, Flavor};
 use tracing::warn;
 
 use crate::{
+    durable::sync,
     error::RelayError,
     events::{Events, FIRST},
-    folder::{files, sync},
+    folder::files,
     gtids::Gtids,
     made_up::is_filler,
 };

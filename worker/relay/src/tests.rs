@@ -260,3 +260,26 @@ fn only_logs_that_nobody_has_are_abandoned() {
     assert_eq!(there(), ["bound", "no relay log", "used"]);
     drop(used);
 }
+
+#[test]
+fn a_log_of_a_later_format_is_neither_opened_nor_removed_and_a_damaged_one_begins_anew() {
+    let base = tempfile::tempdir().unwrap();
+    let dir = base.path().join("source");
+    let (log, mut writer) = open(&dir, Flavor::MySql);
+    write(&mut writer, &stream("b.000001", &closed(MYSQL), 4)).unwrap();
+    writer.write_meta().unwrap();
+    drop((log, writer));
+    let meta = dir.join("uuid.000001/relay.meta");
+    let written = std::fs::read_to_string(&meta).unwrap();
+
+    for later in [format!("format = 2\n{written}"), "format = 2\nserver = [1]\n".to_owned()] {
+        std::fs::write(&meta, &later).unwrap();
+        assert!(matches!(RelayLog::open(&dir, Flavor::MySql), Err(RelayError::Later { found: 2, .. })));
+        remove_abandoned(base.path(), &[], Duration::ZERO).unwrap();
+        assert_eq!(std::fs::read_to_string(&meta).unwrap(), later);
+    }
+    for (text, goes_on) in [(format!("format = 1\n{written}"), true), ("server = ".to_owned(), false)] {
+        std::fs::write(&meta, text).unwrap();
+        assert_eq!(open(&dir, Flavor::MySql).1.resume().is_some(), goes_on);
+    }
+}

@@ -17,9 +17,9 @@ use dm_replication::StartAt;
 use tracing::info;
 
 use crate::{
+    durable::sync,
     error::RelayError,
     events::FIRST,
-    folder::sync,
     gtids::Gtids,
     log::{Flow, RelayLog},
     made_up,
@@ -70,7 +70,8 @@ impl Writer {
         let flavor = log.flavor;
         let last = log.folder.histories()?.pop();
         let dir = |name: &String| log.folder.path().join(name);
-        let last = last.filter(|name| Meta::read(&dir(name)).is_some_and(|meta| meta.server == server));
+        let meta = last.as_ref().map(|name| Meta::read(&dir(name))).transpose()?.flatten();
+        let last = last.filter(|_| meta.is_some_and(|meta| meta.server == server));
         let found = last.as_ref().map(|name| recover(&dir(name), flavor)).transpose()?.flatten();
         let (tail, gtids) = found.map_or((None, Gtids::new(flavor)), |(tail, gtids)| (Some(tail), gtids));
         Ok(Self {

@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
 const FILE_NAME: &str = "authority.json";
+/// The file's format. A file without the field `format` has this one.
+const FORMAT: u64 = 1;
 
 /// Breaks a promise, to prove that a simulation notices: a leader of an earlier term is obeyed.
 #[cfg(feature = "simulation")]
@@ -47,6 +49,20 @@ struct Stored {
     former_clusters: Vec<String>,
 }
 
+impl Stored {
+    /// The format is looked at first: any other field of a later one may have changed.
+    fn parse(bytes: &[u8]) -> Result<Self, String> {
+        let damaged = |e: serde_json::Error| format!("is damaged: {e}");
+        let fields: serde_json::Value = serde_json::from_slice(bytes).map_err(damaged)?;
+        match fields.get("format").and_then(serde_json::Value::as_u64) {
+            Some(found) if found > FORMAT => Err(format!(
+                "was written by a later version: run that one (it has format {found}, and this dm-worker reads up to {FORMAT})"
+            )),
+            _ => serde_json::from_value(fields).map_err(damaged),
+        }
+    }
+}
+
 /// The authority file of a data-dir. Nothing is obeyed before it is on disk here.
 #[derive(Debug)]
 pub struct AuthorityStore {
@@ -60,8 +76,8 @@ impl AuthorityStore {
         make_private(data_dir)?;
         let path = data_dir.join(FILE_NAME);
         let state = match fs::read(&path) {
-            Ok(bytes) => serde_json::from_slice(&bytes).map_err(|e| {
-                io::Error::new(io::ErrorKind::InvalidData, format!("{} is damaged: {e}", path.display()))
+            Ok(bytes) => Stored::parse(&bytes).map_err(|why| {
+                io::Error::new(io::ErrorKind::InvalidData, format!("{} {why}", path.display()))
             })?,
             Err(e) if e.kind() == io::ErrorKind::NotFound => Stored::default(),
             Err(e) => return Err(e),

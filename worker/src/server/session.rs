@@ -135,7 +135,14 @@ async fn run(process: &Process, mut down: Streaming<Down>, out: &Out) -> Result<
     load_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (worker, seen) = (process.settings.name.clone(), process.authority.seen());
     let uptime_ms = u64::try_from(process.started.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
-    let hello = Hello { worker, seen, keeps_configs: true, answers_questions: true, uptime_ms };
+    let hello = Hello {
+        worker,
+        seen,
+        keeps_configs: true,
+        answers_questions: true,
+        uptime_ms,
+        checkpoint_format: dm_target::FORMAT,
+    };
     send(process, out, up::Body::Hello(hello))?;
     // A leader that was never admitted here is told nothing of what runs.
     let mut admitted = false;

@@ -14,6 +14,7 @@ pub mod relay;
 pub mod rules;
 mod rules_text;
 mod start;
+mod stored_format;
 mod stream;
 pub mod sync;
 mod target_error;
@@ -22,6 +23,7 @@ mod verify_source;
 
 pub use rules_text::{copy_rules_text, rules_of, rules_text};
 pub use start::start_point;
+pub use stored_format::check_stored_format;
 pub use target_error::{classify, target_failure};
 
 use dm_target::{Attachment, Resume};

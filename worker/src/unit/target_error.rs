@@ -70,6 +70,9 @@ pub fn classify(error: &TargetError) -> Failure {
         error if error.is_too_large() => (Code::TargetFull, "a transaction is larger than the target takes"),
         error if error.passes() => (Code::DatabaseExecute, "the target takes no changes for now"),
         TargetError::Sql { .. } => (Code::DatabaseExecute, "execute statement failed"),
+        TargetError::Later { .. } => {
+            (Code::LaterFormat, "the task's checkpoint was written by a later version: run that one")
+        }
         TargetError::Corrupt { .. } => (Code::CheckpointBroken, "the target's progress rows can't be read"),
         TargetError::Misuse { .. } => (Code::Internal, "the target protocol was misused"),
     };

@@ -160,7 +160,13 @@ pub enum TargetError {
         /// How long it was waited for.
         waited: Duration,
     },
-    /// A meta row holds something that this version can't read.
+    /// The meta rows have a later format than this version reads.
+    #[error("the meta rows have format {found}, and this dm-worker reads up to {}", crate::FORMAT)]
+    Later {
+        /// Their format.
+        found: u32,
+    },
+    /// A meta row holds something that no version has written.
     #[error("cannot read {what}: {message}")]
     Corrupt {
         /// Which row and column.
@@ -204,6 +210,7 @@ impl TargetError {
             | Self::FenceNotHeld { .. }
             | Self::Unsupported { .. }
             | Self::NoTls { .. }
+            | Self::Later { .. }
             | Self::Corrupt { .. }
             | Self::Misuse { .. } => Verdict::NeedsPerson,
         }

@@ -257,6 +257,11 @@ pub(crate) async fn load_state(
     }
     let mut load = LoadState::default();
     for (chunk, schema, table, bounds, pieces, rows, state) in rows {
+        if !["planned", "loading", "done", "finished"].contains(&state.as_str()) {
+            // Taken for one that is not done, its rows would be copied twice.
+            let what = format!("the record of chunk {chunk}");
+            return Err(TargetError::Corrupt { what, message: format!("unknown state {state:?}") });
+        }
         match u64::try_from(chunk) {
             Ok(id) => load.chunks.push(ChunkState {
                 chunk: LoadChunk { id, schema, table, bounds },

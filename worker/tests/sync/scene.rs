@@ -48,6 +48,8 @@ pub struct Scene {
     pub holds: bool,
     /// More arguments of the worker's next start.
     pub arguments: &'static [&'static str],
+    /// The program of the worker's next start.
+    pub program: PathBuf,
 }
 
 impl Scene {
@@ -92,6 +94,7 @@ impl Scene {
             broken: "",
             holds: false,
             arguments: &[],
+            program: env!("CARGO_BIN_EXE_dm-worker").into(),
         };
         scene.mark_start().await?;
         scene.start_worker()?;
@@ -232,7 +235,7 @@ impl Scene {
     }
 
     fn process(&self, name: &str, address: &str, log: &Path) -> Result<Running> {
-        let mut program = Program::new(env!("CARGO_BIN_EXE_dm-worker"));
+        let mut program = Program::new(&self.program);
         if self.holds {
             program = program.env("RAFT_DM_HOLD_DIR", self.scratch.path().join("holds"));
         }

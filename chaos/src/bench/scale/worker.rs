@@ -148,6 +148,7 @@ impl Service {
             keeps_configs: true,
             answers_questions: true,
             uptime_ms: 1,
+            ..Hello::default()
         }))
         .await?;
         let mut tick = tokio::time::interval(REPORT_EVERY);

@@ -51,6 +51,7 @@ fn carry_out(state: &mut State, command: &Command) -> Result<Outcome, Incompatib
     match command.body.as_ref().ok_or(Incompatible::UnknownKind)? {
         Body::InitCluster(c) => init_cluster(state, c),
         Body::RegisterWorker(c) => Ok(workers::register_worker(state, c)),
+        Body::SetWorkerFormat(c) => Ok(workers::set_worker_format(state, c)),
         Body::WorkerGone(c) => Ok(workers::worker_gone(state, c)),
         Body::RemoveWorker(c) => Ok(workers::remove_worker(state, c)),
         Body::PutSource(c) => Ok(sources::put_source(state, c, at)),

@@ -52,6 +52,14 @@ pub fn bind(state: &mut State, c: &raft::Bind) -> Outcome {
     if worker.incarnation != c.incarnation || c.incarnation == 0 {
         return refused(code::INVALID_TRANSITION, format!("dm-worker {} is another process now", c.worker));
     }
+    let format = state.checkpoint_format(&c.source_id);
+    if worker.checkpoint_format < format {
+        let message = format!(
+            "dm-worker {} can't read the checkpoints of source {}, which may have format {format}",
+            c.worker, c.source_id
+        );
+        return refused(code::WORKER_TOO_OLD, message);
+    }
     let Some(source) = state.sources.get_mut(&c.source_id) else {
         return refused(code::SOURCE_NOT_EXIST, format!("source config with ID {} not exists", c.source_id));
     };
@@ -71,6 +79,7 @@ pub fn bind(state: &mut State, c: &raft::Bind) -> Outcome {
     };
     state.epoch_counter = epoch;
     source.binding = Some(Binding { worker: c.worker.clone(), incarnation: c.incarnation, epoch });
+    state.record_owners_format(&c.source_id);
     done(true, epoch)
 }
 

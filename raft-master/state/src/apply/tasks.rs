@@ -66,6 +66,7 @@ pub fn start_task(state: &mut State, c: &raft::StartTask, at: u64) -> Outcome {
             load_limit: None,
             shards: None,
             validation: None,
+            checkpoint_format: 0,
         };
         if let Some(former) = former.remove(source) {
             subtask.replace(former);
@@ -169,5 +170,6 @@ pub fn set_meta(state: &mut State, c: &raft::SetMeta) -> Result<Outcome, Incompa
         // The former meta rows are removed by now.
         state.meta_to_remove.remove(&(c.task.clone(), c.source_id.clone()));
     }
+    state.record_owners_format(&c.source_id);
     Ok(done(true, 0))
 }

@@ -13,7 +13,10 @@ pub fn register_worker(state: &mut State, c: &raft::RegisterWorker) -> Outcome {
             "a worker registers with a name, an address and an incarnation",
         );
     }
-    let worker = Worker { address: c.address.clone(), incarnation: c.incarnation };
+    // Another process may be of another version.
+    let same = state.workers.get(&c.name).filter(|w| w.incarnation == c.incarnation);
+    let checkpoint_format = same.map_or(0, |w| w.checkpoint_format);
+    let worker = Worker { address: c.address.clone(), incarnation: c.incarnation, checkpoint_format };
     if state.workers.get(&c.name) == Some(&worker) {
         return done(false, 0);
     }
@@ -23,6 +26,21 @@ pub fn register_worker(state: &mut State, c: &raft::RegisterWorker) -> Outcome {
         return refused(code::WORKER_EXISTS, format!("this process has registered as dm-worker {other}"));
     }
     state.workers.insert(c.name.clone(), worker);
+    done(true, 0)
+}
+
+pub fn set_worker_format(state: &mut State, c: &raft::SetWorkerFormat) -> Outcome {
+    let process =
+        state.workers.get_mut(&c.name).filter(|w| w.incarnation == c.incarnation && c.incarnation != 0);
+    let Some(worker) = process.filter(|w| w.checkpoint_format < c.checkpoint_format) else {
+        return done(false, 0);
+    };
+    worker.checkpoint_format = c.checkpoint_format;
+    // It has sources already where they were bound before the cluster recorded formats.
+    let sources: Vec<String> = state.sources_of(&c.name).map(|(id, _)| id.clone()).collect();
+    for source_id in &sources {
+        state.record_owners_format(source_id);
+    }
     done(true, 0)
 }
 

@@ -9,13 +9,13 @@ use dm_proto::error::Code;
 use time::{OffsetDateTime, format_description::BorrowedFormatItem, macros::format_description};
 use tokio::{fs, io::AsyncWriteExt};
 
+use super::format::{METADATA, check_format};
 use crate::{
     context::SubtaskContext,
     failure::{Failure, Next},
 };
 
 const TIME: &[BorrowedFormatItem<'_>] = format_description!("[year]-[month]-[day] [hour]:[minute]:[second]");
-pub const METADATA: &str = "metadata";
 /// Between the name of a dump and the epoch of whoever writes it.
 const UNFINISHED: &str = ".unfinished-";
 
@@ -60,6 +60,7 @@ impl Folder {
     /// Makes it, and removes a former dump and what earlier attempts have left. Anything else is not ours to remove.
     pub async fn prepare(context: &SubtaskContext) -> Result<Self, Failure> {
         let path = folder_of(context);
+        check_format(&path).await?;
         let draft = PathBuf::from(format!("{}{UNFINISHED}{}", path.display(), context.epoch));
         for former in former_drafts(&path, context.epoch).await? {
             remove(&former).await?;

@@ -3,9 +3,11 @@
 //! Names and form of the files are those that mydumper, myloader and DM know; nothing is written to the target. They are
 //! written into a folder of this attempt, which gets its name when everything is in: what has that name is whole.
 mod folder;
+mod format;
 mod table;
 
-pub use folder::{METADATA, folder_of, former_folder_of};
+pub use folder::{folder_of, former_folder_of};
+pub use format::{METADATA, check_format};
 
 use std::time::Duration;
 

@@ -42,6 +42,12 @@ impl Ending {
     pub fn of_log(error: &RelayError, metrics: &SourceRelayMetrics) -> Self {
         let (kind, code, doing) = match error {
             RelayError::AnotherHistory(_) => return Self::another_history(error),
+            RelayError::Later { .. } => {
+                let message = "the relay log was written by a later version: run that one";
+                let advice =
+                    "Please run the later version on this worker. Tasks read from the source meanwhile.";
+                return Failure::new(Code::LaterFormat, message).cause(error).workaround(advice).into();
+            }
             RelayError::Damaged(_) => {
                 metrics.corruption.inc();
                 (Kind::Any, Code::RelayRead, "the source's binlog can't be kept")

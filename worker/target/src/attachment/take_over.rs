@@ -12,6 +12,7 @@ use crate::definitions;
 use crate::detector::Detector;
 use crate::error::{DDL_LINK, TargetError};
 use crate::executed::ExecutedSet;
+use crate::format::check_format;
 use crate::lane::Lane;
 use crate::link::Link;
 use crate::literal::text_string;
@@ -188,7 +189,7 @@ fn is_lane(row: &LaneRow, spec: &TargetSpec, index: u32) -> bool {
     row.stream == spec.stream && i64::from(row.lane) == i64::from(index)
 }
 
-/// A higher epoch or a foreign cluster: stop, kill nothing.
+/// A higher epoch, a foreign cluster or a later format: stop, kill nothing.
 fn check_owner(spec: &TargetSpec, found: &[LaneRow]) -> Result<(), TargetError> {
     if !found.iter().any(LaneRow::is_control) {
         return Err(TargetError::MetaMissing { what: "the row of lane -1".to_owned() });
@@ -199,7 +200,7 @@ fn check_owner(spec: &TargetSpec, found: &[LaneRow]) -> Result<(), TargetError> 
             return Err(TargetError::Fenced { epoch: spec.epoch, epoch_found: row.epoch });
         }
     }
-    Ok(())
+    found.iter().try_for_each(|row| check_format(&row.done))
 }
 
 /// A lane with a part of an unfinished transaction must stay, whatever the number of lanes is now.

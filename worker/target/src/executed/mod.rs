@@ -11,6 +11,7 @@ pub use mariadb::MariaDbExecuted;
 pub use position::PositionExecuted;
 
 use crate::error::TargetError;
+use crate::format::check_format;
 use crate::txn::{Mode, TxnId};
 
 /// Which source transactions are applied: *membership, never order*.
@@ -200,6 +201,7 @@ impl ExecutedSet {
     pub fn parse(text: &str) -> Result<Self, TargetError> {
         let bad =
             |why: &str| TargetError::Corrupt { what: "an executed set".to_owned(), message: why.to_owned() };
+        check_format(text)?;
         let (kind, rest) = text.split_once('=').ok_or_else(|| bad("it has no kind"))?;
         match kind {
             "mysql" => GtidSet::parse(Flavor::MySql, rest).map(Self::MySql).map_err(|e| bad(&format!("{e}"))),

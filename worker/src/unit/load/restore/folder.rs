@@ -17,7 +17,7 @@ use crate::{
     failure::{Failure, Next},
     unit::{
         anew::load_anew,
-        dump::{METADATA, folder_of, former_folder_of},
+        dump::{METADATA, check_format, folder_of, former_folder_of},
     },
 };
 
@@ -77,6 +77,7 @@ impl DumpFolder {
         if !path.join(METADATA).exists() && former.join(METADATA).exists() {
             path = former;
         }
+        check_format(&path).await?;
         let mut folder = Self { path: path.clone(), ..Self::default() };
         let (mut strangers, mut views) = (Vec::new(), Vec::new());
         let listing = async {

@@ -19,7 +19,10 @@ use crate::{
     context::SubtaskContext,
     downstream,
     failure::{Failure, Next, from_mysql},
-    unit::packed::{pack, unpack},
+    unit::{
+        packed::{pack, unpack},
+        stored_format::check_stored_format,
+    },
 };
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -117,6 +120,7 @@ impl OtherSources {
         conn.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await.map_err(failed)?;
         let mut now = OtherSourcesNow::new();
         for id in self.ids.clone() {
+            check_stored_format(conn, &self.subtask, &id).await?;
             let mut texts = Vec::new();
             for record in RECORDS {
                 texts.push(self.text(conn, &id, record).await?);

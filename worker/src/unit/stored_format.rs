@@ -1,0 +1,30 @@
+//! The format of a source's meta rows, for those who read them without taking the target over.
+use dm_proto::{config::SubtaskConfig, error::Scope};
+use dm_schema::{TableName, quote_string};
+use dm_target::{MAIN_STREAM, check_format};
+use mysql_async::{Conn, prelude::Queryable};
+
+use super::target_error::classify;
+use crate::failure::{Failure, from_mysql};
+
+/// Refuses the rows that one source of the task has at the target, if a later version has written them.
+pub async fn check_stored_format(
+    target: &mut Conn,
+    subtask: &SubtaskConfig,
+    source_id: &str,
+) -> Result<(), Failure> {
+    let lanes = TableName::new(subtask.meta_schema.as_str(), format!("{}_lane", subtask.task)).quoted();
+    let sql = format!(
+        "SELECT `done` FROM {lanes} WHERE `source_id` = {} AND `stream` = {MAIN_STREAM} AND `lane` < 0",
+        quote_string(source_id)
+    );
+    let done: Option<String> = match target.query_first(sql).await {
+        // No such table or schema.
+        Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049) => None,
+        other => {
+            other.map_err(|e| from_mysql(&e, Scope::Downstream, "fail to read the task's checkpoint"))?
+        }
+    };
+    check_format(&done.unwrap_or_default())
+        .map_err(|error| classify(&error).cause(format!("source {source_id}: {error}")))
+}

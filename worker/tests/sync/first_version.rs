@@ -1,0 +1,251 @@
+//! What the worker of commit 9d37e4f has left when it was killed: today's goes on from it.
+//!
+//! Task `t1` has loaded `shop`, follows it with validation, and stands at a DDL that is recorded and not executed. Task `t2` is in
+//! the middle of loading `big`. The source has a relay log. `make_fixtures` says how the files are made.
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use dm_proto::worker::{BoundSource, LoadLimit, MetaStage, Stage, SubtaskReport};
+use dm_tests::{Database, DatabaseOptions, Flavor, wait_until};
+use mysql_async::prelude::Queryable;
+
+use crate::{
+    first_version_files::Fixture,
+    leader::Leader,
+    load_resume::DEADLINE,
+    scene::{Scene, rows, same},
+    validation::{seen, validated},
+};
+
+/// The fixture's name, the servers, and whether the source has GTIDs.
+type Case = (&'static str, Flavor, bool);
+
+const MARIADB: Case = ("mariadb", Flavor::MariaDb, true);
+const MYSQL: Case = ("mysql", Flavor::MySql, true);
+const POSITIONS: Case = ("mysql-positions", Flavor::MySql, false);
+
+/// Of the leader that the worker has obeyed.
+const TERM: u64 = 3;
+
+/// Before the binlog begins. Rows of `big.k` are so long that it has three chunks.
+const BEFORE: [&str; 10] = [
+    "CREATE DATABASE shop",
+    "CREATE TABLE shop.a (id INT PRIMARY KEY, x VARCHAR(10), y VARCHAR(10))",
+    "CREATE TABLE shop.b (id INT PRIMARY KEY, v INT)",
+    "CREATE TABLE shop.n (v INT)",
+    "CREATE DATABASE big",
+    "CREATE TABLE big.a (v INT)",
+    "INSERT INTO big.a VALUES (1), (1), (2)",
+    "CREATE TABLE big.k (id INT PRIMARY KEY, v TEXT)",
+    "INSERT INTO big.k WITH RECURSIVE n AS (SELECT 0 AS i UNION ALL SELECT i + 1 FROM n WHERE i < 49) \
+     SELECT a.i * 50 + b.i, REPEAT('x', 8500) FROM n a, n b",
+    "ANALYZE TABLE big.k",
+];
+
+/// `t1` has loaded it.
+const LOADED: [&str; 2] = ["INSERT INTO shop.a VALUES (1, 'x1', 'y1')", "INSERT INTO shop.n VALUES (1), (1)"];
+
+/// `t1` has applied it.
+const APPLIED: [&str; 6] = [
+    "ALTER TABLE shop.a ADD COLUMN n INT AFTER id",
+    "INSERT INTO shop.a VALUES (2, 20, 'x2', 'y2')",
+    "CREATE TABLE shop.e (id INT PRIMARY KEY, v ENUM('no', 'yes'))",
+    "INSERT INTO shop.e VALUES (1, 'yes')",
+    "INSERT INTO shop.n VALUES (2), (2)",
+    "INSERT INTO shop.b VALUES (1, 1)",
+];
+
+/// The DDL waited for a lock at the target. Rows that follow it are in the relay log.
+const PENDING: [&str; 3] = [
+    "ALTER TABLE shop.b ADD COLUMN w INT FIRST",
+    "INSERT INTO shop.n VALUES (3), (3)",
+    "INSERT INTO shop.b VALUES (7, 2, 2)",
+];
+
+/// What the source has done since: its present definitions do not tell how the first rows are read, and each chunk has changed.
+const SINCE: [&str; 9] = [
+    "INSERT INTO shop.a VALUES (3, 30, 'x3', 'y3')",
+    "ALTER TABLE shop.a CHANGE x z VARCHAR(10) AFTER y, DROP COLUMN n",
+    "INSERT INTO shop.a VALUES (4, 'y4', 'z4')",
+    "INSERT INTO shop.e VALUES (2, 'no')",
+    "ALTER TABLE shop.e MODIFY v ENUM('yes', 'no')",
+    "INSERT INTO shop.n VALUES (4), (4)",
+    "INSERT INTO big.a VALUES (2)",
+    "UPDATE big.k SET v = 'changed' WHERE id % 300 = 5",
+    "DELETE FROM big.k WHERE id % 300 = 6",
+];
+
+/// A row of a chunk that is done, changed at the target: it shows whether the chunk is copied again.
+const COPIED: &str = "id = 0";
+
+/// The worker of commit 9d37e4f.
+pub fn first_worker() -> Result<PathBuf> {
+    let programs = std::env::var_os("RAFT_DM_OLD_PROGRAMS");
+    Ok(PathBuf::from(programs.context("RAFT_DM_OLD_PROGRAMS names no folder with the programs of 9d37e4f")?)
+        .join("dm-worker"))
+}
+
+/// Servers with no worker, and a source that has run these statements and has an empty binlog.
+async fn scene((_, flavor, gtid): Case, statements: &[&str]) -> Result<Scene> {
+    let options = DatabaseOptions { gtid, server_id: Some(77), ..DatabaseOptions::default() };
+    let mut scene = Scene::start_with(flavor, options, flavor).await?;
+    scene.worker().kill9()?;
+    scene.source_lines = "enable-relay: true\n";
+    scene.load_first();
+    let reset = if flavor == Flavor::MySql { "RESET BINARY LOGS AND GTIDS" } else { "RESET MASTER" };
+    scene.source.run(&[&["SET sql_log_bin = 0"], statements, &[reset]].concat()).await?;
+    Ok(scene)
+}
+
+/// The source with `t1` and `t2`.
+fn tasks(scene: &mut Scene, epoch: u64, meta: MetaStage) -> Vec<BoundSource> {
+    let only = |schema: &str| format!("block-allow-list:\n  only: {{do-dbs: [{schema}]}}\n");
+    scene.with_rules("    block-allow-list: only\n", &only("big"));
+    scene.with_more_rules("    mydumper-config-name: one\n", "mydumpers:\n  one: {threads: 1}\n");
+    let mut second = scene.bound(epoch, meta).remove(0).subtasks.remove(0);
+    (second.task, second.config) = ("t2".into(), second.config.replacen("name: t1", "name: t2", 1));
+    scene.with_rules("    block-allow-list: only\n", &only("shop"));
+    validated(scene, "full");
+    let mut sources = scene.bound(epoch, meta);
+    sources[0].subtasks.push(second);
+    sources
+}
+
+async fn until_row(database: &Database, sql: &str) -> Result<()> {
+    wait_until(DEADLINE, sql, || async { Ok(!rows(database, sql).await?.is_empty()) }).await
+}
+
+async fn until_sync(leader: &Leader, task: &str) -> Result<()> {
+    let syncs = |s: &SubtaskReport| {
+        assert!(s.errors.is_empty(), "{s:?}");
+        s.task == task && s.unit == "Sync" && s.stage() == Stage::Running
+    };
+    leader.until("the sync unit runs", DEADLINE, syncs).await.map(drop)
+}
+
+async fn make(case: Case) -> Result<()> {
+    let mut scene = scene(case, &BEFORE).await?;
+    scene.source.run(&LOADED).await?;
+    scene.program = first_worker()?;
+    scene.start_worker()?;
+    let leader = scene.leader(TERM).await?;
+    let mut sources = tasks(&mut scene, 1, MetaStage::MetaNone);
+    sources[0].subtasks[1].load_limit = Some(LoadLimit { rows_per_second: 100, bytes_per_second: 0 });
+    leader.assign(sources).await?;
+    until_sync(&leader, "t1").await?;
+    scene.source.run(&APPLIED).await?;
+    leader.until("a validated row", DEADLINE, |s| seen(s).processed.is_some_and(|p| p.inserted > 0)).await?;
+    until_row(&scene.target, "SELECT 1 FROM shop.b").await?;
+    until_row(&scene.target, "SELECT 1 FROM dm_meta.t1_validation WHERE inserted > 0").await?;
+    let half = "SELECT 1 FROM dm_meta.t2_load a, dm_meta.t2_load b WHERE a.table_name = 'k' AND a.state = 'done' \
+                AND b.state = 'loading'";
+    until_row(&scene.target, half).await?;
+
+    let mut reader = scene.target.conn().await?;
+    reader.query_drop("BEGIN; SELECT * FROM shop.b").await?;
+    scene.source.run(&PENDING).await?;
+    let waits = "SELECT ID FROM information_schema.PROCESSLIST WHERE INFO LIKE 'ALTER TABLE%'";
+    until_row(&scene.target, waits).await?;
+    let (file, pos) = scene.end().await?;
+    let end = format!("({file}, {pos})");
+    leader.until_relay("the whole relay log", |r| r.is_some_and(|r| r.relay_binlog == end)).await?;
+    scene.worker().kill9()?;
+    let others =
+        "SELECT ID FROM information_schema.PROCESSLIST WHERE USER = 'root' AND ID <> CONNECTION_ID()";
+    wait_until(DEADLINE, "the end of the worker's connections", || async {
+        Ok(rows(&scene.target, others).await?.len() == 1)
+    })
+    .await?;
+    reader.disconnect().await?;
+
+    let fixture = Fixture::named(case.0);
+    fixture.clear()?;
+    fixture.save_target(&scene.target, &["dm_meta", "shop", "big"]).await?;
+    fixture.save_worker(&scene.scratch.path().join("data-w1"))?;
+    fixture.save_binlog(&mut scene.source).await
+}
+
+/// `RAFT_DM_OLD_PROGRAMS=FOLDER cargo nextest run --test sync --run-ignored only make_fixtures`
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "writes the fixtures anew, with the programs of commit 9d37e4f"]
+async fn make_fixtures() -> Result<()> {
+    for case in [MARIADB, MYSQL, POSITIONS] {
+        make(case).await.context(case.0)?;
+    }
+    Ok(())
+}
+
+async fn goes_on(case: Case) -> Result<()> {
+    let mut scene = scene(case, &[&BEFORE[..], &LOADED, &APPLIED, &PENDING].concat()).await?;
+    let fixture = Fixture::named(case.0);
+    tokio::try_join!(fixture.restore_binlog(&mut scene.source), fixture.restore_target(&scene.target))?;
+    let data = scene.scratch.path().join("data-w1");
+    fixture.restore_worker(&data)?;
+    scene.source.run(&SINCE).await?;
+    assert_eq!(
+        rows(&scene.target, "SELECT state FROM dm_meta.t1_ddl WHERE state <> 'done'").await?,
+        ["'intent'"]
+    );
+    let chunks =
+        rows(&scene.target, "SELECT state FROM dm_meta.t2_load WHERE bounds LIKE '%WHERE%`id`%'").await?;
+    assert_eq!(chunks, ["'done'", "'loading'", "'planned'"]);
+    scene.target.run(&[&format!("UPDATE big.k SET v = 'copied once' WHERE {COPIED}")]).await?;
+    let mut conn = scene.target.conn().await?;
+    let validated: u64 =
+        conn.query_first("SELECT inserted FROM dm_meta.t1_validation").await?.context("no row")?;
+    conn.disconnect().await?;
+
+    scene.start_worker()?;
+    let stale = scene.leader(TERM - 1).await?.refusal().await?;
+    assert!(stale.contains(&format!("obeyed term {TERM}")), "{stale}");
+    let leader = scene.leader(TERM + 1).await?;
+    leader.assign(tasks(&mut scene, 2, MetaStage::MetaCreated)).await?;
+    for task in ["t1", "t2"] {
+        until_sync(&leader, task).await?;
+    }
+    // A statement on a whole database waits for all rows before it.
+    for schema in ["shop", "big"] {
+        let (barrier, last) = (
+            format!("ALTER DATABASE {schema} COLLATE utf8mb4_bin"),
+            format!("CREATE TABLE {schema}.last (v INT)"),
+        );
+        scene.source.run(&[&barrier, &last]).await?;
+        until_row(&scene.target, &format!("SHOW TABLES FROM {schema} LIKE 'last'")).await?;
+    }
+    for table in ["shop.a", "shop.b", "shop.e", "shop.n", "big.a"] {
+        let all = format!("SELECT * FROM {table}");
+        same(&scene, &all, &all).await?;
+    }
+    let others = format!("SELECT id, LENGTH(v), CRC32(v) FROM big.k WHERE NOT {COPIED}");
+    same(&scene, &others, &others).await?;
+    assert_eq!(rows(&scene.target, &format!("SELECT v FROM big.k WHERE {COPIED}")).await?, ["'copied once'"]);
+    let counts_on = |s: &SubtaskReport| seen(s).processed.is_some_and(|p| p.inserted > validated);
+    assert_eq!(seen(&leader.until("the validation goes on", DEADLINE, counts_on).await?).errors_new, 0);
+
+    let (file, _) = scene.end().await?;
+    let relay =
+        leader.until_relay("the relay log", |r| r.is_some_and(|r| r.relay_binlog.contains(&file))).await?;
+    // A MariaDB's identity is made of its machine and port: there the relay log may be another server's, and begin anew.
+    if case.1 == Flavor::MySql {
+        let folder = relay.context("no relay log")?.folder;
+        assert!(folder.ends_with(".000001"), "{folder}");
+        let kept = std::fs::read(data.join("relay/s1").join(folder).join("binlog.000001"))?;
+        assert!(kept == std::fs::read(scene.source.dir().join("data/binlog.000001"))?);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_goes_on_by_gtid() -> Result<()> {
+    goes_on(MARIADB).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mysql_goes_on_by_gtid() -> Result<()> {
+    goes_on(MYSQL).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mysql_goes_on_by_position() -> Result<()> {
+    goes_on(POSITIONS).await
+}

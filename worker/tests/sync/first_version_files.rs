@@ -1,0 +1,112 @@
+//! The files of a fixture: a target as SQL, a source's binlog, a worker's folder.
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context, Result};
+use dm_tests::Database;
+use mysql_async::{Row, Value, prelude::Queryable};
+
+/// A longer run of one letter is written as REPEAT.
+const RUN: usize = 100;
+
+pub struct Fixture(PathBuf);
+
+impl Fixture {
+    pub fn named(name: &str) -> Self {
+        Self(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sync/fixtures/9d37e4f").join(name))
+    }
+
+    pub fn clear(&self) -> Result<()> {
+        if self.0.exists() {
+            fs::remove_dir_all(&self.0)?;
+        }
+        Ok(fs::create_dir_all(&self.0)?)
+    }
+
+    /// Every table of these databases with its rows, a statement on each line.
+    pub async fn save_target(&self, target: &Database, schemas: &[&str]) -> Result<()> {
+        let mut conn = target.conn().await?;
+        let mut lines = Vec::new();
+        for schema in schemas {
+            let create: (String, String) =
+                conn.query_first(format!("SHOW CREATE DATABASE {schema}")).await?.context("no database")?;
+            lines.extend([create.1, format!("USE {schema}")]);
+            for table in conn.query::<String, _>(format!("SHOW TABLES FROM {schema}")).await? {
+                let show = format!("SHOW CREATE TABLE {schema}.{table}");
+                let create: (String, String) = conn.query_first(show).await?.context("no table")?;
+                lines.push(create.1.lines().map(str::trim).collect::<Vec<_>>().join(" "));
+                let rows: Vec<Row> = conn.query(format!("SELECT * FROM {schema}.{table}")).await?;
+                let tuple = |row: Row| row.unwrap().iter().map(literal).collect::<Vec<_>>().join(",");
+                let tuples: Vec<String> = rows.into_iter().map(|row| format!("({})", tuple(row))).collect();
+                // Meta rows are there to be read by people, too.
+                for some in tuples.chunks(if *schema == "dm_meta" { 1 } else { 500 }) {
+                    lines.push(format!("INSERT INTO {table} VALUES {}", some.join(",")));
+                }
+            }
+        }
+        conn.disconnect().await?;
+        Ok(fs::write(self.0.join("target.sql"), lines.join(";\n") + ";\n")?)
+    }
+
+    pub async fn restore_target(&self, target: &Database) -> Result<()> {
+        let sql = fs::read_to_string(self.0.join("target.sql"))?;
+        target.run(&sql.lines().collect::<Vec<_>>()).await
+    }
+
+    /// Stops the server.
+    pub async fn save_binlog(&self, source: &mut Database) -> Result<()> {
+        source.stop().await?;
+        copy(&source.dir().join("data"), &self.0.join("source"), &is_of_binlog)
+    }
+
+    /// The server gets the binlog in place of its own, and MySQL the UUID that goes with it.
+    pub async fn restore_binlog(&self, source: &mut Database) -> Result<()> {
+        source.stop().await?;
+        let data = source.dir().join("data");
+        for entry in fs::read_dir(&data)? {
+            let path = entry?.path();
+            if is_of_binlog(&path) {
+                fs::remove_file(path)?;
+            }
+        }
+        copy(&self.0.join("source"), &data, &is_of_binlog)?;
+        source.restart().await
+    }
+
+    pub fn save_worker(&self, data_dir: &Path) -> Result<()> {
+        copy(data_dir, &self.0.join("worker"), &|_| true)
+    }
+
+    pub fn restore_worker(&self, data_dir: &Path) -> Result<()> {
+        copy(&self.0.join("worker"), data_dir, &|_| true)
+    }
+}
+
+fn is_of_binlog(path: &Path) -> bool {
+    path.file_stem().is_some_and(|stem| stem == "binlog") || path.ends_with("auto.cnf")
+}
+
+fn copy(from: &Path, to: &Path, wanted: &dyn Fn(&Path) -> bool) -> Result<()> {
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from).with_context(|| from.display().to_string())? {
+        let entry = entry?;
+        let (path, to) = (entry.path(), to.join(entry.file_name()));
+        match (wanted(&path), path.is_dir()) {
+            (true, true) => copy(&path, &to, wanted)?,
+            (true, false) => fs::write(to, fs::read(path)?)?,
+            (false, _) => {}
+        }
+    }
+    Ok(())
+}
+
+fn literal(value: &Value) -> String {
+    match value {
+        Value::Bytes(bytes) if bytes.len() > RUN && bytes.iter().all(|b| *b == b'x') => {
+            format!("REPEAT('x',{})", bytes.len())
+        }
+        other => other.as_sql(false),
+    }
+}
