@@ -4,9 +4,9 @@
 //! the middle of loading `big`. The source has a relay log. `make_fixtures` says how the files are made.
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use dm_proto::worker::{BoundSource, LoadLimit, MetaStage, Stage, SubtaskReport};
-use dm_tests::{Database, DatabaseOptions, Flavor, wait_until};
+use dm_tests::{Database, DatabaseOptions, Flavor, cache_dir, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
@@ -80,9 +80,9 @@ const COPIED: &str = "id = 0";
 
 /// The worker of commit 9d37e4f.
 pub fn first_worker() -> Result<PathBuf> {
-    let programs = std::env::var_os("RAFT_DM_OLD_PROGRAMS");
-    Ok(PathBuf::from(programs.context("RAFT_DM_OLD_PROGRAMS names no folder with the programs of 9d37e4f")?)
-        .join("dm-worker"))
+    let program = cache_dir().join("build-9d37e4f/dm-worker");
+    ensure!(program.is_file(), "there is no {}: run deploy/earlier-build.sh", program.display());
+    Ok(program)
 }
 
 /// Servers with no worker, and a source that has run these statements and has an empty binlog.
@@ -165,7 +165,7 @@ async fn make(case: Case) -> Result<()> {
     fixture.save_binlog(&mut scene.source).await
 }
 
-/// `RAFT_DM_OLD_PROGRAMS=FOLDER cargo nextest run --test sync --run-ignored only make_fixtures`
+/// `deploy/earlier-build.sh && cargo nextest run --test sync --run-ignored only make_fixtures`
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "writes the fixtures anew, with the programs of commit 9d37e4f"]
 async fn make_fixtures() -> Result<()> {
@@ -190,10 +190,8 @@ async fn goes_on(case: Case) -> Result<()> {
         rows(&scene.target, "SELECT state FROM dm_meta.t2_load WHERE bounds LIKE '%WHERE%`id`%'").await?;
     assert_eq!(chunks, ["'done'", "'loading'", "'planned'"]);
     scene.target.run(&[&format!("UPDATE big.k SET v = 'copied once' WHERE {COPIED}")]).await?;
-    let mut conn = scene.target.conn().await?;
-    let validated: u64 =
-        conn.query_first("SELECT inserted FROM dm_meta.t1_validation").await?.context("no row")?;
-    conn.disconnect().await?;
+    // More than a validation that began anew could count.
+    scene.target.run(&["UPDATE dm_meta.t1_validation SET inserted = 1000"]).await?;
 
     scene.start_worker()?;
     let stale = scene.leader(TERM - 1).await?.refusal().await?;
@@ -219,7 +217,7 @@ async fn goes_on(case: Case) -> Result<()> {
     let others = format!("SELECT id, LENGTH(v), CRC32(v) FROM big.k WHERE NOT {COPIED}");
     same(&scene, &others, &others).await?;
     assert_eq!(rows(&scene.target, &format!("SELECT v FROM big.k WHERE {COPIED}")).await?, ["'copied once'"]);
-    let counts_on = |s: &SubtaskReport| seen(s).processed.is_some_and(|p| p.inserted > validated);
+    let counts_on = |s: &SubtaskReport| seen(s).processed.is_some_and(|p| p.inserted > 1000);
     assert_eq!(seen(&leader.until("the validation goes on", DEADLINE, counts_on).await?).errors_new, 0);
 
     let (file, _) = scene.end().await?;

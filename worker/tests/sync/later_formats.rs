@@ -198,7 +198,7 @@ async fn a_later_authority_file_ends_the_worker() -> Result<()> {
     Ok(())
 }
 
-/// `RAFT_DM_OLD_PROGRAMS=FOLDER cargo nextest run --test sync --run-ignored only --no-capture the_first_version_refuses`
+/// `deploy/earlier-build.sh && cargo nextest run --test sync --run-ignored only --no-capture the_first_version_refuses`
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the programs of commit 9d37e4f, which never change"]
 async fn the_first_version_refuses_them_too() -> Result<()> {
