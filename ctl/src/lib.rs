@@ -21,7 +21,7 @@ use client::Masters;
 use context::{Context, shows_progress};
 use dm_net::Security;
 use dm_process::Signals;
-use dm_proto::config::{TlsConfig, TlsKeys, parse_duration, two_dashes};
+use dm_proto::config::{JoinTokenConfig, TlsConfig, TlsKeys, parse_duration, two_dashes};
 use dm_proto::error::Code;
 use failure::Failure;
 use output::say;
@@ -87,6 +87,12 @@ async fn connect(flags: &Connection, output: Option<Output>) -> Result<Context, 
     let tls = TlsConfig::from_keys(keys).and_then(|tls| Security::of_tool(tls.as_ref()));
     let security =
         tls.map_err(|error| Code::CtlTls.error(error.message.clone()).with_cause(&error.raw_cause))?;
+    let token = flags.join_token_path.clone().or_else(|| std::env::var("DM_JOIN_TOKEN_PATH").ok());
+    // Optional: scripts are given the token before the cluster is.
+    let token = token
+        .filter(|path| !path.is_empty())
+        .map(|path| JoinTokenConfig { path: path.into(), optional: true });
+    let security = security.with_join_token(token.as_ref())?;
     let given = flags.master_addr.clone().filter(|a| !a.is_empty());
     let addresses = given.or_else(|| std::env::var("DM_MASTER_ADDR").ok()).unwrap_or_default();
     let addresses = client::addresses(&addresses)?;

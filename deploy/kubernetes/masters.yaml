@@ -1,4 +1,4 @@
-# Three masters. They need the secret raft-dm-key: see docs/install.md.
+# Three masters. They need the secrets raft-dm-key and raft-dm-token: see docs/install.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -70,6 +70,7 @@ spec:
                 fieldRef: {fieldPath: metadata.name}
             # For `kubectl exec dm-master-0 -- dmctl ...`.
             - {name: DM_MASTER_ADDR, value: "127.0.0.1:8261"}
+            - {name: DM_JOIN_TOKEN_PATH, value: /etc/raft-dm-token/join.token}
           command:
             - dm-master
             - --name=$(POD)
@@ -80,6 +81,7 @@ spec:
             - --initial-cluster=dm-master-0=http://dm-master-0.dm-master:8291,dm-master-1=http://dm-master-1.dm-master:8291,dm-master-2=http://dm-master-2.dm-master:8291
             - --data-dir=/var/lib/raft-dm/master
             - --secret-key-path=/etc/raft-dm/secret.key
+            - --join-token-path=/etc/raft-dm-token/join.token
           ports:
             - {name: client, containerPort: 8261}
             - {name: peer, containerPort: 8291}
@@ -97,9 +99,12 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/raft-dm}
             - {name: key, mountPath: /etc/raft-dm, readOnly: true}
+            - {name: token, mountPath: /etc/raft-dm-token, readOnly: true}
       volumes:
         - name: key
           secret: {secretName: raft-dm-key, defaultMode: 288} # 0440
+        - name: token
+          secret: {secretName: raft-dm-token, defaultMode: 288} # 0440
   volumeClaimTemplates:
     - metadata:
         name: data

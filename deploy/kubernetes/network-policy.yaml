@@ -1,4 +1,4 @@
-# These pods speak without TLS: whoever reaches them can act as a node and is sent the passwords of the databases.
+# These pods speak without TLS: the join token keeps others from acting, but whoever reaches them can look at tasks and sources.
 # So only they reach each other, and pods of this namespace with the label raft-dm/client=true, such as a Prometheus.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -1,4 +1,5 @@
 # Workers: two or more, so that the sources of one that fails have somewhere to go.
+# They need the secret raft-dm-token: see docs/install.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -62,6 +63,7 @@ spec:
             - --advertise-addr=$(POD).dm-worker:8262
             - --join=dm-master-0.dm-master:8261,dm-master-1.dm-master:8261,dm-master-2.dm-master:8261
             - --data-dir=/var/lib/raft-dm/worker
+            - --join-token-path=/etc/raft-dm-token/join.token
             # Large transactions wait on the volume. Relay logs and dump files need room beside them.
             - --spool-limit-mb=16384
           ports:
@@ -78,6 +80,10 @@ spec:
             limits: {memory: 2Gi}
           volumeMounts:
             - {name: data, mountPath: /var/lib/raft-dm}
+            - {name: token, mountPath: /etc/raft-dm-token, readOnly: true}
+      volumes:
+        - name: token
+          secret: {secretName: raft-dm-token, defaultMode: 288} # 0440
   volumeClaimTemplates:
     - metadata:
         name: data

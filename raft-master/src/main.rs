@@ -9,7 +9,7 @@ use dm_master::{
     server::Server,
     settings::Settings,
 };
-use dm_process::{Port, announce_data};
+use dm_process::{Port, Protection, announce_data};
 use dm_proto::config::{MasterConfig, MasterFile};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -52,7 +52,6 @@ fn main() -> ExitCode {
         eprintln!("the log can't be written: {error}");
         return ExitCode::from(EXIT_USAGE);
     }
-    info!(version = env!("CARGO_PKG_VERSION"), ?config, "dm-master starts");
     if !config.without_effect.is_empty() {
         warn!(settings = ?config.without_effect, "these settings of DM change nothing here");
     }
@@ -64,6 +63,9 @@ fn main() -> ExitCode {
             return ExitCode::from(EXIT_USAGE);
         }
     };
+    // After the files were read: what was given as the name of one may be a secret.
+    info!(version = env!("CARGO_PKG_VERSION"), ?config, "dm-master starts");
+    dm_process::raise_open_files_limit();
     #[cfg(feature = "test-switches")]
     let settings = match dm_master::test_switches::install(settings) {
         Ok(settings) => settings,
@@ -77,7 +79,8 @@ fn main() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return failed(&error),
     };
-    runtime.block_on(announce(&settings, config.tls.is_some()));
+    let protection = Protection { tls: config.tls.is_some(), join_token: config.join_token.as_ref() };
+    runtime.block_on(announce(&settings, protection));
     let code = runtime.block_on(run(settings, stop));
     // Threads that hang on a dead disk must not keep the process; what was done in order has been waited for.
     runtime.shutdown_background();
@@ -118,7 +121,7 @@ fn check(config: &MasterConfig) -> ExitCode {
 }
 
 /// Before the server starts, which may wait long for other masters with its ports open.
-async fn announce(settings: &Settings, tls: bool) {
+async fn announce(settings: &Settings, protection: Protection<'_>) {
     announce_data(&settings.data_dir);
     let client = Port {
         key: "master-addr",
@@ -134,8 +137,8 @@ async fn announce(settings: &Settings, tls: bool) {
         address: &settings.consensus.peer_listen,
         advertised: &settings.consensus.advertise_peer,
     };
-    client.announce(tls).await;
-    peer.announce(tls).await;
+    client.announce(protection).await;
+    peer.announce(protection).await;
     info!(url = %format!("{}://{}/dashboard/", settings.security.scheme(), settings.advertise), "web page");
 }
 

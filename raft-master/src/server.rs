@@ -3,7 +3,7 @@ use std::{future::Future, io, sync::Arc, time::Duration};
 
 use axum::middleware::from_fn_with_state;
 use dm_consensus::{Consensus, ConsensusConfig, FatalError, StartError};
-use dm_net::{Authentication, Listener, Peer, Security, WithPeer, unknown_path};
+use dm_net::{Authentication, Listener, Peer, Security, unknown_path};
 use dm_proto::{
     config::{MasterConfig, Role, SecretKey},
     error::Error,
@@ -64,14 +64,14 @@ impl ServerError {
 pub struct Server {
     node: Arc<Node>,
     duties: JoinHandle<()>,
-    port: JoinHandle<io::Result<()>>,
+    port: JoinHandle<()>,
     close_port: CancellationToken,
 }
 
 impl Settings {
-    /// From the validated configuration. The error is about the file with the key.
+    /// From the validated configuration. The error is about a file that it names.
     pub fn from_config(config: &MasterConfig) -> Result<Self, Error> {
-        let security = Security::of_node(config.tls.as_ref())?;
+        let security = Security::of_node(config.tls.as_ref())?.with_join_token(config.join_token.as_ref())?;
         let mut consensus = ConsensusConfig::new(&config.name, &config.data_dir);
         consensus.peer_listen = with_host(&config.peer_addr);
         consensus.advertise_peer.clone_from(&config.advertise_peer_addr);
@@ -100,6 +100,7 @@ impl Settings {
             },
             security,
             openapi: config.openapi,
+            gateway: config.gateway,
             allowed_origins: config.allowed_origins.clone(),
             vault: Vault::new(config.secret_key_path.as_deref().map(SecretKey::read).transpose()?),
             file: config.to_toml()?,
@@ -149,16 +150,13 @@ impl Server {
         let grpc = tonic::service::Routes::new(grpc).add_service(KvServer::new(RelayWorkers));
         let app = http::routes(node.clone(), service).merge(grpc.into_axum_router());
         // This is the least role; what each command needs is in `api::service`.
-        let authentication =
-            Authentication { security: node.settings.security.clone(), needs: |_| Role::Viewer };
-        let app = app
-            .fallback(unknown_path)
-            .layer(from_fn_with_state(authentication, Authentication::check))
-            .into_make_service_with_connect_info::<Peer>();
-        let closing = close_port.clone().cancelled_owned();
-        let port = tokio::spawn(async move {
-            axum::serve(WithPeer(listener), app).with_graceful_shutdown(closing).await
-        });
+        let authentication = Authentication {
+            security: node.settings.security.clone(),
+            names: Arc::new(node.settings.host_names()),
+            needs: |_| Role::Viewer,
+        };
+        let app = app.fallback(unknown_path).layer(from_fn_with_state(authentication, Authentication::check));
+        let port = tokio::spawn(dm_net::serve(listener, app, close_port.clone()));
         let duties = tokio::spawn(duties::run(node.clone()));
         info!(name = %node.settings.name, listen = %node.settings.listen, "dm-master is serving");
         Ok(Self { node, duties, port, close_port })

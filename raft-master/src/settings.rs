@@ -2,7 +2,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use dm_consensus::ConsensusConfig;
-use dm_net::Security;
+use dm_net::{HostNames, Security};
 
 use crate::vault::Vault;
 
@@ -25,12 +25,21 @@ pub struct Settings {
     pub security: Security,
     /// `/api/v1` is served.
     pub openapi: bool,
+    /// `/apis/v1alpha1` is served.
+    pub gateway: bool,
     /// Origins of pages that may change something there, beside its own.
     pub allowed_origins: Vec<String>,
     /// Decrypts the configurations in the state.
     pub vault: Vault,
     /// The configuration as a file.
     pub file: String,
+}
+
+impl Settings {
+    /// The names under which a browser may read.
+    pub fn host_names(&self) -> HostNames {
+        HostNames { advertised: self.advertise.clone(), allowed_origins: self.allowed_origins.clone() }
+    }
 }
 
 /// When a worker counts as dead.

@@ -49,6 +49,13 @@ impl Program {
         self
     }
 
+    /// Has another program, with these arguments, start it.
+    #[must_use]
+    pub fn under<S: AsRef<OsStr>>(mut self, starter: &str, args: impl IntoIterator<Item = S>) -> Self {
+        let program = std::mem::replace(&mut self.program, starter.into());
+        self.before([program]).before(args)
+    }
+
     /// Leaves out the arguments that begin so.
     #[must_use]
     pub fn without(mut self, beginning: &str) -> Self {

@@ -33,7 +33,7 @@ fn start(args: &Args) -> anyhow::Result<()> {
     }
     let settings = args.settings()?;
     if args.check_config {
-        Security::of_node(settings.tls.as_ref())?;
+        Security::of_node(settings.tls.as_ref())?.with_join_token(settings.join_token.as_ref())?;
         println!("the configuration of dm-worker {} can be used", settings.name);
         return Ok(());
     }
@@ -52,6 +52,7 @@ fn start(args: &Args) -> anyhow::Result<()> {
     if let Err(error) = bounded {
         tracing::warn!(%error, "this program can't be started again with MYSQL_ASYNC_BUFFER_SIZE_CAP set: it may take more memory");
     }
+    dm_process::raise_open_files_limit();
     #[cfg(feature = "test-switches")]
     dm_worker::test_switches::install(&settings.name)?;
     let stop = dm_process::stop_on_signal(LAST_RESORT, || std::process::exit(1))?;

@@ -80,6 +80,9 @@ pub struct Connection {
     /// File with the private key of that certificate
     #[arg(long, global = true, value_name = "FILE")]
     pub ssl_key: Option<String>,
+    /// File with the join token of a cluster without TLS; needed to change something. Default: the environment variable `DM_JOIN_TOKEN_PATH`.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub join_token_path: Option<String>,
 }
 
 /// One line of the interactive mode: no root flags there.

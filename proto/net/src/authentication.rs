@@ -1,22 +1,26 @@
 //! Authentication of all requests to a port, as axum middleware.
+use std::sync::Arc;
+
 use axum::{
+    Extension,
     body::Body,
-    extract::{ConnectInfo, Request, State},
+    extract::{Request, State},
     http::{
-        HeaderValue, Method, StatusCode,
+        HeaderValue, Method, StatusCode, Version,
         header::{CONTENT_TYPE, ORIGIN},
     },
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use dm_proto::{
-    config::Role,
-    error::{Code, Error},
-};
-use tonic::Status;
+use dm_proto::config::Role;
 use tracing::info;
 
-use crate::{Peer, Security};
+use crate::{
+    HostNames, Peer, Security,
+    join_token::is_forwarded,
+    refusal,
+    throttle::{host_of, is_due},
+};
 
 /// Paths that pages in a browser may request.
 const PATHS_FOR_PAGES: [&str; 2] = ["/api/v1/", "/dashboard/"];
@@ -27,6 +31,8 @@ const PATHS_FOR_PAGES: [&str; 2] = ["/api/v1/", "/dashboard/"];
 pub struct Authentication {
     /// This program's certificates.
     pub security: Security,
+    /// The names under which a browser may read.
+    pub names: Arc<HostNames>,
     /// The least role for a path. A service may need a higher one.
     pub needs: fn(&str) -> Role,
 }
@@ -35,8 +41,8 @@ impl Authentication {
     /// For `axum::middleware::from_fn_with_state`.
     pub async fn check(
         State(authentication): State<Self>,
-        ConnectInfo(peer): ConnectInfo<Peer>,
-        mut request: Request,
+        Extension(peer): Extension<Peer>,
+        request: Request,
         next: Next,
     ) -> Response {
         let path = request.uri().path().to_owned();
@@ -46,10 +52,28 @@ impl Authentication {
             info!(from = %peer.address, %path, "a request of a page in a browser was refused");
             return (StatusCode::FORBIDDEN, "a page in a browser may not ask for this\n").into_response();
         }
-        let caller =
-            authentication.security.caller(&peer).map(|caller| caller.on_behalf_of(request.headers()));
-        let admitted = caller.and_then(|caller| {
-            caller.must_be((authentication.needs)(&path), &path)?;
+        let Self { security, names, needs } = &authentication;
+        let (parts, body) = request.into_parts();
+        // What changes something has an origin, which the service behind those paths checks.
+        let only_reads = parts.method.is_safe() || !parts.headers.contains_key(ORIGIN);
+        if only_reads
+            && security.config().is_none()
+            && let Some(why) = names.refusal(&parts)
+        {
+            if is_due(host_of(&peer.address), "host") {
+                info!(from = %peer.address, %path, why = why.trim_end(), "a request of a browser was refused");
+            }
+            return (StatusCode::FORBIDDEN, why).into_response();
+        }
+        let mut request = Request::from_parts(parts, body);
+        let admitted = security.caller(&peer, request.headers()).and_then(|caller| {
+            let acts_as_member = needs(&path) == Role::Node || is_forwarded(request.headers());
+            // Only HTTP/2 has pings, which show when a member is gone.
+            if acts_as_member && caller.role == Role::Node && request.version() == Version::HTTP_2 {
+                security.admit_member(&peer);
+            }
+            let caller = caller.on_behalf_of(request.headers());
+            caller.must_be(needs(&path), &path)?;
             Ok(caller)
         });
         match admitted {
@@ -58,10 +82,10 @@ impl Authentication {
                 next.run(request).await
             }
             Err(error) => {
-                info!(from = %peer.address, %path, %error, "a request was refused");
+                let status = refusal(&peer.address, &error);
                 let grpc = request.headers().get(CONTENT_TYPE);
                 match grpc.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
-                    true => status(&error).into_http::<Body>(),
+                    true => status.into_http::<Body>(),
                     false => (StatusCode::FORBIDDEN, format!("{error}\n")).into_response(),
                 }
             }
@@ -74,12 +98,4 @@ fn is_from_page(request: &Request) -> bool {
     let site = request.headers().get("sec-fetch-site").map(HeaderValue::as_bytes);
     let from_elsewhere = site.is_some_and(|site| site != b"same-origin" && site != b"none");
     request.headers().contains_key(ORIGIN) || (from_elsewhere && request.method() != Method::GET)
-}
-
-/// The refusal as a gRPC status. The codes differ because programs try again after `Unauthenticated`, perhaps with another certificate.
-fn status(error: &Error) -> Status {
-    match error.is(Code::RoleTooLow) {
-        true => Status::permission_denied(error.to_string()),
-        false => Status::unauthenticated(error.to_string()),
-    }
 }

@@ -3,50 +3,50 @@ use std::{
     io::{self, IoSlice},
     pin::Pin,
     task::{Context, Poll},
-    time::Duration,
 };
 
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
-    time::{Sleep, sleep},
 };
 use tokio_rustls::TlsStream;
 use tokio_util::either::Either;
 
-use crate::{Peer, tls_error::readable};
+use crate::{Peer, expiry::Expiry, tls_error::readable};
 
 /// A connection, and who is at its other end.
 pub struct Connection {
     io: Either<TcpStream, Box<TlsStream<TcpStream>>>,
     peer: Peer,
-    /// When it is closed, even if it is in use.
-    end: Option<Pin<Box<Sleep>>>,
+    /// Of an incoming one. After `io`, so that its slot is free only when its descriptor is.
+    expiry: Option<Expiry>,
 }
 
 impl Connection {
     /// Not encrypted.
     pub(crate) fn plain(stream: TcpStream, peer: Peer) -> Self {
-        Self { io: Either::Left(stream), peer, end: None }
+        Self { io: Either::Left(stream), peer, expiry: None }
     }
 
     /// Encrypted, after the handshake.
     pub(crate) fn encrypted(stream: impl Into<TlsStream<TcpStream>>, peer: Peer) -> Self {
-        Self { io: Either::Right(Box::new(stream.into())), peer, end: None }
+        Self { io: Either::Right(Box::new(stream.into())), peer, expiry: None }
     }
 
-    /// The same; it is closed after this time.
-    pub(crate) fn closing_after(self, time: Duration) -> Self {
-        Self { end: Some(Box::pin(sleep(time))), ..self }
+    /// The same as an incoming one.
+    pub(crate) fn expiring(self, expiry: Expiry) -> Self {
+        Self { expiry: Some(expiry), ..self }
     }
 
     fn check_end(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        match self.end.as_mut().map(|end| end.as_mut().poll(cx)) {
-            Some(Poll::Ready(())) => {
-                Err(io::Error::new(io::ErrorKind::TimedOut, "the connection was closed after its time limit"))
-            }
-            Some(Poll::Pending) | None => Ok(()),
+        self.expiry.as_mut().map_or(Ok(()), |expiry| expiry.check(cx))
+    }
+
+    fn note(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
+        if let (Poll::Ready(Ok(_)), Some(expiry)) = (&written, &mut self.expiry) {
+            expiry.wrote();
         }
+        written
     }
 
     /// Who is at the other end.
@@ -78,7 +78,8 @@ impl AsyncRead for Connection {
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.check_end(cx)?;
-        Pin::new(&mut self.io).poll_write(cx, bytes)
+        let written = Pin::new(&mut self.io).poll_write(cx, bytes);
+        self.note(written)
     }
 
     fn poll_write_vectored(
@@ -87,7 +88,8 @@ impl AsyncWrite for Connection {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         self.check_end(cx)?;
-        Pin::new(&mut self.io).poll_write_vectored(cx, parts)
+        let written = Pin::new(&mut self.io).poll_write_vectored(cx, parts);
+        self.note(written)
     }
 
     fn is_write_vectored(&self) -> bool {

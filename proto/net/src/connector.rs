@@ -1,4 +1,4 @@
-//! Encrypted connections to masters and workers.
+//! Connections to masters and workers on which both ends prove who they are.
 use std::{
     future::Future,
     io,
@@ -14,10 +14,18 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::codegen::Service;
 
-use crate::{Connection, credentials::Credentials, tls_error::readable};
+use crate::{
+    Connection, credentials::Credentials, join_token::JoinToken, tls_error::readable, token_handshake,
+};
 
-/// Makes connections with the present certificates.
-pub struct Connector(pub Arc<Credentials>);
+/// Makes connections.
+#[derive(Clone)]
+pub enum Connector {
+    /// Encrypted, with the present certificates.
+    Tls(Arc<Credentials>),
+    /// Not encrypted, after the handshake of the join token.
+    Token(Arc<JoinToken>),
+}
 
 impl Service<Uri> for Connector {
     type Response = TokioIo<Connection>;
@@ -29,19 +37,43 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
-        let material = self.0.material();
+        let connector = self.clone();
         Box::pin(async move {
-            let host = uri.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
-            let stream = TcpStream::connect((host.as_str(), uri.port_u16().unwrap_or(443))).await?;
-            stream.set_nodelay(true)?;
-            let address = stream.peer_addr()?;
-            // The name is only sent to the server; `NodeVerifier` does not compare it.
-            let name = ServerName::try_from(host)
-                .or_else(|_| ServerName::try_from("node"))
-                .map_err(io::Error::other)?;
-            let connecting = TlsConnector::from(Arc::clone(&material.client)).connect(name, stream);
-            let stream = connecting.await.map_err(readable)?;
-            Ok(TokioIo::new(Connection::encrypted(stream, address.into())))
+            let connection = match connector {
+                Self::Tls(credentials) => encrypted(&uri, &credentials).await,
+                Self::Token(token) => with_token(&uri, &token).await,
+            };
+            connection.map(TokioIo::new)
         })
     }
+}
+
+fn host(uri: &Uri) -> &str {
+    uri.host().unwrap_or_default().trim_matches(['[', ']'])
+}
+
+async fn dial(uri: &Uri, default_port: u16) -> io::Result<TcpStream> {
+    let stream = TcpStream::connect((host(uri), uri.port_u16().unwrap_or(default_port))).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
+}
+
+async fn encrypted(uri: &Uri, credentials: &Credentials) -> io::Result<Connection> {
+    let stream = dial(uri, 443).await?;
+    let address = stream.peer_addr()?;
+    // The name is only sent to the server; `NodeVerifier` does not compare it.
+    let name = ServerName::try_from(host(uri).to_owned())
+        .or_else(|_| ServerName::try_from("node"))
+        .map_err(io::Error::other)?;
+    let connecting = TlsConnector::from(Arc::clone(&credentials.material().client)).connect(name, stream);
+    Ok(Connection::encrypted(connecting.await.map_err(readable)?, address.into()))
+}
+
+async fn with_token(uri: &Uri, token: &JoinToken) -> io::Result<Connection> {
+    let server = uri.authority().map(ToString::to_string).unwrap_or_default();
+    let mut stream = dial(uri, 80).await?;
+    if !token_handshake::offer(&mut stream, token, &server).await? {
+        stream = dial(uri, 80).await?;
+    }
+    Ok(Connection::plain(stream, server.into()))
 }

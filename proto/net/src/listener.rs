@@ -1,65 +1,83 @@
-//! A port that makes the TLS handshakes of its connections.
-use std::{collections::VecDeque, io, net::SocketAddr, time::Duration};
+//! A port: takes connections while it has room for them, and finds out who is at their other ends.
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::Stream;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::{
     net::{TcpListener, TcpStream},
-    task::{AbortHandle, JoinSet},
+    task::JoinSet,
     time::timeout,
 };
 use tokio_rustls::TlsAcceptor;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
-use crate::{Connection, Peer, PeerIdentity, Security, certificate::common_name, tls_error::readable};
+use crate::{
+    Connection, Peer, PeerIdentity, Security,
+    activity::FIRST_REQUEST_TIMEOUT,
+    certificate::common_name,
+    expiry::Expiry,
+    slots::{Slot, Slots},
+    throttle::is_due,
+    tls_error::readable,
+    token_handshake,
+};
 
-/// Deadline of a handshake.
+/// Deadline of a handshake, from its first byte.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Handshakes at a time. A further one ends the oldest, so that silent connections don't block the port.
-const MAX_HANDSHAKES: usize = 256;
 /// A connection without a client certificate is closed after this time, in which the client gets the error message.
 const UNIDENTIFIED_TIMEOUT: Duration = Duration::from_secs(10);
 /// First byte of every TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
+/// Connections that the system keeps until they are accepted. One beyond them waits a second for its next try.
+const BACKLOG: i32 = 1024;
+/// The system asks a silent host whether it is still there, and gives up after a minute.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(30))
+    .with_interval(Duration::from_secs(10))
+    .with_retries(3);
 
-/// An open port. Connections without TLS or without a certificate are accepted too, with that [`PeerIdentity`], so that the client can be told
-/// what is wrong.
+/// An open port. Connections without TLS, a certificate or a join token are accepted too, with that [`PeerIdentity`], so that the client can
+/// be told what is wrong.
 pub struct Listener {
     tcp: TcpListener,
     security: Security,
-    tasks: JoinSet<io::Result<Connection>>,
-    /// The handshakes that go on, the oldest first.
-    handshakes: VecDeque<AbortHandle>,
+    slots: Arc<Slots>,
+    /// Accepted, and waits for a slot.
+    newcomer: Option<(TcpStream, SocketAddr)>,
+    handshakes: JoinSet<Option<Connection>>,
 }
 
 impl Listener {
     /// On a port that is open.
     pub fn new(tcp: TcpListener, security: Security) -> Self {
-        Self { tcp, security, tasks: JoinSet::new(), handshakes: VecDeque::new() }
+        if let Err(error) = SockRef::from(&tcp).listen(BACKLOG) {
+            debug!(%error, "a port keeps its backlog");
+        }
+        Self {
+            tcp,
+            security,
+            slots: Slots::by_descriptor_limit(),
+            newcomer: None,
+            handshakes: JoinSet::new(),
+        }
     }
 
-    /// The next connection.
+    /// The next connection. Cancel-safe.
     pub async fn next(&mut self) -> Connection {
         loop {
             tokio::select! {
-                (stream, from) = axum::serve::Listener::accept(&mut self.tcp) => {
-                    if let Err(error) = stream.set_nodelay(true) {
-                        debug!(%error, "a connection keeps its delay");
-                    }
-                    if self.security.config().is_none() {
-                        return Connection::plain(stream, from.into());
-                    }
-                    self.handshakes.retain(|handshake| !handshake.is_finished());
-                    if self.handshakes.len() >= MAX_HANDSHAKES && let Some(oldest) = self.handshakes.pop_front() {
-                        oldest.abort();
-                    }
-                    self.handshakes.push_back(self.tasks.spawn(accept(self.security.clone(), stream, from)));
-                }
-                Some(accepted) = self.tasks.join_next() => match accepted {
-                    Ok(Ok(connection)) => return connection,
-                    Ok(Err(error)) => info!(%error, "a connection was refused"),
-                    Err(error) if error.is_cancelled() => info!("more than {MAX_HANDSHAKES} handshakes at a time: the oldest was dropped"),
+                biased;
+                Some(done) = self.handshakes.join_next() => match done {
+                    Ok(Some(connection)) => return connection,
+                    Ok(None) => {}
                     Err(error) => info!(%error, "a handshake broke"),
                 },
+                slot = self.slots.take(), if self.newcomer.is_some() => {
+                    if let Some((stream, from)) = self.newcomer.take() {
+                        self.handshakes.spawn(admit(self.security.clone(), stream, from, slot));
+                    }
+                }
+                accepted = accept(&self.tcp, &self.slots), if self.newcomer.is_none() => self.newcomer = Some(accepted),
             }
         }
     }
@@ -88,27 +106,100 @@ impl axum::serve::Listener for Listener {
     }
 }
 
-async fn accept(security: Security, stream: TcpStream, from: SocketAddr) -> io::Result<Connection> {
-    let refused = |error: io::Error| io::Error::new(error.kind(), format!("{from}: {error}"));
-    match timeout(HANDSHAKE_TIMEOUT, handshake(security, stream, from)).await {
-        Ok(accepted) => accepted.map_err(refused),
-        Err(_) => Err(refused(io::Error::new(io::ErrorKind::TimedOut, "no handshake in time"))),
+/// No error ends a port.
+async fn accept(tcp: &TcpListener, slots: &Slots) -> (TcpStream, SocketAddr) {
+    loop {
+        match tcp.accept().await {
+            Ok(accepted) => return accepted,
+            Err(error) if is_of_a_silent_client(&error) => {
+                debug!(%error, "a client left before it was accepted")
+            }
+            // Mostly something else has taken the descriptors. The error stays until one is free, so this waits.
+            Err(error) => {
+                if is_due("", "accept") {
+                    warn!(%error, "a port can't accept connections: it closes silent and idle ones, and tries again");
+                }
+                slots.make_room().await;
+            }
+        }
     }
 }
 
-async fn handshake(security: Security, stream: TcpStream, from: SocketAddr) -> io::Result<Connection> {
-    let peer = |identity| Peer { address: from.to_string(), identity };
-    let mut first = [0];
-    if stream.peek(&mut first).await? == 1 && first[0] != TLS_HANDSHAKE {
-        return Ok(
-            Connection::plain(stream, peer(PeerIdentity::Unencrypted)).closing_after(UNIDENTIFIED_TIMEOUT)
-        );
+/// Whether the client has only gone or kept silent, as probes and scanners do all day.
+fn is_of_a_silent_client(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
+    matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | TimedOut | UnexpectedEof)
+}
+
+/// The connection after its handshake; `None` when it is closed.
+async fn admit(security: Security, stream: TcpStream, from: SocketAddr, slot: Slot) -> Option<Connection> {
+    let activity = Arc::clone(&slot.activity);
+    let admitting = async {
+        stream.set_nodelay(true)?;
+        SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE)?;
+        let mut first = [0];
+        if timeout(FIRST_REQUEST_TIMEOUT, stream.peek(&mut first)).await?? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        timeout(HANDSHAKE_TIMEOUT, handshake(&security, stream, first[0], from, slot)).await?
+    };
+    match activity.shed.run_until_cancelled(admitting).await? {
+        Ok(connection) => return Some(connection),
+        // The handshake has logged a wrong token.
+        Err(error) if is_of_a_silent_client(&error) || error.kind() == io::ErrorKind::PermissionDenied => {
+            debug!(%from, %error, "a connection ended before its first request");
+        }
+        Err(error) => info!(error = %format!("{from}: {error}"), "a connection was refused"),
     }
-    let material = security.material().ok_or_else(|| io::Error::other("there are no certificates"))?;
+    None
+}
+
+async fn handshake(
+    security: &Security,
+    mut stream: TcpStream,
+    first: u8,
+    from: SocketAddr,
+    slot: Slot,
+) -> io::Result<Connection> {
+    let activity = Arc::clone(&slot.activity);
+    let peer = |identity| Peer { address: from.to_string(), identity, activity: Some(activity) };
+    let Some(material) = security.material() else {
+        let proved = first == token_handshake::MAGIC[0]
+            && token_handshake::answer(&mut stream, security.join_token(), &from.to_string()).await?;
+        let identity = if proved { PeerIdentity::JoinToken } else { PeerIdentity::TlsOff };
+        return Ok(Connection::plain(stream, peer(identity)).expiring(Expiry::new(slot, None)));
+    };
+    let unidentified = Some(UNIDENTIFIED_TIMEOUT);
+    if first != TLS_HANDSHAKE {
+        let connection = Connection::plain(stream, peer(PeerIdentity::Unencrypted));
+        return Ok(connection.expiring(Expiry::new(slot, unidentified)));
+    }
     let stream = TlsAcceptor::from(material.server.clone()).accept(stream).await.map_err(readable)?;
-    Ok(match stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()).map(common_name) {
-        Some(name) => Connection::encrypted(stream, peer(PeerIdentity::Name(name))),
-        None => Connection::encrypted(stream, peer(PeerIdentity::NoCertificate))
-            .closing_after(UNIDENTIFIED_TIMEOUT),
-    })
+    let name = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()).map(common_name);
+    let (identity, life) = match name {
+        Some(name) => (PeerIdentity::Name(name), None),
+        None => (PeerIdentity::NoCertificate, unidentified),
+    };
+    Ok(Connection::encrypted(stream, peer(identity)).expiring(Expiry::new(slot, life)))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::AsyncWriteExt;
+
+    use super::*;
+
+    /// What finds a host that has vanished without a FIN.
+    #[tokio::test]
+    async fn the_system_probes_an_accepted_connection() {
+        let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(tcp.local_addr().unwrap()).await.unwrap();
+        client.write_all(b"G").await.unwrap();
+        let (stream, from) = tcp.accept().await.unwrap();
+        let socket = SockRef::from(&stream).try_clone().unwrap();
+        let slot = Slots::by_descriptor_limit().take().await;
+        assert!(admit(Security::default(), stream, from, slot).await.is_some());
+        assert!(socket.keepalive().unwrap());
+        assert_eq!(socket.tcp_keepalive_time().unwrap(), Duration::from_secs(30));
+    }
 }

@@ -1,6 +1,7 @@
 //! What a master or worker says at its start: its ports, its data, and whether strangers can reach it.
 use std::{net::SocketAddr, path::Path, time::Duration};
 
+use dm_proto::config::JoinTokenConfig;
 use tokio::{net::lookup_host, time::timeout};
 use tracing::{info, warn};
 
@@ -14,7 +15,7 @@ pub struct Port<'a> {
     pub key: &'static str,
     /// Who comes there.
     pub serves: &'static str,
-    /// What a stranger who reaches it can do where there is no TLS.
+    /// What a stranger who reaches it can do where there is neither TLS nor a join token.
     pub risk: &'static str,
     /// `host:port` that is listened on.
     pub address: &'a str,
@@ -22,19 +23,46 @@ pub struct Port<'a> {
     pub advertised: &'a str,
 }
 
+/// What keeps strangers from the ports.
+#[derive(Clone, Copy, Debug)]
+pub struct Protection<'a> {
+    /// The program has certificates.
+    pub tls: bool,
+    /// Its join token.
+    pub join_token: Option<&'a JoinTokenConfig>,
+}
+
 impl Port<'_> {
     /// Logs the port, and warns if other machines can reach it without TLS.
-    pub async fn announce(self, tls: bool) {
+    pub async fn announce(self, Protection { tls, join_token }: Protection<'_>) {
         let Self { key, serves, risk, address, advertised } = self;
-        info!(key, address, advertised, tls, "listening for {serves}");
-        if !tls && !is_loopback(address).await {
-            warn!(
-                key,
-                address,
-                "listening beyond this machine without TLS: whoever reaches the port {risk}. Set ssl-ca, ssl-cert and \
-                 ssl-key on all masters and workers, or close the port to others with a firewall"
-            );
+        info!(
+            key,
+            address,
+            advertised,
+            tls,
+            join_token = !tls && join_token.is_some(),
+            "listening for {serves}"
+        );
+        if tls && join_token.is_some() {
+            warn!(key, "join-token-path has no effect with TLS: certificates decide who is let in");
         }
+        if tls || is_loopback(address).await {
+            return;
+        }
+        let what = match join_token.map(|token| token.optional) {
+            None => format!(
+                "whoever reaches the port {risk}. Set join-token-path, or ssl-ca, ssl-cert and ssl-key, on all masters and workers, or \
+                 close the port to others with a firewall"
+            ),
+            Some(true) => format!(
+                "whoever reaches the port {risk}. Remove join-token-optional once all masters and workers have the token"
+            ),
+            Some(false) => "the join token keeps strangers from acting, but whoever can read the traffic sees the passwords of the \
+                            databases. Only ssl-ca, ssl-cert and ssl-key encrypt it"
+                .to_owned(),
+        };
+        warn!(key, address, "listening beyond this machine without TLS: {what}");
     }
 }
 

@@ -4,11 +4,13 @@ mod line;
 mod log;
 mod manual;
 pub mod metrics;
+mod open_files;
 mod process_metrics;
 mod rotating_file;
 mod signals;
 
-pub use announce::{Port, announce_data};
+pub use announce::{Port, Protection, announce_data};
 pub use log::start_log;
 pub use manual::Manual;
+pub use open_files::raise_open_files_limit;
 pub use signals::{Signals, stop_on_signal};

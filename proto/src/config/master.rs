@@ -1,7 +1,9 @@
 //! dm-master's own settings: TOML file and flags as written, then as meant.
 
 use super::toml_text::{address, advertised, decode, hostname, list, origins};
-use super::{LogConfig, Roles, TlsConfig, TlsKeys, filled, given, log_config, not_yet, parse_duration};
+use super::{
+    JoinTokenConfig, LogConfig, Roles, TlsConfig, TlsKeys, filled, given, log_config, not_yet, parse_duration,
+};
 use crate::error::{Code, Error};
 use clap::Args;
 use schemars::JsonSchema;
@@ -57,6 +59,13 @@ pub struct MasterFile {
     /// and passwords that `dmctl encrypt` gave are decrypted.
     #[arg(long, value_name = "FILE")]
     pub secret_key_path: Option<String>,
+    /// File with the cluster's join token, the same for every master and worker. Without TLS only those who have it can act as a member or
+    /// change something; with neither, everybody can.
+    #[arg(long, value_name = "FILE")]
+    pub join_token_path: Option<String>,
+    /// Also let in, and call, those who have no join token: while a running cluster is given one. Default: `false`.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub join_token_optional: Option<bool>,
     /// File with the certificates of the CAs that sign those of masters, workers and users. Switches TLS on.
     #[arg(long, value_name = "FILE")]
     pub ssl_ca: Option<String>,
@@ -72,11 +81,11 @@ pub struct MasterFile {
     /// What users may do, by the common names of their certificates. Default: everything.
     #[arg(skip)]
     pub roles: Option<Roles>,
-    /// Serve the HTTP API under `/api/v1`. Default: `false`.
+    /// `true` serves the HTTP API under `/api/v1`; `false` switches `/apis/v1alpha1` off too. Default: only `/apis/v1alpha1` is served.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub openapi: Option<bool>,
-    /// Pages that may change something through the HTTP API beside those under the masters' own addresses, as a browser names them:
-    /// `https://dm.example`. For a proxy in front of the masters.
+    /// Names beside the masters' own addresses under which a browser may read, and pages may change something, as a browser writes them:
+    /// `https://dm.example`. For a proxy in front of the masters, or another name in DNS.
     #[arg(long, value_name = "ORIGINS", value_delimiter = ',')]
     pub allowed_origins: Option<Vec<String>>,
     /// Older place of `openapi`.
@@ -175,10 +184,14 @@ pub struct MasterConfig {
     pub balance_after: Duration,
     /// `/api/v1` is served.
     pub openapi: bool,
+    /// `/apis/v1alpha1` is served: unless `openapi` is given as `false`.
+    pub gateway: bool,
     /// Origins of pages that may change something, in lower case.
     pub allowed_origins: Vec<String>,
     /// File with the cluster's [`SecretKey`](super::SecretKey).
     pub secret_key_path: Option<PathBuf>,
+    /// What members show each other where there is no TLS.
+    pub join_token: Option<JoinTokenConfig>,
     /// Certificates, and who is let in; `None`: no connection is encrypted.
     pub tls: Option<TlsConfig>,
     /// Settings of DM that were given and change nothing here.
@@ -211,12 +224,14 @@ impl MasterConfig {
             master_loss_grace: millis(self.master_loss_grace),
             balance_after: millis(self.balance_after),
             secret_key_path: self.secret_key_path.as_ref().map(|f| f.display().to_string()),
+            join_token_path: self.join_token.as_ref().map(|token| token.path.display().to_string()),
+            join_token_optional: self.join_token.as_ref().map(|token| token.optional),
             ssl_ca: tls.ca,
             ssl_cert: tls.cert,
             ssl_key: tls.key,
             cert_allowed_cn: tls.nodes,
             roles: tls.roles,
-            openapi: Some(self.openapi),
+            openapi: (self.openapi == self.gateway).then_some(self.openapi),
             allowed_origins: Some(self.allowed_origins.clone()).filter(|origins| !origins.is_empty()),
             ..MasterFile::default()
         };
@@ -294,6 +309,7 @@ impl MasterFile {
                 Code::MasterDurationInvalid.error("`heartbeat-interval` is not between 20ms and 300ms")
             );
         }
+        let openapi = self.openapi.or(self.experimental.and_then(|e| e.openapi));
         Ok(MasterConfig {
             data_dir: filled(self.data_dir).unwrap_or_else(|| format!("default.{name}")).into(),
             log: log_config(self.log_level, self.log_file, self.log_format, Code::MasterConfigToml)?,
@@ -307,9 +323,11 @@ impl MasterFile {
             )?,
             balance_after: duration("balance-after", self.balance_after, Duration::from_secs(60))?,
             secret_key_path: filled(self.secret_key_path).map(PathBuf::from),
+            join_token: JoinTokenConfig::from_keys(self.join_token_path, self.join_token_optional)?,
             tls,
-            allowed_origins: origins(self.allowed_origins)?,
-            openapi: self.openapi.or(self.experimental.and_then(|e| e.openapi)).unwrap_or(false),
+            allowed_origins: origins(self.allowed_origins, Code::MasterConfigToml)?,
+            openapi: openapi.unwrap_or(false),
+            gateway: openapi.unwrap_or(true),
             name,
             master_addr,
             advertise_addr,
@@ -364,6 +382,20 @@ mod tests {
         assert_eq!(config.initial_cluster[1], ("m2".to_owned(), "127.0.0.1:8292".to_owned()));
         assert_eq!(config.data_dir, PathBuf::from("default.m1"));
         assert_eq!(config.lease_ttl, Duration::from_secs(3));
+    }
+
+    #[test]
+    fn the_printed_file_keeps_what_was_said_of_the_api() {
+        for (line, served) in [
+            ("", (false, true)),
+            ("openapi = true", (true, true)),
+            ("openapi = false", (false, false)),
+            ("experimental.openapi = false", (false, false)),
+        ] {
+            let read = |text: &str| MasterFile::parse(text).unwrap().validate().unwrap();
+            let config = read(&read(&format!("master-addr = \"a:1\"\n{line}")).to_toml().unwrap());
+            assert_eq!((config.openapi, config.gateway), served, "{line}");
+        }
     }
 
     #[test]

@@ -34,7 +34,7 @@ impl SecretKey {
     /// From a file's text.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut key = [0; 32];
-        match hex::decode_to_slice(text.trim(), &mut key) {
+        match hex::decode_to_slice(text.trim_start_matches('\u{feff}').trim(), &mut key) {
             Ok(()) => Ok(Self(key)),
             // What is wrong with it would tell a part of it.
             Err(_) => Err(Code::SecretKeyInvalid.error("a key has 64 hexadecimal digits")),

@@ -52,13 +52,13 @@ pub(crate) fn hostname() -> String {
 }
 
 /// Origins of pages, in lower case: as a browser writes them, without a path.
-pub(crate) fn origins(given: Option<Vec<String>>) -> Result<Vec<String>, Error> {
+pub(crate) fn origins(given: Option<Vec<String>>, code: Code) -> Result<Vec<String>, Error> {
     let read = |text: String| {
         let origin = text.trim().trim_end_matches('/').to_lowercase();
         let host = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
         match host.is_some_and(|host| !host.is_empty() && !host.contains(['/', '*', '@', ' ', '?', '#'])) {
             true => Ok(origin),
-            false => Err(Code::MasterConfigToml.error(format!(
+            false => Err(code.error(format!(
                 "`allowed-origins`: `{text}` is not an origin such as `https://dm.example` or `http://10.0.0.1:8080`"
             ))),
         }

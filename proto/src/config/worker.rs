@@ -1,7 +1,7 @@
 //! dm-worker's own settings: TOML file and flags as written, then as meant.
 
-use super::toml_text::{address, advertised, decode, list};
-use super::{LogConfig, Roles, TlsConfig, TlsKeys, filled, given, log_config};
+use super::toml_text::{address, advertised, decode, list, origins};
+use super::{JoinTokenConfig, LogConfig, Roles, TlsConfig, TlsKeys, filled, given, log_config};
 use crate::error::{Code, Error};
 use clap::Args;
 use schemars::JsonSchema;
@@ -34,6 +34,13 @@ pub struct WorkerFile {
     /// Folder of relay logs, in place of the `relay-dir` of each source. Default: as each source says.
     #[arg(skip)]
     pub relay_dir: Option<String>,
+    /// File with the cluster's join token, the same for every master and worker. Without TLS only those who have it can act as a member or
+    /// change something; with neither, everybody can.
+    #[arg(long, value_name = "FILE")]
+    pub join_token_path: Option<String>,
+    /// Also let in, and call, those who have no join token: while a running cluster is given one. Default: `false`.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub join_token_optional: Option<bool>,
     /// File with the certificates of the CAs that sign those of masters, workers and users. Switches TLS on.
     #[arg(long, value_name = "FILE")]
     pub ssl_ca: Option<String>,
@@ -49,6 +56,10 @@ pub struct WorkerFile {
     /// Common names of the certificates of users. Each role may read `/status` and `/metrics` of this worker, and nothing else of it.
     #[arg(skip)]
     pub roles: Option<Roles>,
+    /// Names beside this worker's own addresses under which a browser may read `/status` and `/metrics`, as a browser writes them:
+    /// `http://w1.example:8262`.
+    #[arg(long, value_name = "ORIGINS", value_delimiter = ',')]
+    pub allowed_origins: Option<Vec<String>>,
     /// Log file. Default: standard error.
     #[arg(long, value_name = "FILE")]
     pub log_file: Option<String>,
@@ -97,6 +108,10 @@ pub struct WorkerConfig {
     pub spool_limit_bytes: u64,
     /// How the log is written.
     pub log: LogConfig,
+    /// Origins under whose names a browser may read, in lower case.
+    pub allowed_origins: Vec<String>,
+    /// What members show each other where there is no TLS.
+    pub join_token: Option<JoinTokenConfig>,
     /// Certificates, and who is let in; `None`: no connection is encrypted.
     pub tls: Option<TlsConfig>,
     /// Settings of DM that were given and change nothing here.
@@ -118,11 +133,14 @@ impl WorkerConfig {
             log_level: Some(self.log.level.clone()),
             log_file: self.log.file.as_ref().map(|f| f.display().to_string()),
             log_format: Some(self.log.format().to_owned()),
+            join_token_path: self.join_token.as_ref().map(|token| token.path.display().to_string()),
+            join_token_optional: self.join_token.as_ref().map(|token| token.optional),
             ssl_ca: tls.ca,
             ssl_cert: tls.cert,
             ssl_key: tls.key,
             cert_allowed_cn: tls.nodes,
             roles: tls.roles,
+            allowed_origins: Some(self.allowed_origins.clone()).filter(|origins| !origins.is_empty()),
             ..WorkerFile::default()
         };
         toml::to_string(&file).map_err(|e| Code::WorkerConfigToml.error(e.to_string()))
@@ -179,7 +197,9 @@ impl WorkerFile {
             worker_addr,
             advertise_addr,
             join,
+            join_token: JoinTokenConfig::from_keys(self.join_token_path, self.join_token_optional)?,
             tls,
+            allowed_origins: origins(self.allowed_origins, Code::WorkerConfigToml)?,
             without_effect,
         })
     }

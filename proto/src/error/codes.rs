@@ -498,6 +498,12 @@ codes! {
     SecretKeyMissing 51050 "dm-master" Internal High NeedsPerson,
         "A stored configuration is encrypted, and the masters have no key, or another one.",
         "Please give every master the file with the cluster's key as `secret-key-path`, and start it again.";
+    JoinTokenInvalid 51053 "config" Internal Medium NeedsPerson,
+        "The file of `join-token-path` is not named, can't be read, or holds no token.",
+        "Please give every master and worker the file with the cluster's join token. For a new one, `openssl rand -hex 32` makes its content.";
+    JoinTokenRefused 51054 "functional" Internal Medium NeedsPerson,
+        "One end of a connection has no join token, or another one.",
+        "Please give every master and worker, and dmctl, the same token as `join-token-path`. Over HTTP send it as `Authorization: Bearer TOKEN`.";
     CallerNotLetIn 51055 "functional" Internal Medium NeedsPerson,
         "A program connects without TLS, or with a certificate that is not allowed here.",
         "Please connect with TLS and a certificate whose common name is in `cert-allowed-cn` or holds a role (`[roles]`).";

@@ -86,8 +86,8 @@ pub fn of_processes(members: &[Answered]) -> Vec<Finding> {
             Severity::Warning,
             "no-tls",
             format!("ports beyond loopback are open without TLS: {names}"),
-            "Whoever reaches them can change tasks, or register as a worker and be sent the databases' passwords. Please give every \
-             member `ssl-ca`, `ssl-cert` and `ssl-key`.",
+            "Passwords cross the network in clear. Unless the members have `join-token-path`, whoever reaches the ports can also change tasks, \
+             or register as a worker and be sent the passwords. Please give every member `ssl-ca`, `ssl-cert` and `ssl-key`.",
         ));
     }
     if let Some(names) = those(|member, facts| member.is_master && !facts.has_secret_key) {

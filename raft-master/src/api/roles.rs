@@ -56,9 +56,6 @@ pub fn authorize<Q>(request: &Request<Q>, needed: Role, command: &str) -> Result
     let caller = caller.ok_or_else(|| Status::internal("the request has no authenticated caller"))?;
     match caller.must_be(needed, command) {
         Ok(()) => Ok(caller),
-        Err(error) => {
-            tracing::info!(%error, "a command was refused");
-            Err(Status::permission_denied(error.to_string()))
-        }
+        Err(error) => Err(dm_net::refusal(&caller.name, &error)),
     }
 }

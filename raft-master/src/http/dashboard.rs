@@ -21,7 +21,7 @@ use tonic::Status;
 
 use super::{
     json_rpc::{Form, JsonRpc, refusal},
-    origin::{self, has_own_host, is_cross_origin},
+    origin::{self, is_cross_origin},
     v1::MAX_BODY_BYTES,
 };
 use crate::{api::MasterService, node::Node};
@@ -70,7 +70,9 @@ async fn own_page_only(State(node): State<Arc<Node>>, request: Request, next: Ne
     let settings = &node.settings;
     let advertised = (settings.security.scheme() == "http").then_some(settings.advertise.as_str());
     let allowed = &settings.allowed_origins;
-    if is_cross_origin(&parts, advertised, allowed) || !has_own_host(&parts, advertised, allowed) {
+    if is_cross_origin(&parts, advertised, allowed)
+        || (advertised.is_some() && !settings.host_names().has(&parts))
+    {
         return refusal(&Status::permission_denied(origin::refusal(&parts)));
     }
     // A form of another host can send any other type.

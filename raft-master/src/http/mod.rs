@@ -3,6 +3,7 @@
 mod dashboard;
 mod gateway;
 mod json_rpc;
+mod login;
 mod origin;
 mod progress;
 mod routes;

@@ -1,7 +1,6 @@
 //! Recognizes requests that a browser makes for a page of another host.
-use std::net::IpAddr;
-
 use axum::http::{request::Parts, uri::Authority};
+use dm_net::is_own_host;
 
 /// Whether a browser sends the request for a page that this master has not served. `advertised` is this master's `host:port`; `None` where it
 /// has certificates, because a browser accepts them for this master's names only. Pages of the `allowed` origins count as its own: a proxy
@@ -16,7 +15,7 @@ pub fn is_cross_origin(parts: &Parts, advertised: Option<&str>, allowed: &[Strin
     // HTTP/2 has the host in the address.
     let host = text("host").or_else(|| parts.uri.authority().map(Authority::as_str)).unwrap_or_default();
     let same = origin.split_once("://").is_some_and(|(_, from)| from.eq_ignore_ascii_case(host));
-    site || !same || advertised.is_some_and(|advertised| !is_ours(host, advertised))
+    site || !same || advertised.is_some_and(|advertised| !is_own_host(host, advertised))
 }
 
 /// Why the request is refused, and what allows it.
@@ -29,29 +28,6 @@ pub fn refusal(parts: &Parts) -> String {
         ),
         None => "a page of another host may not change anything here".to_owned(),
     }
-}
-
-/// Whether a request without an origin asks for this master under a name that nobody else can have given its address: for answers that a
-/// page in a browser must not read. A browser names no origin when it reads what it takes for the page's own server.
-pub fn has_own_host(parts: &Parts, advertised: Option<&str>, allowed: &[String]) -> bool {
-    let Some(advertised) = advertised else { return true };
-    let named = parts.headers.get("host").and_then(|value| value.to_str().ok());
-    let host = named.or_else(|| parts.uri.authority().map(Authority::as_str)).unwrap_or_default();
-    let name = host.parse::<Authority>().map(|a| a.host().to_lowercase()).unwrap_or_default();
-    let is_allowed = |origin: &String| {
-        let authority = origin.split_once("://").and_then(|(_, host)| host.parse::<Authority>().ok());
-        authority.is_some_and(|a| a.host().eq_ignore_ascii_case(&name))
-    };
-    // A name without a dot is one of the own network.
-    is_ours(host, advertised) || (!name.is_empty() && !name.contains('.')) || allowed.iter().any(is_allowed)
-}
-
-/// Whether a host name belongs to this master. Any other name could be pointed at its address by someone else.
-fn is_ours(host: &str, advertised: &str) -> bool {
-    let name = |text: &str| text.parse::<Authority>().map(|a| a.host().to_lowercase()).unwrap_or_default();
-    let host = name(host);
-    let address = host.trim_start_matches('[').trim_end_matches(']');
-    host == "localhost" || address.parse::<IpAddr>().is_ok() || (!host.is_empty() && host == name(advertised))
 }
 
 #[cfg(test)]
@@ -100,24 +76,6 @@ mod tests {
             assert!(refused(&[]) && refused(&["https://other.example".into()]));
             assert!(refusal(&parts).contains("allowed-origins = [\"https://ui.example\"]"));
             assert!(!refused(&["https://ui.example".into()]));
-        }
-    }
-
-    #[test]
-    fn a_page_under_a_foreign_name_reads_no_secret() {
-        for (host, allowed, own) in [
-            ("10.0.0.1:8261", "", true),
-            ("dm-master:8261", "", true),
-            ("m1.example:8261", "", true),
-            ("evil.example:8261", "", false),
-            ("evil.example:8261", "http://dm.example", false),
-            ("dm.example:8261", "http://dm.example", true),
-            ("", "", false),
-        ] {
-            let parts = Request::builder().header("host", host).body(()).unwrap().into_parts().0;
-            let allowed = [allowed.to_owned()];
-            assert_eq!(has_own_host(&parts, Some("m1.example:8261"), &allowed), own, "{host}");
-            assert!(has_own_host(&parts, None, &[]), "its certificate would not fit");
         }
     }
 

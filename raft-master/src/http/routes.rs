@@ -10,12 +10,15 @@ use axum::{
 };
 use serde_json::json;
 
-use super::{dashboard, gateway, progress, v1, web_files};
+use super::{dashboard, gateway, login::login, progress, v1, web_files};
 use crate::{api::MasterService, context::LeaderContext, node::Node, problem::Problem};
 
 /// Everything that is not gRPC.
 pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router {
-    let gateway = gateway::routes(Arc::clone(&node), &service);
+    let gateway = match node.settings.gateway {
+        true => gateway::routes(&service),
+        false => Router::new().fallback(disabled),
+    };
     let dashboard = dashboard::routes(Arc::clone(&node), &service);
     let api = match node.settings.openapi {
         true => v1::routes(Arc::clone(&node), service),
@@ -27,6 +30,7 @@ pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router {
         .route("/status", get(status))
         .route("/health", get(health))
         .route("/api/v1/progress", get(show_progress))
+        .route("/dashboard/login", get(login))
         .with_state(node)
         .nest("/apis/v1alpha1", gateway)
         .nest("/dashboard/api", dashboard)

@@ -34,7 +34,8 @@ async fn calls_as_json_at_any_master() {
     );
     let address = &cluster.masters[0].client;
     let path = "/apis/v1alpha1/subtasks/t1";
-    let page = dm_tests::send_http(address, "GET", path, "Host: evil.example", &Value::Null).await.unwrap();
+    let headers = "Host: evil.example\r\nAccept-Language: en";
+    let page = dm_tests::send_http(address, "GET", path, headers, &Value::Null).await.unwrap();
     assert!(page.1.contains("allowed-origins") && !page.1.contains("hunter2"), "{page:?}");
     let members = does("GET", "/members?worker=true&names=w1", Value::Null).await;
     assert_eq!(members["members"][0]["worker"]["workers"][0]["name"], "w1", "{members}");

@@ -173,6 +173,11 @@ impl Member {
         self.program = self.program.clone().env(key, value);
     }
 
+    /// Changes the command line of its next start.
+    pub fn change(&mut self, change: impl FnOnce(Program) -> Program) {
+        self.program = change(self.program.clone());
+    }
+
     /// From its next start on it asks these masters to be taken in, unless it is a member already.
     pub(super) fn join(&mut self, masters: &str) {
         let others = self.program.clone().without("--initial-cluster=").without("--join=");

@@ -12,6 +12,8 @@ use tokio::{
 };
 
 pub const LONG: Duration = Duration::from_secs(90);
+/// The only name that the browser finds: at this machine.
+pub const REBOUND: &str = "rebound.test";
 pub const TAB: &str = "\u{e004}";
 pub const ENTER: &str = "\u{e007}";
 pub const ESCAPE: &str = "\u{e00c}";
@@ -47,7 +49,8 @@ impl Browser {
                 "--lang=en-US",
             ])
             .args(["--disable-background-networking", "--disable-component-update", "--hide-scrollbars"])
-            .args(["--no-proxy-server", "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"])
+            .arg("--no-proxy-server")
+            .arg(format!("--host-resolver-rules=MAP {REBOUND} 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"))
             .args(is_root.then_some("--no-sandbox"))
             .arg(format!("--remote-debugging-port={debugger}"))
             .arg(format!("--user-data-dir={}", home.path().join("profile").display()))

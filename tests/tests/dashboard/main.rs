@@ -6,3 +6,4 @@ mod files;
 mod guards;
 mod life_of_a_task;
 mod troubles;
+mod without_tls;

@@ -69,6 +69,7 @@ async fn the_image_runs_the_pods_of_the_manifests() {
     let dir = scratch.path();
     let network = Network::start(6, 0).await.unwrap();
     shell(dir, "mkdir raft-dm-key; openssl rand -hex 32 > raft-dm-key/secret.key").await.unwrap();
+    shell(dir, "mkdir raft-dm-token; openssl rand -hex 32 > raft-dm-token/join.token").await.unwrap();
     let dns = name_server(&network, dir);
     let (masters, workers) = (object("StatefulSet", "dm-master"), object("StatefulSet", "dm-worker"));
     assert_eq!((&masters["spec"]["replicas"], &workers["spec"]["replicas"]), (&3.into(), &2.into()));
@@ -91,6 +92,7 @@ async fn the_image_runs_the_pods_of_the_manifests() {
         let warned: Vec<_> =
             warnings.filter_map(|line| line.split("[key=").nth(1)?.split(']').next()).collect();
         assert_eq!(warned, keys, "{log}");
+        assert_has(&log, &["[join_token=true]"]);
     }
 
     // A pod comes back with its volume at another address, and is needed for the majority.

@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use dm_net::{Listener, Peer, Security};
-use dm_process::{Port, announce_data};
+use dm_process::{Port, Protection, announce_data};
 use dm_proto::config::WorkerConfig;
 
 use super::registration::stay_registered;
@@ -27,7 +27,7 @@ const LEAVE_DEADLINE: Duration = Duration::from_secs(1);
 
 /// Runs the worker until it is told to stop.
 pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Result<()> {
-    let security = Security::of_node(settings.tls.as_ref())?;
+    let security = Security::of_node(settings.tls.as_ref())?.with_join_token(settings.join_token.as_ref())?;
     let authority = AuthorityStore::open(&settings.data_dir)
         .with_context(|| format!("data-dir {}", settings.data_dir.display()))?;
     // An empty host listens everywhere.
@@ -49,7 +49,7 @@ pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Res
         address: &address.to_string(),
         advertised: &settings.advertise_addr,
     };
-    port.announce(settings.tls.is_some()).await;
+    port.announce(Protection { tls: settings.tls.is_some(), join_token: settings.join_token.as_ref() }).await;
     let listener = Listener::new(listener, security.clone());
     run_on(settings, authority, security, listener, stop).await
 }
@@ -101,10 +101,8 @@ where
     process.statuses.set_leaving();
     server::said_goodbye(&process, LEAVE_DEADLINE).await;
     process.closed.cancel();
-    match timeout(LEAVE_DEADLINE, serving).await {
-        Ok(Ok(Err(error))) => warn!(%error, "the server ended with an error"),
-        Ok(Err(error)) => warn!(%error, "the server broke"),
-        Ok(Ok(Ok(()))) | Err(_) => {}
+    if let Ok(Err(error)) = timeout(LEAVE_DEADLINE, serving).await {
+        warn!(%error, "the server broke");
     }
     info!("dm-worker has ended");
     result

@@ -2,7 +2,7 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{middleware::from_fn_with_state, serve::Listener};
-use dm_net::{Authentication, Peer, WithPeer, unknown_path};
+use dm_net::{Authentication, HostNames, Peer, unknown_path};
 use dm_proto::{
     config::Role, pb::worker_server::WorkerServer, worker::worker_session_server::WorkerSessionServer,
 };
@@ -15,7 +15,7 @@ use crate::context::Process;
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
 /// Serves both protocols on the listener; ends when `process.closed` is cancelled.
-pub async fn serve<L>(process: Arc<Process>, listener: L) -> std::io::Result<()>
+pub async fn serve<L>(process: Arc<Process>, listener: L)
 where
     L: Listener,
     L::Addr: Into<Peer>,
@@ -24,13 +24,14 @@ where
     let service = WorkerSessionServer::new(SessionService::new(Arc::clone(&process)))
         .max_decoding_message_size(MAX_MESSAGE_BYTES);
     let worker_api = WorkerServer::new(WorkerService { process: Arc::clone(&process) });
-    let authentication = Authentication { security: process.security.clone(), needs };
+    let names = Arc::new(HostNames {
+        advertised: process.settings.advertise_addr.clone(),
+        allowed_origins: process.settings.allowed_origins.clone(),
+    });
+    let authentication = Authentication { security: process.security.clone(), names, needs };
     let app = Routes::new(service).add_service(worker_api).into_axum_router().merge(http::router(process));
-    let app = app
-        .fallback(unknown_path)
-        .layer(from_fn_with_state(authentication, Authentication::check))
-        .into_make_service_with_connect_info::<Peer>();
-    axum::serve(WithPeer(listener), app).with_graceful_shutdown(closed.cancelled_owned()).await
+    let app = app.fallback(unknown_path).layer(from_fn_with_state(authentication, Authentication::check));
+    dm_net::serve(listener, app, closed).await;
 }
 
 /// A leader's orders carry the passwords of databases; everything else only shows what is going on.

@@ -101,6 +101,7 @@ impl Master {
             },
             security: Default::default(),
             openapi: false,
+            gateway: false,
             allowed_origins: Vec::new(),
             vault: Vault::default(),
             file: String::new(),

@@ -9,7 +9,8 @@ use std::{
     time::Duration,
 };
 
-use dm_net::{Peer as Caller, Security, unknown_path};
+use axum::middleware::from_fn;
+use dm_net::{Peer as Caller, Security, track_request, unknown_path};
 use dm_proto::peer::{
     self as pb,
     peer_server::{Peer, PeerServer},
@@ -78,7 +79,8 @@ where
         Ok(request)
     };
     let service = Routes::new(InterceptedService::new(service, only_nodes));
-    let service = Routes::from(service.into_axum_router().fallback(unknown_path));
+    let service =
+        Routes::from(service.into_axum_router().fallback(unknown_path).layer(from_fn(track_request)));
     let server = tonic::transport::Server::builder()
         .http2_keepalive_interval(Some(Duration::from_secs(5)))
         .http2_keepalive_timeout(Some(Duration::from_secs(5)))

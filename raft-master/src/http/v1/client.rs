@@ -122,7 +122,7 @@ impl Client {
     /// Refuses a caller whose role is too low for a later step, before the first one.
     pub fn must_be(&self, role: Role, what: &str) -> Result<(), ApiError> {
         let caller = self.extensions.get::<Caller>().cloned().unwrap_or_default();
-        caller.must_be(role, what).map_err(|error| tonic::Status::permission_denied(error.to_string()).into())
+        caller.must_be(role, what).map_err(|error| dm_net::refusal(&caller.name, &error).into())
     }
 
     /// One task, without its secrets.

@@ -1,5 +1,8 @@
-//! A port with TLS, and everybody who may come to it.
+//! A port, and everybody who may come to it.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod join_token;
+mod time_limits;
 
 use std::{
     path::Path,
@@ -8,18 +11,23 @@ use std::{
 };
 
 use axum::{Extension, Router, middleware::from_fn_with_state, routing::get};
-use dm_net::{Authentication, Caller, Listener, Peer, Security, WithPeer, chain};
+use dm_net::{Authentication, Caller, Listener, Security, chain};
 use dm_proto::{
     config::{Role, Roles, TlsConfig, TlsKeys},
     error::Code,
 };
 use dm_tests::{Authority, replace, wait_until};
+use rustls::{ClientConfig, ConfigBuilder, client::WantsClientCert, pki_types::pem::PemObject};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
     time::timeout,
 };
-use tonic::{codegen::Service, transport::Endpoint};
+use tokio_rustls::client::TlsStream;
+use tonic::{
+    codegen::Service,
+    transport::{Channel, Endpoint},
+};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -52,23 +60,24 @@ async fn serve(security: Security) -> String {
         format!("{} {}", caller.name, caller.role.as_str())
     };
     let needs = |path: &str| if path == "/secret" { Role::Node } else { Role::Viewer };
-    let door = Authentication { security: security.clone(), needs };
+    let door = Authentication { security: security.clone(), names: Arc::default(), needs };
     let app = Router::new()
         .route("/", get(who))
         .route("/secret", get(who))
         .layer(from_fn_with_state(door, Authentication::check));
-    let app = app.into_make_service_with_connect_info::<Peer>();
-    tokio::spawn(async move { axum::serve(WithPeer(Listener::new(tcp, security)), app).await });
+    tokio::spawn(dm_net::serve(Listener::new(tcp, security), app, Default::default()));
     address
 }
 
 /// What `security` reads there on a new connection, or why not.
 async fn ask(security: &Security, address: &str, path: &str) -> Result<String, String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap().connect_timeout(SOON);
-    let mut channel = security.connect(endpoint).await.map_err(|e| chain(&e))?;
+    ask_on(security.connect(endpoint).await.map_err(|e| chain(&e))?, path).await
+}
+
+async fn ask_on(mut channel: Channel, path: &str) -> Result<String, String> {
     std::future::poll_fn(|cx| channel.poll_ready(cx)).await.map_err(|e| chain(&e))?;
-    let request =
-        http::Request::get(format!("http://{address}{path}")).body(tonic::body::Body::empty()).unwrap();
+    let request = http::Request::get(path).body(tonic::body::Body::empty()).unwrap();
     let answer = channel.call(request).await.map_err(|e| chain(&e))?;
     let bytes = axum::body::to_bytes(axum::body::Body::new(answer.into_body()), 1 << 20).await.unwrap();
     Ok(String::from_utf8(bytes.to_vec()).unwrap())
@@ -130,16 +139,37 @@ async fn plain_and_encrypted_do_not_meet_in_silence() {
     assert!(told.contains("does not speak TLS"), "{told}");
 }
 
-async fn without_certificate(ca: &Authority, address: &str) -> tokio_rustls::client::TlsStream<TcpStream> {
+/// Sends at once: the system's delay goes by the real clock, which some tests outrun.
+async fn dial(address: &str) -> TcpStream {
+    let stream = TcpStream::connect(address).await.unwrap();
+    stream.set_nodelay(true).unwrap();
+    stream
+}
+
+async fn without_certificate(ca: &Authority, address: &str) -> TlsStream<TcpStream> {
+    encrypted(client_of(ca).with_no_client_auth(), address).await
+}
+
+/// With the certificate of the node in this folder.
+async fn with_certificate(ca: &Authority, dir: &Path, address: &str) -> TlsStream<TcpStream> {
+    let chain = vec![PemObject::from_pem_file(dir.join("node.pem")).unwrap()];
+    let key = PemObject::from_pem_file(dir.join("node.key")).unwrap();
+    encrypted(client_of(ca).with_client_auth_cert(chain, key).unwrap(), address).await
+}
+
+fn client_of(ca: &Authority) -> ConfigBuilder<ClientConfig, WantsClientCert> {
     let mut roots = rustls::RootCertStore::empty();
-    let pem = rustls::pki_types::pem::PemObject::from_pem_slice(ca.pem.as_bytes()).unwrap();
+    let pem = PemObject::from_pem_slice(ca.pem.as_bytes()).unwrap();
     roots.add(pem).unwrap();
     #[allow(deprecated)]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder =
-        rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
-    let client = builder.with_root_certificates(roots).with_no_client_auth();
-    let stream = TcpStream::connect(address).await.unwrap();
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
+    builder.with_root_certificates(roots)
+}
+
+async fn encrypted(client: ClientConfig, address: &str) -> TlsStream<TcpStream> {
+    let stream = dial(address).await;
     let name = rustls::pki_types::ServerName::try_from("localhost").unwrap();
     tokio_rustls::TlsConnector::from(Arc::new(client)).connect(name, stream).await.unwrap()
 }
@@ -164,7 +194,7 @@ async fn silent_connections_keep_nobody_out() {
     let dir = folder(&ca);
     let security = node(dir.path(), "node");
     let address = serve(security.clone()).await;
-    // More than there can be handshakes. Those end by themselves only after this time.
+    // A handshake that has begun ends by itself only after this time.
     let (silent, handshake) = (300, Duration::from_secs(5));
     wait_until(SOON, "an answer before any of them has ended", async || {
         let begin = Instant::now();

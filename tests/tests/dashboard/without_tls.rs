@@ -1,0 +1,40 @@
+//! What a real browser sends to a port without TLS.
+
+use anyhow::{Result, ensure};
+use dm_tests::{Cluster, ClusterOptions, Scratch};
+
+use crate::browser::{Browser, REBOUND};
+
+const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_foreign_name_reads_nothing_and_the_token_is_a_password() -> Result<()> {
+    let scratch = Scratch::new("token")?;
+    let file = scratch.path().join("join.token");
+    std::fs::write(&file, TOKEN)?;
+    let master_args = vec![format!("--join-token-path={}", file.display())];
+    let options = ClusterOptions { masters: 1, master_args, ..ClusterOptions::default() };
+    let (cluster, browser) = tokio::try_join!(Cluster::start_with(options), Browser::start())?;
+    let address = cluster.member("m1")?.addr();
+
+    // A page that hides all that it can.
+    let read = "const headers = {'Accept-Language': '', 'User-Agent': 'curl/8', 'Sec-Fetch-Mode': 'cors'};
+        return fetch('/apis/v1alpha1/members', {headers, referrerPolicy: 'no-referrer'}).then(answer => answer.status)";
+    for (host, status) in [(address.replace("127.0.0.1", REBOUND), 403), (address.clone(), 200)] {
+        browser.open(&format!("http://{host}/status")).await?;
+        ensure!(browser.script(read, &[]).await? == status, "{host}");
+    }
+
+    let role = async || {
+        browser.open(&format!("http://{address}/dashboard/")).await?;
+        let ask =
+            "return fetch('api/session', {method: 'POST', headers: {'Content-Type': 'application/json'}})
+            .then(answer => answer.json()).then(session => session.role)";
+        browser.script(ask, &[]).await
+    };
+    ensure!(role().await? == "viewer");
+    // As if typed into the browser's question.
+    browser.open(&format!("http://ada:{TOKEN}@{address}/dashboard/login")).await?;
+    ensure!(role().await? == "node");
+    Ok(())
+}

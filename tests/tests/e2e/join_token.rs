@@ -1,0 +1,178 @@
+//! A cluster without TLS that is given a join token, and then another one, as docs/tls.md says.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use dm_tests::{
+    Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Scratch, SourceFile, TaskFile, send_http,
+    wait_until,
+};
+use mysql_async::prelude::Queryable as _;
+use serde_json::{Value as Json, json};
+
+const OLD: &str = "0ld0ld0ld0ld0ld0ld0ld0ld0ld0ld0ld";
+const NEW: &str = "n3wn3wn3wn3wn3wn3wn3wn3wn3wn3wn3w";
+const LONG: Duration = Duration::from_secs(120);
+
+/// The flag that names a new file with this text.
+fn flag(scratch: &Scratch, name: &str, text: &str) -> Result<String> {
+    let path = scratch.path().join(name);
+    std::fs::write(&path, text)?;
+    Ok(format!("--join-token-path={}", path.display()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn it_is_introduced_and_changed_while_a_task_runs() -> Result<()> {
+    let (source, target, mut cluster) = tokio::try_join!(
+        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+        Database::start(Flavor::MariaDb, DatabaseOptions::default()),
+        Cluster::start(3, 2),
+    )?;
+    source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    cluster.create_source(&SourceFile::new("s1", &source)).await?;
+    cluster.start_task(&TaskFile::new("t1", "s1", &target, &["shop"])).await?;
+    let scratch = Scratch::new("tokens")?;
+    let (old, new) = (flag(&scratch, "old", OLD)?, flag(&scratch, "new", NEW)?);
+    let both = flag(&scratch, "both", &format!("\u{feff}{OLD}\r\n{NEW}\r\n"))?;
+    let outcome = async {
+        let mut id = 0;
+        // The cluster's own dmctl has no token: it only looks.
+        for (flags, of_dmctl) in [
+            (vec![old.as_str(), "--join-token-optional"], &old),
+            (vec![&old], &old),
+            (vec![&both], &old),
+            (vec![&new], &new),
+        ] {
+            for name in ["m1", "w1", "m2", "w2", "m3"] {
+                cluster.stop(name).await?;
+                cluster.member_mut(name)?.change(|program| program.without("--join-token").args(&flags));
+                cluster.restart(name)?;
+                cluster.wait_ready().await?;
+                for master in ["m1", "m2", "m3"] {
+                    let listed = async || {
+                        let command = [of_dmctl, "operate-source", "show"];
+                        cluster.dmctl_by(&[master], &command).await?.success().map(|_| true)
+                    };
+                    wait_until(LONG, &format!("{master} after {name} got {flags:?}"), listed).await?;
+                }
+                id += 1;
+                source.run(&[&format!("INSERT INTO shop.t VALUES ({id})")]).await?;
+                wait_until(LONG, "the row to arrive", async || {
+                    Ok(target.conn().await?.query_first("SELECT COUNT(*) FROM shop.t").await? == Some(id))
+                })
+                .await?;
+            }
+        }
+        for name in [cluster.names(true), cluster.names(false)].concat() {
+            let log = cluster.member(&name)?.log_text()?;
+            ensure!(!log.contains("code=51054"), "{name} has refused somebody, or was refused");
+        }
+        let refused = cluster.dmctl(&[&old, "pause-task", "t1"]).await?;
+        ensure!((refused.stdout + &refused.stderr).contains("has another join token"));
+        cluster.dmctl(&[&new, "pause-task", "t1"]).await?.success().map(drop)
+    };
+    outcome.await.with_context(|| cluster.last_words())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn whoever_lacks_it_is_told_and_only_looks() -> Result<()> {
+    let scratch = Scratch::new("tokens")?;
+    let (ours, other) = (flag(&scratch, "ours", OLD)?, flag(&scratch, "other", NEW)?);
+    let mut cluster = Cluster::start_with(ClusterOptions {
+        masters: 2,
+        workers: 1,
+        master_args: vec![ours.clone(), "--openapi".into()],
+        worker_args: vec![ours.clone()],
+        ..ClusterOptions::default()
+    })
+    .await?;
+    let outcome = async {
+        people(&cluster, &ours).await?;
+        members(&mut cluster, &other).await?;
+        let mut shown = String::new();
+        for (kind, name) in [("master", "m1"), ("worker", "w1")] {
+            let file = cluster.dmctl(&[&ours, "config", kind, name]).await?;
+            ensure!(file.stdout.contains("join-token-path"), "{file:?}");
+            shown += &(file.stdout + &cluster.member(name)?.log_text()?);
+        }
+        ensure!(!shown.contains(OLD) && !shown.contains(NEW), "a token is shown");
+
+        let short = flag(&scratch, "short", "secret\n")?;
+        cluster.start_worker("short", &[short])?;
+        let worker = cluster.member_mut("short")?;
+        wait_until(LONG, "the worker to end", || std::future::ready(worker.ended().map(|e| e.is_some())))
+            .await?;
+        ensure!(worker.log_tail(5).contains("too short"));
+        Ok(())
+    };
+    outcome.await.with_context(|| cluster.last_words())
+}
+
+async fn people(cluster: &Cluster, token: &str) -> Result<()> {
+    let exported = cluster.dir().join("exported").display().to_string();
+    let export = ["config", "export", "--path", &exported];
+    let basic = format!("Basic {}", STANDARD.encode(format!("anybody:{OLD}")));
+    // One of them forwards.
+    for name in ["m1", "m2"] {
+        cluster.dmctl_by(&[name], &["list-member"]).await?.success()?;
+        let refused = cluster.dmctl_by(&[name], &export).await?;
+        let told = format!("{}{}", refused.stdout, refused.stderr);
+        ensure!(refused.code != 0 && told.contains("shows no join token"), "{refused:?}");
+        let done = cluster.dmctl_by(&[name], &[&[token][..], &export].concat()).await?;
+        ensure!(done.code == 0, "{done:?}");
+
+        let address = cluster.member(name)?.addr();
+        for path in ["/metrics", "/health", "/status", "/api/v1/sources"] {
+            ensure!(send_http(&address, "GET", path, "Host: it", &Json::Null).await?.0 == 200, "{path}");
+        }
+        let pause = json!({ "op": "Pause" });
+        for (header, status, says) in [
+            ("Accept: */*".to_owned(), 401, "shows no join token"),
+            (format!("Authorization: Bearer {NEW}"), 401, "shows a wrong join token"),
+            ("raftdm-caller: ada\r\nraftdm-role: admin".to_owned(), 403, "forwards a call"),
+            (format!("Authorization: Bearer {OLD}"), 200, "\"result\""),
+            (format!("Authorization: {basic}"), 200, "\"result\""),
+        ] {
+            let headers = format!("Host: it\r\n{header}");
+            let answer = send_http(&address, "PUT", "/apis/v1alpha1/tasks/t1", &headers, &pause).await?;
+            ensure!(answer.0 == status && answer.1.contains(says), "{header}: {answer:?}");
+        }
+    }
+    Ok(())
+}
+
+/// Each is told, and so is the log of whom it calls.
+async fn members(cluster: &mut Cluster, other: &str) -> Result<()> {
+    let logged = async |cluster: &Cluster, names: &[&str], text: &str| {
+        let has =
+            |name: &&str| cluster.member(name).and_then(|m| m.log_text()).is_ok_and(|log| log.contains(text));
+        wait_until(LONG, &format!("{names:?} to log `{text}`"), async || Ok(names.iter().all(has))).await
+    };
+    cluster.start_worker("none", &["--join-token-path=".into()])?;
+    logged(cluster, &["none"], "shows no join token, and registering a worker needs").await?;
+    cluster.kill9("none")?;
+    cluster.start_worker("wrong", &[other.into()])?;
+    logged(cluster, &["wrong", "m1"], "has another join token").await?;
+    cluster.kill9("wrong")?;
+    cluster.add_master("m3")?;
+    cluster.wait_ready().await?;
+    let members = cluster.list_member().await?.to_string();
+    ensure!(!members.contains("\"none\"") && !members.contains("\"wrong\""), "{members}");
+
+    // A member that has lost the token: it is not heard, and sent nothing.
+    cluster.member_mut("m3")?.change(|program| program.without("--join-token"));
+    cluster.restart("m3")?;
+    logged(cluster, &["m3"], "a caller has a join token, and this program has none").await?;
+    logged(cluster, &["m3"], "shows no join token, and speaking to this port needs").await?;
+    logged(cluster, &[&cluster.leader().await?], "has no join token").await?;
+    cluster.kill9("m3")?;
+
+    let worker = cluster.member("w1")?.addr();
+    let orders =
+        send_http(&worker, "POST", "/raftdm.worker.v1.WorkerSession/Session", "Host: it", &Json::Null);
+    let orders = orders.await?;
+    ensure!(orders.0 == 403 && orders.1.contains("shows no join token"), "{orders:?}");
+    ensure!(send_http(&worker, "GET", "/metrics", "Host: it", &Json::Null).await?.0 == 200);
+    Ok(())
+}
