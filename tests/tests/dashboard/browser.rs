@@ -56,6 +56,7 @@ impl Browser {
             .arg(format!("--user-data-dir={}", home.path().join("profile").display()))
             .arg("about:blank")
             .env("HOME", home.path())
+            .env("TMPDIR", home.path())
             .output_to(home.path().join("chromium.log"))
             .start()?;
         let driver = Program::new("chromedriver").arg(format!("--port={port}"));
