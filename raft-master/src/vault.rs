@@ -7,7 +7,7 @@ use dm_proto::{
 };
 use dm_state::State;
 
-/// Begins an encrypted configuration.
+/// Begins an encrypted configuration of format 1. A later format begins with `sealed2:`, and so on.
 const SEALED: &str = "sealed:";
 /// Cluster version from which on every master can read encrypted configurations.
 const SEALED_SINCE: u64 = 4;
@@ -53,6 +53,12 @@ impl Vault {
 
     /// The inverse of [`Self::seal`].
     pub fn open<'a>(&self, config: &'a str) -> Result<Cow<'a, str>, Error> {
+        if let Some(format) = later_format(config) {
+            return Err(Code::SealedByLaterVersion.error(format!(
+                "a stored configuration is encrypted in format {format}, and this program reads up to 1; it was written by a later \
+                 version: run that one"
+            )));
+        }
         let Some(sealed) = config.strip_prefix(SEALED) else { return Ok(Cow::Borrowed(config)) };
         let missing = |message: &str| Code::SecretKeyMissing.error(message);
         let key = self.key.as_ref().ok_or_else(|| {
@@ -67,7 +73,8 @@ impl Vault {
     pub fn check_key(&self, state: &State) -> Result<(), Error> {
         let subtasks = state.tasks.values().flat_map(|t| t.subtasks.values()).map(|s| &s.config);
         let mut configs = state.sources.values().map(|s| &s.config).chain(subtasks);
-        match configs.find(|config| config.starts_with(SEALED)) {
+        let later = configs.clone().find(|config| later_format(config).is_some());
+        match later.or_else(|| configs.find(|config| config.starts_with(SEALED))) {
             Some(config) => self.open(config).map(drop),
             None => Ok(()),
         }
@@ -89,6 +96,12 @@ impl Vault {
         let missing = "secret key not initialized, so nothing can be encrypted";
         self.key.as_ref().map(|key| key.encrypt(text)).ok_or_else(|| Code::SecretKeyMissing.error(missing))
     }
+}
+
+/// The format of an encrypted configuration, if it is greater than 1.
+fn later_format(config: &str) -> Option<u64> {
+    let (format, _) = config.strip_prefix("sealed")?.split_once(':')?;
+    format.parse().ok().filter(|format| *format > 1)
 }
 
 #[cfg(test)]
@@ -114,6 +127,21 @@ mod tests {
         let earlier = State { cluster_version: SEALED_SINCE - 1, ..State::default() };
         assert_eq!(vault("1").seal(&earlier, FILE), FILE, "a master of that version could not read it");
         assert_eq!(vault("1").open(FILE).unwrap(), FILE);
+    }
+
+    #[test]
+    fn a_later_format_is_not_taken_for_a_file_or_for_another_key() {
+        let mut state = State { cluster_version: SEALED_SINCE, ..State::default() };
+        let sealed = vault("1").seal(&state, FILE);
+        for (id, config) in [("a", sealed.clone()), ("b", sealed.replacen("sealed:", "sealed2:", 1))] {
+            let source =
+                dm_state::Source { config: config.into(), binding: None, created_at_ms: 0, relay: None };
+            state.sources.insert(id.into(), source);
+        }
+        for vault in [vault("1"), Vault::default()] {
+            let error = vault.check_key(&state).unwrap_err();
+            assert!(error.to_string().contains("written by a later version: run that one"), "{error}");
+        }
     }
 
     #[test]

@@ -96,6 +96,7 @@ impl Masters {
             AfterSnapshot,
             BeforePurge,
             HalfPurge,
+            PartPurge,
             AfterPurge,
         ];
         for at in steps {
@@ -172,7 +173,7 @@ impl Masters {
             self.scene.deployment.cluster.restart(master)?;
         }
         self.scene.deployment.cluster.leader().await?;
-        for at in [BeforeTruncate, HalfTruncate, AfterTruncate] {
+        for at in [BeforeTruncate, HalfTruncate, PartTruncate, AfterTruncate] {
             self.scene.arm(&leader, at.place())?;
             self.scene.deployment.cluster.restart(&leader)?;
             self.kill(&[leader.as_str()], at, nothing).await?;

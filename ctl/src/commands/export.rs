@@ -16,6 +16,9 @@ const SOURCES: &str = "sources";
 const TASKS: &str = "tasks";
 /// Which workers held relay logs, in exports of DM.
 const RELAY_WORKERS: &str = "relay_workers.json";
+/// Holds the format of the export. Without it, as in exports of DM, the format is 1.
+const FORMAT_FILE: &str = "format.json";
+const FORMAT: u64 = 1;
 
 /// What stands in place of a password that is not shown.
 const HIDDEN: &str = "******";
@@ -25,6 +28,7 @@ pub(super) async fn export(
     dir: &Path,
     with_passwords: bool,
 ) -> Result<String, Failure> {
+    check_format(dir)?;
     let options = CallOptions { with_passwords, ..CallOptions::default() };
     let sources = context.masters.call((), options, async |mut c, r| c.list_source_configs(r).await).await?;
     if !sources.result {
@@ -37,6 +41,9 @@ pub(super) async fn export(
     // Files are written only after both calls have succeeded.
     let mut messages = write_all(&dir.join(SOURCES), &sources.source_configs)?;
     messages.extend(write_all(&dir.join(TASKS), &tasks.task_configs)?);
+    let file = dir.join(FORMAT_FILE);
+    write(&file, &format!("{{\"format\": {FORMAT}}}\n"))
+        .map_err(|error| Failure::message(format!("write {}: {error}", file.display())))?;
     let files = sources.source_configs.values().chain(tasks.task_configs.values());
     let hidden = files.filter(|text| text.contains(HIDDEN)).count();
     if hidden > 0 {
@@ -47,6 +54,27 @@ pub(super) async fn export(
     }
     messages.push(format!("export configs to directory `{}` succeed", dir.display()));
     Ok(messages.join("\n"))
+}
+
+/// Refuses the folder of a later version's export: a part of it would be imported, or overwritten.
+fn check_format(dir: &Path) -> Result<(), Failure> {
+    let file = dir.join(FORMAT_FILE);
+    if !file.exists() {
+        return Ok(());
+    }
+    let text = read_file(&file.display().to_string())?;
+    let json = serde_json::from_str::<serde_json::Value>(&text).ok();
+    match json.and_then(|json| json["format"].as_u64()) {
+        Some(..=FORMAT) => Ok(()),
+        Some(format) => Err(Failure::message(format!(
+            "the export in `{}` has format {format}, and this dmctl reads up to {FORMAT}; it was written by a later version: run that one",
+            dir.display()
+        ))),
+        None => Err(Failure::message(format!(
+            "{} does not name a format: remove the file, or give the folder of an export with --path",
+            file.display()
+        ))),
+    }
 }
 
 /// The name of something as the name of a file, from which it could be read again.
@@ -82,6 +110,7 @@ pub(super) fn write(file: &Path, text: &str) -> std::io::Result<()> {
 
 /// Creates the sources, then starts the tasks. Existing ones stay as they are. After a failure the others are still tried.
 pub(super) async fn import(context: &mut Context, dir: &Path) -> Result<String, Failure> {
+    check_format(dir)?;
     let (sources, tasks) = (files(&dir.join(SOURCES))?, files(&dir.join(TASKS))?);
     if sources.is_empty() && tasks.is_empty() {
         let why = format!(

@@ -63,6 +63,31 @@ async fn configurations_are_exported_and_imported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_export_of_a_later_version_is_neither_imported_nor_overwritten() {
+    let master = FakeMaster::default();
+    let address = master.serve().await.to_string();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().to_str().unwrap();
+    assert_eq!(dmctl_with(&["config", "export", "-p", path], Some(&address), "").await.code, 0);
+    let (format, task) = (dir.path().join("format.json"), dir.path().join("tasks/t1.yaml"));
+    assert_eq!(std::fs::read_to_string(&format).unwrap(), "{\"format\": 1}\n");
+    std::fs::write(&task, "later").unwrap();
+    master.calls.lock().unwrap().clear();
+    for (text, words) in [
+        (r#"{"format": 2, "more": []}"#, "written by a later version: run that one"),
+        ("{", "does not name a format"),
+    ] {
+        std::fs::write(&format, text).unwrap();
+        for verb in ["import", "export"] {
+            let run = dmctl_with(&["config", verb, "-p", path], Some(&address), "").await;
+            assert!(run.code == 1 && run.err.contains(words), "{verb}: {} {}", run.out, run.err);
+        }
+    }
+    assert!(master.calls().is_empty());
+    assert_eq!(std::fs::read_to_string(&task).unwrap(), "later");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn passwords_are_encrypted_by_a_master_or_with_its_key() {
     let address = FakeMaster::default().serve().await.to_string();
     let run = dmctl_with(&["encrypt", "abc"], Some(&address), "").await;

@@ -136,12 +136,16 @@ failpoints! {
     BeforeTruncate = "master::before_truncate",
     /// The sentinel file no longer counts them, and they still exist.
     HalfTruncate = "master::half_truncate",
+    /// One more batch of them is about to be removed.
+    PartTruncate = "master::part_truncate",
     /// They are removed durably.
     AfterTruncate = "master::after_truncate",
     /// Entries that a snapshot has are about to be removed.
     BeforePurge = "master::before_purge",
     /// The log begins after them, and they still exist.
     HalfPurge = "master::half_purge",
+    /// One more batch of them is about to be removed.
+    PartPurge = "master::part_purge",
     /// They are removed.
     AfterPurge = "master::after_purge",
 

@@ -498,6 +498,9 @@ codes! {
     SecretKeyMissing 51050 "dm-master" Internal High NeedsPerson,
         "A stored configuration is encrypted, and the masters have no key, or another one.",
         "Please give every master the file with the cluster's key as `secret-key-path`, and start it again.";
+    SealedByLaterVersion 51051 "dm-master" Internal High NeedsPerson,
+        "A stored configuration is encrypted in a format of a later version.",
+        "Please run the version of dm-master that the other masters run.";
     CallerNotLetIn 51055 "functional" Internal Medium NeedsPerson,
         "A program connects without TLS, or with a certificate that is not allowed here.",
         "Please connect with TLS and a certificate whose common name is in `cert-allowed-cn` or holds a role (`[roles]`).";

@@ -462,9 +462,10 @@ type Opened<M> = (Arc<Identity>, Log, AppliedState<M>);
 
 fn open<M: Machine>(
     config: &ConsensusConfig,
-    machine: M,
+    mut machine: M,
     fatal_flag: FatalFlag,
 ) -> Result<Opened<M>, StartError> {
+    crate::preflight::check(config, &mut machine)?;
     #[cfg(not(feature = "simulation"))]
     let (dir, store) = {
         let dir = crate::data_dir::DataDir::open(&config.data_dir, &config.name)?;

@@ -9,7 +9,7 @@ use dm_failpoints::{Failpoint, hold};
 use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
-use crate::{StartError, disk, store::Sentinel};
+use crate::{StartError, disk, later::Later, store::Sentinel};
 
 const MEMBER_FILE: &str = "member.json";
 const FORMAT: u32 = 1;
@@ -82,6 +82,7 @@ impl DataDir {
             (None, Some(part)) => return Err(refused(format!("there is `{part}` but no member.json"))),
             (None, None) => None,
             (Some(text), _) => {
+                Later::check_json(MEMBER_FILE, &text, FORMAT).map_err(|later| io("reading")(later.into()))?;
                 let member: MemberFile = serde_json::from_slice(&text)
                     .map_err(|error| refused(format!("member.json is damaged ({error})")))?;
                 if member.format != FORMAT {
@@ -110,10 +111,11 @@ impl DataDir {
         Ok(Self { path: path.to_owned(), member, lock: Some(lock) })
     }
 
-    /// Locks the directory of a lost member, to read it.
+    /// Locks a directory, to read it.
     pub fn open_read_only(path: &Path) -> Result<Self, StartError> {
         let io = |error| StartError::io(format!("reading {}", path.display()), error);
         let member = fs::read(path.join(MEMBER_FILE)).map_err(io)?;
+        Later::check_json(MEMBER_FILE, &member, FORMAT).map_err(|later| io(later.into()))?;
         let member = serde_json::from_slice(&member).map_err(|error| io(error.into()))?;
         let lock = File::open(path.join("lock")).map_err(io)?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive)

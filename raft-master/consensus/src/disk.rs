@@ -40,6 +40,14 @@ pub fn make_private(dir: &Path) -> io::Result<()> {
     }
 }
 
+/// Removes a folder with everything in it, if it exists.
+pub fn remove_dir(dir: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(dir) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        other => other,
+    }
+}
+
 /// Makes changes of the names in a folder durable.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()

@@ -1,6 +1,8 @@
 //! The checksummed envelope around every value in the store: `[format u8][CRC-32 of key, format, body][body]`.
 //!
-//! The key is part of the checksum, so a value that is found under another key counts as damaged.
+//! The key is part of the checksum, so a value that is found under another key counts as damaged. Every format keeps this frame: that
+//! is how a later format is told from a flipped bit.
+use crate::later::Later;
 
 /// The body is a message of `peer.proto`, or a part of one.
 const FORMAT: u8 = 1;
@@ -18,6 +20,16 @@ pub enum Damage {
     /// Intact, but of a format this version does not know.
     #[error("value of format {0}, which this version does not know")]
     Format(u8),
+}
+
+impl Damage {
+    /// The refusal for the value called `what`, if it is intact and of a later format.
+    pub fn later(&self, what: &str) -> Option<Later> {
+        match *self {
+            Self::Format(found) if found > FORMAT => Some(Later::format(what, found.into(), FORMAT.into())),
+            _ => None,
+        }
+    }
 }
 
 fn checksum(key: &[u8], format: u8, body: &[u8]) -> u32 {

@@ -1,5 +1,5 @@
 //! Errors, by what the caller has to do about them.
-use crate::Member;
+use crate::{Member, later::Later};
 
 /// Exit code for "this data directory must not be used as it is" (`EX_CONFIG`): restarting does not help.
 pub const EXIT_REFUSED: u8 = 78;
@@ -9,7 +9,7 @@ pub const EXIT_FATAL: u8 = 3;
 /// Why a member does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The data directory lost acknowledged state, is damaged, belongs to another node, or was written by a newer
+    /// The data directory lost acknowledged state, is damaged, belongs to another node, or was written by a later
     /// version. A member that went on with it could vote twice, or lose entries that it had acknowledged. The text says what to do.
     /// Exit code [`EXIT_REFUSED`].
     #[error("refusing to start: {0}")]
@@ -42,8 +42,12 @@ impl StartError {
         }
     }
 
+    /// An error while files were used; a refusal if they are of a later version.
     pub(crate) fn io(what: impl Into<String>, source: std::io::Error) -> Self {
-        Self::Io { what: what.into(), source }
+        match Later::caused(&source) {
+            true => Self::Refused(format!("{}: {source}", what.into())),
+            false => Self::Io { what: what.into(), source },
+        }
     }
 }
 

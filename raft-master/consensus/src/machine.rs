@@ -22,11 +22,9 @@ pub trait Machine: Send + Sync + 'static {
     fn restore(&mut self, snapshot: &[u8]) -> Result<(), RestoreError>;
 }
 
-/// A committed command that this program does not understand, most likely written by a newer version.
+/// A committed command that this program does not understand: its checksum is right, so a later version wrote it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "cannot apply a committed command: {reason}; it was probably written by a newer version: upgrade this member"
-)]
+#[error("cannot apply a committed command: {reason}; it was written by a later version: run that one")]
 pub struct Incompatible {
     /// What was not understood.
     pub reason: String,
@@ -41,9 +39,7 @@ impl Incompatible {
 
 /// A snapshot whose bytes this program does not understand.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "cannot restore a snapshot: {reason}; it was probably written by a newer version: upgrade this member"
-)]
+#[error("cannot restore a snapshot: {reason}; it was written by a later version: run that one")]
 pub struct RestoreError {
     /// What was not understood.
     pub reason: String,

@@ -1,9 +1,5 @@
 //! Recovery after the majority of a cluster is lost: reading the data directory of one member, and making a new cluster from it.
-use std::{
-    collections::BTreeMap,
-    fs, io,
-    path::{Path, PathBuf},
-};
+use std::{collections::BTreeMap, fs, io, path::Path};
 
 use openraft::EntryPayload;
 
@@ -11,6 +7,7 @@ use crate::{
     ConsensusConfig, Machine, StartError,
     data_dir::DataDir,
     disk,
+    later::Later,
     snapshot::SnapshotFolder,
     store::{Sentinel, entries_after},
     types::{LogId, Membership, PeerNode, SnapshotMeta, StoredMembership, log_id},
@@ -38,43 +35,7 @@ impl<M: Machine> SurvivingState<M> {
     /// only this user can read, with enough space for a copy of the log.
     pub fn read(dir: &Path, scratch: &Path, mut machine: M) -> Result<Self, StartError> {
         let dir = DataDir::open_read_only(dir)?;
-        let io = |what: &str| {
-            let what = format!("{what} of {}", dir.path().display());
-            move |error| StartError::io(what, error)
-        };
-        let snapshots = SnapshotFolder::new(dir.path().join("snapshots"));
-        let (stored, mut problems) = snapshots.newest().map_err(io("reading the snapshots"))?;
-        let mut last = None;
-        if let Some(stored) = stored {
-            machine.restore(&stored.data).map_err(|error| StartError::Refused(error.to_string()))?;
-            last = stored.meta.last_log_id;
-        }
-        // Opening sled's files changes them.
-        copy(&dir.path().join("log"), &scratch.join("log")).map_err(io("copying the log"))?;
-        let mut refused = None;
-        let damage = entries_after(&scratch.join("log"), last, |entry| {
-            if let EntryPayload::Normal(command) = &entry.payload
-                && let Err(error) = machine.apply(entry.log_id.index, &command.0)
-            {
-                refused = Some(StartError::Refused(format!("log entry {}: {error}", entry.log_id.index)));
-                return false;
-            }
-            last = Some(entry.log_id);
-            true
-        });
-        if let Some(refused) = refused {
-            return Err(refused);
-        }
-        problems.extend(damage.err());
-        match acknowledged(dir.path(), scratch) {
-            Ok(tail) if tail > last => problems.push(format!(
-                "the log ends with entry {}, and this member had stored entries up to {}: the changes after the first are lost",
-                last.map_or(0, |id| id.index),
-                tail.map_or(0, |id| id.index)
-            )),
-            Ok(_) => {}
-            Err(error) => problems.push(format!("whether the end of the log is missing can't be checked: {error}")),
-        }
+        let (last, problems) = replay(&dir, scratch, &mut machine)?;
         let member = dir.member();
         Ok(Self {
             member: member.name.clone(),
@@ -85,6 +46,61 @@ impl<M: Machine> SurvivingState<M> {
             problems,
         })
     }
+}
+
+/// Brings `machine` to the end of a directory's log without changing the directory; the log is copied into `scratch`. Gives the last
+/// entry that was applied, and what is damaged or missing. `Refused` means that a later version has written to the directory.
+pub fn replay<M: Machine>(
+    dir: &DataDir,
+    scratch: &Path,
+    machine: &mut M,
+) -> Result<(Option<LogId>, Vec<String>), StartError> {
+    let path = dir.path();
+    let io = |what: &'static str| move |error| StartError::io(format!("{what} of {}", path.display()), error);
+    let refused = |what: String| StartError::Refused(format!("reading {}: {what}", path.display()));
+    let acknowledged = match Sentinel::open_read_only(&path.join("sentinel")) {
+        Err(error) if Later::caused(&error) => return Err(refused(error.to_string())),
+        sentinel => sentinel.map(|sentinel| sentinel.tail()),
+    };
+    let snapshots = SnapshotFolder::new(path.join("snapshots"));
+    let (stored, mut problems) = snapshots.newest().map_err(io("reading the snapshots"))?;
+    let mut last = None;
+    if let Some(stored) = stored {
+        machine.restore(&stored.data).map_err(|error| refused(error.to_string()))?;
+        last = stored.meta.last_log_id;
+    }
+    // Opening sled's files changes them.
+    copy(&path.join("log"), &scratch.join("log")).map_err(io("copying the log"))?;
+    let mut unknown = None;
+    let tail = acknowledged.as_ref().ok().copied().flatten();
+    let read = entries_after(&scratch.join("log"), (last, tail), |entry| {
+        if let EntryPayload::Normal(command) = &entry.payload
+            && let Err(error) = machine.apply(entry.log_id.index, &command.0)
+        {
+            unknown = Some(format!("log entry {}: {error}", entry.log_id.index));
+            return false;
+        }
+        last = Some(entry.log_id);
+        true
+    });
+    if let Some(unknown) = unknown {
+        return Err(refused(unknown));
+    }
+    match read {
+        Ok(()) => {}
+        Err(error) if Later::caused(&error) => return Err(refused(error.to_string())),
+        Err(damage) => problems.push(damage.to_string()),
+    }
+    match acknowledged {
+        Ok(tail) if tail > last => problems.push(format!(
+            "the log ends with entry {}, and this member had stored entries up to {}: the changes after the first are lost",
+            last.map_or(0, |id| id.index),
+            tail.map_or(0, |id| id.index)
+        )),
+        Ok(_) => {}
+        Err(error) => problems.push(format!("whether the end of the log is missing can't be checked: {error}")),
+    }
+    Ok((last, problems))
 }
 
 /// Makes the data directory of a new cluster of one member. Its log begins after `index`. A directory that holds data of a member is
@@ -105,7 +121,7 @@ pub fn create_recovered<M: Machine>(
         return Err(StartError::Refused(message));
     }
     let unfinished = path.join("recovering");
-    remove(&unfinished).map_err(io)?;
+    disk::remove_dir(&unfinished).map_err(io)?;
     let mut dir = DataDir::open(&unfinished, &config.name)?;
     let id = dir.member().node_id;
     let node = PeerNode::new(&config.name, &config.advertise_peer, &config.advertise_client);
@@ -124,25 +140,11 @@ pub fn create_recovered<M: Machine>(
         fs::rename(unfinished.join(part), path.join(part)).map_err(io)?;
         disk::sync_dir(path).map_err(io)?;
     }
-    remove(&unfinished).map_err(io)
+    disk::remove_dir(&unfinished).map_err(io)
 }
 
 /// The parts of a data directory; `member.json` comes last.
 const PARTS: [&str; 4] = ["log", "snapshots", "sentinel", "member.json"];
-
-fn remove(dir: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
-}
-
-/// The last log entry that the member has acknowledged.
-fn acknowledged(dir: &Path, scratch: &Path) -> io::Result<Option<LogId>> {
-    let copy: PathBuf = scratch.join("sentinel");
-    fs::copy(dir.join("sentinel"), &copy)?;
-    Ok(Sentinel::open(&copy)?.tail())
-}
 
 fn copy(from: &Path, to: &Path) -> io::Result<()> {
     disk::make_private_dir(to)?;

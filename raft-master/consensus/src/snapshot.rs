@@ -11,9 +11,11 @@ use prost::Message;
 
 use crate::{
     codec, disk,
+    later::Later,
     types::{LogId, SnapshotData, SnapshotMeta},
 };
 
+/// Its last character is the format.
 const MAGIC: &[u8; 8] = b"RDMSNAP1";
 const SUFFIX: &str = ".snapshot";
 const GENERATIONS: usize = 2;
@@ -52,7 +54,7 @@ impl SnapshotFolder {
         Ok(())
     }
 
-    /// The newest snapshot that is intact, and what is wrong with newer ones.
+    /// The newest snapshot that is intact, and what is wrong with newer ones. One of a later format is an error.
     pub fn newest(&self) -> io::Result<(Option<Stored>, Vec<String>)> {
         let mut problems = Vec::new();
         for (name, path) in self.files()? {
@@ -95,8 +97,14 @@ fn read(path: &Path) -> io::Result<Stored> {
         let word = bytes.get(at..at + 4).and_then(|word| word.try_into().ok());
         word.map(u32::from_be_bytes).ok_or_else(|| bad("too short"))
     };
-    if bytes.get(..MAGIC.len()) != Some(MAGIC) {
-        return Err(bad("not a snapshot file of this version"));
+    let [letters @ .., known] = MAGIC;
+    match bytes.strip_prefix(letters).and_then(<[u8]>::first) {
+        Some(format) if format == known => {}
+        Some(format) if format > known && format.is_ascii_digit() => {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            return Err(Later::format(&name, (format - b'0').into(), (known - b'0').into()).into());
+        }
+        _ => return Err(bad("not a snapshot file")),
     }
     let (length, crc) = (word(8)? as usize, word(12)?);
     let header = bytes.get(16..16 + length).ok_or_else(|| bad("too short"))?;
@@ -152,7 +160,12 @@ mod tests {
         for bit in 0..intact.len() * 8 {
             let mut bad = intact.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            fs::write(&files[0].1, bad).unwrap();
+            fs::write(&files[0].1, &bad).unwrap();
+            if (b'2'..=b'9').contains(&bad[7]) {
+                // No checksum covers the format's digit.
+                assert!(Later::caused(&folder.newest().unwrap_err()), "bit {bit}");
+                continue;
+            }
             let (stored, problems) = folder.newest().unwrap();
             assert_eq!(stored.unwrap().meta, meta(50), "bit {bit}");
             assert_eq!(problems.len(), 1);

@@ -2,12 +2,15 @@
 //!
 //! sled moves a page above 128 KiB to a file of its own that it never syncs. A leaf page holds up to 16 values,
 //! so small values keep every page inside the log file that we sync.
+use std::io;
+
 use dm_proto::peer as pb;
 use prost::Message;
 
 use crate::{
     codec,
     envelope::{self, Damage},
+    later::Later,
     types::Entry,
 };
 
@@ -29,14 +32,14 @@ pub fn split(key: &[u8]) -> Option<(u64, u16)> {
 }
 
 /// Adds an entry to a batch. The first part starts with the length of the whole.
-pub fn insert(batch: &mut sled::Batch, entry: &Entry) -> Result<(), std::io::Error> {
+pub fn insert(batch: &mut sled::Batch, entry: &Entry) -> io::Result<()> {
     let message = codec::entry_to_pb(entry);
     let mut body = Vec::with_capacity(4 + message.encoded_len());
-    let length = u32::try_from(message.encoded_len()).map_err(std::io::Error::other)?;
+    let length = u32::try_from(message.encoded_len()).map_err(io::Error::other)?;
     body.extend_from_slice(&length.to_be_bytes());
-    message.encode(&mut body).map_err(std::io::Error::other)?;
+    message.encode(&mut body).map_err(io::Error::other)?;
     for (part, bytes) in body.chunks(PART).enumerate() {
-        let part = u16::try_from(part).map_err(|_| std::io::Error::other("entry of more than 250 MB"))?;
+        let part = u16::try_from(part).map_err(|_| io::Error::other("entry of more than 250 MB"))?;
         let key = key(entry.log_id.index, part);
         batch.insert(&key, envelope::seal(&key, bytes));
     }
@@ -65,6 +68,18 @@ pub enum LogDamage {
         /// What is wrong with it.
         what: String,
     },
+    /// No damage: an intact entry of a later version.
+    #[error(transparent)]
+    Later(#[from] Later),
+}
+
+impl From<LogDamage> for io::Error {
+    fn from(damage: LogDamage) -> Self {
+        match damage {
+            LogDamage::Later(later) => later.into(),
+            damage => Self::new(io::ErrorKind::InvalidData, damage),
+        }
+    }
 }
 
 /// Puts entries together from consecutive parts.
@@ -81,7 +96,12 @@ impl Assembler {
     pub fn push(&mut self, key: &[u8], value: &[u8]) -> Result<Option<Entry>, LogDamage> {
         let (index, part) = split(key).ok_or(LogDamage::Key)?;
         let wrong = |what: &str| LogDamage::Entry { index, what: what.to_owned() };
-        let bytes = envelope::open(key, value).map_err(|damage| LogDamage::Value { index, damage })?;
+        let bytes = envelope::open(key, value).map_err(|damage| {
+            match damage.later(&format!("log entry {index}")) {
+                Some(later) => later.into(),
+                None => LogDamage::Value { index, damage },
+            }
+        })?;
         if part == 0 {
             self.finish()?;
             let (length, bytes) = bytes.split_first_chunk::<4>().ok_or_else(|| wrong("no length"))?;
@@ -101,6 +121,11 @@ impl Assembler {
             return Err(wrong("longer than it says"));
         }
         let message = pb::Entry::decode(self.body.as_slice()).map_err(|error| wrong(&error.to_string()))?;
+        if message.payload.is_none() {
+            return Err(
+                Later(format!("log entry {index} is of a kind that this program does not know")).into()
+            );
+        }
         let entry = codec::entry_from_pb(message).map_err(|error| wrong(&error.to_string()))?;
         if entry.log_id.index != index {
             return Err(wrong("stored under another index"));

@@ -19,7 +19,7 @@ use super::{
     flusher::{Durable, Flusher, Job},
     keys::{self, Assembler},
     open,
-    trees::{COMMITTED, Found, PURGED, Trees, VOTE},
+    trees::{COMMITTED, Found, PURGED, Trees, VOTE, after},
 };
 use crate::{
     StartError, codec,
@@ -31,7 +31,7 @@ use crate::{
 
 /// Bytes of commands in one message to a follower.
 const READ_BUDGET: usize = 1 << 20;
-/// Keys removed by one batch.
+/// A batch of removals ends with the first whole entry after so many keys.
 const REMOVE_BATCH: usize = 512;
 
 /// The log store; clones read and write the same one.
@@ -82,8 +82,13 @@ impl LogStore {
         let store = Self {
             shared: Arc::new(Shared { trees, sentinel, state: Mutex::new(found), flusher, write_timers }),
         };
-        let left_over = store.state().purged.map_or(0, |purged| purged.index + 1);
-        store.remove(0, left_over).map_err(|error| StartError::io("removing purged entries", error))?;
+        let (last, purged) = store.ends();
+        store
+            .remove_before(after(purged))
+            .map_err(|error| StartError::io("removing purged entries", error))?;
+        store
+            .remove_from(after(last))
+            .map_err(|error| StartError::io("removing truncated entries", error))?;
         Ok(store)
     }
 
@@ -125,25 +130,24 @@ impl LogStore {
         self.timed(|| self.shared.trees.meta.insert(key, value).map_err(io::Error::other).map(drop))
     }
 
-    /// Removes the entries of indexes from `start` up to `end`, not included.
-    fn remove(&self, start: u64, end: u64) -> io::Result<()> {
-        if start >= end {
-            return Ok(());
-        }
+    /// Removes the entries before index `end`, the first one first.
+    fn remove_before(&self, end: u64) -> io::Result<()> {
         let tree = &self.shared.trees.log;
-        let range = keys::key(start, 0)..keys::key(end, 0);
-        loop {
-            let mut batch = sled::Batch::default();
-            let mut count = 0;
-            for key in tree.range(range.clone()).keys().take(REMOVE_BATCH) {
-                batch.remove(key.map_err(io::Error::other)?);
-                count += 1;
-            }
-            if count == 0 {
-                return Ok(());
-            }
+        while let Some(batch) = removal(tree.range(..keys::key(end, 0)).keys())? {
+            hold(Failpoint::PartPurge);
             self.timed(|| tree.apply_batch(batch).map_err(io::Error::other))?;
         }
+        Ok(())
+    }
+
+    /// Removes the entries from index `start` on, the last one first: a crash leaves no gap.
+    fn remove_from(&self, start: u64) -> io::Result<()> {
+        let tree = &self.shared.trees.log;
+        while let Some(batch) = removal(tree.range(keys::key(start, 0)..).keys().rev())? {
+            hold(Failpoint::PartTruncate);
+            self.timed(|| tree.apply_batch(batch).map_err(io::Error::other))?;
+        }
+        Ok(())
     }
 
     fn read(&self, start: u64, end: Option<u64>, budget: usize) -> io::Result<Vec<Entry>> {
@@ -158,17 +162,33 @@ impl LogStore {
         for pair in self.shared.trees.log.range::<[u8; 10], _>((from, to)) {
             let (key, value) = pair.map_err(io::Error::other)?;
             bytes += value.len();
-            let damage = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-            if let Some(entry) = assembler.push(&key, &value).map_err(damage)? {
+            if let Some(entry) = assembler.push(&key, &value)? {
                 entries.push(entry);
                 if bytes >= budget {
                     return Ok(entries);
                 }
             }
         }
-        assembler.finish().map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        assembler.finish()?;
         Ok(entries)
     }
+}
+
+/// A batch that removes the first of these keys; `None` when there are none. A batch is atomic and has whole entries, so a crash never
+/// leaves a part of one.
+fn removal(found: impl Iterator<Item = sled::Result<sled::IVec>>) -> io::Result<Option<sled::Batch>> {
+    let mut batch = None;
+    let mut entry = None;
+    for (count, key) in found.enumerate() {
+        let key = key.map_err(io::Error::other)?;
+        let index = keys::split(&key).map(|(index, _)| index);
+        if count >= REMOVE_BATCH && index != entry {
+            break;
+        }
+        entry = index;
+        batch.get_or_insert_with(sled::Batch::default).remove(key);
+    }
+    Ok(batch)
 }
 
 impl RaftLogReader<TypeConfig> for LogStore {
@@ -263,14 +283,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let (last, purged) = self.ends();
-        let start = last_log_id.map_or(0, |id| id.index + 1);
-        let Some(last) = last.filter(|last| last.index >= start) else { return Ok(()) };
+        let start = after(last_log_id);
+        if after(last) <= start {
+            return Ok(());
+        }
         hold(Failpoint::BeforeTruncate);
         // Appends still in the flusher's queue would raise the tail again.
         self.shared.flusher.sync().await?;
         self.timed(|| self.sentinel().lower_tail(last_log_id))?;
         hold(Failpoint::HalfTruncate);
-        self.remove(start, last.index + 1)?;
+        self.remove_from(start)?;
         self.shared.flusher.sync().await?;
         hold(Failpoint::AfterTruncate);
         self.state().last = last_log_id.max(purged);
@@ -287,7 +309,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             state.purged = state.purged.max(Some(log_id));
             state.last = state.last.max(Some(log_id));
         }
-        self.remove(0, log_id.index + 1)?;
+        self.remove_before(log_id.index + 1)?;
         hold(Failpoint::AfterPurge);
         Ok(())
     }

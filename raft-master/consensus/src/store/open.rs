@@ -8,10 +8,19 @@ use super::{
 use crate::{
     StartError,
     data_dir::{DataDir, REMEDY},
+    later::Later,
 };
 
 fn damaged(path: &Path, what: &str) -> StartError {
     StartError::Refused(format!("the log in {} is damaged: {what}. {REMEDY}", path.display()))
+}
+
+/// The refusal for a log that can't be read.
+fn unreadable(path: &Path, error: io::Error) -> StartError {
+    match Later::caused(&error) {
+        true => StartError::io(format!("reading {}", path.display()), error),
+        false => damaged(path, &error.to_string()),
+    }
 }
 
 /// Opens the store of a data directory and compares it with the sentinel file.
@@ -20,7 +29,7 @@ pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, Found), StartError>
     let refused = |what: String| StartError::Refused(format!("{what} in {}. {REMEDY}", dir.path().display()));
     let sentinel = Sentinel::open(&dir.path().join("sentinel")).map_err(|error| match error.kind() {
         io::ErrorKind::InvalidData => refused(error.to_string()),
-        _ => StartError::io("reading the sentinel file", error),
+        _ => StartError::io(format!("reading the sentinel file of {}", dir.path().display()), error),
     })?;
     let member = dir.member();
     if sentinel.node_id() != member.node_id {
@@ -30,12 +39,9 @@ pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, Found), StartError>
     if sentinel.cluster_id().is_some() && sentinel.cluster_id() != member.cluster_id.as_deref() {
         return Err(refused("member.json and the sentinel file belong to different clusters".into()));
     }
-    let trees = open_trees(&path).map_err(|error| match error {
-        StartError::Refused(what) => damaged(&path, &what),
-        other => other,
-    })?;
-    let scanned = catch_panic("reading the log", || trees.scan());
-    let mut found = scanned.and_then(|found| found).map_err(|text| damaged(&path, &text))?;
+    let trees = open_trees(&path)?.map_err(|error| unreadable(&path, error))?;
+    let scanned = catch_panic("reading the log", || trees.scan(sentinel.tail()));
+    let mut found = scanned.and_then(|found| found).map_err(|error| unreadable(&path, error))?;
     let file =
         File::open(path.join("db")).map_err(|error| StartError::io("opening the log's file", error))?;
 
@@ -48,7 +54,7 @@ pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, Found), StartError>
         }
         if found.purged.is_none_or(|purged| purged.index < tail.index) {
             let there = catch_panic("reading the log", || trees.id_at(tail.index));
-            match there.and_then(|id| id).map_err(|text| damaged(&path, &text))? {
+            match there.and_then(|id| id).map_err(|error| unreadable(&path, error))? {
                 Some(id) if id == tail => {}
                 _ => return Err(lost("another entry is in its place".into())),
             }

@@ -14,8 +14,13 @@ use std::{
 
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use crate::types::{LogId, Vote, log_id};
+use crate::{
+    later::Later,
+    types::{LogId, Vote, log_id},
+};
 
+/// Of each record; one that names none has format 1.
+const FORMAT: u32 = 1;
 const SLOT: usize = 4096;
 const TAIL_SYNC: Duration = Duration::from_secs(1);
 
@@ -34,6 +39,14 @@ struct TailRecord {
     node_id: u64,
     /// Term and index of the last entry known durable.
     tail: Option<(u64, u64)>,
+}
+
+/// A record as it is written.
+#[derive(Serialize)]
+struct Versioned<'a, T> {
+    format: u32,
+    #[serde(flatten)]
+    record: &'a T,
 }
 
 /// The open file.
@@ -62,7 +75,15 @@ impl Sentinel {
 
     /// Opens the file; an error of kind `InvalidData` means that it can't be trusted.
     pub fn open(path: &Path) -> io::Result<Self> {
-        let file = OpenOptions::new().read(true).write(true).open(path)?;
+        Self::of(OpenOptions::new().read(true).write(true).open(path)?)
+    }
+
+    /// The same, for reading only.
+    pub fn open_read_only(path: &Path) -> io::Result<Self> {
+        Self::of(File::open(path)?)
+    }
+
+    fn of(file: File) -> io::Result<Self> {
         let (vote, vote_slot) = newest(&file, 0, |record: &VoteRecord| record.seq)?;
         let (tail, tail_slot) = newest(&file, 2, |record: &TailRecord| record.seq)?;
         if vote.node_id != tail.node_id {
@@ -160,7 +181,7 @@ fn damaged(what: &str) -> io::Error {
 }
 
 fn write_slot<T: Serialize>(file: &File, slot: usize, record: &T) -> io::Result<()> {
-    let body = serde_json::to_vec(record).map_err(io::Error::other)?;
+    let body = serde_json::to_vec(&Versioned { format: FORMAT, record }).map_err(io::Error::other)?;
     let length = u16::try_from(body.len()).map_err(io::Error::other)?;
     let mut bytes = Vec::with_capacity(6 + body.len());
     bytes.extend_from_slice(&crc32fast::hash(&body).to_be_bytes());
@@ -180,6 +201,7 @@ fn read_slot<T: DeserializeOwned>(file: &File, slot: usize) -> io::Result<Option
     if crc32fast::hash(body).to_be_bytes() != bytes[..4] {
         return Ok(None);
     }
+    Later::check_json("the sentinel file", body, FORMAT)?;
     Ok(serde_json::from_slice(body).ok())
 }
 

@@ -2,6 +2,7 @@
 use std::{
     fs::{self, File},
     io,
+    ops::Range,
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
     time::{Duration, Instant},
@@ -13,6 +14,7 @@ use prost::Message;
 use super::keys::{self, Assembler};
 use crate::{
     StartError, codec, disk, envelope,
+    later::Later,
     types::{Entry, LogId, Vote},
 };
 
@@ -58,52 +60,89 @@ impl Trees {
         let bad = |what: &dyn std::fmt::Display| {
             io::Error::new(io::ErrorKind::InvalidData, format!("{name}: {what}"))
         };
-        let body = envelope::open(key, &value).map_err(|damage| bad(&damage))?;
+        let body = envelope::open(key, &value).map_err(|damage| {
+            damage.later(&format!("the log's `{name}`")).map_or_else(|| bad(&damage), Into::into)
+        })?;
         T::decode(body).map(Some).map_err(|error| bad(&error))
     }
 
-    /// Reads everything once.
-    pub fn scan(&self) -> Result<Found, String> {
-        let text = |error: io::Error| error.to_string();
-        let vote = self.meta::<pb::Vote>(VOTE).map_err(text)?;
-        let vote = vote.map(|vote| codec::vote_from_pb(Some(vote))).transpose().map_err(|e| e.to_string())?;
-        let purged = self.meta::<pb::LogId>(PURGED).map_err(text)?.map(codec::log_id_from_pb);
-        self.meta::<pb::LogId>(COMMITTED).map_err(text)?;
-        let mut assembler = Assembler::default();
+    /// Reads the metadata and every entry that is not purged. `tail` is the sentinel's. Keys outside of what is found are left over
+    /// from a purge or a truncation that was cut off.
+    pub fn scan(&self, tail: Option<LogId>) -> io::Result<Found> {
+        let vote = self.meta::<pb::Vote>(VOTE)?;
+        let vote = vote.map(|vote| codec::vote_from_pb(Some(vote))).transpose().map_err(invalid)?;
+        let purged = self.meta::<pb::LogId>(PURGED)?.map(codec::log_id_from_pb);
+        let committed = self.meta::<pb::LogId>(COMMITTED)?.map(codec::log_id_from_pb);
         let mut last: Option<LogId> = None;
-        for pair in self.log.iter() {
-            let (key, value) = pair.map_err(|error| error.to_string())?;
-            let Some(entry) = assembler.push(&key, &value).map_err(|e| e.to_string())? else { continue };
-            let id = entry.log_id;
-            match last {
-                Some(before) if id.index != before.index + 1 => {
-                    return Err(format!("log entries {} to {} are missing", before.index + 1, id.index - 1));
+        let gap = self.walk(after(purged), |Entry { log_id: id, .. }| {
+            match last.replace(id).is_some_and(|before| id.leader_id < before.leader_id) {
+                true => {
+                    Err(invalid(format!("the term of log entry {} is lower than that before it", id.index)))
                 }
-                Some(before) if id.leader_id < before.leader_id => {
-                    return Err(format!("the term of log entry {} is lower than that before it", id.index));
-                }
-                None if id.index > purged.map_or(0, |purged| purged.index + 1) => {
-                    return Err(format!("log entries before {} are missing", id.index));
-                }
-                _ => last = Some(id),
+                false => Ok(true),
+            }
+        })?;
+        let last = last.max(purged);
+        if let Some(gap) = gap {
+            // Earlier versions truncated from the front, after they had lowered the sentinel's tail. If that was cut off, the gap
+            // begins right behind the tail, nothing in or behind it is committed, and the rest of the log is intact.
+            let truncated =
+                last == tail && after(committed) <= gap.start && self.walk(gap.end, |_| Ok(true))?.is_none();
+            if !truncated {
+                return Err(missing(&gap));
             }
         }
-        assembler.finish().map_err(|e| e.to_string())?;
-        // Entries up to `purged` may be left over from a purge that was cut off.
-        let last = last.max(purged);
         Ok(Found { vote, purged, last })
     }
 
-    pub fn id_at(&self, index: u64) -> Result<Option<LogId>, String> {
+    /// Calls `take` with the consecutive entries from index `next` on, until it returns false. If they end at a gap, gives the indexes
+    /// that are missing, or whose first part is.
+    fn walk(
+        &self,
+        mut next: u64,
+        mut take: impl FnMut(Entry) -> io::Result<bool>,
+    ) -> io::Result<Option<Range<u64>>> {
         let mut assembler = Assembler::default();
-        for pair in self.log.range(keys::key(index, 0)..keys::key(index + 1, 0)) {
-            let (key, value) = pair.map_err(|error| error.to_string())?;
-            if let Some(entry) = assembler.push(&key, &value).map_err(|e| e.to_string())? {
-                return Ok(Some(entry.log_id));
+        for pair in self.log.range(keys::key(next, 0)..) {
+            let (key, value) = pair.map_err(invalid)?;
+            if let Some((index, part)) = keys::split(&key)
+                && (index, part) != (next, 0)
+                && assembler.finish().is_ok()
+            {
+                return Ok(Some(next..index.saturating_add((part > 0).into())));
+            }
+            if let Some(entry) = assembler.push(&key, &value)? {
+                next += 1;
+                if !take(entry)? {
+                    return Ok(None);
+                }
             }
         }
+        assembler.finish()?;
         Ok(None)
     }
+
+    pub fn id_at(&self, index: u64) -> io::Result<Option<LogId>> {
+        let mut id = None;
+        self.walk(index, |entry| {
+            id = Some(entry.log_id);
+            Ok(false)
+        })?;
+        Ok(id)
+    }
+}
+
+/// Index of the entry that follows `id`.
+pub fn after(id: Option<LogId>) -> u64 {
+    id.map_or(0, |id| id.index + 1)
+}
+
+fn invalid(what: impl ToString) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, what.to_string())
+}
+
+fn missing(gap: &Range<u64>) -> io::Error {
+    invalid(format!("log entries {} to {} are missing", gap.start, gap.end - 1))
 }
 
 /// Makes an empty store.
@@ -122,16 +161,16 @@ pub fn create(path: &Path) -> io::Result<()> {
 }
 
 /// sled panics on some kinds of damage. That counts as an error: the store can't be used.
-pub fn catch_panic<R>(what: &str, f: impl FnOnce() -> R) -> Result<R, String> {
+pub fn catch_panic<R>(what: &str, f: impl FnOnce() -> R) -> io::Result<R> {
     catch_unwind(AssertUnwindSafe(f)).map_err(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        format!("{what} panicked: {}", text.unwrap_or_default())
+        invalid(format!("{what} panicked: {}", text.unwrap_or_default()))
     })
 }
 
-/// Opens the files; `Refused` says what is damaged in them.
-pub fn open_trees(path: &Path) -> Result<Trees, StartError> {
+/// Opens the files. The inner error says why what is in them can't be read.
+pub fn open_trees(path: &Path) -> Result<io::Result<Trees>, StartError> {
     let started = Instant::now();
     // Unfinished snapshots of sled's index: after a kill sled would take one for a finished one.
     let entries = fs::read_dir(path).map_err(|error| StartError::io("reading the log folder", error))?;
@@ -142,11 +181,15 @@ pub fn open_trees(path: &Path) -> Result<Trees, StartError> {
         }
     }
     loop {
-        let opened = catch_panic("opening the log store", || Trees::open(path));
-        let error = match opened.map_err(StartError::Refused)? {
-            Ok(trees) => return Ok(trees),
-            Err(sled::Error::Io(error)) => error,
-            Err(error) => return Err(StartError::Refused(error.to_string())),
+        let error = match catch_panic("opening the log store", || Trees::open(path)) {
+            Ok(Ok(trees)) => return Ok(Ok(trees)),
+            Ok(Err(sled::Error::Io(error))) => error,
+            // This version of sled is the first one that was used.
+            Ok(Err(sled::Error::Unsupported(text))) if text.contains("pagecache version") => {
+                return Ok(Err(Later("the log's files are of another version of sled".into()).into()));
+            }
+            Ok(Err(error)) => return Ok(Err(invalid(error))),
+            Err(panic) => return Ok(Err(panic)),
         };
         let text = error.to_string();
         if text.contains("acquire lock") {
@@ -158,34 +201,30 @@ pub fn open_trees(path: &Path) -> Result<Trees, StartError> {
         } else if error.raw_os_error().is_some() || error.kind() == io::ErrorKind::StorageFull {
             return Err(StartError::io("opening the log store", error));
         } else {
-            return Err(StartError::Refused(text));
+            return Ok(Err(invalid(text)));
         }
     }
 }
 
-/// Calls `take` with the entries after `last`, in order, until it returns false. The error says what is damaged or missing; `take` has got
-/// the entries before that.
+/// Calls `take` with the entries after `last`, in order, until it returns false. `tail` is the sentinel's. The error says what is
+/// damaged, missing or of a later version; `take` may have got the entries before that.
 pub fn entries_after(
     path: &Path,
-    last: Option<LogId>,
+    (last, tail): (Option<LogId>, Option<LogId>),
     mut take: impl FnMut(Entry) -> bool,
-) -> Result<(), String> {
-    let trees = open_trees(path).map_err(|error| format!("the log can't be opened: {error}"))?;
-    let mut next = last.map_or(0, |id| id.index + 1);
-    let mut read = || -> Result<(), String> {
-        let mut assembler = Assembler::default();
-        for pair in trees.log.range(keys::key(next, 0)..) {
-            let (key, value) = pair.map_err(|error| error.to_string())?;
-            let Some(entry) = assembler.push(&key, &value).map_err(|e| e.to_string())? else { continue };
-            if entry.log_id.index != next {
-                return Err(format!("log entries {next} to {} are missing", entry.log_id.index - 1));
-            }
-            next += 1;
-            if !take(entry) {
-                return Ok(());
-            }
-        }
-        assembler.finish().map_err(|e| e.to_string())
+) -> io::Result<()> {
+    let unopened = |error: &dyn std::fmt::Display| invalid(format!("the log can't be opened: {error}"));
+    let trees = open_trees(path).map_err(|error| unopened(&error))?;
+    let trees = trees.map_err(|error| if Later::caused(&error) { error } else { unopened(&error) })?;
+    let end = match catch_panic("reading the log", || trees.scan(tail)).and_then(|found| found) {
+        Ok(found) => after(found.last),
+        Err(error) if Later::caused(&error) => return Err(error),
+        // The damage may be in entries that are not needed.
+        Err(_) => u64::MAX,
     };
-    catch_panic("reading the log", &mut read).and_then(|read| read)
+    let walk = || trees.walk(after(last), |entry| Ok(entry.log_id.index < end && take(entry)));
+    match catch_panic("reading the log", walk)?? {
+        Some(gap) if gap.start < end => Err(missing(&gap)),
+        _ => Ok(()),
+    }
 }

@@ -155,7 +155,7 @@ async fn an_unknown_command_stops_the_node_loudly() {
     let outcome = node.propose(POISON.to_vec()).await;
     assert!(matches!(outcome, Err(ProposeError::Unknown(_))), "{outcome:?}");
     let fatal = tokio::time::timeout(crate::nodes::PATIENCE, node.fatal()).await.unwrap();
-    assert!(matches!(&fatal, FatalError::Incompatible(text) if text.contains("newer version")), "{fatal}");
+    assert!(matches!(&fatal, FatalError::Incompatible(text) if text.contains("later version")), "{fatal}");
     assert!(matches!(node.propose(b"more".to_vec()).await, Err(ProposeError::Fatal(_))));
     assert_eq!(ledger(&node).entries.len(), 1);
     node.leadership().wait_for(|now| !now.is_leader).await.unwrap();
@@ -163,7 +163,7 @@ async fn an_unknown_command_stops_the_node_loudly() {
     drop(node);
     // It is never skipped: the next life meets it again, at the latest when it leads.
     match Consensus::start(configs[0].clone(), Ledger::default()).await {
-        Err(StartError::Refused(text)) => assert!(text.contains("newer version"), "{text}"),
+        Err(StartError::Refused(text)) => assert!(text.contains("later version"), "{text}"),
         Err(other) => panic!("{other}"),
         Ok(node) => {
             let fatal = tokio::time::timeout(crate::nodes::PATIENCE, node.fatal()).await.unwrap();

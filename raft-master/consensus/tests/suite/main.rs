@@ -4,6 +4,7 @@
 mod bit_flips;
 mod cluster;
 mod crash;
+mod cut_off;
 mod disk_full;
 mod disk_hung;
 mod ledger;

@@ -1,0 +1,236 @@
+//! Purges and truncations of entries of several parts that are cut off: by a kill now, and as earlier versions left them.
+use std::{
+    fs,
+    ops::Range,
+    os::unix::process::ExitStatusExt,
+    path::{Path, PathBuf},
+};
+
+use dm_consensus::{
+    StartError, SurvivingState,
+    internals::{DataDir, Entry, FatalFlag, LogStore, SnapshotFolder, Vote, log_id},
+};
+use dm_failpoints::Failpoint;
+use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt};
+use rustix::process::{Signal, getpid, kill_process};
+
+use crate::{
+    ledger::Ledger,
+    nodes::{copy_dir, eventually},
+    storage::entry,
+};
+
+/// `DIR`, the failpoint's place, and before which batch the child is killed, one a line.
+const CHILD: &str = "RAFTDM_CUT_OFF_TEST";
+const ENTRIES: u64 = 12;
+/// A purge removes the entries up to this one.
+const PURGED: u64 = 9;
+/// A truncation keeps the entries up to this one.
+const KEPT: u64 = 1;
+
+/// Of 151 parts, so that 512 keys end within an entry; one has more parts than that.
+fn large(index: u64) -> Entry {
+    entry(1, index, if index == 6 { 2_200_000 } else { 600_000 })
+}
+
+fn open(path: &Path) -> Result<(LogStore, DataDir), StartError> {
+    let dir = DataDir::open(path, "m1")?;
+    Ok((LogStore::open(&dir, FatalFlag::new())?, dir))
+}
+
+async fn filled(path: PathBuf) -> PathBuf {
+    let (mut store, _dir) = open(&path).unwrap();
+    store.save_committed(Some(log_id(1, KEPT))).await.unwrap();
+    store.blocking_append((0..ENTRIES).map(large)).await.unwrap();
+    store.close();
+    drop(store);
+    // Until sled's threads have ended the files can't be copied.
+    drop(raw(&path).await);
+    path
+}
+
+async fn raw(path: &Path) -> sled::Db {
+    eventually("the log's lock", async || sled::open(path.join("log")).ok()).await
+}
+
+/// The indexes that have keys, after a check that each has all its parts: earlier versions refuse half an entry.
+async fn whole_entries(path: &Path) -> Vec<u64> {
+    let mut parts = std::collections::BTreeMap::<u64, usize>::new();
+    for key in raw(path).await.open_tree("log").unwrap().iter().keys() {
+        *parts.entry(u64::from_be_bytes(key.unwrap()[..8].try_into().unwrap())).or_default() += 1;
+    }
+    for (index, parts) in &parts {
+        assert_eq!(*parts, if *index == 6 { 551 } else { 151 }, "parts of entry {index}");
+    }
+    parts.into_keys().collect()
+}
+
+/// The store opens with exactly these entries, and takes the next one.
+async fn goes_on(path: &Path, indexes: Range<u64>) {
+    let mut expected: Vec<Entry> = indexes.clone().map(large).collect();
+    for index in [indexes.end, indexes.end + 1] {
+        let (mut store, _dir) = open(path).unwrap();
+        assert_eq!(store.ends().0, expected.last().map(|entry| entry.log_id));
+        assert!(store.try_get_log_entries(..).await.unwrap() == expected, "other entries than {indexes:?}");
+        expected.push(entry(2, index, 10));
+        store.blocking_append([entry(2, index, 10)]).await.unwrap();
+        store.close();
+    }
+}
+
+/// Not a test by itself: the process that gets killed.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn child() {
+    let Ok(order) = std::env::var(CHILD) else { return };
+    let [path, place, batch] = order.lines().collect::<Vec<_>>()[..] else { panic!("{order}") };
+    let path = Path::new(path);
+    let (armed, held) = (path.join(place), path.join(format!("{place}.held")));
+    let (mut store, _dir) = open(path).unwrap();
+    dm_failpoints::hold_in(path).unwrap();
+    fs::write(&armed, "").unwrap();
+    let (mut removing, purge) = (store.clone(), place == Failpoint::PartPurge.place());
+    let removal = std::thread::spawn(move || match purge {
+        true => futures::executor::block_on(removing.purge(log_id(1, PURGED))),
+        false => futures::executor::block_on(removing.truncate_after(Some(log_id(1, KEPT)))),
+    });
+    for left in (0..=batch.parse::<u32>().unwrap()).rev() {
+        eventually("the next batch", async || (!armed.exists() || removal.is_finished()).then_some(())).await;
+        if removal.is_finished() {
+            return removal.join().unwrap().unwrap();
+        }
+        if left > 0 {
+            fs::write(&armed, "").unwrap();
+            fs::remove_file(&held).unwrap();
+        }
+    }
+    // The batches so far reach the disk, as with any flush that happens at this moment.
+    store.save_vote(&Vote::new(1, 1)).await.unwrap();
+    kill_process(getpid(), Signal::KILL).unwrap();
+}
+
+/// Copies of a log, each killed after one more batch of the removal.
+async fn killed(base: &Path, at: Failpoint) -> Vec<PathBuf> {
+    let original = filled(base.join("original")).await;
+    let mut copies = Vec::new();
+    for batch in 1.. {
+        let copy = base.join(format!("batch{batch}"));
+        copy_dir(&original, &copy);
+        let output = std::process::Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", "cut_off::child"])
+            .env(CHILD, format!("{}\n{}\n{batch}", copy.display(), at.place()))
+            .output()
+            .unwrap();
+        if output.status.success() {
+            break;
+        }
+        assert_eq!(output.status.signal(), Some(9), "{}", String::from_utf8_lossy(&output.stdout));
+        copies.push(copy);
+    }
+    assert!(copies.len() >= 2, "the removal has too few batches");
+    copies
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_purge_is_killed_between_its_batches() {
+    let temp = tempfile::tempdir().unwrap();
+    for copy in killed(temp.path(), Failpoint::PartPurge).await {
+        let left = whole_entries(&copy).await;
+        assert!((1..=PURGED).contains(&left[0]), "not cut off in the middle: {left:?}");
+        goes_on(&copy, PURGED + 1..ENTRIES).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_truncation_is_killed_between_its_batches() {
+    let temp = tempfile::tempdir().unwrap();
+    for copy in killed(temp.path(), Failpoint::PartTruncate).await {
+        let left = whole_entries(&copy).await;
+        let end = left.len() as u64;
+        assert!(left.iter().copied().eq(0..end) && (KEPT + 2..ENTRIES).contains(&end), "{left:?}");
+        goes_on(&copy, 0..end).await;
+    }
+}
+
+/// Removes so many keys from the beginning of an entry on, as earlier versions did.
+async fn remove_keys(path: &Path, from: u64, count: usize) {
+    let db = raw(path).await;
+    let tree = db.open_tree("log").unwrap();
+    for key in tree.range(from.to_be_bytes()..).keys().take(count) {
+        tree.remove(key.unwrap()).unwrap();
+    }
+    db.flush().unwrap();
+}
+
+/// What `dm-master recover` finds.
+fn surviving(path: &Path) -> (u64, Vec<String>) {
+    let scratch = tempfile::tempdir().unwrap();
+    let found = SurvivingState::read(path, scratch.path(), Ledger::default()).unwrap();
+    (found.index, found.problems)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn half_a_purged_entry_of_an_earlier_version_is_skipped() {
+    let temp = tempfile::tempdir().unwrap();
+    let path = filled(temp.path().join("m1")).await;
+    let db = raw(&path).await;
+    let pairs: Vec<_> = db.open_tree("log").unwrap().iter().skip(512).map(Result::unwrap).collect();
+    drop(db);
+    let (mut store, dir) = open(&path).unwrap();
+    let meta = openraft::SnapshotMeta { last_log_id: Some(log_id(1, PURGED)), ..Default::default() };
+    SnapshotFolder::new(path.join("snapshots")).write(&meta, "", &[]).unwrap();
+    store.purge(log_id(1, PURGED)).await.unwrap();
+    store.close();
+    drop((store, dir));
+    // Only the first 512 keys are gone.
+    let db = raw(&path).await;
+    for (key, value) in pairs {
+        db.open_tree("log").unwrap().insert(key, value).unwrap();
+    }
+    db.flush().unwrap();
+    drop(db);
+    assert_eq!(surviving(&path), (ENTRIES - 1, Vec::new()));
+    goes_on(&path, PURGED + 1..ENTRIES).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_truncation_of_an_earlier_version_is_finished_and_other_gaps_are_refused() {
+    let temp = tempfile::tempdir().unwrap();
+    let original = filled(temp.path().join("original")).await;
+    let copy = |name: &str| {
+        copy_dir(&original, &temp.path().join(name));
+        temp.path().join(name)
+    };
+    let truncated = copy("truncated");
+    let (mut store, _dir) = open(&truncated).unwrap();
+    store.truncate_after(Some(log_id(1, KEPT))).await.unwrap();
+    store.close();
+    // The sentinel's tail is lowered, and nothing is removed yet.
+    let begun = |name: &str| {
+        let path = copy(name);
+        fs::copy(truncated.join("sentinel"), path.join("sentinel")).unwrap();
+        path
+    };
+    // The gap ends within an entry, and between two.
+    for count in [512, 4 * 151] {
+        let path = begun(&format!("cut{count}"));
+        remove_keys(&path, KEPT + 1, count).await;
+        assert_eq!(surviving(&path), (KEPT, Vec::new()));
+        goes_on(&path, 0..KEPT + 1).await;
+    }
+
+    let acknowledged = copy("acknowledged");
+    let two_gaps = begun("two gaps");
+    remove_keys(&two_gaps, 9, 151).await;
+    let committed = begun("committed");
+    let (mut store, dir) = open(&committed).unwrap();
+    store.save_committed(Some(log_id(1, KEPT + 1))).await.unwrap();
+    store.close();
+    drop((store, dir));
+    fs::copy(truncated.join("sentinel"), committed.join("sentinel")).unwrap();
+    for path in [acknowledged, two_gaps, committed] {
+        remove_keys(&path, KEPT + 1, 512).await;
+        assert!(surviving(&path).1[0].contains("log entries 2 to 5 are missing"), "{}", path.display());
+        let refused = open(&path).map(drop).unwrap_err().to_string();
+        assert!(refused.contains("is damaged: log entries 2 to 5 are missing"), "{refused}");
+    }
+}
