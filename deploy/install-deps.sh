@@ -9,7 +9,8 @@ needed='mariadbd:mariadb-server mariadb:mariadb-client sysbench:sysbench mydumpe
 pt-online-schema-change:percona-toolkit faketime:faketime mkfs.ext4:e2fsprogs
 debootstrap:debootstrap openssl:openssl ip:iproute2 ps:procps setpriv:util-linux cc:gcc flock:util-linux
 shellcheck:shellcheck npx:npm chromium:chromium chromedriver:chromium-driver certutil:libnss3-tools prometheus:prometheus tmux:tmux
-jq:jq buildah:buildah systemd-nspawn:systemd-container socat:socat dnsmasq:dnsmasq-base readelf:binutils strace:strace'
+jq:jq buildah:buildah systemd-nspawn:systemd-container socat:socat dnsmasq:dnsmasq-base readelf:binutils strace:strace
+xz:xz-utils'
 [ "${1:-}" != --demo ] || needed='mariadbd:mariadb-server mariadb:mariadb-client setpriv:util-linux cc:gcc flock:util-linux'
 
 PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"

@@ -12,8 +12,9 @@
 #                                migrations into a server of your own, such as a TiDB
 #
 # RAFT_DM_CACHE (default ~/.cache/raft-dm) holds what is kept between runs: build output, the MySQL root, database
-# templates. RAFT_DM_KEEP=1 keeps the scratch folders of tests that pass, too. RAFT_DM_DIST names a folder that
-# deploy/release.sh has filled: its files are installed and tried, in place of packages of the tests' own build.
+# templates, the programs of the earliest release. RAFT_DM_KEEP=1 keeps the scratch folders of tests that pass, too.
+# RAFT_DM_DIST names a folder that deploy/release.sh has filled: its files are installed and tried, in place of packages
+# of the tests' own build.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -82,6 +83,7 @@ if [ -n "$install" ]; then
     ./deploy/install-deps.sh
     if [ -n "$test" ]; then
         ./deploy/server-root.sh
+        ./deploy/earlier-build.sh
         ./deploy/schemathesis.sh
         ./deploy/python-tool.sh kubernetes-validate
     fi

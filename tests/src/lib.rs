@@ -9,6 +9,7 @@ mod cluster;
 mod compare;
 mod database;
 mod disk;
+mod earlier;
 mod network;
 mod ports;
 mod process;
@@ -20,10 +21,13 @@ mod workload;
 
 pub use api::{call_api, call_http, send_http};
 pub use certificates::{Authority, Certificate, replace};
-pub use cluster::{Cluster, ClusterOptions, DmctlOutput, Member, SourceFile, TaskFile, clocks_can_move};
+pub use cluster::{
+    Cluster, ClusterOptions, DmctlOutput, Member, SourceFile, TaskFile, bin_dir, clocks_can_move,
+};
 pub use compare::{Diff, TableDiff, compare, compare_databases};
 pub use database::{DataCopy, Database, DatabaseOptions, Flavor, Flush, Release};
 pub use disk::Disk;
+pub use earlier::{Installed, earlier_programs};
 pub use network::{HOST, Link, Network};
 pub use ports::free_port;
 pub use process::{Program, Running};

@@ -44,8 +44,13 @@ impl Proxy {
 
     /// A proxy to a port of an address of ours, on the same address.
     pub async fn start_on(ip: Ipv4Addr, to_port: u16) -> Result<Self> {
+        Self::start_at(ip, 0, to_port).await
+    }
+
+    /// The same, listening on this port.
+    pub async fn start_at(ip: Ipv4Addr, port: u16, to_port: u16) -> Result<Self> {
         let to = SocketAddr::new(IpAddr::V4(ip), to_port);
-        let listener = TcpListener::bind((ip, 0)).await?;
+        let listener = TcpListener::bind((ip, port)).await?;
         let addr = listener.local_addr()?;
         let (faults, watched) = watch::channel(Faults::default());
         let acceptor = tokio::spawn(async move {

@@ -30,6 +30,10 @@ pub struct ClusterOptions {
     /// Per worker the port it listens on and the one it tells the masters (a proxy's, for instance); where nothing is
     /// said, both are one free port.
     pub worker_ports: Vec<(u16, u16)>,
+    /// Per master its client port and its peer port; free ones where nothing is said.
+    pub master_ports: Vec<(u16, u16)>,
+    /// The folder with the programs, in place of [`bin_dir`].
+    pub programs: Option<PathBuf>,
     /// More arguments for each master.
     pub master_args: Vec<String>,
     /// More arguments for each worker.
@@ -80,10 +84,11 @@ impl Cluster {
     /// Starts a cluster and waits until there is a leader and every worker is registered.
     pub async fn start_with(options: ClusterOptions) -> Result<Self> {
         let scratch = Scratch::new("cluster")?;
-        let mut cluster =
-            Self { bin_dir: bin_dir()?, members: Vec::new(), disks: Vec::new(), scratch, options };
-        let ports: Vec<(u16, u16)> =
-            (0..cluster.options.masters).map(|_| (free_port(), free_port())).collect();
+        let bin_dir = options.programs.clone().map_or_else(bin_dir, Ok)?;
+        let mut cluster = Self { bin_dir, members: Vec::new(), disks: Vec::new(), scratch, options };
+        let given = cluster.options.master_ports.iter().copied();
+        let ports = given.chain(std::iter::repeat_with(|| (free_port(), free_port())));
+        let ports: Vec<(u16, u16)> = ports.take(cluster.options.masters).collect();
         let mut peers = Vec::new();
         for (i, (_, peer)) in ports.iter().enumerate() {
             let name = format!("m{}", i + 1);
@@ -385,7 +390,7 @@ fn section<'a>(members: &'a Json, name: &str) -> Option<&'a Json> {
 }
 
 /// Where the programs are: `DM_BIN_DIR`, or the build folder that this test program lies in.
-fn bin_dir() -> Result<PathBuf> {
+pub fn bin_dir() -> Result<PathBuf> {
     if let Some(dir) = std::env::var_os("DM_BIN_DIR") {
         return Ok(dir.into());
     }

@@ -19,5 +19,6 @@ mod synced;
 mod target;
 mod tls_databases;
 mod transfer;
+mod upgrade;
 mod validation;
 mod whole_way;

@@ -1,0 +1,42 @@
+#!/bin/sh
+# Builds the programs of commit 9d37e4f, the earliest release, from this repository's history, for the tests of upgrades:
+#   ${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/build-9d37e4f/{dm-master,dm-worker,dmctl}
+# Does nothing when they are there. A build that is cut short is never left under that name.
+set -eu
+
+commit=9d37e4f
+cache=${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}
+mkdir -p "$cache"
+folder=$(cd "$cache" && pwd)/build-$commit
+repository=$(cd "$(dirname "$0")/.." && pwd)
+# One at a time: two runs side by side would build into the same folder.
+exec 9>"$folder.lock"
+flock 9
+[ ! -d "$folder" ] || exit 0
+
+if ! git -C "$repository" cat-file -e "$commit^{commit}" 2>/dev/null; then
+    echo "*** NOT TESTED: upgrades from $commit, which this copy's history lacks. Use a clone, or \`git fetch --unshallow\` ***" >&2
+    [ -z "${CI:-}" ] || exit 1
+    exit 0
+fi
+
+partial=$folder.partial
+rm -rf "$partial"
+trap 'rm -rf "$partial"' EXIT
+trap 'exit 130' INT
+trap 'exit 143' TERM HUP
+mkdir -p "$partial/source" "$partial/programs"
+echo "building the programs of $commit in $folder"
+git -C "$repository" archive --output "$partial/source.tar" "$commit"
+tar -xf "$partial/source.tar" -C "$partial/source"
+(
+    cd "$partial/source"
+    CARGO_TARGET_DIR=$partial/target CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_OPT_LEVEL=0 CARGO_PROFILE_DEV_DEBUG=false \
+        cargo build --locked --bin dm-master --bin dm-worker --bin dmctl
+)
+for program in dm-master dm-worker dmctl; do
+    mv "$partial/target/debug/$program" "$partial/programs"
+    # Checked before the folder gets its name.
+    "$partial/programs/$program" --version
+done
+mv "$partial/programs" "$folder"

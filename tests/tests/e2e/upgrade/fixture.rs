@@ -1,0 +1,161 @@
+//! What the earliest release has stored opens whole with today's programs, and work goes on with it.
+
+use std::{collections::BTreeMap, fs, path::Path};
+
+use anyhow::{Context as _, Result, ensure};
+use dm_consensus::SurvivingState;
+use dm_master::machine::ClusterMachine;
+use dm_proto::worker::Stage;
+use dm_state::State;
+use dm_tests::{Cluster, Scratch, compare_databases, wait_until};
+use serde_json::Value as Json;
+
+use super::scene::{ACCOUNT, LONG, ROUNDS, Scene, answers, archive, ask, tar};
+
+fn unpack(into: &Path) -> Result<()> {
+    let archive = archive()?;
+    tar(|tar| tar.args(["--no-same-owner", "-xJf"]).arg(archive).arg("-C").arg(into))
+}
+
+/// As `dm-master recover` reads it.
+fn stored(dir: &Path) -> Result<State> {
+    let scratch = Scratch::new("log")?;
+    let found = SurvivingState::read(dir, scratch.path(), ClusterMachine::default())?;
+    ensure!(found.problems.is_empty(), "{:?}", found.problems);
+    Ok(found.machine.state().clone())
+}
+
+/// Everything that `make_fixture` has asked for.
+fn assert_whole(state: &State) {
+    assert_eq!((state.former_clusters.len(), state.workers.len()), (1, 1));
+    assert!(state.sources["source1"].config.contains(ACCOUNT.1));
+    assert!(state.sources["source2"].config.starts_with("sealed:"));
+    assert_eq!(state.tasks.len(), 8);
+    for round in ROUNDS {
+        let id = format!("source{round}");
+        let source = &state.sources[&id];
+        assert!(source.binding.as_ref().unwrap().epoch > 1 << 32);
+        assert_eq!(source.relay.unwrap().desired(), Stage::Running);
+        let [running, paused, merged, kept] = ["running", "paused", "merged", "kept"]
+            .map(|kind| &state.tasks[&format!("{kind}{round}")].subtasks[&id]);
+        let stages = [running, paused, merged, kept].map(|subtask| subtask.desired);
+        assert_eq!(stages, [Stage::Running, Stage::Paused, Stage::Running, Stage::Stopped]);
+        assert!(running.config.starts_with("sealed:") && running.config.len() > 3 * 4096);
+        assert_eq!(running.load_limit.unwrap().rows_per_second, 1234);
+        assert!(running.operators.at("mysql-bin.999990", u64::from(round) * 100).is_some());
+        let validation = format!("{:?}", running.validation);
+        assert!(validation.contains("fast") && validation.contains("mysql-bin.999999"), "{validation}");
+        assert!(format!("{:?}", merged.shards).contains("ADD COLUMN"), "{:?}", merged.shards);
+        assert!(state.meta_to_remove.contains(&(format!("deleted{round}"), id)));
+    }
+    assert!(state.documents.get("topology", "cluster").is_some());
+    assert!(state.audit.iter().len() > 10 && state.requests.iter().next().is_some());
+}
+
+/// Today's answer has everything of the earlier one; it may have more fields.
+fn assert_kept(then: &Json, now: &Json, at: &str) {
+    match (then, now) {
+        (Json::Object(then), _) => {
+            then.iter().for_each(|(key, then)| assert_kept(then, &now[key], &format!("{at}.{key}")));
+        }
+        (Json::Array(then), Json::Array(now)) if then.len() == now.len() => {
+            then.iter().zip(now).for_each(|(then, now)| assert_kept(then, now, &format!("{at}[]")));
+        }
+        _ => assert_eq!(then, now, "{at}"),
+    }
+}
+
+fn files(export: &Path) -> Result<BTreeMap<String, String>> {
+    let mut files = BTreeMap::new();
+    for folder in ["sources", "tasks"] {
+        for entry in fs::read_dir(export.join(folder))? {
+            let entry = entry?;
+            files.insert(
+                format!("{folder}/{}", entry.file_name().display()),
+                fs::read_to_string(entry.path())?,
+            );
+        }
+    }
+    Ok(files)
+}
+
+/// The cluster's export is the fixture's, byte for byte.
+async fn exports_the_same(scene: &Scene, cluster: &Cluster) -> Result<()> {
+    let export = cluster.dir().join("export");
+    let exported = cluster.dmctl(&["config", "export", "--path", &export.display().to_string()]).await?;
+    ensure!(exported.code == 0, "{exported:?}");
+    let (then, now) = (files(&scene.scratch.path().join("export"))?, files(&export)?);
+    assert_eq!(then.len(), 10);
+    assert_eq!(then, now);
+    Ok(())
+}
+
+/// The schemas come to the target, and so does a new row in each.
+async fn migrated(scene: &Scene, schemas: &[&str], id: u32) -> Result<()> {
+    let equal = async || {
+        let diff = compare_databases(&scene.source, &scene.target, schemas).await?;
+        ensure!(diff.is_equal(), "{diff}");
+        Ok(true)
+    };
+    wait_until(LONG, "the tables at the target", equal).await?;
+    for schema in schemas {
+        scene.source.run(&[&format!("INSERT INTO {schema}.t_1 VALUES ({id})")]).await?;
+    }
+    wait_until(LONG, "new rows at the target", equal).await
+}
+
+async fn data_directory(scene: &Scene, cluster: &mut Cluster) -> Result<()> {
+    let dir = cluster.dir().join("m1");
+    cluster.kill9("m1")?;
+    fs::remove_dir_all(&dir)?;
+    fs::rename(scene.scratch.path().join("m1"), &dir)?;
+    assert_whole(&stored(&dir)?);
+    // Today's program writes a snapshot of all this.
+    cluster.member_mut("m1")?.set_env("RAFT_DM_SNAPSHOT_EVERY", "3");
+    let newest = || fs::read_dir(dir.join("snapshots"))?.map(|e| Ok(e?.path())).collect::<Result<Vec<_>>>();
+    let earlier = newest()?;
+    cluster.restart("m1")?;
+    cluster.wait_ready().await?;
+    let then = serde_json::from_str(&fs::read_to_string(scene.scratch.path().join("answers.json"))?)?;
+    assert_kept(&then, &answers(cluster).await?, "answers");
+    exports_the_same(scene, cluster).await?;
+    let is_new = |file: &std::path::PathBuf| {
+        file.extension().is_some_and(|e| e == "snapshot") && !earlier.contains(file)
+    };
+    wait_until(LONG, "a snapshot", async || Ok(newest()?.iter().any(is_new))).await?;
+    cluster.kill9("m1")?;
+    assert_whole(&stored(&dir)?);
+
+    // The databases are new, so the tasks that had run have no checkpoint there. Those that were never started need none.
+    cluster.restart("m1")?;
+    cluster.add_worker("w1", &[]).await?;
+    for (task, source) in [("kept1", "source1"), ("kept2", "source2")] {
+        wait_until(LONG, "the source's worker", async || Ok(cluster.bound_worker(source).await?.is_some()))
+            .await?;
+        ask(cluster, "POST", &format!("/tasks/{task}/start"), Json::Null).await?;
+    }
+    migrated(scene, &["kept1", "kept2"], 10).await
+}
+
+async fn export(scene: &Scene, cluster: &mut Cluster) -> Result<()> {
+    scene.target.run(&["DROP DATABASE dm_meta", "DROP DATABASE kept1", "DROP DATABASE kept2"]).await?;
+    cluster.add_worker("w1", &[]).await?;
+    let export = scene.scratch.path().join("export").display().to_string();
+    let imported = cluster.dmctl(&["config", "import", "--path", &export]).await?;
+    ensure!(imported.code == 0 && imported.stdout.matches(": done").count() == 10, "{imported:?}");
+    exports_the_same(scene, cluster).await?;
+    migrated(scene, &["running1", "running2", "paused1", "paused2", "kept1", "kept2"], 20).await
+}
+
+#[tokio::test]
+async fn a_masters_directory_and_its_export_open_whole_and_work_goes_on() -> Result<()> {
+    let scene = Scene::start().await?;
+    unpack(scene.scratch.path())?;
+    scene.give_key()?;
+    // One after the other: both need the fixture's ports.
+    let mut cluster = scene.cluster(None).await?;
+    data_directory(&scene, &mut cluster).await.with_context(|| cluster.last_words())?;
+    drop(cluster);
+    let mut cluster = scene.cluster(None).await?;
+    export(&scene, &mut cluster).await.with_context(|| cluster.last_words())
+}

@@ -1,0 +1,291 @@
+//! Each stored format of a master in a version to come: what today's program says, and what the earliest release says.
+//! docs/formats.md tells both.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    os::unix::fs::FileExt as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anyhow::{Context as _, Result, ensure};
+use dm_proto::{peer, raft};
+use dm_tests::{Cluster, ClusterOptions, earlier_programs, wait_until_value};
+use prost::Message as _;
+use serde_json::{Value as Json, json};
+
+const LONG: Duration = Duration::from_secs(120);
+const WORDS: &str = "written by a later version: run that one";
+/// What the earliest release says where it is right.
+const EARLIEST_WORDS: &str = "run the version that the other masters run";
+const WIPE: &str = "wipe its data directory";
+
+/// What a later version has done to a data directory.
+#[derive(Clone, Copy, Debug)]
+enum Change {
+    Member,
+    MemberWithNewField,
+    Sentinel,
+    SledVersion,
+    VoteEnvelope,
+    EntryEnvelope,
+    EntryKind,
+    CommandKind,
+    ClusterVersion,
+    SnapshotFile,
+    /// A snapshot of format 1 that sorts last, with a state image of format 2: the barrier of docs/formats.md.
+    Barrier,
+}
+
+impl Change {
+    /// Each with what the earliest release says to it; `None` where it starts.
+    const ALL: [(Self, Option<&str>); 11] = [
+        (Self::Member, Some(WIPE)),
+        (Self::MemberWithNewField, Some(WIPE)),
+        (Self::Sentinel, None),
+        (Self::SledVersion, Some(WIPE)),
+        (Self::VoteEnvelope, Some(WIPE)),
+        (Self::EntryEnvelope, Some(WIPE)),
+        (Self::EntryKind, Some(WIPE)),
+        (Self::CommandKind, Some(EARLIEST_WORDS)),
+        (Self::ClusterVersion, Some(EARLIEST_WORDS)),
+        (Self::SnapshotFile, None),
+        (Self::Barrier, Some(EARLIEST_WORDS)),
+    ];
+
+    async fn make(self, dir: &Path) -> Result<()> {
+        let command = |bytes| Some(peer::entry::Payload::Command(bytes));
+        match self {
+            Self::Member => member(dir, json!({ "format": 2 })),
+            Self::MemberWithNewField => member(dir, json!({ "format": 2, "zone": "a", "ready": false })),
+            Self::Sentinel => sentinel(dir),
+            Self::SledVersion => {
+                let conf = fs::read(dir.join("log/conf"))?;
+                let text =
+                    std::str::from_utf8(&conf[..conf.len() - 4])?.replace("version: 0.34", "version: 1.0");
+                let crc = crc32fast::hash(text.as_bytes()).to_le_bytes();
+                Ok(fs::write(dir.join("log/conf"), [text.as_bytes(), &crc].concat())?)
+            }
+            Self::VoteEnvelope => {
+                let db = log(dir).await?;
+                db.open_tree("meta")?.insert("vote", envelope(2, b"vote", b"another encoding"))?;
+                Ok(db.flush().map(drop)?)
+            }
+            Self::EntryEnvelope => commit(dir, 2, Some(peer::entry::Payload::Blank(true))).await,
+            Self::EntryKind => commit(dir, 1, None).await,
+            // Field 2047 of `Command`.
+            Self::CommandKind => commit(dir, 1, command(vec![0xfa, 0x7f, 0x00])).await,
+            Self::ClusterVersion => {
+                let raise = raft::RaiseVersion { version: dm_state::CLUSTER_VERSION + 1 };
+                let body = Some(raft::command::Body::RaiseVersion(raise));
+                commit(dir, 1, command(raft::Command { body, ..Default::default() }.encode_to_vec())).await
+            }
+            Self::SnapshotFile => {
+                let name = format!("snapshots/{:020}-{:020}.snapshot", 1000, 1);
+                Ok(fs::write(dir.join(name), b"RDMSNAP2 and another layout")?)
+            }
+            Self::Barrier => barrier(dir),
+        }
+    }
+}
+
+fn member(dir: &Path, fields: Json) -> Result<()> {
+    let mut member: Json = serde_json::from_slice(&fs::read(dir.join("member.json"))?)?;
+    for (key, value) in fields.as_object().context("no object")? {
+        member[key] = value.clone();
+    }
+    Ok(fs::write(dir.join("member.json"), member.to_string())?)
+}
+
+/// Only one slot of the votes has the later format; the other one would do.
+fn sentinel(dir: &Path) -> Result<()> {
+    let body = json!({ "format": 2, "votes": [] }).to_string();
+    let length = u16::try_from(body.len())?.to_be_bytes();
+    let slot = [&crc32fast::hash(body.as_bytes()).to_be_bytes()[..], &length, body.as_bytes()].concat();
+    Ok(fs::OpenOptions::new().write(true).open(dir.join("sentinel"))?.write_all_at(&slot, 0)?)
+}
+
+fn envelope(format: u8, key: &[u8], body: &[u8]) -> Vec<u8> {
+    [&[format][..], &crc32fast::hash(&[key, &[format], body].concat()).to_be_bytes(), body].concat()
+}
+
+/// sled releases its lock a moment after it was dropped.
+async fn log(dir: &Path) -> Result<sled::Db> {
+    wait_until_value(LONG, "the log's lock", async || Ok(Some(sled::open(dir.join("log"))?))).await
+}
+
+/// Adds a committed entry in an envelope of this format.
+async fn commit(dir: &Path, format: u8, payload: Option<peer::entry::Payload>) -> Result<()> {
+    let db = log(dir).await?;
+    let (entries, meta) = (db.open_tree("log")?, db.open_tree("meta")?);
+    let (_, last) = entries.last()?.context("an empty log")?;
+    let last = peer::Entry::decode(&last[9..])?.log_id.context("no log id")?;
+    let id = peer::LogId { index: last.index + 1, ..last };
+    let entry = peer::Entry { log_id: Some(id), payload }.encode_to_vec();
+    let key = [&id.index.to_be_bytes()[..], &[0, 0]].concat();
+    let body = [&u32::try_from(entry.len())?.to_be_bytes()[..], &entry].concat();
+    entries.insert(&key, envelope(format, &key, &body))?;
+    meta.insert("committed", envelope(1, b"committed", &id.encode_to_vec()))?;
+    Ok(db.flush().map(drop)?)
+}
+
+fn barrier(dir: &Path) -> Result<()> {
+    let member: Json = serde_json::from_slice(&fs::read(dir.join("member.json"))?)?;
+    let data = raft::StateImage { format: dm_state::FORMAT + 1, ..Default::default() }.encode_to_vec();
+    let header = peer::SnapshotMeta {
+        last_log_id: Some(peer::LogId { term: u64::MAX, index: u64::MAX }),
+        cluster_id: member["cluster_id"].as_str().context("no cluster")?.to_owned(),
+        data_bytes: data.len() as u64,
+        data_crc: crc32fast::hash(&data),
+        ..Default::default()
+    }
+    .encode_to_vec();
+    let (length, crc) = (u32::try_from(header.len())?.to_be_bytes(), crc32fast::hash(&header).to_be_bytes());
+    let file = [b"RDMSNAP1", &length[..], &crc, &header, &data].concat();
+    Ok(fs::write(dir.join("snapshots/later-version.snapshot"), file)?)
+}
+
+/// Every file below a folder with its bytes, and every folder.
+fn contents(dir: &Path) -> Result<BTreeMap<PathBuf, Option<Vec<u8>>>> {
+    let mut found = BTreeMap::new();
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            found.extend(contents(&path)?);
+            found.insert(path, None);
+        } else {
+            found.insert(path.clone(), Some(fs::read(path)?));
+        }
+    }
+    Ok(found)
+}
+
+/// One master that has run, and its directory as it has left it.
+struct Stopped {
+    cluster: Cluster,
+    programs: PathBuf,
+    dir: PathBuf,
+    original: BTreeMap<PathBuf, Option<Vec<u8>>>,
+}
+
+impl Stopped {
+    async fn new(programs: PathBuf) -> Result<Self> {
+        let options = ClusterOptions { masters: 1, programs: Some(programs.clone()), ..Default::default() };
+        let mut cluster = Cluster::start_with(options).await?;
+        cluster.stop("m1").await?;
+        let dir = cluster.dir().join("m1");
+        Ok(Self { original: contents(&dir)?, cluster, programs, dir })
+    }
+
+    /// The original directory with one change.
+    async fn change(&self, change: Change) -> Result<()> {
+        fs::remove_dir_all(&self.dir)?;
+        fs::create_dir(&self.dir)?;
+        for (path, bytes) in &self.original {
+            bytes.as_ref().map_or_else(|| fs::create_dir(path), |bytes| fs::write(path, bytes))?;
+        }
+        change.make(&self.dir).await?;
+        // Until sled has let go of its files they may change.
+        let file = fs::File::open(self.dir.join("log/db"))?;
+        wait_until_value(LONG, "the log's lock", async || {
+            Ok(Some(rustix::fs::flock(&file, rustix::fs::FlockOperation::NonBlockingLockExclusive)?))
+        })
+        .await
+    }
+
+    /// Starts the master: its refusal, or `None` when it serves.
+    async fn refusal(&mut self) -> Result<Option<String>> {
+        self.cluster.restart("m1")?;
+        let member = self.cluster.member_mut("m1")?;
+        let addr = member.addr();
+        let serves = dm_tests::wait_until(LONG, "the master to serve", async || {
+            Ok(dm_tests::call_http(&addr, "GET", "/health", &Json::Null).await?.0 == 200)
+        });
+        let ended = tokio::select! {
+            serves = serves => serves.map(|()| None)?,
+            ended = wait_until_value(LONG, "its end", || std::future::ready(member.ended())) => Some(ended?),
+        };
+        member.kill9()?;
+        let Some(status) = ended else { return Ok(None) };
+        ensure!(status.code() == Some(78), "{status}: {}", member.log_tail(5));
+        Ok(Some(member.log_tail(1)))
+    }
+
+    /// The refusal of `dm-master recover`.
+    fn recover(&self, more: &[&str]) -> Result<String> {
+        let mut command = std::process::Command::new(self.programs.join("dm-master"));
+        let output = command.arg("recover").arg("--from").arg(&self.dir).args(more).output()?;
+        ensure!(!output.status.success(), "recovered: {}", String::from_utf8_lossy(&output.stdout));
+        Ok(String::from_utf8(output.stderr)?)
+    }
+}
+
+fn is_right(said: &str, words: &str) -> bool {
+    said.contains(words) && !said.contains("damaged") && !said.contains("wipe")
+}
+
+#[tokio::test]
+async fn every_later_format_is_refused_and_no_byte_changes() -> Result<()> {
+    let mut master = Stopped::new(dm_tests::bin_dir()?).await?;
+    let new = master.cluster.dir().join("new");
+    let flag = format!("--data-dir={}", new.display());
+    for (change, _) in Change::ALL {
+        master.change(change).await?;
+        let before = contents(&master.dir)?;
+        let start = master.refusal().await?.with_context(|| format!("{change:?}: it starts"))?;
+        println!("{change:?}: {start}");
+        let forced = master.recover(&["--force-new-cluster", "--master-addr=127.0.0.1:1", &flag]);
+        for said in [Ok(start), master.recover(&[]), forced] {
+            let said = said.with_context(|| format!("{change:?}"))?;
+            ensure!(is_right(&said, WORDS), "{change:?}: {said}");
+            ensure!(said.contains(&master.dir.display().to_string()), "{change:?} names no folder: {said}");
+        }
+        ensure!(contents(&master.dir)? == before && !new.exists(), "{change:?}: files have changed");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_earliest_release_finds_the_right_words_at_the_barrier() -> Result<()> {
+    let Some(programs) = earlier_programs()? else { return Ok(()) };
+    let mut master = Stopped::new(programs).await?;
+    for (change, words) in Change::ALL {
+        master.change(change).await?;
+        let said = master.refusal().await?;
+        println!("{change:?}: {said:?}");
+        let as_documented = match (&said, words) {
+            (Some(said), Some(WIPE)) => said.contains(WIPE),
+            (Some(said), Some(words)) => is_right(said, words),
+            (said, words) => said.is_none() && words.is_none(),
+        };
+        ensure!(as_documented, "{change:?}: {said:?}");
+    }
+
+    // The rule as a whole: the barrier, the later formats under new names, and the old files as they were.
+    master.change(Change::Barrier).await?;
+    fs::create_dir(master.dir.join("format-2"))?;
+    fs::write(master.dir.join("format-2/member.json"), r#"{"format": 2}"#)?;
+    let but_sled = |dir: &Path| {
+        let mut files = contents(dir)?;
+        files.retain(|path, _| !path.starts_with(dir.join("log")));
+        anyhow::Ok(files)
+    };
+    let before = but_sled(&master.dir)?;
+    for said in [master.refusal().await?.context("it starts")?, master.recover(&[])?] {
+        ensure!(is_right(&said, EARLIEST_WORDS), "{said}");
+    }
+    ensure!(but_sled(&master.dir)? == before, "files have changed");
+
+    // Its dmctl does not read `format.json`, but it repeats a key that it does not know.
+    master.change(Change::Sentinel).await?;
+    master.cluster.restart("m1")?;
+    master.cluster.wait_ready().await?;
+    let export = master.cluster.dir().join("export");
+    fs::create_dir_all(export.join("sources"))?;
+    fs::write(export.join("sources/later-version.yaml"), format!("\"{WORDS}\": 2\n"))?;
+    let imported =
+        master.cluster.dmctl(&["config", "import", "--path", &export.display().to_string()]).await?;
+    ensure!(imported.code != 0 && is_right(&imported.stderr, WORDS), "{imported:?}");
+    Ok(())
+}

@@ -1,0 +1,123 @@
+//! Makes the fixture with the programs of the earliest release: a master's data directory, its export, and its answers.
+
+use anyhow::{Context as _, Result, ensure};
+use dm_tests::{Cluster, SourceFile, TaskFile, earlier_programs, wait_until};
+use futures::future::try_join_all;
+use serde_json::{Value as Json, json};
+
+use super::scene::{ACCOUNT, LONG, SOURCE_PORT, Scene, TARGET_PORT, answers, archive, ask, tar};
+
+fn account() -> (String, String) {
+    (ACCOUNT.0.to_owned(), ACCOUNT.1.to_owned())
+}
+
+async fn create_source(scene: &Scene, cluster: &Cluster, id: &str) -> Result<()> {
+    let file = SourceFile { port: SOURCE_PORT, user: account(), ..SourceFile::new(id, &scene.source) };
+    cluster.create_source(&file).await
+}
+
+/// One task of each kind, with everything that a master keeps about tasks.
+async fn round(scene: &Scene, cluster: &Cluster, round: u8) -> Result<()> {
+    let source = format!("source{round}");
+    let dmctl = async |line: String| cluster.dmctl(&line.split(' ').collect::<Vec<_>>()).await?.success();
+    for kind in ["running", "paused", "merged"] {
+        let name = format!("{kind}{round}");
+        let task = TaskFile::new(&name, &source, &scene.target, &[&name]);
+        let mut task = TaskFile { target_port: TARGET_PORT, target_user: account(), ..task };
+        match kind {
+            // An entry of several parts.
+            "running" => task.extra.extend((0..400).map(|line| format!("# line {line} of a long comment"))),
+            "merged" => {
+                task.instance.push("route-rules: [merge]".into());
+                task.extra.push(format!(
+                    "shard-mode: pessimistic\nroutes:\n  merge: {{schema-pattern: {name}, table-pattern: \"t_*\", \
+                     target-schema: {name}, target-table: t}}"
+                ));
+            }
+            _ => {}
+        }
+        cluster.start_task(&task).await?;
+        cluster.wait_subtask(LONG, (&name, &source), ("Running", "Sync")).await?;
+    }
+    dmctl(format!("start-relay -s {source}")).await?;
+    dmctl(format!("limit-load running{round} --rows 1234")).await?;
+    dmctl(format!("validation start running{round} --mode fast")).await?;
+    let cutover =
+        ["validation", "update", &format!("running{round}"), "--cutover-binlog-pos", "(mysql-bin.999999, 4)"];
+    cluster.dmctl(&cutover).await?.success()?;
+    dmctl(format!("binlog skip running{round} --binlog-pos=mysql-bin.999990:{round}00")).await?;
+    dmctl(format!("pause-task paused{round}")).await?;
+    scene.source.run(&[&format!("ALTER TABLE merged{round}.t_1 ADD COLUMN v INT")]).await?;
+    wait_until(LONG, "a shard that waits", async || {
+        let locks = dmctl(format!("shard-ddl-lock merged{round}")).await?;
+        ensure!(locks["locks"][0].is_object(), "{locks}");
+        Ok(true)
+    })
+    .await?;
+    for kind in ["kept", "deleted"] {
+        let name = format!("{kind}{round}");
+        let task = json!({ "task": {
+            "name": name, "task_mode": "all", "enhance_online_schema_change": true, "on_duplicate": "error",
+            "target_config": { "host": "127.0.0.1", "port": TARGET_PORT, "user": ACCOUNT.0, "password": ACCOUNT.1 },
+            "table_migrate_rule": [{ "source": { "source_name": source, "schema": name, "table": "*" } }],
+            "source_config": { "source_conf": [{ "source_name": source }] },
+        } });
+        ask(cluster, "POST", "/tasks", task).await?;
+    }
+    ask(cluster, "POST", &format!("/tasks/deleted{round}/start"), Json::Null).await?;
+    cluster.wait_subtask(LONG, (&format!("deleted{round}"), &source), ("Running", "Sync")).await?;
+    ask(cluster, "DELETE", &format!("/tasks/deleted{round}?force=true"), Json::Null).await?;
+    let template = ask(cluster, "GET", &format!("/tasks/kept{round}"), Json::Null).await?;
+    ask(cluster, "POST", "/tasks/templates", template).await.map(drop)
+}
+
+/// That release makes a snapshot after 5000 entries.
+async fn fill(cluster: &Cluster) -> Result<()> {
+    let snapshots = cluster.dir().join("m1/snapshots");
+    let mut port = 0;
+    while std::fs::read_dir(&snapshots)?.count() < 2 {
+        let notes = (port..port + 16).map(|port| {
+            let topology = json!({ "grafana_topology": { "host": "grafana", "port": port + 1 } });
+            ask(cluster, "PUT", "/cluster/info", topology)
+        });
+        try_join_all(notes).await?;
+        port += 16;
+        ensure!(port < 20_000, "no snapshot is made");
+    }
+    Ok(())
+}
+
+/// `cargo test --test e2e make_fixture -- --ignored`. The fixture stands for what users have: it is made anew only to hold more.
+#[tokio::test]
+#[ignore = "rewrites the fixture"]
+async fn make_fixture() -> Result<()> {
+    let programs = earlier_programs()?.context("no programs")?;
+    let scene = Scene::start().await?;
+    let mut cluster = scene.cluster(Some(programs)).await?;
+    cluster.add_worker("w1", &[]).await?;
+    // Without a key: this source is stored in clear.
+    create_source(&scene, &cluster, "source1").await?;
+    scene.give_key()?;
+    // The state gets a former cluster.
+    cluster.recover_from("m1").await?;
+    cluster.wait_ready().await?;
+    round(&scene, &cluster, 1).await?;
+    fill(&cluster).await?;
+    create_source(&scene, &cluster, "source2").await?;
+    round(&scene, &cluster, 2).await?;
+
+    let export = cluster.dir().join("export").display().to_string();
+    let exported = cluster.dmctl(&["config", "export", "--path", &export]).await?;
+    ensure!(exported.code == 0, "{exported:?}");
+    cluster.write("answers.json", &format!("{:#}\n", answers(&cluster).await?))?;
+    cluster.kill9("m1")?;
+    let archive = archive()?;
+    tar(|tar| {
+        let plain = ["--sort=name", "--numeric-owner", "--owner=0", "--group=0", "--mtime=@0", "--sparse"];
+        tar.args(plain).arg("-cJf").arg(archive).arg("-C").arg(cluster.dir()).args([
+            "m1",
+            "export",
+            "answers.json",
+        ])
+    })
+}

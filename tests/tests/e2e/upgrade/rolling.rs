@@ -1,0 +1,211 @@
+//! A cluster of the earliest release becomes one of today's, member by member, under write load.
+
+use std::{path::PathBuf, time::Duration};
+
+use anyhow::{Context as _, Result, ensure};
+use dm_tests::{
+    Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Installed, SourceFile, TaskFile, Workload,
+    WorkloadOptions, bin_dir, call_http, check_workload, compare_databases, earlier_programs, wait_until,
+};
+use mysql_async::prelude::Queryable as _;
+use serde_json::Value as Json;
+
+const LONG: Duration = Duration::from_secs(120);
+/// Each is the name of a schema, of its source and of its task.
+const NAMES: [&str; 2] = ["one", "two"];
+/// The cluster version of the earliest release.
+const EARLIEST: u64 = 6;
+
+#[derive(Clone, Copy, Debug)]
+enum Build {
+    Earliest,
+    Today,
+}
+
+struct Scene {
+    cluster: Cluster,
+    installed: Installed,
+    earliest: PathBuf,
+    source: Database,
+    target: Database,
+    loads: Vec<Workload>,
+    /// Tables that were created since the tasks began.
+    tables: u32,
+}
+
+impl Scene {
+    fn install(&self, program: &str, build: Build) -> Result<()> {
+        match build {
+            Build::Earliest => self.installed.install(program, &self.earliest),
+            Build::Today => self.installed.install(program, &bin_dir()?),
+        }
+    }
+
+    /// As docs/operating.md says it: SIGTERM, the other program with the same arguments.
+    async fn replace(&mut self, member: &str, build: Build) -> Result<()> {
+        println!("{member} becomes {build:?}");
+        let master = self.cluster.member(member)?.is_master();
+        self.cluster.stop(member).await?;
+        self.install(if master { "dm-master" } else { "dm-worker" }, build)?;
+        self.cluster.restart(member)?;
+        if master {
+            let addr = self.cluster.member(member)?.addr();
+            let healthy = async || Ok(call_http(&addr, "GET", "/health", &Json::Null).await?.0 == 200);
+            wait_until(LONG, &format!("{member} to be healthy"), healthy).await?;
+        }
+        self.cluster.wait_ready().await?;
+        self.goes_on().await.with_context(|| format!("after {member} became {build:?}"))
+    }
+
+    /// A DDL, and rows that are committed after it, come to the target.
+    async fn goes_on(&mut self) -> Result<()> {
+        self.tables += 1;
+        for (name, load) in NAMES.iter().zip(&self.loads) {
+            let table = format!("{name}.step{}", self.tables);
+            let (create, insert) = (
+                format!("CREATE TABLE {table} (id INT PRIMARY KEY)"),
+                format!("INSERT INTO {table} VALUES (1)"),
+            );
+            self.source.run(&[&create, &insert]).await?;
+            let (committed, sql) = (load.committed(), format!("SELECT COUNT(*) FROM {name}.ledger, {table}"));
+            wait_until(LONG, &format!("new rows of {name} at the target"), async || {
+                let there: Option<u64> = self.target.conn().await?.query_first(&sql).await?;
+                Ok(there.unwrap_or_default() > committed)
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Commands that are stored, and commands that read, by the `dmctl` that is installed.
+    async fn obeys(&mut self) -> Result<()> {
+        for (command, stage) in [("pause-task", "Paused"), ("resume-task", "Running")] {
+            self.cluster.dmctl(&[command, NAMES[0]]).await?.success()?;
+            self.cluster.wait_subtask(LONG, (NAMES[0], NAMES[0]), (stage, "Sync")).await?;
+        }
+        for words in [&["audit"][..], &["config", "task", NAMES[0]], &["operate-source", "show"]] {
+            let answer = self.cluster.dmctl(words).await?.success()?;
+            ensure!(answer.to_string().contains(NAMES[0]), "{words:?}: {answer}");
+        }
+        self.goes_on().await
+    }
+
+    async fn serve(&self, source: &str, worker: &str) -> Result<()> {
+        if self.cluster.bound_worker(source).await?.as_deref() != Some(worker) {
+            self.cluster.dmctl(&["transfer-source", source, worker]).await?.success()?;
+        }
+        let bound = async || Ok(self.cluster.bound_worker(source).await?.as_deref() == Some(worker));
+        wait_until(LONG, &format!("{worker} to serve {source}"), bound).await
+    }
+
+    /// The others are evicted until it leads.
+    async fn lead(&self, master: &str) -> Result<()> {
+        let others: Vec<String> = self.cluster.names(true).into_iter().filter(|m| m != master).collect();
+        for verb in ["evict", "cancel-evict"] {
+            for other in &others {
+                self.cluster.dmctl_at(other, &["operate-leader", verb]).await?.success()?;
+            }
+            let leads = async || Ok(self.cluster.leader().await? == master);
+            wait_until(LONG, &format!("{master} to lead"), leads).await?;
+        }
+        Ok(())
+    }
+
+    async fn version(&self, master: &str) -> Result<u64> {
+        let (_, status) =
+            call_http(&self.cluster.member(master)?.addr(), "GET", "/status", &Json::Null).await?;
+        status["cluster_version"].as_u64().with_context(|| format!("no version in {status}"))
+    }
+
+    async fn upgrade(&mut self) -> Result<()> {
+        for (name, worker) in NAMES.into_iter().zip(["w1", "w2"]) {
+            self.cluster.create_source(&SourceFile::new(name, &self.source)).await?;
+            self.serve(name, worker).await?;
+            self.cluster.start_task(&TaskFile::new(name, name, &self.target, &[name])).await?;
+        }
+        for name in NAMES {
+            self.cluster.wait_subtask(LONG, (name, name), ("Running", "Sync")).await?;
+        }
+        // From here on each kind of worker has a source, whichever kind of master leads.
+        self.replace("w1", Build::Today).await?;
+        self.serve("one", "w1").await?;
+        self.serve("two", "w2").await?;
+        self.install("dmctl", Build::Today)?;
+        self.obeys().await.context("today's dmctl and worker with the earliest masters")?;
+        self.install("dmctl", Build::Earliest)?;
+
+        let leader = self.cluster.leader().await?;
+        let followers: Vec<String> = self.cluster.names(true).into_iter().filter(|m| *m != leader).collect();
+        let first = &followers[0];
+        self.replace(first, Build::Today).await?;
+        self.lead(first).await?;
+        self.obeys().await.context("today's leader with the earliest followers")?;
+        // The way back is open, with what today's program has written as the leader.
+        self.replace(first, Build::Earliest).await?;
+        for master in [first, &followers[1], &leader] {
+            ensure!(self.version(master).await? == EARLIEST);
+            self.replace(master, Build::Today).await?;
+        }
+        let raised = async || Ok(self.version(first).await? == dm_state::CLUSTER_VERSION);
+        wait_until(LONG, "today's cluster version", raised).await?;
+        self.obeys().await.context("the earliest dmctl and worker with today's masters")?;
+        self.replace("w2", Build::Today).await?;
+
+        // Now it is closed, and the attempt does no harm.
+        self.cluster.stop(first).await?;
+        self.install("dm-master", Build::Earliest)?;
+        self.cluster.restart(first)?;
+        let member = self.cluster.member_mut(first)?;
+        wait_until(LONG, "the earliest master to end", || {
+            std::future::ready(member.ended().map(|e| e.is_some()))
+        })
+        .await?;
+        let said = member.log_tail(1);
+        ensure!(
+            said.contains("run the version that the other masters run") && !said.contains("wipe"),
+            "{said}"
+        );
+        self.install("dm-master", Build::Today)?;
+        self.cluster.restart(first)?;
+        self.cluster.wait_ready().await?;
+        self.goes_on().await?;
+
+        for load in self.loads.drain(..) {
+            load.stop().await?;
+        }
+        wait_until(LONG, "target equal to source", async || {
+            let diff = compare_databases(&self.source, &self.target, &NAMES).await?;
+            ensure!(diff.is_equal(), "{diff}");
+            Ok(true)
+        })
+        .await?;
+        for name in NAMES {
+            let wrong = check_workload(self.target.opts(), name).await?;
+            ensure!(wrong.is_empty(), "{name}: {wrong:?}");
+        }
+        Ok(())
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_of_the_earliest_release_is_upgraded_under_load() -> Result<()> {
+    let Some(earliest) = earlier_programs()? else { return Ok(()) };
+    let start = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
+    let (source, target) = tokio::try_join!(start(), start())?;
+    let mut loads = Vec::new();
+    for name in NAMES {
+        let options = WorkloadOptions { schema: name.into(), tps: 40, connections: 2, ..Default::default() };
+        loads.push(Workload::start(source.opts(), options).await?);
+    }
+    let installed = Installed::new(&earliest)?;
+    let programs = Some(installed.path().to_owned());
+    let options = ClusterOptions { masters: 3, workers: 2, programs, ..ClusterOptions::default() };
+    let cluster = Cluster::start_with(options).await?;
+    let mut scene = Scene { cluster, installed, earliest, source, target, loads, tables: 0 };
+    let outcome = scene.upgrade().await;
+    if outcome.is_err() {
+        scene.cluster.keep();
+    }
+    outcome
+        .with_context(|| format!("logs in {}\n{}", scene.cluster.dir().display(), scene.cluster.last_words()))
+}

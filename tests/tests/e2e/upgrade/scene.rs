@@ -1,0 +1,115 @@
+//! The databases and addresses of the fixture: the same when it is made and when it is opened.
+
+use std::{
+    net::{Ipv4Addr, TcpListener},
+    path::PathBuf,
+    process::Command,
+    time::Duration,
+};
+
+use anyhow::{Result, ensure};
+use dm_tests::{
+    Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Proxy, Scratch, call_api, wait_until_value,
+};
+use serde_json::{Value as Json, json};
+
+pub const LONG: Duration = Duration::from_secs(120);
+/// The fixture names these ports of 127.0.0.1, and a master calls what it names. They are below those of `free_port`.
+pub const SOURCE_PORT: u16 = 11_731;
+pub const TARGET_PORT: u16 = 11_732;
+const MASTER_PORTS: (u16, u16) = (11_733, 11_734);
+const WORKER_PORT: u16 = 11_735;
+pub const ACCOUNT: (&str, &str) = ("migrator", "fixture-password");
+/// The tasks of round 1 are in the snapshot, those of round 2 in the log behind it. Each has a source of its own.
+pub const ROUNDS: [u8; 2] = [1, 2];
+/// With the round, each is the name of a task and of its schema.
+pub const KINDS: [&str; 5] = ["running", "paused", "merged", "kept", "deleted"];
+
+/// A source and a target behind the fixture's ports.
+pub struct Scene {
+    pub source: Database,
+    pub target: Database,
+    pub scratch: Scratch,
+    _proxies: [Proxy; 2],
+}
+
+impl Scene {
+    /// Waits while another run has the ports.
+    pub async fn start() -> Result<Self> {
+        let start = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
+        let (source, target) = tokio::try_join!(start(), start())?;
+        for database in [&source, &target] {
+            database.create_user(ACCOUNT.0, ACCOUNT.1, "ALL").await?;
+        }
+        for name in ROUNDS.iter().flat_map(|round| KINDS.map(|kind| format!("{kind}{round}"))) {
+            source.run(&[&format!("CREATE DATABASE {name}")]).await?;
+            for id in [1, 2] {
+                let create = format!("CREATE TABLE {name}.t_{id} (id INT PRIMARY KEY)");
+                source.run(&[&create, &format!("INSERT INTO {name}.t_{id} VALUES ({id})")]).await?;
+            }
+        }
+        let proxies = wait_until_value(3 * LONG, "the fixture's ports to be free", async || {
+            let to_source = Proxy::start_at(Ipv4Addr::LOCALHOST, SOURCE_PORT, source.port()).await?;
+            let to_target = Proxy::start_at(Ipv4Addr::LOCALHOST, TARGET_PORT, target.port()).await?;
+            for port in [MASTER_PORTS.0, MASTER_PORTS.1, WORKER_PORT] {
+                TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
+            }
+            Ok(Some([to_source, to_target]))
+        })
+        .await?;
+        let scene = Self { source, target, scratch: Scratch::new("fixture")?, _proxies: proxies };
+        std::fs::write(scene.scratch.path().join("master.toml"), "")?;
+        Ok(scene)
+    }
+
+    /// From its next start on the master has the key.
+    pub fn give_key(&self) -> Result<()> {
+        let key = self.scratch.path().join("key");
+        std::fs::write(&key, "5".repeat(64))?;
+        let line = format!("secret-key-path = \"{}\"\n", key.display());
+        Ok(std::fs::write(self.scratch.path().join("master.toml"), line)?)
+    }
+
+    /// A master `m1`, of today unless `programs` says otherwise. The first worker that is added has the fixture's port.
+    pub async fn cluster(&self, programs: Option<PathBuf>) -> Result<Cluster> {
+        let config = format!("--config={}", self.scratch.path().join("master.toml").display());
+        Cluster::start_with(ClusterOptions {
+            masters: 1,
+            master_ports: vec![MASTER_PORTS],
+            worker_ports: vec![(WORKER_PORT, WORKER_PORT)],
+            master_args: vec!["--openapi".into(), config],
+            programs,
+            ..ClusterOptions::default()
+        })
+        .await
+    }
+}
+
+/// The fixture's file.
+pub fn archive() -> Result<PathBuf> {
+    Ok(PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).join("tests/e2e/upgrade/master-9d37e4f.tar.xz"))
+}
+
+/// Runs `tar`.
+pub fn tar(with: impl FnOnce(&mut Command) -> &mut Command) -> Result<()> {
+    let output = with(&mut Command::new("tar")).output()?;
+    ensure!(output.status.success(), "tar: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(())
+}
+
+/// A call of the HTTP API that has to succeed.
+pub async fn ask(cluster: &Cluster, method: &str, path: &str, body: Json) -> Result<Json> {
+    let (status, answer) = call_api(&cluster.member("m1")?.addr(), method, path, &body).await?;
+    ensure!((200..300).contains(&status), "{method} {path}: {status} {answer}");
+    Ok(answer)
+}
+
+/// What a master says of its state without asking a worker.
+pub async fn answers(cluster: &Cluster) -> Result<Json> {
+    let mut answers = json!({});
+    for path in ["/cluster/info", "/sources", "/tasks", "/tasks/templates"] {
+        answers[path] = ask(cluster, "GET", path, Json::Null).await?;
+    }
+    answers["audit"] = cluster.dmctl(&["audit", "--limit=0"]).await?.success()?;
+    Ok(answers)
+}
