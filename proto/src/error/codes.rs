@@ -498,6 +498,9 @@ codes! {
     SecretKeyMissing 51050 "dm-master" Internal High NeedsPerson,
         "A stored configuration is encrypted, and the masters have no key, or another one.",
         "Please give every master the file with the cluster's key as `secret-key-path`, and start it again.";
+    SealedByLaterVersion 51051 "dm-master" Internal High NeedsPerson,
+        "A stored configuration is encrypted in a format of a later version.",
+        "Please run the version of dm-master that the other masters run.";
     JoinTokenInvalid 51053 "config" Internal Medium NeedsPerson,
         "The file of `join-token-path` is not named, can't be read, or holds no token.",
         "Please give every master and worker the file with the cluster's join token. For a new one, `openssl rand -hex 32` makes its content.";

@@ -22,5 +22,6 @@ mod synced;
 mod target;
 mod tls_databases;
 mod transfer;
+mod upgrade;
 mod validation;
 mod whole_way;
