@@ -551,7 +551,7 @@ codes! {
         "Please take an id that `validation show-error` shows.";
     LaterFormat 51090 "checkpoint" Internal High NeedsPerson,
         "A checkpoint, a relay log or a dump was written by a later version of dm-worker. It is left as it is.",
-        "Please run the later version on this worker, or give the source to a worker that runs it with `transfer-source`.";
+        "Please run the later version on this worker, or give the source to a worker that runs it with `transfer-source SOURCE WORKER`.";
     WorkerTooOld 51091 "scheduler" Internal Medium NeedsPerson,
         "The worker's version can't read the checkpoint of one of the source's tasks.",
         "Please upgrade that worker, or use one of the later version. To go back to the earlier version, execute `stop-task`; empty the copied tables at the target; then execute `start-task --remove-meta`.";
