@@ -21,6 +21,10 @@ pub fn plan(state: &State, liveness: &Liveness) -> Vec<Body> {
             commands.extend(format_to_record(state, liveness, name));
         }
     }
+    // Such a worker is live, and may be the emptiest: sources are placed once its format is recorded.
+    if commands.iter().any(|command| matches!(command, Body::SetWorkerFormat(_))) {
+        return commands;
+    }
     let mut load = live_load(state, liveness);
     for (source_id, source) in &state.sources {
         if liveness.not_movable.contains(source_id) {
