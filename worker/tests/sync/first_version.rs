@@ -158,7 +158,7 @@ async fn make(case: Case) -> Result<()> {
     .await?;
     reader.disconnect().await?;
 
-    let fixture = Fixture::named(case.0);
+    let fixture = Fixture::named(case.0)?;
     fixture.clear()?;
     fixture.save_target(&scene.target, &["dm_meta", "shop", "big"]).await?;
     fixture.save_worker(&scene.scratch.path().join("data-w1"))?;
@@ -177,7 +177,7 @@ async fn make_fixtures() -> Result<()> {
 
 async fn goes_on(case: Case) -> Result<()> {
     let mut scene = scene(case, &[&BEFORE[..], &LOADED, &APPLIED, &PENDING].concat()).await?;
-    let fixture = Fixture::named(case.0);
+    let fixture = Fixture::named(case.0)?;
     tokio::try_join!(fixture.restore_binlog(&mut scene.source), fixture.restore_target(&scene.target))?;
     let data = scene.scratch.path().join("data-w1");
     fixture.restore_worker(&data)?;

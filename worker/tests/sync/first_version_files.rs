@@ -14,8 +14,10 @@ const RUN: usize = 100;
 pub struct Fixture(PathBuf);
 
 impl Fixture {
-    pub fn named(name: &str) -> Self {
-        Self(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sync/fixtures/9d37e4f").join(name))
+    pub fn named(name: &str) -> Result<Self> {
+        Ok(Self(
+            Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("tests/sync/fixtures/9d37e4f").join(name),
+        ))
     }
 
     pub fn clear(&self) -> Result<()> {
