@@ -2,8 +2,10 @@
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Parser, Subcommand};
-use dm_chaos::run::{Options, Scenario, Target};
-use dm_tests::Flavor;
+use dm_chaos::{
+    bench,
+    run::{Options, Scenario, Target},
+};
 
 #[derive(Parser)]
 #[command(
@@ -42,6 +44,9 @@ enum Command {
         /// Round trips between the masters in milliseconds, such as `0,30,200`; each holds for an equal share of the time.
         #[arg(long, value_delimiter = ',')]
         distances: Vec<u64>,
+        /// The round trip to the target in milliseconds.
+        #[arg(long)]
+        target_distance: Option<u64>,
         /// The target's server.
         #[arg(long, default_value = "mariadb")]
         target: Target,
@@ -79,6 +84,9 @@ enum Command {
         /// Transactions per second that the writers try to keep up at the source; fewer than 500 are a failure.
         #[arg(long, default_value_t = 600)]
         tps: u32,
+        /// The round trip to the target.
+        #[arg(long, value_name = "MS")]
+        distance: Option<u64>,
     },
     /// Elections without a cause, and the time until a killed leader is replaced: near, on a busy machine with a slow disk, and
     /// 30 and 200 ms apart.
@@ -108,19 +116,15 @@ enum Command {
         #[arg(long, default_value_t = 200_000)]
         rows: u32,
     },
-    /// The full load in rows per second, with CPU time and memory, beside mydumper and myloader, mariadb-dump, and LOAD DATA of
-    /// prepared files.
-    BenchLoad {
-        /// Rows of each of eight tables; a ninth, wide one has a quarter of them.
-        #[arg(long, default_value_t = 250_000)]
-        rows: u32,
-        /// The source's server: `mariadb` or `mysql`.
-        #[arg(long, default_value = "mariadb", value_parser = flavor)]
-        source: Flavor,
-        /// The target's server.
-        #[arg(long, default_value = "mariadb", value_parser = flavor)]
-        target: Flavor,
+    /// Load and sync in the shapes and places that users have, each beside its rival: the table of the manual's benchmarks.
+    Bench {
+        /// In place of that: time and memory with ten times the usual work.
+        #[arg(long)]
+        ten_times: bool,
     },
+    /// The full load of one shape, and where its seconds go, beside mydumper and myloader, mariadb-dump, and LOAD DATA of prepared
+    /// files.
+    BenchLoad(bench::load::Options),
     /// What each guard statement costs; and rows through the stand-in for TiDB, 1 ms away, beside plain multi-row INSERTs.
     BenchTarget {
         /// Rows of each of four tables.
@@ -135,14 +139,7 @@ enum Command {
     },
     /// Backlogs of several shapes and the lag at a steady rate, beside MariaDB's own replica with 1 and 4 threads; with the
     /// worker's CPU time and memory.
-    BenchSync {
-        /// Row changes of each backlog; a tenth of it with durable flush.
-        #[arg(long, default_value_t = 1_000_000)]
-        rows: u32,
-        /// Only the backlogs whose name holds this, and no lag.
-        #[arg(long)]
-        only: Option<String>,
-    },
+    BenchSync(bench::sync::Options),
 }
 
 /// What `attack` reads.
@@ -161,21 +158,26 @@ const SAMPLE: &str = r#"The file:
   [heal]                                            # for those that do not mend themselves
   freeze-leader = "ssh m1 systemctl kill -s CONT dm-master""#;
 
-fn flavor(name: &str) -> Result<Flavor, String> {
-    let known = Flavor::ALL.into_iter().find(|flavor| flavor.name() == name);
-    known.ok_or_else(|| "it is mariadb or mysql".to_owned())
-}
-
 #[tokio::main]
 async fn main() -> ExitCode {
     let done = match Args::parse().command {
         Command::Demo { keep } => dm_chaos::demo::run(keep).await,
-        Command::Run { scenario, seed, minutes, faults, distances, target, out } => {
+        Command::Run { scenario, seed, minutes, faults, distances, target_distance, target, out } => {
             let seed = seed.unwrap_or_else(rand::random);
             let time = Duration::try_from_secs_f64(minutes * 60.0);
             match time {
                 Ok(time) => {
-                    dm_chaos::run::run(Options { scenario, seed, time, faults, distances, target, out }).await
+                    dm_chaos::run::run(Options {
+                        scenario,
+                        seed,
+                        time,
+                        faults,
+                        distances,
+                        target_distance,
+                        target,
+                        out,
+                    })
+                    .await
                 }
                 Err(error) => Err(anyhow::anyhow!("--minutes {minutes}: {error}")),
             }
@@ -191,26 +193,22 @@ async fn main() -> ExitCode {
                 Err(error) => Err(anyhow::anyhow!("--minutes {minutes}: {error}")),
             }
         }
-        Command::BenchFailover { kills, tps } => {
-            dm_chaos::bench::failover::run(kills, tps).await.map(|()| true)
+        Command::BenchFailover { kills, tps, distance } => {
+            bench::failover::run(kills, tps, distance).await.map(|()| true)
         }
         Command::BenchElections { seconds, kills, only } => {
-            dm_chaos::bench::elections::run(Duration::from_secs(seconds), kills, &only).await.map(|()| true)
+            bench::elections::run(Duration::from_secs(seconds), kills, &only).await.map(|()| true)
         }
         Command::BenchScale { changes, kills } => {
-            dm_chaos::bench::scale::run(dm_chaos::bench::scale::Options { changes, kills })
-                .await
-                .map(|()| true)
+            bench::scale::run(bench::scale::Options { changes, kills }).await.map(|()| true)
         }
-        Command::BenchSpeed { rows } => dm_chaos::bench::speed::run(rows).await.map(|()| true),
-        Command::BenchLoad { rows, source, target } => {
-            dm_chaos::bench::load::run(rows, source, target).await.map(|()| true)
-        }
-        Command::BenchTarget { rows } => dm_chaos::bench::target::run(rows).await.map(|()| true),
-        Command::BenchDdl { tables } => dm_chaos::bench::ddl::run(&tables).await.map(|()| true),
-        Command::BenchSync { rows, only } => {
-            dm_chaos::bench::sync::run(rows, only.as_deref()).await.map(|()| true)
-        }
+        Command::BenchSpeed { rows } => bench::speed::run(rows).await.map(|()| true),
+        Command::Bench { ten_times: false } => bench::all::shapes().await.map(|()| true),
+        Command::Bench { ten_times: true } => bench::all::ten_times().await.map(|()| true),
+        Command::BenchLoad(options) => bench::load::run(&options).await.map(|_| true),
+        Command::BenchTarget { rows } => bench::target::run(rows).await.map(|()| true),
+        Command::BenchDdl { tables } => bench::ddl::run(&tables).await.map(|()| true),
+        Command::BenchSync(options) => bench::sync::run(&options).await.map(|_| true),
     };
     match done {
         Ok(true) => {

@@ -1,6 +1,8 @@
 //! A TCP proxy that can fail like a network.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
@@ -20,6 +22,8 @@ struct Faults {
     hold_to_client: bool,
     /// One-way delay, in each direction.
     delay: Duration,
+    /// The same, and no fault: it stays when the proxy heals.
+    distance: Option<Duration>,
     /// New connections are reset too.
     refuse: bool,
     /// Counts the cuts: connections that are older than the last one are reset.
@@ -34,6 +38,7 @@ pub struct Proxy {
     addr: SocketAddr,
     faults: watch::Sender<Faults>,
     acceptor: JoinHandle<()>,
+    round_trips: Arc<AtomicU64>,
 }
 
 impl Proxy {
@@ -53,20 +58,24 @@ impl Proxy {
         let listener = TcpListener::bind((ip, port)).await?;
         let addr = listener.local_addr()?;
         let (faults, watched) = watch::channel(Faults::default());
+        let round_trips = Arc::new(AtomicU64::new(0));
+        let counted = Arc::clone(&round_trips);
         let acceptor = tokio::spawn(async move {
             // Dropping the set with this task ends every connection.
             let mut connections = JoinSet::new();
             loop {
                 tokio::select! {
                     accepted = listener.accept() => match accepted {
-                        Ok((client, _)) => drop(connections.spawn(serve(client, to, watched.clone()))),
+                        Ok((client, _)) => {
+                            connections.spawn(serve(client, to, watched.clone(), Arc::clone(&counted)));
+                        }
                         Err(e) => eprintln!("proxy cannot accept: {e}"),
                     },
                     Some(_) = connections.join_next() => {}
                 }
             }
         });
-        Ok(Self { addr, faults, acceptor })
+        Ok(Self { addr, faults, acceptor, round_trips })
     }
 
     /// The proxy's port.
@@ -120,9 +129,20 @@ impl Proxy {
         self.faults.send_modify(|f| f.delay = delay);
     }
 
+    /// Puts the server so far away, for good; TCP's own handshake is not delayed.
+    pub fn set_distance(&self, round_trip: Duration) {
+        self.faults.send_modify(|f| f.distance = Some(round_trip / 2));
+    }
+
+    /// Round trips so far that came one after the other, over all connections: a request counts one more than the last answer that
+    /// any client had got when it was sent. Those side by side count once, if the distance is much more than the server's own time.
+    pub fn round_trips(&self) -> u64 {
+        self.round_trips.load(Ordering::Relaxed)
+    }
+
     /// Passes everything again; what was held goes on its way.
     pub fn heal(&self) {
-        self.faults.send_modify(|f| *f = Faults { cuts: f.cuts, ..Faults::default() });
+        self.faults.send_modify(|f| *f = Faults { cuts: f.cuts, distance: f.distance, ..Faults::default() });
     }
 }
 
@@ -133,7 +153,14 @@ impl Drop for Proxy {
 }
 
 /// Serves one connection until an end closes it or it is cut.
-async fn serve(mut client: TcpStream, to: SocketAddr, mut faults: watch::Receiver<Faults>) {
+async fn serve(
+    mut client: TcpStream,
+    to: SocketAddr,
+    mut faults: watch::Receiver<Faults>,
+    round_trips: Arc<AtomicU64>,
+) {
+    // Of the connection's last request; at first that is the wait for the greeting.
+    let number = AtomicU64::new(round_trips.load(Ordering::Relaxed) + 1);
     let born = faults.borrow().cuts;
     let refused = faults.borrow().refuse;
     let connected = if refused { None } else { TcpStream::connect(to).await.ok() };
@@ -146,8 +173,10 @@ async fn serve(mut client: TcpStream, to: SocketAddr, mut faults: watch::Receive
     let cut = {
         let (client_read, client_write) = client.split();
         let (server_read, server_write) = server.split();
-        let up = pump(client_read, server_write, faults.clone(), |f| f.hold_to_server);
-        let down = pump(server_read, client_write, faults.clone(), |f| f.hold_to_client);
+        let asked = || number.store(round_trips.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        let answered = || _ = round_trips.fetch_max(number.load(Ordering::Relaxed), Ordering::Relaxed);
+        let up = pump(client_read, server_write, faults.clone(), |f| f.hold_to_server, (asked, || ()));
+        let down = pump(server_read, client_write, faults.clone(), |f| f.hold_to_client, (|| (), answered));
         tokio::select! {
             changed = faults.wait_for(|f| f.cuts > born) => changed.is_ok(),
             // A broken half breaks the other; an orderly close of one direction leaves the other open.
@@ -172,27 +201,36 @@ async fn pump(
     mut to: WriteHalf<'_>,
     faults: watch::Receiver<Faults>,
     held: fn(&Faults) -> bool,
+    (on_read, on_write): (impl Fn(), impl Fn()),
 ) -> Result<()> {
     let (queue, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(64);
     let mut read_faults = faults.clone();
     let reader = async move {
-        let mut buffer = vec![0; 16 << 10];
+        // With the queue it is the window, which TCP opens wider over a distance.
+        let far = read_faults.borrow().distance.is_some();
+        let mut buffer = vec![0; if far { 64 << 10 } else { 16 << 10 }];
         loop {
             // While held nothing is read either: the sender's own buffers fill, as behind a dead link.
             read_faults.wait_for(|f| !held(f)).await.context("the proxy is gone")?;
             let n = from.read(&mut buffer).await?;
-            let at = Instant::now() + read_faults.borrow().delay;
+            let Faults { delay, distance, .. } = *read_faults.borrow();
+            let at = Instant::now() + delay + distance.unwrap_or_default();
             if n == 0 {
                 return Ok(());
             }
+            on_read();
             queue.send((at, buffer[..n].to_vec())).await?;
         }
     };
     let mut write_faults = faults;
     let writer = async move {
         while let Some((at, bytes)) = due.recv().await {
-            tokio::time::sleep_until(at).await;
+            // The timer would round even no time up to a millisecond.
+            if at > Instant::now() {
+                tokio::time::sleep_until(at).await;
+            }
             write_faults.wait_for(|f| !held(f)).await.context("the proxy is gone")?;
+            on_write();
             to.write_all(&bytes).await?;
         }
         write_faults.wait_for(|f| !held(f)).await.context("the proxy is gone")?;

@@ -3,13 +3,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_tests::{
-    ClusterOptions, Flavor, Proxy, SourceFile, Workload, WorkloadOptions, free_port, wait_until, within,
+    ClusterOptions, Flavor, Proxy, SourceFile, TaskFile, Workload, WorkloadOptions, free_port, wait_until,
+    within,
 };
 use mysql_async::prelude::Queryable as _;
 
-use super::percentile;
+use super::{percentile, setting::Way};
 use crate::{
-    deployment::{Deployment, LANES, TASK},
+    deployment::{Deployment, LANES, SOURCE, TASK},
     probe::{self, Probe},
 };
 
@@ -55,7 +56,7 @@ impl Line {
 
 /// Breaks leader and worker `times` times in each way, under `tps` transactions per second over four lanes, and prints how long
 /// it took.
-pub async fn run(times: u32, tps: u32) -> Result<()> {
+pub async fn run(times: u32, tps: u32, distance: Option<u64>) -> Result<()> {
     println!(
         "failover under write load over {LANES} lanes at the target, {times} faults of each kind, a lease of 3 s, milliseconds"
     );
@@ -64,24 +65,26 @@ pub async fn run(times: u32, tps: u32) -> Result<()> {
         [Fault::LeaderKilled, Fault::LeaderFrozen, Fault::WorkerKilled, Fault::WorkerFrozen].as_slice();
     // A dead worker behind a proxy takes connections all the same, which hides that it is dead until its lease ends.
     for (faults, proxies) in [(direct, false), (&[Fault::WorkerApart], true)] {
-        let mut bench = Bench::start(proxies).await?;
-        let result = bench.measure(faults, times, tps).await;
-        if result.is_err() {
-            bench.deployment.cluster.keep();
-        }
-        result.with_context(|| bench.deployment.cluster.last_words())?;
+        Bench::start(proxies, distance).await?.run(faults, times, tps).await?;
     }
     Ok(())
+}
+
+/// The longest of so many times from the kill of a worker to the first later row at a target so many milliseconds away.
+pub(super) async fn successor(times: u32, distance: u64) -> Result<Duration> {
+    let lines = Bench::start(false, Some(distance)).await?.run(&[Fault::WorkerKilled], times, 600).await?;
+    lines.iter().flat_map(|line| &line.times).max().copied().context("no kill")
 }
 
 struct Bench {
     deployment: Deployment,
     /// The masters' way to each worker: w1, w2, ...; none where they dial them directly.
     ways: Vec<Proxy>,
+    to_target: Way,
 }
 
 impl Bench {
-    async fn start(proxies: bool) -> Result<Self> {
+    async fn start(proxies: bool, distance: Option<u64>) -> Result<Self> {
         let ports: Vec<u16> = (0..WORKERS).map(|_| free_port()).collect();
         let mut ways = Vec::new();
         for port in ports.iter().filter(|_| proxies) {
@@ -95,10 +98,19 @@ impl Bench {
         };
         let deployment =
             Deployment::start_cluster((Flavor::MariaDb, Flavor::MariaDb), cluster, super::database()).await?;
-        Ok(Self { deployment, ways })
+        let to_target = Way::to(&deployment.target, distance).await?;
+        Ok(Self { deployment, ways, to_target })
     }
 
-    async fn measure(&mut self, faults: &[Fault], times: u32, tps: u32) -> Result<()> {
+    async fn run(mut self, faults: &[Fault], times: u32, tps: u32) -> Result<Vec<Line>> {
+        let result = self.measure(faults, times, tps).await;
+        if result.is_err() {
+            self.deployment.cluster.keep();
+        }
+        result.with_context(|| self.deployment.cluster.last_words())
+    }
+
+    async fn measure(&mut self, faults: &[Fault], times: u32, tps: u32) -> Result<Vec<Line>> {
         let deployment = &self.deployment;
         let mut conn = deployment.source.conn().await?;
         let create = conn.query_drop(format!("CREATE DATABASE {SCHEMA}"));
@@ -109,7 +121,9 @@ impl Bench {
         let options =
             WorkloadOptions { schema: SCHEMA.to_owned(), tps, heap_in: 20, ..WorkloadOptions::default() };
         let workload = Workload::start(deployment.source.opts(), options).await?;
-        deployment.start_task_on_lanes(&[SCHEMA]).await?;
+        let task = TaskFile::new(TASK, SOURCE, &deployment.target, &[SCHEMA]);
+        deployment.cluster.create_source(&SourceFile::new(SOURCE, &deployment.source)).await?;
+        deployment.start_on_lanes(&TaskFile { target_port: self.to_target.port(), ..task }).await?;
         deployment.wait_syncing(DEADLINE).await?;
         deployment.wait_lanes(DEADLINE).await?;
         let probe = Probe::start(deployment.source.opts(), deployment.target.opts(), SCHEMA).await?;
@@ -137,7 +151,7 @@ impl Bench {
             rate >= LEAST_RATE,
             "{rate:.0} transactions/s are not the load that is asked for, {LEAST_RATE:.0}/s"
         );
-        Ok(())
+        Ok(lines)
     }
 
     async fn leaders(&mut self, fault: Fault, times: u32, probe: &Probe) -> Result<[Line; 3]> {

@@ -1,4 +1,5 @@
 //! Benchmarks that print a table, each figure beside its rival where there is one.
+pub mod all;
 mod clients;
 pub mod ddl;
 pub mod elections;
@@ -7,11 +8,13 @@ mod lag;
 pub mod load;
 mod replica;
 pub mod scale;
+mod setting;
 pub mod speed;
+mod spent;
 pub mod sync;
 pub mod target;
 mod usage;
-mod workload;
+pub mod workload;
 
 use std::time::Duration;
 

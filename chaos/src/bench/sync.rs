@@ -2,61 +2,84 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Database, Flavor, compare_databases, wait_until, within};
+use dm_tests::{Database, Flavor, SourceFile, TaskFile, compare_databases, wait_until, within};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use super::{
-    database, lag,
+    lag,
     replica::{follow, position, reached, replicate},
+    setting::{Setting, Way},
     usage::Usage,
     workload::{self, SCHEMA, Workload},
 };
-use crate::deployment::{Deployment, TASK};
+use crate::deployment::{Deployment, SOURCE, TASK};
 
 const DEADLINE: Duration = Duration::from_secs(1800);
 /// Rate and time of the lag's measurement.
 const TPS: u32 = 500;
 const LAG_TIME: Duration = Duration::from_secs(30);
+/// Of the copies of the source that follow it natively.
+const THREADS: [u32; 2] = [1, 4];
+
+/// What is measured.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Options {
+    /// Row changes of each backlog; a tenth of it with durable flush.
+    #[arg(long, default_value_t = 1_000_000)]
+    pub rows: u32,
+    /// Only the backlogs whose name holds this, and no lag.
+    #[arg(long)]
+    pub only: Option<String>,
+    /// Leaves MariaDB's replicas out, and the lag. So does a distance, which costs them nothing.
+    #[arg(long)]
+    pub no_rivals: bool,
+    #[command(flatten)]
+    pub setting: Setting,
+}
 
 /// What one backlog took.
-struct Figures {
-    flush: &'static str,
-    workload: Workload,
-    rows: u64,
-    ours: Duration,
-    /// MariaDB's replica with 1 and with 4 threads.
-    native: [Duration; 2],
+pub struct Figures {
+    pub flush: &'static str,
+    pub workload: Workload,
+    pub distance: Option<u64>,
+    pub rows: u64,
+    /// From `resume-task` until the first rows are committed, and until all are.
+    pub start: Duration,
+    pub ours: Duration,
+    /// MariaDB's replicas, by [`THREADS`].
+    pub native: Vec<Duration>,
+    pub peak_mib: u64,
     worker_cpu: Duration,
     target_cpu: Duration,
     native_cpu: Duration,
-    peak_mib: u64,
 }
 
-/// Two copies of the source that follow it natively, with 1 and with 4 threads.
-type Replicas = [Database; 2];
-const THREADS: [u32; 2] = [1, 4];
-
-/// Prints a table of backlogs of `rows` row changes each, and the lag; with `only`, of the backlogs so called.
-pub async fn run(rows: u32, only: Option<&str>) -> Result<()> {
-    // A target that others may follow in turn, as ours.
-    let logging = || database().line("log-slave-updates=ON");
-    let deployment = Deployment::start_with((Flavor::MariaDb, Flavor::MariaDb), 3, 1, database()).await?;
-    let replicas: Replicas = [
-        Database::start(Flavor::MariaDb, logging()).await?,
-        Database::start(Flavor::MariaDb, logging()).await?,
-    ];
-    let result = measure(&deployment, &replicas, rows, only).await;
+/// Prints a table of backlogs, and the lag.
+pub async fn run(options: &Options) -> Result<Vec<Figures>> {
+    let server = options.setting.server(Flavor::MariaDb, "512M");
+    let deployment = Deployment::start_with((Flavor::MariaDb, Flavor::MariaDb), 3, 1, server.clone()).await?;
+    let mut replicas = Vec::new();
+    for _ in THREADS.iter().filter(|_| !options.no_rivals && options.setting.distance.is_none()) {
+        // A target that others may follow in turn, as ours.
+        replicas.push(Database::start(Flavor::MariaDb, server.clone().line("log-slave-updates=ON")).await?);
+    }
+    let result = measure(&deployment, &replicas, options).await;
     if result.is_err() {
         deployment.cluster.keep();
     }
     result.with_context(|| deployment.cluster.last_words())
 }
 
-async fn measure(deployment: &Deployment, replicas: &Replicas, rows: u32, only: Option<&str>) -> Result<()> {
+async fn measure(deployment: &Deployment, replicas: &[Database], options: &Options) -> Result<Vec<Figures>> {
+    let Options { rows, setting, .. } = *options;
     let mut conn = deployment.source.conn().await?;
     let at = position(&mut conn, DEADLINE).await?;
     within(DEADLINE, "fill the source", workload::create(&deployment.source)).await?;
-    deployment.start_task_on_lanes(&[SCHEMA]).await?;
+    let way = Way::to(&deployment.target, setting.distance.map(|_| 0)).await?;
+    let task =
+        TaskFile { target_port: way.port(), ..TaskFile::new(TASK, SOURCE, &deployment.target, &[SCHEMA]) };
+    deployment.cluster.create_source(&SourceFile::new(SOURCE, &deployment.source)).await?;
+    deployment.start_on_lanes(&task).await?;
     deployment.wait_syncing(DEADLINE).await?;
     let mut conns = Vec::new();
     for replica in replicas {
@@ -68,12 +91,13 @@ async fn measure(deployment: &Deployment, replicas: &Replicas, rows: u32, only: 
         within(DEADLINE, "a replica's copy", reached(conn, &end, DEADLINE)).await?;
         conn.query_drop("STOP SLAVE").await?;
     }
-    let worker = Usage::of(deployment.cluster.member(&deployment.worker().await?)?.pid()?);
     println!(
-        "{:<8} {:<32} {:>9} {:>9} {:>9} {:>9} {:>11} {:>11} {:>11} {:>8}",
+        "{:<8} {:<32} {:>4} {:>9} {:>6} {:>9} {:>9} {:>9} {:>11} {:>11} {:>11} {:>8}",
         "flush",
         "transactions of",
+        "away",
         "rows",
+        "start",
         "ours",
         "native 1",
         "native 4",
@@ -82,37 +106,50 @@ async fn measure(deployment: &Deployment, replicas: &Replicas, rows: u32, only: 
         "native CPU",
         "peak"
     );
-    println!("{:<8} {:<32} {:>9} {:>29} {:>35}", "", "", "", "thousand rows/s", "microseconds of CPU a row");
-    for (flush, settings, rows) in [("relaxed", [2, 0], rows), ("durable", [1, 1], rows / 10)] {
-        for database in [&deployment.target, &replicas[0], &replicas[1]] {
-            let [log, binlog] = settings;
-            let set =
-                format!("SET GLOBAL innodb_flush_log_at_trx_commit = {log}, GLOBAL sync_binlog = {binlog}");
-            database.run(&[&set]).await?;
-        }
-        for workload in Workload::ALL.into_iter().filter(|w| only.is_none_or(|name| w.name().contains(name)))
-        {
-            let figures =
-                backlog(deployment, (replicas, &mut conns), &worker, (flush, workload, rows)).await?;
-            figures.print();
+    println!("{:>46} {:>16} {:>29} {:>35}", "ms", "s", "thousand rows/s", "microseconds of CPU a row");
+    let flushes = match (setting.default_servers, replicas.is_empty()) {
+        (true, _) => vec![("default", [1, 0], rows)],
+        (false, true) => vec![("relaxed", [2, 0], rows)],
+        (false, false) => vec![("relaxed", [2, 0], rows), ("durable", [1, 1], rows / 10)],
+    };
+    let mut all = Vec::new();
+    for (flush, settings, rows) in flushes {
+        set_flush(deployment, replicas, settings).await?;
+        let wanted = |w: &Workload| options.only.as_ref().is_none_or(|name| w.name().contains(name));
+        for workload in Workload::ALL.into_iter().filter(wanted) {
+            for distance in setting.distances() {
+                way.set_distance(distance.unwrap_or_default());
+                let figures =
+                    backlog(deployment, (replicas, &mut conns), (flush, workload, rows), distance).await?;
+                figures.print();
+                all.push(figures);
+            }
         }
     }
-    if only.is_none() {
+    if options.only.is_none() && !replicas.is_empty() {
         lags(deployment, replicas, &mut conns).await?;
     }
-    for target in [&deployment.target, &replicas[0], &replicas[1]] {
+    for target in replicas.iter().chain([&deployment.target]) {
         let diff =
             within(DEADLINE, "compare", compare_databases(&deployment.source, target, &[SCHEMA])).await?;
         ensure!(diff.is_equal(), "not equal after the benchmark: {diff}");
+    }
+    Ok(all)
+}
+
+async fn set_flush(deployment: &Deployment, replicas: &[Database], [log, binlog]: [u8; 2]) -> Result<()> {
+    let set = format!("SET GLOBAL innodb_flush_log_at_trx_commit = {log}, GLOBAL sync_binlog = {binlog}");
+    for database in replicas.iter().chain([&deployment.target]) {
+        database.run(&[&set]).await?;
     }
     Ok(())
 }
 
 async fn backlog(
     deployment: &Deployment,
-    (replicas, conns): (&Replicas, &mut [Conn]),
-    worker: &Usage,
+    (replicas, conns): (&[Database], &mut [Conn]),
     (flush, workload, rows): (&'static str, Workload, u32),
+    distance: Option<u64>,
 ) -> Result<Figures> {
     // What goes on, for whoever waits or profiles; the figures have standard output for themselves.
     let doing = |what: &str| eprintln!("{flush}, {}: {what}", workload.name());
@@ -125,53 +162,76 @@ async fn backlog(
     let binlog_end = binlog_end(&mut conn).await?;
     conn.disconnect().await?;
 
+    let worker = Usage::of(deployment.cluster.member(&deployment.worker().await?)?.pid()?);
     let target = Usage::of(deployment.target.pid()?);
+    let packets = format!("SELECT SUM(seq) FROM dm_meta.{TASK}_lane WHERE stream = 0 AND lane >= 0");
+    let packets = async || deployment.at_target::<u64>(&packets).await;
+    let packets_before = packets().await?;
     worker.forget_peak()?;
     let (worker_before, target_before) = (worker.cpu()?, target.cpu()?);
     doing("ours applies it");
     let began = Instant::now();
-    deployment.cluster.dmctl(&["resume-task", TASK]).await?.success()?;
+    let starting = async {
+        wait_until(DEADLINE, "the first rows", async || Ok(packets().await? > packets_before)).await?;
+        anyhow::Ok(began.elapsed())
+    };
+    let (resumed, start) = tokio::try_join!(deployment.cluster.dmctl(&["resume-task", TASK]), starting)?;
+    resumed.success()?;
     applied(deployment, binlog_end).await?;
     let ours = began.elapsed();
     let (worker_cpu, target_cpu) = (worker.cpu()? - worker_before, target.cpu()? - target_before);
     let peak_mib = worker.peak_mib()?;
 
-    let mut native = [Duration::ZERO; 2];
+    let mut native = Vec::new();
     let mut native_cpu = Duration::ZERO;
     for (n, conn) in conns.iter_mut().enumerate() {
         let usage = Usage::of(replicas[n].pid()?);
         let before = usage.cpu()?;
         doing("MariaDB's replica applies it");
-        native[n] =
-            within(2 * DEADLINE, "MariaDB's replica", follow(conn, THREADS[n], &end, DEADLINE)).await?;
+        native
+            .push(within(2 * DEADLINE, "MariaDB's replica", follow(conn, THREADS[n], &end, DEADLINE)).await?);
         native_cpu = usage.cpu()? - before;
         conn.query_drop("STOP SLAVE").await?;
     }
-    Ok(Figures { flush, workload, rows, ours, native, worker_cpu, target_cpu, native_cpu, peak_mib })
+    Ok(Figures {
+        flush,
+        workload,
+        distance,
+        rows,
+        start,
+        ours,
+        native,
+        peak_mib,
+        worker_cpu,
+        target_cpu,
+        native_cpu,
+    })
 }
 
 impl Figures {
     fn print(&self) {
-        let speed = |time: Duration| format!("{:.1}", self.rows as f64 / 1000.0 / time.as_secs_f64());
+        let speed = |time: &Duration| format!("{:.1}", self.rows as f64 / 1000.0 / time.as_secs_f64());
         let cpu = |time: Duration| format!("{:.1}", time.as_secs_f64() * 1e6 / self.rows as f64);
         println!(
-            "{:<8} {:<32} {:>9} {:>9} {:>9} {:>9} {:>11} {:>11} {:>11} {:>4} MiB",
+            "{:<8} {:<32} {:>4} {:>9} {:>6.2} {:>9} {:>9} {:>9} {:>11} {:>11} {:>11} {:>4} MiB",
             self.flush,
             self.workload.name(),
+            self.distance.unwrap_or_default(),
             self.rows,
-            speed(self.ours),
-            speed(self.native[0]),
-            speed(self.native[1]),
+            self.start.as_secs_f64(),
+            speed(&self.ours),
+            self.native.first().map(speed).unwrap_or_default(),
+            self.native.last().map(speed).unwrap_or_default(),
             cpu(self.worker_cpu),
             cpu(self.target_cpu),
-            cpu(self.native_cpu),
+            self.native.last().map(|_| cpu(self.native_cpu)).unwrap_or_default(),
             self.peak_mib
         );
     }
 }
 
 /// Ours with the replicas stopped, then each replica with us paused.
-async fn lags(deployment: &Deployment, replicas: &Replicas, conns: &mut [Conn]) -> Result<()> {
+async fn lags(deployment: &Deployment, replicas: &[Database], conns: &mut [Conn]) -> Result<()> {
     println!(
         "\nlag at {TPS} transactions/s, {} s, milliseconds (a reader every millisecond)",
         LAG_TIME.as_secs()
@@ -182,12 +242,7 @@ async fn lags(deployment: &Deployment, replicas: &Replicas, conns: &mut [Conn]) 
         println!("{what:<36} {:>8.2} {:>8.2}", ms(50), ms(99));
     };
     for (flush, settings) in [("durable", [1, 1]), ("relaxed", [2, 0])] {
-        for database in [&deployment.target, &replicas[0], &replicas[1]] {
-            let [log, binlog] = settings;
-            let set =
-                format!("SET GLOBAL innodb_flush_log_at_trx_commit = {log}, GLOBAL sync_binlog = {binlog}");
-            database.run(&[&set]).await?;
-        }
+        set_flush(deployment, replicas, settings).await?;
         let measured = lag::measure(&deployment.source, &deployment.target, TPS, LAG_TIME);
         print(&format!("{flush}: ours, 4 lanes"), &within(DEADLINE, "measure our lag", measured).await?);
         deployment.cluster.dmctl(&["pause-task", TASK]).await?.success()?;

@@ -22,8 +22,13 @@ impl Usage {
         // The name may hold blanks; it ends with the last bracket.
         let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
         let ticks = |n: usize| fields.get(n).and_then(|f| f.parse::<u64>().ok()).context("a time in `stat`");
-        let per_second = rustix::param::clock_ticks_per_second();
-        Ok(Duration::from_secs_f64((ticks(11)? + ticks(12)?) as f64 / per_second as f64))
+        Ok(time_of(ticks(11)? + ticks(12)?))
+    }
+
+    /// Bytes that it has sent to the disk so far.
+    pub fn written(&self) -> Result<u64> {
+        let io = self.read("io")?;
+        Ok(io.lines().find_map(|l| l.strip_prefix("write_bytes: ")).context("no write_bytes")?.parse()?)
     }
 
     /// Forgets the peak of its memory.
@@ -39,4 +44,17 @@ impl Usage {
         let kib: u64 = line.trim().trim_end_matches("kB").trim().parse().context("VmHWM")?;
         Ok(kib.div_ceil(1024))
     }
+}
+
+/// For how long the cores were idle so far, and for how long they only waited for a disk.
+pub fn machine() -> Result<(Duration, Duration)> {
+    let stat = std::fs::read_to_string("/proc/stat")?;
+    let time = |n: usize| {
+        anyhow::Ok(time_of(stat.split_whitespace().nth(n).context("a time in /proc/stat")?.parse()?))
+    };
+    Ok((time(4)?, time(5)?))
+}
+
+fn time_of(ticks: u64) -> Duration {
+    Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64)
 }

@@ -17,6 +17,8 @@ const WIDE_COLUMNS: u32 = 40;
 pub enum Workload {
     /// One row of a table is updated.
     Small,
+    /// The same at random, so that every batch shares rows with the one before.
+    Random,
     /// Two updates, a delete and an insert, as sysbench's write-only transactions.
     Mixed,
     /// 100 rows are updated.
@@ -28,11 +30,13 @@ pub enum Workload {
 }
 
 impl Workload {
-    pub const ALL: [Workload; 5] = [Self::Small, Self::Mixed, Self::Batches, Self::Hot, Self::Wide];
+    pub const ALL: [Workload; 6] =
+        [Self::Small, Self::Random, Self::Mixed, Self::Batches, Self::Hot, Self::Wide];
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Small => "1 row of 190 bytes",
+            Self::Random => "1 row, at random",
             Self::Mixed => "2 updates, 1 delete, 1 insert",
             Self::Batches => "100 rows of 190 bytes",
             Self::Hot => "1 row, always the same",
@@ -53,6 +57,10 @@ impl Workload {
             Self::Small => {
                 ("small", "UPDATE t SET k = k + 1, pad = MD5(n) WHERE id = 1 + n MOD 50000; SET n = n + 1;")
             }
+            Self::Random => (
+                "random",
+                "UPDATE t SET k = k + 1, pad = MD5(n) WHERE id = 1 + CRC32(n) MOD 50000; SET n = n + 1;",
+            ),
             Self::Mixed => (
                 "mixed",
                 "START TRANSACTION; UPDATE t SET k = k + 1 WHERE id = 1 + n * 7 MOD 50000; \

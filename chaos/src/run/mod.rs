@@ -69,7 +69,7 @@ pub async fn run(mut options: Options) -> Result<bool> {
             }
         }
     }
-    let mut system = within(SETUP, "start everything", System::start(network, options.target)).await?;
+    let mut system = within(SETUP, "start everything", System::start(network, &options)).await?;
     let outcome = Box::pin(chaos(&options, &mut system, left_out)).await;
     if !matches!(outcome, Ok(true)) {
         system.cluster.keep();

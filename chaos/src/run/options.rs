@@ -27,6 +27,8 @@ pub struct Options {
     pub faults: usize,
     /// Round trips between the masters in milliseconds, each for an equal share of the time.
     pub distances: Vec<u64>,
+    /// The round trip to the target in milliseconds.
+    pub target_distance: Option<u64>,
     /// Where the report goes.
     pub out: PathBuf,
 }
@@ -50,6 +52,9 @@ impl Options {
         if !self.distances.is_empty() {
             let distances: Vec<String> = self.distances.iter().map(u64::to_string).collect();
             command += &format!(" --distances {}", distances.join(","));
+        }
+        if let Some(distance) = self.target_distance {
+            command += &format!(" --target-distance {distance}");
         }
         command
     }

@@ -9,7 +9,7 @@ use dm_tests::{
 use mysql_async::prelude::Queryable;
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
-use super::options::Target;
+use super::options::{Options, Target};
 use super::{
     definer::Definer,
     history::{self, ASIDE, Tasks},
@@ -74,7 +74,8 @@ impl System {
     }
 
     /// Starts everything, with an empty task that is in sync. Without a network the masters talk to each other directly.
-    pub async fn start(network: Option<Network>, kind: Target) -> Result<Self> {
+    pub async fn start(network: Option<Network>, options: &Options) -> Result<Self> {
+        let kind = options.target;
         let network = network.map(Arc::new);
         let host = network.as_ref().map_or(Ipv4Addr::LOCALHOST, |network| network.host());
         let disks = match Disk::check() {
@@ -102,6 +103,9 @@ impl System {
             None
         };
         let to_target = Proxy::start(stand_in.as_ref().map_or(target.port(), StandIn::port)).await?;
+        if let Some(distance) = options.target_distance {
+            to_target.set_distance(Duration::from_millis(distance));
+        }
         let mut origins = Vec::new();
         for (n, flavor) in [Flavor::MariaDb, Flavor::MySql].into_iter().enumerate() {
             // Small files: some are always there that may be purged.

@@ -6,6 +6,7 @@ mod error;
 mod outcome;
 mod packet;
 mod relay;
+mod several;
 mod sha256;
 mod signature;
 mod sql;
@@ -13,6 +14,7 @@ mod tls;
 
 pub use error::DialError;
 pub use outcome::{Outcome, is_time_limit, is_too_large, outcome};
+pub use several::{Reply, until_refused};
 pub use sha256::{PLUGIN as SHA256_PASSWORD, encrypted};
 pub use sql::connect;
 pub use tls::{Tls, request, upgrade};

@@ -12,13 +12,17 @@ use crate::packet::{answer, read, send};
 use crate::{DialError, Tls, relay::relay, request, sha256, signature, upgrade};
 
 const ACCESS_DENIED: u16 = 1045;
+/// The most that any server takes; each keeps its own limit.
+const LARGEST_PACKET: usize = 1 << 30;
 
 /// Opens one connection. Deadlines are the caller's: whoever gives up closes it.
 ///
 /// # Errors
 /// The driver's; a [`DialError`] that needs a person is its `Other`.
 pub async fn connect(opts: impl Into<Opts>, tls: Option<&Tls>) -> Result<Conn, Error> {
-    let opts = opts.into();
+    // What the driver is not told it asks the server, in a round trip. Only its pools use the time.
+    let told = OptsBuilder::from_opts(opts).max_allowed_packet(Some(LARGEST_PACKET)).wait_timeout(Some(0));
+    let opts = Opts::from(told);
     let Some(tls) = tls else {
         return match Conn::new(opts.clone()).await {
             Err(Error::Driver(DriverError::UnknownAuthPlugin { name })) if name == sha256::PLUGIN => {

@@ -16,6 +16,8 @@ use tokio::time::Instant;
 
 use super::Items;
 use crate::{
+    database::Ask as _,
+    downstream::{created, show_create},
     failure::{Failure, from_mysql},
     unit::{
         load::{no_extract_target, unfit},
@@ -68,7 +70,12 @@ async fn compare(
     let mut narrow = Vec::new();
     let (mut plain, mut counted, mut joined) = (Vec::new(), Vec::new(), Vec::new());
     let (begun, mut compared) = (Instant::now(), 0);
-    for (name, to) in pairs.iter().take(MOST_TABLES) {
+    let targets: Vec<&TableName> = pairs.iter().take(MOST_TABLES).map(|(_, to)| to).collect();
+    let there = target.of_tables(&targets, show_create).await;
+    let there = there.map_err(|e| {
+        from_mysql(&e, Scope::Downstream, "fail to read the definitions of the target's tables")
+    })?;
+    for ((name, to), there) in pairs.iter().zip(there) {
         if begun.elapsed() > LONGEST {
             break;
         }
@@ -90,7 +97,7 @@ async fn compare(
             joined.push(name.to_string());
         }
         counted.extend(model.counted_in_groups().map(|column| format!("{column} of {name}")));
-        match definition(target, to, Scope::Downstream).await? {
+        match created(there).map(|create| parsed(&create, to, Scope::Downstream)).transpose()? {
             Some(other) => {
                 let other = other.renamed(to.clone());
                 bad.extend(misfits(&model, &other).iter().map(ToString::to_string));
@@ -264,19 +271,24 @@ async fn with_text(
     name: &TableName,
     scope: Scope,
 ) -> Result<Option<(TableModel, String)>, Failure> {
-    let doing = || format!("fail to read the definition of {name}");
-    let create = match conn.query_first::<Row, _>(format!("SHOW CREATE TABLE {}", name.quoted())).await {
+    let create = match conn.query_first::<Row, _>(show_create(name)).await {
         Ok(row) => row.and_then(|r| r.get_opt::<String, _>(1)).and_then(Result::ok),
         // No such table or schema.
         Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049) => None,
-        Err(e) => return Err(from_mysql(&e, scope, doing())),
+        Err(e) => return Err(from_mysql(&e, scope, format!("fail to read the definition of {name}"))),
     };
-    let Some(create) = create else { return Ok(None) };
-    TableModel::parse_create(&shown(&create), SqlMode::default(), &name.schema, &TableDefaults::default())
-        .map(|model| Some((model, create.clone())))
-        .map_err(|e| {
-            Failure::new(Code::DdlUnparseable, doing()).scope(scope).cause(e).workaround(
-                "Please exclude the table with block-allow-list, or report its SHOW CREATE TABLE.",
-            )
-        })
+    create.map(|create| Ok((parsed(&shown(&create), name, scope)?, create))).transpose()
+}
+
+fn parsed(create: &str, name: &TableName, scope: Scope) -> Result<TableModel, Failure> {
+    TableModel::parse_create(create, SqlMode::default(), &name.schema, &TableDefaults::default()).map_err(
+        |e| {
+            Failure::new(Code::DdlUnparseable, format!("fail to read the definition of {name}"))
+                .scope(scope)
+                .cause(e)
+                .workaround(
+                    "Please exclude the table with block-allow-list, or report its SHOW CREATE TABLE.",
+                )
+        },
+    )
 }

@@ -28,6 +28,11 @@ impl Items {
         });
     }
 
+    /// Adds those that were found beside these.
+    pub fn append(&mut self, other: Items) {
+        self.list.extend(other.list);
+    }
+
     /// All so far.
     pub fn list_mut(&mut self) -> &mut Vec<CheckItem> {
         &mut self.list

@@ -86,27 +86,32 @@ async fn check(request: &CheckRequest, items: &mut Items) {
         return ignored::apply(&subtask.ignore_checks, items);
     }
     let mut target = target::check(&subtask, items).await;
-    if let Some(conn) = &mut target {
-        connections::check(conn, at_target(&subtask), Scope::Downstream, items).await;
-    }
-    let from_files = subtask.task_mode == TaskMode::Load;
     let mut profile = None;
-    if target.is_some() {
-        session::check(&subtask, items).await;
-        profile = Box::pin(profile::check(&subtask, items)).await;
+    if let Some(conn) = &mut target {
+        // On connections of their own, and so side by side.
+        let (mut of_session, mut of_profile) = (Items::default(), Items::default());
+        let of_server = async {
+            target::server(conn, &subtask, items).await;
+            connections::check(conn, at_target(&subtask), Scope::Downstream, items).await;
+        };
+        let session = session::check(&subtask, &mut of_session);
+        ((), (), profile) =
+            tokio::join!(of_server, session, Box::pin(profile::check(&subtask, &mut of_profile)));
+        items.append(of_session);
+        items.append(of_profile);
     }
     // The source need not have what is in the files.
-    if let (Some(mut conn), Some(mut target), false) = (checked, target, from_files) {
-        tables::check(
-            &subtask,
-            &profile.unwrap_or_default(),
-            request.begins_anew,
-            &mut conn,
-            &mut target,
-            items,
-        )
-        .await;
-        start_point::check(request, &source, &subtask, &mut conn, &mut target, items).await;
+    if let (Some(mut conn), Some(mut target), false) = (checked, target, subtask.task_mode == TaskMode::Load)
+    {
+        let goes_on = match checkpoint::exists(&subtask, &mut target).await {
+            Ok(exists) => exists && !request.begins_anew,
+            Err(failure) => {
+                items.fail("target_columns", &failure);
+                return ignored::apply(&subtask.ignore_checks, items);
+            }
+        };
+        tables::check(&subtask, &profile.unwrap_or_default(), goes_on, &mut conn, &mut target, items).await;
+        start_point::check(request, &source, &subtask, goes_on, &mut conn, items).await;
         if !request.begins_anew {
             added::check(&source, &subtask, &others.unwrap_or_default(), &mut conn, &mut target, items).await;
         }

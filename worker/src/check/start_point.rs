@@ -5,7 +5,7 @@ use dm_proto::{
 };
 use mysql_async::Conn;
 
-use super::{Items, checkpoint};
+use super::Items;
 use crate::failure::Failure;
 use crate::upstream::{SourceIdentity, has_binlog_from, in_range, takes_start_time};
 
@@ -19,15 +19,11 @@ pub async fn check(
     request: &CheckRequest,
     source: &SourceConfig,
     subtask: &SubtaskConfig,
+    goes_on: bool,
     conn: &mut Conn,
-    target: &mut Conn,
     items: &mut Items,
 ) {
     let follows = subtask.task_mode == TaskMode::Incremental;
-    let goes_on = match checkpoint::exists(subtask, target).await {
-        Ok(exists) => exists && !request.begins_anew,
-        Err(failure) => return items.fail(ITEM, &failure),
-    };
     let checked = match &subtask.start {
         _ if !request.start_time.is_empty() => match SourceIdentity::read(conn).await {
             Ok(identity) if !identity.is_on("log_bin") => return,

@@ -7,7 +7,7 @@ use dm_schema::TableName;
 use dm_target::Profile;
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::{Items, binlog_db, checkpoint, collations, columns, expressions, sequences, table_map};
+use super::{Items, binlog_db, collations, columns, expressions, sequences, table_map};
 use crate::{
     failure::{Failure, from_mysql},
     unit::rules::{Online, Rules},
@@ -23,7 +23,7 @@ const OTHER_ENGINES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM inform
 pub async fn check(
     subtask: &SubtaskConfig,
     profile: &Profile,
-    begins_anew: bool,
+    goes_on: bool,
     source: &mut Conn,
     target: &mut Conn,
     items: &mut Items,
@@ -88,10 +88,6 @@ pub async fn check(
         .workaround("Please convert them with 'ALTER TABLE ... ENGINE=InnoDB;'.")
     });
     sequences::check(&rules, source, target, items).await;
-    let goes_on = match checkpoint::exists(subtask, target).await {
-        Ok(exists) => exists && !begins_anew,
-        Err(failure) => return items.fail("target_columns", &failure),
-    };
     if !goes_on {
         let own: Vec<&TableName> = pairs.iter().map(|(name, _)| name).collect();
         collations::check(&own, source, profile, items).await;

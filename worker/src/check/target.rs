@@ -13,21 +13,26 @@ use crate::{
 
 /// Gives the connection for further checks when the target could be reached.
 pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Conn> {
-    let mut conn = match downstream::connect(subtask).await {
-        Ok(conn) => conn,
+    match downstream::connect(subtask).await {
+        Ok(conn) => {
+            items.pass("target_connection");
+            Some(conn)
+        }
         Err(failure) => {
             items.fail("target_connection", &failure);
-            return None;
+            None
         }
-    };
-    items.pass("target_connection");
-    if let Err(error) = server(&mut conn, subtask, items).await {
+    }
+}
+
+/// Its settings, and the account's privileges.
+pub async fn server(conn: &mut Conn, subtask: &SubtaskConfig, items: &mut Items) {
+    if let Err(error) = settings(conn, subtask, items).await {
         items.fail(
             "target_server",
             &from_mysql(&error, Scope::Downstream, "fail to read the target's settings"),
         );
     }
-    Some(conn)
 }
 
 /// Without these not one packet can be sent: each writes rows and its own record.
@@ -56,7 +61,7 @@ fn privileges(grants: &Grants, user: &str, items: &mut Items) {
     }
 }
 
-async fn server(
+async fn settings(
     conn: &mut Conn,
     subtask: &SubtaskConfig,
     items: &mut Items,

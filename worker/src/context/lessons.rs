@@ -8,6 +8,7 @@ use std::sync::{
 #[derive(Default)]
 pub struct Lessons {
     send_one_by_one: AtomicBool,
+    send_usual_batches: AtomicBool,
     /// Epoch of the attempt whose last DDL the target refused in a way that says that nothing was carried out; 0 = none.
     refused_ddl: AtomicU64,
     load_with_statements: AtomicBool,
@@ -27,6 +28,17 @@ impl Lessons {
     /// Whether this attempt has to; asked once.
     pub fn take_one_by_one(&self) -> bool {
         self.send_one_by_one.swap(false, Ordering::Relaxed)
+    }
+
+    /// The same of a batch that had grown for a distant target: one by one its transactions would take minutes, so the next attempt
+    /// narrows it down with batches of the usual size.
+    pub fn send_usual_batches(&self) {
+        self.send_usual_batches.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether this attempt has to; asked once.
+    pub fn take_usual_batches(&self) -> bool {
+        self.send_usual_batches.swap(false, Ordering::Relaxed)
     }
 
     /// The target found a transaction too large: batches have a quarter of their size from here on. False where they are small already.

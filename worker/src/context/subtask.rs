@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{Lessons, Process};
-use crate::{desired::Desired, status::SubtaskStatus, upstream::SourceIdentity};
+use crate::{database::Reading, desired::Desired, status::SubtaskStatus, upstream::SourceIdentity};
 
 /// One attempt's surroundings; everything in it stays the same while the attempt lives.
 #[derive(Clone)]
@@ -26,6 +26,8 @@ pub struct SubtaskContext {
     pub identity: SourceIdentity,
     /// What the target can do, as found at the beginning of the attempt.
     pub profile: Arc<Profile>,
+    /// For questions to the target.
+    pub reading: Reading,
     /// The task's parts for its other sources, which may feed the same target tables.
     pub others: Vec<SubtaskConfig>,
     pub status: Arc<SubtaskStatus>,

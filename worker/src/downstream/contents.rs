@@ -42,7 +42,8 @@ impl TargetDefinitions {
         let doing = format!("fail to look what {} holds at the target", quote_identifier(schema));
         let work = async {
             let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, doing.clone());
-            let mut conn = database::open(self.target()).await.map_err(failed)?;
+            // A connection of its own, for `USE`.
+            let mut conn = database::open(self.reading.server()).await.map_err(failed)?;
             let found = read(&mut conn, schema).await.map_err(failed)?;
             // Read-only: how it is closed changes nothing.
             let _ = conn.disconnect().await;

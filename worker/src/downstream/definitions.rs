@@ -1,34 +1,41 @@
 //! Table definitions, read at the target.
-use std::{collections::BTreeSet, sync::Arc};
-
-use dm_proto::{
-    config::Endpoint,
-    error::{Code, Scope},
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::{Duration, Instant},
 };
+
+use dm_proto::error::{Code, Scope};
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, normalise_charset, quote_string, shown};
 use dm_target::{Feature, Profile};
-use mysql_async::{Conn, Row, prelude::Queryable};
 
 use crate::{
     context::SubtaskContext,
-    database,
+    database::{self, Ask as _, Found, Reading, typed},
     failure::{Failure, Next, from_mysql},
 };
 
-const DEADLINE: std::time::Duration = std::time::Duration::from_secs(10);
+const DEADLINE: Duration = Duration::from_secs(10);
 /// MariaDB opens every table that it has to list foreign keys.
-const LISTING: std::time::Duration = std::time::Duration::from_secs(120);
+const LISTING: Duration = Duration::from_secs(120);
+/// So long a definition counts that was read ahead.
+const FRESH: Duration = Duration::from_secs(10);
 
-/// Reads on a connection that is opened when it is first needed and again after an error.
+/// Reads on the attempt's reading connection.
 pub struct TargetDefinitions {
-    target: Endpoint,
+    pub(super) reading: Reading,
     profile: Arc<Profile>,
-    conn: Option<Conn>,
+    /// Read ahead, and when; each is given once.
+    ahead: HashMap<TableName, (Instant, String)>,
 }
 
 impl TargetDefinitions {
     pub fn new(context: &SubtaskContext) -> Self {
-        Self { target: context.subtask.target.clone(), profile: Arc::clone(&context.profile), conn: None }
+        Self {
+            reading: context.reading.clone(),
+            profile: Arc::clone(&context.profile),
+            ahead: HashMap::new(),
+        }
     }
 
     /// Adds to a definition what its text leaves to the server.
@@ -48,18 +55,49 @@ impl TargetDefinitions {
         model
     }
 
-    pub(super) fn target(&self) -> &Endpoint {
-        &self.target
+    /// Before the first of these tables is read: unless that has been done, reads all of them together.
+    pub async fn read_ahead(&mut self, names: Vec<&TableName>) -> Result<(), Failure> {
+        let is_fresh = |name: &&TableName| self.ahead.get(name).is_some_and(|(at, _)| at.elapsed() < FRESH);
+        if names.first().is_none_or(is_fresh) {
+            return Ok(());
+        }
+        let questions: Vec<String> = names.iter().map(|name| show_create(name)).collect();
+        let found = self.ask("fail to read definitions of the target's tables", LISTING, &questions).await?;
+        let named =
+            |(name, found): (&TableName, Found)| Some((name.clone(), (Instant::now(), created(found)?)));
+        self.ahead = names.into_iter().zip(found).filter_map(named).collect();
+        Ok(())
     }
 
     /// `SHOW CREATE TABLE` text; `None` when the table does not exist.
     pub async fn read(&mut self, name: &TableName) -> Result<Option<String>, Failure> {
-        self.read_in(name, None).await
+        match self.ahead.remove(name) {
+            Some((at, create)) if at.elapsed() < FRESH => Ok(Some(create)),
+            _ => self.read_in(name, None).await,
+        }
     }
 
     /// As a session shows it that has its time zone by this statement: defaults of TIMESTAMP columns depend on that.
     pub async fn read_in(&mut self, name: &TableName, zone: Option<&str>) -> Result<Option<String>, Failure> {
-        within(&format!("fail to read the definition of {name}"), self.try_read(name, zone)).await
+        let statements = match zone {
+            None => vec![show_create(name)],
+            Some(zone) => vec![zone.to_owned(), show_create(name), "SET time_zone = '+00:00'".to_owned()],
+        };
+        let found =
+            self.ask(&format!("fail to read the definition of {name}"), DEADLINE, &statements).await?;
+        Ok(found.into_iter().nth(usize::from(zone.is_some())).and_then(created))
+    }
+
+    async fn ask(
+        &mut self,
+        doing: &str,
+        limit: Duration,
+        statements: &[String],
+    ) -> Result<Vec<Found>, Failure> {
+        let asking = async {
+            self.reading.each(statements).await.map_err(|e| from_mysql(&e, Scope::Downstream, doing))
+        };
+        within_time(limit, doing, asking).await
     }
 
     /// The definition parsed, under the name that was asked for.
@@ -85,16 +123,10 @@ impl TargetDefinitions {
     /// Every foreign key of the target: child, parent, whether a rule of it changes rows of the child.
     pub async fn foreign_keys(&mut self) -> Result<Vec<(TableName, TableName, bool)>, Failure> {
         let doing = "fail to read the foreign keys of the target";
-        let work = async {
-            // A connection of its own: it is asked for seldom, and the other one may have been closed meanwhile.
-            let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, doing);
-            let mut conn = database::open(&self.target).await.map_err(failed)?;
-            let keys = database::foreign_keys(&mut conn).await.map_err(failed)?;
-            // Read-only: how it is closed changes nothing.
-            let _ = conn.disconnect().await;
-            Ok(keys)
-        };
-        let listed: Vec<(TableName, TableName, bool)> = within_time(LISTING, doing, work).await?;
+        let listing = self.reading.rows(database::FOREIGN_KEYS.to_owned());
+        let listing = async { listing.await.map_err(|e| from_mysql(&e, Scope::Downstream, doing)) };
+        let listed: Vec<_> =
+            within_time(LISTING, doing, listing).await?.into_iter().map(database::foreign_key).collect();
         if !self.profile.lacks.contains(&Feature::ListedParents) {
             return Ok(listed);
         }
@@ -112,69 +144,36 @@ impl TargetDefinitions {
     /// Columns to which these foreign keys refer, given by child and parent.
     pub async fn referenced_columns(&self, keys: &[(TableName, TableName)]) -> Result<Vec<String>, Failure> {
         let doing = "fail to read to which columns foreign keys of the target refer";
+        let question = |(child, parent): &(TableName, TableName)| {
+            // By the child's name, or the server would open every table that it has.
+            let [schema, table, parent_schema, parent_table] =
+                [&child.schema, &child.table, &parent.schema, &parent.table].map(|name| quote_string(name));
+            let listed_as =
+                if self.profile.lacks.contains(&Feature::ListedParents) { &schema } else { &parent_schema };
+            format!(
+                "SELECT REFERENCED_COLUMN_NAME FROM information_schema.KEY_COLUMN_USAGE \
+                 WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME = {table} \
+                 AND REFERENCED_TABLE_SCHEMA IN ({parent_schema}, {listed_as}) AND REFERENCED_TABLE_NAME = {parent_table}"
+            )
+        };
+        let questions: Vec<String> = keys.iter().map(question).collect();
         let work = async {
-            let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, doing);
-            let mut conn = database::open(&self.target).await.map_err(failed)?;
-            let mut columns: Vec<String> = Vec::new();
-            for (child, parent) in keys {
-                // By the child's name, or the server would open every table that it has.
-                let [schema, table, parent_schema, parent_table] =
-                    [&child.schema, &child.table, &parent.schema, &parent.table]
-                        .map(|name| quote_string(name));
-                let listed_as = if self.profile.lacks.contains(&Feature::ListedParents) {
-                    &schema
-                } else {
-                    &parent_schema
-                };
-                let sql = format!(
-                    "SELECT REFERENCED_COLUMN_NAME FROM information_schema.KEY_COLUMN_USAGE \
-                     WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME = {table} \
-                     AND REFERENCED_TABLE_SCHEMA IN ({parent_schema}, {listed_as}) AND REFERENCED_TABLE_NAME = {parent_table}"
-                );
-                columns.extend(conn.query::<String, _>(sql).await.map_err(failed)?);
-            }
-            // Read-only: how it is closed changes nothing.
-            let _ = conn.disconnect().await;
-            Ok(columns)
+            let found = self.reading.clone().each(&questions).await;
+            let columns = found.and_then(|found| typed(found.into_iter().flatten().flatten().collect()));
+            columns.map_err(|e| from_mysql(&e, Scope::Downstream, doing))
         };
         within(doing, work).await
     }
-
-    async fn try_read(&mut self, name: &TableName, zone: Option<&str>) -> Result<Option<String>, Failure> {
-        let failed = |e: &mysql_async::Error| {
-            from_mysql(e, Scope::Downstream, format!("fail to read the definition of {name}"))
-        };
-        // An idle connection may have been closed by the server meanwhile: one fresh attempt.
-        for fresh in [false, true] {
-            let mut conn = match self.conn.take().filter(|_| !fresh) {
-                Some(conn) => conn,
-                None => database::open(&self.target).await.map_err(|e| failed(&e))?,
-            };
-            match show(&mut conn, name, zone).await {
-                Ok(row) => {
-                    self.conn = Some(conn);
-                    let create = row.and_then(|r| r.get_opt::<String, _>(1)).and_then(Result::ok);
-                    return Ok(create.map(|create| shown(&create).into_owned()));
-                }
-                Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049) => {
-                    self.conn = Some(conn);
-                    return Ok(None);
-                }
-                Err(e) if fresh => return Err(failed(&e)),
-                Err(_) => {}
-            }
-        }
-        Ok(None)
-    }
 }
 
-async fn show(conn: &mut Conn, name: &TableName, zone: Option<&str>) -> mysql_async::Result<Option<Row>> {
-    let show = format!("SHOW CREATE TABLE {}", name.quoted());
-    let Some(zone) = zone else { return conn.query_first(show).await };
-    conn.query_drop(zone).await?;
-    let row = conn.query_first(show).await;
-    conn.query_drop("SET time_zone = '+00:00'").await?;
-    row
+pub fn show_create(name: &TableName) -> String {
+    format!("SHOW CREATE TABLE {}", name.quoted())
+}
+
+/// The definition in the answer to that.
+pub fn created(found: Found) -> Option<String> {
+    let create: String = found?.first()?.get_opt(1)?.ok()?;
+    Some(shown(&create).into_owned())
 }
 
 /// A target that hangs must not be waited for in silence.
@@ -186,7 +185,7 @@ pub(super) async fn within<T>(
 }
 
 async fn within_time<T>(
-    limit: std::time::Duration,
+    limit: Duration,
     doing: &str,
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {

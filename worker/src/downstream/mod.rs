@@ -4,7 +4,7 @@ mod definitions;
 mod time_zone;
 
 pub use contents::Contents;
-pub use definitions::TargetDefinitions;
+pub use definitions::{TargetDefinitions, created, show_create};
 
 use std::time::Duration;
 

@@ -1,11 +1,10 @@
 //! In which time zone columns of the target's own get the present time.
 use dm_proto::error::{Code, Scope};
 use dm_schema::quote_string;
-use mysql_async::prelude::Queryable;
 
 use super::TargetDefinitions;
 use crate::{
-    database,
+    database::Ask as _,
     failure::{Failure, from_mysql},
 };
 
@@ -15,19 +14,17 @@ impl TargetDefinitions {
         let doing = "ask the target for its time zone";
         let work = async {
             let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, doing);
-            let mut conn = database::open(self.target()).await.map_err(failed)?;
+            let mut reading = self.reading.clone();
             let zone = match wanted {
                 Some(zone) => Some(zone.to_owned()),
-                None => conn.query_first("SELECT @@GLOBAL.time_zone").await.map_err(failed)?,
+                None => reading.rows("SELECT @@GLOBAL.time_zone".to_owned()).await.map_err(failed)?.pop(),
             };
             let zone = zone.unwrap_or_else(|| "SYSTEM".to_owned());
             let sql = format!(
                 "SELECT CONVERT_TZ('2020-01-01 00:00:00', '+00:00', {}) IS NOT NULL",
                 quote_string(&zone)
             );
-            let known: Option<bool> = conn.query_first(sql).await.map_err(failed)?;
-            // Read-only: how it is closed changes nothing.
-            let _ = conn.disconnect().await;
+            let known: Option<bool> = reading.rows(sql).await.map_err(failed)?.pop();
             if known == Some(true) { Ok(zone) } else { Err(unknown(&zone)) }
         };
         super::definitions::within(doing, work).await

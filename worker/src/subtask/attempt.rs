@@ -8,7 +8,7 @@ use dm_proto::{
 };
 use dm_target::{
     Attachment, LOAD_STREAM, Profile, Resume, TargetError, TargetSpec, create_meta, foreign_owner, probe,
-    remove_meta,
+    probe_rows, remove_meta,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -17,8 +17,9 @@ use tracing::{info, warn};
 use super::take_overs::TakeOvers;
 use crate::{
     context::{Lessons, Process, SubtaskContext, lanes, target_address, target_spec},
+    database::Reading,
     desired::Desired,
-    failure::Failure,
+    failure::{Failure, Next},
     status::{NeededBinlog, SubtaskStatus},
     unit::{
         Unit, UnitEnd,
@@ -55,12 +56,8 @@ impl Attempt {
         if context.subtask.task_mode == TaskMode::Dump {
             return self.dump(&context).await;
         }
-        let Some(()) = self.until_drained(self.meta(&mut context)).await? else {
+        let Some(chosen) = self.until_drained(Box::pin(self.choose(&mut context))).await? else {
             return Ok(UnitEnd::Drained);
-        };
-        let chosen = match self.until_drained(self.choose(&context)).await? {
-            None => return Ok(UnitEnd::Drained),
-            Some(chosen) => chosen,
         };
         // A full copy has no second life: whoever comes after its end only sees that it is done.
         let Some((unit, attachment, resume)) = chosen else { return Ok(UnitEnd::Finished) };
@@ -147,6 +144,7 @@ impl Attempt {
             source_id: self.source_id.clone(),
             task: self.task.clone(),
             source,
+            reading: Reading::new(subtask.target.clone()),
             subtask,
             identity,
             profile,
@@ -182,8 +180,8 @@ impl Attempt {
     }
 
     /// Nothing is written to the target before the leader has committed that it will be; a missing row afterwards
-    /// is a loss and not a first start.
-    async fn meta(&self, context: &mut SubtaskContext) -> Result<(), Failure> {
+    /// is a loss and not a first start. Says whether it is known that no stream has begun there.
+    async fn meta(&self, context: &SubtaskContext) -> Result<bool, Failure> {
         if self.desired.meta == MetaStage::MetaNone {
             // Whoever starts a task takes over what a cluster that was lost has left. From that one, once: what is committed now names it.
             let owner = foreign_owner(&target_spec(context)).await.map_err(|e| self.target_error(&e))?;
@@ -191,26 +189,35 @@ impl Attempt {
             self.wait_for_meta(MetaStage::MetaCreating).await?;
         }
         let desired = self.changes.borrow().clone();
-        let created = desired.as_ref().is_some_and(|d| d.meta == MetaStage::MetaCreated);
-        if !created {
-            let mut spec = target_spec(context);
-            spec.may_create = true;
-            spec.adopt = self.desired.adopt_meta;
-            let adopts = desired.map(|d| d.adopts).filter(|cluster| !cluster.is_empty());
-            spec.adopt_from = self.may_take_from().or(adopts);
-            create_meta(&spec).await.map_err(|e| self.target_error(&e))?;
-            // Once the stage is CREATED, an earlier life's rows are no longer meant; a start time overrides them, too.
-            if self.desired.remove_meta || !self.desired.start_time.is_empty() {
-                remove_meta(&spec).await.map_err(|e| self.target_error(&e))?;
-            }
-            info!("progress tables exist at the target");
-            self.wait_for_meta(MetaStage::MetaCreated).await?;
+        if desired.as_ref().is_some_and(|d| d.meta == MetaStage::MetaCreated) {
+            return Ok(false);
         }
-        if context.profile.load_data.is_none() {
-            // Now there is a table for scratch rows.
-            context.profile = self.profile(&context.subtask).await?;
+        let mut spec = target_spec(context);
+        spec.may_create = true;
+        spec.adopt = self.desired.adopt_meta;
+        let adopts = desired.map(|d| d.adopts).filter(|cluster| !cluster.is_empty());
+        spec.adopt_from = self.may_take_from().or(adopts);
+        let begun = create_meta(&spec).await.map_err(|e| self.target_error(&e))?;
+        // Once the stage is CREATED, an earlier life's rows are no longer meant; a start time overrides them, too.
+        let removes = self.desired.remove_meta || !self.desired.start_time.is_empty();
+        if removes {
+            remove_meta(&spec).await.map_err(|e| self.target_error(&e))?;
         }
-        Ok(())
+        info!("progress tables exist at the target");
+        self.wait_for_meta(MetaStage::MetaCreated).await?;
+        Ok(removes || !begun)
+    }
+
+    /// The profile with what is tried on scratch rows, now that there is a table for them.
+    async fn whole_profile(&self, context: &SubtaskContext) -> Result<Arc<Profile>, Failure> {
+        let mut profile = Arc::clone(&context.profile);
+        if profile.load_data.is_none() {
+            let (address, schema) = (target_address(&context.subtask), &context.subtask.meta_schema);
+            let tried = probe_rows(&address, schema, &self.task, Arc::make_mut(&mut profile)).await;
+            tried.map_err(|e| self.target_error(&e))?;
+            self.status.set_target_profile(profile.to_string());
+        }
+        Ok(profile)
     }
 
     async fn wait_for_meta(&self, stage: MetaStage) -> Result<(), Failure> {
@@ -226,11 +233,24 @@ impl Attempt {
         }
     }
 
-    /// Takes over and sees in the target's rows what comes next; `None` when nothing does.
+    /// Makes the meta tables where it may, takes over and sees in the target's rows what comes next; `None` when nothing does.
     async fn choose(
         &self,
-        context: &SubtaskContext,
+        context: &mut SubtaskContext,
     ) -> Result<Option<(Box<dyn Unit>, Attachment, Resume)>, Failure> {
+        let is_first = self.meta(context).await? && context.subtask.task_mode != TaskMode::Incremental;
+        let loads = async { Ok(is_first && DmTables::read(context, true).await?.checkpoint.is_none()) };
+        let (profile, loads) = tokio::try_join!(Box::pin(self.whole_profile(context)), Box::pin(loads))?;
+        context.profile = profile;
+        let context = &*context;
+        if loads {
+            // No need to look into the main stream first.
+            let (attachment, resume) = self.load_stream(context).await?;
+            if resume.checkpoint.is_some() {
+                return Err(Failure::internal("a stream has begun at the target meanwhile").next(Next::Retry));
+            }
+            return Ok(Some((Box::new(LoadUnit { added: None }), attachment, resume)));
+        }
         let (attachment, resume) = self.main_stream(context).await?;
         if resume.checkpoint.is_some() && !context.subtask.task_mode.syncs() {
             self.status.set_unit("Load");
@@ -258,13 +278,17 @@ impl Attempt {
         if let Err(error) = attachment.close().await {
             warn!(%error, "closing the main stream's connections");
         }
+        let (attachment, resume) = self.load_stream(context).await?;
+        Ok(Some((Box::new(LoadUnit { added }), attachment, resume)))
+    }
+
+    async fn load_stream(&self, context: &SubtaskContext) -> Result<(Attachment, Resume), Failure> {
         let mut spec = target_spec(context);
         spec.stream = LOAD_STREAM;
         spec.lanes = lanes(context.subtask.loader.pool_size);
         // Tables come in any order; the snapshot's rows belong together.
         spec.foreign_key_checks = false;
-        let (attachment, resume) = self.take_over(spec).await?;
-        Ok(Some((Box::new(LoadUnit { added }), attachment, resume)))
+        self.take_over(spec).await
     }
 
     async fn main_stream(&self, context: &SubtaskContext) -> Result<(Attachment, Resume), Failure> {

@@ -1,5 +1,6 @@
 //! Running a DDL between intent and done.
 
+use bytes::Bytes;
 use dm_failpoints::{Failpoint, hold};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -146,8 +147,8 @@ impl Shared {
 
     async fn run_statement(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
         let packet = self.spec.limits.packet;
-        for statement in &record.session {
-            link.run(statement.as_bytes(), packet).await?;
+        if !record.session.is_empty() {
+            link.run(record.session.join(";").as_bytes(), packet).await?;
         }
         hold(Failpoint::BeforeDdl);
         let begun = tokio::time::Instant::now();
@@ -163,9 +164,7 @@ impl Shared {
         }
         self.state().times.add_ddl(begun.elapsed());
         if !record.session.is_empty() {
-            for statement in session::for_writing(&self.spec) {
-                link.run(statement.as_bytes(), packet).await?;
-            }
+            link.run(session::for_writing(&self.spec).join(";").as_bytes(), packet).await?;
         }
         Ok(())
     }
@@ -173,7 +172,9 @@ impl Shared {
     async fn send_ddl(&self, link: &mut Link, record: &DdlRecord, sql: &[u8]) -> Result<(), TargetError> {
         let begun = tokio::time::Instant::now();
         loop {
-            match link.run(sql, self.spec.limits.ddl).await {
+            let answers = link.packet(sql, &Bytes::new(), self.spec.limits.ddl).await;
+            self.state().refused_statement = answers.as_ref().err().map_or(0, |e| e.statement);
+            match answers.map_err(|e| e.error) {
                 Ok(_) => return Ok(()),
                 Err(TargetError::Sql { code: 1242, .. }) if record.jobs.is_some() => return Err(moved(link)),
                 // Somebody holds a lock on the table; nothing has been changed. Whether there is a job only the server's list says.

@@ -2,12 +2,10 @@
 //! each that has changed since. A server that logs whole rows would write them to its binlog with every checkpoint otherwise.
 
 use crate::error::TargetError;
-use crate::link::Link;
 use crate::literal::{self, text_string};
 use crate::names::Names;
 use crate::packet::Packet;
 use crate::resume::{CheckpointRow, Definition};
-use crate::rows::missing_table;
 use crate::spec::TargetSpec;
 
 /// `table_name` of the rows that are no table's; the schema of these is empty.
@@ -83,23 +81,22 @@ pub(crate) fn write(packet: &mut Packet, spec: &TargetSpec, names: &Names, rows:
     }
 }
 
-/// Adds to the checkpoint what this table has of it.
-pub(crate) async fn complete(
-    link: &mut Link,
-    spec: &TargetSpec,
-    names: &Names,
+pub(crate) fn query(spec: &TargetSpec, names: &Names) -> String {
+    format!(
+        "SELECT `schema_name`, `table_name`, `definition` FROM {} WHERE `source_id` = {}",
+        names.definition,
+        text_string(&spec.source_id)
+    )
+}
+
+/// Adds to the checkpoint what that query has found.
+pub(crate) fn complete(
     checkpoint: &mut CheckpointRow,
+    found: Vec<(String, String, Vec<u8>)>,
 ) -> Result<(), TargetError> {
     if !has_moved(&checkpoint.schemas) {
         return Ok(());
     }
-    let query = format!(
-        "SELECT `schema_name`, `table_name`, `definition` FROM {} WHERE `source_id` = {}",
-        names.definition,
-        text_string(&spec.source_id)
-    );
-    let found: Vec<(String, String, Vec<u8>)> =
-        link.rows(&query, spec.limits.packet).await.map_err(missing_table)?;
     let mut all = None;
     let mut rows = Vec::with_capacity(found.len());
     for (schema, table, text) in found {

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use dm_dial::{Outcome, outcome};
+use dm_dial::{Outcome, Reply, outcome};
 use futures::{StreamExt as _, stream};
 use mysql_async::prelude::{FromRow, Queryable as _};
-use mysql_async::{Conn, OptsBuilder};
-use tokio::time::timeout;
+use mysql_async::{Conn, OptsBuilder, Row};
+use tokio::time::{Instant, timeout};
 
 use crate::error::TargetError;
+use crate::results::Results;
 use crate::session;
 use crate::spec::{TargetAddress, TargetSpec};
 
@@ -38,6 +39,8 @@ pub(crate) struct Link {
     pub(crate) name: String,
     /// It tries what a server can do, and outlives what that refuses.
     trying: bool,
+    /// The shortest time that questions have taken: little more than a round trip.
+    pub(crate) quickest: Duration,
 }
 
 /// What carries it.
@@ -50,22 +53,31 @@ enum Wire {
 impl Link {
     /// Connects and sets up the session.
     pub(crate) async fn open(spec: &TargetSpec, name: &str) -> Result<Self, TargetError> {
+        Ok(Self::open_asking(spec, name, &[]).await?.0)
+    }
+
+    /// The same, with short questions in the packet of the settings.
+    pub(crate) async fn open_asking(
+        spec: &TargetSpec,
+        name: &str,
+        questions: &[String],
+    ) -> Result<(Self, Results), TargetError> {
+        let settings = session::for_writing(spec);
+        let mut answered = Vec::new();
         let opening = async {
-            #[cfg(feature = "simulation")]
-            if let Some(connecting) = crate::simulation::connect(spec) {
-                let mut session = connecting.await.map_err(mysql_async::Error::from)?;
-                for statement in session::for_writing(spec) {
-                    session.query(statement.as_bytes()).await?;
-                }
-                return Ok(Wire::Simulated(session));
+            let mut wire = dial(spec).await?;
+            for reply in until_refused(&mut wire, &[&settings, questions].concat()).await? {
+                answered.push(reply?);
             }
-            let mut conn = connect(&spec.address).await?;
-            for statement in session::for_writing(spec) {
-                conn.query_drop(statement).await?;
-            }
-            Ok::<_, mysql_async::Error>(Wire::Server(conn))
+            Ok(wire)
         };
-        Self::opened(Box::pin(opening), name, spec.limits.connect).await
+        let link = Self::opened(Box::pin(opening), name, spec.limits.connect).await?;
+        Ok((link, Results::new(answered).after(settings.len())))
+    }
+
+    /// From here on a statement that is refused leaves it open.
+    pub(crate) fn trying(self) -> Self {
+        Self { trying: true, ..self }
     }
 
     /// Connects for [`crate::probe`].
@@ -75,7 +87,7 @@ impl Link {
             conn.query_drop(session::FOR_TRYING).await?;
             Ok(Wire::Server(conn))
         };
-        Ok(Self { trying: true, ..Self::opened(Box::pin(opening), "probe", deadline).await? })
+        Ok(Self::opened(Box::pin(opening), "probe", deadline).await?.trying())
     }
 
     async fn opened(
@@ -84,7 +96,9 @@ impl Link {
         deadline: Duration,
     ) -> Result<Self, TargetError> {
         match timeout(deadline, opening).await {
-            Ok(Ok(conn)) => Ok(Self { conn: Some(conn), name: name.to_owned(), trying: false }),
+            Ok(Ok(conn)) => {
+                Ok(Self { conn: Some(conn), name: name.to_owned(), trying: false, quickest: Duration::MAX })
+            }
             Ok(Err(e)) => Err(TargetError::from_driver(&e, name, "connecting")),
             Err(_) => Err(TargetError::Timeout { what: format!("connecting {name}"), after: deadline }),
         }
@@ -161,37 +175,71 @@ impl Link {
             .ok_or_else(|| TargetError::Misuse { message: "a statement without answer".to_owned() })
     }
 
-    /// Runs one query.
-    pub(crate) async fn rows<T>(&mut self, sql: &str, deadline: Duration) -> Result<Vec<T>, TargetError>
-    where
-        T: FromRow + Send + 'static,
-    {
+    /// Sends statements in one packet, and gives a reply to each up to the first that is refused.
+    async fn replies(
+        &mut self,
+        statements: &[String],
+        deadline: Duration,
+    ) -> Result<Vec<Result<Vec<Row>, TargetError>>, TargetError> {
         let mut conn = self.take()?;
-        match timeout(deadline, try_rows(&mut conn, sql)).await {
-            Ok(Ok(rows)) => {
-                self.conn = Some(conn);
-                Ok(rows)
+        let begun = Instant::now();
+        let Ok(replies) = timeout(deadline, until_refused(&mut conn, statements)).await else {
+            return Err(TargetError::Timeout { what: format!("a query of {}", self.name), after: deadline });
+        };
+        self.quickest = self.quickest.min(begun.elapsed());
+        let replies = match replies {
+            Ok(replies) => replies.into_iter().map(|reply| reply.map_err(mysql_async::Error::from)).collect(),
+            Err(error) => vec![Err(error)],
+        };
+        match replies.last() {
+            Some(Err(error)) if !self.outlives(error) => {
+                shut(conn).await;
+                return Err(TargetError::from_driver(error, &self.name, "reading"));
             }
-            Ok(Err(e)) => {
-                if self.outlives(&e) {
-                    self.conn = Some(conn);
-                } else {
-                    shut(conn).await;
-                }
-                Err(TargetError::from_driver(&e, &self.name, "reading"))
-            }
-            Err(_) => {
-                Err(TargetError::Timeout { what: format!("a query of {}", self.name), after: deadline })
-            }
+            _ => self.conn = Some(conn),
         }
+        let failed = |error| TargetError::from_driver(&error, &self.name, "reading");
+        Ok(replies.into_iter().map(|reply| reply.map_err(failed)).collect())
+    }
+
+    /// Runs statements, at least one, in one round trip; the first that is refused is the error.
+    pub(crate) async fn ask(
+        &mut self,
+        statements: &[String],
+        deadline: Duration,
+    ) -> Result<Results, TargetError> {
+        self.replies(statements, deadline).await?.into_iter().collect::<Result<_, _>>().map(Results::new)
+    }
+
+    /// Runs every statement, on a connection that is [`Self::trying`]. Each that is refused before the last costs a round trip.
+    pub(crate) async fn each(
+        &mut self,
+        statements: &[String],
+        deadline: Duration,
+    ) -> Result<Vec<Result<Vec<Row>, TargetError>>, TargetError> {
+        let mut all = Vec::with_capacity(statements.len());
+        while let Some(left @ [_, ..]) = statements.get(all.len()..) {
+            all.extend(self.replies(left, deadline).await?);
+        }
+        Ok(all)
+    }
+
+    /// Runs one query.
+    pub(crate) async fn rows<T: FromRow>(
+        &mut self,
+        sql: &str,
+        deadline: Duration,
+    ) -> Result<Vec<T>, TargetError> {
+        self.ask(&[sql.to_owned()], deadline).await?.rows()
     }
 
     /// Runs one query and gives its first row.
-    pub(crate) async fn first<T>(&mut self, sql: &str, deadline: Duration) -> Result<Option<T>, TargetError>
-    where
-        T: FromRow + Send + 'static,
-    {
-        Ok(self.rows(sql, deadline).await?.into_iter().next())
+    pub(crate) async fn first<T: FromRow>(
+        &mut self,
+        sql: &str,
+        deadline: Duration,
+    ) -> Result<Option<T>, TargetError> {
+        self.ask(&[sql.to_owned()], deadline).await?.first()
     }
 
     /// COM_PING: keeps the session below its `wait_timeout` and notices a dead peer.
@@ -218,6 +266,14 @@ impl Link {
             shut(conn).await;
         }
     }
+}
+
+async fn dial(spec: &TargetSpec) -> mysql_async::Result<Wire> {
+    #[cfg(feature = "simulation")]
+    if let Some(connecting) = crate::simulation::connect(spec) {
+        return Ok(Wire::Simulated(connecting.await?));
+    }
+    connect(&spec.address).await.map(Wire::Server)
 }
 
 async fn connect(address: &TargetAddress) -> mysql_async::Result<Conn> {
@@ -288,7 +344,7 @@ async fn read_answers(
             let reply = timeout(deadline, session.query(sql)).await.map_err(|_| None)?;
             let reply = reply.map_err(|e| Some(e.into()))?;
             answers.extend(reply.answers.iter().map(|&(affected, warnings)| Answer { affected, warnings }));
-            return reply.outcome().map(drop).map_err(Some);
+            return reply.refusal().map_or(Ok(()), |refusal| Err(Some(refusal.into())));
         }
     };
     let mut result = timeout(deadline, conn.query_iter(sql)).await.map_err(|_| None)?.map_err(Some)?;
@@ -303,17 +359,10 @@ async fn read_answers(
     }
 }
 
-async fn try_rows<T>(wire: &mut Wire, sql: &str) -> mysql_async::Result<Vec<T>>
-where
-    T: FromRow + Send + 'static,
-{
-    let rows = match wire {
-        Wire::Server(conn) => conn.query_iter(sql).await?.try_collect_and_drop::<T>().await?,
+async fn until_refused(wire: &mut Wire, statements: &[String]) -> mysql_async::Result<Vec<Reply>> {
+    match wire {
+        Wire::Server(conn) => dm_dial::until_refused(conn, statements).await,
         #[cfg(feature = "simulation")]
-        Wire::Simulated(session) => {
-            let rows = session.query(sql.as_bytes()).await?.outcome()?;
-            rows.into_iter().map(T::from_row_opt).collect()
-        }
-    };
-    rows.into_iter().map(|row| row.map_err(|e| mysql_async::Error::Other(Box::new(e)))).collect()
+        Wire::Simulated(session) => Ok(session.query(statements.join(";").as_bytes()).await?.replies()),
+    }
 }

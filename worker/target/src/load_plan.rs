@@ -25,8 +25,13 @@ impl Shared {
         let source = literal::text_string(&self.spec.source_id);
         let clear = format!("DELETE FROM {} WHERE `source_id` = {source}", self.names.load);
         hold(Failpoint::BeforePlan);
-        self.control_packet(control, &[], |packet| packet.record(clear.as_bytes())).await?;
-        self.insert_chunks(control, chunks).await?;
+        let mut statements = vec![clear.into_bytes()];
+        statements.extend(self.insert_chunks(chunks));
+        let (first, rest) = statements.split_at(statements.len().min(2));
+        self.control_packet(control, &[], |packet| first.iter().for_each(|sql| packet.record(sql))).await?;
+        for sql in rest {
+            self.control_packet(control, &[], |packet| packet.record(sql)).await?;
+        }
         let mut marker = format!("{}({source}, {MARKER}, '', '', ", self.insert_into_load()).into_bytes();
         literal::blob(&mut marker, note);
         marker.extend_from_slice(b", 0, 0, 'planned')");
@@ -48,7 +53,9 @@ impl Shared {
         let source = literal::text_string(&self.spec.source_id);
         let load = &self.names.load;
         hold(Failpoint::BeforePlan);
-        self.insert_chunks(control, added).await?;
+        for sql in self.insert_chunks(added) {
+            self.control_packet(control, &[], |packet| packet.record(&sql)).await?;
+        }
         let mut noted = format!("UPDATE {load} SET `bounds` = ").into_bytes();
         literal::blob(&mut noted, note);
         noted.extend_from_slice(format!(" WHERE `source_id` = {source} AND `chunk` = {MARKER}").as_bytes());
@@ -81,11 +88,9 @@ impl Shared {
         )
     }
 
-    async fn insert_chunks(
-        &self,
-        control: &mut ControlLane,
-        chunks: &[LoadChunk],
-    ) -> Result<(), TargetError> {
+    /// Statements that store the chunks, each for a packet of its own.
+    fn insert_chunks(&self, chunks: &[LoadChunk]) -> Vec<Vec<u8>> {
+        let mut statements = Vec::new();
         let source = literal::text_string(&self.spec.source_id);
         let insert = self.insert_into_load();
         let mut sql = insert.clone().into_bytes();
@@ -101,10 +106,10 @@ impl Shared {
             literal::blob(&mut sql, &chunk.bounds);
             sql.extend_from_slice(b", 0, 0, 'planned')");
             if sql.len() >= PLAN_PACKET || index + 1 == chunks.len() {
-                self.control_packet(control, &[], |packet| packet.record(&sql)).await?;
+                statements.push(sql.clone());
                 sql.truncate(insert.len());
             }
         }
-        Ok(())
+        statements
     }
 }

@@ -6,6 +6,7 @@ use crate::error::TargetError;
 use crate::link::Link;
 use crate::literal::{ident, text_string};
 use crate::names::{CONTROL_LANE, Names};
+use crate::results::Results;
 use crate::rows;
 use crate::spec::{MAIN_STREAM, TargetSpec};
 
@@ -16,21 +17,24 @@ const END: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_b
 /// Meta stage CREATING: creates database, tables and the bare lane -1 row (epoch 0) where they are missing; idempotent.
 /// Needs `may_create`; rows of another cluster become ours with `adopt` or `adopt_from`. They do so once: later that cluster may take them back in the
 /// same way, and two clusters never take them from each other in turn.
-pub async fn create_meta(spec: &TargetSpec) -> Result<(), TargetError> {
+///
+/// Says whether a stream has begun in the rows that are there.
+pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
     if !spec.may_create {
         return Err(TargetError::Misuse {
             message: "the meta tables may only be created in stage CREATING".to_owned(),
         });
     }
     let names = Names::new(spec);
-    let mut link = Link::open(spec, "meta").await?;
-    let mut statements = Vec::new();
     let schema = format!(
         "SELECT 1 FROM information_schema.schemata WHERE schema_name = {}",
         text_string(&spec.meta_schema)
     );
+    let (link, mut schemas) = Link::open_asking(spec, "meta", &[schema]).await?;
+    let mut link = link.trying();
+    let mut statements = Vec::new();
     // Asked first: the privilege to create it is not needed where it exists.
-    if link.first::<u8>(&schema, spec.limits.packet).await?.is_none() {
+    if schemas.first::<u8>()?.is_none() {
         statements.push(format!("CREATE DATABASE IF NOT EXISTS {}", names.schema));
     }
     let [lane, others @ ..] = tables(&names);
@@ -46,12 +50,22 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<(), TargetError> {
     // is about to commit "created", and a lost row would stop the task.
     statements.extend(others);
     hold(Failpoint::BeforeMeta);
-    for statement in &statements {
-        link.run(statement.as_bytes(), spec.limits.packet).await?;
+    link.run(statements.join(";").as_bytes(), spec.limits.packet).await?;
+    // DM's table last: the others are answered also where it is refused.
+    let mut asked = engine_queries(spec).to_vec();
+    asked.push(dm_table(spec, &names));
+    let mut answers = link.each(&asked, spec.limits.packet).await?;
+    match answers.pop() {
+        // sql_require_primary_key, or MySQL 5.6, which has no type JSON: DM could not keep its checkpoint here either.
+        Some(Err(TargetError::Sql { code: 1064 | 3750, message, .. })) => {
+            tracing::warn!(source = %spec.source_id, task = %spec.task, %message, "the target refuses DM's checkpoint table");
+        }
+        Some(Err(error)) => return Err(error),
+        _ => {}
     }
-    create_dm_table(spec, &names).await?;
-    check_engine(&mut link, spec).await?;
+    check_engines(spec, &mut Results::new(answers.into_iter().collect::<Result<_, _>>()?))?;
     let source = text_string(&spec.source_id);
+    let mut last = Vec::new();
     if spec.adopt || spec.adopt_from.is_some() {
         let from = spec.adopt_from.as_ref().filter(|_| !spec.adopt);
         let from = from.map(|cluster| format!(" AND `cluster_id` = {}", text_string(cluster)));
@@ -61,37 +75,24 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<(), TargetError> {
             text_string(&spec.cluster_id),
             from.unwrap_or_default()
         );
-        link.run(adopt.as_bytes(), spec.limits.packet).await?;
+        last.push(adopt);
     }
-    let found: Option<String> = link
-        .first(
-            &format!(
-                "SELECT `cluster_id` FROM {} WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} AND `lane` = {CONTROL_LANE}",
-                names.lane,
-            ),
-            spec.limits.packet,
-        )
-        .await?;
+    last.push(rows::control_query(spec, &names, false));
+    let found = rows::lane_rows(&mut link.ask(&last, spec.limits.packet).await?.after(last.len() - 1))?;
     link.close().await;
     hold(Failpoint::AfterMeta);
-    match found {
-        Some(cluster) => spec.check_owner(&cluster),
-        None => Err(TargetError::MetaMissing { what: "the row of lane -1".to_owned() }),
-    }
+    let control = rows::control_of(&found)?;
+    spec.check_owner(&control.cluster_id)?;
+    Ok(control.generation > 0)
 }
 
 /// The cluster whose rows the target has for this task and source, if it is not ours. Reads only.
 pub async fn foreign_owner(spec: &TargetSpec) -> Result<Option<String>, TargetError> {
     let names = Names::new(spec);
-    let mut link = Link::open(spec, "meta").await?;
-    let [lane, ..] = Names::unquoted(spec);
-    let there = format!(
-        "SELECT engine FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
-        text_string(&spec.meta_schema),
-        text_string(&lane)
-    );
-    let rows = match link.first::<Option<String>>(&there, spec.limits.packet).await? {
-        Some(_) => rows::lanes(&mut link, spec, &names, "", false).await?,
+    let [lane, ..] = engine_queries(spec);
+    let (mut link, mut there) = Link::open_asking(spec, "meta", &[lane]).await?;
+    let rows = match there.first::<Option<String>>()? {
+        Some(_) => rows::lanes(&mut link, spec, &names, false).await?,
         None => Vec::new(),
     };
     link.close().await;
@@ -100,8 +101,8 @@ pub async fn foreign_owner(spec: &TargetSpec) -> Result<Option<String>, TargetEr
 }
 
 /// DM's form of the checkpoint, exactly as DM makes it.
-async fn create_dm_table(spec: &TargetSpec, names: &Names) -> Result<(), TargetError> {
-    let sql = format!(
+fn dm_table(spec: &TargetSpec, names: &Names) -> String {
+    format!(
         "CREATE TABLE IF NOT EXISTS {}.{} (id VARCHAR(32) NOT NULL, cp_schema VARCHAR(128) NOT NULL, \
          cp_table VARCHAR(128) NOT NULL, binlog_name VARCHAR(128), binlog_pos INT UNSIGNED, binlog_gtid TEXT, \
          exit_safe_binlog_name VARCHAR(128) DEFAULT '', exit_safe_binlog_pos INT UNSIGNED DEFAULT 0, \
@@ -111,19 +112,7 @@ async fn create_dm_table(spec: &TargetSpec, names: &Names) -> Result<(), TargetE
          UNIQUE KEY uk_id_schema_table (id, cp_schema, cp_table)) ENGINE=InnoDB",
         names.schema,
         ident(&format!("{}_syncer_checkpoint", spec.task))
-    );
-    let mut link = Link::open(spec, "meta").await?;
-    let created = link.run(sql.as_bytes(), spec.limits.packet).await;
-    link.close().await;
-    match created {
-        Ok(_) => Ok(()),
-        // sql_require_primary_key, or MySQL 5.6, which has no type JSON: DM could not keep its checkpoint here either.
-        Err(TargetError::Sql { code: 1064 | 3750, message, .. }) => {
-            tracing::warn!(source = %spec.source_id, task = %spec.task, %message, "the target refuses DM's checkpoint table");
-            Ok(())
-        }
-        Err(error) => Err(error),
-    }
+    )
 }
 
 fn tables(names: &Names) -> [String; 5] {
@@ -170,48 +159,45 @@ fn definitions(names: &Names) -> String {
     )
 }
 
-/// Versions before this table have not made it.
+/// Makes the table of definitions, which versions before it have not made.
 pub(crate) async fn add_definitions(
     link: &mut Link,
     spec: &TargetSpec,
     names: &Names,
 ) -> Result<(), TargetError> {
-    let [.., table] = Names::unquoted(spec);
-    if engine(link, spec, &table).await?.is_none() {
-        link.run(definitions(names).as_bytes(), spec.limits.packet).await?;
+    link.run(definitions(names).as_bytes(), spec.limits.packet).await?;
+    match check_engines(spec, &mut link.ask(&engine_queries(spec), spec.limits.packet).await?)? {
+        true => Ok(()),
+        false => Err(TargetError::MetaMissing { what: format!("table {}", names.definition) }),
     }
-    check_table(link, spec, &table).await
 }
 
-/// The tables that every version makes exist and are transactional; otherwise nothing may be written.
-pub(crate) async fn check_engine(link: &mut Link, spec: &TargetSpec) -> Result<(), TargetError> {
-    let [always @ .., _] = Names::unquoted(spec);
-    for table in always {
-        check_table(link, spec, &table).await?;
-    }
-    Ok(())
+/// For the engine of each table; no row where there is no such table.
+pub(crate) fn engine_queries(spec: &TargetSpec) -> [String; 5] {
+    Names::unquoted(spec).map(|table| {
+        format!(
+            "SELECT engine FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
+            text_string(&spec.meta_schema),
+            text_string(&table)
+        )
+    })
 }
 
-async fn check_table(link: &mut Link, spec: &TargetSpec, table: &str) -> Result<(), TargetError> {
-    match engine(link, spec, table).await? {
-        Some(Some(engine)) if engine.eq_ignore_ascii_case("InnoDB") => Ok(()),
+/// The tables that every version makes exist, and all are transactional; otherwise nothing may be written. Says whether the one of
+/// definitions is there.
+pub(crate) fn check_engines(spec: &TargetSpec, engines: &mut Results) -> Result<bool, TargetError> {
+    let mut is_there = |table: &str| match engines.first::<Option<String>>()? {
+        Some(Some(engine)) if engine.eq_ignore_ascii_case("InnoDB") => Ok(true),
         Some(engine) => Err(TargetError::FenceNotHeld {
             what: format!("meta table {table} has engine {engine:?}, it must be InnoDB"),
         }),
-        None => Err(TargetError::MetaMissing { what: format!("table {}.{table}", spec.meta_schema) }),
+        None => Ok(false),
+    };
+    let [always @ .., definitions] = Names::unquoted(spec);
+    for table in always {
+        if !is_there(&table)? {
+            return Err(TargetError::MetaMissing { what: format!("table {}.{table}", spec.meta_schema) });
+        }
     }
-}
-
-/// None: there is no such table.
-async fn engine(
-    link: &mut Link,
-    spec: &TargetSpec,
-    table: &str,
-) -> Result<Option<Option<String>>, TargetError> {
-    let query = format!(
-        "SELECT engine FROM information_schema.tables WHERE table_schema = {} AND table_name = {}",
-        text_string(&spec.meta_schema),
-        text_string(table)
-    );
-    link.first(&query, spec.limits.packet).await
+    is_there(&definitions)
 }

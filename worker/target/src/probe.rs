@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mysql_async::prelude::FromRow;
+use mysql_async::{Row, prelude::FromRow};
 
 use crate::error::{TargetError, Verdict};
 use crate::link::Link;
 use crate::literal::{ident, text_string};
 use crate::profile::{DdlTracking, Feature, Guard, Profile};
+use crate::results::typed;
 use crate::spec::TargetAddress;
 
 /// For each answer.
@@ -30,23 +31,37 @@ pub async fn probe(address: &TargetAddress, meta_schema: &str, task: &str) -> Re
     if crate::simulation::is_installed() {
         return Ok(Profile::default());
     }
-    let (link, other) =
-        tokio::try_join!(Link::for_trying(address, DEADLINE), Link::for_trying(address, DEADLINE))?;
-    let mut probe = Probe { link, other, name: format!("raft-dm.probe.{:016x}", rand::random::<u64>()) };
-    let found =
-        Box::pin(probe.all(&format!("{}.{}", ident(meta_schema), ident(&format!("{task}_lane"))))).await;
+    let (mut probe, mut other) =
+        tokio::try_join!(Probe::open(address, meta_schema, task), Link::for_trying(address, DEADLINE))?;
+    let found = Box::pin(probe.all(&mut other)).await;
     probe.link.close().await;
-    probe.other.close().await;
+    other.close().await;
+    found
+}
+
+/// Adds what can only be tried on rows to a profile that was found before the meta tables were made.
+pub async fn probe_rows(
+    address: &TargetAddress,
+    meta_schema: &str,
+    task: &str,
+    profile: &mut Profile,
+) -> Result<(), TargetError> {
+    let mut probe = Probe::open(address, meta_schema, task).await?;
+    let found = Box::pin(probe.on_rows(profile)).await;
+    probe.link.close().await;
     found
 }
 
 struct Probe {
     link: Link,
-    /// Is looked for, and killed.
-    other: Link,
     /// Of its lock and its scratch rows.
     name: String,
+    /// The lane table.
+    lanes: String,
 }
+
+/// What the server says to one statement.
+type Answer = Result<Vec<Row>, TargetError>;
 
 /// `None` where the server refuses it for good. What may pass says nothing of its abilities, and stays an error.
 fn tried<T>(answer: Result<T, TargetError>) -> Result<Option<T>, TargetError> {
@@ -60,97 +75,140 @@ fn unsafe_target(what: &str, remedy: impl Into<String>) -> TargetError {
     TargetError::Unsupported { what: what.to_owned(), remedy: remedy.into() }
 }
 
+/// Whether the server understood the SELECT of a condition, and found it true.
+fn is_true(answer: Answer) -> Result<bool, TargetError> {
+    Ok(tried(answer)?.map(typed::<Option<u8>>).transpose()? == Some(vec![Some(1)]))
+}
+
+/// Sends the statements together. Those that some servers refuse belong at the end.
+async fn each<const N: usize>(link: &mut Link, statements: [&str; N]) -> Result<[Answer; N], TargetError> {
+    let answers = link.each(&statements.map(str::to_owned), DEADLINE).await?;
+    answers.try_into().map_err(|_| TargetError::Misuse { message: "a statement without answer".to_owned() })
+}
+
+/// The first guard that lets a packet go on where it should, and stops it where it should; and the id of the connection.
+async fn guard(link: &mut Link) -> Result<(Guard, u64), TargetError> {
+    for guard in [Guard::Branch, Guard::Union] {
+        let packet =
+            format!("SET @dm_step = 1;{};SET @dm_step = 2;{};SET @dm_step = 3", guard.rows(0), guard.rows(1));
+        let answer = link.run(packet.as_bytes(), DEADLINE).await;
+        let refused = matches!(answer, Err(TargetError::Sql { code: 1242, .. }));
+        tried(answer)?;
+        if !refused {
+            continue;
+        }
+        if let Some((Some(1), id)) =
+            link.first::<(Option<u8>, u64)>("SELECT @dm_step = 2, CONNECTION_ID()", DEADLINE).await?
+        {
+            return Ok((guard, id));
+        }
+    }
+    Err(unsafe_target(
+        "no guard statement stops a packet of several statements where it should, and only there",
+        "Please connect without a proxy that splits or rewrites statements. In TiDB, take 43817 out of `tidb_opt_fix_control`.",
+    ))
+}
+
 impl Probe {
-    async fn all(&mut self, lanes: &str) -> Result<Profile, TargetError> {
+    async fn open(address: &TargetAddress, meta_schema: &str, task: &str) -> Result<Self, TargetError> {
+        Ok(Self {
+            link: Link::for_trying(address, DEADLINE).await?,
+            name: format!("raft-dm.probe.{:016x}", rand::random::<u64>()),
+            lanes: format!("{}.{}", ident(meta_schema), ident(&format!("{task}_lane"))),
+        })
+    }
+
+    /// The `other` connection tries the guards; then it is looked for, and killed.
+    async fn all(&mut self, other: &mut Link) -> Result<Profile, TargetError> {
+        let (guard, asked) = tokio::join!(guard(other), self.asked());
+        // A server that takes one statement at a time has refused the questions, too: this is why.
+        let (guard, id) = guard?;
+        let (mut profile, has_table) = asked?;
+        profile.guard = guard;
+        profile.kills = self.kills(profile.ddl, other, id).await?;
+        if has_table {
+            self.on_rows(&mut profile).await?;
+        }
+        Ok(profile)
+    }
+
+    /// What questions alone find out, and whether there is a lane table.
+    async fn asked(&mut self) -> Result<(Profile, bool), TargetError> {
         let names: String = SETTINGS.iter().map(|(name, _)| format!(", '{name}'")).collect();
         let show = format!(
-            "SHOW VARIABLES WHERE Variable_name IN ('version', 'local_infile', 'lower_case_table_names', 'tidb_txn_mode'{names})"
+            "SHOW VARIABLES WHERE Variable_name IN ('version', 'local_infile', 'lower_case_table_names', \
+             'innodb_autoinc_lock_mode', 'tidb_txn_mode'{names})"
         );
-        let variables: BTreeMap<String, String> =
-            self.link.rows(&show, DEADLINE).await?.into_iter().collect();
+        let questions = [
+            &show,
+            "SELECT CHARACTER_SET_NAME, DEFAULT_COLLATE_NAME FROM information_schema.CHARACTER_SETS",
+            "SELECT 0 /*M! + 1 */",
+            "SELECT HEX(CONVERT(_latin1 X'E9' USING utf8mb4)) = 'C3A9'",
+            "SELECT _utf8mb4'a' COLLATE utf8mb4_general_ci = _utf8mb4'A'",
+            &self.no_scratch_row(),
+        ];
+        let [variables, defaults, mariadb, converts, collates, table] =
+            each(&mut self.link, questions).await?;
+        let variables: BTreeMap<String, String> = typed(variables?)?.into_iter().collect();
         let value = |name: &str| variables.get(name).map_or("", String::as_str);
         let settings = SETTINGS.iter().filter(|(name, _)| variables.contains_key(*name));
-        let defaults =
-            "SELECT CHARACTER_SET_NAME, DEFAULT_COLLATE_NAME FROM information_schema.CHARACTER_SETS";
-        let mariadb = self.holds("0 /*M! + 1 */").await?;
+        let tidb = variables.contains_key("tidb_txn_mode");
         let mut profile = Profile {
             version: value("version").to_owned(),
-            mariadb,
-            guard: self.guard().await?,
+            mariadb: is_true(mariadb)?,
             settings: settings.map(|(name, value)| format!("SET SESSION {name} = {value}")).collect(),
-            converts_text: self.holds("HEX(CONVERT(_latin1 X'E9' USING utf8mb4)) = 'C3A9'").await?,
-            applies_collations: self.holds("_utf8mb4'a' COLLATE utf8mb4_general_ci = _utf8mb4'A'").await?,
+            converts_text: is_true(converts)?,
+            applies_collations: is_true(collates)?,
             folds_names: matches!(value("lower_case_table_names"), "1" | "2"),
-            collations: self.collations().await?,
-            default_collations: self.link.rows(defaults, DEADLINE).await?.into_iter().collect(),
+            default_collations: typed(defaults?)?.into_iter().collect(),
+            load_data: None,
+            local_infile: matches!(value("local_infile"), "ON" | "1"),
+            // TiDB only shows the variable. With 0 an INSERT takes the lock, too.
+            load_data_locks: !tidb && value("innodb_autoinc_lock_mode") == "1",
             ..Profile::default()
         };
         // That a DDL outlives its connection, and what a definition loses, could only be tried with DDL.
-        let vector = if variables.contains_key("tidb_txn_mode") {
+        let vector = if tidb {
             (profile.begin, profile.ddl) = ("BEGIN /*T! PESSIMISTIC */", DdlTracking::Jobs);
             profile.lacks = self.missing_in_tidb().await?;
             "VEC_FROM_TEXT"
-        } else if mariadb {
+        } else if profile.mariadb {
             "VEC_FromText"
         } else {
             "STRING_TO_VECTOR"
         };
-        profile.vectors = self.holds(&format!("{vector}('[1]') IS NOT NULL")).await?;
-        profile.kills = self.kills(profile.ddl).await?;
-        let has_table =
-            self.holds(&format!("COUNT(*) = 0 FROM {lanes} WHERE `source_id` = '{}'", self.name)).await?;
-        if has_table && profile.ddl == DdlTracking::Jobs {
-            profile.max_row = self.max_row(&profile, lanes).await?;
-        }
-        profile.load_data = match (has_table, value("local_infile")) {
-            (false, _) => None,
-            (true, "ON" | "1") => Some(self.load_data(&profile, lanes).await?),
-            (true, _) => Some(false),
-        };
-        Ok(profile)
+        let questions = [
+            "SELECT COLLATION_NAME FROM information_schema.COLLATIONS",
+            // Those of MariaDB since 10.10 go with several character sets, and only here stand with their full names.
+            "SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY",
+            &format!("SELECT {vector}('[1]') IS NOT NULL"),
+        ];
+        let [collations, full_names, vectors] = each(&mut self.link, questions).await?;
+        profile.collations = typed(tried(full_names)?.map_or(collations, Ok)?)?;
+        profile.vectors = is_true(vectors)?;
+        Ok((profile, is_true(table)?))
     }
 
-    async fn rows<T: FromRow + Send + 'static>(&mut self, sql: &str) -> Result<Option<Vec<T>>, TargetError> {
+    /// What is tried on scratch rows of the lane table.
+    async fn on_rows(&mut self, profile: &mut Profile) -> Result<(), TargetError> {
+        if profile.ddl == DdlTracking::Jobs {
+            profile.max_row = self.max_row(profile).await?;
+        }
+        profile.load_data = Some(profile.local_infile && self.load_data(profile).await?);
+        Ok(())
+    }
+
+    fn no_scratch_row(&self) -> String {
+        format!("SELECT COUNT(*) = 0 FROM {} WHERE `source_id` = '{}'", self.lanes, self.name)
+    }
+
+    async fn rows<T: FromRow>(&mut self, sql: &str) -> Result<Option<Vec<T>>, TargetError> {
         tried(self.link.rows(sql, DEADLINE).await)
     }
 
     /// Whether the server understands a condition, and finds it true.
     async fn holds(&mut self, condition: &str) -> Result<bool, TargetError> {
-        Ok(self.rows::<Option<u8>>(&format!("SELECT {condition}")).await? == Some(vec![Some(1)]))
-    }
-
-    /// The first one that lets a packet go on where it should, and stops it where it should.
-    async fn guard(&mut self) -> Result<Guard, TargetError> {
-        for guard in [Guard::Branch, Guard::Union] {
-            let packet = format!(
-                "SET @dm_step = 1;{};SET @dm_step = 2;{};SET @dm_step = 3",
-                guard.rows(0),
-                guard.rows(1)
-            );
-            let answer = self.link.run(packet.as_bytes(), DEADLINE).await;
-            let refused = matches!(answer, Err(TargetError::Sql { code: 1242, .. }));
-            tried(answer)?;
-            if refused && self.holds("@dm_step = 2").await? {
-                return Ok(guard);
-            }
-        }
-        Err(unsafe_target(
-            "no guard statement stops a packet of several statements where it should, and only there",
-            "Please connect without a proxy that splits or rewrites statements. In TiDB, take 43817 out of `tidb_opt_fix_control`.",
-        ))
-    }
-
-    async fn collations(&mut self) -> Result<Vec<String>, TargetError> {
-        // Those of MariaDB since 10.10 go with several character sets, and only here stand with their full names.
-        match self
-            .rows("SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY")
-            .await?
-        {
-            Some(names) => Ok(names),
-            None => {
-                self.link.rows("SELECT COLLATION_NAME FROM information_schema.COLLATIONS", DEADLINE).await
-            }
-        }
+        is_true(self.link.rows(&format!("SELECT {condition}"), DEADLINE).await)
     }
 
     async fn missing_in_tidb(&mut self) -> Result<Vec<Feature>, TargetError> {
@@ -177,10 +235,9 @@ impl Probe {
     }
 
     /// Looks for the other connection as a take-over looks for those of a former owner, and kills it.
-    async fn kills(&mut self, ddl: DdlTracking) -> Result<bool, TargetError> {
-        let id: u64 = self.other.first("SELECT CONNECTION_ID()", DEADLINE).await?.unwrap_or_default();
+    async fn kills(&mut self, ddl: DdlTracking, other: &mut Link, id: u64) -> Result<bool, TargetError> {
         let found = match ddl {
-            DdlTracking::UserLock => self.finds_by_lock(id).await?,
+            DdlTracking::UserLock => self.finds_by_lock(other, id).await?,
             DdlTracking::Jobs => self.finds_in_lists(id).await?,
         };
         // Else the id may be a stranger's.
@@ -189,12 +246,11 @@ impl Probe {
         }
         tried(self.link.run(format!("KILL CONNECTION {id}").as_bytes(), DEADLINE).await)?;
         // The first question may be answered while the connection ends.
-        Ok(self.other.ping(DEADLINE).await.is_err() || self.other.ping(DEADLINE).await.is_err())
+        Ok(other.ping(DEADLINE).await.is_err() || other.ping(DEADLINE).await.is_err())
     }
 
-    async fn finds_by_lock(&mut self, id: u64) -> Result<bool, TargetError> {
-        let lock =
-            self.other.first::<Option<u8>>(&format!("SELECT GET_LOCK('{}', 0)", self.name), DEADLINE).await;
+    async fn finds_by_lock(&mut self, other: &mut Link, id: u64) -> Result<bool, TargetError> {
+        let lock = other.first::<Option<u8>>(&format!("SELECT GET_LOCK('{}', 0)", self.name), DEADLINE).await;
         if tried(lock)? != Some(Some(Some(1))) {
             return Err(unsafe_target(
                 "it has no user locks (GET_LOCK), by which a DDL of a former worker is waited for",
@@ -228,7 +284,8 @@ impl Probe {
         ))
     }
 
-    async fn max_row(&mut self, profile: &Profile, lanes: &str) -> Result<Option<usize>, TargetError> {
+    async fn max_row(&mut self, profile: &Profile) -> Result<Option<usize>, TargetError> {
+        let lanes = &self.lanes;
         let row =
             format!("({}, 0, -2, '', 0, 0, 0, 0, '', REPEAT('x', {LARGE_ROW}))", text_string(&self.name));
         let answer = self
@@ -245,7 +302,8 @@ impl Probe {
         }
     }
 
-    async fn load_data(&mut self, profile: &Profile, lanes: &str) -> Result<bool, TargetError> {
+    async fn load_data(&mut self, profile: &Profile) -> Result<bool, TargetError> {
+        let lanes = &self.lanes;
         let line = Bytes::from(format!("{}\t0\t-2\t-\t0\t0\t0\t0\t-\t-\n", self.name));
         let packet = format!(
             "{};LOAD DATA LOCAL INFILE 'rows' INTO TABLE {lanes};{}",
@@ -257,11 +315,13 @@ impl Probe {
             Err(TargetError::Lost { .. }) => return Ok(false),
             answer => tried(answer)?.is_some(),
         };
-        self.link.run(b"ROLLBACK", DEADLINE).await?;
-        let row = format!("FROM {lanes} WHERE `source_id` = '{}'", self.name);
-        let undone = self.holds(&format!("COUNT(*) = 0 {row}")).await?;
+        let look = self.no_scratch_row();
+        let [rolled_back, gone] = each(&mut self.link, ["ROLLBACK", &look]).await?;
+        rolled_back?;
+        let undone = is_true(gone)?;
         if !undone {
-            self.link.run(format!("DELETE {row}").as_bytes(), DEADLINE).await?;
+            let delete = format!("DELETE FROM {lanes} WHERE `source_id` = '{}'", self.name);
+            self.link.run(delete.as_bytes(), DEADLINE).await?;
         }
         Ok(counts && undone)
     }

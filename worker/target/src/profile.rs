@@ -87,6 +87,10 @@ pub struct Profile {
     pub kills: bool,
     /// `LOAD DATA LOCAL` belongs to the open transaction and counts its rows; `None`: there was no table to try it on.
     pub load_data: Option<bool>,
+    /// Its settings allow `LOAD DATA LOCAL`.
+    pub local_infile: bool,
+    /// `LOAD DATA` keeps all others out of a table with AUTO_INCREMENT while it runs, and INSERT does not.
+    pub load_data_locks: bool,
     /// Bytes of the largest row, where there is a limit below that of a packet.
     pub max_row: Option<usize>,
     /// It converts literals from other character sets than UTF-8.
@@ -116,6 +120,8 @@ impl Default for Profile {
             ddl: DdlTracking::UserLock,
             kills: true,
             load_data: Some(false),
+            local_infile: false,
+            load_data_locks: false,
             max_row: None,
             converts_text: true,
             applies_collations: true,

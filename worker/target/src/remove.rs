@@ -57,7 +57,7 @@ async fn remove(
     let source = text_string(&spec.source_id);
     link.run(spec.profile.begin.as_bytes(), spec.limits.packet).await?;
     // The rows are locked: a former owner's packet on its way commits before this, or is refused after it.
-    for row in rows::lanes(link, spec, names, "", true).await? {
+    for row in rows::lanes(link, spec, names, true).await? {
         spec.check_owner(&row.cluster_id)?;
         if row.epoch > spec.epoch {
             return Err(TargetError::Fenced { epoch: spec.epoch, epoch_found: row.epoch });
@@ -95,9 +95,7 @@ async fn remove(
     }
     statements.push("COMMIT".to_owned());
     hold(Failpoint::BeforeRemove);
-    for statement in &statements {
-        link.run(statement.as_bytes(), spec.limits.packet).await?;
-    }
+    link.run(statements.join(";").as_bytes(), spec.limits.packet).await?;
     hold(Failpoint::AfterRemove);
     tracing::info!(source = %spec.source_id, task = %spec.task, "the stored progress of the task is removed from the target");
     Ok(())

@@ -3,12 +3,14 @@
 use mysql_async::{Row, from_value_opt};
 
 use crate::ddl::{DdlClass, DdlJobs, DdlObject, DdlRecord};
+use crate::definitions;
 use crate::error::TargetError;
 use crate::link::Link;
 use crate::literal::{self, text_string};
 use crate::load::{ChunkState, LoadChunk, LoadState};
 use crate::marks::{Done, parse_set};
 use crate::names::{CONTROL_LANE, Names};
+use crate::results::Results;
 use crate::resume::CheckpointRow;
 use crate::spec::{ANEW_ROW, MAIN_STREAM, RULES_ROW, TargetSpec};
 use crate::txn::{Mode, TxnId};
@@ -43,22 +45,96 @@ impl LaneRow {
 
 type LaneTuple = (u32, i32, String, u64, u64, u64, u64, String, String);
 
-/// Reads lane rows in key order, locking them when `lock` says so; `condition` narrows the rows of the source.
-pub(crate) async fn lanes(
-    link: &mut Link,
-    spec: &TargetSpec,
-    names: &Names,
-    condition: &str,
-    lock: bool,
-) -> Result<Vec<LaneRow>, TargetError> {
-    let query = format!(
+/// Everything that the meta tables hold of a source.
+pub(crate) struct Stored {
+    pub(crate) lanes: Vec<LaneRow>,
+    pub(crate) checkpoint: Option<CheckpointRow>,
+    /// By which rules the main stream has run; empty where an older build wrote the checkpoint.
+    pub(crate) rules: Vec<u8>,
+    /// The progress of a former life was removed.
+    pub(crate) begun_anew: bool,
+    pub(crate) ddl: Vec<DdlRecord>,
+    pub(crate) load: Option<LoadState>,
+}
+
+impl Stored {
+    /// Reads it in one round trip. `check` sees the lane rows first: where another owner has come, the rest need not fit together.
+    pub(crate) async fn read(
+        link: &mut Link,
+        spec: &TargetSpec,
+        names: &Names,
+        check: impl FnOnce(&[LaneRow]) -> Result<(), TargetError>,
+    ) -> Result<Self, TargetError> {
+        let source = text_string(&spec.source_id);
+        let beside = |row: u32| {
+            format!(
+                "SELECT `table_schemas` FROM {} WHERE `source_id` = {source} AND `stream` = {row}",
+                names.checkpoint
+            )
+        };
+        let queries = [
+            checkpoint_query(spec, names),
+            definitions::query(spec, names),
+            beside(RULES_ROW),
+            beside(ANEW_ROW),
+            format!(
+                "SELECT `txn`, `ordinal`, `last`, `hash`, `class`, `state`, `sql_text`, `session`, `definitions` FROM {} \
+                 WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} ORDER BY `txn`, `ordinal`",
+                names.ddl
+            ),
+            format!(
+                "SELECT `chunk`, `schema_name`, `table_name`, `bounds`, `pieces`, `row_count`, `state` FROM {} \
+                 WHERE `source_id` = {source} ORDER BY `chunk`",
+                names.load
+            ),
+        ];
+        let queries = [&[lanes_query(spec, names, false)], &queries[..]].concat();
+        let mut results = link.ask(&queries, spec.limits.packet).await.map_err(missing_table)?;
+        let lanes = lane_rows(&mut results)?;
+        check(&lanes)?;
+        let mut checkpoint = checkpoint(&mut results, spec.mode)?;
+        let definitions = results.rows()?;
+        if let Some(checkpoint) = &mut checkpoint {
+            definitions::complete(checkpoint, definitions)?;
+        }
+        Ok(Self {
+            lanes,
+            checkpoint,
+            rules: results.first()?.unwrap_or_default(),
+            begun_anew: results.first::<Row>()?.is_some(),
+            ddl: results
+                .rows()?
+                .into_iter()
+                .map(|row| ddl_record(row, spec.mode))
+                .collect::<Result<_, _>>()?,
+            load: load_state(results.rows()?)?,
+        })
+    }
+}
+
+/// For the lane rows of the source in key order; it locks them when `lock` says so.
+pub(crate) fn lanes_query(spec: &TargetSpec, names: &Names, lock: bool) -> String {
+    some_lanes_query(spec, names, "", lock)
+}
+
+/// The same for the row of lane -1.
+pub(crate) fn control_query(spec: &TargetSpec, names: &Names, lock: bool) -> String {
+    some_lanes_query(spec, names, &format!(" AND `stream` = {MAIN_STREAM} AND `lane` = {CONTROL_LANE}"), lock)
+}
+
+fn some_lanes_query(spec: &TargetSpec, names: &Names, condition: &str, lock: bool) -> String {
+    format!(
         "SELECT `stream`, `lane`, `cluster_id`, `epoch`, `attempt`, `seq`, `generation`, `low`, `done` FROM {} \
          WHERE `source_id` = {}{condition} ORDER BY `stream`, `lane`{}",
         names.lane,
         text_string(&spec.source_id),
         if lock { " FOR UPDATE" } else { "" }
-    );
-    let rows: Vec<LaneTuple> = link.rows(&query, spec.limits.packet).await.map_err(missing_table)?;
+    )
+}
+
+/// What one of these queries gave.
+pub(crate) fn lane_rows(results: &mut Results) -> Result<Vec<LaneRow>, TargetError> {
+    let rows: Vec<LaneTuple> = results.rows()?;
     Ok(rows
         .into_iter()
         .map(|(stream, lane, cluster_id, epoch, attempt, seq, generation, low, done)| LaneRow {
@@ -75,16 +151,32 @@ pub(crate) async fn lanes(
         .collect())
 }
 
-/// Only the row of lane -1.
-pub(crate) async fn control_row(
+/// Reads the lane rows of the source, and locks them when `lock` says so.
+pub(crate) async fn lanes(
     link: &mut Link,
     spec: &TargetSpec,
     names: &Names,
     lock: bool,
+) -> Result<Vec<LaneRow>, TargetError> {
+    lane_rows(
+        &mut link.ask(&[lanes_query(spec, names, lock)], spec.limits.packet).await.map_err(missing_table)?,
+    )
+}
+
+/// Reads only the row of lane -1.
+pub(crate) async fn control_row(
+    link: &mut Link,
+    spec: &TargetSpec,
+    names: &Names,
 ) -> Result<LaneRow, TargetError> {
-    let condition = format!(" AND `stream` = {MAIN_STREAM} AND `lane` = {CONTROL_LANE}");
-    let rows = lanes(link, spec, names, &condition, lock).await?;
-    rows.into_iter().next().ok_or_else(|| TargetError::MetaMissing { what: "the row of lane -1".to_owned() })
+    let mut results =
+        link.ask(&[control_query(spec, names, false)], spec.limits.packet).await.map_err(missing_table)?;
+    control_of(&lane_rows(&mut results)?).cloned()
+}
+
+pub(crate) fn control_of(rows: &[LaneRow]) -> Result<&LaneRow, TargetError> {
+    let row = rows.iter().find(|row| row.is_control());
+    row.ok_or_else(|| TargetError::MetaMissing { what: "the row of lane -1".to_owned() })
 }
 
 pub(crate) fn missing_table(error: TargetError) -> TargetError {
@@ -94,23 +186,22 @@ pub(crate) fn missing_table(error: TargetError) -> TargetError {
     }
 }
 
-pub(crate) async fn checkpoint(
-    link: &mut Link,
-    spec: &TargetSpec,
-    names: &Names,
-) -> Result<Option<CheckpointRow>, TargetError> {
-    let query = format!(
+pub(crate) fn checkpoint_query(spec: &TargetSpec, names: &Names) -> String {
+    format!(
         "SELECT `generation`, `executed`, `source_identity`, `position_proof`, `table_schemas`, `windows` FROM {} \
          WHERE `source_id` = {} AND `stream` = {MAIN_STREAM}",
         names.checkpoint,
         text_string(&spec.source_id)
-    );
-    let row: Option<(u64, String, String, String, Vec<u8>, String)> =
-        link.first(&query, spec.limits.packet).await.map_err(missing_table)?;
+    )
+}
+
+/// What that query gave.
+pub(crate) fn checkpoint(results: &mut Results, mode: Mode) -> Result<Option<CheckpointRow>, TargetError> {
+    let row: Option<(u64, String, String, String, Vec<u8>, String)> = results.first()?;
     let Some((generation, executed, source_identity, position_proof, schemas, windows)) = row else {
         return Ok(None);
     };
-    let executed = parse_set(spec.mode, generation, &executed)?;
+    let executed = parse_set(mode, generation, &executed)?;
     let definitions = None;
     Ok(Some(CheckpointRow {
         executed,
@@ -121,32 +212,6 @@ pub(crate) async fn checkpoint(
         definitions,
         windows,
     }))
-}
-
-/// By which rules the main stream has run; empty where an older build wrote the checkpoint.
-pub(crate) async fn rules(link: &mut Link, spec: &TargetSpec, names: &Names) -> Result<Vec<u8>, TargetError> {
-    let query = format!(
-        "SELECT `table_schemas` FROM {} WHERE `source_id` = {} AND `stream` = {RULES_ROW}",
-        names.checkpoint,
-        text_string(&spec.source_id)
-    );
-    let stored: Option<Vec<u8>> = link.first(&query, spec.limits.packet).await.map_err(missing_table)?;
-    Ok(stored.unwrap_or_default())
-}
-
-/// Whether the progress of a former life was removed.
-pub(crate) async fn begun_anew(
-    link: &mut Link,
-    spec: &TargetSpec,
-    names: &Names,
-) -> Result<bool, TargetError> {
-    let query = format!(
-        "SELECT `stream` FROM {} WHERE `source_id` = {} AND `stream` = {ANEW_ROW}",
-        names.checkpoint,
-        text_string(&spec.source_id)
-    );
-    let row: Option<u32> = link.first(&query, spec.limits.packet).await.map_err(missing_table)?;
-    Ok(row.is_some())
 }
 
 /// The statement that stores a text in a row of its own beside the checkpoint.
@@ -161,21 +226,6 @@ pub(crate) fn store_beside(spec: &TargetSpec, names: &Names, number: u32, text: 
     literal::blob(&mut sql, text);
     sql.extend_from_slice(b", '')");
     sql
-}
-
-pub(crate) async fn ddl_records(
-    link: &mut Link,
-    spec: &TargetSpec,
-    names: &Names,
-) -> Result<Vec<DdlRecord>, TargetError> {
-    let query = format!(
-        "SELECT `txn`, `ordinal`, `last`, `hash`, `class`, `state`, `sql_text`, `session`, `definitions` FROM {} \
-         WHERE `source_id` = {} AND `stream` = {MAIN_STREAM} ORDER BY `txn`, `ordinal`",
-        names.ddl,
-        text_string(&spec.source_id)
-    );
-    let rows: Vec<Row> = link.rows(&query, spec.limits.packet).await.map_err(missing_table)?;
-    rows.into_iter().map(|row| ddl_record(row, spec.mode)).collect()
 }
 
 fn ddl_record(mut row: Row, mode: Mode) -> Result<DdlRecord, TargetError> {
@@ -240,18 +290,7 @@ fn parse_definitions(text: &str) -> Option<Vec<(DdlObject, Option<String>)>> {
 
 type ChunkTuple = (i64, String, String, Vec<u8>, u32, u64, String);
 
-pub(crate) async fn load_state(
-    link: &mut Link,
-    spec: &TargetSpec,
-    names: &Names,
-) -> Result<Option<LoadState>, TargetError> {
-    let query = format!(
-        "SELECT `chunk`, `schema_name`, `table_name`, `bounds`, `pieces`, `row_count`, `state` FROM {} \
-         WHERE `source_id` = {} ORDER BY `chunk`",
-        names.load,
-        text_string(&spec.source_id)
-    );
-    let rows: Vec<ChunkTuple> = link.rows(&query, spec.limits.packet).await.map_err(missing_table)?;
+fn load_state(rows: Vec<ChunkTuple>) -> Result<Option<LoadState>, TargetError> {
     if rows.is_empty() {
         return Ok(None);
     }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::detector::Detector;
+use crate::distance::Distance;
 use crate::error::TargetError;
 use crate::executed::ExecutedSet;
 use crate::link::{Answer, Link};
@@ -59,6 +60,8 @@ pub(crate) struct State {
     pub(crate) unfinished: bool,
     /// Transactions of the batch whose packet was refused.
     pub(crate) refused: Vec<TxnId>,
+    /// Which statement it was, of a DDL that has several and was refused.
+    pub(crate) refused_statement: usize,
     /// The load has finished: this attachment's lanes have no rows any more.
     pub(crate) load_finished: bool,
     pub(crate) in_flight: u64,
@@ -97,6 +100,9 @@ pub(crate) struct Shared {
     /// Per lane: number of the last acknowledged batch plus one.
     pub(crate) lane_acked: Vec<watch::Sender<u64>>,
     pub(crate) queue: Arc<Semaphore>,
+    /// All of its permits.
+    pub(crate) queue_bytes: usize,
+    pub(crate) distance: Distance,
     /// Held by whoever brings the next piece of the source's order.
     pub(crate) order: tokio::sync::Mutex<()>,
     pub(crate) control: tokio::sync::Mutex<ControlLane>,
@@ -113,15 +119,18 @@ impl Shared {
         spec: TargetSpec,
         names: Names,
         attempt: u64,
-        max_packet: usize,
+        (max_packet, distance): (usize, Distance),
         state: State,
         control: ControlLane,
         ddl: Link,
     ) -> Self {
-        let permits = spec.limits.queue_bytes.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
+        let queue_bytes = spec.limits.queue_bytes.saturating_mul(distance.growth());
+        let queue_bytes = queue_bytes.clamp(1, Semaphore::MAX_PERMITS.min(u32::MAX as usize));
         Self {
             lane_acked: state.lane_done.iter().map(|_| watch::Sender::new(0)).collect(),
-            queue: Arc::new(Semaphore::new(permits)),
+            queue: Arc::new(Semaphore::new(queue_bytes)),
+            queue_bytes,
+            distance,
             names,
             attempt,
             max_packet,
@@ -251,7 +260,7 @@ impl Shared {
             "packet refused by the target's fence (error 1242)"
         );
         let Ok(mut link) = Link::open(&self.spec, "check").await else { return error };
-        let row = rows::control_row(&mut link, &self.spec, &self.names, false).await;
+        let row = rows::control_row(&mut link, &self.spec, &self.names).await;
         link.close().await;
         match row {
             Ok(row) if row.epoch > self.spec.epoch => {

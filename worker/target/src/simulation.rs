@@ -2,7 +2,7 @@
 use std::{io, sync::OnceLock};
 
 use futures::future::BoxFuture;
-use mysql_async::{Error, Row, ServerError, Value};
+use mysql_async::{Row, ServerError, Value};
 
 use crate::spec::TargetSpec;
 
@@ -11,18 +11,20 @@ use crate::spec::TargetSpec;
 pub struct Reply {
     /// Of each statement that succeeded: (rows matched, warnings).
     pub answers: Vec<(u64, u64)>,
-    /// Rows of the last statement.
-    pub rows: Vec<Vec<Value>>,
+    /// The rows of each of them.
+    pub rows: Vec<Vec<Vec<Value>>>,
     /// What ended it early: number and text.
     pub error: Option<(u16, String)>,
 }
 
 impl Reply {
-    pub(crate) fn outcome(self) -> Result<Vec<Row>, Error> {
-        match self.error {
-            Some((code, message)) => Err(ServerError { code, message, state: "HY000".to_owned() }.into()),
-            None => Ok(self.rows.into_iter().map(row).collect()),
-        }
+    pub(crate) fn refusal(&self) -> Option<ServerError> {
+        self.error.clone().map(|(code, message)| ServerError { code, message, state: "HY000".to_owned() })
+    }
+
+    pub(crate) fn replies(self) -> Vec<dm_dial::Reply> {
+        let refusal = self.refusal().map(Err);
+        self.rows.into_iter().map(|rows| Ok(rows.into_iter().map(row).collect())).chain(refusal).collect()
     }
 }
 

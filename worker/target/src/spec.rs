@@ -195,7 +195,8 @@ impl TargetSpec {
 /// Deadlines and bounds of one attachment.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Bytes of batches that were submitted and not yet acknowledged; [`crate::Attachment::submit`] waits past it.
+    /// Bytes of batches that were submitted and not yet acknowledged; [`crate::Attachment::submit`] waits past it. It
+    /// grows with the [`crate::Distance`].
     pub queue_bytes: usize,
     /// Opening one connection, with its session settings.
     pub connect: Duration,

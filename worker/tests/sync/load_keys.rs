@@ -33,16 +33,17 @@ async fn a_loaded_table_has_the_keys_of_its_source() -> Result<()> {
                 // A foreign key needs one on both sides.
                 "CREATE TABLE shop.parent (id INT PRIMARY KEY, v INT, KEY v (v))",
                 "CREATE TABLE shop.child (p INT, KEY p (p), FOREIGN KEY (p) REFERENCES parent (id))",
-                "INSERT INTO shop.a VALUES (1, 1, 'a', 'b'), (2, 2, 'c', 'd')",
-                "INSERT INTO shop.counted (v) VALUES (1), (1)",
-                "INSERT INTO shop.parent VALUES (1, 1)",
-                "INSERT INTO shop.child VALUES (1), (NULL)",
+                "INSERT INTO shop.counted (v) SELECT 1 FROM information_schema.COLLATIONS a, information_schema.COLLATIONS b LIMIT 5000",
+                "INSERT INTO shop.a SELECT -c, c, 'a', 'b' FROM shop.counted",
+                "INSERT INTO shop.parent SELECT c, 1 FROM shop.counted",
+                "INSERT INTO shop.child SELECT NULLIF(c, 1) FROM shop.counted",
+                "ANALYZE TABLE shop.a, shop.counted, shop.parent, shop.child",
             ])
             .await?;
         scene.load_first();
         let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
         same(&scene, KEYS, KEYS).await?;
-        assert_eq!(said(&scene, GETS)?, 3, "a, counted and empty");
+        assert_eq!(said(&scene, GETS)?, 2, "a and counted; an empty table has its keys at once");
         scene
             .source
             .run(&["ALTER TABLE shop.a DROP KEY v", "INSERT INTO shop.a VALUES (3, 3, 'e', 'f')"])

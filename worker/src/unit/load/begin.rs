@@ -1,12 +1,11 @@
 //! The beginning of a load: its plan, and what is noted beside it in the target.
 use dm_binlog::BinlogLocation;
-use dm_proto::error::Scope;
 use tracing::info;
 
 use super::{
     definitions, dialect,
     former_rows::FormerRows,
-    found::{Found, look, not_twice},
+    found::{Found, look_at_all, not_twice},
     job::Load,
     late_keys::postpone,
     nontransactional::Nontransactional,
@@ -17,8 +16,8 @@ use super::{
     source_tables::changed,
 };
 use crate::{
-    downstream::{self, TargetDefinitions},
-    failure::{Failure, from_mysql},
+    downstream::TargetDefinitions,
+    failure::Failure,
     unit::{copy_rules_text, rules::Rules, start::proof_of},
     upstream::ServerLocation,
 };
@@ -35,7 +34,7 @@ impl Load<'_> {
         let plan = Plan::make(snapshot, self.context.identity.flavor, rules).await?;
         definitions::has_extracted(self.context, &plan).await?;
         let mut note = self.note(&plan, taken, rules, plain).await?;
-        postpone(self.context, &mut note).await?;
+        postpone(self.context, &plan, &mut note).await?;
         let records: Vec<_> = plan.tables.iter().flat_map(|t| t.records()).collect();
         info!(tables = plan.tables.len(), chunks = records.len(), "the load is planned");
         let encoded = note.encode(self.attachment.max_packet())?;
@@ -82,11 +81,9 @@ impl Load<'_> {
             strangers: former_sources(self.context).await?,
         };
         let former = FormerRows::new(rules, dialect::of(self.context), &note.strangers);
-        let mut conn = downstream::connect(&self.context.subtask).await?;
-        for table in &plan.tables {
+        for (table, found) in plan.tables.iter().zip(look_at_all(self.context, &plan.targets()).await?) {
             let target = &table.target;
             let alone = writers.only(&table.source, target);
-            let found = look(&mut conn, &target.quoted()).await?;
             if alone && found == Found::Rows && table.model.identity_key().is_none() {
                 return Err(not_twice(target));
             }
@@ -120,9 +117,6 @@ impl Load<'_> {
             }
             note.tables.push(noted);
         }
-        conn.disconnect()
-            .await
-            .map_err(|e| from_mysql(&e, Scope::Downstream, "close a connection to the target"))?;
         Ok(note)
     }
 }

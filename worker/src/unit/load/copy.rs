@@ -1,5 +1,6 @@
 //! Streams the chunks from the snapshot's connections into batches for the target.
 use std::{
+    collections::HashSet,
     slice,
     sync::{
         Arc,
@@ -21,6 +22,7 @@ use tokio::sync::{Mutex, mpsc::UnboundedSender};
 use super::{
     chunks::unhindered,
     late_keys::Whole,
+    other_writers::OtherWriters,
     pieces::{Pieces, Writers, unwritable},
     plan::Plan,
     progress::Progress,
@@ -78,6 +80,7 @@ impl Copy<'_> {
         conns: impl Iterator<Item = &'c mut Conn>,
         plan: &Plan,
     ) -> Result<Copied, Failure> {
+        let conns: Vec<&mut Conn> = conns.collect();
         for (table, rows) in &plan.before {
             let index = self.progress.add_table(&table.schema, &table.table, *rows);
             self.progress.add_before(index, *rows);
@@ -93,14 +96,25 @@ impl Copy<'_> {
         let shown: Vec<(&LoadTable, usize)> = plan.tables.iter().map(|t| (t, show(t))).collect();
         let jobs = Mutex::new(Jobs {
             copy: self,
+            plan,
+            shared: self.shared_tables(plan, conns.len())?,
             tables: shown.into_iter(),
             open: Vec::new(),
             definitions: TargetDefinitions::new(self.context),
         });
-        let parts = try_join_all(conns.map(|conn| self.read(conn, &jobs))).await?;
+        let parts = try_join_all(conns.into_iter().map(|conn| self.read(conn, &jobs))).await?;
         let sum =
             |sum: Copied, part: Copied| Copied { rows: sum.rows + part.rows, bytes: sum.bytes + part.bytes };
         Ok(parts.into_iter().fold(Copied::default(), sum))
+    }
+
+    /// Tables of the target into which several connections write at once: they are more than one reader's share, or others feed them.
+    fn shared_tables(&self, plan: &Plan, readers: usize) -> Result<HashSet<TableName>, Failure> {
+        let writers = OtherWriters::new(self.context, plan.feeders.clone())?;
+        let chunks: usize = plan.tables.iter().map(|t| t.chunks.len()).sum();
+        let is_large = |t: &LoadTable| t.chunks.len() > 1 && t.chunks.len() * readers > chunks;
+        let shared = plan.tables.iter().filter(|t| is_large(t) || !writers.only(&t.source, &t.target));
+        Ok(shared.map(|t| t.target.clone()).collect())
     }
 
     /// One reader.
@@ -144,8 +158,8 @@ impl Copy<'_> {
             chunk.condition,
             table.filter(chunk),
         );
-        let mut pieces =
-            Pieces::new(chunk, (table.table, table.index), &table.writers, self.resume.max_allowed_packet);
+        let sizes = (self.resume.max_allowed_packet, self.attachment.distance().growth());
+        let mut pieces = Pieces::new(chunk, (table.table, table.index), &table.writers, sizes);
         let upstream = |e: &mysql_async::Error| {
             let failure = from_mysql(e, Scope::Upstream, format!("read {source}"));
             match e {
@@ -247,6 +261,9 @@ impl TableCopy<'_> {
 /// The chunks that are left.
 struct Jobs<'a> {
     copy: &'a Copy<'a>,
+    plan: &'a Plan,
+    /// See [`Copy::shared_tables`].
+    shared: HashSet<TableName>,
     /// Tables of which nothing is read yet, in the plan's order.
     tables: std::vec::IntoIter<(&'a LoadTable, usize)>,
     open: Vec<(Arc<TableCopy<'a>>, slice::Iter<'a, Chunk>)>,
@@ -285,6 +302,8 @@ impl<'a> Jobs<'a> {
         if table.chunks.is_empty() {
             self.copy.is_whole(table, index);
         }
+        let place = self.plan.tables.len() - self.tables.len() - 1;
+        self.definitions.read_ahead(self.plan.targets_from(place)).await?;
         let target = self.definitions.existing(&table.target).await?;
         usable(&table.model, &target)?;
         let mut writer = LoadWriter::with_extracted(&table.model, &target, &table.extracted)
@@ -293,11 +312,15 @@ impl<'a> Jobs<'a> {
             let wanted = self.copy.context.subtask.timezone.as_deref();
             writer = writer.at_time_zone(&self.definitions.time_zone(wanted).await?);
         }
+        // Lines would take turns at the table's AUTO-INC lock, with one core at work.
+        let takes_turns = self.copy.context.profile.load_data_locks
+            && self.shared.contains(&table.target)
+            && target.columns.iter().any(|column| column.auto_increment);
         let writers = Writers {
             replacing: writer.replacing(),
             replaces: table.replaces
                 || self.copy.context.subtask.loader.on_duplicate == OnDuplicate::Replace && !table.keys_later,
-            lines: if self.copy.lines { writer.lines() } else { None },
+            lines: if self.copy.lines && !takes_turns { writer.lines() } else { None },
             plain: writer,
         };
         Ok(TableCopy {

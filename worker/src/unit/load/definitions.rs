@@ -1,8 +1,10 @@
 //! Databases and tables at the target.
+use std::collections::HashSet;
+
 use dm_binlog::Flavor;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{Dialect, Extracted, SqlMode, TableName, Unnamed, extract_misfits};
-use dm_target::{Attachment, DdlClass, DdlObject, DdlStep};
+use dm_target::{Attachment, DdlClass, DdlObject, DdlStep, DdlTracking};
 
 use super::{
     dialect,
@@ -22,6 +24,10 @@ use crate::{
 /// What servers leave out of the definitions that they print. Those with another default print it.
 const UNNAMED: Unnamed<'_> = Unnamed { utf8mb4: Some("utf8mb4_general_ci"), database: None };
 
+/// Statements that share one record, and so its round trips and commits; and their bytes, about.
+const TOGETHER: usize = 100;
+const TOGETHER_BYTES: usize = 128 << 10;
+
 /// Creates what is missing at the target; what is there stays as it is. The keys of some tables come later.
 pub async fn create(
     context: &SubtaskContext,
@@ -31,31 +37,23 @@ pub async fn create(
 ) -> Result<(), Failure> {
     let target = dialect::of(context);
     let mut there = TargetDefinitions::new(context);
-    let mut ordinal = 0;
-    let mut done: Vec<String> = Vec::new();
+    let mut done = HashSet::new();
+    let mut creating = Creating { context, attachment, ordinal: 0, waiting: Vec::new() };
     let databases = plan.databases.iter().map(|(source, name, create)| {
-        let object = DdlObject { schema: name.clone(), table: None };
-        let to = TableName::schema_only(name.clone());
-        (create, TableName::schema_only(source.clone()), to, object, None)
+        (create, TableName::schema_only(source.clone()), TableName::schema_only(name.clone()), None)
     });
-    let tables = plan.tables.iter().filter(|t| t.extracted.is_empty()).map(|t| {
-        let object = DdlObject { schema: t.target.schema.clone(), table: Some(t.target.table.clone()) };
-        (&t.create, t.source.clone(), t.target.clone(), object, Some(t))
-    });
+    let tables = plan.tables.iter().filter(|t| t.extracted.is_empty());
+    let tables = tables.map(|t| (&t.create, t.source.clone(), t.target.clone(), Some(t)));
     let mut sequences = match context.identity.flavor == Flavor::MariaDb && target.is_same() {
         true => sequences::steps(context, rules).await?,
         false => Vec::new(),
     };
-    for (create, source, to, object, table) in databases.chain(tables) {
+    for (create, source, to, table) in databases.chain(tables) {
         if table.is_some() {
             // A column may take its values from one.
-            for step in std::mem::take(&mut sequences) {
-                execute(context, attachment, DdlStep { ordinal, ..step }).await?;
-                ordinal += 1;
-            }
+            creating.steps(std::mem::take(&mut sequences)).await?;
         }
-        let quoted = to.quoted();
-        if done.contains(&quoted) {
+        if !done.insert(to.clone()) {
             continue;
         }
         if table.is_some() && !target.is_same() && takes_values(create, &source) {
@@ -71,25 +69,72 @@ pub async fn create(
         }
         let head = if table.is_some() { "CREATE TABLE " } else { "CREATE DATABASE " };
         let sql = sql.replacen(head, &format!("{head}IF NOT EXISTS "), 1);
+        creating.add(to, sql).await?;
+    }
+    creating.steps(sequences).await?;
+    creating.flush().await
+}
+
+/// Executes statements in their order.
+struct Creating<'a> {
+    context: &'a SubtaskContext,
+    attachment: &'a Attachment,
+    ordinal: u32,
+    /// Statements that may be repeated, each with what it makes.
+    waiting: Vec<(TableName, String)>,
+}
+
+impl Creating<'_> {
+    async fn add(&mut self, name: TableName, sql: String) -> Result<(), Failure> {
+        // A job is found by the record of its own statement.
+        let most = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { TOGETHER };
+        let bytes: usize = self.waiting.iter().map(|(_, sql)| sql.len()).sum();
+        if self.waiting.len() >= most || bytes + sql.len() > TOGETHER_BYTES {
+            self.flush().await?;
+        }
+        self.waiting.push((name, sql));
+        Ok(())
+    }
+
+    async fn flush(&mut self) -> Result<(), Failure> {
+        if self.waiting.is_empty() {
+            return Ok(());
+        }
+        let (names, statements): (Vec<TableName>, Vec<String>) = self.waiting.drain(..).unzip();
         let step = DdlStep {
             txn: None,
-            ordinal,
+            ordinal: 0,
             last: true,
-            sql: sql.into_bytes(),
+            // A definition from a file may end in a comment.
+            sql: statements.join("\n;").into_bytes(),
             class: DdlClass::Repeatable,
-            objects: vec![object],
+            objects: Vec::new(),
             session: SESSION.iter().map(|&s| s.to_owned()).collect(),
             beside: false,
         };
-        execute(context, attachment, step).await?;
-        ordinal += 1;
-        done.push(quoted);
+        self.execute(step, &names).await
     }
-    for step in sequences {
-        execute(context, attachment, DdlStep { ordinal, ..step }).await?;
-        ordinal += 1;
+
+    async fn steps(&mut self, steps: Vec<DdlStep>) -> Result<(), Failure> {
+        for step in steps {
+            self.flush().await?;
+            let name = |o: &DdlObject| TableName::new(&o.schema, o.table.clone().unwrap_or_default());
+            let names: Vec<TableName> = step.objects.iter().map(name).collect();
+            self.execute(step, &names).await?;
+        }
+        Ok(())
     }
-    Ok(())
+
+    /// `names`: what each of its statements makes.
+    async fn execute(&mut self, step: DdlStep, names: &[TableName]) -> Result<(), Failure> {
+        let (context, attachment, ordinal) = (self.context, self.attachment, self.ordinal);
+        self.ordinal += 1;
+        attachment.ddl(DdlStep { ordinal, ..step }).await.map_err(|e| {
+            let name = names.get(attachment.refused_statement()).or(names.first()).map(TableName::quoted);
+            target_failure(&context.process, &context.task, &context.source_id, &e)
+                .context(format!("create {} at the target", name.unwrap_or_default()))
+        })
+    }
 }
 
 /// The target's definition for one of the source.
@@ -102,17 +147,6 @@ pub fn as_made(
 ) -> Result<String, Failure> {
     let create = UNNAMED.write_into(create, SqlMode::default());
     Ok(dialect::translate(target, &rename(&create, source, to, rules)?))
-}
-
-async fn execute(context: &SubtaskContext, attachment: &Attachment, step: DdlStep) -> Result<(), Failure> {
-    let object = step
-        .objects
-        .first()
-        .map(|object| TableName::new(&object.schema, object.table.clone().unwrap_or_default()).quoted());
-    attachment.ddl(step).await.map_err(|e| {
-        target_failure(&context.process, &context.task, &context.source_id, &e)
-            .context(format!("create {} at the target", object.unwrap_or_default()))
-    })
 }
 
 /// Tables to which a route adds columns are made by a person: their keys usually hold these columns.

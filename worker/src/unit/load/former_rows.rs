@@ -3,18 +3,14 @@ use dm_schema::{Dialect, TableName};
 
 use super::{
     definitions::as_made,
-    found::{Found, look},
+    found::{Found, look_at_all},
     job::Load,
     other_writers::{OtherWriters, former_sources, replaceable},
     plan::Plan,
     source_tables::parse,
     table::LoadTable,
 };
-use crate::{
-    downstream::{self, TargetDefinitions},
-    failure::Failure,
-    unit::rules::Rules,
-};
+use crate::{downstream::TargetDefinitions, failure::Failure, unit::rules::Rules};
 
 /// What is asked for many tables.
 pub struct FormerRows<'a> {
@@ -57,15 +53,12 @@ impl Load<'_> {
         let dialect = super::dialect::of(self.context);
         let former = FormerRows::new(rules, dialect, &former_sources(self.context).await?);
         let mut there = TargetDefinitions::new(self.context);
-        let mut conn = downstream::connect(&self.context.subtask).await?;
-        for table in &mut plan.tables {
-            let has_rows = goes_on || look(&mut conn, &table.target.quoted()).await? == Found::Rows;
-            table.replaces = has_rows
+        let found = look_at_all(self.context, &plan.targets()).await?;
+        for (table, found) in plan.tables.iter_mut().zip(found) {
+            table.replaces = (goes_on || found == Found::Rows)
                 && writers.only(&table.source, &table.target)
                 && former.give_way(table, &mut there).await?;
         }
-        // It was only read from.
-        drop(conn.disconnect().await);
         Ok(())
     }
 }

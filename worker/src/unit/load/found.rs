@@ -3,8 +3,12 @@ use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::deadline::{ANSWER, within};
-use crate::failure::{Failure, from_mysql};
+use super::deadline::{ANSWER, SCAN, within};
+use crate::{
+    context::SubtaskContext,
+    database::Ask as _,
+    failure::{Failure, from_mysql},
+};
 
 /// A key refuses rows that are there already; without one they would be there twice, and nobody would be told.
 pub fn not_twice(target: &TableName) -> Failure {
@@ -37,4 +41,21 @@ pub async fn look(conn: &mut Conn, quoted: &str) -> Result<Found, Failure> {
         }
     };
     within(&doing, ANSWER, looking).await.map_err(|failure| failure.scope(Scope::Downstream))
+}
+
+/// The same of many tables.
+pub async fn look_at_all(context: &SubtaskContext, tables: &[&TableName]) -> Result<Vec<Found>, Failure> {
+    let doing = "look which tables of the target are empty";
+    let looking = async {
+        let any_row = |table: &TableName| format!("SELECT 1 FROM {} LIMIT 1", table.quoted());
+        let rows = context.reading.clone().of_tables(tables, any_row).await;
+        rows.map_err(|e| from_mysql(&e, Scope::Downstream, doing))
+    };
+    let rows = within(doing, SCAN, looking).await.map_err(|failure| failure.scope(Scope::Downstream))?;
+    let found = |rows: Option<Vec<_>>| match rows {
+        None => Found::Nothing,
+        Some(rows) if rows.is_empty() => Found::Empty,
+        Some(_) => Found::Rows,
+    };
+    Ok(rows.into_iter().map(found).collect())
 }

@@ -12,10 +12,14 @@ use super::{
     dialect,
     job::Load,
     note::{Note, NotedTable},
+    plan::Plan,
     rename::{SESSION, rename},
     source_tables::parse,
 };
 use crate::{context::SubtaskContext, downstream::TargetDefinitions, failure::Failure, unit::rules::Rules};
+
+/// For fewer rows the ALTER TABLE costs more than it saves.
+const LEAST_ROWS: u64 = 2000;
 
 /// A table of which every row has been handed to the target's queue.
 pub struct Whole {
@@ -25,11 +29,11 @@ pub struct Whole {
 }
 
 /// Notes whose keys can come later: of tables that the load makes, where nobody else writes, and to which nobody refers.
-pub async fn postpone(context: &SubtaskContext, note: &mut Note) -> Result<(), Failure> {
-    for noted in note.tables.iter_mut().filter(|t| t.made && t.may_empty && t.create.contains(KEY)) {
-        let model = parse(&noted.create, &noted.source())?;
+pub async fn postpone(context: &SubtaskContext, plan: &Plan, note: &mut Note) -> Result<(), Failure> {
+    for (noted, table) in note.tables.iter_mut().zip(&plan.tables).filter(|(t, _)| t.made && t.may_empty) {
+        let (model, small) = (&table.model, table.chunks.len() <= 1 && table.rows_estimate < LEAST_ROWS);
         noted.keys_later =
-            model.foreign_keys.is_empty() && model.keys.iter().any(|key| can_wait(key, &model));
+            !small && model.foreign_keys.is_empty() && model.keys.iter().any(|key| can_wait(key, model));
     }
     if !note.tables.iter().any(|t| t.keys_later) {
         return Ok(());
@@ -49,9 +53,6 @@ pub async fn postpone(context: &SubtaskContext, note: &mut Note) -> Result<(), F
     }
     Ok(())
 }
-
-/// How servers begin the line of a key that refuses nothing.
-const KEY: &str = "\n  KEY `";
 
 /// Its absence only makes reading slower.
 fn can_wait(key: &Key, model: &TableModel) -> bool {

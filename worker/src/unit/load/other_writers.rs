@@ -1,13 +1,14 @@
 //! Whether a table of the target holds nothing but one source table's rows: only then may it be emptied, or written with
 //! REPLACE.
+use std::collections::HashMap;
+
 use dm_proto::error::Scope;
 use dm_schema::{Key, KeyPart, TableModel, TableName};
-use mysql_async::prelude::Queryable;
 
 use super::deadline::{ANSWER, within};
 use crate::{
     context::SubtaskContext,
-    downstream,
+    database::Ask as _,
     failure::{Failure, from_mysql},
     unit::rules::Rules,
 };
@@ -15,23 +16,29 @@ use crate::{
 /// Who may write to the target's tables, as far as rules tell.
 pub struct OtherWriters {
     others: Vec<Rules>,
-    /// The source's tables that are migrated, each with its name at the target.
-    own: Vec<(TableName, TableName)>,
+    /// The source's tables that are migrated, by their name at the target in lower case.
+    own: HashMap<TableName, Vec<TableName>>,
 }
 
 impl OtherWriters {
-    pub fn new(context: &SubtaskContext, own: Vec<(TableName, TableName)>) -> Result<Self, Failure> {
+    /// `migrated`: the source's tables, each with its name at the target.
+    pub fn new(context: &SubtaskContext, migrated: Vec<(TableName, TableName)>) -> Result<Self, Failure> {
+        let mut own: HashMap<_, Vec<_>> = HashMap::new();
+        for (source, target) in migrated {
+            own.entry(folded(&target)).or_default().push(source);
+        }
         Ok(Self { others: context.others.iter().map(Rules::new).collect::<Result<_, _>>()?, own })
     }
 
     /// Nobody but this source table can write there.
     pub fn only(&self, source: &TableName, target: &TableName) -> bool {
-        let there = |t: &TableName| {
-            t.schema.eq_ignore_ascii_case(&target.schema) && t.table.eq_ignore_ascii_case(&target.table)
-        };
         !self.others.iter().any(|rules| rules.may_feed(target))
-            && !self.own.iter().any(|(name, ends_in)| name != source && there(ends_in))
+            && self.own.get(&folded(target)).is_none_or(|own| own.iter().all(|name| name == source))
     }
+}
+
+fn folded(name: &TableName) -> TableName {
+    TableName::new(name.schema.to_ascii_lowercase(), name.table.to_ascii_lowercase())
 }
 
 /// Sources that have worked at the task and are none of its any more, each with its last life: where they wrote is not
@@ -44,11 +51,7 @@ pub async fn former_sources(context: &SubtaskContext) -> Result<Vec<String>, Fai
         lanes.quoted()
     );
     let asking = async {
-        let mut conn = downstream::connect(&context.subtask).await?;
-        let found = conn.query(sql).await.map_err(|e| from_mysql(&e, Scope::Downstream, doing));
-        // A reading connection: how it ends changes nothing.
-        let _ = conn.disconnect().await;
-        found
+        context.reading.clone().rows(sql).await.map_err(|e| from_mysql(&e, Scope::Downstream, doing))
     };
     let found: Vec<(String, String)> =
         within(doing, ANSWER, asking).await.map_err(|f| f.scope(Scope::Downstream))?;

@@ -43,6 +43,7 @@ pub struct Pieces<'a> {
     /// In place of the writer, where the target takes them.
     lines: Option<&'a LineWriter>,
     piece_bytes: usize,
+    lines_bytes: usize,
     packet_bytes: usize,
     piece: u32,
     batch: Batch,
@@ -57,12 +58,12 @@ pub struct Pieces<'a> {
 }
 
 impl<'a> Pieces<'a> {
-    /// `index` is the table's, as which its batches are known.
+    /// `index` is the table's, as which its batches are known. Pieces for a distant target are larger by `growth`.
     pub fn new(
         chunk: &'a Chunk,
         (table, index): (&'a LoadTable, usize),
         writers: &'a Writers,
-        packet_bytes: usize,
+        (packet_bytes, growth): (usize, usize),
     ) -> Self {
         let replace = chunk.replace || writers.replaces;
         Self {
@@ -72,7 +73,8 @@ impl<'a> Pieces<'a> {
             writer: if replace { &writers.replacing } else { &writers.plain },
             replace,
             lines: writers.lines.as_ref().filter(|_| !replace),
-            piece_bytes: PIECE_BYTES.min(packet_bytes / 4),
+            piece_bytes: (PIECE_BYTES * growth).min(packet_bytes / 4),
+            lines_bytes: LINES_BYTES * growth,
             packet_bytes,
             piece: chunk.pieces,
             batch: Batch::new(),
@@ -128,8 +130,10 @@ impl<'a> Pieces<'a> {
         lines: &LineWriter,
         values: &[Option<&[u8]>],
     ) -> Result<Option<(Batch, u64, u64)>, Failure> {
-        if self.statement.is_empty() {
-            self.statement.reserve(LINES_BYTES + (LINES_BYTES >> 4));
+        // Not before it is clear that the table is not a small one.
+        if self.statement.len() >= self.lines_bytes >> 6 {
+            let whole = self.lines_bytes + (self.lines_bytes >> 4);
+            self.statement.reserve_exact(whole.saturating_sub(self.statement.len()));
         }
         let before = self.statement.len();
         lines.row(&mut self.statement, values).map_err(|e| self.unwritable(values, &e))?;
@@ -140,7 +144,7 @@ impl<'a> Pieces<'a> {
         }
         self.needs += self.writer.needs(values);
         self.rows += 1;
-        Ok((self.statement.len() >= LINES_BYTES).then(|| self.end_piece(false)))
+        Ok((self.statement.len() >= self.lines_bytes).then(|| self.end_piece(false)))
     }
 
     fn write(&mut self, values: &[Option<&[u8]>]) -> Result<(), Failure> {

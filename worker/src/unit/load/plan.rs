@@ -14,6 +14,9 @@ use super::{
 };
 use crate::{failure::Failure, unit::rules::Rules};
 
+/// Tables whose definitions at the target are read in one round trip.
+const AHEAD: usize = 100;
+
 /// Everything that will be read, in order.
 #[derive(Default)]
 pub struct Plan {
@@ -85,6 +88,16 @@ impl Plan {
     /// The source tables.
     pub fn names(&self) -> Vec<TableName> {
         self.tables.iter().map(|t| t.source.clone()).collect()
+    }
+
+    /// Their names at the target.
+    pub fn targets(&self) -> Vec<&TableName> {
+        self.tables.iter().map(|t| &t.target).collect()
+    }
+
+    /// The same from the table with this index on, as many as are read together.
+    pub fn targets_from(&self, index: usize) -> Vec<&TableName> {
+        self.tables.iter().skip(index).take(AHEAD).map(|t| &t.target).collect()
     }
 
     /// Rows that are at the target since earlier attempts.

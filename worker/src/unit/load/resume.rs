@@ -13,7 +13,7 @@ use tracing::{info, warn};
 
 use super::{
     before::Before,
-    found::{Found, look},
+    found::{Found, look_at_all},
     job::Load,
     nontransactional::Nontransactional,
     note::{Note, NotedTable, Taken},
@@ -24,7 +24,7 @@ use super::{
     table::{Chunk, LoadTable},
 };
 use crate::{
-    downstream::{self, TargetDefinitions},
+    downstream::TargetDefinitions,
     failure::{Failure, Next},
     unit::{anew::load_anew, copy_rules_text, rules::Rules, verify_source::still_has},
 };
@@ -238,12 +238,13 @@ impl Load<'_> {
 
     /// A person may have dropped or emptied a table since: its chunks are recorded, and their rows are gone.
     async fn look_for_emptied(&self, note: &mut Note, state: &LoadState) -> Result<(), Failure> {
-        let mut conn = downstream::connect(&self.context.subtask).await?;
-        for noted in note.tables.iter_mut().filter(|t| of(state, t).any(|c| c.done && c.rows > 0)) {
-            noted.empty |= look(&mut conn, &noted.target().quoted()).await? != Found::Rows;
+        let mut begun: Vec<_> =
+            note.tables.iter_mut().filter(|t| of(state, t).any(|c| c.done && c.rows > 0)).collect();
+        let targets: Vec<TableName> = begun.iter().map(|noted| noted.target()).collect();
+        let found = look_at_all(self.context, &targets.iter().collect::<Vec<_>>()).await?;
+        for (noted, found) in begun.iter_mut().zip(found) {
+            noted.empty |= found != Found::Rows;
         }
-        // It was only read from.
-        drop(conn.disconnect().await);
         Ok(())
     }
 
@@ -366,7 +367,8 @@ fn unnamed(state: &LoadState, note: &Note) -> Vec<Range<u64>> {
 
 fn of<'s>(state: &'s LoadState, noted: &NotedTable) -> impl Iterator<Item = &'s ChunkState> + use<'s> {
     let ids = noted.chunks();
-    state.chunks.iter().filter(move |c| ids.contains(&c.chunk.id))
+    let before = |id: u64| state.chunks.partition_point(|c| c.chunk.id < id);
+    state.chunks.get(before(ids.start)..before(ids.end)).unwrap_or_default().iter()
 }
 
 fn left_over(state: &ChunkState, replace: bool) -> Result<Chunk, Failure> {

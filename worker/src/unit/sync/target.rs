@@ -1,6 +1,8 @@
 //! The target as the jobs of the sync unit know it: an error of the target protocol is a failure of the subtask.
 use dm_binlog::BinlogPosition;
-use dm_target::{Attachment, Batch, CheckpointUpdate, DdlBeside, DdlStep, ExecutedSet, TargetError, TxnId};
+use dm_target::{
+    Attachment, Batch, CheckpointUpdate, DdlBeside, DdlStep, Distance, ExecutedSet, TargetError, TxnId,
+};
 
 use crate::{context::SubtaskContext, failure::Failure, unit::target_failure};
 
@@ -32,6 +34,10 @@ impl<'a> Target<'a> {
 
     pub fn max_packet(&self) -> usize {
         self.attachment.max_packet()
+    }
+
+    pub fn distance(&self) -> Distance {
+        self.attachment.distance()
     }
 
     /// Hands over a batch of rows.

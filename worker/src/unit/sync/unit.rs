@@ -15,6 +15,7 @@ use super::{
     checkpoint::writer::CheckpointWriter,
     operators::stop::stopped,
     pipeline::Pipeline,
+    rows::batcher::usual_rows,
     start::{Start, resume::prepare},
     target::Target,
     transaction::recent::RecentTransactions,
@@ -127,7 +128,7 @@ fn blame(
     // Prepared XA transactions join with the one that decides them; only that one can be refused.
     let refused: Vec<_> = attachment.refused();
     let known: Vec<_> = refused.iter().filter(|txn| recent.start_of(txn).is_some()).cloned().collect();
-    let refused = if known.is_empty() { refused } else { known };
+    let refused = if known.is_empty() || recent.may_lack(&refused) { refused } else { known };
     let Some(error) = attachment.failure().filter(|_| !refused.is_empty()) else { return failure };
     // The pipeline hears of it while it is busy with a later transaction.
     let mut failure = target_failure(&context.process, &context.task, &context.source_id, &error);
@@ -157,6 +158,12 @@ fn blame(
             let position =
                 ddl.map(|ddl| ddl.place).or_else(|| recent.location_of(txn, gtid)).unwrap_or_default();
             stopped(failure.context(position), context, &start, gtid)
+        }
+        // A prepared XA transaction may join beyond a batch's bound.
+        grown if grown.len() as u64 > 2 * usual_rows(context) => {
+            warn!(transactions = grown.len(), error = %failure, "the target refused a large batch: its transactions are sent in smaller ones, to find the one that it refuses");
+            context.lessons.send_usual_batches();
+            failure.next(Next::Retry)
         }
         several => {
             warn!(transactions = several.len(), error = %failure, "the target refused a batch: its transactions are sent one by one, to find the one that it refuses");

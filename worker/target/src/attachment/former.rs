@@ -11,6 +11,7 @@ use crate::link::Link;
 use crate::literal::text_string;
 use crate::names::{Names, ddl_lock_name, lock_name};
 use crate::profile::DdlTracking;
+use crate::results::Results;
 use crate::rows::{self, LaneRow};
 use crate::spec::TargetSpec;
 
@@ -23,14 +24,22 @@ pub(super) async fn kill_former(
     if spec.breaks_kill() || !spec.profile.kills || spec.profile.ddl != DdlTracking::UserLock {
         return Ok(());
     }
+    // A bare row has never had a connection.
+    let former: Vec<&LaneRow> = former.iter().filter(|row| row.attempt != 0).collect();
+    if former.is_empty() {
+        return Ok(());
+    }
+    let query = |row: &&LaneRow| holder_query(&lock_name(spec, row.stream, row.lane, row.attempt));
+    let queries: Vec<String> = former.iter().map(query).collect();
+    let mut holders = link.ask(&queries, spec.limits.packet).await?;
+    let mut ids = Vec::new();
     for row in former {
-        let name = lock_name(spec, row.stream, row.lane, row.attempt);
-        if let Some(id) = holder(link, spec, &name).await? {
+        if let Some(id) = holders.first::<Option<u64>>()?.flatten() {
             tracing::info!(source = %spec.source_id, lane = row.lane, id, "killing a connection of the former owner");
-            kill(spec, id).await?;
+            ids.push(id);
         }
     }
-    Ok(())
+    kill(spec, &ids).await
 }
 
 /// Takes the lock that whoever may run a DDL holds, for the connection that asks: the former holder is killed, waited for,
@@ -49,17 +58,18 @@ pub(super) async fn succeed_ddl(
     let mut pause = Duration::from_millis(5);
     let mut shown = Instant::now();
     loop {
-        if lock(link, spec, &name).await? {
+        if is_locked(&mut link.ask(&[lock_query(&name)], spec.limits.packet).await?)? {
             return Ok(());
         }
         // Whoever was overtaken meanwhile kills nobody.
-        let row = rows::control_row(link, spec, names, false).await?;
+        let row = rows::control_row(link, spec, names).await?;
         if row.epoch != spec.epoch || row.attempt != attempt {
             return Err(overtaken(spec, &row));
         }
-        if let Some(id) = holder(link, spec, &name).await? {
+        if let Some(id) = link.first::<Option<u64>>(&holder_query(&name), spec.limits.packet).await?.flatten()
+        {
             if !spec.breaks_ddl_kill() {
-                kill(spec, id).await?;
+                kill(spec, &[id]).await?;
             }
             if begun.elapsed() > spec.limits.former_ddl {
                 return Err(TargetError::DdlStillRunning { connection_id: id, waited: begun.elapsed() });
@@ -92,7 +102,7 @@ pub(super) async fn outlast_jobs(
             None if connected == Some(false) || jobs.are_executed() => return Ok(()),
             None => {
                 if connected == Some(true) {
-                    kill(spec, jobs.connection).await?;
+                    kill(spec, &[jobs.connection]).await?;
                 }
                 TargetError::DdlStillRunning { connection_id: jobs.connection, waited: begun.elapsed() }
             }
@@ -113,34 +123,38 @@ pub(super) fn overtaken(spec: &TargetSpec, row: &LaneRow) -> TargetError {
 }
 
 /// `GET_LOCK` without waiting.
-pub(super) async fn lock(link: &mut Link, spec: &TargetSpec, name: &str) -> Result<bool, TargetError> {
-    let sql = format!("SELECT GET_LOCK({}, 0)", text_string(name));
-    let got: Option<Option<i64>> = link.first(&sql, spec.limits.packet).await?;
-    Ok(got.flatten() == Some(1))
+pub(super) fn lock_query(name: &str) -> String {
+    format!("SELECT GET_LOCK({}, 0)", text_string(name))
 }
 
-async fn holder(link: &mut Link, spec: &TargetSpec, name: &str) -> Result<Option<u64>, TargetError> {
-    let sql = format!("SELECT IS_USED_LOCK({})", text_string(name));
-    let id: Option<Option<u64>> = link.first(&sql, spec.limits.packet).await?;
-    Ok(id.flatten())
+/// What that query gave.
+pub(super) fn is_locked(results: &mut Results) -> Result<bool, TargetError> {
+    Ok(results.first::<Option<i64>>()?.flatten() == Some(1))
 }
 
-/// Ends a connection of our own user; one that is gone already is fine. On a connection of its own, because an error
-/// would cost it.
-async fn kill(spec: &TargetSpec, id: u64) -> Result<(), TargetError> {
-    if !spec.profile.kills {
+fn holder_query(name: &str) -> String {
+    format!("SELECT IS_USED_LOCK({})", text_string(name))
+}
+
+/// Ends connections of our own user; one that is gone already is fine. On a connection of its own, because an error
+/// would cost any other.
+async fn kill(spec: &TargetSpec, ids: &[u64]) -> Result<(), TargetError> {
+    if !spec.profile.kills || ids.is_empty() {
         return Ok(());
     }
-    let mut link = Link::open(spec, "kill").await?;
-    let outcome = link.run(format!("KILL CONNECTION {id}").as_bytes(), spec.limits.packet).await;
+    let mut link = Link::open(spec, "kill").await?.trying();
+    let statements: Vec<String> = ids.iter().map(|id| format!("KILL CONNECTION {id}")).collect();
+    let outcomes = link.each(&statements, spec.limits.packet).await;
     link.close().await;
-    match outcome {
-        Ok(_) | Err(TargetError::Sql { code: 1094, .. }) => Ok(()),
-        // Not ours to kill: the fence holds without it, it only takes longer until its locks are free.
-        Err(TargetError::Sql { code: 1095 | 1227, message, .. }) => {
-            tracing::warn!(source = %spec.source_id, id, %message, "cannot kill a connection of the former owner");
-            Ok(())
+    for (id, outcome) in ids.iter().zip(outcomes?) {
+        match outcome {
+            Ok(_) | Err(TargetError::Sql { code: 1094, .. }) => {}
+            // Not ours to kill: the fence holds without it, it only takes longer until its locks are free.
+            Err(TargetError::Sql { code: 1095 | 1227, message, .. }) => {
+                tracing::warn!(source = %spec.source_id, id, %message, "cannot kill a connection of the former owner");
+            }
+            Err(e) => return Err(e),
         }
-        Err(e) => Err(e),
     }
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! All target connections of one source.
 
 mod beside;
+mod connections;
 mod former;
 mod placement;
 mod proof;
@@ -20,6 +21,7 @@ use tokio::time::timeout;
 use self::placement::{PIECES_AT_ONCE, forced_lane, remember_lane};
 use crate::batch::Batch;
 use crate::ddl::{DdlClass, DdlDecision, DdlRecord, DdlStep};
+use crate::distance::Distance;
 use crate::error::TargetError;
 use crate::executed::ExecutedSet;
 use crate::lane::Work;
@@ -68,7 +70,7 @@ impl Attachment {
     pub async fn submit(&self, batch: Batch) -> Result<(), TargetError> {
         let shared = &self.shared;
         let _order = shared.order.lock().await;
-        let weight = batch.weight().min(shared.spec.limits.queue_bytes).max(1);
+        let weight = batch.weight().min(shared.queue_bytes).max(1);
         let permits = u32::try_from(weight).unwrap_or(u32::MAX);
         let permit = match Arc::clone(&shared.queue).try_acquire_many_owned(permits) {
             Ok(permit) => permit,
@@ -225,6 +227,16 @@ impl Attachment {
     /// them can't be applied.
     pub fn refused(&self) -> Vec<TxnId> {
         self.shared.state().refused.clone()
+    }
+
+    /// Of a refused [`DdlStep`] with several statements: which one it was, from 0.
+    pub fn refused_statement(&self) -> usize {
+        self.shared.state().refused_statement
+    }
+
+    /// How far away the target is.
+    pub fn distance(&self) -> Distance {
+        self.shared.distance
     }
 
     /// Starts the main stream (first start, or a new generation): one lane -1 packet that stores the start's executed

@@ -6,10 +6,11 @@ use dm_failpoints::{Failpoint, hold};
 use futures::future::try_join_all;
 use tokio::time::Instant;
 
-use super::former::{kill_former, lock, outlast_jobs, overtaken, succeed_ddl};
+use super::connections::{Opened, open, open_lanes};
+use super::former::{kill_former, outlast_jobs, overtaken, succeed_ddl};
 use super::proof::prove_fence;
-use crate::definitions;
 use crate::detector::Detector;
+use crate::distance::Distance;
 use crate::error::{DDL_LINK, TargetError};
 use crate::executed::ExecutedSet;
 use crate::format::check_format;
@@ -17,14 +18,15 @@ use crate::lane::Lane;
 use crate::link::Link;
 use crate::literal::text_string;
 use crate::marks::Done;
-use crate::meta::{add_definitions, check_engine};
-use crate::names::{CONTROL_LANE, Names, lock_name, stream_of};
+use crate::meta::{add_definitions, check_engines, engine_queries};
+use crate::names::{CONTROL_LANE, Names};
 use crate::profile::DdlTracking;
 use crate::resume::Resume;
-use crate::rows::{self, LaneRow};
+use crate::rows::{self, LaneRow, Stored};
 use crate::shared::{ControlLane, Shared, State};
 use crate::spec::{MAIN_STREAM, TargetSpec};
 use crate::tracker::Tracker;
+use crate::txn::Mode;
 
 /// Steps (0) to (4) of "Taking over". The connections of the lanes are open, and nothing uses them yet.
 pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>, Resume), TargetError> {
@@ -36,30 +38,36 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     let names = Names::new(&spec);
     let attempt: u64 = rand::random::<u64>() | 1;
 
-    // (0) Look, before anything is touched.
-    let mut control = Link::open(&spec, "lane -1").await?;
-    let (identity, max_allowed_packet) = identity(&mut control, &spec).await?;
-    check_engine(&mut control, &spec).await?;
-    let former = rows::lanes(&mut control, &spec, &names, "", false).await?;
-    check_owner(&spec, &former)?;
-    add_definitions(&mut control, &spec, &names).await?;
-    if let Some(begun) = rows::checkpoint(&mut control, &spec, &names).await? {
-        // A stream goes on naming transactions as it began; the caller sees in the set how.
-        spec.mode = begun.executed.mode();
-    }
-    spec.lanes = spec.lanes.max(lanes_with_parts(&spec, &former)?);
-
-    // All connections together, to one server, each marked by its lock; and the proof that the fence holds here.
-    let mut lanes = open_lanes(&spec, attempt, &identity).await?;
-    let mut ddl_link = open_same(&spec, DDL_LINK, &identity).await?;
-    mark(&mut control, &spec, CONTROL_LANE, attempt).await?;
-    prove_fence(Link::open(&spec, "proof").await?, &spec, &names).await?;
+    // (0) Look, before anything is touched. The other connections are opened meanwhile; what is seen here is told first.
+    let opening = async {
+        tokio::try_join!(
+            open_lanes(&spec, 0..spec.lanes, attempt),
+            open(&spec, DDL_LINK, None, &[]),
+            Link::open(&spec, "proof")
+        )
+    };
+    let (looked, opened) = tokio::join!(Box::pin(look(&spec, &names, attempt)), Box::pin(opening));
+    let (Opened { link: mut control, server, max_packet: max_allowed_packet }, former, mode) = looked?;
+    let (mut opened, (ddl_link, _), proof) = opened?;
+    // A stream goes on naming transactions as it began; the caller sees in the set how.
+    spec.mode = mode;
+    let more = spec.lanes..lanes_with_parts(&spec, &former)?;
+    spec.lanes = spec.lanes.max(more.end);
+    opened.extend(open_lanes(&spec, more, attempt).await?);
+    let lane = |(index, opened): (u32, Opened)| Ok(Lane { index, link: opened.at(&spec, &server)?, seq: 0 });
+    let mut lanes = (0..).zip(opened).map(lane).collect::<Result<Vec<_>, TargetError>>()?;
+    let mut ddl_link = ddl_link.at(&spec, &server)?;
+    prove_fence(proof, &spec, &names).await?;
 
     // (1) Free the locks of the former connections.
     hold(Failpoint::BeforeKill);
     kill_former(&mut control, &spec, &former).await?;
     // (2) Own the rows.
-    let former = own_rows(&mut control, &spec, &names, attempt, &former).await?;
+    let (former, pinged) = tokio::join!(
+        Box::pin(own_rows(&mut control, &spec, &names, attempt, &former)),
+        Distance::measure(&mut ddl_link, spec.limits.packet)
+    );
+    let (former, pinged) = (former?, pinged?);
     hold(Failpoint::AfterTakeOver);
     // (3) What is left of the former attempt; its DDL connection must be gone.
     kill_former(&mut control, &spec, &former).await?;
@@ -67,21 +75,18 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         succeed_ddl(&mut ddl_link, &spec, &names, attempt).await?;
     }
     // (4) Read. Nobody else can commit any more.
-    let found = rows::lanes(&mut control, &spec, &names, "", false).await?;
-    let own = found.iter().find(|r| r.is_control());
-    let own = own.ok_or_else(|| TargetError::MetaMissing { what: "the row of lane -1".to_owned() })?;
-    if own.epoch != spec.epoch || own.attempt != attempt {
-        return Err(overtaken(&spec, own));
-    }
+    let is_ours = |found: &[LaneRow]| match rows::control_of(found)? {
+        own if own.epoch == spec.epoch && own.attempt == attempt => Ok(()),
+        other => Err(overtaken(&spec, other)),
+    };
+    let Stored { lanes: found, checkpoint, rules, begun_anew, ddl, load } =
+        Stored::read(&mut control, &spec, &names, is_ours).await?;
+    let own = rows::control_of(&found)?;
     let control_done = own.parse_done(spec.mode)?;
     if !spec.breaks_roster() {
         check_roster(&control_done, &found)?;
     }
     let generation = own.generation;
-    let mut checkpoint = rows::checkpoint(&mut control, &spec, &names).await?;
-    if let Some(checkpoint) = &mut checkpoint {
-        definitions::complete(&mut control, &spec, &names, checkpoint).await?;
-    }
     if generation > 0 && checkpoint.as_ref().is_none_or(|c| c.generation != generation) {
         return Err(TargetError::MetaMissing { what: format!("the checkpoint of generation {generation}") });
     }
@@ -104,14 +109,10 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         parts.extend(done.part);
     }
     parts.retain(|part| !executed.contains(&part.txn));
-    let rules = rows::rules(&mut control, &spec, &names).await?;
-    let begun_anew = rows::begun_anew(&mut control, &spec, &names).await?;
-    let ddl = rows::ddl_records(&mut control, &spec, &names).await?;
-    let load = rows::load_state(&mut control, &spec, &names).await?;
     let mut unfinished = ddl.iter().find(|r| !r.done).cloned();
     if let Some(jobs) = unfinished.as_mut().and_then(|record| record.jobs.as_mut()) {
         // A later owner's statement is not ours to end.
-        let row = rows::control_row(&mut control, &spec, &names, false).await?;
+        let row = rows::control_row(&mut control, &spec, &names).await?;
         if row.attempt != attempt {
             return Err(overtaken(&spec, &row));
         }
@@ -145,6 +146,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         ddl_tables: Vec::new(),
         unfinished: unfinished.is_some(),
         refused: Vec::new(),
+        refused_statement: 0,
         load_finished: false,
         in_flight: 0,
         stats: crate::TargetStats::default(),
@@ -156,7 +158,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         spec,
         names,
         attempt,
-        max_allowed_packet,
+        (max_allowed_packet, Distance(pinged.0.min(control.quickest))),
         state,
         ControlLane { link: control, seq, busy: false },
         ddl_link,
@@ -185,15 +187,33 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     Ok((shared, lanes, resume))
 }
 
+/// Opens lane -1, and reads the lane rows and how their stream names transactions.
+async fn look(
+    spec: &TargetSpec,
+    names: &Names,
+    attempt: u64,
+) -> Result<(Opened, Vec<LaneRow>, Mode), TargetError> {
+    let (mut control, mut engines) =
+        open(spec, "lane -1", Some((CONTROL_LANE, attempt)), &engine_queries(spec)).await?;
+    let has_definitions = check_engines(spec, &mut engines)?;
+    let queries = [rows::lanes_query(spec, names, false), rows::checkpoint_query(spec, names)];
+    let mut results = control.link.ask(&queries, spec.limits.packet).await.map_err(rows::missing_table)?;
+    let former = rows::lane_rows(&mut results)?;
+    check_owner(spec, &former)?;
+    if !has_definitions {
+        add_definitions(&mut control.link, spec, names).await?;
+    }
+    let mode = rows::checkpoint(&mut results, spec.mode)?.map_or(spec.mode, |begun| begun.executed.mode());
+    Ok((control, former, mode))
+}
+
 fn is_lane(row: &LaneRow, spec: &TargetSpec, index: u32) -> bool {
     row.stream == spec.stream && i64::from(row.lane) == i64::from(index)
 }
 
 /// A higher epoch, a foreign cluster or a later format: stop, kill nothing.
 fn check_owner(spec: &TargetSpec, found: &[LaneRow]) -> Result<(), TargetError> {
-    if !found.iter().any(LaneRow::is_control) {
-        return Err(TargetError::MetaMissing { what: "the row of lane -1".to_owned() });
-    }
+    rows::control_of(found)?;
     for row in found {
         spec.check_owner(&row.cluster_id)?;
         if row.epoch > spec.epoch && !spec.breaks_epoch() {
@@ -213,62 +233,6 @@ fn lanes_with_parts(spec: &TargetSpec, found: &[LaneRow]) -> Result<u32, TargetE
         }
     }
     Ok(if marks > 0 { lanes.max(marks + 1) } else { lanes })
-}
-
-async fn open_lanes(spec: &TargetSpec, attempt: u64, expected: &str) -> Result<Vec<Lane>, TargetError> {
-    try_join_all((0..spec.lanes).map(|index| async move {
-        let mut link = open_same(spec, &format!("lane {index}"), expected).await?;
-        let lane = i32::try_from(index)
-            .map_err(|_| TargetError::Misuse { message: format!("{index} is too high for a lane") })?;
-        mark(&mut link, spec, lane, attempt).await?;
-        Ok(Lane { index, link, seq: 0 })
-    }))
-    .await
-}
-
-/// Opens another connection, which has to end at the same server where user locks tell of former owners.
-async fn open_same(spec: &TargetSpec, name: &str, expected: &str) -> Result<Link, TargetError> {
-    let mut link = Link::open(spec, name).await?;
-    if spec.profile.ddl != DdlTracking::UserLock {
-        return Ok(link);
-    }
-    let (found, _) = identity(&mut link, spec).await?;
-    if found == expected {
-        Ok(link)
-    } else {
-        Err(TargetError::NotOneServer { first: expected.to_owned(), second: found })
-    }
-}
-
-/// Marks a connection by the lock of its source, lane and attempt.
-async fn mark(link: &mut Link, spec: &TargetSpec, lane: i32, attempt: u64) -> Result<(), TargetError> {
-    let name = lock_name(spec, stream_of(spec, lane), lane, attempt);
-    if spec.profile.ddl != DdlTracking::UserLock || lock(link, spec, &name).await? {
-        Ok(())
-    } else {
-        Err(TargetError::Lost {
-            connection: link.name.clone(),
-            message: "its lock could not be taken".to_owned(),
-        })
-    }
-}
-
-/// Which server is behind the connection, and its packet limit. MariaDB 10.11 has no server UUID; host name, port,
-/// server id and data folder together tell servers behind one address apart.
-async fn identity(link: &mut Link, spec: &TargetSpec) -> Result<(String, usize), TargetError> {
-    let deadline = spec.limits.packet;
-    let query =
-        "SELECT VERSION(), CONCAT_WS('|', @@hostname, @@port, @@server_id, @@datadir), @@max_allowed_packet";
-    let row: Option<(String, String, u64)> = link.first(query, deadline).await?;
-    let (version, place, packet) = row.ok_or_else(|| TargetError::Corrupt {
-        what: "the server's identity".to_owned(),
-        message: "no row".to_owned(),
-    })?;
-    let uuid = match version.contains("MariaDB") {
-        true => String::new(),
-        false => link.first::<String>("SELECT @@server_uuid", deadline).await?.unwrap_or_default(),
-    };
-    Ok((format!("{place}|{uuid}"), usize::try_from(packet).unwrap_or(usize::MAX)))
 }
 
 /// Step (2): lock lane -1 first, then all rows in key order; check again; write epoch and attempt to all. Gives the
@@ -301,10 +265,14 @@ async fn try_own_rows(
     attempt: u64,
 ) -> Result<Vec<LaneRow>, TargetError> {
     let deadline = spec.limits.packet;
-    link.run(b"ROLLBACK", deadline).await?;
-    link.run(spec.profile.begin.as_bytes(), deadline).await?;
-    rows::control_row(link, spec, names, true).await?;
-    let rows = rows::lanes(link, spec, names, "", true).await?;
+    let locking = [
+        "ROLLBACK".to_owned(),
+        spec.profile.begin.to_owned(),
+        rows::control_query(spec, names, true),
+        rows::lanes_query(spec, names, true),
+    ];
+    let locked = link.ask(&locking, deadline).await.map_err(rows::missing_table)?;
+    let rows = rows::lane_rows(&mut locked.after(locking.len() - 1))?;
     check_owner(spec, &rows)?;
     let update = format!(
         "UPDATE {} SET `epoch` = {}, `attempt` = {attempt}, `cluster_id` = {} WHERE `source_id` = {}",

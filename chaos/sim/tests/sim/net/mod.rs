@@ -64,6 +64,8 @@ struct Net {
     cut: BTreeMap<(String, String), u32>,
     /// Longest delay in milliseconds.
     slow: u64,
+    /// Milliseconds that every segment to and from the target takes beside that.
+    target_away: u64,
 }
 
 static NET: LazyLock<Mutex<Net>> = LazyLock::new(|| {
@@ -77,6 +79,7 @@ static NET: LazyLock<Mutex<Net>> = LazyLock::new(|| {
         ports: BTreeMap::new(),
         cut: BTreeMap::new(),
         slow: 3,
+        target_away: 0,
     })
 });
 
@@ -98,8 +101,9 @@ impl Net {
         let latency = self.latency();
         let now = self.now;
         let Some(ends) = self.conns.get_mut(&conn) else { return };
+        let away = if ends.iter().any(|end| end.host == "target") { self.target_away } else { 0 };
         let to = &mut ends[1 - from];
-        let due = (now + latency).max(to.coming.back().map_or(0, |(due, _)| *due));
+        let due = (now + away + latency).max(to.coming.back().map_or(0, |(due, _)| *due));
         if let Segment::Data(data) = &segment {
             to.coming_bytes += data.len();
         }
@@ -108,7 +112,10 @@ impl Net {
 }
 
 pub fn seed(seed: u64) {
-    net().dice = Dice::new(seed ^ 0x6e65_7477_6f72_6b00);
+    let mut net = net();
+    net.dice = Dice::new(seed ^ 0x6e65_7477_6f72_6b00);
+    // A round trip of 30 ms.
+    net.target_away = if seed.is_multiple_of(3) { 15 } else { 0 };
 }
 
 /// Whose turn it is.

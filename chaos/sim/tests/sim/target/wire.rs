@@ -14,7 +14,7 @@ use crate::net::{self, Stream};
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Answer {
     pub answers: Vec<(u64, u64)>,
-    pub rows: Vec<Vec<Value>>,
+    pub rows: Vec<Vec<Vec<Value>>>,
     pub error: Option<(u16, String)>,
 }
 
@@ -39,7 +39,8 @@ impl Session for Client {
             send(&mut self.0, sql).await?;
             let answer: Answer =
                 serde_json::from_slice(&receive(&mut self.0).await?).map_err(io::Error::other)?;
-            let rows = answer.rows.into_iter().map(|row| row.into_iter().map(value).collect()).collect();
+            let row = |row: Vec<Value>| row.into_iter().map(value).collect();
+            let rows = answer.rows.into_iter().map(|rows| rows.into_iter().map(row).collect()).collect();
             Ok(Reply { answers: answer.answers, rows, error: answer.error })
         }
         .boxed()

@@ -13,7 +13,7 @@ use dm_proto::{
     config::OnDuplicate,
     error::{Code, Scope},
 };
-use dm_schema::{Column, Fit, LoadWriter, TableModel, TypeKind, normalise_charset};
+use dm_schema::{Column, Fit, LoadWriter, TableModel, TableName, TypeKind, normalise_charset};
 use dm_target::{Batch, ChunkMark, ChunkState, LoadState, Resume};
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -27,7 +27,7 @@ use self::{
 use super::{
     binlog_hold::BinlogHold,
     definitions,
-    found::{Found, look, not_twice},
+    found::{Found, look_at_all, not_twice},
     job::Load,
     note::unreadable_note,
     pieces::unwritable,
@@ -37,7 +37,7 @@ use super::{
     throttle::Throttle,
 };
 use crate::{
-    downstream::{self, TargetDefinitions},
+    downstream::TargetDefinitions,
     failure::{Failure, Next},
     unit::{UnitEnd, rules::Rules, rules_text, start_point, sync::usable, verify_source::still_has},
     upstream::{ServerLocation, SourceProof, gtids_at},
@@ -125,7 +125,8 @@ impl Load<'_> {
         definitions::create(self.context, self.attachment, &plan, &rules).await?;
         let mut target = TargetDefinitions::new(self.context);
         let mut writers = Vec::new();
-        for table in &plan.tables {
+        for (at, table) in plan.tables.iter().enumerate() {
+            target.read_ahead(plan.targets_from(at)).await?;
             writers.push(same_columns(table, &target.existing(&table.target).await?)?);
         }
         let mut jobs = Vec::new();
@@ -238,15 +239,11 @@ impl Load<'_> {
 
     /// Rows of a table without a key would come twice, unseen.
     async fn is_free(&self, plan: &Plan) -> Result<(), Failure> {
-        let mut conn = downstream::connect(&self.context.subtask).await?;
-        for table in plan.tables.iter().filter(|t| t.model.identity_key().is_none()) {
-            if look(&mut conn, &table.target.quoted()).await? == Found::Rows {
-                return Err(not_twice(&table.target));
-            }
-        }
-        // It was only read from.
-        drop(conn.disconnect().await);
-        Ok(())
+        let keyless = plan.tables.iter().filter(|t| t.model.identity_key().is_none());
+        let keyless: Vec<&TableName> = keyless.map(|t| &t.target).collect();
+        let found = look_at_all(self.context, &keyless).await?;
+        let filled = keyless.into_iter().zip(found).find(|(_, found)| *found == Found::Rows);
+        filled.map_or(Ok(()), |(target, _)| Err(not_twice(target)))
     }
 
     async fn read_file(

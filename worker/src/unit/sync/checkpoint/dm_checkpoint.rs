@@ -8,11 +8,11 @@ use dm_proto::{
 };
 use dm_schema::quote_string;
 use dm_target::{ExecutedSet, TxnId};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::Row;
 
 use crate::{
     context::SubtaskContext,
-    downstream,
+    database::{Ask as _, typed},
     failure::{Failure, Next, from_mysql},
 };
 
@@ -76,40 +76,28 @@ impl DmTables {
 }
 
 async fn ask(context: &SubtaskContext, first: bool) -> Result<DmTables, Failure> {
-    let mut conn = downstream::connect(&context.subtask).await?;
-    let found = look(context, &mut conn, first).await;
-    // A reading connection: how it ends changes nothing.
-    let _ = conn.disconnect().await;
-    found
-}
-
-async fn look(context: &SubtaskContext, conn: &mut Conn, first: bool) -> Result<DmTables, Failure> {
     let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, DOING);
     let (task, schema) = (&context.task, &context.subtask.meta_schema);
     let name = |suffix: &str| format!("{task}_{suffix}");
-    let present: Vec<String> = conn
-        .query(format!(
+    let quoted = |suffix: &str| dm_schema::TableName::new(schema.as_str(), name(suffix)).quoted();
+    let questions = [
+        format!(
             "SELECT table_name FROM information_schema.tables WHERE table_schema = {}",
             quote_string(schema)
-        ))
-        .await
-        .map_err(failed)?;
-    let has = |suffix: &str| present.contains(&name(suffix));
-    let quoted = |suffix: &str| dm_schema::TableName::new(schema.as_str(), name(suffix)).quoted();
-    let mut rows = Vec::new();
-    if has("syncer_checkpoint") {
-        let sql = format!(
+        ),
+        format!(
             "SELECT id, cp_table <> '' OR cp_schema <> '', binlog_name, binlog_pos, binlog_gtid, exit_safe_binlog_name, \
              exit_safe_binlog_pos, exit_safe_binlog_gtid, update_time <> create_time FROM {}",
             quoted("syncer_checkpoint")
-        );
-        let found: Vec<Row> = conn.query(sql).await.map_err(failed)?;
-        rows = found
-            .iter()
-            .map(stored)
-            .collect::<Option<Vec<_>>>()
-            .ok_or_else(|| unusable(format!("{} can't be read", quoted("syncer_checkpoint"))))?;
-    }
+        ),
+    ];
+    let mut reading = context.reading.clone();
+    let mut found =
+        reading.each(&questions).await.map_err(failed)?.into_iter().map(Option::unwrap_or_default);
+    let present: Vec<String> = typed(found.next().unwrap_or_default()).map_err(failed)?;
+    let has = |suffix: &str| present.contains(&name(suffix));
+    let rows: Option<Vec<Stored>> = found.flatten().map(|row| stored(&row)).collect();
+    let rows = rows.ok_or_else(|| unusable(format!("{} can't be read", quoted("syncer_checkpoint"))))?;
     let checkpoint = match of_source(&rows, &context.source_id) {
         Ok(checkpoint) => checkpoint,
         Err(why) if first => return Err(unusable(why)),
@@ -132,7 +120,7 @@ async fn look(context: &SubtaskContext, conn: &mut Conn, first: bool) -> Result<
                 quoted(suffix),
                 quote_string(&context.source_id)
             );
-            if conn.query_first::<u8, _>(sql).await.map_err(failed)?.is_some() {
+            if !reading.rows::<u8>(sql).await.map_err(failed)?.is_empty() {
                 return Err(unusable(format!(
                     "{} has records of source {}: DM has begun to load it and has not begun to sync",
                     quoted(suffix),

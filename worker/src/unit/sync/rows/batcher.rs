@@ -2,7 +2,7 @@
 use std::collections::HashMap;
 
 use dm_proto::error::Code;
-use dm_target::{Batch, PartMark, Resume, TxnId};
+use dm_target::{Batch, Distance, PartMark, Resume, TxnId};
 
 use super::{changes::Changes, merge::Merger};
 use crate::{context::SubtaskContext, failure::Failure, status::SyncStats, unit::sync::target::Target};
@@ -21,6 +21,14 @@ const PARTS_IN_FLIGHT: u64 = 2;
 /// More transactions than a refused batch may have had, with those in flight beside it.
 const CAREFUL: u64 = 10_000;
 
+/// The same where batches had grown for a distant target.
+const CAREFUL_GROWN: u64 = 300_000;
+
+/// Row changes of a batch for a target nearby.
+pub fn usual_rows(context: &SubtaskContext) -> u64 {
+    u64::from(context.subtask.syncer.batch).max(LEAST_ROWS)
+}
+
 /// Collects transactions; caught up a batch is one, behind it grows to its bounds.
 pub struct Batcher<'a> {
     target: Target<'a>,
@@ -31,6 +39,10 @@ pub struct Batcher<'a> {
     /// A change that matches no row stops the task, also where a key says which row is meant.
     strict: bool,
     max_rows: u64,
+    /// Batches grow with it.
+    distance: Distance,
+    /// So many of the next transactions travel in batches that have not grown.
+    usual: u64,
     max_bytes: usize,
     packet: usize,
     /// Parts that are applied of a transaction that is not.
@@ -54,7 +66,9 @@ impl<'a> Batcher<'a> {
             txns: Vec::new(),
             merger: Merger::default(),
             strict: syncer.strict,
-            max_rows: u64::from(syncer.batch).max(LEAST_ROWS),
+            max_rows: usual_rows(context),
+            distance: target.distance(),
+            usual: if context.lessons.take_usual_batches() { CAREFUL_GROWN } else { 0 },
             max_bytes: context.lessons.batch_bytes((packet / 2).min(MOST_BYTES)),
             packet,
             parts: resume.parts.iter().map(|p| (p.txn.clone(), p.clone())).collect(),
@@ -116,7 +130,10 @@ impl<'a> Batcher<'a> {
 
     /// Adds a whole transaction, or the rest of one; `rows` is how many changes it had.
     pub async fn add(&mut self, txn: TxnId, changes: &mut Changes, rows: u64) -> Result<(), Failure> {
-        if self.merger.bytes() + changes.sql_bytes() > self.max_bytes.min(COLLECT_BYTES) {
+        let distance = if self.usual > 0 { Distance::default() } else { self.distance };
+        self.usual = self.usual.saturating_sub(1);
+        let max_rows = self.max_rows.max(distance.rows());
+        if self.merger.bytes() + changes.sql_bytes() > self.max_bytes.min(COLLECT_BYTES * distance.growth()) {
             self.flush().await?;
         }
         self.txns.append(&mut self.joins);
@@ -126,7 +143,7 @@ impl<'a> Batcher<'a> {
         self.sync.added(rows);
         let alone = self.alone > 0;
         self.alone = self.alone.saturating_sub(1);
-        if alone || large || self.merger.rows() >= self.max_rows || self.txns.len() as u64 >= self.max_rows {
+        if alone || large || self.merger.rows() >= max_rows || self.txns.len() as u64 >= max_rows {
             self.flush().await?;
         }
         Ok(())

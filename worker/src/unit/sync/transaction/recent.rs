@@ -7,7 +7,7 @@ use std::{
 use dm_binlog::{BinlogPosition, Gtid};
 use dm_target::TxnId;
 
-/// Places of the last transactions are kept for this many; a transaction that the target refuses is among them.
+/// Places of the last transactions are kept for this many, which is more than are sent one by one.
 const RECENT: usize = 16 << 10;
 
 /// A DDL that is executed while the stream goes on.
@@ -43,6 +43,12 @@ impl RecentTransactions {
     /// The last DDL that was begun while the stream went on, if it is of this transaction.
     pub fn ddl_of(&self, txn: &TxnId) -> Option<OpenDdl> {
         self.1.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|ddl| ddl.txn == *txn)
+    }
+
+    /// Whether some of these transactions, which follow each other, may have been noted and forgotten since.
+    pub fn may_lack(&self, txns: &[TxnId]) -> bool {
+        let recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        recent.len() >= RECENT && recent.front().is_some_and(|(oldest, ..)| txns.contains(oldest))
     }
 
     pub fn start_of(&self, txn: &TxnId) -> Option<BinlogPosition> {

@@ -66,7 +66,7 @@ impl Session {
                 Ok(outcome) => {
                     self.row_count = outcome.affected;
                     answer.answers.push((outcome.affected, 0));
-                    answer.rows = outcome.rows;
+                    answer.rows.push(outcome.rows);
                 }
                 Err(failed) => {
                     answer.error = Some((failed.code, failed.message));
@@ -211,9 +211,6 @@ impl Session {
         }
         if reader.take("VERSION") {
             return one(vec![text("9.7.0"), text("target|3306|1|/data"), Value::Number(64 << 20)]);
-        }
-        if reader.take("@@server_uuid") {
-            return one(vec![text("5e11fa47-71ca-11e1-9e33-c80aa9429562")]);
         }
         if reader.take("engine FROM information_schema") {
             reader.need(b'.')?;

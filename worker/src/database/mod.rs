@@ -1,12 +1,21 @@
 //! How every SQL connection for reading is opened, to sources and to the target. What writes goes through `dm-target`.
+mod questions;
+mod reading;
+
 use std::time::Duration;
 
 use dm_proto::config::{DatabaseTls, Endpoint};
 use dm_schema::TableName;
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 
+pub use self::{
+    questions::{Ask, Found, typed},
+    reading::Reading,
+};
+
 /// What every reading session needs, whatever the server's own defaults are: definitions in back quotes above all.
-const SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = '', sql_quote_show_create = 1";
+const SETTINGS: &str =
+    "SET NAMES utf8mb4, SESSION time_zone = '+00:00', sql_mode = '', sql_quote_show_create = 1";
 
 /// Opens one connection without a default schema. Deadlines are the caller's.
 pub async fn open(server: &Endpoint) -> mysql_async::Result<Conn> {
@@ -18,7 +27,7 @@ pub async fn open(server: &Endpoint) -> mysql_async::Result<Conn> {
         .prefer_socket(false)
         .tcp_keepalive(Some(Duration::from_secs(5)))
         .stmt_cache_size(0)
-        .setup(vec!["SET NAMES utf8mb4", SETTINGS]);
+        .setup(vec![SETTINGS]);
     dm_dial::connect(opts, server.tls.as_ref().map(DatabaseTls::client)).await
 }
 
@@ -35,16 +44,21 @@ pub async fn collations(conn: &mut Conn) -> mysql_async::Result<Vec<(u16, String
     }
 }
 
-/// Child and parent of each foreign key, and whether a rule of it changes the child's rows.
+/// For [`foreign_key`].
+pub const FOREIGN_KEYS: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
+     NOT (DELETE_RULE IN ('RESTRICT', 'NO ACTION') AND UPDATE_RULE IN ('RESTRICT', 'NO ACTION')) \
+     FROM information_schema.REFERENTIAL_CONSTRAINTS";
+
+/// Child and parent of a foreign key, and whether a rule of it changes the child's rows.
+pub fn foreign_key(
+    (cs, ct, ps, pt, rule): (String, String, String, String, bool),
+) -> (TableName, TableName, bool) {
+    (TableName::new(cs, ct), TableName::new(ps, pt), rule)
+}
+
+/// All foreign keys of a server.
 pub async fn foreign_keys(conn: &mut Conn) -> mysql_async::Result<Vec<(TableName, TableName, bool)>> {
-    let sql = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
-               NOT (DELETE_RULE IN ('RESTRICT', 'NO ACTION') AND UPDATE_RULE IN ('RESTRICT', 'NO ACTION')) \
-               FROM information_schema.REFERENTIAL_CONSTRAINTS";
-    let rows: Vec<(String, String, String, String, bool)> = conn.query(sql).await?;
-    Ok(rows
-        .into_iter()
-        .map(|(cs, ct, ps, pt, rule)| (TableName::new(cs, ct), TableName::new(ps, pt), rule))
-        .collect())
+    Ok(conn.query(FOREIGN_KEYS).await?.into_iter().map(foreign_key).collect())
 }
 
 /// A test's server as a source, read as root.

@@ -1,0 +1,163 @@
+//! The tables of docs/benchmarks.md.
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use super::{
+    failover,
+    load::{self, Shape},
+    setting::Setting,
+    sync,
+};
+
+/// Milliseconds to a target in another city.
+const DISTANCE: u64 = 30;
+const FAR: Setting = Setting { distance: Some(DISTANCE), default_servers: false };
+const KILLS: u32 = 10;
+
+/// What a figure should be.
+#[derive(Clone, Copy)]
+enum Goal {
+    None,
+    AtLeast(f64),
+    AtMost(f64),
+}
+
+/// Lines of Markdown.
+#[derive(Default)]
+struct Table(Vec<String>);
+
+impl Table {
+    /// A figure that misses its goal is bold.
+    fn add(&mut self, what: &str, [ours, beside]: [String; 2], figure: f64, goal: Goal) {
+        let (missed, goal) = match goal {
+            Goal::None => (false, String::new()),
+            Goal::AtLeast(goal) => (figure < goal, goal.to_string()),
+            Goal::AtMost(goal) => (figure > goal, format!("at most {goal}")),
+        };
+        let bold = if missed { "**" } else { "" };
+        self.0.push(format!("| {what} | {ours} | {beside} | {bold}{figure:.2}{bold} | {goal} |"));
+    }
+
+    /// Our time beside another one; the figure is how much faster we are.
+    fn times(&mut self, what: &str, ours: Duration, (name, other): (&str, Duration), goal: Goal) {
+        self.add(
+            what,
+            [seconds(ours), format!("{name} {}", seconds(other))],
+            other.div_duration_f64(ours),
+            goal,
+        );
+    }
+}
+
+fn seconds(time: Duration) -> String {
+    format!("{:.1} s", time.as_secs_f64())
+}
+
+fn backlog(name: &str, rows: u32, setting: Setting) -> sync::Options {
+    sync::Options { rows, only: Some(name.to_owned()), no_rivals: false, setting }
+}
+
+/// Every shape beside its rival.
+pub async fn shapes() -> Result<()> {
+    let mut table = Table::default();
+    far(&mut table).await?;
+    let default_servers = Setting { distance: None, default_servers: true };
+    for (what, shape, setting, goal) in [
+        (
+            "one table of 1.5 million rows with AUTO_INCREMENT",
+            Shape::OneTable,
+            Setting::default(),
+            Goal::AtLeast(1.3),
+        ),
+        ("eight tables, 2 million rows", Shape::EightTables, Setting::default(), Goal::AtLeast(1.3)),
+        ("the same, servers with their defaults", Shape::EightTables, default_servers, Goal::AtLeast(1.3)),
+        ("1,500 tables of two rows", Shape::ManyTables, Setting::default(), Goal::AtLeast(2.0)),
+        ("120,000 rows of 5 KB", Shape::LargeRows, Setting::default(), Goal::AtLeast(1.2)),
+        ("750,000 rows, five secondary keys", Shape::FiveKeys, Setting::default(), Goal::None),
+    ] {
+        let figures = load::run(&load::Options { setting, ..load::Options::of(shape) }).await?;
+        let (ours, rival) = figures.ours.first().zip(figures.rivals.first()).context("mydumper is needed")?;
+        table.times(&format!("load, {what}"), ours.time, ("mydumper + myloader", *rival), goal);
+    }
+    for (name, goal) in [("1 row of", 1.5), ("100 rows", 1.0)] {
+        let figures = sync::run(&backlog(name, 1_000_000, Setting::default())).await?;
+        let figures = figures.first().context("no backlog")?;
+        let replica = *figures.native.last().context("no replica")?;
+        let what = format!("backlog of a million updates, in transactions of {}", figures.workload.name());
+        table.times(&what, figures.ours, ("replica with 4 threads", replica), Goal::AtLeast(goal));
+    }
+    println!("\n| | ours | beside it | figure | goal |\n|---|---|---|---|---|\n{}", table.0.join("\n"));
+    Ok(())
+}
+
+async fn far(table: &mut Table) -> Result<()> {
+    let away = format!("{DISTANCE} ms away");
+    let figures = load::run(&load::Options { setting: FAR, ..load::Options::of(Shape::FourTables) }).await?;
+    let ([near, far], [rival]) = (figures.ours.as_slice(), figures.rivals.as_slice()) else {
+        anyhow::bail!("mydumper is needed")
+    };
+    let start = [format!("{} round trips", far.start.1), format!("near {}", seconds(near.start.0))];
+    table.add(
+        &format!("{away}: seconds from `start-task` to the first rows"),
+        start,
+        far.start.0.as_secs_f64(),
+        Goal::AtMost(2.0),
+    );
+    let what = format!("{away}: load of 400,000 rows in four tables");
+    table.times(&what, far.time, ("mydumper + myloader", *rival), Goal::None);
+    let what = format!("{away}: the same from the first rows on");
+    table.times(&what, far.time - far.start.0, ("near", near.time - near.start.0), Goal::AtLeast(0.9));
+    for name in ["1 row of", "at random"] {
+        let [near, far] = &sync::run(&backlog(name, 1_000_000, FAR)).await?[..] else {
+            anyhow::bail!("no backlog")
+        };
+        let what = format!(
+            "{away}: backlog of a million transactions of {}, from the first rows on",
+            far.workload.name()
+        );
+        table.times(&what, far.ours - far.start, ("near", near.ours - near.start), Goal::AtLeast(0.9));
+    }
+    let worst = failover::successor(KILLS, DISTANCE).await?.as_secs_f64();
+    let what = format!("{away}: seconds until a killed worker's successor writes");
+    table.add(&what, [format!("the worst of {KILLS}"), String::new()], worst, Goal::AtMost(3.0));
+    Ok(())
+}
+
+/// Time and memory with a usual amount of work, and with ten times as much.
+pub async fn ten_times() -> Result<()> {
+    let mut lines = Vec::new();
+    let mut add = |what: &str, [small, large]: [(Duration, u64); 2]| {
+        let times =
+            format!("{} | {} | {:.1}", seconds(small.0), seconds(large.0), large.0.div_duration_f64(small.0));
+        lines.push(format!("| {what} | {times} | {} MiB | {} MiB |", small.1, large.1));
+    };
+    for (what, shape, tables, rows) in [
+        ("10,000 tables", Shape::ManyTables, Some(1000), None),
+        ("20 million rows in one table", Shape::OneTable, None, Some(2_000_000)),
+        ("100 sources on one worker", Shape::ManySources, Some(10), None),
+    ] {
+        let mut found = [(Duration::ZERO, 0); 2];
+        for (found, by) in found.iter_mut().zip([1, 10]) {
+            let (tables, rows) = (tables.map(|n| n * by), rows.map(|n| n * by));
+            let figures =
+                load::run(&load::Options { tables, rows, rivals: Vec::new(), ..load::Options::of(shape) })
+                    .await?;
+            *found = figures.ours.first().map(|ours| (ours.time, ours.peak_mib)).context("no load")?;
+        }
+        add(what, found);
+    }
+    let mut found = [(Duration::ZERO, 0); 2];
+    for (found, rows) in found.iter_mut().zip([5_000_000, 50_000_000]) {
+        let figures =
+            sync::run(&sync::Options { no_rivals: true, ..backlog("100 rows", rows, Setting::default()) })
+                .await?;
+        *found = figures.first().map(|figures| (figures.ours, figures.peak_mib)).context("no backlog")?;
+    }
+    add("a backlog of 50 million changes", found);
+    println!(
+        "\n| | a tenth | all | times as long | worker's peak: a tenth | all |\n|---|---|---|---|---|---|\n{}",
+        lines.join("\n")
+    );
+    Ok(())
+}

@@ -1,0 +1,264 @@
+//! The full load beside its rivals, on the same data in one run. Every copy goes into a new server.
+mod rivals;
+mod shape;
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{Cluster, Database, Flavor, Scratch, SourceFile, TaskFile, compare_databases, within};
+use mysql_async::{Conn, prelude::Queryable};
+
+use self::{
+    rivals::Copy,
+    shape::{Table, fill, schemas},
+};
+pub use self::{rivals::Rival, shape::Shape};
+use super::{
+    setting::{Setting, Way},
+    spent::Spent,
+    usage::Usage,
+};
+
+const DEADLINE: Duration = Duration::from_secs(1800);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// What is measured.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Options {
+    #[arg(long, default_value = "eight-tables")]
+    pub shape: Shape,
+    /// Rows of each table, in place of the shape's.
+    #[arg(long)]
+    pub rows: Option<u32>,
+    /// Tables, or sources, in place of the shape's number.
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
+    pub tables: Option<u32>,
+    /// The source's server: `mariadb` or `mysql`.
+    #[arg(long, default_value = "mariadb", value_parser = flavor)]
+    pub source: Flavor,
+    /// The target's server.
+    #[arg(long, default_value = "mariadb", value_parser = flavor)]
+    pub target: Flavor,
+    /// Of every tool, for reading and for writing; each number is measured.
+    #[arg(long, value_delimiter = ',', default_value = "4", value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub connections: Vec<u32>,
+    /// Who copies the same; none without a value.
+    #[arg(long, value_delimiter = ',', num_args = 0.., default_value = "mydumper,mariadb-dump,prepared-files")]
+    pub rivals: Vec<Rival>,
+    #[command(flatten)]
+    pub setting: Setting,
+}
+
+impl Options {
+    /// A shape as it is, between two MariaDB servers, beside mydumper.
+    pub fn of(shape: Shape) -> Self {
+        let (source, target, setting) = (Flavor::MariaDb, Flavor::MariaDb, Setting::default());
+        Self {
+            shape,
+            rows: None,
+            tables: None,
+            source,
+            target,
+            connections: vec![4],
+            rivals: vec![Rival::Mydumper],
+            setting,
+        }
+    }
+}
+
+fn flavor(name: &str) -> Result<Flavor, String> {
+    let known = Flavor::ALL.into_iter().find(|flavor| flavor.name() == name);
+    known.ok_or_else(|| "it is mariadb or mysql".to_owned())
+}
+
+/// One copy by us.
+#[derive(Debug, Clone, Copy)]
+pub struct Ours {
+    /// From `start-task` until the first rows are committed, and the round trips to the target in that time.
+    pub start: (Duration, u64),
+    /// From `start-task` until the load is recorded as finished.
+    pub time: Duration,
+    /// The worker's most resident memory.
+    pub peak_mib: u64,
+}
+
+/// In the order of the options: ours for each number of connections and each distance, then the rivals that could copy it.
+#[derive(Default)]
+pub struct Figures {
+    pub ours: Vec<Ours>,
+    pub rivals: Vec<Duration>,
+}
+
+/// Prints each figure when it is there.
+pub async fn run(options: &Options) -> Result<Figures> {
+    let tables = options.shape.tables(options.tables, options.rows);
+    let rows: u64 = tables.iter().map(|table| u64::from(table.rows)).sum();
+    let (from, to) = (options.source.name(), options.target.name());
+    println!("{:?}, {from} to {to}: {rows} rows in {} tables", options.shape, tables.len());
+    let source = Database::start(options.source, options.setting.server(options.source, "2G")).await?;
+    within(DEADLINE, "fill the source", fill(&source, &tables)).await?;
+    let bench = Bench { options, source, tables };
+    let mut figures = Figures::default();
+    for &connections in &options.connections {
+        for distance in options.setting.distances() {
+            figures.ours.push(bench.ours(connections, distance).await?);
+        }
+        for &rival in &options.rivals {
+            figures.rivals.extend(bench.rival(rival, connections).await?);
+        }
+    }
+    Ok(figures)
+}
+
+struct Bench<'a> {
+    options: &'a Options,
+    source: Database,
+    tables: Vec<Table>,
+}
+
+impl Bench<'_> {
+    /// A new one, once the disk has what earlier copies have written.
+    async fn target(&self) -> Result<Database> {
+        let flavor = self.options.target;
+        let target = Database::start(flavor, self.options.setting.server(flavor, "2G")).await?;
+        rustix::fs::sync();
+        Ok(target)
+    }
+
+    async fn ours(&self, connections: u32, distance: Option<u64>) -> Result<Ours> {
+        let target = self.target().await?;
+        let cluster = Cluster::start(3, 1).await?;
+        let copied = self.copy(&cluster, &target, connections, distance).await;
+        if copied.is_err() {
+            cluster.keep();
+        }
+        let ours = copied.with_context(|| cluster.last_words())?;
+        within(DEADLINE, "compare the databases", self.compare(&target)).await?;
+        Ok(ours)
+    }
+
+    /// Each database has a source and a task of its name.
+    async fn copy(
+        &self,
+        cluster: &Cluster,
+        target: &Database,
+        connections: u32,
+        distance: Option<u64>,
+    ) -> Result<Ours> {
+        let names = schemas(&self.tables);
+        for name in &names {
+            cluster.create_source(&SourceFile::new(name, &self.source)).await?;
+        }
+        let way = Way::to(target, distance).await?;
+        let worker = Usage::of(cluster.member("w1")?.pid()?);
+        let mut conn = target.conn().await?;
+        worker.forget_peak()?;
+        let (before, worker_before) = (Spent::now(&self.source, target).await?, worker.cpu()?);
+        let began = Instant::now();
+        let starting = async {
+            for name in &names {
+                let mut task = TaskFile::new(name, name, target, &[name]);
+                task.target_port = way.port();
+                task.instance = ["mydumper", "loader", "syncer"]
+                    .map(|unit| format!("{unit}-thread: {connections}"))
+                    .to_vec();
+                cluster.start_task(&task).await?;
+            }
+            anyhow::Ok(())
+        };
+        let loading = async {
+            let mut start = None;
+            for name in &names {
+                recorded(&mut conn, name, "chunk >= 0 AND pieces > 0").await?;
+                start.get_or_insert((began.elapsed(), way.round_trips()));
+                recorded(&mut conn, name, "chunk = -1 AND state = 'finished'").await?;
+            }
+            start.context("no table")
+        };
+        let ((), start) = tokio::try_join!(starting, within(DEADLINE, "the load", loading))?;
+        let ours = Ours { start, time: began.elapsed(), peak_mib: worker.peak_mib()? };
+        let (spent, cpu) =
+            (Spent::now(&self.source, target).await?.since(before), worker.cpu()? - worker_before);
+        let trips = distance
+            .filter(|ms| *ms > 0)
+            .map(|_| format!(" and {} round trips", start.1))
+            .unwrap_or_default();
+        println!(
+            "  ours, {}: {:.1} s, first rows after {:.2} s{trips}; worker: {:.1} s of CPU, {} MiB\n    {spent}",
+            place(connections, distance),
+            ours.time.as_secs_f64(),
+            start.0.as_secs_f64(),
+            cpu.as_secs_f64(),
+            ours.peak_mib,
+        );
+        for name in &names {
+            cluster.wait_subtask(DEADLINE, (name, name), ("Running", "Sync")).await?;
+        }
+        Ok(ours)
+    }
+
+    /// `None`: not every tool knows every server.
+    async fn rival(&self, rival: Rival, connections: u32) -> Result<Option<Duration>> {
+        let (target, scratch) = (self.target().await?, Scratch::new("bench-load")?);
+        let distance = self.options.setting.distance.filter(|_| rival != Rival::MariadbDump);
+        let way = Way::to(&target, distance).await?;
+        let (source, tables) = (&self.source, self.tables.as_slice());
+        let copy =
+            Copy { source, target: &target, port: way.port(), tables, connections, dir: scratch.path() };
+        copy.prepare(rival).await?;
+        let before = Spent::now(source, &target).await?;
+        let began = Instant::now();
+        if let Err(error) = copy.run(rival).await {
+            println!("  {rival:?} can't copy this: {error:#}");
+            return Ok(None);
+        }
+        let (time, spent) = (began.elapsed(), Spent::now(source, &target).await?.since(before));
+        let last = tables.last().context("no table")?;
+        let there: Option<u32> =
+            target.conn().await?.query_first(format!("SELECT COUNT(*) FROM {}", last.quoted())).await?;
+        ensure!(
+            there == Some(last.rows),
+            "{rival:?} has copied {there:?} of {} rows of {}",
+            last.rows,
+            last.name
+        );
+        println!("  {rival:?}, {}: {:.1} s\n    {spent}", place(connections, distance), time.as_secs_f64());
+        Ok(Some(time))
+    }
+
+    /// Servers of one kind have the same checksums, which is quicker than reading every row.
+    async fn compare(&self, target: &Database) -> Result<()> {
+        if self.options.source != self.options.target {
+            let diff = compare_databases(&self.source, target, &schemas(&self.tables)).await?;
+            ensure!(diff.is_equal(), "not equal after the benchmark: {diff}");
+            return Ok(());
+        }
+        let names: Vec<String> = self.tables.iter().map(Table::quoted).collect();
+        let sums = async |server: &Database| {
+            let sql = format!("CHECKSUM TABLE {}", names.join(", "));
+            anyhow::Ok(server.conn().await?.query::<(String, Option<u64>), _>(sql).await?)
+        };
+        let (ours, theirs) = tokio::try_join!(sums(&self.source), sums(target))?;
+        let other = ours.iter().zip(&theirs).find(|(ours, theirs)| ours.1.is_none() || ours != theirs);
+        ensure!(other.is_none(), "not equal after the benchmark: {other:?}");
+        Ok(())
+    }
+}
+
+fn place(connections: u32, distance: Option<u64>) -> String {
+    format!("{connections} connections{}", distance.map(|ms| format!(", {ms} ms away")).unwrap_or_default())
+}
+
+/// Waits until the task's load has such a record. At the target: `dmctl` would start many processes beside what is measured.
+async fn recorded(conn: &mut Conn, task: &str, condition: &str) -> Result<()> {
+    let sql = format!("SELECT 1 FROM dm_meta.{task}_load WHERE source_id = '{task}' AND {condition} LIMIT 1");
+    loop {
+        match conn.query_first::<u8, _>(&sql).await {
+            Ok(Some(_)) => return Ok(()),
+            Ok(None) => {}
+            Err(mysql_async::Error::Server(e)) if matches!(e.code, 1049 | 1146) => {}
+            Err(error) => return Err(error.into()),
+        }
+        tokio::time::sleep(LOOK_EVERY).await;
+    }
+}

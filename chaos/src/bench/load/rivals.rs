@@ -1,0 +1,155 @@
+//! Other ways to copy the same tables.
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use dm_tests::{Database, within};
+use futures::future::try_join_all;
+use tokio::process::Command;
+
+use super::{
+    DEADLINE,
+    shape::{Table, schemas},
+};
+use crate::bench::speed::dump;
+
+/// Rows of one prepared file.
+const FILE_ROWS: u32 = 25_000;
+
+/// Who copies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Rival {
+    /// mydumper, then myloader.
+    Mydumper,
+    /// mariadb-dump | mariadb, always without the distance.
+    MariadbDump,
+    /// LOAD DATA of files that are there already.
+    PreparedFiles,
+}
+
+/// One copy by a rival.
+pub struct Copy<'a> {
+    pub source: &'a Database,
+    pub target: &'a Database,
+    /// At which the target is reached.
+    pub port: u16,
+    pub tables: &'a [Table],
+    pub connections: u32,
+    pub dir: &'a Path,
+}
+
+impl Copy<'_> {
+    /// What is not measured.
+    pub async fn prepare(&self, rival: Rival) -> Result<()> {
+        for (table, from, file) in self.files().filter(|_| rival == Rival::PreparedFiles) {
+            let sql =
+                format!("SELECT * FROM {} WHERE id > {from} AND id <= {}", table.quoted(), from + FILE_ROWS);
+            let mut client = client(self.source, self.source.port());
+            client
+                .args(["-N", "-B", "--default-character-set=utf8mb4", "-e", &sql])
+                .stdout(std::fs::File::create(file)?);
+            ended(client, "read rows for a file").await?;
+        }
+        Ok(())
+    }
+
+    pub async fn run(&self, rival: Rival) -> Result<()> {
+        if rival == Rival::PreparedFiles {
+            return self.load_files().await;
+        }
+        for schema in schemas(self.tables) {
+            match rival {
+                Rival::Mydumper => self.mydumper(schema).await?,
+                _ => dump(self.source, self.target, schema).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Each with its table, and the id before its first row.
+    fn files(&self) -> impl Iterator<Item = (&Table, u32, PathBuf)> {
+        self.tables.iter().flat_map(move |table| {
+            let file = move |from| (table, from, self.dir.join(format!("{}.{from}", table.quoted())));
+            (0..table.rows).step_by(FILE_ROWS as usize).map(file)
+        })
+    }
+
+    async fn load_files(&self) -> Result<()> {
+        let mut conn = self.target.conn().await?;
+        for table in self.tables {
+            table.create(&mut conn).await?;
+        }
+        conn.disconnect().await?;
+        let connections = self.connections as usize;
+        let parts = (0..connections).map(async |part| {
+            let load = |(table, _, file): (&Table, u32, PathBuf)| {
+                format!(
+                    "LOAD DATA LOCAL INFILE '{}' INTO TABLE {} CHARACTER SET utf8mb4;\n",
+                    file.display(),
+                    table.quoted()
+                )
+            };
+            let script = self.dir.join(format!("part-{part}.sql"));
+            std::fs::write(
+                &script,
+                self.files().skip(part).step_by(connections).map(load).collect::<String>(),
+            )?;
+            let mut client = client(self.target, self.port);
+            client.arg("--local-infile=1").stdin(std::fs::File::open(script)?);
+            ended(client, "load the prepared files").await
+        });
+        try_join_all(parts).await.map(drop)
+    }
+
+    async fn mydumper(&self, schema: &str) -> Result<()> {
+        let out = self.dir.join(schema);
+        let login = |program: &str, database: &Database, port: u16| {
+            let mut command = Command::new(program);
+            command.args([
+                "-h",
+                "127.0.0.1",
+                "-P",
+                &port.to_string(),
+                "-u",
+                "root",
+                "-p",
+                database.root_password(),
+            ]);
+            command.args(["-t", &self.connections.to_string()]);
+            command
+        };
+        let mut dumper = login("mydumper", self.source, self.source.port());
+        dumper.args(["-B", schema, "-o"]).arg(&out);
+        if self.tables.len() < self.connections as usize {
+            // Else a table has one connection.
+            dumper.args(["--rows", "50000"]);
+        }
+        ended(dumper, "mydumper").await?;
+        let mut loader = login("myloader", self.target, self.port);
+        // Without the flag it leaves the binlog out.
+        loader.args(["--enable-binlog", "-d"]).arg(&out);
+        ended(loader, "myloader").await
+    }
+}
+
+fn client(database: &Database, port: u16) -> Command {
+    let mut command = Command::new("mariadb");
+    command.args(["--protocol=tcp", "-h127.0.0.1", "-uroot"]).arg(format!("-P{port}"));
+    command.env("MYSQL_PWD", database.root_password());
+    command
+}
+
+async fn ended(mut command: Command, what: &str) -> Result<()> {
+    let running = command
+        .kill_on_drop(true)
+        .stderr(std::process::Stdio::piped())
+        .spawn()
+        .with_context(|| what.to_owned())?;
+    let ended = within(DEADLINE, what.to_owned(), running.wait_with_output()).await?;
+    ensure!(
+        ended.status.success(),
+        "{what} ended with {}: {}",
+        ended.status,
+        String::from_utf8_lossy(&ended.stderr)
+    );
+    Ok(())
+}

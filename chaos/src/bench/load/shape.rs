@@ -1,0 +1,127 @@
+//! What is copied.
+use anyhow::Result;
+use dm_tests::Database;
+use futures::{StreamExt as _, TryStreamExt as _, stream};
+use mysql_async::{Conn, prelude::Queryable};
+
+/// Rows of one statement that fills a table.
+const AT_ONCE: u32 = 250_000;
+
+/// How the data are laid out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Shape {
+    /// Eight tables of 250,000 rows as sysbench makes them, and one of many types with a quarter of that.
+    EightTables,
+    /// Four tables of 100,000 such rows.
+    FourTables,
+    /// One table of 1,500,000 such rows, with AUTO_INCREMENT.
+    OneTable,
+    /// 1,500 tables of two rows.
+    ManyTables,
+    /// Four tables of 30,000 rows of 5 KB.
+    LargeRows,
+    /// One table of 750,000 rows with five secondary keys.
+    FiveKeys,
+    /// Ten sources on one worker, each with a task and a table of 10,000 rows.
+    ManySources,
+}
+
+/// Columns and keys, and the values of row `i`.
+type Kind = (&'static str, &'static str);
+
+const NARROW: Kind = (
+    "id INT NOT NULL AUTO_INCREMENT PRIMARY KEY, k INT NOT NULL DEFAULT 0, c CHAR(120) NOT NULL DEFAULT '', \
+     pad CHAR(60) NOT NULL DEFAULT '', KEY k_1 (k)",
+    "i, i * 7919 % 1000003, CONCAT(SHA2(i, 256), LEFT(SHA2(-i, 256), 55)), LEFT(SHA2(i * 7, 256), 59)",
+);
+const WIDE: Kind = (
+    "id BIGINT UNSIGNED NOT NULL PRIMARY KEY, a INT NOT NULL, b DECIMAL(20,6) NOT NULL, c DATETIME(6) NOT NULL, d DATE NOT NULL, \
+     e ENUM('new','paid','sent') NOT NULL, f SET('x','y','z') NOT NULL, g VARCHAR(200) NOT NULL, h TEXT NOT NULL, i BLOB NOT NULL, \
+     j DOUBLE NOT NULL, l TINYINT NOT NULL, m CHAR(10) CHARACTER SET latin1 NOT NULL, n TIMESTAMP NOT NULL DEFAULT '2001-02-03 04:05:06', \
+     KEY g (g(20)), KEY c (c)",
+    "i, i * 31, i / 7, '2020-01-01' + INTERVAL i SECOND, '2020-01-01' + INTERVAL i % 9999 DAY, 1 + i % 3, i % 8, \
+     CONCAT('Größe ', MD5(i)), REPEAT(MD5(i), 6), REPEAT(MD5(i), 3), i / 3, i % 100, LEFT(MD5(i), 10), \
+     '2001-02-03 04:05:06' + INTERVAL i SECOND",
+);
+const LARGE: Kind = ("id INT NOT NULL PRIMARY KEY, body TEXT NOT NULL", "i, REPEAT(SHA2(i, 256), 78)");
+const KEYED: Kind = (
+    "id INT NOT NULL PRIMARY KEY, a INT NOT NULL, b BIGINT NOT NULL, c CHAR(32) NOT NULL, d VARCHAR(64) NOT NULL, e DATETIME NOT NULL, \
+     KEY a (a), KEY b (b), KEY c (c), KEY d (d), KEY e (e)",
+    "i, CRC32(i) % 1000003, CRC32(-i), LEFT(SHA2(i, 256), 32), SHA2(-i, 256), '2020-01-01' + INTERVAL CRC32(i) % 99999989 SECOND",
+);
+
+/// One table; its ids count from 1.
+pub struct Table {
+    pub schema: String,
+    pub name: String,
+    pub rows: u32,
+    kind: Kind,
+}
+
+impl Table {
+    pub fn quoted(&self) -> String {
+        format!("{}.{}", self.schema, self.name)
+    }
+
+    pub async fn create(&self, conn: &mut Conn) -> Result<()> {
+        conn.query_drop(format!("CREATE DATABASE IF NOT EXISTS {}", self.schema)).await?;
+        let (name, columns) = (self.quoted(), self.kind.0);
+        Ok(conn
+            .query_drop(format!("CREATE TABLE {name} ({columns}) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4"))
+            .await?)
+    }
+
+    async fn fill(&self, source: &Database) -> Result<()> {
+        let mut conn = source.conn().await?;
+        // Nobody reads these rows from the binlog. Each server has one of the limits.
+        conn.query_drop("SET sql_log_bin = 0 /*M! , max_recursive_iterations = 1000000 */ /*!80000 , cte_max_recursion_depth = 1000000 */").await?;
+        self.create(&mut conn).await?;
+        // MySQL wants one for the temporary table of the numbers.
+        conn.query_drop(format!("USE {}", self.schema)).await?;
+        for before in (0..self.rows).step_by(AT_ONCE as usize) {
+            let (first, last) = (before + 1, self.rows.min(before + AT_ONCE));
+            let numbers = format!(
+                "WITH RECURSIVE n AS (SELECT {first} AS i UNION ALL SELECT i + 1 FROM n WHERE i < {last})"
+            );
+            conn.query_drop(format!("INSERT INTO {} {numbers} SELECT {} FROM n", self.name, self.kind.1))
+                .await?;
+        }
+        conn.query_drop(format!("ANALYZE TABLE {}", self.name)).await?;
+        Ok(conn.disconnect().await?)
+    }
+}
+
+impl Shape {
+    /// Its tables, perhaps with another number of them, or of the rows of each.
+    pub(super) fn tables(self, count: Option<u32>, rows: Option<u32>) -> Vec<Table> {
+        let (usual_count, usual_rows, kind) = match self {
+            Self::EightTables => (8, 250_000, NARROW),
+            Self::FourTables => (4, 100_000, NARROW),
+            Self::OneTable => (1, 1_500_000, NARROW),
+            Self::ManyTables => (1500, 2, NARROW),
+            Self::LargeRows => (4, 30_000, LARGE),
+            Self::FiveKeys => (1, 750_000, KEYED),
+            Self::ManySources => (10, 10_000, NARROW),
+        };
+        let rows = rows.unwrap_or(usual_rows);
+        let schema = |n| if self == Self::ManySources { format!("sbtest{n}") } else { "sbtest".to_owned() };
+        let table = |n| Table { schema: schema(n), name: format!("sbtest{n}"), rows, kind };
+        let mut tables: Vec<Table> = (1..=count.unwrap_or(usual_count)).map(table).collect();
+        if self == Self::EightTables {
+            tables.push(Table { schema: schema(0), name: "wide".to_owned(), rows: rows / 4, kind: WIDE });
+        }
+        tables
+    }
+}
+
+/// The databases of the tables, each once.
+pub fn schemas(tables: &[Table]) -> Vec<&str> {
+    let mut schemas: Vec<&str> = tables.iter().map(|table| table.schema.as_str()).collect();
+    schemas.dedup();
+    schemas
+}
+
+/// Makes them at the source, two at a time.
+pub async fn fill(source: &Database, tables: &[Table]) -> Result<()> {
+    stream::iter(tables).map(Ok).try_for_each_concurrent(2, |table| table.fill(source)).await
+}

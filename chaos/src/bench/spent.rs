@@ -1,0 +1,72 @@
+//! Where the seconds of a copy go.
+use std::{fmt, time::Duration};
+
+use anyhow::{Context, Result};
+use dm_tests::Database;
+use mysql_async::prelude::Queryable as _;
+
+use super::usage::{Usage, machine};
+
+/// For a table lock (AUTO-INC), for room in the log buffer, and for a free page.
+const WAITS: [&str; 3] = ["lock_table_lock_waits", "log_waits", "buffer_pool_wait_free"];
+
+/// Counters since the servers' start; a difference of two is what was spent between them.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Spent {
+    pub target: Duration,
+    pub source: Duration,
+    /// Of all cores: nothing to do, and nothing to do but to wait for the disk.
+    idle: Duration,
+    disk_wait: Duration,
+    /// By the target.
+    written: u64,
+    waits: [u64; 3],
+}
+
+impl Spent {
+    pub async fn now(source: &Database, target: &Database) -> Result<Self> {
+        let mut conn = target.conn().await?;
+        let mut waits = [0; 3];
+        for (count, name) in waits.iter_mut().zip(WAITS) {
+            conn.query_drop(format!("SET GLOBAL innodb_monitor_enable = '{name}'")).await?;
+            let sql = format!("SELECT COUNT FROM information_schema.INNODB_METRICS WHERE NAME = '{name}'");
+            *count = conn.query_first(sql).await?.context(name)?;
+        }
+        conn.disconnect().await?;
+        let (idle, disk_wait) = machine()?;
+        let (source, target) = (Usage::of(source.pid()?), Usage::of(target.pid()?));
+        Ok(Self {
+            target: target.cpu()?,
+            source: source.cpu()?,
+            idle,
+            disk_wait,
+            written: target.written()?,
+            waits,
+        })
+    }
+
+    pub fn since(self, before: Self) -> Self {
+        Self {
+            target: self.target.saturating_sub(before.target),
+            source: self.source.saturating_sub(before.source),
+            idle: self.idle.saturating_sub(before.idle),
+            disk_wait: self.disk_wait.saturating_sub(before.disk_wait),
+            written: self.written.saturating_sub(before.written),
+            waits: std::array::from_fn(|n| self.waits[n].saturating_sub(before.waits[n])),
+        }
+    }
+}
+
+impl fmt::Display for Spent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [target, source, idle, disk] =
+            [self.target, self.source, self.idle, self.disk_wait].map(|t| t.as_secs_f64());
+        let [locks, log, pages] = self.waits;
+        write!(
+            f,
+            "CPU of the target {target:.1} s, of the source {source:.1} s; cores idle {idle:.1} s, waiting for the disk {disk:.1} s; the target \
+             wrote {} MB, and waited {locks} times for a table lock, {log} for its log, {pages} for a free page",
+            self.written / 1_000_000
+        )
+    }
+}

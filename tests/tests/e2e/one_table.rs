@@ -1,0 +1,28 @@
+//! A load that is one large table.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use dm_tests::{Cluster, Database, DatabaseOptions, Flavor, SourceFile, TaskFile, compare_databases};
+use mysql_async::prelude::Queryable as _;
+
+/// By default MariaDB gives a `LOAD DATA` the table's AUTO-INC lock until it ends.
+#[tokio::test(flavor = "multi_thread")]
+async fn connections_do_not_take_turns_at_a_table_with_auto_increment() -> Result<()> {
+    let options = || DatabaseOptions::default().line("innodb-monitor-enable=lock_table_lock_waits");
+    let server = || Database::start(Flavor::MariaDb, options());
+    let (source, target, cluster) = tokio::try_join!(server(), server(), Cluster::start(1, 1))?;
+    let table = "CREATE TABLE shop.t (id INT AUTO_INCREMENT PRIMARY KEY, v INT) SELECT seq id, seq v FROM shop.seq_1_to_200000";
+    source.run(&["CREATE DATABASE shop", table]).await?;
+    cluster.create_source(&SourceFile::new("s", &source)).await?;
+    cluster.start_task(&TaskFile::new("t", "s", &target, &["shop"])).await?;
+    cluster.wait_subtask(Duration::from_secs(180), ("t", "s"), ("Running", "Sync")).await?;
+    let mut conn = target.conn().await?;
+    let waits =
+        "SELECT COUNT, ENABLED FROM information_schema.INNODB_METRICS WHERE NAME = 'lock_table_lock_waits'";
+    let waits: Option<(u64, bool)> = conn.query_first(waits).await?;
+    ensure!(waits == Some((0, true)), "waits for a table lock: {waits:?}");
+    let diff = compare_databases(&source, &target, &["shop"]).await?;
+    ensure!(diff.is_equal(), "{diff}");
+    Ok(())
+}

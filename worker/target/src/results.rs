@@ -1,0 +1,40 @@
+//! The rows of several statements that were sent together.
+
+use mysql_async::{Row, prelude::FromRow};
+
+use crate::error::TargetError;
+
+/// Taken in the order of their statements.
+pub(crate) struct Results(std::vec::IntoIter<Vec<Row>>);
+
+impl Results {
+    pub(crate) fn new(all: Vec<Vec<Row>>) -> Self {
+        Self(all.into_iter())
+    }
+
+    /// The rows of the next statement.
+    pub(crate) fn rows<T: FromRow>(&mut self) -> Result<Vec<T>, TargetError> {
+        let unasked =
+            || TargetError::Misuse { message: "more results are read than were asked for".to_owned() };
+        typed(self.0.next().ok_or_else(unasked)?)
+    }
+
+    /// The first row of the next statement.
+    pub(crate) fn first<T: FromRow>(&mut self) -> Result<Option<T>, TargetError> {
+        Ok(self.rows()?.into_iter().next())
+    }
+
+    /// Passes over so many statements.
+    pub(crate) fn after(mut self, statements: usize) -> Self {
+        self.0.by_ref().take(statements).for_each(drop);
+        self
+    }
+}
+
+pub(crate) fn typed<T: FromRow>(rows: Vec<Row>) -> Result<Vec<T>, TargetError> {
+    let unexpected = |_| TargetError::Corrupt {
+        what: "an answer of the target".to_owned(),
+        message: "a column has an unexpected type".to_owned(),
+    };
+    rows.into_iter().map(|row| T::from_row_opt(row).map_err(unexpected)).collect()
+}
