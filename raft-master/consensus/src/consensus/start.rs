@@ -1,0 +1,240 @@
+//! Starting a member: its data directory, the engine, and the tasks beside it.
+use std::{
+    io,
+    sync::{Arc, Mutex, atomic::AtomicBool},
+    time::Duration,
+};
+
+use dm_net::Listener;
+use futures::{FutureExt as _, Stream};
+use openraft::{Config, Raft, SnapshotPolicy};
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpListener,
+    sync::{Semaphore, watch},
+};
+use tokio_util::sync::CancellationToken;
+use tonic::transport::server::Connected;
+
+use super::{ADMISSION_DEADLINE, Consensus, Inner};
+use crate::{
+    ConsensusConfig, FatalError, Machine, StartError,
+    bootstrap::Bootstrap,
+    disk, distance,
+    fatal::FatalFlag,
+    identity::Identity,
+    joint, leadership,
+    network::{self, Channels, NetworkFactory, PeerService},
+    snapshot::SnapshotFolder,
+    state::AppliedState,
+    store::{Log, Watchdog},
+    timers::Timers,
+    types::PeerNode,
+};
+
+/// Deadline of sending and installing one snapshot.
+const SNAPSHOT_DEADLINE: Duration = Duration::from_secs(60);
+
+impl<M: Machine> Consensus<M> {
+    /// Opens the data directory and starts the member and its peer service.
+    ///
+    /// Returns before the member belongs to a cluster: it founds or joins one in the background. [`Self::fatal`] tells
+    /// when that finds that this data directory must not be used. Needs a multi-thread runtime.
+    pub async fn start(config: ConsensusConfig, machine: M) -> Result<Self, StartError> {
+        let config = config.validated()?;
+        let listener = TcpListener::bind(&config.peer_listen)
+            .await
+            .map_err(|error| StartError::io(format!("listening on {}", config.peer_listen), error))?;
+        let incoming = Listener::new(listener, config.security.clone()).incoming();
+        Self::start_on(config, machine, incoming).await
+    }
+
+    /// The same; `incoming` gives the connections of the other members.
+    pub async fn start_on<I>(
+        config: ConsensusConfig,
+        machine: M,
+        incoming: impl Stream<Item = io::Result<I>> + Send + 'static,
+    ) -> Result<Self, StartError>
+    where
+        I: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
+    {
+        let config = config.validated()?;
+        let version = machine.version();
+        let fatal_flag = FatalFlag::new();
+        let opening = {
+            let (config, fatal_flag) = (config.clone(), fatal_flag.clone());
+            move || open(&config, machine, fatal_flag)
+        };
+        let opened = disk::blocking(opening).await;
+        let (identity, store, state) = opened.map_err(|error| StartError::Engine(error.to_string()))??;
+
+        let channels = Arc::new(Channels::new(config.security.clone(), config.election_max));
+        let quiet = Arc::new(AtomicBool::new(false));
+        let network = NetworkFactory {
+            identity: identity.clone(),
+            channels: channels.clone(),
+            timeout: config.peer_timeout,
+            quiet: quiet.clone(),
+        };
+        let engine = Arc::new(engine_config(&config)?);
+        let started = Raft::new(identity.node_id, engine, network, store.clone(), state.clone()).await;
+        let raft = started.map_err(|error| match fatal_flag.get() {
+            // Found while the log was applied again: a restart of this version does not help.
+            Some(FatalError::Incompatible(text)) => StartError::Refused(text),
+            _ => StartError::Engine(error.to_string()),
+        })?;
+        // A simulated disk has nothing to watch.
+        let watchdog = match store.write_timers() {
+            write_timers if write_timers.is_empty() => None,
+            write_timers => Some(
+                Watchdog::start(write_timers, config.append_bound, fatal_flag.clone(), config.last_resort)
+                    .map_err(|error| StartError::io("starting the watchdog", error))?,
+            ),
+        };
+
+        let stop = CancellationToken::new();
+        let (leadership_task, leadership) = leadership::follow(
+            raft.metrics(),
+            identity.node_id,
+            channels.clone(),
+            fatal_flag.clone(),
+            stop.clone(),
+        );
+        let evicted = Arc::new(AtomicBool::new(false));
+        let service = PeerService {
+            raft: raft.clone(),
+            identity: identity.clone(),
+            channels: channels.clone(),
+            timeout: config.peer_timeout,
+            admission: ADMISSION_DEADLINE,
+            version,
+            evicted: evicted.clone(),
+        };
+        let serving = {
+            let (stop, fatal_flag, security) = (stop.clone(), fatal_flag.clone(), config.security.clone());
+            async move {
+                if let Err(error) = network::serve(incoming, service, security, stop).await {
+                    fatal_flag.raise(FatalError::Engine(format!("the peer service ended: {error}")));
+                }
+            }
+        };
+        let bootstrap = Bootstrap {
+            raft: raft.clone(),
+            identity: identity.clone(),
+            channels: channels.clone(),
+            initial_cluster: config.initial_cluster.clone(),
+            join: config.join.clone(),
+            timeout: config.peer_timeout,
+            admission: ADMISSION_DEADLINE,
+            contact_time: (network::CONNECT + config.election_max)
+                .max(config.quiet_period() + config.heartbeat),
+            fatal_flag: fatal_flag.clone(),
+        };
+        let joining = {
+            let stop = stop.clone();
+            async move {
+                // Cancelled at shutdown; each of its steps can be repeated.
+                stop.run_until_cancelled(bootstrap.run()).await;
+            }
+        };
+        let timers = Timers { raft: raft.clone(), config: config.clone(), evicted: evicted.clone(), quiet };
+        let timing = {
+            let (stop, fatal_flag, raft) = (stop.clone(), fatal_flag.clone(), raft.clone());
+            async move {
+                tokio::select! {
+                    biased;
+                    () = stop.cancelled() => {}
+                    error = fatal_flag.wait() => {
+                        // The process may take a while to end. The other members can elect a leader without waiting for that.
+                        raft.runtime_config().heartbeat(false);
+                        raft.runtime_config().elect(false);
+                        tracing::error!(%error, "this member must end");
+                    }
+                    never = timers.run() => match never {},
+                }
+            }
+        };
+        let finishing = joint::finish(raft.clone(), config.election_max);
+        let measuring = distance::warn(raft.clone(), identity.clone(), channels.clone(), config.clone());
+        let until_stop = stop.clone().run_until_cancelled_owned(futures::future::join(finishing, measuring));
+        let tasks = vec![
+            tokio::spawn(leadership_task),
+            tokio::spawn(serving),
+            tokio::spawn(joining),
+            tokio::spawn(timing),
+            tokio::spawn(until_stop.map(drop)),
+        ];
+        let in_flight = Semaphore::new(config.max_in_flight);
+        let inner = Inner {
+            raft,
+            state,
+            identity,
+            store,
+            leadership,
+            channels,
+            version,
+            evicted,
+            fatal_flag,
+            in_flight,
+            config,
+            stop,
+            stopped: AtomicBool::new(false),
+            tasks: Mutex::new(tasks),
+            watchdog: Mutex::new(watchdog),
+        };
+        Ok(Self { inner: Arc::new(inner) })
+    }
+}
+
+type Opened<M> = (Arc<Identity>, Log, AppliedState<M>);
+
+fn open<M: Machine>(
+    config: &ConsensusConfig,
+    mut machine: M,
+    fatal_flag: FatalFlag,
+) -> Result<Opened<M>, StartError> {
+    crate::preflight::check(config, &mut machine)?;
+    #[cfg(not(feature = "simulation"))]
+    let (dir, store) = {
+        let dir = crate::data_dir::DataDir::open(&config.data_dir, &config.name)?;
+        let store = Log::open(&dir, fatal_flag.clone())?;
+        (dir, store)
+    };
+    #[cfg(feature = "simulation")]
+    let (dir, store) = Log::open(config, &fatal_flag)?;
+    let cluster = watch::channel(dir.member().cluster_id.clone()).0;
+    let folder = SnapshotFolder::new(dir.path().join("snapshots"));
+    let purged = store.ends().1;
+    let state = AppliedState::open(folder, machine, purged, cluster.subscribe(), fatal_flag.clone())?;
+    let node = PeerNode::new(&config.name, &config.advertise_peer, &config.advertise_client);
+    let identity = Identity::new(dir, node, &config.initial_cluster, cluster, store.clone(), fatal_flag);
+    Ok((identity, store, state))
+}
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn engine_config(config: &ConsensusConfig) -> Result<Config, StartError> {
+    let engine = Config {
+        cluster_name: "raft-dm".into(),
+        // The engine takes this for the deadline of a heartbeat, too. `Timers` sends the heartbeats in between.
+        heartbeat_interval: millis(config.heartbeat_deadline()),
+        quorum_loss_probe_interval: Some(millis(config.quiet_period())),
+        election_timeout_min: millis(config.election_min),
+        election_timeout_max: millis(config.election_max),
+        install_snapshot_timeout: millis(SNAPSHOT_DEADLINE),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_every),
+        // A follower behind the log gets a snapshot; one within it gets entries.
+        replication_lag_threshold: config.snapshot_every.max(config.log_keep) + config.log_keep,
+        max_in_snapshot_log_to_keep: config.log_keep,
+        purge_batch_size: config.log_keep.clamp(1, 256),
+        max_payload_entries: 256,
+        enable_pre_vote: Some(true),
+        // `committed` is not synced to disk, so a leader that was restored without an election could serve a read without some entries that
+        // it had committed. The lease of a restarted leader is over anyway: an election costs it no time.
+        enable_leader_restore: Some(false),
+        ..Config::default()
+    };
+    engine.validate().map_err(|error| StartError::Config(error.to_string()))
+}
