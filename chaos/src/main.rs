@@ -131,6 +131,8 @@ enum Command {
         #[arg(long, default_value_t = 250_000)]
         rows: u32,
     },
+    /// What an updated row costs MariaDB in each form of statement.
+    BenchUpdates,
     /// Bytes of the target's binlog for one DDL, and for one checkpoint, by the number of tables.
     BenchDdl {
         /// Numbers of tables, each at least 2.
@@ -207,6 +209,7 @@ async fn main() -> ExitCode {
         Command::Bench { ten_times: true } => bench::all::ten_times().await.map(|()| true),
         Command::BenchLoad(options) => bench::load::run(&options).await.map(|_| true),
         Command::BenchTarget { rows } => bench::target::run(rows).await.map(|()| true),
+        Command::BenchUpdates => bench::updates::run().await.map(|()| true),
         Command::BenchDdl { tables } => bench::ddl::run(&tables).await.map(|()| true),
         Command::BenchSync(options) => bench::sync::run(&options).await.map(|_| true),
     };

@@ -13,6 +13,7 @@ pub mod speed;
 mod spent;
 pub mod sync;
 pub mod target;
+pub mod updates;
 mod usage;
 pub mod workload;
 

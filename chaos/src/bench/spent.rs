@@ -15,9 +15,8 @@ const WAITS: [&str; 3] = ["lock_table_lock_waits", "log_waits", "buffer_pool_wai
 pub struct Spent {
     pub target: Duration,
     pub source: Duration,
-    /// Of all cores: nothing to do, and nothing to do but to wait for the disk.
-    idle: Duration,
-    disk_wait: Duration,
+    /// Of all cores: see [`machine`].
+    unused: [Duration; 3],
     /// By the target.
     written: u64,
     waits: [u64; 3],
@@ -33,13 +32,11 @@ impl Spent {
             *count = conn.query_first(sql).await?.context(name)?;
         }
         conn.disconnect().await?;
-        let (idle, disk_wait) = machine()?;
         let (source, target) = (Usage::of(source.pid()?), Usage::of(target.pid()?));
         Ok(Self {
             target: target.cpu()?,
             source: source.cpu()?,
-            idle,
-            disk_wait,
+            unused: machine()?,
             written: target.written()?,
             waits,
         })
@@ -49,8 +46,7 @@ impl Spent {
         Self {
             target: self.target.saturating_sub(before.target),
             source: self.source.saturating_sub(before.source),
-            idle: self.idle.saturating_sub(before.idle),
-            disk_wait: self.disk_wait.saturating_sub(before.disk_wait),
+            unused: std::array::from_fn(|n| self.unused[n].saturating_sub(before.unused[n])),
             written: self.written.saturating_sub(before.written),
             waits: std::array::from_fn(|n| self.waits[n].saturating_sub(before.waits[n])),
         }
@@ -59,12 +55,12 @@ impl Spent {
 
 impl fmt::Display for Spent {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [target, source, idle, disk] =
-            [self.target, self.source, self.idle, self.disk_wait].map(|t| t.as_secs_f64());
+        let [target, source] = [self.target, self.source].map(|t| t.as_secs_f64());
+        let [idle, disk, stolen] = self.unused.map(|t| t.as_secs_f64());
         let [locks, log, pages] = self.waits;
         write!(
             f,
-            "CPU of the target {target:.1} s, of the source {source:.1} s; cores idle {idle:.1} s, waiting for the disk {disk:.1} s; the target \
+            "CPU of the target {target:.1} s, of the source {source:.1} s; cores idle {idle:.1} s, waiting for the disk {disk:.1} s, stolen {stolen:.1} s; the target \
              wrote {} MB, and waited {locks} times for a table lock, {log} for its log, {pages} for a free page",
             self.written / 1_000_000
         )

@@ -57,7 +57,7 @@ pub struct Figures {
 /// Prints a table of backlogs, and the lag.
 pub async fn run(options: &Options) -> Result<Vec<Figures>> {
     let server = options.setting.server(Flavor::MariaDb, "512M");
-    let deployment = Deployment::start_with((Flavor::MariaDb, Flavor::MariaDb), 3, 1, server.clone()).await?;
+    let deployment = Deployment::start_with((Flavor::MariaDb, Flavor::MariaDb), 1, 1, server.clone()).await?;
     let mut replicas = Vec::new();
     for _ in THREADS.iter().filter(|_| !options.no_rivals && options.setting.distance.is_none()) {
         // A target that others may follow in turn, as ours.

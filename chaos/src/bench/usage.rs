@@ -46,13 +46,13 @@ impl Usage {
     }
 }
 
-/// For how long the cores were idle so far, and for how long they only waited for a disk.
-pub fn machine() -> Result<(Duration, Duration)> {
+/// For how long the cores were idle so far, only waited for a disk, and were withheld by the host of a virtual machine.
+pub fn machine() -> Result<[Duration; 3]> {
     let stat = std::fs::read_to_string("/proc/stat")?;
     let time = |n: usize| {
         anyhow::Ok(time_of(stat.split_whitespace().nth(n).context("a time in /proc/stat")?.parse()?))
     };
-    Ok((time(4)?, time(5)?))
+    Ok([time(4)?, time(5)?, time(8)?])
 }
 
 fn time_of(ticks: u64) -> Duration {

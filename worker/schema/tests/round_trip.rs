@@ -6,8 +6,8 @@ use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use dm_binlog::{Decoder, Event};
 use dm_schema::{
-    LoadWriter, RowChange, RowWriter, RowWriterOptions, SqlMode, TableDefaults, TableModel, TableName,
-    TokenMode,
+    LoadWriter, Pieces, RowChange, RowWriter, RowWriterOptions, SqlMode, TableDefaults, TableModel,
+    TableName, TokenMode,
 };
 use dm_tests::{Database, DatabaseOptions, Flavor};
 use futures::{StreamExt, stream};
@@ -101,14 +101,17 @@ fn flavor(db: &Database) -> dm_binlog::Flavor {
     }
 }
 
-/// Applies every row change of a binlog file to the target, each of which must hit exactly one row.
+/// Applies every row change of a binlog file to the target, each of which must hit exactly one row. Updates that are to go
+/// `together` become one statement at the end, as far as they can.
 async fn replay(
     db: &Database,
     file: &[u8],
     target: &mut Conn,
     tables: &[(TableModel, RowWriter)],
+    together: bool,
 ) -> Result<u64> {
     let mut decoder = Decoder::new(flavor(db));
+    let (mut pieces, mut merged) = (Pieces::default(), Vec::new());
     let mut changes = 0;
     for bytes in events(file) {
         let (_, event) = decoder.decode(bytes)?;
@@ -127,6 +130,13 @@ async fn replay(
                 (Some(before), None) => RowChange::Delete { before },
                 (None, None) => continue,
             };
+            if together {
+                let piece = writer.pieces(&mut pieces, change)?;
+                if piece.merges_with(merged.first().unwrap_or(&piece), &pieces) {
+                    merged.push(piece);
+                    continue;
+                }
+            }
             let mut sql = Vec::new();
             let expect = writer.write(&mut sql, change)?;
             let mut tokens = Vec::new();
@@ -147,6 +157,13 @@ async fn replay(
             );
             changes += 1;
         }
+    }
+    if together {
+        let mut sql = Vec::new();
+        let expect = tables[0].1.statement(&mut sql, &pieces, &merged);
+        ensure!(String::from_utf8_lossy(&sql).contains("END END"), "only {} rows go together", merged.len());
+        target.query_drop(sql).await?;
+        ensure!((target.affected_rows(), target.get_warnings()) == (expect.rows, 0));
     }
     Ok(changes)
 }
@@ -231,7 +248,7 @@ async fn every_type(from: Flavor, to: Flavor) -> Result<()> {
         );
     }
     let inserts = logged(&source, &work).await?;
-    let changes = replay(&source, &inserts, &mut target, &tables).await?;
+    let changes = replay(&source, &inserts, &mut target, &tables, false).await?;
     assert_eq!(changes as usize, 2 * rows.len());
     same(&mut reader, &mut target, &tables, &targets).await?;
 
@@ -272,7 +289,16 @@ async fn every_type(from: Flavor, to: Flavor) -> Result<()> {
         work.push(format!("UPDATE src.{table} SET id=id+100, upd='2003-03-03'"));
     }
     let file = logged(&source, &work).await?;
-    assert!(replay(&source, &file, &mut target, &tables).await? as usize >= 2 * rows.len());
+    assert!(replay(&source, &file, &mut target, &tables, false).await? as usize >= 2 * rows.len());
+    same(&mut reader, &mut target, &tables, &targets).await?;
+
+    // Many rows in one UPDATE, in groups of which some have only NULL for a column.
+    let ids = 1000..1000 + 5 * rows.len();
+    let work: Vec<String> = ids.clone().map(|id| format!("INSERT INTO src.k SET id={id}")).collect();
+    replay(&source, &logged(&source, &work).await?, &mut target, &tables, false).await?;
+    let work: Vec<String> =
+        ids.map(|id| format!("UPDATE src.k SET {} WHERE id={id}", rows[id % rows.len()])).collect();
+    replay(&source, &logged(&source, &work).await?, &mut target, &tables, true).await?;
     same(&mut reader, &mut target, &tables, &targets).await
 }
 
@@ -385,7 +411,7 @@ async fn very_row(which: Flavor) -> Result<()> {
         work.push(format!("UPDATE src.n SET c='{n}' WHERE {condition}"));
     }
     let file = logged(&db, &work).await?;
-    let changes = replay(&db, &file, &mut target, &tables).await?;
+    let changes = replay(&db, &file, &mut target, &tables, false).await?;
     assert_eq!(changes as usize, 4 * values.len());
     // latin1 and utf8mb4 bytes differ, so compare as the source's charset.
     let list = |schema: &str| {

@@ -85,32 +85,45 @@ async fn check(request: &CheckRequest, items: &mut Items) {
         // Nothing is written to the target, which may not be there.
         return ignored::apply(&subtask.ignore_checks, items);
     }
-    let mut target = target::check(&subtask, items).await;
-    let mut profile = None;
-    if let Some(conn) = &mut target {
-        // On connections of their own, and so side by side.
-        let (mut of_session, mut of_profile) = (Items::default(), Items::default());
-        let of_server = async {
-            target::server(conn, &subtask, items).await;
-            connections::check(conn, at_target(&subtask), Scope::Downstream, items).await;
-        };
-        let session = session::check(&subtask, &mut of_session);
-        ((), (), profile) =
-            tokio::join!(of_server, session, Box::pin(profile::check(&subtask, &mut of_profile)));
+    // On connections of their own, and so side by side.
+    let (mut of_session, mut of_profile) = (Items::default(), Items::default());
+    let of_server = async {
+        let mut conn = target::check(&subtask, items).await?;
+        target::server(&mut conn, &subtask, items).await;
+        connections::check(&mut conn, at_target(&subtask), Scope::Downstream, items).await;
+        let has_checkpoint = checkpoint::exists(&subtask, &mut conn).await;
+        Some((conn, has_checkpoint))
+    };
+    let (session, profile) =
+        (session::check(&subtask, &mut of_session), profile::check(&subtask, &mut of_profile));
+    let reached = async { of_server.await.ok_or(()) };
+    let beside = async { Ok(tokio::join!(session, Box::pin(profile)).1) };
+    // A target that can't be reached is told once, and at once.
+    let (target, profile) = tokio::try_join!(Box::pin(reached), beside).ok().unzip();
+    if target.is_some() {
         items.append(of_session);
         items.append(of_profile);
     }
     // The source need not have what is in the files.
-    if let (Some(mut conn), Some(mut target), false) = (checked, target, subtask.task_mode == TaskMode::Load)
+    if let (Some(mut conn), Some((mut target, has_checkpoint)), false) =
+        (checked, target, subtask.task_mode == TaskMode::Load)
     {
-        let goes_on = match checkpoint::exists(&subtask, &mut target).await {
+        let goes_on = match has_checkpoint {
             Ok(exists) => exists && !request.begins_anew,
             Err(failure) => {
                 items.fail("target_columns", &failure);
                 return ignored::apply(&subtask.ignore_checks, items);
             }
         };
-        tables::check(&subtask, &profile.unwrap_or_default(), goes_on, &mut conn, &mut target, items).await;
+        tables::check(
+            &subtask,
+            &profile.flatten().unwrap_or_default(),
+            goes_on,
+            &mut conn,
+            &mut target,
+            items,
+        )
+        .await;
         start_point::check(request, &source, &subtask, goes_on, &mut conn, items).await;
         if !request.begins_anew {
             added::check(&source, &subtask, &others.unwrap_or_default(), &mut conn, &mut target, items).await;

@@ -16,7 +16,7 @@ pub const LONG: Duration = Duration::from_secs(600);
 /// the reader's queue), and parts on their way to the target, each in several copies.
 const MOST: u64 = 80 << 20;
 
-/// Size of the large transactions; RAFT_DM_LARGE_MB=1024 for what is said of them in docs/benchmarks.md.
+/// Size of the large transactions; RAFT_DM_LARGE_MB=1024 for what is said of them in docs/measurements.md.
 fn large_mb() -> u64 {
     std::env::var("RAFT_DM_LARGE_MB").ok().and_then(|mb| mb.parse().ok()).unwrap_or(192)
 }

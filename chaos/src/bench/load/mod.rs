@@ -127,7 +127,7 @@ impl Bench<'_> {
 
     async fn ours(&self, connections: u32, distance: Option<u64>) -> Result<Ours> {
         let target = self.target().await?;
-        let cluster = Cluster::start(3, 1).await?;
+        let cluster = Cluster::start(1, 1).await?;
         let copied = self.copy(&cluster, &target, connections, distance).await;
         if copied.is_err() {
             cluster.keep();

@@ -2,6 +2,7 @@
 
 mod absent;
 mod alike;
+mod by_number;
 mod byte_literal;
 mod capacity;
 mod change;

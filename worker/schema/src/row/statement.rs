@@ -1,5 +1,6 @@
 //! Pieces of row changes put together to statements.
 
+use super::by_number::ByNumber;
 use super::pieces::{Pieces, RowKind, RowPieces, has};
 use super::strict_mode::RowNeeds;
 use super::writer::{Expect, RowWriter};
@@ -9,8 +10,7 @@ const MOST_ROWS: usize = 200;
 const MOST_DELETES: usize = 64;
 /// Comparisons that one row of an UPDATE for several rows costs, about twice: half of all rows' keys for each set column.
 const COMPARISONS: usize = 256;
-/// Rows of one UPDATE whose key is one number, and of any other. Measured on MariaDB 10.11, two columns set by a number: 7.0 µs
-/// of the server's CPU a row for 32 rows in a statement, 5.4 for 100, 6.4 for 200.
+/// Rows of one UPDATE whose key is one number, and of any other (docs/decisions/007-merging.md).
 const MOST_UPDATES_BY_NUMBER: usize = 100;
 const MOST_UPDATES: usize = 32;
 
@@ -124,6 +124,7 @@ impl RowWriter {
         self.with_index(out);
         out.extend_from_slice(b" SET ");
         let key = self.number_key();
+        let sorted = key.and_then(|key| ByNumber::new(key, changes, |change| self.key_of(pieces, change)));
         let changed = |i: usize| changes.iter().any(|c| has(pieces.get(c.changed), i));
         // Where nothing has changed (the source logged it nevertheless) the rows still have to be found.
         let none = changes.iter().all(|c| c.changes == 0);
@@ -147,21 +148,36 @@ impl RowWriter {
                 out.extend_from_slice(&plan.quoted);
                 continue;
             };
-            out.extend_from_slice(b"CASE");
-            if let Some(key) = key {
-                out.push(b' ');
-                out.extend_from_slice(key);
+            let case = |out: &mut Vec<u8>, changes: &mut dyn Iterator<Item = &RowPieces>| {
+                out.extend_from_slice(b"CASE");
+                if let Some(key) = key {
+                    out.push(b' ');
+                    out.extend_from_slice(key);
+                }
+                for change in changes {
+                    out.extend_from_slice(b" WHEN ");
+                    out.extend_from_slice(self.key_of(pieces, change));
+                    out.extend_from_slice(b" THEN ");
+                    out.extend_from_slice(pieces.get(change.values + n));
+                }
+                out.extend_from_slice(b" END");
+            };
+            match &sorted {
+                Some(sorted) => sorted.case(out, case),
+                None => case(out, &mut changes.iter()),
             }
-            for change in changes {
-                out.extend_from_slice(b" WHEN ");
-                out.extend_from_slice(self.key_of(pieces, change));
-                out.extend_from_slice(b" THEN ");
-                out.extend_from_slice(pieces.get(change.values + n));
-            }
-            out.extend_from_slice(b" END");
         }
         self.set_times(out, comma);
-        self.conditions(out, pieces, changes);
+        // In another key the server would wait for the lock of the row behind the range, which may be another lane's.
+        let by_primary = self.index.as_deref() == Some(b"`PRIMARY`") && !self.whole_row;
+        match key.zip(sorted.filter(|_| by_primary).and_then(|sorted| sorted.range())) {
+            Some((key, (first, last))) => {
+                for part in [b" WHERE ", key, format!(" BETWEEN {first} AND {last}").as_bytes()] {
+                    out.extend_from_slice(part);
+                }
+            }
+            None => self.conditions(out, pieces, changes),
+        }
     }
 
     /// Behind the other assignments, of which there are some.

@@ -84,6 +84,24 @@ fn merged(w: &RowWriter, changes: &[RowChange<'_, '_>]) -> String {
 }
 
 #[test]
+fn many_rows_are_found_by_the_order_of_their_keys() {
+    let update = |key: &str, ids: Vec<i64>| {
+        let w = writer(&format!("CREATE TABLE t (id INT NOT NULL, v INT, {key} (id))"));
+        let row = |id, v| [Some(Value::Int(id)), Some(Value::Int(v))];
+        let rows: Vec<_> = ids.into_iter().map(|id| (row(id, 99), row(id, -id))).collect();
+        merged(
+            &w,
+            &rows.iter().map(|(before, after)| RowChange::Update { before, after }).collect::<Vec<_>>(),
+        )
+    };
+    let run = update("PRIMARY KEY", (-2..18).rev().collect());
+    let first = "SET `v`=CASE WHEN `id`<=1 THEN CASE `id` WHEN -2 THEN 2 WHEN -1 THEN 1 WHEN 0 THEN 0 WHEN 1 THEN -1 END WHEN `id`<=5 ";
+    assert!(run.contains(first) && run.ends_with("THEN -17 END END WHERE `id` BETWEEN -2 AND 17"), "{run}");
+    assert!(update("PRIMARY KEY", (0..19).chain([20]).collect()).ends_with(",18,20)"), "a gap");
+    assert!(update("UNIQUE KEY u", (0..20).collect()).ends_with(",18,19)"), "another key");
+}
+
+#[test]
 fn several_rows_in_one_statement() {
     let w = writer("CREATE TABLE t (id INT PRIMARY KEY, a VARCHAR(5), b INT, u DATETIME ON UPDATE NOW())");
     let row =

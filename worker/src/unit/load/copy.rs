@@ -160,6 +160,9 @@ impl Copy<'_> {
         );
         let sizes = (self.resume.max_allowed_packet, self.attachment.distance().growth());
         let mut pieces = Pieces::new(chunk, (table.table, table.index), &table.writers, sizes);
+        if self.attachment.stats().packets == 0 {
+            pieces.begin_small();
+        }
         let upstream = |e: &mysql_async::Error| {
             let failure = from_mysql(e, Scope::Upstream, format!("read {source}"));
             match e {

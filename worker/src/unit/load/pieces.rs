@@ -44,6 +44,8 @@ pub struct Pieces<'a> {
     lines: Option<&'a LineWriter>,
     piece_bytes: usize,
     lines_bytes: usize,
+    /// The next piece is a small one.
+    small: bool,
     packet_bytes: usize,
     piece: u32,
     batch: Batch,
@@ -75,6 +77,7 @@ impl<'a> Pieces<'a> {
             lines: writers.lines.as_ref().filter(|_| !replace),
             piece_bytes: (PIECE_BYTES * growth).min(packet_bytes / 4),
             lines_bytes: LINES_BYTES * growth,
+            small: false,
             packet_bytes,
             piece: chunk.pieces,
             batch: Batch::new(),
@@ -86,6 +89,11 @@ impl<'a> Pieces<'a> {
             total_rows: 0,
             total_bytes: 0,
         }
+    }
+
+    /// The first piece has the size for a target nearby: that has nothing to do until it comes.
+    pub fn begin_small(&mut self) {
+        self.small = true;
     }
 
     /// Adds a row; gives a piece when one is full.
@@ -122,7 +130,8 @@ impl<'a> Pieces<'a> {
         {
             self.end_statement();
         }
-        Ok((self.batch.sql_bytes() >= self.piece_bytes).then(|| self.end_piece(false)))
+        let most = if self.small { self.piece_bytes.min(PIECE_BYTES) } else { self.piece_bytes };
+        Ok((self.batch.sql_bytes() >= most).then(|| self.end_piece(false)))
     }
 
     fn push_line(
@@ -144,7 +153,8 @@ impl<'a> Pieces<'a> {
         }
         self.needs += self.writer.needs(values);
         self.rows += 1;
-        Ok((self.statement.len() >= self.lines_bytes).then(|| self.end_piece(false)))
+        let most = if self.small { LINES_BYTES } else { self.lines_bytes };
+        Ok((self.statement.len() >= most).then(|| self.end_piece(false)))
     }
 
     fn write(&mut self, values: &[Option<&[u8]>]) -> Result<(), Failure> {
@@ -219,6 +229,7 @@ impl<'a> Pieces<'a> {
         batch.tables.push(self.index as u64);
         batch.chunk = Some(ChunkMark { chunk: self.chunk.id, piece: self.piece, last, rows: self.rows });
         self.piece += 1;
+        self.small = false;
         self.total_rows += self.rows;
         self.total_bytes += self.bytes;
         (batch, std::mem::take(&mut self.rows), std::mem::take(&mut self.bytes))

@@ -1,0 +1,169 @@
+//! What an updated row costs a MariaDB target, by the form in which its new values come.
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use bytes::Bytes;
+use dm_tests::{Database, Flavor, within};
+use futures::{StreamExt as _, stream};
+use mysql_async::{Conn, prelude::Queryable};
+
+use super::{
+    database, percentile,
+    usage::Usage,
+    workload::{self, SCHEMA},
+};
+
+const DEADLINE: Duration = Duration::from_secs(600);
+/// Of one transaction, and of the table.
+const BATCH: u32 = 1000;
+const ROWS: u32 = 50_000;
+/// The forms take turns, and each has its median.
+const ROUNDS: u32 = 5;
+const JOIN: &str = "UPDATE n STRAIGHT_JOIN t0 ON t0.id = n.id SET t0.k = n.k, t0.pad = n.pad";
+
+#[derive(Debug, Clone, Copy)]
+enum Form {
+    /// `SET c = CASE id WHEN .. WHERE id IN (..)`, 100 rows to a statement.
+    Case,
+    /// Ours: the same with a CASE for each ten rows, inside one that chooses among these.
+    CaseOfCases,
+    /// Ours where the ids follow each other: that with `WHERE id BETWEEN`.
+    CaseOfCasesRange,
+    /// A multi-row INSERT into a temporary table, and a join.
+    InsertAndJoin,
+    /// The same with LOAD DATA.
+    LoadDataAndJoin,
+    /// A join with a list of values.
+    ValuesJoin,
+    /// A prepared UPDATE, executed once with arrays.
+    PreparedArrays,
+    /// `INSERT .. ON DUPLICATE KEY UPDATE` of whole rows, which does not notice a missing one.
+    Upsert,
+    /// One UPDATE of a range, without a value to parse: what the rows themselves cost.
+    NoValues,
+}
+
+/// Id, and the two columns that change.
+type Change = (u32, u32, String);
+
+impl Form {
+    const ALL: [Self; 9] = [
+        Self::Case,
+        Self::CaseOfCases,
+        Self::CaseOfCasesRange,
+        Self::InsertAndJoin,
+        Self::LoadDataAndJoin,
+        Self::ValuesJoin,
+        Self::PreparedArrays,
+        Self::Upsert,
+        Self::NoValues,
+    ];
+
+    fn case_statement(self, rows: &[Change]) -> String {
+        let last = |rows: &[Change]| rows.last().map_or(0, |(id, ..)| *id);
+        let value = |when: fn(&Change) -> String| {
+            let case = |rows| format!("CASE id {} END", list(rows, " ", when));
+            let group = |rows| format!("WHEN id<={} THEN {}", last(rows), case(rows));
+            match self {
+                Self::Case => case(rows),
+                _ => format!("CASE {} END", rows.chunks(10).map(group).collect::<Vec<_>>().join(" ")),
+            }
+        };
+        let k = value(|(id, k, _)| format!("WHEN {id} THEN {k}"));
+        let pad = value(|(id, _, pad)| format!("WHEN {id} THEN '{pad}'"));
+        let ids = match self {
+            Self::CaseOfCasesRange => format!("BETWEEN {} AND {}", last(&rows[..1]), last(rows)),
+            _ => format!("IN ({})", list(rows, ",", |(id, ..)| id.to_string())),
+        };
+        format!("UPDATE t0 FORCE INDEX (PRIMARY) SET k={k},pad={pad} WHERE id {ids}")
+    }
+
+    async fn write(self, conn: &mut Conn, changes: &[Change]) -> Result<()> {
+        let values = || list(changes, ",", |(id, k, pad)| format!("({id},{k},'{pad}')"));
+        let sql = match self {
+            Self::Case | Self::CaseOfCases | Self::CaseOfCasesRange => {
+                changes.chunks(100).map(|rows| self.case_statement(rows)).collect::<Vec<_>>().join(";")
+            }
+            Self::InsertAndJoin => format!("DELETE FROM n;INSERT INTO n VALUES {};{JOIN}", values()),
+            Self::LoadDataAndJoin => {
+                let lines = Bytes::from(list(changes, "", |(id, k, pad)| format!("{id}\t{k}\t{pad}\n")));
+                conn.set_infile_handler(async { Ok(stream::iter([Ok(lines)]).boxed()) });
+                format!("DELETE FROM n;LOAD DATA LOCAL INFILE 'rows' INTO TABLE n;{JOIN}")
+            }
+            Self::ValuesJoin => {
+                let rows = format!("(WITH v (id, k, pad) AS (VALUES {}) SELECT * FROM v) n ", values());
+                JOIN.replacen("n ", &rows, 1)
+            }
+            Self::PreparedArrays => {
+                let rows = changes.iter().map(|(id, k, pad)| (k, pad, id));
+                return Ok(conn.exec_batch("UPDATE t0 SET k = ?, pad = ? WHERE id = ?", rows).await?);
+            }
+            Self::Upsert => {
+                let rows =
+                    list(changes, ",", |(id, k, pad)| format!("({id},{k},'{}','{pad}')", pad.repeat(3)));
+                format!(
+                    "INSERT INTO t0 VALUES {rows} ON DUPLICATE KEY UPDATE k = VALUES(k), pad = VALUES(pad)"
+                )
+            }
+            Self::NoValues => {
+                let Some((first, k, pad)) = changes.first() else { return Ok(()) };
+                let (more, end) = (k - usual_k(*first), first + BATCH);
+                format!(
+                    "UPDATE t0 SET k = id * 7 % 100003 + {more}, pad = '{pad}' WHERE id >= {first} AND id < {end}"
+                )
+            }
+        };
+        Ok(conn.query_drop(sql).await?)
+    }
+}
+
+fn list(changes: &[Change], between: &str, text: fn(&Change) -> String) -> String {
+    changes.iter().map(text).collect::<Vec<_>>().join(between)
+}
+
+/// As the table is filled.
+fn usual_k(id: u32) -> u32 {
+    id * 7 % 100_003
+}
+
+/// Prints the server's CPU time for a row of the table of `bench-sync`, in each form.
+pub async fn run() -> Result<()> {
+    let target = Database::start(Flavor::MariaDb, database()).await?;
+    within(DEADLINE, "fill the table", workload::create(&target)).await?;
+    let mut conn = target.conn().await?;
+    let session = format!(
+        "USE {SCHEMA};SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED;\
+         CREATE TEMPORARY TABLE n (id INT NOT NULL, k INT NOT NULL, pad CHAR(60) NOT NULL) ENGINE=MEMORY DEFAULT CHARSET=latin1"
+    );
+    conn.query_drop(session).await?;
+    let usage = Usage::of(target.pid()?);
+    let mut times = Form::ALL.map(|_| Vec::new());
+    let mut pass = 0;
+    for _ in 0..ROUNDS {
+        for (form, times) in Form::ALL.into_iter().zip(&mut times) {
+            pass += 1;
+            let before = usage.cpu()?;
+            within(DEADLINE, "update the table", update_all(&mut conn, form, pass)).await?;
+            times.push(usage.cpu()? - before);
+            let count = format!("SELECT COUNT(*) FROM t0 WHERE k = id * 7 % 100003 + {pass}");
+            ensure!(conn.query_first(count).await? == Some(ROWS), "{form:?} has not changed every row");
+        }
+    }
+    println!("microseconds of the server's CPU time a row");
+    for (form, times) in Form::ALL.into_iter().zip(times) {
+        let median = percentile(&times, 50).unwrap_or_default();
+        println!("{:<16} {:>5.1}", format!("{form:?}"), median.as_secs_f64() * 1e6 / f64::from(ROWS));
+    }
+    Ok(())
+}
+
+async fn update_all(conn: &mut Conn, form: Form, pass: u32) -> Result<()> {
+    let changes: Vec<Change> =
+        (1..=ROWS).map(|id| (id, usual_k(id) + pass, format!("{:032x}", id + pass))).collect();
+    for batch in changes.chunks(BATCH as usize) {
+        conn.query_drop("BEGIN").await?;
+        form.write(conn, batch).await?;
+        conn.query_drop("COMMIT").await?;
+    }
+    Ok(())
+}
