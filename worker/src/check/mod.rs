@@ -89,7 +89,6 @@ async fn check(request: &CheckRequest, items: &mut Items) {
     let (mut of_session, mut of_profile) = (Items::default(), Items::default());
     let of_server = async {
         let mut conn = target::check(&subtask, items).await?;
-        target::server(&mut conn, &subtask, items).await;
         connections::check(&mut conn, at_target(&subtask), Scope::Downstream, items).await;
         let has_checkpoint = checkpoint::exists(&subtask, &mut conn).await;
         Some((conn, has_checkpoint))

@@ -13,26 +13,21 @@ use crate::{
 
 /// Gives the connection for further checks when the target could be reached.
 pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Conn> {
-    match downstream::connect(subtask).await {
-        Ok(conn) => {
-            items.pass("target_connection");
-            Some(conn)
-        }
+    let mut conn = match downstream::connect(subtask).await {
+        Ok(conn) => conn,
         Err(failure) => {
             items.fail("target_connection", &failure);
-            None
+            return None;
         }
-    }
-}
-
-/// Its settings, and the account's privileges.
-pub async fn server(conn: &mut Conn, subtask: &SubtaskConfig, items: &mut Items) {
-    if let Err(error) = settings(conn, subtask, items).await {
+    };
+    items.pass("target_connection");
+    if let Err(error) = server(&mut conn, subtask, items).await {
         items.fail(
             "target_server",
             &from_mysql(&error, Scope::Downstream, "fail to read the target's settings"),
         );
     }
+    Some(conn)
 }
 
 /// Without these not one packet can be sent: each writes rows and its own record.
@@ -61,7 +56,7 @@ fn privileges(grants: &Grants, user: &str, items: &mut Items) {
     }
 }
 
-async fn settings(
+async fn server(
     conn: &mut Conn,
     subtask: &SubtaskConfig,
     items: &mut Items,

@@ -210,7 +210,7 @@ async fn a_start_without_meta_at_a_mariadb_source() -> Result<()> {
     start_without_meta(Flavor::MariaDb, false).await
 }
 
-/// As many of them are compared as there is time for.
+/// The target is asked for all of them at once. Of a slow source as many are compared as there is time for.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_tables_over_a_slow_link_do_not_fail_the_check() -> Result<()> {
     let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
@@ -220,10 +220,16 @@ async fn many_tables_over_a_slow_link_do_not_fail_the_check() -> Result<()> {
     let tables: String = (0..300).map(|n| format!("CREATE TABLE many.t{n} (id INT PRIMARY KEY);")).collect();
     scene.source.run(&["CREATE DATABASE many", &tables]).await?;
     proxy.delay(Duration::from_millis(50));
-    let items = checked(&scene).await?.items;
-    let bad: Vec<_> = items.iter().filter(|i| i.state == "failure").collect();
-    assert!(bad.is_empty(), "{bad:?}");
-    let told = items.iter().find(|i| i.message.contains("of 300 tables were compared"));
-    assert_eq!(told.context("nothing is said")?.state, "warning");
+    let told = async |scene: &Scene| {
+        let items = checked(scene).await?.items;
+        let bad: Vec<_> = items.iter().filter(|i| i.state == "failure").collect();
+        assert!(bad.is_empty(), "{bad:?}");
+        anyhow::Ok(items.into_iter().find(|i| i.message.contains("of 300 tables were compared")))
+    };
+    assert_eq!(told(&scene).await?, None);
+    let proxy = Proxy::start(scene.source.port()).await?;
+    (scene.source_port, scene.target_port) = (Some(proxy.port()), None);
+    proxy.delay(Duration::from_millis(25));
+    assert_eq!(told(&scene).await?.context("nothing is said")?.state, "warning");
     Ok(())
 }

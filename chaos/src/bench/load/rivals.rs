@@ -1,17 +1,18 @@
 //! Other ways to copy the same tables.
-use std::path::{Path, PathBuf};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{Database, within};
 use futures::future::try_join_all;
 use tokio::process::Command;
 
-use super::{
-    DEADLINE,
-    shape::{Table, schemas},
-};
+use super::shape::{Table, schemas};
 use crate::bench::speed::dump;
 
+const DEADLINE: Duration = Duration::from_secs(1800);
 /// Rows of one prepared file.
 const FILE_ROWS: u32 = 25_000;
 
