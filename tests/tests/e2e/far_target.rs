@@ -98,10 +98,19 @@ async fn a_backlog_travels_in_larger_batches_and_a_refused_transaction_is_still_
     far.cluster.start_task(&task).await?;
     far.until_sync().await?;
     far.backlog(60_000).await?;
+    // A lane that is idle gets what there is at once: it is kept busy, so that the worker's speed decides nothing.
+    let mut in_the_way = far.target.conn().await?;
+    in_the_way.query_drop("BEGIN; INSERT INTO shop.t0 VALUES (1, 0)").await?;
     far.resume().await?;
+    wait_until(LONG, "the backlog to be read", async || {
+        let status = far.cluster.subtask(TASK, SOURCE).await?.context("no subtask")?;
+        Ok(status["sync"]["totalRows"] == "60000")
+    })
+    .await?;
+    in_the_way.query_drop("ROLLBACK").await?;
     far.until_rows(60_001).await?;
     let packets = far.number(&format!("SELECT SUM(seq) FROM dm_meta.{TASK}_lane WHERE lane >= 0")).await?;
-    ensure!(packets < 60, "{packets} packets");
+    ensure!(packets < 30, "{packets} packets");
 
     far.source.run(&["TRUNCATE shop.t0"]).await?;
     far.until_rows(0).await?;

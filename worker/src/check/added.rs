@@ -14,7 +14,7 @@ use crate::{
     failure::{Failure, from_mysql},
     unit::{
         added::{ADDED_TABLES, Former, GoesOn, Verdict},
-        check_stored_format, rules_text,
+        rules_text,
     },
 };
 
@@ -55,7 +55,6 @@ pub async fn check(
 
 /// What is applied, and by which rules it was chosen.
 async fn read(subtask: &SubtaskConfig, target: &mut Conn) -> Result<Option<(ExecutedSet, Former)>, Failure> {
-    check_stored_format(target, subtask, &subtask.source_id).await?;
     let id = quote_string(&subtask.source_id);
     let table = |suffix: &str| {
         TableName::new(subtask.meta_schema.as_str(), format!("{}_{suffix}", subtask.task)).quoted()

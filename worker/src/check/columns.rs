@@ -64,7 +64,10 @@ async fn compare(
     (target, profile): (&mut Conn, &Profile),
     items: &mut Items,
 ) -> Result<(), Failure> {
-    let at = Server::look(target, Scope::Downstream).await?;
+    let at = match profile.version.as_str() {
+        "" => Server::look(target, Scope::Downstream).await?,
+        version => Server::of(version),
+    };
     let from = Server::look(source, Scope::Upstream).await?.flavor;
     let (mut bad, mut lost, mut keyless) = (Vec::new(), Vec::new(), Vec::new());
     let mut narrow = Vec::new();
@@ -203,12 +206,15 @@ impl Server {
             .query_first("SELECT VERSION()")
             .await
             .map_err(|e| from_mysql(&e, scope, "fail to read the version of a server"))?;
-        let version = version.unwrap_or_default();
+        Ok(Self::of(&version.unwrap_or_default()))
+    }
+
+    fn of(version: &str) -> Self {
         let maria = version.to_lowercase().contains("mariadb");
-        Ok(Self {
+        Self {
             flavor: if maria { Flavor::MariaDb } else { Flavor::MySql },
             version: version.split(['.', '-']).map_while(|part| part.parse().ok()).take(2).collect(),
-        })
+        }
     }
 
     /// What of a definition of the other end it can't create.

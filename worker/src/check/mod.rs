@@ -30,15 +30,19 @@ use std::time::Duration;
 
 pub use items::Items;
 
-use crate::{context::lanes, failure::Failure};
+use crate::{
+    context::{CheckedTarget, lanes},
+    failure::Failure,
+    unit::{added::ADDED_TABLES, check_stored_format},
+};
 
 /// The whole check of one subtask; a hung database must not hang the answer.
 const DEADLINE: Duration = Duration::from_secs(20);
 
 /// Checks a source, and the task on it when one is given.
-pub async fn run(request: &CheckRequest) -> CheckResponse {
+pub async fn run(request: &CheckRequest, found: &CheckedTarget) -> CheckResponse {
     let mut items = Items::default();
-    if tokio::time::timeout(DEADLINE, check(request, &mut items)).await.is_err() {
+    if tokio::time::timeout(DEADLINE, check(request, found, &mut items)).await.is_err() {
         items.fail(
             "deadline",
             &Failure::new(Code::CheckOpenDatabase, format!("the pre-check did not end within {DEADLINE:?}")),
@@ -47,7 +51,7 @@ pub async fn run(request: &CheckRequest) -> CheckResponse {
     CheckResponse { items: items.into_list() }
 }
 
-async fn check(request: &CheckRequest, items: &mut Items) {
+async fn check(request: &CheckRequest, found: &CheckedTarget, items: &mut Items) {
     let source = match SourceConfig::parse(&request.source_config) {
         Ok(source) => source,
         Err(error) => return items.fail("source_config", &error.into()),
@@ -91,7 +95,8 @@ async fn check(request: &CheckRequest, items: &mut Items) {
         let mut conn = target::check(&subtask, items).await?;
         connections::check(&mut conn, at_target(&subtask), Scope::Downstream, items).await;
         let has_checkpoint = checkpoint::exists(&subtask, &mut conn).await;
-        Some((conn, has_checkpoint))
+        let readable = check_stored_format(&mut conn, &subtask, &subtask.source_id).await;
+        Some((conn, has_checkpoint, readable))
     };
     let (session, profile) =
         (session::check(&subtask, &mut of_session), profile::check(&subtask, &mut of_profile));
@@ -99,12 +104,14 @@ async fn check(request: &CheckRequest, items: &mut Items) {
     let beside = async { Ok(tokio::join!(session, Box::pin(profile)).1) };
     // A target that can't be reached is told once, and at once.
     let (target, profile) = tokio::try_join!(Box::pin(reached), beside).ok().unzip();
+    let profile = profile.flatten();
+    found.set(&subtask, profile.clone());
     if target.is_some() {
         items.append(of_session);
         items.append(of_profile);
     }
     // The source need not have what is in the files.
-    if let (Some(mut conn), Some((mut target, has_checkpoint)), false) =
+    if let (Some(mut conn), Some((mut target, has_checkpoint, readable)), false) =
         (checked, target, subtask.task_mode == TaskMode::Load)
     {
         let goes_on = match has_checkpoint {
@@ -114,17 +121,11 @@ async fn check(request: &CheckRequest, items: &mut Items) {
                 return ignored::apply(&subtask.ignore_checks, items);
             }
         };
-        tables::check(
-            &subtask,
-            &profile.flatten().unwrap_or_default(),
-            goes_on,
-            &mut conn,
-            &mut target,
-            items,
-        )
-        .await;
+        tables::check(&subtask, &profile.unwrap_or_default(), goes_on, &mut conn, &mut target, items).await;
         start_point::check(request, &source, &subtask, goes_on, &mut conn, items).await;
-        if !request.begins_anew {
+        if let Some(failure) = readable.err().filter(|_| !request.begins_anew) {
+            items.fail(ADDED_TABLES, &failure);
+        } else if goes_on {
             added::check(&source, &subtask, &others.unwrap_or_default(), &mut conn, &mut target, items).await;
         }
     }

@@ -1,6 +1,7 @@
 //! Pre-check of MariaDB's sequences, which no other target has.
 use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
+use dm_target::Profile;
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::Items;
@@ -14,7 +15,15 @@ const DEFAULTS: &str = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME FROM informatio
      OR COLUMN_DEFAULT LIKE 'lastval(%'";
 
 /// Sequences, and tables that take values from them, go to a MariaDB target only.
-pub async fn check(rules: &Rules, source: &mut Conn, target: &mut Conn, items: &mut Items) {
+pub async fn check(
+    rules: &Rules,
+    source: &mut Conn,
+    (target, profile): (&mut Conn, &Profile),
+    items: &mut Items,
+) {
+    if profile.mariadb {
+        return items.pass(NAME);
+    }
     match left(rules, source, target).await {
         Ok((sequences, tables)) if sequences.is_empty() && tables.is_empty() => items.pass(NAME),
         Ok((sequences, tables)) => {

@@ -87,7 +87,7 @@ pub async fn check(
         .scope(Scope::Downstream)
         .workaround("Please convert them with 'ALTER TABLE ... ENGINE=InnoDB;'.")
     });
-    sequences::check(&rules, source, target, items).await;
+    sequences::check(&rules, source, (target, profile), items).await;
     if !goes_on {
         let own: Vec<&TableName> = pairs.iter().map(|(name, _)| name).collect();
         collations::check(&own, source, profile, items).await;

@@ -1,6 +1,7 @@
 //! What a unit may know and use: the process that it runs in, its subtask, and what former attempts have learnt.
 mod authority;
 mod backoff;
+mod checked_target;
 mod contact;
 mod lessons;
 mod process;
@@ -11,6 +12,7 @@ mod target_spec;
 pub use authority::OBEY_STALE_LEADERS;
 pub use authority::{AuthorityStore, Refused};
 pub use backoff::Backoff;
+pub use checked_target::CheckedTarget;
 pub use contact::Contact;
 pub use lessons::Lessons;
 pub use process::Process;

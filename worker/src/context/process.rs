@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::{AuthorityStore, Contact, Refused};
+use super::{AuthorityStore, CheckedTarget, Contact, Refused};
 use crate::{metrics::Metrics, status::Statuses};
 
 /// Why an assignment was not taken up.
@@ -38,6 +38,7 @@ pub struct Process {
     pub security: Security,
     pub statuses: Statuses,
     pub contact: Contact,
+    pub checked_target: CheckedTarget,
     pub metrics: Metrics,
     /// Cancelled once, at a planned stop.
     pub shutdown: CancellationToken,
@@ -69,6 +70,7 @@ impl Process {
             security,
             statuses: Statuses::default(),
             contact: Contact::default(),
+            checked_target: CheckedTarget::default(),
             metrics,
             shutdown: CancellationToken::new(),
             closed: CancellationToken::new(),

@@ -23,6 +23,13 @@ impl Reading {
         &self.server
     }
 
+    /// Opens it for questions that are soon to come; they tell what is wrong, if it can't be opened.
+    pub async fn prepare(&self) {
+        if let Ok(conn) = open(&self.server).await {
+            self.swap(Some(conn));
+        }
+    }
+
     fn swap(&self, conn: Option<Conn>) -> Option<Conn> {
         std::mem::replace(&mut self.idle.lock().unwrap_or_else(PoisonError::into_inner), conn)
     }

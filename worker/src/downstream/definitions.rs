@@ -56,16 +56,19 @@ impl TargetDefinitions {
     }
 
     /// Before the first of these tables is read: unless that has been done, reads all of them together.
-    pub async fn read_ahead(&mut self, names: Vec<&TableName>) -> Result<(), Failure> {
+    pub async fn read_ahead(&mut self, mut names: Vec<&TableName>) -> Result<(), Failure> {
         let is_fresh = |name: &&TableName| self.ahead.get(name).is_some_and(|(at, _)| at.elapsed() < FRESH);
         if names.first().is_none_or(is_fresh) {
             return Ok(());
         }
+        names.sort_unstable();
+        names.dedup();
         let questions: Vec<String> = names.iter().map(|name| show_create(name)).collect();
         let found = self.ask("fail to read definitions of the target's tables", LISTING, &questions).await?;
         let named =
             |(name, found): (&TableName, Found)| Some((name.clone(), (Instant::now(), created(found)?)));
-        self.ahead = names.into_iter().zip(found).filter_map(named).collect();
+        self.ahead.retain(|_, (at, _)| at.elapsed() < FRESH);
+        self.ahead.extend(names.into_iter().zip(found).filter_map(named));
         Ok(())
     }
 

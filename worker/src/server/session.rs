@@ -74,7 +74,7 @@ impl WorkerSession for SessionService {
     }
 
     async fn check(&self, request: Request<CheckRequest>) -> Result<Response<CheckResponse>, Status> {
-        Ok(Response::new(check::run(request.get_ref()).await))
+        Ok(Response::new(check::run(request.get_ref(), &self.process.checked_target).await))
     }
 
     async fn examine(&self, request: Request<ExamineRequest>) -> Result<Response<ExamineResponse>, Status> {

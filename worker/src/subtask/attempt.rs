@@ -1,5 +1,5 @@
 //! One attempt: from the files and the servers to a running unit.
-use std::sync::Arc;
+use std::{future::pending, sync::Arc};
 
 use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskConfig, TaskMode},
@@ -7,8 +7,8 @@ use dm_proto::{
     worker::{DefinitionRequest, MetaStage, Stage},
 };
 use dm_target::{
-    Attachment, LOAD_STREAM, Profile, Resume, TargetError, TargetSpec, create_meta, foreign_owner, probe,
-    probe_rows, remove_meta,
+    Attachment, DdlTracking, LOAD_STREAM, Profile, Resume, TargetError, TargetSpec, create_meta,
+    foreign_owner, probe, probe_rows, remove_meta,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -161,7 +161,11 @@ impl Attempt {
             // Its target may not be there.
             return Ok(Arc::default());
         }
-        let found = probe(&target_address(subtask), &subtask.meta_schema, &self.task).await;
+        let checked = self.process.checked_target.take(subtask);
+        let found = match checked.filter(|_| self.desired.meta == MetaStage::MetaNone) {
+            Some(profile) => Ok(profile),
+            None => probe(&target_address(subtask), &subtask.meta_schema, &self.task).await,
+        };
         let profile = found.map_err(|e| self.target_error(&e))?;
         self.status.set_target_profile(profile.to_string());
         Ok(Arc::new(profile))
@@ -238,14 +242,33 @@ impl Attempt {
         &self,
         context: &mut SubtaskContext,
     ) -> Result<Option<(Box<dyn Unit>, Attachment, Resume)>, Failure> {
-        let is_first = self.meta(context).await? && context.subtask.task_mode != TaskMode::Incremental;
-        let loads = async { Ok(is_first && DmTables::read(context, true).await?.checkpoint.is_none()) };
-        let (profile, loads) = tokio::try_join!(Box::pin(self.whole_profile(context)), Box::pin(loads))?;
-        context.profile = profile;
-        let context = &*context;
-        if loads {
+        let may_load = context.subtask.task_mode != TaskMode::Incremental;
+        let beside = async {
+            if may_load {
+                context.reading.prepare().await;
+            }
+            pending().await
+        };
+        let is_first = tokio::select! {
+            biased;
+            is_first = Box::pin(self.meta(context)) => is_first? && may_load,
+            never = Box::pin(beside) => never,
+        };
+        if context.profile.ddl == DdlTracking::Jobs {
+            // A take-over has to know how large a row may be there.
+            context.profile = self.whole_profile(context).await?;
+        }
+        let first_load = async {
+            if !is_first || DmTables::read(context, true).await?.checkpoint.is_some() {
+                return Ok(None);
+            }
             // No need to look into the main stream first.
-            let (attachment, resume) = self.load_stream(context).await?;
+            self.load_stream(context).await.map(Some)
+        };
+        let (profile, first_load) = tokio::join!(Box::pin(self.whole_profile(context)), Box::pin(first_load));
+        context.profile = profile?;
+        let context = &*context;
+        if let Some((attachment, resume)) = first_load? {
             if resume.checkpoint.is_some() {
                 return Err(Failure::internal("a stream has begun at the target meanwhile").next(Next::Retry));
             }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dm_failpoints::{Failpoint, hold};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::ddl::{DdlDecision, DdlJobs, DdlRecord, DdlStep};
+use crate::ddl::{DdlClass, DdlDecision, DdlJobs, DdlRecord, DdlStep};
 use crate::ddl_jobs::moved;
 use crate::error::TargetError;
 use crate::link::Link;
@@ -55,17 +55,17 @@ impl Shared {
         };
         let intent = self.intent_sql(&record);
         hold(Failpoint::BeforeIntent);
-        if !self.spec.breaks_intent() {
-            self.with_control_lane(async |shared, control| {
-                shared.control_packet(control, &[], |packet| packet.record(&intent)).await
-            })
-            .await?;
-        }
+        // Settings change nothing that lasts: they travel beside the records.
+        let (stored, set) = tokio::join!(self.store_intent(&intent), self.set_session(link, &record));
+        stored?;
         hold(Failpoint::AfterIntent);
+        set?;
         self.run_statement(link, &record).await?;
         hold(Failpoint::AfterStatement);
-        self.ddl_done(&record).await?;
+        let (done, restored) = tokio::join!(self.ddl_done(&record), self.restore_session(link, &record));
+        done?;
         hold(Failpoint::AfterDone);
+        restored?;
         if let Some(txn) = record.txn.filter(|_| record.last) {
             let mut state = self.state();
             let number = state.tracker.push(vec![txn], None)?;
@@ -73,6 +73,16 @@ impl Shared {
             state.stats.transactions += 1;
         }
         Ok(())
+    }
+
+    async fn store_intent(&self, intent: &[u8]) -> Result<(), TargetError> {
+        if self.spec.breaks_intent() {
+            return Ok(());
+        }
+        self.with_control_lane(async |shared, control| {
+            shared.control_packet(control, &[], |packet| packet.record(intent)).await
+        })
+        .await
     }
 
     /// Settles an unfinished DDL.
@@ -142,14 +152,26 @@ impl Shared {
             .await?;
             hold(Failpoint::AfterIntent);
         }
-        self.run_statement(link, &record).await
+        self.set_session(link, &record).await?;
+        self.run_statement(link, &record).await?;
+        self.restore_session(link, &record).await
+    }
+
+    async fn set_session(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
+        if !record.session.is_empty() {
+            link.run(record.session.join(";").as_bytes(), self.spec.limits.packet).await?;
+        }
+        Ok(())
+    }
+
+    async fn restore_session(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
+        if !record.session.is_empty() {
+            link.run(session::for_writing(&self.spec).join(";").as_bytes(), self.spec.limits.packet).await?;
+        }
+        Ok(())
     }
 
     async fn run_statement(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
-        let packet = self.spec.limits.packet;
-        if !record.session.is_empty() {
-            link.run(record.session.join(";").as_bytes(), packet).await?;
-        }
         hold(Failpoint::BeforeDdl);
         let begun = tokio::time::Instant::now();
         match &record.jobs {
@@ -163,9 +185,6 @@ impl Shared {
             }
         }
         self.state().times.add_ddl(begun.elapsed());
-        if !record.session.is_empty() {
-            link.run(session::for_writing(&self.spec).join(";").as_bytes(), packet).await?;
-        }
         Ok(())
     }
 
@@ -173,13 +192,16 @@ impl Shared {
         let begun = tokio::time::Instant::now();
         loop {
             let answers = link.packet(sql, &Bytes::new(), self.spec.limits.ddl).await;
-            self.state().refused_statement = answers.as_ref().err().map_or(0, |e| e.statement);
+            let refused = answers.as_ref().err().map_or(0, |e| e.statement);
+            self.state().refused_statement = refused;
+            let repeatable = refused == 0 || record.class == DdlClass::Repeatable;
             match answers.map_err(|e| e.error) {
                 Ok(_) => return Ok(()),
                 Err(TargetError::Sql { code: 1242, .. }) if record.jobs.is_some() => return Err(moved(link)),
                 // Somebody holds a lock on the table; nothing has been changed. Whether there is a job only the server's list says.
                 Err(error)
                     if error.is_conflict()
+                        && repeatable
                         && record.jobs.is_none()
                         && begun.elapsed() < self.spec.limits.retry =>
                 {

@@ -38,6 +38,7 @@ mod leader;
 mod load;
 mod load_keys;
 mod load_limits;
+mod load_many;
 mod load_resume;
 mod load_resume_refused;
 mod load_source;

@@ -93,7 +93,7 @@ async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Fail
         Ok(())
     };
     tokio::try_join!(writing, lock.hold())?;
-    snapshot.close().await?;
+    Snapshot::close(snapshot.into_conns()).await?;
     let folder = folder.finish(&started, &at).await?;
     info!(tables = plan.tables.len(), folder = %folder.display(), "dump finished");
     Ok(())

@@ -32,8 +32,12 @@ impl ChunkPlan {
         model: &TableModel,
         row_bytes: u64,
     ) -> Result<Self, Failure> {
-        let rows = (CHUNK_BYTES / row_bytes.max(1)).clamp(MIN_ROWS, MAX_ROWS);
-        Self::cut(conn, flavor, source, model, rows).await
+        Self::cut(conn, flavor, source, model, Self::rows(row_bytes)).await
+    }
+
+    /// Rows of this length that make one chunk.
+    pub fn rows(row_bytes: u64) -> u64 {
+        (CHUNK_BYTES / row_bytes.max(1)).clamp(MIN_ROWS, MAX_ROWS)
     }
 
     /// Walks the key inside the snapshot, so that the ranges follow the real distribution of its values.

@@ -28,28 +28,33 @@ const UNNAMED: Unnamed<'_> = Unnamed { utf8mb4: Some("utf8mb4_general_ci"), data
 const TOGETHER: usize = 100;
 const TOGETHER_BYTES: usize = 128 << 10;
 
-/// Creates what is missing at the target; what is there stays as it is. The keys of some tables come later.
+/// Creates what is missing at the target; what is there stays as it is. The keys of some tables come later. `told` hears
+/// how many of the plan's first tables are there.
 pub async fn create(
     context: &SubtaskContext,
     attachment: &Attachment,
     plan: &Plan,
     rules: &Rules,
+    told: impl Fn(usize) + Sync,
 ) -> Result<(), Failure> {
     let target = dialect::of(context);
     let mut there = TargetDefinitions::new(context);
     let mut done = HashSet::new();
-    let mut creating = Creating { context, attachment, ordinal: 0, waiting: Vec::new() };
+    let mut creating =
+        Creating { context, attachment, ordinal: 0, waiting: Vec::new(), passed: 0, told: &told };
     let databases = plan.databases.iter().map(|(source, name, create)| {
         (create, TableName::schema_only(source.clone()), TableName::schema_only(name.clone()), None)
     });
-    let tables = plan.tables.iter().filter(|t| t.extracted.is_empty());
-    let tables = tables.map(|t| (&t.create, t.source.clone(), t.target.clone(), Some(t)));
+    let tables = plan.tables.iter().enumerate().filter(|(_, t)| t.extracted.is_empty());
+    let tables = tables.map(|(place, t)| (&t.create, t.source.clone(), t.target.clone(), Some((place, t))));
     let mut sequences = match context.identity.flavor == Flavor::MariaDb && target.is_same() {
         true => sequences::steps(context, rules).await?,
         false => Vec::new(),
     };
     for (create, source, to, table) in databases.chain(tables) {
-        if table.is_some() {
+        let (place, table) = table.unzip();
+        if let Some(place) = place {
+            creating.passed = place;
             // A column may take its values from one.
             creating.steps(std::mem::take(&mut sequences)).await?;
         }
@@ -72,7 +77,9 @@ pub async fn create(
         creating.add(to, sql).await?;
     }
     creating.steps(sequences).await?;
-    creating.flush().await
+    creating.flush().await?;
+    told(plan.tables.len());
+    Ok(())
 }
 
 /// Executes statements in their order.
@@ -82,6 +89,9 @@ struct Creating<'a> {
     ordinal: u32,
     /// Statements that may be repeated, each with what it makes.
     waiting: Vec<(TableName, String)>,
+    /// So many of the plan's first tables are there, or among those that wait.
+    passed: usize,
+    told: &'a (dyn Fn(usize) + Sync),
 }
 
 impl Creating<'_> {
@@ -112,7 +122,9 @@ impl Creating<'_> {
             session: SESSION.iter().map(|&s| s.to_owned()).collect(),
             beside: false,
         };
-        self.execute(step, &names).await
+        self.execute(step, &names).await?;
+        (self.told)(self.passed);
+        Ok(())
     }
 
     async fn steps(&mut self, steps: Vec<DdlStep>) -> Result<(), Failure> {
@@ -129,7 +141,7 @@ impl Creating<'_> {
     async fn execute(&mut self, step: DdlStep, names: &[TableName]) -> Result<(), Failure> {
         let (context, attachment, ordinal) = (self.context, self.attachment, self.ordinal);
         self.ordinal += 1;
-        attachment.ddl(DdlStep { ordinal, ..step }).await.map_err(|e| {
+        attachment.ddl_beside(DdlStep { ordinal, ..step }).await.map_err(|e| {
             let name = names.get(attachment.refused_statement()).or(names.first()).map(TableName::quoted);
             target_failure(&context.process, &context.task, &context.source_id, &e)
                 .context(format!("create {} at the target", name.unwrap_or_default()))

@@ -1,10 +1,14 @@
 //! Plain keys of the tables that the load makes come after their rows: sorted at once they cost the target less than row by
 //! row, and far less where a table is larger than its memory.
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    iter,
+};
 
 use dm_proto::error::Scope;
 use dm_schema::{Dialect, Key, TableModel, TableName, quote_identifier};
-use dm_target::{DdlClass, DdlObject, DdlStep};
+use dm_target::{DdlClass, DdlStep, DdlTracking};
+use futures::FutureExt as _;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tracing::info;
 
@@ -20,12 +24,17 @@ use crate::{context::SubtaskContext, downstream::TargetDefinitions, failure::Fai
 
 /// For fewer rows the ALTER TABLE costs more than it saves.
 const LEAST_ROWS: u64 = 2000;
+/// Tables that are ready share one record, and so its round trips, up to so many rows: the keys of more take longer than those.
+const TOGETHER_ROWS: u64 = 500_000;
+const TOGETHER: usize = 20;
 
 /// A table of which every row has been handed to the target's queue.
 pub struct Whole {
     pub source: TableName,
     /// In the progress; its batches carry it as their table.
     pub index: usize,
+    /// About.
+    pub rows: u64,
 }
 
 /// Notes whose keys can come later: of tables that the load makes, where nobody else writes, and to which nobody refers.
@@ -98,64 +107,104 @@ impl Load<'_> {
         let later = note.tables.iter().filter(|t| t.keys_later && !t.gone);
         let mut left: BTreeMap<TableName, &NotedTable> = later.map(|t| (t.source(), t)).collect();
         let mut definitions = TargetDefinitions::new(self.context);
-        while let Some(Whole { source, index }) = whole.recv().await {
-            if let Some(noted) = left.remove(&source) {
-                let tables = [index as u64];
-                self.attachment.settled(&tables).await.map_err(|e| self.target(&e))?;
-                self.add_keys(noted, rules, &target, &mut definitions).await?;
+        // A job is found by the record of its own statement.
+        let most = if self.context.profile.ddl == DdlTracking::Jobs { 1 } else { TOGETHER };
+        let mut waiting = VecDeque::new();
+        loop {
+            let first = match waiting.pop_front() {
+                Some(first) => first,
+                None => match whole.recv().await {
+                    Some(first) => first,
+                    None => break,
+                },
+            };
+            if !left.contains_key(&first.source) {
+                continue;
             }
-            self.progress.has_keys(index);
+            self.attachment.settled(&[first.index as u64]).await.map_err(|e| self.target(&e))?;
+            waiting.extend(iter::from_fn(|| whole.try_recv().ok()).filter(|t| left.contains_key(&t.source)));
+            let mut ready = vec![first];
+            while let Some(next) = waiting.front() {
+                let rows = next.rows + ready.iter().map(|t| t.rows).sum::<u64>();
+                let is_in =
+                    matches!(self.attachment.settled(&[next.index as u64]).now_or_never(), Some(Ok(())));
+                if !is_in || rows > TOGETHER_ROWS || ready.len() >= most {
+                    break;
+                }
+                ready.extend(waiting.pop_front());
+            }
+            let tables: Vec<&NotedTable> = ready.iter().filter_map(|t| left.remove(&t.source)).collect();
+            self.add_keys(&tables, rules, &target, &mut definitions).await?;
+            ready.iter().for_each(|table| self.progress.has_keys(table.index));
         }
         for noted in left.into_values() {
-            self.add_keys(noted, rules, &target, &mut definitions).await?;
+            self.add_keys(&[noted], rules, &target, &mut definitions).await?;
         }
         Ok(())
     }
 
     async fn add_keys(
         &self,
-        noted: &NotedTable,
+        tables: &[&NotedTable],
         rules: &Rules,
         dialect: &Dialect,
         definitions: &mut TargetDefinitions,
     ) -> Result<(), Failure> {
-        let (source, target) = (noted.source(), noted.target());
-        let model = parse(&noted.create, &source)?;
-        let there = definitions.model(&target).await?.map(|there| there.keys).unwrap_or_default();
-        let create = dialect::translate(dialect, &rename(&noted.create, &source, &target, rules)?);
-        let missing = |line: &&str| {
-            late(line, &model).is_some_and(|name| !there.iter().any(|k| k.name.eq_ignore_ascii_case(name)))
-        };
-        let mut changes: Vec<String> = create
-            .lines()
-            .filter(missing)
-            .map(|line| format!("ADD {}", line.trim_start().trim_end_matches(',')))
-            .collect();
-        if changes.is_empty() {
+        let targets: Vec<TableName> = tables.iter().map(|noted| noted.target()).collect();
+        definitions.read_ahead(targets.iter().collect()).await?;
+        let (mut names, mut statements) = (Vec::new(), Vec::new());
+        for (noted, target) in tables.iter().zip(&targets) {
+            let there = definitions.model(target).await?.map(|there| there.keys).unwrap_or_default();
+            let mut changes = missing(noted, &there, rules, dialect)?;
+            if changes.is_empty() {
+                continue;
+            }
+            if self.context.lessons.makes_keys_by_copy() {
+                changes.push("ALGORITHM=COPY".to_owned());
+            }
+            info!(table = %target, changes = %changes.join(", "), "the rows are in: the table gets its keys");
+            names.push(target.to_string());
+            statements.push(format!("ALTER TABLE {} {}", target.quoted(), changes.join(", ")));
+        }
+        if statements.is_empty() {
             return Ok(());
         }
-        if self.context.lessons.makes_keys_by_copy() {
-            changes.push("ALGORITHM=COPY".to_owned());
-        }
-        info!(table = %target, changes = %changes.join(", "), "the rows are in: the table gets its keys");
-        self.progress.set_keys_of(Some(target.to_string()));
+        self.progress.set_keys_of(Some(names.join(", ")));
         let step = DdlStep {
             txn: None,
             ordinal: 0,
             last: true,
-            sql: format!("ALTER TABLE {} {}", target.quoted(), changes.join(", ")).into_bytes(),
-            class: DdlClass::Decidable,
-            objects: vec![DdlObject { schema: target.schema.clone(), table: Some(target.table.clone()) }],
+            sql: statements.join(";").into_bytes(),
+            // After a crash the load looks which keys are missing.
+            class: DdlClass::Neither,
+            objects: Vec::new(),
             session: SESSION.iter().map(|&s| s.to_owned()).collect(),
             beside: true,
         };
-        let made = self.attachment.ddl_beside(step).await;
-        made.map_err(|e| {
-            self.target(&e).scope(Scope::Downstream).context(format!("make the keys of {target}"))
+        self.attachment.ddl_beside(step).await.map_err(|e| {
+            let name = names.get(self.attachment.refused_statement()).unwrap_or(&names[0]);
+            self.target(&e).scope(Scope::Downstream).context(format!("make the keys of {name}"))
         })?;
         self.progress.set_keys_of(None);
         Ok(())
     }
+}
+
+/// `ADD KEY ..` for each key that was left for later, and is not `there`.
+fn missing(
+    noted: &NotedTable,
+    there: &[Key],
+    rules: &Rules,
+    dialect: &Dialect,
+) -> Result<Vec<String>, Failure> {
+    let source = noted.source();
+    let model = parse(&noted.create, &source)?;
+    let create = dialect::translate(dialect, &rename(&noted.create, &source, &noted.target(), rules)?);
+    let is_missing = |line: &&str| {
+        late(line, &model).is_some_and(|name| !there.iter().any(|k| k.name.eq_ignore_ascii_case(name)))
+    };
+    let add = |line: &str| format!("ADD {}", line.trim_start().trim_end_matches(','));
+    Ok(create.lines().filter(is_missing).map(add).collect())
 }
 
 #[cfg(test)]

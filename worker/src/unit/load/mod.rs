@@ -8,6 +8,7 @@ mod added;
 mod before;
 mod begin;
 mod binlog_hold;
+mod chunk_reader;
 mod chunks;
 mod copy;
 mod cut_key;
@@ -18,6 +19,7 @@ mod families;
 mod former_rows;
 mod found;
 mod job;
+mod jobs;
 mod late_keys;
 mod locked;
 mod nontransactional;
@@ -38,6 +40,7 @@ mod source_tables;
 mod table;
 mod text_row;
 mod throttle;
+mod turns;
 mod unlocked;
 
 use std::{collections::BTreeSet, iter, sync::Arc, time::Duration};
@@ -46,7 +49,7 @@ use dm_binlog::BinlogLocation;
 use dm_proto::{config::OnDuplicate, error::Code};
 use dm_schema::TableName;
 use dm_target::{Attachment, Feature, Resume, StartPoint, TargetError};
-use tokio::sync::mpsc::unbounded_channel;
+use tokio::sync::{mpsc::unbounded_channel, watch};
 use tracing::{info, warn};
 
 use self::{
@@ -58,8 +61,8 @@ use self::{
 };
 /// What the dump unit reads with, too.
 pub(super) use self::{
+    chunk_reader::{ROW_DEADLINE, WRONG_CONDITION},
     chunks::unhindered,
-    copy::{ROW_DEADLINE, WRONG_CONDITION},
     plan::Plan,
     progress::Progress,
     read_lock::lock_of_all,
@@ -177,8 +180,8 @@ impl Load<'_> {
         self.progress.set_expiry(hold.expires);
         let (note, mut plan) = match cut {
             Some((state, note)) => {
-                let left = self.go_on(state, note, taken, &mut snapshot, &rules, &plain).await?;
-                snapshot.keep(&left.1.names()).await?;
+                let mut left = self.go_on(state, note, taken, &mut snapshot, &rules, &plain).await?;
+                left.1.share(&mut snapshot, |_, table| table.chunks.len() > 1).await?;
                 throttle.begins_with(left.1.kept());
                 left
             }
@@ -194,7 +197,8 @@ impl Load<'_> {
             // One that was altered since the plan may need them for a foreign key.
             table.keys_later = later.contains(&table.source) && table.model.foreign_keys.is_empty();
         }
-        definitions::create(self.context, self.attachment, &plan, &rules).await?;
+        let plan = Arc::new(plan);
+        let (told, created) = watch::channel(0);
         // Lines cost the target less than statements.
         let lines =
             self.context.profile.load_data == Some(true) && !self.context.lessons.loads_with_statements();
@@ -210,9 +214,10 @@ impl Load<'_> {
                 lines,
                 lock: &plain.lock,
                 whole,
+                created,
             };
-            let Copied { rows, bytes } = tokio::select! {
-                copied = copy.run(snapshot.conns(), &plan) => copied?,
+            let (conns, Copied { rows, bytes }) = tokio::select! {
+                copied = copy.run(snapshot.into_conns(), &plan) => copied?,
                 failure = throttle.watch() => return Err(failure),
             };
             plain.lock.all_read();
@@ -222,12 +227,17 @@ impl Load<'_> {
                 true => Some(open_snapshot::end_of_binlog(self.context).await?),
                 false => None,
             };
-            snapshot.close().await?;
+            Snapshot::close(conns).await?;
             info!(rows, bytes, tables = plan.tables.len(), "all rows are copied");
             Ok(end)
         };
-        let keys = self.make_keys(&note, &rules, tables);
-        let (changed_until, (), ()) = tokio::try_join!(copying, keys, plain.lock.hold())?;
+        let defining = async {
+            let tell = |tables| _ = told.send_replace(tables);
+            definitions::create(self.context, self.attachment, &plan, &rules, tell).await?;
+            // Not before: a key may take hours, and there is one connection for DDL.
+            self.make_keys(&note, &rules, tables).await
+        };
+        let (changed_until, (), ()) = tokio::try_join!(copying, Box::pin(defining), plain.lock.hold())?;
         let end = self.finish(note, changed_until, &resume).await?;
         hold.close().await;
         Ok(end)

@@ -55,8 +55,6 @@ pub struct Pieces<'a> {
     needs: RowNeeds,
     rows: u64,
     bytes: u64,
-    pub total_rows: u64,
-    pub total_bytes: u64,
 }
 
 impl<'a> Pieces<'a> {
@@ -86,8 +84,6 @@ impl<'a> Pieces<'a> {
             needs: RowNeeds::default(),
             rows: 0,
             bytes: 0,
-            total_rows: 0,
-            total_bytes: 0,
         }
     }
 
@@ -230,8 +226,6 @@ impl<'a> Pieces<'a> {
         batch.chunk = Some(ChunkMark { chunk: self.chunk.id, piece: self.piece, last, rows: self.rows });
         self.piece += 1;
         self.small = false;
-        self.total_rows += self.rows;
-        self.total_bytes += self.bytes;
         (batch, std::mem::take(&mut self.rows), std::mem::take(&mut self.bytes))
     }
 }

@@ -9,13 +9,14 @@ use mysql_async::Conn;
 use super::{
     chunks::ChunkPlan,
     snapshot::Snapshot,
-    source_tables::{list, schemas, show_create},
+    source_tables::{Listed, list, schemas, show_create},
     table::LoadTable,
+    turns::Turns,
 };
 use crate::{failure::Failure, unit::rules::Rules};
 
-/// Tables whose definitions at the target are read in one round trip.
-const AHEAD: usize = 100;
+/// So many open tables slow no connection down.
+const FEW: usize = 100;
 
 /// Everything that will be read, in order.
 #[derive(Default)]
@@ -33,36 +34,67 @@ impl Plan {
     /// Lists the tables as the snapshot sees them, and cuts them, several at once.
     pub async fn make(snapshot: &mut Snapshot, flavor: Flavor, rules: &Rules) -> Result<Self, Failure> {
         let mut plan = Self::default();
-        let mut row_bytes = Vec::new();
-        let (conn, before) = (&mut snapshot.conn, &snapshot.before);
-        let all = list(conn).await?;
-        before.are_in(&all)?;
+        let all = list(&mut snapshot.conn).await?;
+        snapshot.before.are_in(&all)?;
         plan.feeders = rules.feeders(all.iter().map(|listed| &listed.source))?;
+        let mut copied = Vec::new();
         for listed in all {
-            let Some(target) = rules.copied_as(&listed.source)? else { continue };
-            let table = LoadTable::read(conn, before, rules, &listed, target).await?;
-            plan.add(conn, table).await?;
-            row_bytes.push(listed.row_bytes);
+            copied.extend(rules.copied_as(&listed.source)?.map(|target| (listed, target)));
         }
-        snapshot.keep(&plan.names()).await?;
-        let left = Mutex::new(plan.tables.iter().zip(row_bytes).enumerate());
-        let cutting = snapshot.conns().map(async |conn| {
+        for table in read_tables(snapshot, rules, &copied).await? {
+            plan.add(&mut snapshot.conn, table).await?;
+        }
+        let row_bytes: Vec<u64> = copied.into_iter().map(|(listed, _)| listed.row_bytes).collect();
+        // Before they are cut, which may take minutes.
+        plan.share(snapshot, |index, table| table.rows_estimate > ChunkPlan::rows(row_bytes[index])).await?;
+        plan.cut(snapshot, flavor, &row_bytes).await?;
+        // Statistics may be far off.
+        plan.share(snapshot, |_, table| table.chunks.len() > 1).await?;
+        plan.add_databases(&mut snapshot.conn, |schema| rules.databases_to_make(schema)).await?;
+        Ok(plan)
+    }
+
+    /// Lets all connections read the large tables, and all of a few. The others stay with the one that has opened them: for each
+    /// statement a server looks through all tables that its connection holds.
+    pub async fn share(
+        &mut self,
+        snapshot: &mut Snapshot,
+        is_large: impl Fn(usize, &LoadTable) -> bool,
+    ) -> Result<(), Failure> {
+        let few = self.tables.len() <= FEW;
+        let mut shared = Vec::new();
+        for (index, table) in self.tables.iter_mut().enumerate() {
+            if (few || is_large(index, table)) && table.reader.take().is_some() {
+                shared.push(table.source.clone());
+            }
+        }
+        snapshot.keep(&shared).await
+    }
+
+    async fn cut(
+        &mut self,
+        snapshot: &mut Snapshot,
+        flavor: Flavor,
+        row_bytes: &[u64],
+    ) -> Result<(), Failure> {
+        let tables = &self.tables;
+        let left = Mutex::new(Turns::new(tables));
+        let cutting = snapshot.conns().enumerate().map(async |(reader, conn)| {
             let mut cut = Vec::new();
             loop {
-                let next = left.lock().unwrap_or_else(PoisonError::into_inner).next();
-                let Some((index, (table, row_bytes))) = next else { return Ok::<_, Failure>(cut) };
-                let source = table.source.quoted();
-                cut.push((index, ChunkPlan::make(conn, flavor, &source, &table.model, row_bytes).await?));
+                let next = left.lock().unwrap_or_else(PoisonError::into_inner).take(reader);
+                let Some(index) = next else { return Ok::<_, Failure>(cut) };
+                let (source, model) = (tables[index].source.quoted(), &tables[index].model);
+                cut.push((index, ChunkPlan::make(conn, flavor, &source, model, row_bytes[index]).await?));
             }
         });
         let mut cut: Vec<_> = try_join_all(cutting).await?.into_iter().flatten().collect();
         cut.sort_by_key(|(index, _)| *index);
         let mut next = 0;
-        for (table, (_, cut)) in plan.tables.iter_mut().zip(cut) {
+        for (table, (_, cut)) in self.tables.iter_mut().zip(cut) {
             table.take_chunks(cut, &mut next);
         }
-        plan.add_databases(&mut snapshot.conn, |schema| rules.databases_to_make(schema)).await?;
-        Ok(plan)
+        Ok(())
     }
 
     /// Adds what the source has of databases beside those of the tables: where there is none yet, the stream may bring the first one.
@@ -85,19 +117,9 @@ impl Plan {
         Ok(())
     }
 
-    /// The source tables.
-    pub fn names(&self) -> Vec<TableName> {
-        self.tables.iter().map(|t| t.source.clone()).collect()
-    }
-
-    /// Their names at the target.
+    /// The tables' names at the target.
     pub fn targets(&self) -> Vec<&TableName> {
         self.tables.iter().map(|t| &t.target).collect()
-    }
-
-    /// The same from the table with this index on, as many as are read together.
-    pub fn targets_from(&self, index: usize) -> Vec<&TableName> {
-        self.tables.iter().skip(index).take(AHEAD).map(|t| &t.target).collect()
     }
 
     /// Rows that are at the target since earlier attempts.
@@ -116,4 +138,23 @@ impl Plan {
         self.tables.push(table);
         Ok(())
     }
+}
+
+/// Their definitions, in the same order; the connections take turns.
+async fn read_tables(
+    snapshot: &mut Snapshot,
+    rules: &Rules,
+    copied: &[(Listed, TableName)],
+) -> Result<Vec<LoadTable>, Failure> {
+    let (before, readers) = (&std::mem::take(&mut snapshot.before), 1 + snapshot.more.len());
+    let reading = snapshot.conns().enumerate().map(async |(reader, conn)| {
+        let mut read = Vec::new();
+        for (listed, target) in copied.iter().skip(reader).step_by(readers) {
+            let table = LoadTable::read(conn, before, rules, listed, target.clone()).await?;
+            read.push(LoadTable { reader: Some(reader), ..table });
+        }
+        Ok::<_, Failure>(read.into_iter())
+    });
+    let mut read = try_join_all(reading).await?;
+    Ok((0..copied.len()).filter_map(|index| read[index % readers].next()).collect())
 }

@@ -40,10 +40,10 @@ impl Snapshot {
         iter::once(&mut self.conn).chain(&mut self.more)
     }
 
-    /// Every connection keeps these tables' definitions as they are, as the first one does: one that opened a table only when its
-    /// turn comes would wait behind an ALTER that waits for the first.
+    /// Every connection keeps these tables' definitions as they are: one that opened a table only when its turn comes would wait
+    /// behind an ALTER that waits for another one.
     pub async fn keep(&mut self, tables: &[TableName]) -> Result<(), Failure> {
-        let keeping = self.more.iter_mut().map(async |conn| {
+        let keeping = self.conns().map(async |conn| {
             for table in tables {
                 LoadTable::open(conn, table, 0).await?;
             }
@@ -52,11 +52,16 @@ impl Snapshot {
         try_join_all(keeping).await.map(drop)
     }
 
+    /// In the order of [`Self::conns`].
+    pub fn into_conns(self) -> Vec<Conn> {
+        iter::once(self.conn).chain(self.more).collect()
+    }
+
     /// Ends the snapshot.
-    pub async fn close(self) -> Result<(), Failure> {
+    pub async fn close(conns: Vec<Conn>) -> Result<(), Failure> {
         let doing = "close the snapshot's connections";
-        let conns = iter::once(self.conn).chain(self.more);
-        let closing = conns.map(async |conn: Conn| conn.disconnect().await.map_err(|e| failed(&e, doing)));
+        let closing =
+            conns.into_iter().map(async |conn: Conn| conn.disconnect().await.map_err(|e| failed(&e, doing)));
         within(doing, ANSWER, try_join_all(closing)).await.map(drop)
     }
 }

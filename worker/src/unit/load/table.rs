@@ -44,6 +44,8 @@ pub struct LoadTable {
     pub moves: bool,
     /// Its rows take the place of those that the target has.
     pub replaces: bool,
+    /// The only connection of the snapshot that has opened it; `None`: all have.
+    pub reader: Option<usize>,
 }
 
 impl LoadTable {
@@ -80,6 +82,7 @@ impl LoadTable {
             keys_later: false,
             moves: false,
             replaces: false,
+            reader: Some(0),
         })
     }
 

@@ -29,6 +29,7 @@ use super::{
     definitions,
     found::{Found, look_at_all, not_twice},
     job::Load,
+    jobs::AHEAD,
     note::unreadable_note,
     pieces::unwritable,
     plan::Plan,
@@ -122,11 +123,11 @@ impl Load<'_> {
             }
         };
         let hold = BinlogHold::open(self.context, &note.start).await;
-        definitions::create(self.context, self.attachment, &plan, &rules).await?;
+        definitions::create(self.context, self.attachment, &plan, &rules, drop).await?;
         let mut target = TargetDefinitions::new(self.context);
         let mut writers = Vec::new();
         for (at, table) in plan.tables.iter().enumerate() {
-            target.read_ahead(plan.targets_from(at)).await?;
+            target.read_ahead(plan.tables[at..].iter().take(AHEAD).map(|t| &t.target).collect()).await?;
             writers.push(same_columns(table, &target.existing(&table.target).await?)?);
         }
         let mut jobs = Vec::new();
@@ -217,6 +218,7 @@ impl Load<'_> {
                 keys_later: false,
                 moves: false,
                 replaces: false,
+                reader: None,
             };
             let (from, to) = (&source.schema, &target.schema);
             if !plan.databases.iter().any(|(s, t, _)| s == from && t == to) {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use dm_binlog::{BinlogPosition, Gtid};
 use dm_proto::{error::Code, worker::OperatorKind};
 use dm_schema::TableName;
-use dm_target::{Attachment, DdlDecision, DdlRecord, ExecutedSet, TargetError};
+use dm_target::{Attachment, DdlClass, DdlDecision, DdlRecord, ExecutedSet, TargetError};
 use tracing::{info, warn};
 
 use crate::{
@@ -53,6 +53,11 @@ pub async fn settle(
     }
     // Half of an ALTER is no state from which anything could be decided anew.
     let begun = record.is_partly_executed();
+    if record.txn.is_none() && record.class == DdlClass::Neither {
+        // Keys of added tables whose load was given up. If it is taken up again, it looks which are missing.
+        attachment.forget_ddl(record).await.map_err(target)?;
+        return Ok(Settled::Forgotten);
+    }
     if record.txn.is_some() && kind.is_none() && !begun && is_merged(context, record)? {
         // Others may have changed the table since, and what of the statement is needed is decided anew anyway.
         warn!(ddl = %sql, "the outcome of a shard's DDL is not recorded: it is looked at again");

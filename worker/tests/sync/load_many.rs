@@ -1,0 +1,110 @@
+//! Loads of many small tables: each has one reader, and rows go while later tables are created.
+use anyhow::Result;
+use dm_tests::{Flavor, compare_databases, wait_until};
+use mysql_async::{Conn, prelude::Queryable};
+
+use crate::{
+    leader::Leader,
+    load_resume::{DEADLINE, assign, until_sync},
+    scene::{Scene, rows},
+};
+
+const SMALL: usize = 150;
+const PARENT: &str = "CREATE TABLE shop.a (id INT PRIMARY KEY)";
+
+/// The first hundred tables have their rows; the others can't be created until the connection ends.
+async fn half_created() -> Result<(Scene, Leader, Conn)> {
+    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+    let small = |n| format!("CREATE TABLE shop.t{n:03} (id INT PRIMARY KEY) SELECT {n} id");
+    let small: Vec<String> = (0..SMALL).map(small).collect();
+    scene.source.run(&["INSTALL SONAME 'metadata_lock_info'", "CREATE DATABASE shop", PARENT]).await?;
+    scene.source.run(&small.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    scene
+        .source
+        .run(&[
+            "CREATE TABLE shop.t120_child (a INT, FOREIGN KEY (a) REFERENCES a (id))",
+            "CREATE TABLE shop.wrong (id INT PRIMARY KEY) STATS_AUTO_RECALC = 0",
+            "INSERT INTO shop.wrong SELECT seq FROM shop.seq_1_to_60000",
+            // Its statistics say that it is empty.
+            "FLUSH TABLE shop.wrong",
+        ])
+        .await?;
+    assert_eq!(
+        rows(
+            &scene.source,
+            "SELECT TABLE_ROWS < 1000 FROM information_schema.TABLES WHERE TABLE_NAME = 'wrong'"
+        )
+        .await?,
+        ["'1'"]
+    );
+    scene.target.run(&["CREATE DATABASE shop", PARENT]).await?;
+    // MySQL creates no child of a table that a transaction has read.
+    let mut in_the_way = scene.target.conn().await?;
+    in_the_way.query_drop("BEGIN; SELECT * FROM shop.a").await?;
+    scene.load_first();
+    let leader = assign(&scene, 1).await?;
+    let copied = async || Ok(rows(&scene.target, "SELECT * FROM shop.t090").await?.len() == 1);
+    wait_until(DEADLINE, "rows of the first tables", copied).await?;
+    Ok((scene, leader, in_the_way))
+}
+
+/// An ALTER of the table that waits for the load.
+async fn alter(scene: &Scene, table: &str) -> Result<tokio::task::JoinHandle<mysql_async::Result<()>>> {
+    let (mut conn, sql) =
+        (scene.source.conn().await?, format!("ALTER TABLE shop.{table} ADD v INT DEFAULT 7"));
+    let waits = format!(
+        "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table metadata%' AND INFO = '{sql}'"
+    );
+    let altering = tokio::spawn(async move { conn.query_drop(sql).await });
+    wait_until(DEADLINE, "the ALTER to wait", async || Ok(!rows(&scene.source, &waits).await?.is_empty()))
+        .await?;
+    Ok(altering)
+}
+
+async fn ends_equal(scene: &Scene) -> Result<()> {
+    scene.caught_up().await?;
+    let diff = compare_databases(&scene.source, &scene.target, &["shop"]).await?;
+    assert!(diff.is_equal() && diff.tables_compared == SMALL + 3, "{diff}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_table_is_held_by_one_connection_and_an_alter_of_it_stops_no_reader() -> Result<()> {
+    let (scene, leader, in_the_way) = half_created().await?;
+    let holders = |table: &str| {
+        format!(
+            "SELECT DISTINCT THREAD_ID FROM information_schema.METADATA_LOCK_INFO WHERE TABLE_NAME = '{table}'"
+        )
+    };
+    assert_eq!(rows(&scene.source, &holders("t141")).await?.len(), 1);
+    assert_eq!(rows(&scene.source, &holders("wrong")).await?.len(), 4, "it has two chunks");
+    let altering =
+        [alter(&scene, "t141").await?, alter(&scene, "t142").await?, alter(&scene, "wrong").await?];
+    in_the_way.disconnect().await?;
+    until_sync(&leader).await?;
+    for alter in altering {
+        tokio::time::timeout(DEADLINE, alter).await???;
+    }
+    ends_equal(&scene).await?;
+    let log = std::fs::read_to_string(scene.log())?;
+    assert_eq!(log.matches("snapshot opened").count(), 1, "the load began anew");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_that_is_killed_while_it_creates_tables_keeps_the_rows_that_it_has() -> Result<()> {
+    let (mut scene, leader, in_the_way) = half_created().await?;
+    scene.worker().kill9()?;
+    drop(leader);
+    scene.source.run(&["UPDATE shop.t090 SET id = -1", "UPDATE shop.t141 SET id = -1"]).await?;
+    in_the_way.disconnect().await?;
+    scene.start_worker()?;
+    let leader = assign(&scene, 2).await?;
+    until_sync(&leader).await?;
+    ends_equal(&scene).await?;
+    let log = std::fs::read_to_string(scene.log())?;
+    let again =
+        |table: &str| log.lines().any(|line| line.contains("the load goes on") && line.contains(table));
+    assert_eq!((again("t090"), again("t141")), (false, true));
+    Ok(())
+}
