@@ -66,7 +66,7 @@ impl Far {
     }
 }
 
-/// The bounds are about twice what an idle machine counts: on a busy one, connections that work side by side fall out of step.
+/// The bounds are over twice what an idle machine counts: on a busy one, connections that work side by side fall out of step.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_and_a_take_over_need_few_round_trips_however_many_tables_there_are() -> Result<()> {
     let mut far = Far::start(150).await?;
@@ -81,7 +81,7 @@ async fn a_start_and_a_take_over_need_few_round_trips_however_many_tables_there_
     far.until_rows(2).await?;
     let take_over = far.way.round_trips() - before;
     println!("round trips: {start} to the first row, {take_over} to a successor's");
-    ensure!(start < 150 && take_over < 70, "{start} round trips of the start, {take_over} of the take-over");
+    ensure!(start < 110 && take_over < 70, "{start} round trips of the start, {take_over} of the take-over");
     let diff = compare_databases(&far.source, &far.target, &["shop"]).await?;
     ensure!(diff.is_equal() && diff.tables_compared == 150, "{diff}");
     Ok(())

@@ -1,4 +1,4 @@
-//! A load that is one large table.
+//! In which form the rows of a large table travel.
 
 use std::time::Duration;
 
@@ -22,6 +22,32 @@ async fn connections_do_not_take_turns_at_a_table_with_auto_increment() -> Resul
         "SELECT COUNT, ENABLED FROM information_schema.INNODB_METRICS WHERE NAME = 'lock_table_lock_waits'";
     let waits: Option<(u64, bool)> = conn.query_first(waits).await?;
     ensure!(waits == Some((0, true)), "waits for a table lock: {waits:?}");
+    let diff = compare_databases(&source, &target, &["shop"]).await?;
+    ensure!(diff.is_equal(), "{diff}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_rows_travel_in_statements_and_short_ones_as_lines() -> Result<()> {
+    let server = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
+    let (source, target, cluster) = tokio::try_join!(server(), server(), Cluster::start(1, 1))?;
+    let table = |name, bytes| {
+        format!(
+            "CREATE TABLE shop.{name} (id INT PRIMARY KEY, v TEXT) SELECT seq id, REPEAT('x', {bytes}) v FROM shop.seq_1_to_4000"
+        )
+    };
+    let analyze = "ANALYZE TABLE shop.wide, shop.narrow";
+    source.run(&["CREATE DATABASE shop", &table("wide", 4000), &table("narrow", 100), analyze]).await?;
+    target.run(&["SET GLOBAL log_output = 'TABLE', general_log = 1"]).await?;
+    cluster.create_source(&SourceFile::new("s", &source)).await?;
+    cluster.start_task(&TaskFile::new("t", "s", &target, &["shop"])).await?;
+    cluster.wait_subtask(Duration::from_secs(180), ("t", "s"), ("Running", "Sync")).await?;
+    let loads = |name| format!("MAX(argument LIKE '%INTO TABLE `shop`.`{name}`%')");
+    let sql = format!("SELECT {}, {} FROM mysql.general_log", loads("wide"), loads("narrow"));
+    let mut conn = target.conn().await?;
+    conn.query_drop("SET GLOBAL general_log = 0").await?;
+    let as_lines: Option<(bool, bool)> = conn.query_first(sql).await?;
+    ensure!(as_lines == Some((false, true)), "{as_lines:?}");
     let diff = compare_databases(&source, &target, &["shop"]).await?;
     ensure!(diff.is_equal(), "{diff}");
     Ok(())

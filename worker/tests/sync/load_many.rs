@@ -10,7 +10,7 @@ use crate::{
 };
 
 const SMALL: usize = 150;
-const PARENT: &str = "CREATE TABLE shop.a (id INT PRIMARY KEY)";
+const PARENT: &str = "CREATE TABLE shop.t120_a (id INT PRIMARY KEY)";
 
 /// The first hundred tables have their rows; the others can't be created until the connection ends.
 async fn half_created() -> Result<(Scene, Leader, Conn)> {
@@ -22,13 +22,14 @@ async fn half_created() -> Result<(Scene, Leader, Conn)> {
     scene
         .source
         .run(&[
-            "CREATE TABLE shop.t120_child (a INT, FOREIGN KEY (a) REFERENCES a (id))",
+            "CREATE TABLE shop.t120_child (a INT, FOREIGN KEY (a) REFERENCES t120_a (id))",
             "CREATE TABLE shop.wrong (id INT PRIMARY KEY) STATS_AUTO_RECALC = 0",
             "INSERT INTO shop.wrong SELECT seq FROM shop.seq_1_to_60000",
-            // Its statistics say that it is empty.
-            "FLUSH TABLE shop.wrong",
+            "UPDATE mysql.innodb_table_stats SET n_rows = 5 WHERE table_name = 'wrong'",
         ])
         .await?;
+    // It reads the statistics at its start.
+    scene.source.restart().await?;
     assert_eq!(
         rows(
             &scene.source,
@@ -38,9 +39,10 @@ async fn half_created() -> Result<(Scene, Leader, Conn)> {
         ["'1'"]
     );
     scene.target.run(&["CREATE DATABASE shop", PARENT]).await?;
-    // MySQL creates no child of a table that a transaction has read.
+    // MySQL creates no child of a table that a transaction has read. Who reads it first holds its database, too.
+    scene.target.run(&["SELECT * FROM shop.t120_a"]).await?;
     let mut in_the_way = scene.target.conn().await?;
-    in_the_way.query_drop("BEGIN; SELECT * FROM shop.a").await?;
+    in_the_way.query_drop("BEGIN; SELECT * FROM shop.t120_a").await?;
     scene.load_first();
     let leader = assign(&scene, 1).await?;
     let copied = async || Ok(rows(&scene.target, "SELECT * FROM shop.t090").await?.len() == 1);

@@ -12,7 +12,7 @@ use super::{
 use crate::failure::{Failure, from_mysql};
 
 /// A chunk is about this many bytes, by the server's own estimate of the row length.
-const CHUNK_BYTES: u64 = 8 << 20;
+pub const CHUNK_BYTES: u64 = 8 << 20;
 const MIN_ROWS: u64 = 1_000;
 const MAX_ROWS: u64 = 50_000;
 

@@ -109,7 +109,7 @@ impl<'a> Jobs<'a> {
             replacing: writer.replacing(),
             replaces: table.replaces
                 || self.context.subtask.loader.on_duplicate == OnDuplicate::Replace && !table.keys_later,
-            lines: if self.lines && !takes_turns { writer.lines() } else { None },
+            lines: if self.lines && !takes_turns && !table.has_long_rows() { writer.lines() } else { None },
             plain: writer,
         };
         Ok(TableCopy {

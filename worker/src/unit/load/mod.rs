@@ -181,7 +181,7 @@ impl Load<'_> {
         let (note, mut plan) = match cut {
             Some((state, note)) => {
                 let mut left = self.go_on(state, note, taken, &mut snapshot, &rules, &plain).await?;
-                left.1.share(&mut snapshot, |_, table| table.chunks.len() > 1).await?;
+                left.1.share(&mut snapshot, |table| table.chunks.len() > 1).await?;
                 throttle.begins_with(left.1.kept());
                 left
             }

@@ -44,12 +44,11 @@ impl Plan {
         for table in read_tables(snapshot, rules, &copied).await? {
             plan.add(&mut snapshot.conn, table).await?;
         }
-        let row_bytes: Vec<u64> = copied.into_iter().map(|(listed, _)| listed.row_bytes).collect();
         // Before they are cut, which may take minutes.
-        plan.share(snapshot, |index, table| table.rows_estimate > ChunkPlan::rows(row_bytes[index])).await?;
-        plan.cut(snapshot, flavor, &row_bytes).await?;
+        plan.share(snapshot, |table| table.rows_estimate > ChunkPlan::rows(table.row_bytes)).await?;
+        plan.cut(snapshot, flavor).await?;
         // Statistics may be far off.
-        plan.share(snapshot, |_, table| table.chunks.len() > 1).await?;
+        plan.share(snapshot, |table| table.chunks.len() > 1).await?;
         plan.add_databases(&mut snapshot.conn, |schema| rules.databases_to_make(schema)).await?;
         Ok(plan)
     }
@@ -59,24 +58,19 @@ impl Plan {
     pub async fn share(
         &mut self,
         snapshot: &mut Snapshot,
-        is_large: impl Fn(usize, &LoadTable) -> bool,
+        is_large: impl Fn(&LoadTable) -> bool,
     ) -> Result<(), Failure> {
         let few = self.tables.len() <= FEW;
         let mut shared = Vec::new();
-        for (index, table) in self.tables.iter_mut().enumerate() {
-            if (few || is_large(index, table)) && table.reader.take().is_some() {
+        for table in &mut self.tables {
+            if (few || is_large(table)) && table.reader.take().is_some() {
                 shared.push(table.source.clone());
             }
         }
         snapshot.keep(&shared).await
     }
 
-    async fn cut(
-        &mut self,
-        snapshot: &mut Snapshot,
-        flavor: Flavor,
-        row_bytes: &[u64],
-    ) -> Result<(), Failure> {
+    async fn cut(&mut self, snapshot: &mut Snapshot, flavor: Flavor) -> Result<(), Failure> {
         let tables = &self.tables;
         let left = Mutex::new(Turns::new(tables));
         let cutting = snapshot.conns().enumerate().map(async |(reader, conn)| {
@@ -84,8 +78,8 @@ impl Plan {
             loop {
                 let next = left.lock().unwrap_or_else(PoisonError::into_inner).take(reader);
                 let Some(index) = next else { return Ok::<_, Failure>(cut) };
-                let (source, model) = (tables[index].source.quoted(), &tables[index].model);
-                cut.push((index, ChunkPlan::make(conn, flavor, &source, model, row_bytes[index]).await?));
+                let LoadTable { source, model, row_bytes, .. } = &tables[index];
+                cut.push((index, ChunkPlan::make(conn, flavor, &source.quoted(), model, *row_bytes).await?));
             }
         });
         let mut cut: Vec<_> = try_join_all(cutting).await?.into_iter().flatten().collect();

@@ -34,7 +34,6 @@ pub struct Cut {
     /// In the note.
     pub index: usize,
     pub table: LoadTable,
-    pub row_bytes: u64,
     /// Rows of it may be at the target.
     pub touched: bool,
     /// Its definition is what it was.
@@ -142,7 +141,7 @@ impl Load<'_> {
         self.keep_families(&mut cut, &note, &mut plan, &mut ends).await?;
         let mut next = state.chunks.iter().map(|c| c.chunk.id + 1).max().unwrap_or(0);
         let mut added = Vec::new();
-        for Cut { index, mut table, row_bytes, touched, same, anew, inexact } in cut {
+        for Cut { index, mut table, touched, same, anew, inexact } in cut {
             let noted = &mut note.tables[index];
             if touched && anew && !noted.may_empty {
                 return Err(self.not_alone(noted));
@@ -166,7 +165,7 @@ impl Load<'_> {
             if anew && (touched || !same) {
                 removed.push(noted.chunks());
                 noted.first = next;
-                table.cut(ends.conn, self.context.identity.flavor, row_bytes, &mut next).await?;
+                table.cut(ends.conn, self.context.identity.flavor, &mut next).await?;
                 noted.end = next;
                 added.extend(table.records());
             } else {
@@ -346,7 +345,7 @@ impl Ends<'_> {
         let able = able
             && self.rules.keeps_all_rows(&table.source)
             && target.is_some_and(|there| replaceable(&table.model, &there, noted.made));
-        Ok(Some(Cut { index, table, row_bytes: there.row_bytes, touched, same, anew: !able, inexact }))
+        Ok(Some(Cut { index, table, touched, same, anew: !able, inexact }))
     }
 }
 

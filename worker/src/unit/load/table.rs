@@ -7,11 +7,13 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use super::{
     before::Before,
-    chunks::ChunkPlan,
+    chunks::{CHUNK_BYTES, ChunkPlan},
     deadline::{ANSWER, within},
     source_tables::{Listed, changed, failed, parse, show_create, unfit},
 };
 use crate::{failure::Failure, unit::rules::Rules};
+
+const LONG_ROW: u64 = 1024;
 
 /// A range of a table that is still to be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +37,8 @@ pub struct LoadTable {
     /// Columns that only the target has.
     pub extracted: Vec<Extracted>,
     pub rows_estimate: u64,
+    /// Of an average row, by the statistics too.
+    pub row_bytes: u64,
     pub chunks: Vec<Chunk>,
     /// Rows that are at the target since an earlier attempt.
     pub rows_before: u64,
@@ -77,6 +81,7 @@ impl LoadTable {
             create,
             model,
             rows_estimate: listed.rows,
+            row_bytes: listed.row_bytes,
             chunks: Vec::new(),
             rows_before: 0,
             keys_later: false,
@@ -103,15 +108,15 @@ impl LoadTable {
         within(&doing, ANSWER, opening).await
     }
 
+    /// Servers read the lines of `LOAD DATA` byte by byte: from this length on they parse a statement faster.
+    pub fn has_long_rows(&self) -> bool {
+        // The statistics of a small table count its empty pages, too.
+        self.row_bytes >= LONG_ROW && self.rows_estimate.saturating_mul(self.row_bytes) >= CHUNK_BYTES
+    }
+
     /// Cuts it anew; its chunks get the numbers from `next` on.
-    pub async fn cut(
-        &mut self,
-        conn: &mut Conn,
-        flavor: Flavor,
-        row_bytes: u64,
-        next: &mut u64,
-    ) -> Result<(), Failure> {
-        let cut = ChunkPlan::make(conn, flavor, &self.source.quoted(), &self.model, row_bytes).await?;
+    pub async fn cut(&mut self, conn: &mut Conn, flavor: Flavor, next: &mut u64) -> Result<(), Failure> {
+        let cut = ChunkPlan::make(conn, flavor, &self.source.quoted(), &self.model, self.row_bytes).await?;
         self.take_chunks(cut, next);
         Ok(())
     }

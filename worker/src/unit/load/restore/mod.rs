@@ -213,6 +213,7 @@ impl Load<'_> {
                 model,
                 extracted,
                 rows_estimate,
+                row_bytes: 0,
                 chunks,
                 rows_before: 0,
                 keys_later: false,
