@@ -49,7 +49,7 @@ pub struct DdlStep {
     pub ordinal: u32,
     /// The transaction joins the executed set with this statement.
     pub last: bool,
-    /// Text for the target. Several statements only of the load, and where the server does not execute DDL as jobs.
+    /// Text for the target.
     pub sql: Vec<u8>,
     /// How an unknown outcome is settled.
     pub class: DdlClass,

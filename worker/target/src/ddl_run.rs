@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dm_failpoints::{Failpoint, hold};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::ddl::{DdlClass, DdlDecision, DdlJobs, DdlRecord, DdlStep};
+use crate::ddl::{DdlDecision, DdlJobs, DdlRecord, DdlStep};
 use crate::ddl_jobs::moved;
 use crate::error::TargetError;
 use crate::link::Link;
@@ -20,10 +20,20 @@ impl Shared {
     /// Intent, statement, done. Everything before it that it has to do with is acknowledged, and nothing later is sent until
     /// it is done.
     pub(crate) async fn run_ddl(&self, step: DdlStep) -> Result<(), TargetError> {
-        self.with_ddl(async |shared, link| shared.intent_to_done(link, step).await).await
+        self.run_several(step, &[0]).await
     }
 
-    async fn intent_to_done(&self, link: &mut Link, step: DdlStep) -> Result<(), TargetError> {
+    /// The same for a text of several statements, which begin at these `starts`.
+    pub(crate) async fn run_several(&self, step: DdlStep, starts: &[usize]) -> Result<(), TargetError> {
+        self.with_ddl(async |shared, link| shared.intent_to_done(link, step, starts).await).await
+    }
+
+    async fn intent_to_done(
+        &self,
+        link: &mut Link,
+        step: DdlStep,
+        starts: &[usize],
+    ) -> Result<(), TargetError> {
         let txn_text = match &step.txn {
             Some(txn) => txn.to_string(),
             // Unique: the load's own DDL belongs to no transaction, and the intent itself counts the number up.
@@ -60,7 +70,7 @@ impl Shared {
         stored?;
         hold(Failpoint::AfterIntent);
         set?;
-        self.run_statement(link, &record).await?;
+        self.run_statement(link, &record, starts).await?;
         hold(Failpoint::AfterStatement);
         let (done, restored) = tokio::join!(self.ddl_done(&record), self.restore_session(link, &record));
         done?;
@@ -153,7 +163,7 @@ impl Shared {
             hold(Failpoint::AfterIntent);
         }
         self.set_session(link, &record).await?;
-        self.run_statement(link, &record).await?;
+        self.run_statement(link, &record, &[0]).await?;
         self.restore_session(link, &record).await
     }
 
@@ -171,16 +181,23 @@ impl Shared {
         Ok(())
     }
 
-    async fn run_statement(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
+    async fn run_statement(
+        &self,
+        link: &mut Link,
+        record: &DdlRecord,
+        starts: &[usize],
+    ) -> Result<(), TargetError> {
         hold(Failpoint::BeforeDdl);
         let begun = tokio::time::Instant::now();
         match &record.jobs {
-            None => self.send_ddl(link, record, &record.sql).await?,
+            None => self.send_ddl(link, record, &record.sql, starts).await?,
             Some(jobs) => {
                 for (part, packet) in
                     (jobs.executed..).zip(jobs.packets(&record.sql, self.spec.profile.guard))
                 {
-                    self.send_ddl(link, record, &packet).await.map_err(|error| jobs.at_part(part, error))?;
+                    self.send_ddl(link, record, &packet, &[0])
+                        .await
+                        .map_err(|error| jobs.at_part(part, error))?;
                 }
             }
         }
@@ -188,20 +205,26 @@ impl Shared {
         Ok(())
     }
 
-    async fn send_ddl(&self, link: &mut Link, record: &DdlRecord, sql: &[u8]) -> Result<(), TargetError> {
+    async fn send_ddl(
+        &self,
+        link: &mut Link,
+        record: &DdlRecord,
+        sql: &[u8],
+        starts: &[usize],
+    ) -> Result<(), TargetError> {
         let begun = tokio::time::Instant::now();
+        let mut executed = 0;
         loop {
-            let answers = link.packet(sql, &Bytes::new(), self.spec.limits.ddl).await;
-            let refused = answers.as_ref().err().map_or(0, |e| e.statement);
-            self.state().refused_statement = refused;
-            let repeatable = refused == 0 || record.class == DdlClass::Repeatable;
+            let left = &sql[starts.get(executed).copied().unwrap_or(0)..];
+            let answers = link.packet(left, &Bytes::new(), self.spec.limits.ddl).await;
+            executed += answers.as_ref().err().map_or(0, |e| e.statement);
+            self.state().refused_statement = executed;
             match answers.map_err(|e| e.error) {
                 Ok(_) => return Ok(()),
                 Err(TargetError::Sql { code: 1242, .. }) if record.jobs.is_some() => return Err(moved(link)),
-                // Somebody holds a lock on the table; nothing has been changed. Whether there is a job only the server's list says.
+                // Somebody holds a lock on the table; this statement has changed nothing. Whether there is a job only the server's list says.
                 Err(error)
                     if error.is_conflict()
-                        && repeatable
                         && record.jobs.is_none()
                         && begun.elapsed() < self.spec.limits.retry =>
                 {

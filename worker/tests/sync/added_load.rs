@@ -111,6 +111,33 @@ async fn the_worker_is_killed_at_each_step_while_rows_change() -> Result<()> {
     equal(&scene, &tables).await
 }
 
+#[cfg(feature = "test-switches")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_load_that_is_given_up_at_its_keys_does_not_stop_the_stream() -> Result<()> {
+    let (mut scene, _) = scene(Flavor::MariaDb, true).await?;
+    let keyed = "CREATE TABLE late.k (id INT PRIMARY KEY, v INT, KEY (v)) SELECT seq id, seq v FROM late.seq_1_to_5000";
+    scene.source.run(&[keyed, "ANALYZE TABLE late.k"]).await?;
+    take(&mut scene, "shop, late", "");
+    scene.worker().kill9()?;
+    scene.holds = true;
+    scene.start_worker()?;
+    scene.hold("after_done")?;
+    let leader = scene.leader(3).await?;
+    leader.assign(scene.bound(3, MetaStage::MetaCreated)).await?;
+    // The tables are there: the next statement is about the key.
+    scene.held("after_done").await?;
+    scene.hold("after_intent")?;
+    scene.release("after_done")?;
+    scene.kill_at("after_intent").await?;
+    let intents = "SELECT sql_text FROM dm_meta.t1_ddl WHERE sql_text LIKE '%ADD KEY%'";
+    assert_eq!(rows(&scene.target, intents).await?.len(), 1);
+    take(&mut scene, "shop", "");
+    scene.source.run(&["INSERT INTO shop.t VALUES (7)"]).await?;
+    let _leader = scene.sync(4, 4, MetaStage::MetaCreated).await?;
+    scene.caught_up().await?;
+    equal(&scene, &["shop.t"]).await
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_shard_is_loaded_once_the_task_has_executed_what_concerns_its_table() -> Result<()> {
     let (mut scene, leader) = scene(Flavor::MariaDb, true).await?;

@@ -107,22 +107,19 @@ impl Creating<'_> {
     }
 
     async fn flush(&mut self) -> Result<(), Failure> {
-        if self.waiting.is_empty() {
-            return Ok(());
-        }
         let (names, statements): (Vec<TableName>, Vec<String>) = self.waiting.drain(..).unzip();
+        let Some((first, more)) = statements.split_first() else { return Ok(()) };
         let step = DdlStep {
             txn: None,
             ordinal: 0,
             last: true,
-            // A definition from a file may end in a comment.
-            sql: statements.join("\n;").into_bytes(),
+            sql: first.clone().into_bytes(),
             class: DdlClass::Repeatable,
             objects: Vec::new(),
             session: SESSION.iter().map(|&s| s.to_owned()).collect(),
             beside: false,
         };
-        self.execute(step, &names).await?;
+        self.execute(step, more, &names).await?;
         (self.told)(self.passed);
         Ok(())
     }
@@ -132,16 +129,16 @@ impl Creating<'_> {
             self.flush().await?;
             let name = |o: &DdlObject| TableName::new(&o.schema, o.table.clone().unwrap_or_default());
             let names: Vec<TableName> = step.objects.iter().map(name).collect();
-            self.execute(step, &names).await?;
+            self.execute(step, &[], &names).await?;
         }
         Ok(())
     }
 
     /// `names`: what each of its statements makes.
-    async fn execute(&mut self, step: DdlStep, names: &[TableName]) -> Result<(), Failure> {
+    async fn execute(&mut self, step: DdlStep, more: &[String], names: &[TableName]) -> Result<(), Failure> {
         let (context, attachment, ordinal) = (self.context, self.attachment, self.ordinal);
         self.ordinal += 1;
-        attachment.ddl_beside(DdlStep { ordinal, ..step }).await.map_err(|e| {
+        attachment.ddl_beside(DdlStep { ordinal, ..step }, more).await.map_err(|e| {
             let name = names.get(attachment.refused_statement()).or(names.first()).map(TableName::quoted);
             target_failure(&context.process, &context.task, &context.source_id, &e)
                 .context(format!("create {} at the target", name.unwrap_or_default()))

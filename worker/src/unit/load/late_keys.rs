@@ -166,22 +166,20 @@ impl Load<'_> {
             names.push(target.to_string());
             statements.push(format!("ALTER TABLE {} {}", target.quoted(), changes.join(", ")));
         }
-        if statements.is_empty() {
-            return Ok(());
-        }
+        let Some((first, more)) = statements.split_first() else { return Ok(()) };
         self.progress.set_keys_of(Some(names.join(", ")));
         let step = DdlStep {
             txn: None,
             ordinal: 0,
             last: true,
-            sql: statements.join(";").into_bytes(),
+            sql: first.clone().into_bytes(),
             // After a crash the load looks which keys are missing.
             class: DdlClass::Neither,
             objects: Vec::new(),
             session: SESSION.iter().map(|&s| s.to_owned()).collect(),
             beside: true,
         };
-        self.attachment.ddl_beside(step).await.map_err(|e| {
+        self.attachment.ddl_beside(step, more).await.map_err(|e| {
             let name = names.get(self.attachment.refused_statement()).unwrap_or(&names[0]);
             self.target(&e).scope(Scope::Downstream).context(format!("make the keys of {name}"))
         })?;

@@ -187,10 +187,17 @@ impl Attachment {
         self.shared.run_ddl(step).await
     }
 
-    /// Runs one statement of the load between intent and done while batches of other tables go on; those of its own are
-    /// acknowledged, see [`Self::settled`]. One at a time: a second one waits.
-    pub async fn ddl_beside(&self, step: DdlStep) -> Result<(), TargetError> {
-        self.shared.run_ddl(step).await
+    /// Runs a statement of the load, and `more`, between one intent and one done while batches of other tables go on; those of
+    /// their own are acknowledged, see [`Self::settled`]. One call at a time: a second one waits. Where DDL is a job, it takes one statement.
+    pub async fn ddl_beside(&self, step: DdlStep, more: &[String]) -> Result<(), TargetError> {
+        let (mut sql, mut starts) = (step.sql, vec![0]);
+        for statement in more {
+            // A definition from a file may end in a comment.
+            sql.extend_from_slice(b"\n;");
+            starts.push(sql.len());
+            sql.extend_from_slice(statement.as_bytes());
+        }
+        self.shared.run_several(DdlStep { sql, ..step }, &starts).await
     }
 
     /// Compares `SHOW CREATE` now with before; None = a person has to decide.
@@ -229,7 +236,7 @@ impl Attachment {
         self.shared.state().refused.clone()
     }
 
-    /// Of a refused [`DdlStep`] with several statements: which one it was, from 0.
+    /// Which statement of [`Self::ddl_beside`] was refused, from 0.
     pub fn refused_statement(&self) -> usize {
         self.shared.state().refused_statement
     }

@@ -1,10 +1,13 @@
 //! Records of the full load.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use dm_target::{
     Attachment, Batch, ChunkMark, DdlClass, DdlStep, LOAD_STREAM, LoadChunk, MAIN_STREAM, TargetError,
 };
-use dm_tests::Flavor;
+use dm_tests::{Flavor, wait_until};
+use mysql_async::prelude::Queryable as _;
 
 use crate::history::History;
 use crate::lanes::start;
@@ -150,4 +153,38 @@ async fn a_cut_load_starts_over_and_finishes_on_mariadb() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cut_load_starts_over_and_finishes_on_mysql() {
     load(Flavor::MySql).await;
+}
+
+/// The first of them could not be executed twice.
+#[tokio::test]
+async fn statements_under_one_intent_go_on_where_a_lock_has_stopped_them() {
+    let db = server(Flavor::MariaDb).await;
+    let mode = gtid_mode(Flavor::MariaDb);
+    prepare(&db, "several", mode).await;
+    db.run(&["CREATE TABLE several.one (v INT)", "CREATE TABLE several.two (v INT)"]).await.unwrap();
+    let mut spec = spec(&db, "several", 1, mode);
+    spec.stream = LOAD_STREAM;
+    let (attachment, _) = Attachment::take_over(spec).await.unwrap();
+    let mut reader = db.conn().await.unwrap();
+    reader.query_drop("BEGIN; SELECT * FROM several.two").await.unwrap();
+    let [first, more @ ..] =
+        ["one", "two", "gone"].map(|table| format!("ALTER TABLE several.{table} ADD KEY k (v)"));
+    let step = DdlStep {
+        txn: None,
+        ordinal: 0,
+        last: true,
+        sql: first.into_bytes(),
+        class: DdlClass::Neither,
+        objects: Vec::new(),
+        session: Vec::new(),
+        beside: true,
+    };
+    let letting_go = async {
+        let retried = async || Ok(attachment.stats().retries > 0);
+        wait_until(Duration::from_secs(60), "a lock wait to be retried", retried).await.unwrap();
+        reader.disconnect().await.unwrap();
+    };
+    let (executed, ()) = tokio::join!(attachment.ddl_beside(step, &more), letting_go);
+    assert!(matches!(executed, Err(TargetError::Sql { code: 1146, .. })), "{executed:?}");
+    assert_eq!(attachment.refused_statement(), 2);
 }
