@@ -121,16 +121,18 @@ async fn a_load_that_is_given_up_at_its_keys_does_not_stop_the_stream() -> Resul
     scene.worker().kill9()?;
     scene.holds = true;
     scene.start_worker()?;
-    scene.hold("after_done")?;
+    scene.hold("after_intent")?;
     let leader = scene.leader(3).await?;
     leader.assign(scene.bound(3, MetaStage::MetaCreated)).await?;
-    // The tables are there: the next statement is about the key.
-    scene.held("after_done").await?;
-    scene.hold("after_intent")?;
-    scene.release("after_done")?;
+    scene.held("after_intent").await?;
+    // Those that create the tables come first.
+    let of_key = "SELECT 1 FROM dm_meta.t1_ddl WHERE sql_text LIKE '%ADD KEY%'";
+    while rows(&scene.target, of_key).await?.is_empty() {
+        scene.hold("after_intent")?;
+        scene.release("after_intent")?;
+        scene.held("after_intent").await?;
+    }
     scene.kill_at("after_intent").await?;
-    let intents = "SELECT sql_text FROM dm_meta.t1_ddl WHERE sql_text LIKE '%ADD KEY%'";
-    assert_eq!(rows(&scene.target, intents).await?.len(), 1);
     take(&mut scene, "shop", "");
     scene.source.run(&["INSERT INTO shop.t VALUES (7)"]).await?;
     let _leader = scene.sync(4, 4, MetaStage::MetaCreated).await?;

@@ -101,6 +101,14 @@ async fn a_fourth_member_joins_moves_and_is_removed() {
     stop_all(nodes).await;
 }
 
+/// A majority acknowledges a command before the last member has heard of the cluster.
+async fn put_everywhere(nodes: &[Node]) {
+    let index = put(nodes, b"before").await;
+    for node in nodes {
+        applied(node, index).await;
+    }
+}
+
 async fn says_that_it_was_removed(node: &crate::nodes::Node) {
     let fatal = tokio::time::timeout(PATIENCE, node.fatal()).await.unwrap();
     let name = node.name();
@@ -115,7 +123,7 @@ async fn a_member_that_was_removed_while_it_was_down_says_so_and_ends() {
     let temp = tempfile::tempdir().unwrap();
     let configs = configs(temp.path(), &["m1", "m2", "m3"]);
     let mut nodes = start_all(&configs).await;
-    put(&nodes, b"before").await;
+    put_everywhere(&nodes).await;
     let first = leader(&nodes).await;
     let removed = configs.iter().position(|c| c.name != first.name()).unwrap();
     let down = nodes.remove(removed);
@@ -144,7 +152,7 @@ async fn a_member_started_elsewhere_is_told_so_before_anything_is_removed() {
     let temp = tempfile::tempdir().unwrap();
     let configs = configs(temp.path(), &["m1", "m2", "m3"]);
     let mut nodes = start_all(&configs).await;
-    put(&nodes, b"before").await;
+    put_everywhere(&nodes).await;
     nodes.remove(2).shutdown().await;
     let mut new_directory_hint = configs[2].clone();
     new_directory_hint.data_dir = temp.path().join("other").join("m3");
@@ -231,10 +239,7 @@ async fn members_find_each_other_when_all_have_moved() {
     let names = ["m1", "m2", "m3"];
     let before = configs(temp.path(), &names);
     let nodes = start_all(&before).await;
-    let index = put(&nodes, b"before").await;
-    for node in &nodes {
-        applied(node, index).await;
-    }
+    put_everywhere(&nodes).await;
     stop_all(nodes).await;
     let mut after = configs(new_directory_hint.path(), &names);
     for (config, before) in after.iter_mut().zip(before) {
