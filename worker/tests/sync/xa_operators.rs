@@ -170,10 +170,14 @@ async fn at_the_prepare(flavor: Flavor, gtid: bool) -> Result<()> {
     let (file, pos) = scene.end().await?;
     let at = StopPoint { file, pos, gtid: String::new() };
     let inject = operator(1, OperatorKind::OperatorInject, &at, &["ALTER TABLE shop.n ADD COLUMN a INT"]);
+    // A task that runs could read the event before it hears of the operator.
+    scene.pause(&leader).await?;
     leader.change(|s| s.operators = vec![inject]).await?;
+    scene.resume(&leader).await?;
     prepare(&scene, "'x'", &["INSERT INTO shop.n VALUES (20), (20)"]).await?;
     scene.source.run(&["INSERT INTO shop.n VALUES (30), (30)"]).await?;
-    let report = leader.until_stage(Stage::Paused).await?;
+    let report =
+        leader.until("it stops", SHORT, |s| s.stage() == Stage::Paused && !s.errors.is_empty()).await?;
     assert!(report.errors[0].message.contains("can't be injected"), "{report:?}");
     assert!(report.errors[0].workaround.contains("before its XA COMMIT"), "{report:?}");
     let met = report.stopped_at.clone().unwrap_or_default();
