@@ -48,6 +48,14 @@ async fn long_rows_travel_in_statements_and_short_ones_as_lines() -> Result<()> 
     conn.query_drop("SET GLOBAL general_log = 0").await?;
     let as_lines: Option<(bool, bool)> = conn.query_first(sql).await?;
     ensure!(as_lines == Some((false, true)), "{as_lines:?}");
+    let events: Vec<mysql_async::Row> = conn.query("SHOW BINLOG EVENTS").await?;
+    let has = |kind: &str| {
+        let text = |event: &mysql_async::Row, column| event.get::<Vec<u8>, _>(column).unwrap_or_default();
+        let is_of_wide =
+            |event| String::from_utf8_lossy(&text(event, "Info")).replace('`', "").contains("shop.wide");
+        events.iter().any(|event| text(event, "Event_type") == kind.as_bytes() && is_of_wide(event))
+    };
+    ensure!(has("Table_map") && !has("Annotate_rows"), "the target's binlog has to have the rows, and once");
     let diff = compare_databases(&source, &target, &["shop"]).await?;
     ensure!(diff.is_equal(), "{diff}");
     Ok(())

@@ -24,6 +24,9 @@ const SETTINGS: [(&str, u8); 3] = [
     ("tidb_dml_batch_size", 0),
     ("allow_auto_random_explicit_insert", 1),
 ];
+/// MariaDB writes a statement's text into its binlog beside the rows: for a load's INSERTs that is all data twice. Some versions
+/// want a privilege for this.
+const NO_ANNOTATIONS: &str = "SET SESSION autocommit = 1 /*M! , SESSION binlog_annotate_row_events = 0 */";
 
 /// Tries what the server can do; fails where writing to it would not be safe.
 pub async fn probe(address: &TargetAddress, meta_schema: &str, task: &str) -> Result<Profile, TargetError> {
@@ -181,10 +184,14 @@ impl Probe {
             "SELECT COLLATION_NAME FROM information_schema.COLLATIONS",
             // Those of MariaDB since 10.10 go with several character sets, and only here stand with their full names.
             "SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY",
+            NO_ANNOTATIONS,
             &format!("SELECT {vector}('[1]') IS NOT NULL"),
         ];
-        let [collations, full_names, vectors] = each(&mut self.link, questions).await?;
+        let [collations, full_names, unannotated, vectors] = each(&mut self.link, questions).await?;
         profile.collations = typed(tried(full_names)?.map_or(collations, Ok)?)?;
+        if profile.mariadb && !tidb && tried(unannotated)?.is_some() {
+            profile.load_settings.push(NO_ANNOTATIONS.to_owned());
+        }
         profile.vectors = is_true(vectors)?;
         Ok((profile, is_true(table)?))
     }

@@ -91,6 +91,8 @@ pub struct Profile {
     pub local_infile: bool,
     /// `LOAD DATA` keeps all others out of a table with AUTO_INCREMENT while it runs, and INSERT does not.
     pub load_data_locks: bool,
+    /// What the load's sessions set beside [`Self::settings`].
+    pub load_settings: Vec<String>,
     /// Bytes of the largest row, where there is a limit below that of a packet.
     pub max_row: Option<usize>,
     /// It converts literals from other character sets than UTF-8.
@@ -122,6 +124,7 @@ impl Default for Profile {
             load_data: Some(false),
             local_infile: false,
             load_data_locks: false,
+            load_settings: Vec::new(),
             max_row: None,
             converts_text: true,
             applies_collations: true,

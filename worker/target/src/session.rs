@@ -2,7 +2,7 @@
 
 use dm_proto::config::MODES_LEFT_OUT;
 
-use crate::spec::{TargetAddress, TargetSpec};
+use crate::spec::{LOAD_STREAM, TargetAddress, TargetSpec};
 
 /// Modes that every session has, whatever the user's `session` says.
 const MODES: [&str; 4] =
@@ -27,7 +27,9 @@ pub fn session_statements(address: &TargetAddress, foreign_key_checks: bool) -> 
 
 /// The same with what this server needs.
 pub(crate) fn for_writing(spec: &TargetSpec) -> Vec<String> {
-    [session_statements(&spec.address, spec.foreign_key_checks), spec.profile.settings.clone()].concat()
+    let of_load = spec.profile.load_settings.iter().filter(|_| spec.stream == LOAD_STREAM);
+    let own = spec.profile.settings.iter().chain(of_load).cloned().collect();
+    [session_statements(&spec.address, spec.foreign_key_checks), own].concat()
 }
 
 fn modes(address: &TargetAddress) -> Vec<String> {
