@@ -1,6 +1,6 @@
 //! Random DDL and rows on every shard, in its own time, while workers and leaders are killed: the merged table is what its shards are.
 //!
-//! `RAFT_DM_RANDOM_SEED` repeats what is written and who is killed (not how they meet).
+//! `RAFT_DM_RANDOM_SEED` changes what is written and who is killed. No seed repeats how they meet.
 
 use std::{
     sync::{
@@ -85,12 +85,18 @@ async fn shard(opts: Opts, shard: usize, script: Vec<String>, mut random: StdRng
 }
 
 #[tokio::test]
-async fn shards_altered_at_random_are_merged_whoever_is_killed() -> Result<()> {
-    let seed = std::env::var("RAFT_DM_RANDOM_SEED").ok().map(|s| s.parse()).transpose()?;
-    let seed: u64 = seed.unwrap_or_else(|| rand::rng().random_range(0..1_000_000));
-    println!("repeat with: RAFT_DM_RANDOM_SEED={seed}");
-    let system =
-        System::start(if seed.is_multiple_of(2) { "pessimistic" } else { "optimistic" }, SHARDS, 2).await?;
+async fn pessimistic_shards_altered_at_random_are_merged_whoever_is_killed() -> Result<()> {
+    merged("pessimistic", 2).await
+}
+
+#[tokio::test]
+async fn optimistic_shards_altered_at_random_are_merged_whoever_is_killed() -> Result<()> {
+    merged("optimistic", 1).await
+}
+
+async fn merged(mode: &str, seed: u64) -> Result<()> {
+    let seed = std::env::var("RAFT_DM_RANDOM_SEED").map_or(Ok(seed), |seed| seed.parse())?;
+    let system = System::start(mode, SHARDS, 2).await?;
     system.run(async |system| scenario(system, seed).await.with_context(|| format!("seed {seed}"))).await
 }
 

@@ -1,8 +1,8 @@
 //! Random histories through 1 to 8 lanes, with crashes, take-overs and lost target commits at random points: the target
 //! always equals the source in the end, and no transaction is ever visible there in part.
 //!
-//! `RAFT_DM_RANDOM_SECONDS` sets how long each history is written (10 by default), `RAFT_DM_RANDOM_SEED` repeats what its
-//! writers and its troubles do (not how they meet).
+//! `RAFT_DM_RANDOM_SECONDS` sets how long each history is written (10 by default), `RAFT_DM_RANDOM_SEED` changes what its
+//! writers and its troubles do. No seed repeats how they meet.
 use std::{
     sync::atomic::Ordering,
     time::{Duration, Instant},
@@ -78,15 +78,16 @@ async fn compare(scene: &Scene, merges: bool) -> Result<()> {
     Ok(())
 }
 
-async fn equals_the_serial_result(case: Case) -> Result<()> {
-    let seed = number("RAFT_DM_RANDOM_SEED")?.unwrap_or_else(|| rand::rng().random_range(0..1_000_000));
+async fn equals_the_serial_result(seed: u64, case: Case) -> Result<()> {
+    let seed = number("RAFT_DM_RANDOM_SEED")?.unwrap_or(seed);
     let seconds = number("RAFT_DM_RANDOM_SECONDS")?.unwrap_or(10);
     println!(
         "repeat with: RAFT_DM_RANDOM_SEED={seed} cargo nextest run --features dm-worker/test-switches -p dm-worker random::"
     );
     let mut random = StdRng::seed_from_u64(seed);
     let mut scene = scene(&case).await?;
-    set_lanes(&mut scene, case.merges(), random.random_range(1..=8));
+    let lanes = random.random_range(1..=8);
+    set_lanes(&mut scene, case.merges(), lanes);
     let first = scene.sync(1, 1, MetaStage::MetaNone).await?;
     // Tables themselves are no part of what the target loses.
     drop(first);
@@ -110,7 +111,7 @@ async fn equals_the_serial_result(case: Case) -> Result<()> {
     let count = history.end().await?;
     scene.caught_up().await?;
     let states = witness.end().await?;
-    println!("seed {seed}: {count} transactions, {states} states seen, {troubles:?}");
+    println!("seed {seed}: {lanes} lanes, {count} transactions, {states} states seen, {troubles:?}");
     compare(&scene, case.merges())
         .await
         .with_context(|| std::fs::read_to_string(scene.log()).unwrap_or_default())?;
@@ -121,13 +122,10 @@ async fn equals_the_serial_result(case: Case) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_gtid_to_mysql() -> Result<()> {
     let collations = ("utf8mb4_0900_ai_ci", "utf8mb4_0900_ai_ci");
-    equals_the_serial_result(Case {
-        source: Flavor::MySql,
-        target: Flavor::MySql,
-        gtid: true,
-        collations,
-        image: "FULL",
-    })
+    equals_the_serial_result(
+        1,
+        Case { source: Flavor::MySql, target: Flavor::MySql, gtid: true, collations, image: "FULL" },
+    )
     .await
 }
 
@@ -135,26 +133,23 @@ async fn mysql_gtid_to_mysql() -> Result<()> {
 async fn mariadb_position_to_mariadb() -> Result<()> {
     let collations = ("utf8mb4_unicode_ci", "utf8mb4_unicode_ci");
     let (source, target) = (Flavor::MariaDb, Flavor::MariaDb);
-    equals_the_serial_result(Case { source, target, gtid: false, collations, image: "FULL" }).await
+    equals_the_serial_result(2, Case { source, target, gtid: false, collations, image: "FULL" }).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_gtid_with_minimal_images() -> Result<()> {
     let collations = ("utf8mb4_general_ci", "utf8mb4_general_ci");
     let (source, target) = (Flavor::MySql, Flavor::MariaDb);
-    equals_the_serial_result(Case { source, target, gtid: true, collations, image: "MINIMAL" }).await
+    equals_the_serial_result(3, Case { source, target, gtid: true, collations, image: "MINIMAL" }).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_gtid_to_mariadb() -> Result<()> {
     let collations = ("utf8mb4_0900_ai_ci", "utf8mb4_uca1400_nopad_ai_ci");
-    equals_the_serial_result(Case {
-        source: Flavor::MySql,
-        target: Flavor::MariaDb,
-        gtid: true,
-        collations,
-        image: "FULL",
-    })
+    equals_the_serial_result(
+        4,
+        Case { source: Flavor::MySql, target: Flavor::MariaDb, gtid: true, collations, image: "FULL" },
+    )
     .await
 }
 

@@ -1,4 +1,6 @@
 //! One flipped bit anywhere in the log's file ends in "fine" or "refused", never in silent loss.
+//!
+//! `RAFT_DM_RANDOM_SEED` picks other bits.
 use std::{collections::BTreeMap, fs, os::unix::fs::FileExt, path::Path};
 
 use dm_consensus::{
@@ -54,8 +56,7 @@ async fn flipped_bits_never_lose_anything_silently() {
         (PURGED + 1..ENTRIES).map(|index| entry(1, index, 40 + index as usize % 300)).collect();
     check(&original, &expected).await.unwrap();
 
-    let seed: u64 = std::env::var("SEED").ok().map_or_else(rand::random, |seed| seed.parse().unwrap());
-    println!("repeat with SEED={seed}");
+    let seed: u64 = std::env::var("RAFT_DM_RANDOM_SEED").map_or(1, |seed| seed.parse().unwrap());
     let mut random = StdRng::seed_from_u64(seed);
     let bytes = fs::read(original.join("log/db")).unwrap();
     let used: Vec<u64> =

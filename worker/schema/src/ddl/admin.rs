@@ -57,7 +57,7 @@ pub(super) fn object(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, verb: &str
 
 /// A statement without a name: its text, readable whatever the event's sql_mode was.
 pub(super) fn unknown(source: &Source<'_, '_>) -> DdlStatement {
-    Splicer::new(source.sql, source.tokens).build(DdlKind::Unknown, DdlClass::Neither)
+    Splicer::new(source).build(DdlKind::Unknown, DdlClass::Neither)
 }
 
 /// CREATE or ALTER SEQUENCE. Its values arrive as row events of a table.
@@ -67,7 +67,7 @@ fn sequence(source: &Source<'_, '_>, c: &mut Cursor<'_, '_>, verb: &str) -> DdlS
     let if_exists = !creates && c.eat_words(&["IF", "EXISTS"]);
     let if_not_exists = creates && c.eat_words(&["IF", "NOT", "EXISTS"]);
     let Ok(named) = table_name(c, source.default_schema) else { return unknown(source) };
-    let mut splicer = Splicer::new(source.sql, source.tokens);
+    let mut splicer = Splicer::new(source);
     splicer.name(named.start, named.end, named.name);
     let mut statement = match creates {
         true if replaces => splicer.build(DdlKind::CreateTable, DdlClass::Repeatable),

@@ -1,7 +1,7 @@
 //! ALTER TABLE and ALTER DATABASE.
 
 use super::canonical::Splicer;
-use super::create::{before_sequence, is_oracle_value};
+use super::create::{before_name, before_sequence, is_oracle_value};
 use super::names::{schema_name, table_name};
 use super::source::{DdlError, Source, skip_wait};
 use super::statement::{DdlClass, DdlKind, DdlStatement, NewName, Sequences};
@@ -17,7 +17,7 @@ pub(super) fn alter_database(
     c: &mut Cursor<'_, '_>,
 ) -> Result<Vec<DdlStatement>, DdlError> {
     c.take();
-    let mut splicer = Splicer::new(source.sql, source.tokens);
+    let mut splicer = Splicer::new(source);
     if c.is_any_word(&DATABASE_OPTIONS) {
         if source.default_schema.is_empty() {
             return Err(DdlError::syntax(c.offset(), "a schema name was expected"));
@@ -36,7 +36,7 @@ pub(super) fn alter_table(
 ) -> Result<Vec<DdlStatement>, DdlError> {
     let if_exists = c.eat_words(&["IF", "EXISTS"]);
     let subject = table_name(c, source.default_schema)?;
-    let mut splicer = Splicer::new(source.sql, source.tokens);
+    let mut splicer = Splicer::new(source);
     let mut facts = Facts { schema: subject.name.schema.clone(), ..Facts::default() };
     splicer.defines(subject.name.clone());
     splicer.name(subject.start, subject.end, subject.name);
@@ -185,6 +185,8 @@ fn names_in_item(
             continue;
         } else if is_oracle_value(c) {
             facts.unsupported = Some("default from a sequence in Oracle's words");
+        } else if before_name(c) {
+            c.take();
         } else {
             let words: Option<usize> = if c.is_word("REFERENCES") {
                 Some(1)

@@ -1,7 +1,8 @@
 //! Canonical text by splicing spans.
 
+use super::source::Source;
 use super::statement::{DdlClass, DdlKind, DdlStatement, NameSpan};
-use crate::lex::{Token, TokenKind};
+use crate::lex::{ExecutableComment, Token, TokenKind, append};
 use crate::name::TableName;
 use crate::quote::{quote_identifier, quote_string};
 
@@ -15,14 +16,16 @@ enum Splice {
 pub(super) struct Splicer<'t, 'a> {
     sql: &'a str,
     tokens: &'t [Token<'a>],
+    comments: &'t [ExecutableComment],
     splices: Vec<(usize, usize, Splice)>,
     /// The table whose columns the statement names.
     table: Option<TableName>,
 }
 
 impl<'t, 'a> Splicer<'t, 'a> {
-    pub fn new(sql: &'a str, tokens: &'t [Token<'a>]) -> Self {
-        Splicer { sql, tokens, splices: Vec::new(), table: None }
+    pub fn new(source: &Source<'t, 'a>) -> Self {
+        let Source { sql, tokens, comments, .. } = *source;
+        Splicer { sql, tokens, comments, splices: Vec::new(), table: None }
     }
 
     /// A table name at `start..end`, replaced by its qualified form. An empty span inserts it.
@@ -56,34 +59,70 @@ impl<'t, 'a> Splicer<'t, 'a> {
         self.normalise_quotes();
         self.unqualify();
         self.splices.sort_by_key(|s| (s.0, s.1));
-        let begin = first_byte(self.sql, self.tokens);
-        let end = last_byte(self.sql, self.tokens);
-        let (mut text, mut names, mut tables) = (String::new(), Vec::new(), Vec::new());
+        let (begin, end) = self.extent();
+        let (mut text, mut names, mut tables) = (self.opening(begin), Vec::new(), Vec::new());
         let mut at = begin;
-        for (start, stop, splice) in self.splices {
-            if start < at {
-                continue; // inside a span that was replaced already
+        for (start, stop, splice) in std::mem::take(&mut self.splices) {
+            if start < at || start > end {
+                continue; // inside a span that was replaced already, or cut off
             }
-            text.push_str(&self.sql[at..start]);
+            append(&mut text, &self.sql[at..start]);
+            at = stop.min(end);
+            // A comment may begin or end within what is replaced.
+            for mark in self.comments.iter().flat_map(|comment| [&comment.open, &comment.close]) {
+                if (start..at).contains(&mark.start) {
+                    text.extend([" ", &self.sql[mark.clone()], " "]);
+                }
+            }
             match splice {
                 Splice::Name(name) => {
-                    let from = text.len();
-                    text.push_str(&name.quoted());
-                    names.push(NameSpan { start: from, end: text.len(), table: tables.len() });
+                    let quoted = name.quoted();
+                    append(&mut text, &quoted);
+                    let (from, to) = (text.len() - quoted.len(), text.len());
+                    names.push(NameSpan { start: from, end: to, table: tables.len() });
                     tables.push(name);
                     if start == stop {
                         text.push(' ');
                     }
                 }
-                Splice::Text(t) => text.push_str(&t),
+                Splice::Text(t) => append(&mut text, &t),
             }
-            at = stop;
         }
-        text.push_str(&self.sql[at..end.max(at)]);
+        append(&mut text, &self.sql[at..end]);
+        text.push_str(&self.closing(end));
         DdlStatement::new(kind, class, tables, text.trim_end().to_owned(), names)
     }
 
-    /// `t.a`, `d.t.a` and MariaDB's `.a` become `a`.
+    /// From the first token to the last one that is not removed.
+    fn extent(&self) -> (usize, usize) {
+        let removed = |token: &Token<'_>| {
+            self.splices.iter().any(|(from, to, splice)| {
+                matches!(splice, Splice::Text(t) if t.is_empty()) && (*from..*to).contains(&token.start)
+            })
+        };
+        let begin = self.tokens.first().map_or(0, |token| token.start);
+        (begin, self.tokens.iter().rfind(|token| !removed(token)).map_or(begin, |token| token.end))
+    }
+
+    /// The executable comment that a token's first byte or end stands in.
+    fn comment_at(&self, at: usize) -> Option<&ExecutableComment> {
+        self.comments.iter().find(|comment| (comment.open.end..=comment.close.start).contains(&at))
+    }
+
+    /// The mark of the executable comment that the statement begins in.
+    fn opening(&self, begin: usize) -> String {
+        self.comment_at(begin).map_or_else(String::new, |ExecutableComment { open, .. }| {
+            [&self.sql[open.clone()], blanks(&self.sql[open.end..begin])].concat()
+        })
+    }
+
+    /// The end of the executable comment that the statement ends in.
+    fn closing(&self, end: usize) -> String {
+        self.comment_at(end)
+            .map_or_else(String::new, |comment| [blanks(&self.sql[end..comment.close.start]), "*/"].concat())
+    }
+
+    /// `t.a`, `d.t.a` and MariaDB's `.a` become `a`, in quotes: behind a dot a reserved word is a name too.
     fn unqualify(&mut self) {
         let Some(table) = self.table.take() else { return };
         let is = |at: usize, name: &str| {
@@ -104,11 +143,11 @@ impl<'t, 'a> Splicer<'t, 'a> {
             } else if is(at, &table.table) && dot(at + 1) {
                 2
             } else {
-                usize::from(dot(at))
+                usize::from(dot(at) && !dot(at.wrapping_sub(1)))
             };
             match self.tokens.get(at + length).filter(|t| length > 0 && t.identifier().is_some()) {
                 Some(column) => {
-                    removed.push((self.tokens[at].start, column.start));
+                    removed.push((self.tokens[at].start, column));
                     at += length + 1;
                 }
                 None => {
@@ -121,12 +160,15 @@ impl<'t, 'a> Splicer<'t, 'a> {
                 }
             }
         }
-        let is_name = |(start, end): &(usize, usize)| {
-            self.splices.iter().any(|(from, to, s)| matches!(s, Splice::Name(_)) && start < to && from < end)
-        };
-        removed.retain(|span| !is_name(span));
-        self.splices.retain(|(from, ..)| !removed.iter().any(|(start, end)| start <= from && from < end));
-        removed.into_iter().for_each(|(start, end)| self.remove(start, end));
+        for (start, column) in removed {
+            let within = |(from, to, _): &(usize, usize, Splice)| start < *to && *from < column.end;
+            if self.splices.iter().any(|splice| within(splice) && matches!(splice.2, Splice::Name(_))) {
+                continue;
+            }
+            self.splices.retain(|splice| !within(splice));
+            let name = quote_identifier(&column.identifier().unwrap_or_default());
+            self.splices.push((start, column.end, Splice::Text(name)));
+        }
     }
 
     /// Identifiers in double quotes and strings in which backslashes do not escape get our own sessions' form.
@@ -151,27 +193,9 @@ impl<'t, 'a> Splicer<'t, 'a> {
     }
 }
 
-/// Start of the statement: the first token, or the mark of the executable comment that it stands in.
-fn first_byte(sql: &str, tokens: &[Token<'_>]) -> usize {
-    let Some(first) = tokens.first() else { return 0 };
-    match sql[..first.start].rfind("/*") {
-        Some(mark) if !sql[mark..first.start].contains("*/") => mark,
-        _ => first.start,
-    }
-}
-
-/// End of the statement: the last token, or the end of the executable comment that it stands in.
-fn last_byte(sql: &str, tokens: &[Token<'_>]) -> usize {
-    let Some(last) = tokens.last() else { return sql.len() };
-    // After the last token there are only blanks, comments and ends of executable comments. An end that has no
-    // start after the token closes an executable comment.
-    let tail = &sql[last.end..];
-    match tail.find("*/") {
-        Some(close) if !tail[..close].contains("/*") && !tail[..close].contains(['#', ';']) => {
-            last.end + close + 2
-        }
-        _ => last.end,
-    }
+/// Blanks as they are; one blank for anything else.
+fn blanks(gap: &str) -> &str {
+    if gap.trim_ascii().is_empty() { gap } else { " " }
 }
 
 /// A statement whose text is made here from names alone, such as one table of a DROP TABLE.

@@ -14,7 +14,7 @@ pub(super) fn create_database(
     c.take();
     let if_not_exists = c.eat_words(&["IF", "NOT", "EXISTS"]);
     let schema = schema_name(c)?;
-    let mut splicer = Splicer::new(source.sql, source.tokens);
+    let mut splicer = Splicer::new(source);
     splicer.name(schema.start, schema.end, schema.name);
     let class = if replace || if_not_exists { DdlClass::Repeatable } else { DdlClass::Decidable };
     let mut statement = splicer.build(DdlKind::CreateDatabase, class);
@@ -29,7 +29,7 @@ pub(super) fn create_table(
 ) -> Result<Vec<DdlStatement>, DdlError> {
     let if_not_exists = c.eat_words(&["IF", "NOT", "EXISTS"]);
     let subject = table_name(c, source.default_schema)?;
-    let mut splicer = Splicer::new(source.sql, source.tokens);
+    let mut splicer = Splicer::new(source);
     // Parents of its foreign keys are beside it.
     let schema = subject.name.schema.clone();
     splicer.defines(subject.name.clone());
@@ -49,6 +49,7 @@ pub(super) fn create_table(
         return Ok(vec![statement]);
     }
 
+    let first = c.index();
     let mut kind = DdlKind::CreateTable;
     let mut rows_follow = false;
     let mut depth = 0usize;
@@ -71,6 +72,12 @@ pub(super) fn create_table(
             splicer.name(parent.start, parent.end, parent.name);
             continue;
         } else if depth == 0 && c.is_words(&["START", "TRANSACTION"]) {
+            if c.index() == first || c.peek_at(2).is_some_and(|t| t.is_punct('.')) {
+                return Err(DdlError::syntax(
+                    token.start,
+                    "START TRANSACTION stands among the table's options only",
+                ));
+            }
             let end = c.peek_at(1).map_or(token.end, |t| t.end);
             splicer.remove(token.start, end);
             rows_follow = true;
@@ -86,6 +93,8 @@ pub(super) fn create_table(
             continue;
         } else if is_oracle_value(c) {
             kind = DdlKind::Unsupported("default from a sequence in Oracle's words");
+        } else if before_name(c) {
+            c.take();
         }
         c.take();
     }
@@ -105,6 +114,11 @@ pub(super) fn before_sequence(c: &Cursor<'_, '_>) -> Option<(usize, usize)> {
     let called =
         c.is_any_word(&["NEXTVAL", "LASTVAL", "SETVAL"]) && c.peek_at(1).is_some_and(|t| t.is_punct('('));
     if spoken { Some((3, 0)) } else { called.then_some((2, 1)) }
+}
+
+/// A dot and a word, which is a name there even if it is reserved.
+pub(super) fn before_name(c: &Cursor<'_, '_>) -> bool {
+    c.is_punct('.') && c.peek_at(1).is_some_and(|t| t.identifier().is_some())
 }
 
 /// `s.NEXTVAL`, as sessions with `sql_mode=ORACLE` take it.
@@ -153,7 +167,7 @@ fn index_of_table(
         return Err(DdlError::syntax(c.offset(), "ON was expected"));
     }
     let table = table_name(c, source.default_schema)?;
-    let mut splicer = Splicer::new(source.sql, source.tokens);
+    let mut splicer = Splicer::new(source);
     splicer.name(table.start, table.end, table.name);
     Ok(splicer.build(kind, class))
 }

@@ -27,6 +27,9 @@ pub struct Reference {
 
 /// Words before the name of an index.
 const KEY_KINDS: [&str; 4] = ["UNIQUE", "FULLTEXT", "SPATIAL", "VECTOR"];
+/// Words that tell the parser of a table's name. Every source reserves them; in quotes they would hide that table.
+const BEFORE_TABLES: [&str; 6] = ["REFERENCES", "WITH", "TO", "CONVERT", "TABLE", "RENAME"];
+
 /// Walks over a statement, from one name to the next.
 pub(super) struct NameWalker<'t, 'a> {
     pub c: Cursor<'t, 'a>,
@@ -50,6 +53,7 @@ impl<'t, 'a> NameWalker<'t, 'a> {
     pub fn name(&mut self) -> Option<String> {
         let token = self.c.peek()?;
         match token.kind {
+            TokenKind::Word if self.c.is_any_word(&BEFORE_TABLES) => return None,
             TokenKind::Word | TokenKind::Introducer => self.found.push(self.c.index()),
             TokenKind::QuotedIdent => {}
             _ => return None,

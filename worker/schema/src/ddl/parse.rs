@@ -7,7 +7,7 @@ use super::create::{create_database, create_index, create_table};
 use super::names::{schema_name, table_name};
 use super::source::{DdlError, Source, expect_end, skip_wait};
 use super::statement::{DdlClass, DdlKind, DdlStatement, NewName, Sequences, XaVerb};
-use crate::lex::{Cursor, Token, tokenize};
+use crate::lex::{Cursor, Token, tokens_and_comments};
 use crate::name::TableName;
 use crate::sql_mode::SqlMode;
 
@@ -15,7 +15,7 @@ use crate::sql_mode::SqlMode;
 ///
 /// `mode` and `default_schema` come from the QUERY event. Always at least one statement.
 pub fn parse(sql: &str, mode: SqlMode, default_schema: &str) -> Result<Vec<DdlStatement>, DdlError> {
-    let mut tokens = tokenize(sql, mode)?;
+    let (mut tokens, comments) = tokens_and_comments(sql, mode)?;
     while tokens.last().is_some_and(|t| t.is_punct(';')) {
         tokens.pop();
     }
@@ -34,7 +34,7 @@ pub fn parse(sql: &str, mode: SqlMode, default_schema: &str) -> Result<Vec<DdlSt
         }
     }
     let first = cursor.index();
-    let source = Source { sql, tokens: &tokens[first..], default_schema };
+    let source = Source { sql, tokens: &tokens[first..], comments: &comments, default_schema };
     let mut cursor = Cursor::new(source.tokens);
     statement(&source, &mut cursor)
 }

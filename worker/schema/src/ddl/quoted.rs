@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::name_walker::NameWalker;
-use crate::lex::tokenize;
+use crate::lex::{append, tokenize};
 use crate::quote::quote_identifier;
 use crate::sql_mode::SqlMode;
 
@@ -20,11 +20,11 @@ pub fn quote_names(sql: &str) -> Cow<'_, str> {
     let mut at = 0;
     for index in names.found {
         let Some(token) = tokens.get(index) else { continue };
-        out.push_str(&sql[at..token.start]);
-        out.push_str(&quote_identifier(token.text));
+        append(&mut out, &sql[at..token.start]);
+        append(&mut out, &quote_identifier(token.text));
         at = token.end;
     }
-    out.push_str(&sql[at..]);
+    append(&mut out, &sql[at..]);
     Cow::Owned(out)
 }
 

@@ -1,6 +1,6 @@
 //! The statement that is being read, and why it can't be.
 
-use crate::lex::{Cursor, LexError, Token};
+use crate::lex::{Cursor, ExecutableComment, LexError, Token};
 
 /// Text that is not a statement we can place.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -28,6 +28,7 @@ impl DdlError {
 pub(super) struct Source<'t, 'a> {
     pub sql: &'a str,
     pub tokens: &'t [Token<'a>],
+    pub comments: &'t [ExecutableComment],
     pub default_schema: &'t str,
 }
 

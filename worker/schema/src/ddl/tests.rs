@@ -110,6 +110,33 @@ fn canonical_texts() {
 }
 
 #[test]
+fn splicing_keeps_comments_whole_and_tokens_apart() {
+    for (sql, canonical) in [
+        ("-- for /etc/*\nALTER TABLE t ADD a INT", "ALTER TABLE `d`.`t` ADD a INT"),
+        ("# /*\nALTER TABLE t ADD a INT -- */", "ALTER TABLE `d`.`t` ADD a INT"),
+        (
+            "CREATE TABLE t (a INT) /*! ENGINE=InnoDB /* c */ */",
+            "CREATE TABLE `d`.`t` (a INT) /*! ENGINE=InnoDB */",
+        ),
+        ("/*!40101 /* c */ CREATE TABLE t (a INT); */", "/*!40101 CREATE TABLE `d`.`t` (a INT) */"),
+        ("/*! SET STATEMENT a=1 FOR ALTER */ TABLE t FORCE", "/*! ALTER */ TABLE `d`.`t` FORCE"),
+        ("ALTER TABLE /*! x. */ t FORCE", "ALTER TABLE /*!  */ `x`.`t` FORCE"),
+        ("CREATE TABLE t (a INT) -- c\n START TRANSACTION", "CREATE TABLE `d`.`t` (a INT)"),
+        ("CREATE TABLE t (a INT CHECK (a OR`t`.a))", "CREATE TABLE `d`.`t` (a INT CHECK (a OR`a`))"),
+        (
+            "CREATE TABLE t (`select` INT CHECK (t.select > 0))",
+            "CREATE TABLE `d`.`t` (`select` INT CHECK (`select` > 0))",
+        ),
+        (
+            "ALTER TABLE t ADD CHECK (t.references IS NULL)",
+            "ALTER TABLE `d`.`t` ADD CHECK (`references` IS NULL)",
+        ),
+    ] {
+        assert_eq!(parse(sql, SqlMode::default(), "d").unwrap()[0].canonical(), canonical);
+    }
+}
+
+#[test]
 fn damaged_statements_are_errors() {
     for sql in [
         "CREATE TABLE",
@@ -176,7 +203,8 @@ proptest! {
         for statement in statements {
             prop_assert_eq!(statement.rewrite(Clone::clone), statement.canonical());
             statement.decide_unknown("d", true, |_| true);
-            if !statement.kind.is_ddl() {
+            // No server takes a statement that ends in two minus signs, and at the end of a text they begin a comment.
+            if !statement.kind.is_ddl() || statement.canonical().ends_with("--") {
                 continue;
             }
             let to = |n: &TableName| {

@@ -1,6 +1,6 @@
 //! From text to tokens.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, ops::Range};
 
 use super::token::{Token, TokenKind};
 use crate::sql_mode::SqlMode;
@@ -24,9 +24,24 @@ const MAX_COMMENT_VERSION: u32 = 400_000;
 /// Plain comments vanish; `/*! .. */`, `/*!NNNNN .. */` and `/*M! .. */` are opened: their content is lexed as if the
 /// marks were blanks.
 pub fn tokenize(sql: &str, mode: SqlMode) -> Result<Vec<Token<'_>>, LexError> {
+    tokens_and_comments(sql, mode).map(|(tokens, _)| tokens)
+}
+
+/// Where the two marks of an executable comment stand.
+pub(crate) struct ExecutableComment {
+    /// `/*!` with its version.
+    pub open: Range<usize>,
+    pub close: Range<usize>,
+}
+
+/// As [`tokenize`], with the comments that it has opened.
+pub(crate) fn tokens_and_comments(
+    sql: &str,
+    mode: SqlMode,
+) -> Result<(Vec<Token<'_>>, Vec<ExecutableComment>), LexError> {
     let mut lexer = Lexer::new(sql, mode);
     lexer.run()?;
-    Ok(lexer.tokens)
+    Ok((lexer.tokens, lexer.comments))
 }
 
 /// The statement as its server executed it, for any other server: where an executable comment was executed its marks
@@ -39,14 +54,11 @@ pub fn open_comments(sql: &str, mode: SqlMode, mariadb: bool) -> Result<Cow<'_, 
     let mut lexer = Lexer::new(sql, mode);
     lexer.plain_m = !mariadb;
     lexer.run()?;
-    let mut out = String::with_capacity(sql.len());
-    let mut at = 0;
-    for (start, end) in lexer.marks {
-        out.push_str(&sql[at..start]);
-        out.extend(std::iter::repeat_n(' ', end - start));
-        at = end;
+    let mut out = sql.to_owned();
+    let marks = lexer.comments.into_iter().flat_map(|comment| [comment.open, comment.close]);
+    for mark in marks.chain(lexer.unopened) {
+        out.replace_range(mark.clone(), &" ".repeat(mark.len()));
     }
-    out.push_str(&sql[at..]);
     Ok(Cow::Owned(out))
 }
 
@@ -56,13 +68,13 @@ struct Lexer<'a> {
     at: usize,
     mode: SqlMode,
     tokens: Vec<Token<'a>>,
-    /// Start of the executable comment we are in.
-    open_comment: Option<usize>,
+    /// The mark of the executable comment we are in.
+    open_comment: Option<Range<usize>>,
     /// `/*M! .. */` is a plain comment.
     plain_m: bool,
-    /// What makes comments executable: marks of those that are opened, with their ends, and the letters after `/*` of
-    /// those that are not.
-    marks: Vec<(usize, usize)>,
+    comments: Vec<ExecutableComment>,
+    /// The `!` or `M!` of comments that are not opened.
+    unopened: Vec<Range<usize>>,
 }
 
 impl<'a> Lexer<'a> {
@@ -75,7 +87,8 @@ impl<'a> Lexer<'a> {
             tokens: Vec::new(),
             open_comment: None,
             plain_m: false,
-            marks: Vec::new(),
+            comments: Vec::new(),
+            unopened: Vec::new(),
         }
     }
 
@@ -85,8 +98,8 @@ impl<'a> Lexer<'a> {
                 self.token()?;
             }
         }
-        match self.open_comment {
-            Some(offset) => Err(LexError { offset, what: "executable comment without end" }),
+        match &self.open_comment {
+            Some(open) => Err(LexError { offset: open.start, what: "executable comment without end" }),
             None => Ok(()),
         }
     }
@@ -103,9 +116,9 @@ impl<'a> Lexer<'a> {
             // "--" starts a comment only before a blank, a control character or the end.
             b'-' if self.peek(1) == b'-' && self.peek(2) <= b' ' => self.skip_line(),
             b'/' if self.peek(1) == b'*' => return self.comment().map(|()| true),
-            b'*' if self.peek(1) == b'/' && self.open_comment.is_some() => {
-                self.open_comment = None;
-                self.marks.push((self.at, self.at + 2));
+            b'*' if self.peek(1) == b'/' => {
+                let Some(open) = self.open_comment.take() else { return Ok(false) };
+                self.comments.push(ExecutableComment { open, close: self.at..self.at + 2 });
                 self.at += 2;
             }
             _ => return Ok(false),
@@ -134,12 +147,11 @@ impl<'a> Lexer<'a> {
             let digits = if digits >= 5 { digits } else { 0 };
             let plain = mark == 4 && self.plain_m;
             if (digits == 0 || version <= MAX_COMMENT_VERSION) && self.open_comment.is_none() && !plain {
-                self.open_comment = Some(start);
                 self.at = start + mark + digits;
-                self.marks.push((start, self.at));
+                self.open_comment = Some(start..self.at);
                 return Ok(());
             }
-            self.marks.push((start + 2, start + mark));
+            self.unopened.push(start + 2..start + mark);
         }
         self.at += 2;
         while self.at < self.bytes.len() {
@@ -330,7 +342,7 @@ impl<'a> Lexer<'a> {
 }
 
 /// Bytes of an unquoted identifier: ASCII letters, digits, `$`, `_`, and everything of a multi-byte character.
-fn is_word_byte(c: u8) -> bool {
+pub(super) fn is_word_byte(c: u8) -> bool {
     c.is_ascii_alphanumeric() || c == b'_' || c == b'$' || c >= 0x80
 }
 

@@ -1,9 +1,12 @@
 //! Lexer for MySQL's and MariaDB's SQL text.
 
+mod append;
 mod cursor;
 mod lexer;
 mod token;
 
+pub(crate) use append::append;
 pub use cursor::Cursor;
+pub(crate) use lexer::{ExecutableComment, tokens_and_comments};
 pub use lexer::{LexError, open_comments, tokenize};
 pub use token::{Token, TokenKind};

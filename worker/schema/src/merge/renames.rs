@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::notes::MergeNotes;
 use super::parts::{Alter, Change, Part, without_place};
 use super::verdict::{Merge, Other, SourceOf};
-use crate::lex::{Cursor, tokenize};
+use crate::lex::{Cursor, append, tokenize};
 use crate::model::{Column, TableModel};
 use crate::quote::quote_identifier;
 use crate::row::Fit;
@@ -168,11 +168,11 @@ impl Part {
             depth += i32::from(token.is_punct('(')) - i32::from(token.is_punct(')'));
             let name = token.identifier().and_then(|name| there(&name));
             let Some(name) = name.filter(|_| found < most && (depth > 0 || !in_brackets)) else { continue };
-            text.push_str(self.text.get(at..token.start).unwrap_or_default());
-            text.push_str(&quote_identifier(&name));
+            append(&mut text, self.text.get(at..token.start).unwrap_or_default());
+            append(&mut text, &quote_identifier(&name));
             (at, found) = (token.end, found + 1);
         }
-        text.push_str(self.text.get(at..).unwrap_or_default());
+        append(&mut text, self.text.get(at..).unwrap_or_default());
         Self { text, change }
     }
 }

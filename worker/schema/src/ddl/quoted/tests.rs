@@ -25,6 +25,8 @@ fn names_and_nothing_else() {
         "ALTER TABLE `d`.`t` ORDER BY ~rank DESC, ~system",
         "ALTER TABLE `d`.`t` REORGANIZE PARTITION ~rows, ~of INTO (PARTITION ~rank VALUES LESS THAN (1))",
         "ALTER TABLE `d`.`t` TRUNCATE PARTITION ALL",
+        "ALTER TABLE `d`.`t` ADD REFERENCES `d`.`p`",
+        "ALTER TABLE `d`.`t` EXCHANGE PARTITION WITH TABLE `d`.`u`",
         "ALTER TABLE `d`.`t` EXCHANGE PARTITION ~rank WITH TABLE `d`.`u` WITHOUT VALIDATION",
         "ALTER TABLE `d`.`t` ADD PARTITION (PARTITION ~rank VALUES LESS THAN MAXVALUE)",
         "ALTER TABLE `d`.`t` ADD PARTITION PARTITIONS 2",
@@ -82,4 +84,10 @@ fn names_in_expressions() {
         assert_eq!(quote_names(&check(expression)), check(expected));
         assert_eq!(quote_names(&check(expected)), check(expected));
     }
+}
+
+#[test]
+fn a_name_beside_one_in_quotes_stays_its_own() {
+    assert_eq!(quote_names("ALTER TABLE `t` CHANGE`a`b INT"), "ALTER TABLE `t` CHANGE`a` `b` INT");
+    assert_eq!(quote_names("ALTER TABLE `t` CHANGE a`b` INT"), "ALTER TABLE `t` CHANGE `a` `b` INT");
 }
