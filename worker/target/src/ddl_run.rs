@@ -213,7 +213,7 @@ impl Shared {
         starts: &[usize],
     ) -> Result<(), TargetError> {
         let begun = tokio::time::Instant::now();
-        let mut executed = 0;
+        let (mut executed, mut warned_of) = (0, None);
         loop {
             let left = &sql[starts.get(executed).copied().unwrap_or(0)..];
             let answers = link.packet(left, &Bytes::new(), self.spec.limits.ddl).await;
@@ -229,6 +229,10 @@ impl Shared {
                         && begun.elapsed() < self.spec.limits.retry =>
                 {
                     self.state().stats.retries += 1;
+                    if warned_of.replace(executed) != Some(executed) {
+                        let waiting = &sql[starts.get(executed).copied().unwrap_or(0)..];
+                        self.warn_of_lock(link, &head(waiting), &error);
+                    }
                     tokio::time::sleep(std::time::Duration::from_millis(100)).await;
                 }
                 Err(error) => {
@@ -295,4 +299,10 @@ impl Shared {
         sql.push(b')');
         sql
     }
+}
+
+/// A statement up to its first definition or string: enough to name its table, and no `CONNECTION = '..'` with a password.
+fn head(sql: &[u8]) -> String {
+    let end = sql.iter().position(|byte| b"('\"\n".contains(byte)).unwrap_or(sql.len());
+    String::from_utf8_lossy(&sql[..end.min(300)]).trim_end().to_owned()
 }

@@ -169,9 +169,7 @@ impl Lane {
                     return Ok((state.tracker.low().to_string(), done));
                 }
             }
-            shared.set_blocked(Some(format!("lane {} waits for a checkpoint", self.index)));
             shared.checkpoint(CheckpointUpdate::default()).await?;
-            shared.set_blocked(None);
         }
     }
 

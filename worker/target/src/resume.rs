@@ -130,6 +130,4 @@ pub struct TargetStats {
     pub retries: u64,
     /// Batches submitted and not yet acknowledged, and a DDL beside them.
     pub in_flight: u64,
-    /// What submission or a lane waits for at the moment, if it is out of the ordinary.
-    pub blocked: Option<String>,
 }

@@ -25,6 +25,9 @@ use crate::times::Times;
 use crate::tracker::Tracker;
 use crate::txn::TxnId;
 
+/// A packet that conflicts for so long is worth a warning.
+const LONG_WAIT: Duration = Duration::from_secs(5);
+
 /// A load chunk of which pieces are on their way.
 #[derive(Debug)]
 pub(crate) struct OpenChunk {
@@ -202,8 +205,12 @@ impl Shared {
         self.in_flight.send_replace(count);
     }
 
-    pub(crate) fn set_blocked(&self, why: Option<String>) {
-        self.state().stats.blocked = why;
+    /// A lock of somebody else's holds the task up; nothing else shows why until the retries are over.
+    pub(crate) fn warn_of_lock(&self, link: &Link, waiting: &str, error: &TargetError) {
+        tracing::warn!(
+            source = %self.spec.source_id, task = %self.spec.task, connection = %link.name, waiting, %error,
+            "waits for a lock at the target; SHOW PROCESSLIST there lists the sessions that may hold it"
+        );
     }
 
     /// Sends a packet; the same again with jitter after a deadlock or a lock wait. Any other error is the end.
@@ -223,6 +230,7 @@ impl Shared {
         }
         let begun = Instant::now();
         let mut pause = Duration::from_millis(5);
+        let mut warned = false;
         loop {
             match link.packet(&packet.text, &packet.lines, self.spec.limits.packet).await {
                 Ok(answers) if answers.len() == packet.statements() => return Ok(answers),
@@ -238,6 +246,11 @@ impl Shared {
                 {
                     self.state().stats.retries += 1;
                     tracing::debug!(connection = %link.name, error = %e.error, "sending the packet again");
+                    // Deadlocks come and go, and the task's own DDL is shown as such.
+                    if !warned && begun.elapsed() >= LONG_WAIT && !*self.ddl_open.borrow() {
+                        self.warn_of_lock(link, "a batch of rows", &e.error);
+                        warned = true;
+                    }
                     let jitter = rand::rng().random_range(0.5..1.5);
                     tokio::time::sleep(pause.mul_f64(jitter)).await;
                     pause = (pause * 2).min(Duration::from_millis(500));

@@ -39,8 +39,7 @@ async fn half_created() -> Result<(Scene, Leader, Conn)> {
         ["'1'"]
     );
     scene.target.run(&["CREATE DATABASE shop", PARENT]).await?;
-    // MySQL creates no child of a table that a transaction has read. Who reads it first holds its database, too.
-    scene.target.run(&["SELECT * FROM shop.t120_a"]).await?;
+    // MySQL creates no child of a table that a transaction has read. As its first reader, this one holds the database, too.
     let mut in_the_way = scene.target.conn().await?;
     in_the_way.query_drop("BEGIN; SELECT * FROM shop.t120_a").await?;
     scene.load_first();
@@ -109,4 +108,22 @@ async fn a_load_that_is_killed_while_it_creates_tables_keeps_the_rows_that_it_ha
         |table: &str| log.lines().any(|line| line.contains("the load goes on") && line.contains(table));
     assert_eq!((again("t090"), again("t141")), (false, true));
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lock_that_holds_up_a_table_or_its_rows_is_in_the_log() -> Result<()> {
+    let (scene, leader, mut in_the_way) = half_created().await?;
+    let warned = async |waiting: &str| {
+        let log = std::fs::read_to_string(scene.log())?;
+        Ok(log.lines().any(|line| line.contains("waits for a lock at the target") && line.contains(waiting)))
+    };
+    wait_until(DEADLINE, "a warning about the table", async || warned("`shop`.`t120_child`").await).await?;
+    in_the_way.query_drop("COMMIT").await?;
+    until_sync(&leader).await?;
+    assert!(!warned("a batch of rows").await?);
+    in_the_way.query_drop("BEGIN; SELECT * FROM shop.t090 FOR UPDATE").await?;
+    scene.source.run(&["UPDATE shop.t090 SET id = -1"]).await?;
+    wait_until(DEADLINE, "a warning about the rows", async || warned("a batch of rows").await).await?;
+    in_the_way.disconnect().await?;
+    ends_equal(&scene).await
 }

@@ -40,6 +40,14 @@ pub async fn create(
     let target = dialect::of(context);
     let mut there = TargetDefinitions::new(context);
     let mut done = HashSet::new();
+    // Even with IF NOT EXISTS, MySQL lets CREATE DATABASE wait for open transactions in that database.
+    if !context.profile.mariadb {
+        let databases = attachment.databases().await.map_err(|e| {
+            target_failure(&context.process, &context.task, &context.source_id, &e)
+                .context("list the databases of the target")
+        })?;
+        done.extend(databases.into_iter().map(TableName::schema_only));
+    }
     let mut creating =
         Creating { context, attachment, ordinal: 0, waiting: Vec::new(), passed: 0, told: &told };
     let databases = plan.databases.iter().map(|(source, name, create)| {

@@ -200,6 +200,12 @@ impl Attachment {
         self.shared.run_several(DdlStep { sql, ..step }, &starts).await
     }
 
+    /// The names of the target's databases.
+    pub async fn databases(&self) -> Result<Vec<String>, TargetError> {
+        let sql = "SELECT schema_name FROM information_schema.schemata";
+        self.shared.with_ddl(async |shared, link| link.rows(sql, shared.spec.limits.packet).await).await
+    }
+
     /// Compares `SHOW CREATE` now with before; None = a person has to decide.
     pub async fn decide_ddl(&self, record: &DdlRecord) -> Result<Option<DdlDecision>, TargetError> {
         self.shared.judge_ddl(record).await
