@@ -1,6 +1,6 @@
 #!/bin/sh
-# deploy/python-tool.sh NAME puts the tool NAME into the cache, with the versions of deploy/NAME.txt; prints where its
-# program is. Safe to run again, and several times at once. Needs python3-venv (deploy/install-deps.sh installs it).
+# deploy/python-tool.sh NAME [PROGRAM] installs the packages of deploy/NAME.txt into the cache, and prints the path of
+# PROGRAM (default: NAME). Safe to run again, and concurrently. Needs python3-venv (deploy/install-deps.sh installs it).
 set -eu
 
 name=${1:?which tool?}
@@ -17,4 +17,4 @@ if ! cmp -s "$versions" "$folder/versions.txt"; then
     # Last: a folder without it is made anew.
     cp "$versions" "$folder/versions.txt"
 fi
-echo "$folder/bin/$name"
+echo "$folder/bin/${2:-$name}"

@@ -1,0 +1,51 @@
+#!/bin/sh
+# Installs programs from conda-forge into ${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/conda/NAME. Needs no root.
+#   deploy/conda-install.sh [NAME...]      mysql-5.7, mysql-8.0, mysql-8.4, nextest; the three servers without an argument
+# Uses micromamba or conda if one is on PATH, otherwise py-rattler from PyPI. Safe to run again, and concurrently.
+set -eu
+
+deploy=$(dirname "$0")
+cache=${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}
+mkdir -p "$cache/conda"
+base=$(cd "$cache/conda" && pwd)
+
+create_environment() {
+    prefix=$1
+    shift
+    for tool in micromamba conda; do
+        if command -v "$tool" >/dev/null 2>&1; then
+            "$tool" create --yes --quiet --prefix "$prefix" --override-channels --channel conda-forge "$@"
+            return
+        fi
+    done
+    python=$("$deploy/python-tool.sh" py-rattler python)
+    "$python" "$deploy/rattler_install.py" "$prefix" "$@"
+}
+
+install_packages() {
+    prefix=$base/$1 program=$2
+    shift 2
+    exec 9>"$prefix.lock"
+    flock 9
+    if [ -f "$prefix/installed" ] && [ "$(cat "$prefix/installed")" = "$*" ]; then
+        return 0
+    fi
+    echo "installing $* in $prefix"
+    rm -rf "$prefix"
+    create_environment "$prefix" "$@"
+    "$prefix/bin/$program" --version
+    # An environment contains its own path, so it cannot be renamed into place. This file marks it as complete.
+    echo "$*" >"$prefix/installed"
+}
+
+[ $# -gt 0 ] || set -- mysql-5.7 mysql-8.0 mysql-8.4
+for name; do
+    case $name in
+        mysql-5.7) install_packages "$name" mysqld mysql=5.7.20 ;;
+        # The client package has mysqlbinlog, with which dm-chaos audits a target.
+        mysql-8.0) install_packages "$name" mysqld mysql-server=8.0.33 mysql-client=8.0.33 ;;
+        mysql-8.4) install_packages "$name" mysqld mysql-server=8.4.2 mysql-client=8.4.2 ;;
+        nextest) install_packages "$name" cargo-nextest 'cargo-nextest>=0.9.132' ;;
+        *) echo "unknown name $name; use mysql-5.7, mysql-8.0, mysql-8.4 or nextest" >&2; exit 2 ;;
+    esac
+done
