@@ -88,11 +88,17 @@ impl SubtaskActor {
                 }
             }
             let Some(desired) = desired.filter(|_| !stopping) else { break };
-            self.status.set_desired(&desired);
-            match self.purpose(&desired) {
+            let purpose = self.purpose(&desired);
+            match purpose {
                 Some(purpose) => self.attempt(&desired, purpose),
-                None if desired.stage == Stage::Stopped => break,
+                None if desired.stage == Stage::Stopped => {}
                 None => self.rest(Stage::Paused),
+            }
+            // Acknowledge the command after the stage has changed. A report with the new resume serial and the previous
+            // stage and error would make `resume-task` fail although the task resumes.
+            self.status.set_desired(&desired);
+            if purpose.is_none() && desired.stage == Stage::Stopped {
+                break;
             }
             self.process.metrics.task_state(&self.task, &self.source_id, self.status.stage());
             self.wait().await;

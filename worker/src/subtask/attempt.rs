@@ -363,8 +363,9 @@ impl Attempt {
             executed = %resume.executed, "unit starts"
         );
         self.status.set_unit(unit.name());
-        self.status.set_stage(Stage::Running);
+        // In the other order, a report could show a running task with the previous error, which fails `resume-task`.
         self.status.set_failure(None);
+        self.status.set_stage(Stage::Running);
         match unit.run(context, attachment, resume).await {
             Err(failure) => Err(with_tables(failure, context).await),
             end => end,
