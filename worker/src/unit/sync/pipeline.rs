@@ -156,6 +156,8 @@ impl<'a> Pipeline<'a> {
 
     async fn follow(&mut self, reader: &mut Reader) -> Result<(), Failure> {
         loop {
+            // Checkpoints and progress reports run in this task too. While events are always ready, nothing else here yields.
+            tokio::task::consume_budget().await;
             let applier = &mut self.applier;
             let event = match reader.try_next() {
                 Some(event) => event,
