@@ -24,6 +24,8 @@ pub struct Dialect {
     pub other_algorithms: bool,
     /// The target has no invisible columns.
     pub all_visible: bool,
+    /// The target does not know the type names that MySQL prints since 8.0.
+    pub old_type_names: bool,
 }
 
 impl Dialect {
@@ -36,6 +38,7 @@ impl Dialect {
             other_defaults: false,
             other_algorithms: false,
             all_visible: false,
+            old_type_names: target == Flavor::MariaDb,
         }
     }
 
@@ -54,8 +57,8 @@ impl Dialect {
 
     /// Types that MySQL prints by names of its own.
     fn types(&self) -> &'static [(&'static str, &'static str)] {
-        match (self.source, self.target) {
-            (Flavor::MySql, Flavor::MariaDb) => &[("geomcollection", "geometrycollection")],
+        match (self.source, self.old_type_names) {
+            (Flavor::MySql, true) => &[("geomcollection", "geometrycollection")],
             _ => &[],
         }
     }

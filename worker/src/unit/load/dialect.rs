@@ -21,6 +21,7 @@ pub fn between(source: Flavor, target: &Profile) -> Dialect {
         .is_some_and(|own| Some(own.as_str()) != default_collation("latin1"));
     dialect.other_algorithms = target.lacks.contains(&Feature::AlterAlgorithms);
     dialect.all_visible = target.lacks.contains(&Feature::InvisibleColumns);
+    dialect.old_type_names |= target.version.starts_with("5.");
     dialect
 }
 
