@@ -34,13 +34,16 @@ pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Conn> {
 const ALWAYS: [&str; 5] = ["CREATE", "SELECT", "INSERT", "UPDATE", "DELETE"];
 /// Needed by the source's DDL only.
 const FOR_DDL: [&str; 3] = ["ALTER", "DROP", "INDEX"];
+/// MySQL and TiDB require this privilege on the parent table of a foreign key. MariaDB never checks it.
+const FOR_FOREIGN_KEYS: [&str; 1] = ["REFERENCES"];
 
-fn privileges(grants: &Grants, user: &str, items: &mut Items) {
+fn privileges(grants: &Grants, user: &str, is_mariadb: bool, items: &mut Items) {
     let lacks = |names: &[&'static str]| {
         names.iter().copied().filter(|p| !grants.somewhere(&[*p])).collect::<Vec<_>>()
     };
     let (always, for_ddl) = (lacks(&ALWAYS), lacks(&FOR_DDL));
-    let all = [always.clone(), for_ddl].concat().join(", ");
+    let for_foreign_keys = if is_mariadb { Vec::new() } else { lacks(&FOR_FOREIGN_KEYS) };
+    let all = [always.clone(), for_ddl, for_foreign_keys].concat().join(", ");
     if all.is_empty() {
         items.pass("target_privilege");
         return;
@@ -70,7 +73,7 @@ async fn server(
         failed("the target has no InnoDB".to_owned(), "Please switch InnoDB on at the target.")
     });
     let variables: Vec<(String, String)> = conn
-        .query("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin', 'binlog_format', 'read_only')")
+        .query("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin', 'binlog_format', 'read_only', 'version')")
         .await?;
     let value = |name: &str| {
         variables.iter().find(|(n, _)| n.eq_ignore_ascii_case(name)).map_or("", |(_, v)| v.as_str())
@@ -91,6 +94,6 @@ async fn server(
         );
     }
     let grants = Grants::read(conn).await?;
-    privileges(&grants, &subtask.target.user, items);
+    privileges(&grants, &subtask.target.user, value("version").contains("MariaDB"), items);
     Ok(())
 }
