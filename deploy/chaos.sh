@@ -1,14 +1,27 @@
 #!/usr/bin/env bash
-# Builds the programs and runs dm-chaos with these words: for release, but for the demo, which should not wait for the optimiser.
+# Builds the programs and runs dm-chaos with these arguments. Benchmarks measure the profile that is shipped, and the demo
+# does not wait for the optimiser.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# MariaDB only: MySQL is not needed here.
-./deploy/install-deps.sh --demo
+case ${1:-} in
+    demo) profile=dev directory=debug ;;
+    bench*) profile=dist directory=dist ;;
+    *) profile=release directory=release ;;
+esac
+options=()
+if [ "$profile" = dev ]; then
+    ./deploy/install-deps.sh --demo
+    # Optimising these crates takes minutes, which only pays over a whole test run.
+    for crate in dm-master dm-proto dm-state openraft prost-reflect serde-saphyr sled; do
+        options+=(--config "profile.dev.package.$crate.opt-level=0")
+    done
+else
+    ./deploy/install-deps.sh
+    ./deploy/conda-install.sh
+fi
 
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/target}"
-profile=release folder=release
-[ "${1:-}" != demo ] || profile=dev folder=debug
-cargo build --profile "$profile" --locked -p dm-master -p dm-worker -p dmctl -p dm-chaos
-export DM_BIN_DIR="$CARGO_TARGET_DIR/$folder"
+cargo build --profile "$profile" --locked "${options[@]}" -p dm-master -p dm-worker -p dmctl -p dm-chaos
+export DM_BIN_DIR="$CARGO_TARGET_DIR/$directory"
 exec "$DM_BIN_DIR/dm-chaos" "$@"

@@ -31,13 +31,14 @@ work=$(mktemp -d)
 trap 'if [ "$(id -u)" -ne 0 ] && [ -d "$work/storage" ]; then buildah unshare rm -rf "$work"; else rm -rf "$work"; fi' EXIT
 mkdir "$work/bin" "$work/out"
 cargo metadata --locked --format-version 1 --filter-platform "$(rustc --print host-tuple)" >"$work/metadata.json"
-jq '.packages[] | select(.name == "raft-dm")' "$work/metadata.json" >"$work/crate.json"
+cargo metadata --no-deps --format-version 1 --manifest-path deploy/raft-dm/Cargo.toml | jq '.packages[0]' >"$work/crate.json"
 version=$(jq -r .version "$work/crate.json")
 out=${out:-$(jq -r .target_directory "$work/metadata.json")/dist}
 mkdir -p "$out"
 name=raft-dm-$version-linux-$(uname -m)
 glibc=$(dpkg-query --show --showformat '${source:Version}' "libc6:$(dpkg --print-architecture)")
 programs=(dm-master dm-worker dmctl)
+packages=("${programs[@]/#/--package=}")
 # Files have the time of the commit. Not exported: cargo would build C code again, and all that uses it.
 epoch=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
 level=9

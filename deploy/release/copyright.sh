@@ -4,7 +4,7 @@
 make_copyright() {
     local crate folder file sum
     local -A seen=()
-    cargo tree --locked -p raft-dm --edges normal,no-proc-macro --prefix none --format '{p}' \
+    cargo tree --locked "${packages[@]}" --edges normal,no-proc-macro --prefix none --format '{p}' \
         | cut -d ' ' -f 1,2 | sort -u >"$work/linked"
     jq -r --rawfile linked "$work/linked" '
         .packages[] | select(.source and ("\(.name) v\(.version)" | IN($linked | split("\n")[])))

@@ -1,6 +1,6 @@
 //! `cargo install --git`, up to where it would compile. That the crate raft-dm names all that the programs need is shown by
 //! `deploy/release.sh`, which compiles them with nothing else.
-use std::{env, path::PathBuf};
+use std::{env, fs, path::PathBuf};
 
 use dm_tests::Scratch;
 
@@ -30,7 +30,36 @@ async fn cargo_finds_each_crate_and_its_programs_in_a_repository() {
              cargo install --color never --locked --git file://$PWD/repository {name} --bin none"
         );
         let said = shell(dir, &install).await.unwrap_err().to_string();
+        assert!(!said.contains("no Cargo.lock"), "{said}");
         let listed = said.split_once("available bin targets:").unwrap_or_else(|| panic!("{said}")).1;
         assert_eq!(listed.split_whitespace().collect::<Vec<_>>(), programs, "{said}");
     }
+}
+
+/// The settings from the line `from` up to the line `to`, without comments and without those for the test tools.
+fn settings<'a>(manifest: &'a str, from: &str, to: &str) -> Vec<&'a str> {
+    let section = manifest.lines().skip_while(|line| *line != from).skip(1).take_while(|line| *line != to);
+    let skipped = ["#", "dm-chaos.", "dm-tests."];
+    section.filter(|line| !line.is_empty() && !skipped.iter().any(|start| line.starts_with(start))).collect()
+}
+
+/// The crate is outside the workspace, so it inherits nothing.
+#[test]
+fn the_crate_raft_dm_has_the_settings_of_the_workspace() {
+    let read = |path: &str| fs::read_to_string(workspace().join(path)).unwrap();
+    let (root, own) = (read("Cargo.toml"), read("deploy/raft-dm/Cargo.toml"));
+    let profile = |manifest| settings(manifest, "[profile.release]", "[profile.dist]");
+    assert!(!profile(&root).is_empty());
+    assert_eq!(profile(&own), profile(&root));
+    let package = settings(&own, "[package]", "[workspace]");
+    assert_eq!(package[2..], settings(&root, "[workspace.package]", "[workspace.dependencies]"));
+    assert!(read("deploy/raft-dm/Cargo.lock") == read("Cargo.lock"), "the lock files differ");
+}
+
+#[tokio::test]
+async fn no_two_crates_of_the_workspace_build_the_same_program() {
+    let list = "cargo metadata --locked --offline --no-deps --format-version 1 \
+                | jq -r '.packages[].targets[] | select(.kind == [\"bin\"]) | .name' | sort";
+    let programs = shell(&workspace(), list).await.unwrap();
+    assert_eq!(programs.lines().collect::<Vec<_>>(), ["dm-chaos", "dm-master", "dm-worker", "dmctl"]);
 }
