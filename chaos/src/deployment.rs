@@ -3,8 +3,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Diff, Flavor, SourceFile, TaskFile,
-    compare_databases, wait_until, wait_until_value, within,
+    Cluster, ClusterOptions, Database, DatabaseOptions, Diff, Pair, SourceFile, TaskFile, compare_databases,
+    wait_until, wait_until_value, within,
 };
 use mysql_async::prelude::Queryable as _;
 
@@ -32,13 +32,13 @@ pub struct Deployment {
 
 impl Deployment {
     /// Starts everything with an empty source.
-    pub async fn start(flavors: (Flavor, Flavor), masters: usize, workers: usize) -> Result<Self> {
-        Self::start_with(flavors, masters, workers, DatabaseOptions::default()).await
+    pub async fn start(servers: Pair, masters: usize, workers: usize) -> Result<Self> {
+        Self::start_with(servers, masters, workers, DatabaseOptions::default()).await
     }
 
     /// The same with options for both databases.
     pub async fn start_with(
-        (source, target): (Flavor, Flavor),
+        (source, target): Pair,
         masters: usize,
         workers: usize,
         options: DatabaseOptions,
@@ -49,7 +49,7 @@ impl Deployment {
 
     /// The same with options for the cluster.
     pub async fn start_cluster(
-        (source, target): (Flavor, Flavor),
+        (source, target): Pair,
         cluster: ClusterOptions,
         options: DatabaseOptions,
     ) -> Result<Self> {
@@ -87,11 +87,13 @@ impl Deployment {
 
     /// Waits until every lane of the task has committed something.
     pub async fn wait_lanes(&self, deadline: Duration) -> Result<()> {
+        wait_until(deadline, "every lane at work", || self.all_lanes_have_committed()).await
+    }
+
+    /// Returns whether every lane of the task has committed something.
+    pub async fn all_lanes_have_committed(&self) -> Result<bool> {
         let sql = format!("SELECT COUNT(*) FROM dm_meta.{TASK}_lane WHERE stream=0 AND lane>=0 AND seq>0");
-        wait_until(deadline, "every lane at work", || async {
-            Ok(self.at_target::<u64>(&sql).await? == Some(LANES))
-        })
-        .await
+        Ok(self.at_target::<u64>(&sql).await? == Some(LANES))
     }
 
     /// Runs one query with one value at the target.

@@ -4,7 +4,7 @@ use std::{path::PathBuf, process::ExitCode, time::Duration};
 use clap::{Parser, Subcommand};
 use dm_chaos::{
     bench,
-    run::{Options, Scenario, Target},
+    run::{Options, Scenario, Sources, Target},
 };
 
 #[derive(Parser)]
@@ -41,13 +41,17 @@ enum Command {
         /// Goes on past that time until so many faults were injected.
         #[arg(long, default_value_t = 0)]
         faults: usize,
-        /// Round trips between the masters in milliseconds, such as `0,30,200`; each holds for an equal share of the time.
+        /// Round trips between the masters in milliseconds, such as `0,30,200`; each holds for an equal share of the run.
         #[arg(long, value_delimiter = ',')]
         distances: Vec<u64>,
         /// The round trip to the target in milliseconds.
         #[arg(long)]
         target_distance: Option<u64>,
-        /// The target's server.
+        /// The two sources: mariadb, mysql (8.0), mysql-5.7, mysql-8.0, mysql-8.4, mysql-9.7, mariadb-10.5 or mariadb-11.8. One
+        /// name applies to both.
+        #[arg(long, value_name = "FIRST,SECOND", default_value_t)]
+        sources: Sources,
+        /// The target: a server as for `--sources`, where mysql means 8.4, or tidb-stand-in.
         #[arg(long, default_value = "mariadb")]
         target: Target,
         /// Folder for `report.json` and `report.html`.
@@ -78,6 +82,8 @@ enum Command {
     },
     /// Failover times, under write load: leader killed and frozen, worker killed, frozen, and apart from the masters.
     BenchFailover {
+        #[command(flatten)]
+        servers: bench::Servers,
         /// Faults of each kind.
         #[arg(long, default_value_t = 50)]
         kills: u32,
@@ -164,7 +170,17 @@ const SAMPLE: &str = r#"The file:
 async fn main() -> ExitCode {
     let done = match Args::parse().command {
         Command::Demo { keep } => dm_chaos::demo::run(keep).await,
-        Command::Run { scenario, seed, minutes, faults, distances, target_distance, target, out } => {
+        Command::Run {
+            scenario,
+            seed,
+            minutes,
+            faults,
+            distances,
+            target_distance,
+            sources,
+            target,
+            out,
+        } => {
             let seed = seed.unwrap_or_else(rand::random);
             let time = Duration::try_from_secs_f64(minutes * 60.0);
             match time {
@@ -176,6 +192,7 @@ async fn main() -> ExitCode {
                         faults,
                         distances,
                         target_distance,
+                        sources,
                         target,
                         out,
                     })
@@ -195,8 +212,8 @@ async fn main() -> ExitCode {
                 Err(error) => Err(anyhow::anyhow!("--minutes {minutes}: {error}")),
             }
         }
-        Command::BenchFailover { kills, tps, distance } => {
-            bench::failover::run(kills, tps, distance).await.map(|()| true)
+        Command::BenchFailover { servers, kills, tps, distance } => {
+            bench::failover::run(servers, kills, tps, distance).await.map(|()| true)
         }
         Command::BenchElections { seconds, kills, only } => {
             bench::elections::run(Duration::from_secs(seconds), kills, &only).await.map(|()| true)

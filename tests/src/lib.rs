@@ -11,6 +11,7 @@ mod database;
 mod disk;
 mod earlier;
 mod network;
+pub mod pairs;
 mod ports;
 mod process;
 mod proxy;
@@ -25,10 +26,14 @@ pub use cluster::{
     Cluster, ClusterOptions, DmctlOutput, Member, SourceFile, TaskFile, bin_dir, clocks_can_move,
 };
 pub use compare::{Diff, TableDiff, compare, compare_databases};
-pub use database::{DataCopy, Database, DatabaseOptions, Flavor, Flush, Release};
+pub use database::{
+    DataCopy, Database, DatabaseOptions, Flavor, Flush, SOURCE_GLOBAL_PRIVILEGES, SOURCE_PRIVILEGES,
+    SOURCE_USER, Server, ServerChoice, TARGET_PRIVILEGES, TARGET_USER,
+};
 pub use disk::Disk;
 pub use earlier::{Installed, earlier_programs};
 pub use network::{HOST, Link, Network};
+pub use pairs::Pair;
 pub use ports::free_port;
 pub use process::{Program, Running};
 pub use proxy::Proxy;

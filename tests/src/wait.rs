@@ -5,6 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
 
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_POLL_INTERVAL: Duration = Duration::from_millis(200);
+
 /// Awaits `future`, but not for longer than `deadline`; either failure names `what` was awaited.
 pub async fn within<T, E>(
     deadline: Duration,
@@ -20,7 +23,7 @@ where
     }
 }
 
-/// Asks `condition` every 20 ms until it answers `Ok(true)`; fails after `deadline`, naming `what` was awaited and
+/// Polls `condition` until it returns `Ok(true)`; fails after `deadline`, naming `what` was awaited and
 /// the last error that `condition` gave.
 pub async fn wait_until<F, Fut>(deadline: Duration, what: &str, mut condition: F) -> Result<()>
 where
@@ -34,13 +37,17 @@ where
     .await
 }
 
-/// Asks `observe` every 20 ms until it answers `Ok(Some(value))`, and gives that value.
+/// Polls `observe` until it returns `Ok(Some(value))`, and returns that value.
+///
+/// The interval grows with the time already spent. A poll often starts a process or opens a connection, and would
+/// otherwise take the processor from the work that it waits for.
 pub async fn wait_until_value<F, Fut, T>(deadline: Duration, what: impl Display, mut observe: F) -> Result<T>
 where
     F: FnMut() -> Fut,
     Fut: Future<Output = Result<Option<T>>>,
 {
-    let end = Instant::now() + deadline;
+    let started = Instant::now();
+    let end = started + deadline;
     let mut last = None;
     loop {
         let left = end.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
@@ -58,7 +65,7 @@ where
                 None => bail!("waited {deadline:?} in vain for: {what}"),
             }
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        tokio::time::sleep((started.elapsed() / 5).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL)).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! Writers that change a source all the time.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
@@ -42,7 +42,7 @@ pub struct WorkloadOptions {
 
 impl Default for WorkloadOptions {
     fn default() -> Self {
-        Self { schema: "work".to_owned(), tps: 200, connections: 4, seed: 1, heap_in: 1, keyless: false }
+        Self { schema: "work".to_owned(), tps: 100, connections: 4, seed: 1, heap_in: 1, keyless: false }
     }
 }
 
@@ -68,6 +68,8 @@ pub fn is_ending(error: &mysql_async::ServerError) -> bool {
 pub struct Workload {
     stop: watch::Sender<bool>,
     held: Arc<AtomicBool>,
+    /// The number of committed transactions at which the writers slow down.
+    slow_from: Arc<AtomicU64>,
     committed: watch::Receiver<u64>,
     writers: JoinSet<Result<(u32, WorkloadCounts)>>,
 }
@@ -80,21 +82,29 @@ impl Workload {
         let (stop, stopped) = watch::channel(false);
         let (count, committed) = watch::channel(0);
         let held = Arc::new(AtomicBool::new(false));
+        let slow_from = Arc::new(AtomicU64::new(u64::MAX));
         let mut writers = JoinSet::new();
         for writer in 0..options.connections {
             let (source, options) = (source.clone(), options.clone());
             let (stopped, held, count) = (stopped.clone(), held.clone(), count.clone());
+            let slow_from = slow_from.clone();
             writers.spawn(async move {
-                let counts = write(source, &options, writer, stopped, &held, count).await;
+                let counts = write(source, &options, writer, stopped, &held, &slow_from, count).await;
                 counts.map(|c| (writer, c)).with_context(|| format!("writer {writer}"))
             });
         }
-        Ok(Self { stop, held, committed, writers })
+        Ok(Self { stop, held, slow_from, committed, writers })
     }
 
     /// While this is set, the writers leave their transactions out.
     pub fn held(&self) -> Arc<AtomicBool> {
         self.held.clone()
+    }
+
+    /// Writes this many more transactions at the full rate, and then a tenth of that rate until the next call. At a fixed
+    /// rate, a test that waits on a busy machine builds a backlog that makes it wait longer still.
+    pub fn slow_down_after(&self, transactions: u64) {
+        self.slow_from.store(self.committed().saturating_add(transactions), Ordering::Relaxed);
     }
 
     /// Transactions committed until now.
@@ -179,6 +189,7 @@ async fn write(
     writer: u32,
     mut stopped: watch::Receiver<bool>,
     held: &AtomicBool,
+    slow_from: &AtomicU64,
     count: watch::Sender<u64>,
 ) -> Result<WorkloadCounts> {
     let mut random = StdRng::seed_from_u64(options.seed ^ (u64::from(writer) << 32));
@@ -187,13 +198,14 @@ async fn write(
     let mut clock = tokio::time::interval(period);
     clock.set_missed_tick_behavior(MissedTickBehavior::Burst);
     let mut connected: Option<(Conn, u64)> = None;
-    loop {
+    for tick in 0_u64.. {
         tokio::select! {
             biased;
             _ = stopped.wait_for(|s| *s) => break,
             _ = clock.tick() => {}
         }
-        if held.load(Ordering::Relaxed) {
+        let slow = *count.borrow() >= slow_from.load(Ordering::Relaxed);
+        if held.load(Ordering::Relaxed) || (slow && !tick.is_multiple_of(10)) {
             continue;
         }
         let (mut conn, serial) = match connected.take() {

@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use dm_tests::{Flavor, TaskFile, within};
+use dm_tests::{TaskFile, pairs, within};
 use mysql_async::{Row, prelude::Queryable};
 
 use crate::deployment::{Deployment, SOURCE, TASK};
@@ -25,7 +25,7 @@ pub async fn run(counts: &[u32]) -> Result<()> {
     );
     for &tables in counts {
         let options = super::database();
-        let deployment = Deployment::start_with((Flavor::MariaDb, Flavor::MariaDb), 1, 1, options).await?;
+        let deployment = Deployment::start_with(pairs::MARIADB_TO_MARIADB, 1, 1, options).await?;
         let result = measure(&deployment, tables).await;
         if result.is_err() {
             deployment.cluster.keep();

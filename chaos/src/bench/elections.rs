@@ -8,7 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, Result};
-use dm_tests::{Cluster, ClusterOptions, DatabaseOptions, Flavor, Network, wait_until_value};
+use dm_tests::{Cluster, ClusterOptions, DatabaseOptions, Network, pairs, wait_until_value};
 
 use super::{clients, percentile};
 use crate::deployment::{Deployment, TASK};
@@ -57,8 +57,8 @@ pub async fn run(calm: Duration, kills: u32, only: &str) -> Result<()> {
             sync_delay: setting.busy.then_some(SLOW_SYNC),
             ..ClusterOptions::default()
         };
-        let flavors = (Flavor::MariaDb, Flavor::MariaDb);
-        let mut deployment = Deployment::start_cluster(flavors, options, DatabaseOptions::default()).await?;
+        let servers = pairs::MARIADB_TO_MARIADB;
+        let mut deployment = Deployment::start_cluster(servers, options, DatabaseOptions::default()).await?;
         deployment.source.run(&["CREATE DATABASE work", "CREATE TABLE work.t (id INT PRIMARY KEY)"]).await?;
         deployment.start_task(&["work"]).await?;
         deployment.wait_syncing(DEADLINE).await?;

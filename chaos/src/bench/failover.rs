@@ -3,12 +3,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_tests::{
-    ClusterOptions, Flavor, Proxy, SourceFile, TaskFile, Workload, WorkloadOptions, free_port, wait_until,
-    within,
+    ClusterOptions, Proxy, SourceFile, TaskFile, Workload, WorkloadOptions, free_port, wait_until, within,
 };
 use mysql_async::prelude::Queryable as _;
 
-use super::{percentile, setting::Way};
+use super::{
+    percentile,
+    setting::{Servers, Way},
+};
 use crate::{
     deployment::{Deployment, LANES, SOURCE, TASK},
     probe::{self, Probe},
@@ -56,7 +58,7 @@ impl Line {
 
 /// Breaks leader and worker `times` times in each way, under `tps` transactions per second over four lanes, and prints how long
 /// it took.
-pub async fn run(times: u32, tps: u32, distance: Option<u64>) -> Result<()> {
+pub async fn run(servers: Servers, times: u32, tps: u32, distance: Option<u64>) -> Result<()> {
     println!(
         "failover under write load over {LANES} lanes at the target, {times} faults of each kind, a lease of 3 s, milliseconds"
     );
@@ -65,14 +67,17 @@ pub async fn run(times: u32, tps: u32, distance: Option<u64>) -> Result<()> {
         [Fault::LeaderKilled, Fault::LeaderFrozen, Fault::WorkerKilled, Fault::WorkerFrozen].as_slice();
     // A dead worker behind a proxy takes connections all the same, which hides that it is dead until its lease ends.
     for (faults, proxies) in [(direct, false), (&[Fault::WorkerApart], true)] {
-        Bench::start(proxies, distance).await?.run(faults, times, tps).await?;
+        Bench::start(servers, proxies, distance).await?.run(faults, times, tps).await?;
     }
     Ok(())
 }
 
 /// The longest of so many times from the kill of a worker to the first later row at a target so many milliseconds away.
 pub(super) async fn successor(times: u32, distance: u64) -> Result<Duration> {
-    let lines = Bench::start(false, Some(distance)).await?.run(&[Fault::WorkerKilled], times, 600).await?;
+    let lines = Bench::start(Servers::default(), false, Some(distance))
+        .await?
+        .run(&[Fault::WorkerKilled], times, 600)
+        .await?;
     lines.iter().flat_map(|line| &line.times).max().copied().context("no kill")
 }
 
@@ -84,7 +89,7 @@ struct Bench {
 }
 
 impl Bench {
-    async fn start(proxies: bool, distance: Option<u64>) -> Result<Self> {
+    async fn start(servers: Servers, proxies: bool, distance: Option<u64>) -> Result<Self> {
         let ports: Vec<u16> = (0..WORKERS).map(|_| free_port()).collect();
         let mut ways = Vec::new();
         for port in ports.iter().filter(|_| proxies) {
@@ -96,8 +101,7 @@ impl Bench {
             worker_ports: ports.into_iter().zip(ways.iter().map(Proxy::port)).collect(),
             ..ClusterOptions::default()
         };
-        let deployment =
-            Deployment::start_cluster((Flavor::MariaDb, Flavor::MariaDb), cluster, super::database()).await?;
+        let deployment = Deployment::start_cluster(servers.pair(), cluster, super::database()).await?;
         let to_target = Way::to(&deployment.target, distance).await?;
         Ok(Self { deployment, ways, to_target })
     }

@@ -21,10 +21,14 @@ use std::time::Duration;
 
 use dm_tests::DatabaseOptions;
 
+pub use setting::Servers;
+
 /// Servers sized as in production for the data at hand: in the 32 MiB of log of a test's server, both sides would measure
 /// how fast its pages are written out.
 fn database() -> DatabaseOptions {
-    DatabaseOptions::default().line("innodb-buffer-pool-size=512M").line("innodb-log-file-size=512M")
+    // MySQL 8 sizes its redo log by the last option, which the other servers ignore.
+    let options = DatabaseOptions::default().line("innodb-buffer-pool-size=512M");
+    options.line("loose-innodb-log-file-size=512M").line("loose-innodb-redo-log-capacity=512M")
 }
 
 /// The value below or at which so many percent of the times are (nearest rank); `None` without a value.

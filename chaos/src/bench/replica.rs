@@ -20,7 +20,7 @@ pub async fn replicate(source: &Database, replica: &Database, at: &str) -> Resul
     conn.query_drop(format!(
         "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT={}, MASTER_USER='root', MASTER_PASSWORD='{}', MASTER_USE_GTID=slave_pos",
         source.port(),
-        source.root_password()
+        source.password()
     ))
     .await?;
     conn.query_drop("START SLAVE").await?;

@@ -2,7 +2,30 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use dm_tests::{Database, DatabaseOptions, Flavor, Flush, Proxy};
+use dm_tests::{Database, DatabaseOptions, Flavor, Flush, Pair, Proxy, Server};
+
+/// The server versions of a benchmark.
+#[derive(Debug, Clone, Copy, clap::Args)]
+pub struct Servers {
+    /// The source: mariadb, mysql (8.0), mysql-5.7, mysql-8.0, mysql-8.4, mysql-9.7, mariadb-10.5 or mariadb-11.8.
+    #[arg(long, default_value = "mariadb", value_parser = Server::parse_source)]
+    pub source: Server,
+    /// The target, with the same names; mysql means 8.4.
+    #[arg(long, default_value = "mariadb", value_parser = Server::parse_target)]
+    pub target: Server,
+}
+
+impl Default for Servers {
+    fn default() -> Self {
+        Self { source: Server::MariaDb, target: Server::MariaDb }
+    }
+}
+
+impl Servers {
+    pub(super) fn pair(self) -> Pair {
+        (self.source, self.target)
+    }
+}
 
 /// What `bench-load` and `bench-sync` have in common.
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
@@ -17,16 +40,16 @@ pub struct Setting {
 
 impl Setting {
     /// Options of a server whose buffer pool and redo log have this `size`, unless they are the default ones.
-    pub(super) fn server(self, flavor: Flavor, size: &str) -> DatabaseOptions {
+    pub(super) fn server(self, server: Server, size: &str) -> DatabaseOptions {
         let options = DatabaseOptions::default().line("max-connections=2000");
         let durable =
             DatabaseOptions { flush: Flush::Durable, ..options.clone() }.line("innodb-buffer-pool-size=128M");
         let sized = options.line(format!("innodb-buffer-pool-size={size}")).line("local-infile=ON");
-        match (flavor, self.default_servers) {
-            (Flavor::MariaDb, true) => durable.line("innodb-log-file-size=96M").line("sync-binlog=0"),
-            (Flavor::MySql, true) => durable.line("innodb-redo-log-capacity=100M"),
-            (Flavor::MariaDb, false) => sized.line(format!("innodb-log-file-size={size}")),
-            (Flavor::MySql, false) => sized.line(format!("innodb-redo-log-capacity={size}")),
+        match (server.flavor(), self.default_servers) {
+            (Flavor::MariaDb, true) => durable.line(server.redo_log_size("96M")).line("sync-binlog=0"),
+            (Flavor::MySql, true) if server == Server::MySql57 => durable.line(server.redo_log_size("48M")),
+            (Flavor::MySql, true) => durable.line(server.redo_log_size("100M")),
+            (_, false) => sized.line(server.redo_log_size(size)),
         }
     }
 

@@ -5,7 +5,7 @@ use std::{
 };
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Cluster, Database, Flavor, compare_databases, wait_until, within};
+use dm_tests::{Cluster, Database, Flavor, compare_databases, pairs, wait_until, within};
 use mysql_async::{Conn, prelude::Queryable};
 use tokio::process::Command;
 
@@ -29,8 +29,7 @@ struct Figure {
 /// Loads `rows` rows and follows as many row changes, ours and each rival one after another.
 pub async fn run(rows: u32) -> Result<()> {
     // The same settings everywhere: relaxed flush, binlog on at every target.
-    let deployment =
-        Deployment::start_with((Flavor::MariaDb, Flavor::MariaDb), 3, 2, super::database()).await?;
+    let deployment = Deployment::start_with(pairs::MARIADB_TO_MARIADB, 3, 2, super::database()).await?;
     let logging = super::database().line("log-slave-updates=ON");
     let dump_target = Database::start(Flavor::MariaDb, logging).await?;
     let result = measure(&deployment, &dump_target, rows).await;
@@ -157,7 +156,7 @@ pub async fn dump(source: &Database, target: &Database, schema: &str) -> Result<
     let mut dump = Command::new("mariadb-dump")
         .args(login(source))
         .args(["--single-transaction", "--databases", schema])
-        .env("MYSQL_PWD", source.root_password())
+        .env("MYSQL_PWD", source.password())
         .stdout(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
@@ -165,7 +164,7 @@ pub async fn dump(source: &Database, target: &Database, schema: &str) -> Result<
     let out: Stdio = dump.stdout.take().context("no output of mariadb-dump")?.try_into()?;
     let mut load = Command::new("mariadb")
         .args(login(target))
-        .env("MYSQL_PWD", target.root_password())
+        .env("MYSQL_PWD", target.password())
         .stdin(out)
         .kill_on_drop(true)
         .spawn()

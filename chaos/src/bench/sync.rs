@@ -2,7 +2,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Database, Flavor, SourceFile, TaskFile, compare_databases, wait_until, within};
+use dm_tests::{Database, Server, SourceFile, TaskFile, compare_databases, pairs, wait_until, within};
 use mysql_async::{Conn, Row, prelude::Queryable};
 
 use super::{
@@ -56,12 +56,12 @@ pub struct Figures {
 
 /// Prints a table of backlogs, and the lag.
 pub async fn run(options: &Options) -> Result<Vec<Figures>> {
-    let server = options.setting.server(Flavor::MariaDb, "512M");
-    let deployment = Deployment::start_with((Flavor::MariaDb, Flavor::MariaDb), 1, 1, server.clone()).await?;
+    let server = options.setting.server(Server::MariaDb, "512M");
+    let deployment = Deployment::start_with(pairs::MARIADB_TO_MARIADB, 1, 1, server.clone()).await?;
     let mut replicas = Vec::new();
     for _ in THREADS.iter().filter(|_| !options.no_rivals && options.setting.distance.is_none()) {
         // A target that others may follow in turn, as ours.
-        replicas.push(Database::start(Flavor::MariaDb, server.clone().line("log-slave-updates=ON")).await?);
+        replicas.push(Database::start(Server::MariaDb, server.clone().line("log-slave-updates=ON")).await?);
     }
     let result = measure(&deployment, &replicas, options).await;
     if result.is_err() {

@@ -2,7 +2,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use dm_tests::{Database, DatabaseOptions, Flavor, StandIn, Switch, TaskFile, within};
+use dm_tests::{Database, DatabaseOptions, Server, StandIn, Switch, TARGET_USER, TaskFile, within};
 use futures::future::try_join_all;
 use mysql_async::{Conn, Opts, OptsBuilder, prelude::Queryable};
 
@@ -27,7 +27,7 @@ pub async fn run(rows: u32) -> Result<()> {
     let options = DatabaseOptions::default()
         .line("innodb-buffer-pool-size=1G")
         .line("loose-innodb-redo-log-capacity=1G");
-    let deployment = Deployment::start_with((Flavor::MariaDb, Flavor::MySql), 1, 1, options).await?;
+    let deployment = Deployment::start_with((Server::MariaDb, Server::MySql84), 1, 1, options).await?;
     println!("microseconds for an UPDATE and its guard\n{:<8} {:>8} {:>8}", "", "IF", "UNION");
     for server in [&deployment.target, &deployment.source] {
         let [branch, union] = within(DEADLINE, "measure the guards", guards(server)).await?;
@@ -64,6 +64,8 @@ async fn guards(server: &Database) -> Result<[f64; 2]> {
 
 async fn backlogs(deployment: &Deployment, rows: u32) -> Result<()> {
     let Deployment { source, target, cluster } = deployment;
+    // The manual requires this privilege on TiDB.
+    target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
     let tidb = StandIn::start(target.port(), &Switch::tidb_8()).await?;
     // It has MySQL read statements twice, which TiDB does not.
     tidb.set(Switch::ParseFirst, false);

@@ -51,7 +51,7 @@ pub fn explain(deployment: &Deployment) -> Result<()> {
         println!(
             "    mariadb -h 127.0.0.1 -P {} -u root -p'{}'    # the {what}",
             database.port(),
-            database.root_password()
+            database.password()
         );
     }
     Ok(())

@@ -8,7 +8,7 @@ mod writer;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
-use dm_tests::{Flavor, TaskFile, within};
+use dm_tests::{TaskFile, pairs, within};
 use serde_json::Value;
 
 use self::{ending::Signals, screen::Screen, writer::Writers};
@@ -35,7 +35,7 @@ pub async fn run(keep: bool) -> Result<bool> {
     let mut signals = Signals::listen()?;
     say("starting two MariaDB servers, three masters and two workers");
     let mut deployment = tokio::select! {
-        started = Deployment::start((Flavor::MariaDb, Flavor::MariaDb), 3, 2) => started?,
+        started = Deployment::start(pairs::MARIADB_TO_MARIADB, 3, 2) => started?,
         signal = signals.next() => bail!("ended by {signal}"),
     };
     let (outcome, ended) = tokio::select! {

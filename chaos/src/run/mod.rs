@@ -40,7 +40,7 @@ use self::{
 };
 
 pub use fault::{Fault, Scenario};
-pub use options::{Options, Target};
+pub use options::{Options, Sources, Target};
 
 /// Bound on starting everything, and on all checks together.
 const SETUP: Duration = Duration::from_secs(300);
@@ -108,7 +108,9 @@ async fn chaos(options: &Options, system: &mut System, left_out: Option<String>)
     let begun = tokio::time::Instant::now();
     let (mut findings, mut patience, mut distance) = (Vec::new(), CALM, None);
     while begun.elapsed() < options.time || nemesis.injected.len() < options.faults {
-        if let Some(now) = options.distance_at(begun.elapsed()).filter(|now| distance != Some(*now)) {
+        if let Some(now) =
+            options.distance_at(begun.elapsed(), nemesis.injected.len()).filter(|now| distance != Some(*now))
+        {
             distance = Some(now);
             system.cluster.network()?.set_round_trip(Duration::from_millis(now));
             timeline.note(format!("the masters are {now} ms apart"));

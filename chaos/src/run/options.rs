@@ -1,17 +1,76 @@
 //! Which run it is.
-use std::{path::PathBuf, time::Duration};
+use std::{fmt, path::PathBuf, str::FromStr, time::Duration};
 
-use clap::ValueEnum;
+use anyhow::{Error, Result};
+use dm_tests::Server;
 
 use super::fault::Scenario;
 
+/// The servers of the two sources.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Sources(pub [Server; 2]);
+
+impl Default for Sources {
+    fn default() -> Self {
+        Self([Server::MariaDb, Server::MySql80])
+    }
+}
+
+impl FromStr for Sources {
+    type Err = Error;
+
+    fn from_str(names: &str) -> Result<Self> {
+        let (first, second) = names.split_once(',').unwrap_or((names, names));
+        Ok(Self([Server::parse_source(first)?, Server::parse_source(second)?]))
+    }
+}
+
+impl fmt::Display for Sources {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{},{}", self.0[0], self.0[1])
+    }
+}
+
 /// What the workers write to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Target {
-    Mariadb,
-    Mysql,
-    /// A MySQL behind a proxy with TiDB's manners.
+    Server(Server),
+    /// A MySQL server behind a proxy that behaves like TiDB.
     TidbStandIn,
+}
+
+impl Target {
+    const STAND_IN: &str = "tidb-stand-in";
+
+    /// The server that stores the rows.
+    pub fn server(self) -> Server {
+        match self {
+            Self::Server(server) => server,
+            Self::TidbStandIn => Server::MySql84,
+        }
+    }
+}
+
+impl FromStr for Target {
+    type Err = Error;
+
+    fn from_str(name: &str) -> Result<Self> {
+        if name == Self::STAND_IN {
+            return Ok(Self::TidbStandIn);
+        }
+        Server::parse_target(name)
+            .map(Self::Server)
+            .map_err(|error| anyhow::anyhow!("{error}, {}", Self::STAND_IN))
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Server(server) => server.fmt(f),
+            Self::TidbStandIn => f.write_str(Self::STAND_IN),
+        }
+    }
 }
 
 /// What to do.
@@ -19,13 +78,14 @@ pub enum Target {
 pub struct Options {
     pub scenario: Scenario,
     pub seed: u64,
+    pub sources: Sources,
     /// The target's server.
     pub target: Target,
     /// Time in which faults are injected.
     pub time: Duration,
     /// The run goes on past its time until so many faults were injected.
     pub faults: usize,
-    /// Round trips between the masters in milliseconds, each for an equal share of the time.
+    /// Round trips between the masters in milliseconds, each for an equal share of the run.
     pub distances: Vec<u64>,
     /// The round trip to the target in milliseconds.
     pub target_distance: Option<u64>,
@@ -37,14 +97,9 @@ impl Options {
     /// The command that repeats a run.
     pub fn command(&self) -> String {
         let minutes = self.time.as_secs_f64() / 60.0;
-        let target = match self.target {
-            Target::Mariadb => "",
-            Target::Mysql => " --target mysql",
-            Target::TidbStandIn => " --target tidb-stand-in",
-        };
         let mut command = format!(
-            "dm-chaos run --scenario {} --seed {} --minutes {minutes}{target}",
-            self.scenario.name, self.seed
+            "dm-chaos run --scenario {} --seed {} --minutes {minutes} --sources {} --target {}",
+            self.scenario.name, self.seed, self.sources, self.target
         );
         if self.faults > 0 {
             command += &format!(" --faults {}", self.faults);
@@ -59,9 +114,13 @@ impl Options {
         command
     }
 
-    /// The round trip between the masters so long after the beginning.
-    pub fn distance_at(&self, elapsed: Duration) -> Option<u64> {
-        let share = elapsed.as_millis() * self.distances.len() as u128 / self.time.as_millis().max(1);
+    /// The round trip between the masters after so much time and so many faults. A run ends when it has reached both its time
+    /// and its number of faults, so the one that is further from its end decides.
+    pub fn distance_at(&self, elapsed: Duration, injected: usize) -> Option<u64> {
+        let shares = self.distances.len() as u128;
+        let by_time = (elapsed.as_millis() * shares).checked_div(self.time.as_millis());
+        let by_faults = (injected as u128 * shares).checked_div(self.faults as u128);
+        let share = by_time.into_iter().chain(by_faults).min().unwrap_or(0);
         usize::try_from(share).ok().and_then(|n| self.distances.get(n)).or(self.distances.last()).copied()
     }
 }

@@ -1,6 +1,6 @@
 //! A source whose address leads to another server: a replica that has all of its transactions.
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Database, Flavor, within};
+use dm_tests::{Database, Flavor, Server, within};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::patience::CALM;
@@ -19,8 +19,8 @@ pub async fn to_replica(source: &mut Database) -> Result<()> {
     source.kill9()?;
     drop(last);
     let (stop, reset) = match source.flavor() {
-        Flavor::MySql => ("STOP REPLICA", "RESET REPLICA ALL"),
-        Flavor::MariaDb => ("STOP SLAVE", "RESET SLAVE ALL"),
+        Flavor::MySql if source.server() != Server::MySql57 => ("STOP REPLICA", "RESET REPLICA ALL"),
+        _ => ("STOP SLAVE", "RESET SLAVE ALL"),
     };
     for sql in [stop, reset] {
         within(CALM, sql, at_replica.query_drop(sql)).await?;
@@ -35,8 +35,15 @@ pub async fn to_replica(source: &mut Database) -> Result<()> {
 
 /// Replicates from where the copy was made.
 async fn follow(replica: &mut Conn, source: &Database) -> Result<()> {
-    let (port, password) = (source.port(), source.root_password());
+    let (port, password) = (source.port(), source.password());
     let statements = match source.flavor() {
+        Flavor::MySql if source.server() == Server::MySql57 => vec![
+            format!(
+                "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT={port}, MASTER_USER='root', \
+                 MASTER_PASSWORD='{password}', MASTER_AUTO_POSITION=1"
+            ),
+            "START SLAVE".to_owned(),
+        ],
         Flavor::MySql => vec![
             format!(
                 "CHANGE REPLICATION SOURCE TO SOURCE_HOST='127.0.0.1', SOURCE_PORT={port}, SOURCE_USER='root', \

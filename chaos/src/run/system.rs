@@ -3,8 +3,8 @@ use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Disk, Flavor, Network, Proxy, SourceFile, StandIn,
-    Switch, TaskFile, Workload, WorkloadOptions, clocks_can_move, free_port, wait_until, within,
+    Cluster, ClusterOptions, Database, DatabaseOptions, Disk, Network, Proxy, Server, SourceFile, StandIn,
+    Switch, TARGET_USER, TaskFile, Workload, WorkloadOptions, clocks_can_move, free_port, wait_until, within,
 };
 use mysql_async::prelude::Queryable;
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
@@ -39,7 +39,7 @@ pub struct Origin {
     pub way: Proxy,
 }
 
-/// Two sources (MariaDB and MySQL; the second one's ledger has no unique key), one target, three masters and
+/// Two sources (the second one's ledger has no unique key), one target, three masters and
 /// three workers, with a proxy in each way that can break.
 pub struct System {
     // First: it goes before the databases that it talks to.
@@ -94,10 +94,12 @@ impl System {
         for (n, port) in ports.iter().enumerate() {
             sessions.push((format!("w{}", n + 1), Proxy::start_on(host, *port).await?));
         }
-        let flavor = if kind == Target::Mariadb { Flavor::MariaDb } else { Flavor::MySql };
-        let target = Database::start(flavor, DatabaseOptions::default()).await.context("the target")?;
+        let target =
+            Database::start(kind.server(), DatabaseOptions::default()).await.context("the target")?;
         let switches = [Switch::tidb_8(), vec![Switch::CommitConflicts]].concat();
         let stand_in = if kind == Target::TidbStandIn {
+            // The manual requires this privilege on TiDB.
+            target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
             Some(StandIn::start(target.port(), &switches).await?)
         } else {
             None
@@ -107,15 +109,15 @@ impl System {
             to_target.set_distance(Duration::from_millis(distance));
         }
         let mut origins = Vec::new();
-        for (n, flavor) in [Flavor::MariaDb, Flavor::MySql].into_iter().enumerate() {
+        for (n, server) in options.sources.0.into_iter().enumerate() {
             // Small files: some are always there that may be purged.
             let options = DatabaseOptions::default().line("max-binlog-size=1M");
-            let options = match flavor {
-                // A replica of it can take its place.
-                Flavor::MariaDb => options.line("log-slave-updates=1"),
-                Flavor::MySql => options,
+            let options = match server {
+                Server::MySql80 | Server::MySql84 | Server::MySql97 => options,
+                // A replica can take the source's place only if it logs what it applies. MySQL does so by default since 8.0.
+                _ => options.line("log-slave-updates=1"),
             };
-            let database = Database::start(flavor, options).await.context("a source")?;
+            let database = Database::start(server, options).await.context("a source")?;
             let (id, schema) = (format!("source-{}", n + 1), format!("work{}", n + 1));
             let mut conn = database.conn().await?;
             conn.query_drop(format!("CREATE DATABASE {schema}")).await?;

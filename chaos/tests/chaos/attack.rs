@@ -6,7 +6,7 @@ use dm_chaos::{
     deployment::{Deployment, SOURCE, TASK},
     probe::create_table,
 };
-use dm_tests::{Authority, ClusterOptions, DatabaseOptions, Flavor, Program, Scratch, replace};
+use dm_tests::{Authority, ClusterOptions, DatabaseOptions, Program, Scratch, pairs, replace};
 
 use crate::scene::{LONG, dm_chaos};
 
@@ -45,7 +45,7 @@ async fn attack(
     let text = std::fs::read_to_string(&printed)?;
     println!("{text}");
     let ended = ended.with_context(|| text.clone())?;
-    ensure!(!text.contains(deployment.source.root_password()), "a password is printed");
+    ensure!(!text.contains(deployment.source.password()), "a password is printed");
     Ok((ended.code(), text))
 }
 
@@ -59,8 +59,7 @@ async fn a_users_own_cluster_is_attacked() -> Result<()> {
     let certificates = Some(certificates.path().to_owned());
     let cluster = ClusterOptions { masters: 3, workers: 2, certificates, ..ClusterOptions::default() };
     let deployment =
-        Deployment::start_cluster((Flavor::MariaDb, Flavor::MariaDb), cluster, DatabaseOptions::default())
-            .await?;
+        Deployment::start_cluster(pairs::MARIADB_TO_MARIADB, cluster, DatabaseOptions::default()).await?;
     // A pattern that matches no table yet is a warning.
     deployment.source.run(&[&format!("CREATE DATABASE {SCHEMA}")]).await?;
     let mut conn = deployment.source.conn().await?;
@@ -86,7 +85,7 @@ async fn a_users_own_cluster_is_attacked() -> Result<()> {
         "[faults]\nlose-a-row = '''mariadb --no-defaults --protocol=tcp -h127.0.0.1 -P{} -uroot -p{} -e 'DELETE FROM \
          {SCHEMA}.ledger ORDER BY writer, serial LIMIT 1' '''\n",
         deployment.target.port(),
-        deployment.target.root_password()
+        deployment.target.password()
     );
     let (code, text) = attack(&deployment, "broken", &lose, "10").await?;
     ensure!(code == Some(1) && text.contains("at the target: writer"), "{text}");

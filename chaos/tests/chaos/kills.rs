@@ -1,13 +1,13 @@
 //! Members killed and frozen.
 
 use anyhow::{Result, ensure};
-use dm_tests::Flavor;
+use dm_tests::{Pair, pairs};
 
 use crate::pause::FENCED;
 use crate::scene::{Scene, Setup, bounded};
 
-async fn leader_killed(source: Flavor, target: Flavor) -> Result<()> {
-    let mut scene = Scene::start(Setup { source, target, masters: 3, ..Setup::default() }).await?;
+async fn leader_killed(servers: Pair) -> Result<()> {
+    let mut scene = Scene::start(Setup { servers, masters: 3, ..Setup::default() }).await?;
     let outcome = bounded(scene.left(), async {
         let owner = scene.owner().await?;
         let old = scene.deployment.cluster.leader().await?;
@@ -29,12 +29,12 @@ async fn leader_killed(source: Flavor, target: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leader_killed_mariadb() -> Result<()> {
-    leader_killed(Flavor::MariaDb, Flavor::MariaDb).await
+async fn leader_killed_from_mysql_57_to_80() -> Result<()> {
+    leader_killed(pairs::MYSQL_57_TO_80).await
 }
 
-async fn worker_killed(source: Flavor, target: Flavor) -> Result<()> {
-    let mut scene = Scene::start(Setup { source, target, ..Setup::default() }).await?;
+async fn worker_killed(servers: Pair) -> Result<()> {
+    let mut scene = Scene::start(Setup { servers, ..Setup::default() }).await?;
     let outcome = bounded(scene.left(), async {
         for _ in 0..2 {
             let (old, owner) = (scene.deployment.worker().await?, scene.owner().await?);
@@ -53,19 +53,20 @@ async fn worker_killed(source: Flavor, target: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn worker_killed_mariadb() -> Result<()> {
-    worker_killed(Flavor::MariaDb, Flavor::MariaDb).await
+async fn worker_killed_from_mariadb_to_mariadb() -> Result<()> {
+    worker_killed(pairs::MARIADB_TO_MARIADB).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn worker_killed_mysql() -> Result<()> {
-    worker_killed(Flavor::MySql, Flavor::MySql).await
+async fn worker_killed_from_mysql_80_to_84() -> Result<()> {
+    worker_killed(pairs::MYSQL_80_TO_84).await
 }
 
 /// Frozen for longer than the lease, thawed when another one has long been at work; then needed again.
 #[tokio::test(flavor = "multi_thread")]
-async fn worker_frozen_and_thawed() -> Result<()> {
-    let mut scene = Scene::start(Setup { masters: 3, ..Setup::default() }).await?;
+async fn worker_frozen_and_thawed_from_mysql_80_to_57() -> Result<()> {
+    let mut scene =
+        Scene::start(Setup { servers: pairs::MYSQL_80_TO_57, masters: 3, ..Setup::default() }).await?;
     let outcome = bounded(scene.left(), async {
         let (old, owner) = (scene.deployment.worker().await?, scene.owner().await?);
         scene.freeze_unaware(&old)?;

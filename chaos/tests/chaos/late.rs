@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use dm_chaos::deployment::TASK;
-use dm_tests::{Database, Flavor, compare_databases};
+use dm_tests::{Database, Flavor, Pair, compare_databases, pairs};
 
 use crate::pause::{FENCED, REFUSED};
 use crate::scene::{SCHEMA, Scene, Setup, bounded};
@@ -119,8 +119,8 @@ impl Scene {
     }
 }
 
-async fn refused(source: Flavor, target: Flavor) -> Result<bool> {
-    let mut scene = Scene::start(Setup { source, target, ..setup(FENCE_ALONE) }).await?;
+async fn refused(servers: Pair) -> Result<bool> {
+    let mut scene = Scene::start(Setup { servers, ..setup(FENCE_ALONE) }).await?;
     let outcome = bounded(scene.left(), async {
         let thawed = scene.late_packet().await?;
         if thawed.too_late() {
@@ -143,12 +143,12 @@ async fn refused(source: Flavor, target: Flavor) -> Result<bool> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn late_packet_is_refused_by_mariadb() -> Result<()> {
-    in_time(async || refused(Flavor::MariaDb, Flavor::MariaDb).await).await
+    in_time(async || refused(pairs::MARIADB_TO_MARIADB).await).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn late_packet_is_refused_by_mysql() -> Result<()> {
-    in_time(async || refused(Flavor::MySql, Flavor::MySql).await).await
+async fn late_packet_is_refused_from_mysql_84_to_80() -> Result<()> {
+    in_time(async || refused(pairs::MYSQL_84_TO_80).await).await
 }
 
 /// The product as it is: the packet meets a connection that the new owner has killed.

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use dm_chaos::deployment::{Deployment, SOURCE, TASK};
-use dm_tests::{Flavor, SourceFile, TaskFile, Workload, WorkloadOptions, wait_until};
+use dm_tests::{SourceFile, TaskFile, Workload, WorkloadOptions, pairs, wait_until};
 
 const LONG: Duration = Duration::from_secs(120);
 /// Slow enough that everybody dies in the middle of it.
@@ -70,7 +70,7 @@ async fn everybody_dies_once(deployment: &mut Deployment) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_and_worker_die_while_tables_are_copied() -> Result<()> {
-    let mut deployment = Deployment::start((Flavor::MariaDb, Flavor::MariaDb), 3, 2).await?;
+    let mut deployment = Deployment::start(pairs::MARIADB_TO_MARIADB, 3, 2).await?;
     let ended = everybody_dies_once(&mut deployment).await;
     if ended.is_err() {
         deployment.cluster.keep();

@@ -9,20 +9,18 @@ use serde_json::Value as Json;
 
 use crate::scene::dm_chaos;
 
-/// Starting, checking and ending take so long at most, and faults that come after their time.
-const REST: Duration = Duration::from_secs(6 * 60);
+const RUN_TIMEOUT: Duration = Duration::from_secs(9 * 60);
 
-/// Runs it; gives the exit code, what was printed, and the report.
+/// Injects a number of faults, and returns the exit code, the output and the report.
 async fn run(
     scenario: &str,
     seed: u64,
-    time: Duration,
+    faults: usize,
     more: &[&str],
     broken: &str,
 ) -> Result<(Option<i32>, String, Json)> {
     let scratch = Scratch::new("chaos-run")?;
     let (printed, out) = (scratch.path().join("printed"), scratch.path().join("report"));
-    let minutes = time.as_secs_f64() / 60.0;
     let mut process = Program::new(dm_chaos())
         .args([
             "run",
@@ -30,8 +28,9 @@ async fn run(
             scenario,
             "--seed",
             &seed.to_string(),
-            "--minutes",
-            &minutes.to_string(),
+            "--minutes=0",
+            "--faults",
+            &faults.to_string(),
             "--out",
         ])
         .arg(&out)
@@ -39,7 +38,7 @@ async fn run(
         .env("RAFT_DM_BROKEN", broken)
         .output_to(&printed)
         .start()?;
-    let ended = process.wait_ended(time + REST).await;
+    let ended = process.wait_ended(RUN_TIMEOUT).await;
     let text = String::from_utf8_lossy(&std::fs::read(&printed)?).into_owned();
     let ended = ended.with_context(|| text.clone())?;
     let report = std::fs::read(out.join("report.json")).with_context(|| text.clone())?;
@@ -50,18 +49,16 @@ async fn run(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn faults_of_workers_find_nothing_at_the_stand_in_for_tidb() -> Result<()> {
-    let (code, text, report) =
-        run("worker", 4000, Duration::from_secs(45), &["--target=tidb-stand-in", "--faults=2"], "").await?;
+    let (code, text, report) = run("worker", 4000, 4, &["--target=tidb-stand-in"], "").await?;
     ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
     ensure!(report["injected"][1].is_object() && report["summary"]["ddls"].as_u64() > Some(10), "{text}");
     Ok(())
 }
 
-/// Three minutes of everything, and 15 faults however slow the machine is. Longer: `dm-chaos run --minutes 30`.
+/// Faults of every part. For a longer run: `dm-chaos run --minutes 30`.
 #[tokio::test(flavor = "multi_thread")]
 async fn mixed_faults_find_nothing() -> Result<()> {
-    let (code, text, report) =
-        run("mixed", 20_261_125, Duration::from_secs(3 * 60), &["--faults=15"], "").await?;
+    let (code, text, report) = run("mixed", 20_261_125, 15, &[], "").await?;
     println!("{text}");
     ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
     let injected = report["injected"].as_array().context("no faults")?;
@@ -84,15 +81,25 @@ async fn mixed_faults_find_nothing() -> Result<()> {
     Ok(())
 }
 
-/// As many faults between masters as 75 seconds have room for, at three distances. All of their kinds: `dm-chaos run --scenario masters --minutes 6`.
+/// Two faults between masters at each of three distances. For all kinds of fault: `dm-chaos run --scenario masters --minutes 6`.
 #[tokio::test(flavor = "multi_thread")]
 async fn faults_between_masters_find_nothing() -> Result<()> {
-    let (code, text, report) =
-        run("masters", 4, Duration::from_secs(75), &["--faults=4", "--distances=0,30,200"], "").await?;
+    let (code, text, report) = run(
+        "masters",
+        4,
+        6,
+        &["--distances=0,30,200", "--sources=mysql-5.7,mariadb", "--target=mysql-8.0"],
+        "",
+    )
+    .await?;
     println!("{text}");
     ensure!(code == Some(0) && report["findings"] == Json::Array(Vec::new()), "{text}");
+    ensure!(
+        text.contains("--sources mysql-5.7,mariadb --target mysql-8.0") && text.contains("are 200 ms apart"),
+        "{text}"
+    );
     let injected = report["injected"].as_array().context("no faults")?;
-    ensure!(injected.len() >= 4, "only {} faults", injected.len());
+    ensure!(injected.len() >= 6, "only {} faults", injected.len());
     ensure!(injected.iter().all(|i| i["first_row"].is_number()), "{injected:#?}");
     Ok(())
 }
@@ -103,7 +110,7 @@ async fn faults_between_masters_find_nothing() -> Result<()> {
 async fn rows_that_come_twice_are_found() -> Result<()> {
     let broken = "no_epoch,no_seq,no_kill,no_ddl_kill,no_ddl_wait";
     for seed in 6..9 {
-        let (code, text, report) = run("worker-asleep", seed, Duration::from_secs(40), &[], broken).await?;
+        let (code, text, report) = run("worker-asleep", seed, 4, &[], broken).await?;
         println!("{text}");
         let findings = report["findings"].as_array().context("no findings")?;
         ensure!(code == Some(i32::from(!findings.is_empty())), "exit code {code:?}: {text}");

@@ -8,8 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use dm_chaos::deployment::{Deployment, SOURCE, TASK};
 use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Flush, Network, Proxy, Scratch, SourceFile,
-    TaskFile, Workload, WorkloadOptions, check_workload, free_port, wait_until, wait_until_value, within,
+    Cluster, ClusterOptions, Database, DatabaseOptions, Flush, Network, Pair, Proxy, Scratch, SourceFile,
+    TaskFile, Workload, WorkloadOptions, check_workload, free_port, pairs, wait_until, wait_until_value,
+    within,
 };
 use mysql_async::prelude::Queryable as _;
 
@@ -19,8 +20,10 @@ pub const SCHEMA: &str = "work";
 pub const LONG: Duration = Duration::from_secs(90);
 /// Bound on a whole scene, which takes less than a minute: a scene that hangs says what its processes said last.
 const SCENE: Duration = Duration::from_secs(8 * 60);
-/// What the writers try to keep up over four connections; at least 500 are wanted.
+/// The writers' full rate, over four connections.
 const TPS: u32 = 600;
+/// The transactions that are written at the full rate when a step of a scene ends, so that the next fault meets them.
+const BURST: u64 = 100;
 /// Newest serial of each writer.
 const SERIALS: &str = "SELECT writer, MAX(serial) FROM work.ledger GROUP BY writer ORDER BY writer";
 
@@ -34,8 +37,7 @@ pub fn dm_chaos() -> PathBuf {
 
 /// What a scene consists of.
 pub struct Setup {
-    pub source: Flavor,
-    pub target: Flavor,
+    pub servers: Pair,
     pub masters: usize,
     /// The masters are in a network whose links can be cut.
     pub network: bool,
@@ -52,8 +54,7 @@ pub struct Setup {
 impl Default for Setup {
     fn default() -> Self {
         Self {
-            source: Flavor::MariaDb,
-            target: Flavor::MariaDb,
+            servers: pairs::MARIADB_TO_MARIADB,
             masters: 1,
             network: false,
             flush: Flush::Relaxed,
@@ -120,8 +121,8 @@ impl Scene {
         let at_target = DatabaseOptions { flush: setup.flush, ..DatabaseOptions::default() };
         let starting = async {
             tokio::try_join!(
-                Database::start(setup.source, DatabaseOptions::default()),
-                Database::start(setup.target, at_target),
+                Database::start(setup.servers.0, DatabaseOptions::default()),
+                Database::start(setup.servers.1, at_target),
                 Cluster::start_with(cluster),
             )
         };
@@ -160,8 +161,12 @@ impl Scene {
         task.target_port = self.proxy.port();
         self.deployment.start_on_lanes(&task).await?;
         self.deployment.wait_syncing(LONG).await?;
-        self.flow(500).await?;
-        self.deployment.wait_lanes(LONG).await
+        // Several lanes work only while transactions arrive faster than one lane applies them.
+        wait_until(LONG, "every lane to commit", async || {
+            self.flow(300).await?;
+            self.deployment.all_lanes_have_committed().await
+        })
+        .await
     }
 
     /// How long the scene may still take.
@@ -185,7 +190,9 @@ impl Scene {
             heap_in: 20,
             ..WorkloadOptions::default()
         };
-        self.load = Some(Workload::start(self.deployment.source.opts(), options).await?);
+        let load = Workload::start(self.deployment.source.opts(), options).await?;
+        load.slow_down_after(BURST);
+        self.load = Some(load);
         self.writing_since = Instant::now();
         Ok(())
     }
@@ -204,6 +211,7 @@ impl Scene {
     pub async fn flow(&self, transactions: u64) -> Result<()> {
         if let Some(load) = &self.load {
             let until = load.committed() + transactions;
+            load.slow_down_after(transactions);
             wait_until(LONG, "the writers to go on", async || Ok(load.committed() >= until)).await?;
         }
         let mut source = self.deployment.source.conn().await?;
@@ -217,7 +225,9 @@ impl Scene {
             );
             Ok(true)
         })
-        .await
+        .await?;
+        self.load.iter().for_each(|load| load.slow_down_after(BURST));
+        Ok(())
     }
 
     /// Runs one query with one value at the target.

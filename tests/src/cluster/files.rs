@@ -1,6 +1,6 @@
 //! Source and task files as a DM user writes them.
 
-use crate::{Database, Flavor};
+use crate::{Database, Flavor, SOURCE_USER, TARGET_USER};
 
 /// A source's configuration file.
 #[derive(Debug, Clone)]
@@ -20,14 +20,14 @@ pub struct SourceFile {
 }
 
 impl SourceFile {
-    /// A source of root with GTIDs.
+    /// A source with GTIDs, read with the documented privileges.
     pub fn new(id: &str, database: &Database) -> Self {
         Self {
             id: id.to_owned(),
             gtid: true,
             flavor: database.flavor(),
             port: database.port(),
-            user: ("root".to_owned(), database.root_password().to_owned()),
+            user: (SOURCE_USER.to_owned(), database.password().to_owned()),
             extra: Vec::new(),
         }
     }
@@ -69,13 +69,13 @@ pub struct TaskFile {
 }
 
 impl TaskFile {
-    /// A `task-mode: all` task from one source as root of the target.
+    /// A `task-mode: all` task from one source, with the documented privileges on the target.
     pub fn new(name: &str, source: &str, target: &Database, schemas: &[&str]) -> Self {
         Self {
             name: name.to_owned(),
             mode: "all".to_owned(),
             target_port: target.port(),
-            target_user: ("root".to_owned(), target.root_password().to_owned()),
+            target_user: (TARGET_USER.to_owned(), target.password().to_owned()),
             sources: vec![source.to_owned()],
             schemas: schemas.iter().map(|s| (*s).to_owned()).collect(),
             instance: Vec::new(),

@@ -5,11 +5,9 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::build::{Build, Flavor, Release, inner_path};
+use super::installation::Installation;
+use super::{Flavor, Server, accounts};
 use crate::Certificate;
-
-/// Root's password on every server of the tests.
-pub(super) const ROOT_PASSWORD: &str = "raft-dm-test";
 
 /// What a commit that was answered survives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,8 +25,6 @@ pub enum Flush {
 /// How to start a server.
 #[derive(Debug, Clone)]
 pub struct DatabaseOptions {
-    /// The version.
-    pub release: Release,
     /// GTIDs: MySQL `gtid_mode=ON` (else `OFF`), MariaDB `gtid_strict_mode=1` (else 0). On by default.
     pub gtid: bool,
     /// Whether there is a binlog (in ROW format with FULL images). On by default.
@@ -46,7 +42,6 @@ pub struct DatabaseOptions {
 impl Default for DatabaseOptions {
     fn default() -> Self {
         Self {
-            release: Release::Usual,
             gtid: true,
             binlog: true,
             flush: Flush::Relaxed,
@@ -66,20 +61,38 @@ impl DatabaseOptions {
     }
 }
 
-/// Writes `my.cnf` and the file that gives root a password into the server's folder.
+/// Options that shape the data directory, so a server has to start with those that its template was initialised with.
+pub(super) fn storage_options(server: Server) -> Vec<String> {
+    let (redo_log, character_set): (_, &[&str]) = match server {
+        // The builds of conda-forge default to utf8mb3; these are the vendor's defaults.
+        Server::MySql57 => ("32M", &["character-set-server=latin1", "collation-server=latin1_swedish_ci"]),
+        Server::MySql80 | Server::MySql84 | Server::MySql97 => {
+            ("64M", &["character-set-server=utf8mb4", "collation-server=utf8mb4_0900_ai_ci"])
+        }
+        Server::MariaDb105 | Server::MariaDb | Server::MariaDb118 => {
+            ("32M", &["character-set-server=utf8mb4"])
+        }
+    };
+    // Simulated instead of native asynchronous I/O: many concurrent servers exhaust the kernel's aio slots, and
+    // a frozen server must have no write in flight.
+    let mut options = vec![server.redo_log_size(redo_log), "innodb-use-native-aio=0".to_owned()];
+    options.extend(character_set.iter().map(|line| (*line).to_owned()));
+    options
+}
+
+/// Writes `my.cnf` and the file that creates the accounts into the server's directory.
 pub(super) fn write(
-    build: Build,
+    server: Server,
     options: &DatabaseOptions,
     server_id: u32,
     port: u16,
     dir: &Path,
 ) -> Result<()> {
-    let flavor = build.flavor;
-    let inner = inner_path(build, dir)?;
+    let flavor = server.flavor();
+    let installation = Installation::of(server)?;
+    let inner = installation.inner_path(dir)?;
     let inner = inner.display();
     fs::create_dir_all(dir.join("tmp"))?;
-    // Simulated instead of native asynchronous I/O: many servers side by side exhaust the kernel's aio slots, and
-    // a frozen server must have no write in flight.
     let mut lines = vec![
         "[mysqld]".to_owned(),
         format!("datadir={inner}/data"),
@@ -94,13 +107,11 @@ pub(super) fn write(
         format!("server-id={server_id}"),
         "bind-address=127.0.0.1".to_owned(),
         "skip-name-resolve".to_owned(),
-        "character-set-server=utf8mb4".to_owned(),
         "max-connections=400".to_owned(),
         // Instead of a day: whoever waits for a table that nobody lets go of is told so.
         "lock-wait-timeout=60".to_owned(),
         "max-allowed-packet=64M".to_owned(),
         "innodb-buffer-pool-size=96M".to_owned(),
-        "innodb-use-native-aio=0".to_owned(),
         "performance-schema=OFF".to_owned(),
         "secure-file-priv=".to_owned(),
     ];
@@ -110,10 +121,11 @@ pub(super) fn write(
         Flush::Lossy => "innodb-flush-log-at-trx-commit=0 sync-binlog=0 innodb-doublewrite=0",
         Flush::Durable => "innodb-flush-log-at-trx-commit=1 sync-binlog=1",
     }));
-    lines.extend(lines_of(match flavor {
-        Flavor::MySql => "mysqlx=0 innodb-redo-log-capacity=64M loose-log-error-verbosity=3",
-        Flavor::MariaDb => "innodb-log-file-size=32M",
-    }));
+    lines.extend(storage_options(server));
+    lines.extend(installation.path_options());
+    if flavor == Flavor::MySql {
+        lines.extend(lines_of("loose-mysqlx=0 log-error-verbosity=3"));
+    }
     if options.binlog {
         lines.extend(lines_of("log-bin=binlog binlog-format=ROW binlog-row-image=FULL"));
     } else {
@@ -134,19 +146,6 @@ pub(super) fn write(
     }
     lines.extend(options.extra.iter().cloned());
     fs::write(dir.join("my.cnf"), lines.join("\n") + "\n")?;
-
-    // Run at each start: a restored copy of the data gets the password too. One statement per line.
-    let user = "'root'@'127.0.0.1'";
-    let password = ROOT_PASSWORD;
-    fs::write(
-        dir.join("init.sql"),
-        format!(
-            "SET SESSION sql_log_bin=0;\n\
-             CREATE USER IF NOT EXISTS {user};\n\
-             ALTER USER {user} IDENTIFIED BY '{password}';\n\
-             GRANT ALL PRIVILEGES ON *.* TO {user} WITH GRANT OPTION;\n\
-             ALTER USER 'root'@'localhost' IDENTIFIED BY '{password}';\n"
-        ),
-    )?;
+    fs::write(dir.join("init.sql"), accounts::init_file())?;
     Ok(())
 }

@@ -4,10 +4,9 @@ use std::fs;
 
 use anyhow::{Context as _, Result, bail};
 
-use super::Database;
-use super::DatabaseOptions;
-use super::build::inner_path;
-use super::template::{copy_tree, forget_identity, instances_dir, tool};
+use super::installation::Installation;
+use super::template::{copy_tree, forget_identity, instances_dir};
+use super::{Database, DatabaseOptions, Flavor};
 use crate::Scratch;
 
 /// A copy of a data folder as it was at one moment; removed when dropped.
@@ -20,19 +19,23 @@ impl Database {
     /// The server's own program that prints its whole binlog, with the rows as comments; it shares no code with us.
     pub fn binlog_reader(&self) -> Result<Vec<String>> {
         let data = self.scratch.path().join("data");
+        let installation = Installation::of(self.server)?;
         let mut files = Vec::new();
         for entry in fs::read_dir(&data)? {
             let path = entry?.path();
             let name = path.file_name().and_then(|n| n.to_str()).unwrap_or_default();
             if name.strip_prefix("binlog.").is_some_and(|n| n.parse::<u64>().is_ok()) {
-                files.push(inner_path(self.build(), &path)?.display().to_string());
+                files.push(installation.inner_path(&path)?.display().to_string());
             }
         }
         files.sort();
         if files.is_empty() {
             bail!("no binlog files in {}", data.display());
         }
-        let mut words = tool(self.build(), ("mariadb-binlog", "/usr/bin/mysqlbinlog"))?;
+        let mut words = installation.command(match self.flavor() {
+            Flavor::MySql => "mysqlbinlog",
+            Flavor::MariaDb => "mariadb-binlog",
+        })?;
         words.extend(["--base64-output=DECODE-ROWS".to_owned(), "--verbose".to_owned()]);
         words.extend(files);
         Ok(words)
@@ -41,7 +44,8 @@ impl Database {
     /// Copies the data folder. A running server is frozen meanwhile and thawed afterwards: the copy is what a
     /// `kill -9` at that moment would have left.
     pub fn copy_datadir(&mut self) -> Result<DataCopy> {
-        let copy = DataCopy { scratch: Scratch::new_in(&instances_dir(self.build())?, "copy")? };
+        let copy =
+            DataCopy { scratch: Scratch::new_in(&instances_dir(self.server, self.options.flush)?, "copy")? };
         let running = self.is_running()?;
         if running {
             self.freeze()?;
@@ -57,7 +61,7 @@ impl Database {
     pub async fn start_copy(&self, copy: DataCopy) -> Result<Self> {
         forget_identity(&copy.scratch.path().join("data"))?;
         let options = DatabaseOptions { server_id: None, ..self.options.clone() };
-        Self::start_in(self.flavor, options, copy.scratch).await
+        Self::start_in(self.server, options, copy.scratch).await
     }
 
     /// Replaces the data folder of a stopped or killed server by a copy; [`Database::restart`] starts from it.

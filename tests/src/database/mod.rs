@@ -1,8 +1,10 @@
 //! One real database server.
 
-mod build;
+mod accounts;
 mod config;
 mod datadir;
+mod installation;
+mod server;
 mod template;
 
 use std::path::{Path, PathBuf};
@@ -13,11 +15,14 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts, OptsBuilder};
 use rand::RngExt as _;
 
-pub use build::{Flavor, Release};
+pub use accounts::{
+    SOURCE_GLOBAL_PRIVILEGES, SOURCE_PRIVILEGES, SOURCE_USER, TARGET_PRIVILEGES, TARGET_USER,
+};
 pub use config::{DatabaseOptions, Flush};
 pub use datadir::DataCopy;
+pub use server::{Flavor, Server, ServerChoice};
 
-use self::{build::Build, config::ROOT_PASSWORD};
+use self::accounts::PASSWORD;
 use crate::{Running, Scratch, free_port};
 
 /// How long a server may take to start; crash recovery on a loaded machine is the slowest case.
@@ -34,7 +39,7 @@ const STOP: Duration = Duration::from_secs(120);
 /// A real server with a data folder of its own, on a free port of 127.0.0.1; killed and removed when dropped.
 #[derive(Debug)]
 pub struct Database {
-    flavor: Flavor,
+    server: Server,
     options: DatabaseOptions,
     server_id: u32,
     port: u16,
@@ -44,19 +49,23 @@ pub struct Database {
 }
 
 impl Database {
-    /// Starts a new empty server and waits until it answers.
-    pub async fn start(flavor: Flavor, options: DatabaseOptions) -> Result<Self> {
-        let build = Build { flavor, release: options.release };
-        let base = template::instances_dir(build)?;
-        let scratch = Scratch::new_in(&base, flavor.name())?;
-        template::copy_to(build, &scratch.path().join("data"))?;
-        Self::start_in(flavor, options, scratch).await
+    /// Starts a new empty server and waits until it answers. A [`Flavor`] selects its default source version.
+    pub async fn start(server: impl ServerChoice, options: DatabaseOptions) -> Result<Self> {
+        let server = server.as_source();
+        let scratch = Scratch::new_in(&template::instances_dir(server, options.flush)?, server.name())?;
+        template::copy_to(server, &scratch.path().join("data"))?;
+        Self::start_in(server, options, scratch).await
+    }
+
+    /// Like [`Self::start`], but a [`Flavor`] selects its default target version.
+    pub async fn start_target(server: impl ServerChoice, options: DatabaseOptions) -> Result<Self> {
+        Self::start(server.as_target(), options).await
     }
 
     /// Starts a server on the data in a scratch folder.
-    async fn start_in(flavor: Flavor, options: DatabaseOptions, scratch: Scratch) -> Result<Self> {
+    async fn start_in(server: Server, options: DatabaseOptions, scratch: Scratch) -> Result<Self> {
         let server_id = options.server_id.unwrap_or_else(|| rand::rng().random_range(1_000..2_000_000_000));
-        let mut database = Self { flavor, options, server_id, port: free_port(), process: None, scratch };
+        let mut database = Self { server, options, server_id, port: free_port(), process: None, scratch };
         for _ in 0..5 {
             match database.launch().await {
                 Ok(()) => return Ok(database),
@@ -67,16 +76,17 @@ impl Database {
                 }
             }
         }
-        bail!("{} lost the race for a port five times", flavor.name())
+        bail!("{server} lost the race for a port five times")
     }
 
-    /// Which server this is.
+    /// The server's family.
     pub fn flavor(&self) -> Flavor {
-        self.flavor
+        self.server.flavor()
     }
 
-    fn build(&self) -> Build {
-        Build { flavor: self.flavor, release: self.options.release }
+    /// The server's version.
+    pub fn server(&self) -> Server {
+        self.server
     }
 
     /// Its port on 127.0.0.1; the same after a restart.
@@ -89,14 +99,19 @@ impl Database {
         self.server_id
     }
 
-    /// The password of `root`@`127.0.0.1`, who has all privileges.
-    pub fn root_password(&self) -> &'static str {
-        ROOT_PASSWORD
+    /// The password of `root`@`127.0.0.1`, who has all privileges, and of [`SOURCE_USER`] and [`TARGET_USER`].
+    pub fn password(&self) -> &'static str {
+        PASSWORD
     }
 
     /// Its Unix socket, as seen from outside the MySQL root.
     pub fn socket(&self) -> PathBuf {
         self.scratch.path().join("sock")
+    }
+
+    /// Its scratch directory, as the server itself sees it.
+    pub fn inner_dir(&self) -> Result<PathBuf> {
+        installation::Installation::of(self.server)?.inner_path(self.dir())
     }
 
     /// Its error log.
@@ -111,7 +126,7 @@ impl Database {
 
     /// Connection options of root over TCP.
     pub fn opts(&self) -> Opts {
-        self.opts_for("root", ROOT_PASSWORD)
+        self.opts_for("root", PASSWORD)
     }
 
     /// Connection options of a user over TCP.
@@ -132,14 +147,14 @@ impl Database {
 
     /// `mysql://root:...@127.0.0.1:port/?prefer_socket=false`.
     pub fn url(&self) -> String {
-        format!("mysql://root:{ROOT_PASSWORD}@127.0.0.1:{}/?prefer_socket=false", self.port)
+        format!("mysql://root:{PASSWORD}@127.0.0.1:{}/?prefer_socket=false", self.port)
     }
 
     /// A new connection of root.
     pub async fn conn(&self) -> Result<Conn> {
         let connected = tokio::time::timeout(CONNECT, Conn::new(self.opts())).await;
-        let connected = connected.with_context(|| format!("{} does not answer", self.flavor.name()))?;
-        connected.with_context(|| format!("cannot connect to {}", self.flavor.name()))
+        let connected = connected.with_context(|| format!("{} does not answer", self.server))?;
+        connected.with_context(|| format!("cannot connect to {}", self.server))
     }
 
     /// Runs statements one after the other on a new connection of root.
@@ -147,8 +162,8 @@ impl Database {
         let mut conn = self.conn().await?;
         for sql in statements {
             let done = tokio::time::timeout(STATEMENT, conn.query_drop(*sql)).await;
-            let done = done.with_context(|| format!("{} does not answer: {sql}", self.flavor.name()))?;
-            done.with_context(|| format!("{}: {sql}", self.flavor.name()))?;
+            let done = done.with_context(|| format!("{} does not answer: {sql}", self.server))?;
+            done.with_context(|| format!("{}: {sql}", self.server))?;
         }
         conn.disconnect().await?;
         Ok(())
@@ -182,7 +197,7 @@ impl Database {
     pub fn kill9(&mut self) -> Result<()> {
         match self.process.take() {
             Some(mut process) => process.kill9(),
-            None => bail!("{} does not run", self.flavor.name()),
+            None => bail!("{} does not run", self.server),
         }
     }
 
@@ -190,7 +205,7 @@ impl Database {
     pub async fn stop(&mut self) -> Result<()> {
         match self.process.take() {
             Some(mut process) => process.stop(STOP).await.map(drop),
-            None => bail!("{} does not run", self.flavor.name()),
+            None => bail!("{} does not run", self.server),
         }
     }
 
@@ -224,18 +239,18 @@ impl Database {
     }
 
     fn running(&self) -> Result<&Running> {
-        self.process.as_ref().with_context(|| format!("{} does not run", self.flavor.name()))
+        self.process.as_ref().with_context(|| format!("{} does not run", self.server))
     }
 
     /// Writes `my.cnf`, starts the process and waits until root can connect.
     async fn launch(&mut self) -> Result<()> {
-        config::write(self.build(), &self.options, self.server_id, self.port, self.scratch.path())?;
-        let program = template::server(self.build(), self.scratch.path())?;
+        config::write(self.server, &self.options, self.server_id, self.port, self.scratch.path())?;
+        let program = template::server_program(self.server, self.scratch.path())?;
         let mut process = program.output_to(self.scratch.path().join("output.log")).start()?;
         let end = Instant::now() + START;
         loop {
             if let Some(status) = process.try_ended()? {
-                bail!("{} ended at start, {status}:\n{}", self.flavor.name(), self.log_tail());
+                bail!("{} ended at start, {status}:\n{}", self.server, self.log_tail());
             }
             // Another program may have been given the port meanwhile; one that waits for its client to speak first would
             // be waited for in vain, and another test's server has the same password.
@@ -249,11 +264,7 @@ impl Database {
                 Err(_) => anyhow!("connected to port {}, but nothing is said there", self.port),
             };
             if Instant::now() >= end {
-                bail!(
-                    "{} does not answer after {START:?}: {error:#}\n{}",
-                    self.flavor.name(),
-                    self.log_tail()
-                );
+                bail!("{} does not answer after {START:?}: {error:#}\n{}", self.server, self.log_tail());
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }

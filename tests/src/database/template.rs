@@ -1,4 +1,4 @@
-//! The two servers' programs, and initialised data folders that are made once and copied.
+//! Initialised data directories, which are created once for each server version and then copied.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -8,14 +8,20 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, Result, bail};
 
-use super::build::{Build, Flavor, inner_path};
+use super::installation::Installation;
+use super::{Flavor, Flush, Server, config};
+use crate::Program;
 use crate::scratch::sweep;
-use crate::{Program, cache_dir};
 
-/// The folder that the servers' scratch folders are in; where they have a root it lies inside.
-pub(super) fn instances_dir(build: Build) -> Result<PathBuf> {
+/// Central European Time with its daylight saving rule. The POSIX form needs no time zone files, which the Debian
+/// roots lack.
+const TIME_ZONE: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
+
+/// The directory that holds the scratch directories of servers, without those that dead test processes left.
+pub(super) fn instances_dir(server: Server, flush: Flush) -> Result<PathBuf> {
     static SWEPT: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
-    let dir = build.root()?.map_or_else(std::env::temp_dir, |root| root.join("tmp"));
+    // In /dev/shm MariaDB maps its redo log into memory, and then loses no commit when it is killed.
+    let dir = Installation::of(server)?.instances_dir(flush == Flush::Lossy);
     let mut swept = SWEPT.lock().unwrap_or_else(PoisonError::into_inner);
     if swept.insert(dir.clone()) {
         sweep(&dir);
@@ -23,37 +29,25 @@ pub(super) fn instances_dir(build: Build) -> Result<PathBuf> {
     Ok(dir)
 }
 
-/// The server of a folder with a `my.cnf`, ready to be started.
-pub(super) fn server(build: Build, dir: &Path) -> Result<Program> {
-    let config = format!("--defaults-file={}", inner_path(build, &dir.join("my.cnf"))?.display());
+/// The server process for a directory with a `my.cnf`, ready to be started.
+pub(super) fn server_program(server: Server, dir: &Path) -> Result<Program> {
+    let installation = Installation::of(server)?;
+    let config = format!("--defaults-file={}", installation.inner_path(&dir.join("my.cnf"))?.display());
+    let command = installation.command(daemon(server))?;
     // Not `--user=mysql`: a change of user clears the parent-death signal.
-    let command = command_line(build)?;
-    Ok(Program::new(&command[0]).args(&command[1..]).args([config.as_str(), "--user=root"]))
+    Ok(Program::new(&command[0]).args(&command[1..]).args([&config, "--user=root"]).env("TZ", TIME_ZONE))
 }
 
-/// The words that start the server before its own options.
-fn command_line(build: Build) -> Result<Vec<String>> {
-    tool(build, ("mariadbd", "/usr/sbin/mysqld"))
-}
-
-/// The words that start one of a server's programs: MariaDB's by name, MySQL's by its path in the root.
-pub(super) fn tool(build: Build, (mariadb, mysql): (&str, &str)) -> Result<Vec<String>> {
-    let name = if build.flavor == Flavor::MariaDb { mariadb } else { mysql };
-    let Some(root) = build.root()? else { return Ok(vec![find(name)?]) };
-    let chroot = vec![find("chroot")?, root.display().to_string(), name.to_owned()];
-    if rustix::process::geteuid().is_root() {
-        return Ok(chroot);
+fn daemon(server: Server) -> &'static str {
+    match server.flavor() {
+        Flavor::MySql => "mysqld",
+        Flavor::MariaDb => "mariadbd",
     }
-    // Only root may chroot; a user is root in a namespace of its own. The parent-death signal is set
-    // again inside, since becoming root clears it.
-    let unshare = ["unshare", "--map-root-user", "setpriv", "--pdeathsig", "KILL", "--"];
-    Ok(unshare.iter().map(|s| (*s).to_owned()).chain(chroot).collect())
 }
 
-/// Copies the initialised data folder of this server's version to `data`; makes it first when there is none.
-pub(super) fn copy_to(build: Build, data: &Path) -> Result<()> {
-    let template = template(build)?;
-    copy_tree(&template, data)?;
+/// Copies the initialised data directory of this version to `data`.
+pub(super) fn copy_to(server: Server, data: &Path) -> Result<()> {
+    copy_tree(&template(server)?, data)?;
     forget_identity(data)
 }
 
@@ -65,74 +59,64 @@ pub(super) fn forget_identity(data: &Path) -> Result<()> {
     }
 }
 
-/// Copies a folder with `cp`, sharing blocks where the file system can.
+/// Copies a directory with `cp`, sharing blocks where the file system can.
 pub(super) fn copy_tree(from: &Path, to: &Path) -> Result<()> {
-    let mut command = Command::new("cp");
-    run(command.args(["-a", "--reflink=auto", "--sparse=auto", "--"]).arg(from).arg(to))
+    run(Command::new("cp").args(["-a", "--reflink=auto", "--sparse=auto", "--"]).arg(from).arg(to)).map(drop)
 }
 
-/// The template's folder, made under a lock so that test processes started together make it once.
-fn template(build: Build) -> Result<PathBuf> {
-    let name = build.name();
-    let base = match build.root()? {
-        Some(root) => root.join("var/lib/raft-dm-templates"),
-        None => cache_dir().join("templates"),
-    };
+/// Returns the template's directory. It is created under a lock, so that concurrent tests create it once.
+fn template(server: Server) -> Result<PathBuf> {
+    let installation = Installation::of(server)?;
+    let base = installation.templates_dir();
     fs::create_dir_all(&base).with_context(|| format!("cannot create {}", base.display()))?;
-    let command = command_line(build)?;
-    let version = Command::new(&command[0]).args(&command[1..]).args(["--no-defaults", "--version"]).output();
-    let version = String::from_utf8(version.context("cannot ask a server for its version")?.stdout)?;
-    let version = version.split_whitespace().find(|w| w.starts_with(|c: char| c.is_ascii_digit()));
-    let version = version.with_context(|| format!("{name} gives no version"))?;
-    let done = base.join(format!("{name}-{version}"));
-    let lock = File::create(base.join(format!("{name}.lock")))?;
+    let command = |program: &str| {
+        let words = installation.command(program)?;
+        let mut command = Command::new(&words[0]);
+        command.args(&words[1..]).arg("--no-defaults");
+        anyhow::Ok(command)
+    };
+    let options = config::storage_options(server);
+    // A template is valid for one build of the server and one set of options.
+    let key = run(command(daemon(server))?.arg("--version"))? + &options.join(" ");
+    let done = base.join(format!("{server}-{:016x}", xxhash_rust::xxh3::xxh3_64(key.as_bytes())));
+    let lock = File::create(base.join(format!("{server}.lock")))?;
     lock.lock()?;
-    if !done.exists() {
-        let partial = base.join(format!("{name}-{version}.partial"));
-        if partial.exists() {
-            fs::remove_dir_all(&partial)?;
-        }
-        let inner = inner_path(build, &partial)?;
-        let datadir = format!("--datadir={}", inner.display());
-        let (command, options) = match build.flavor {
-            Flavor::MariaDb => (
-                tool(build, ("mariadb-install-db", ""))?,
-                // A root does not know the machine's name: then the script wants to be forced.
-                "--force --auth-root-authentication-method=normal --skip-test-db --innodb-log-file-size=32M",
-            ),
-            Flavor::MySql => {
-                (command, "--initialize-insecure --innodb-redo-log-capacity=64M --innodb-use-native-aio=0")
-            }
-        };
-        run(Command::new(&command[0])
-            .args(&command[1..])
-            .args(["--no-defaults", "--user=root"])
-            .args(options.split(' '))
-            .arg(datadir))?;
-        fs::rename(&partial, &done)?;
+    if done.exists() {
+        return Ok(done);
     }
+    let partial = base.join(format!("{server}.partial"));
+    if partial.exists() {
+        fs::remove_dir_all(&partial)?;
+    }
+    let (data, tmp) = (partial.join("data"), partial.join("tmp"));
+    fs::create_dir_all(&tmp)?;
+    let (program, initialize) = match server.flavor() {
+        // A Debian root cannot resolve the machine's name, and the script then needs --force.
+        Flavor::MariaDb => {
+            ("mariadb-install-db", "--force --auth-root-authentication-method=normal --skip-test-db")
+        }
+        Flavor::MySql => (daemon(server), "--initialize-insecure"),
+    };
+    run(command(program)?
+        .arg("--user=root")
+        .args(initialize.split(' '))
+        .args(options.iter().chain(&installation.path_options()).map(|option| format!("--{option}")))
+        .arg(format!("--datadir={}", installation.inner_path(&data)?.display()))
+        .arg(format!("--tmpdir={}", installation.inner_path(&tmp)?.display())))?;
+    // Most of a new data directory is zeros. Without them, each test copies a fraction of the bytes.
+    let sparse = partial.join("sparse");
+    run(Command::new("cp").args(["-a", "--sparse=always", "--"]).arg(&data).arg(&sparse))?;
+    fs::rename(&sparse, &done)?;
+    fs::remove_dir_all(&partial)?;
     Ok(done)
 }
 
-/// Runs a short command to its end; its output becomes part of the error.
-fn run(command: &mut Command) -> Result<()> {
+/// Runs a short command to its end and returns its standard output. All output becomes part of an error.
+fn run(command: &mut Command) -> Result<String> {
     let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot run {command:?}"))?;
     if !output.status.success() {
         let text = [output.stdout, output.stderr].concat();
         bail!("{command:?}: {}\n{}", output.status, String::from_utf8_lossy(&text));
     }
-    Ok(())
-}
-
-/// A program on `PATH` or in the folders for administrators, which a user's `PATH` may lack.
-fn find(program: &str) -> Result<String> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let dirs = std::env::split_paths(&path).chain(["/usr/sbin", "/sbin"].map(PathBuf::from));
-    for dir in dirs {
-        let file = dir.join(program);
-        if file.is_file() {
-            return Ok(file.display().to_string());
-        }
-    }
-    bail!("{program} is not installed: run deploy/install-deps.sh")
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }

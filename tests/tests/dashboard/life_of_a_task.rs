@@ -70,7 +70,7 @@ async fn fill_form(browser: &Browser, target: &Database) -> Result<()> {
     browser.sees("fieldset:has([type=password])", &["Access denied"]).await?;
     browser.screenshot("form-refused").await?;
 
-    browser.fill("Password", target.root_password()).await?;
+    browser.fill("Password", target.password()).await?;
     browser.click("main", "Add a route").await?;
     browser.fill("Source database", "shoq").await?;
     browser.fill("Target database", "copy").await?;

@@ -21,7 +21,7 @@ pub async fn has(target: &Database, table: &str, rows: u32) -> Result<()> {
 async fn an_added_database_is_loaded_or_gets_a_task_of_its_own() -> Result<()> {
     let (source, target) = tokio::try_join!(
         Database::start(Flavor::MySql, DatabaseOptions::default()),
-        Database::start(Flavor::MySql, DatabaseOptions::default()),
+        Database::start_target(Flavor::MySql, DatabaseOptions::default()),
     )?;
     for db in ["shop", "crm", "blog"] {
         let table = format!("CREATE TABLE {db}.t (id INT PRIMARY KEY)");

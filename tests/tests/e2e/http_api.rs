@@ -61,7 +61,7 @@ async fn a_task_lives_over_http() -> Result<()> {
     let task = json!({ "task": {
         "name": "t", "task_mode": "all", "enhance_online_schema_change": true, "on_duplicate": "error",
         "target_config": {
-            "host": "127.0.0.1", "port": target.port(), "user": "root", "password": target.root_password(),
+            "host": "127.0.0.1", "port": target.port(), "user": "root", "password": target.password(),
         },
         "table_migrate_rule": [
             { "source": { "source_name": "s", "schema": "shop", "table": "*" }, "target": { "schema": "copy" } },

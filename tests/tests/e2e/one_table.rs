@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use dm_tests::{Cluster, Database, DatabaseOptions, Flavor, SourceFile, TaskFile, compare_databases};
+use dm_tests::{
+    Cluster, Database, DatabaseOptions, Flavor, SourceFile, TARGET_USER, TaskFile, compare_databases,
+};
 use mysql_async::prelude::Queryable as _;
 
 /// By default MariaDB gives a `LOAD DATA` the table's AUTO-INC lock until it ends.
@@ -38,7 +40,9 @@ async fn long_rows_travel_in_statements_and_short_ones_as_lines() -> Result<()> 
     };
     let analyze = "ANALYZE TABLE shop.wide, shop.narrow";
     source.run(&["CREATE DATABASE shop", &table("wide", 4000), &table("narrow", 100), analyze]).await?;
-    target.run(&["SET GLOBAL log_output = 'TABLE', general_log = 1"]).await?;
+    // Only with this optional privilege can a load keep its statements' text out of the binlog.
+    let optional = format!("GRANT BINLOG ADMIN ON *.* TO {TARGET_USER}");
+    target.run(&[&optional, "SET GLOBAL log_output = 'TABLE', general_log = 1"]).await?;
     cluster.create_source(&SourceFile::new("s", &source)).await?;
     cluster.start_task(&TaskFile::new("t", "s", &target, &["shop"])).await?;
     cluster.wait_subtask(Duration::from_secs(180), ("t", "s"), ("Running", "Sync")).await?;

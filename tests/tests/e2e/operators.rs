@@ -116,7 +116,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
 async fn operators_outlive_the_leader_and_the_worker() -> Result<()> {
     let (source, target) = tokio::try_join!(
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
-        Database::start(Flavor::MySql, DatabaseOptions::default()),
+        Database::start_target(Flavor::MySql, DatabaseOptions::default()),
     )?;
     source
         .run(&[

@@ -19,7 +19,7 @@ const SHOP: [&str; 2] = [
 async fn servers(flavor: Flavor, options: DatabaseOptions) -> Result<(Database, Database, Cluster)> {
     let (source, target) = tokio::try_join!(
         Database::start(flavor, options),
-        Database::start(flavor, DatabaseOptions::default())
+        Database::start_target(flavor, DatabaseOptions::default())
     )?;
     source.run(&SHOP).await?;
     Ok((source, target, Cluster::start(1, 1).await?))

@@ -8,7 +8,8 @@ use crate::shards::{LONG, ROUTES, SOURCES, System, TASK, on_all, rows};
 
 async fn servers(flavor: Flavor, tables: &[&str]) -> Result<(Vec<Database>, Database)> {
     let start = || Database::start(flavor, DatabaseOptions::default());
-    let (one, two, target) = tokio::try_join!(start(), start(), start())?;
+    let (one, two, target) =
+        tokio::try_join!(start(), start(), Database::start_target(flavor, DatabaseOptions::default()))?;
     for source in [&one, &two] {
         source.run(&["CREATE DATABASE shop"]).await?;
         source.run(tables).await?;

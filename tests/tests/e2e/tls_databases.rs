@@ -19,7 +19,7 @@ async fn files_of_the_security_block_are_read_by_dmctl_and_kept_secret() -> Resu
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
     )?;
     let fill = [
-        "ALTER USER 'root'@'127.0.0.1' REQUIRE X509",
+        "ALTER USER dm_source REQUIRE X509",
         "CREATE DATABASE shop",
         "CREATE TABLE shop.t (id INT PRIMARY KEY)",
     ];

@@ -123,7 +123,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
 async fn validation_is_started_asked_and_stopped_by_dmctl() -> Result<()> {
     let (source, target) = tokio::try_join!(
         Database::start(Flavor::MariaDb, DatabaseOptions::default()),
-        Database::start(Flavor::MySql, DatabaseOptions::default()),
+        Database::start_target(Flavor::MySql, DatabaseOptions::default()),
     )?;
     source
         .run(&[

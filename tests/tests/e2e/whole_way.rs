@@ -32,7 +32,7 @@ const SHOP: &[&str] = &[
 async fn control(source_flavor: Flavor, target_flavor: Flavor) -> Result<()> {
     let (source, target) = tokio::try_join!(
         Database::start(source_flavor, DatabaseOptions::default()),
-        Database::start(target_flavor, DatabaseOptions::default()),
+        Database::start_target(target_flavor, DatabaseOptions::default()),
     )?;
     source.run(SHOP).await?;
     let load = Workload::start(source.opts(), WorkloadOptions::default()).await?;

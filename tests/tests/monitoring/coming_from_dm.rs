@@ -287,7 +287,7 @@ impl Move {
     /// Of a source's binlog; GTIDs only of the first, which has `enable-gtid`.
     async fn end(&self, source: usize) -> Result<Point> {
         let database = &self.sources[source];
-        let sql = if source == 0 { "SHOW BINARY LOG STATUS" } else { "SHOW MASTER STATUS" };
+        let sql = database.server().show_binlog_status();
         let mut conn = database.conn().await?;
         let row: Row = conn.query_first(sql).await?.context("no binlog")?;
         conn.disconnect().await?;

@@ -33,7 +33,7 @@ fn list(root: &Path, folder: &str, files: &mut Vec<String>) {
     for entry in entries {
         let name = entry.file_name().to_string_lossy().into_owned();
         let path = format!("{folder}{name}");
-        if (name.starts_with('.') && name != ".ci") || path == "target" {
+        if (name.starts_with('.') && name != ".ci" && name != ".config") || path == "target" {
             continue;
         }
         if entry.file_type().is_ok_and(|kind| kind.is_dir()) {

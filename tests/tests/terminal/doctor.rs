@@ -143,9 +143,7 @@ async fn changed_since_the_start(scene: &Scene) -> Result<()> {
             "SET GLOBAL sync_binlog = 0, binlog_format = 'MIXED'",
         ])
         .await?;
-    target
-        .run(&["SET GLOBAL innodb_flush_log_at_trx_commit = 2, read_only = 1, max_connections = 30"])
-        .await?;
+    target.run(&["SET GLOBAL innodb_flush_log_at_trx_commit = 2, max_connections = 30"]).await?;
     let answer = finds(
         cluster,
         &[
@@ -153,13 +151,15 @@ async fn changed_since_the_start(scene: &Scene) -> Result<()> {
             ("Critical", "replication-privilege", "account dm lacks REPLICATION CLIENT"),
             ("Warning", "sync-binlog", "sync_binlog is 0"),
             ("Warning", "target-durability", "innodb_flush_log_at_trx_commit is 2"),
-            ("Warning", "target-read-only", "read_only"),
             ("Warning", "connections", "max_connections is 30"),
             ("Warning", "table-keys", "`shop`.`log`"),
         ],
     );
     let answer = answer.await?.to_string();
     ensure!(!answer.contains("`named`") && !answer.contains("`other`"), "{answer}");
+    // Not together with the others: the task stops on a read-only target, and closes its connections.
+    target.run(&["SET GLOBAL read_only = 1"]).await?;
+    finds(cluster, &[("Warning", "target-read-only", "read_only")]).await?;
     source
         .run(&[
             "SET sql_log_bin = 0",

@@ -29,14 +29,14 @@ async fn start_with(flavor: Flavor, authority: &Authority) -> Result<Database> {
 
 /// Over TCP, as the harness itself does not connect to a server that wants TLS.
 fn tcp(database: &Database, user: &str) -> Opts {
-    OptsBuilder::from_opts(database.opts_for(user, database.root_password())).socket(None::<String>).into()
+    OptsBuilder::from_opts(database.opts_for(user, database.password())).socket(None::<String>).into()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_way_to_log_in_works_over_tls() -> Result<()> {
     for flavor in Flavor::ALL {
         let (database, tls) = start(flavor).await?;
-        database.create_user("somebody", database.root_password(), "SELECT").await?;
+        database.create_user("somebody", database.password(), "SELECT").await?;
         // MySQL keeps no hash of a password before the first login, and wants the whole of it then.
         for _ in 0..2 {
             let mut conn = connect(tcp(&database, "somebody"), Some(&tls)).await?;
@@ -122,7 +122,7 @@ async fn sessions(conn: &mut Conn) -> Result<u64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_that_is_dropped_ends_at_the_server() -> Result<()> {
     let (database, tls) = start(Flavor::MariaDb).await?;
-    database.create_user("somebody", database.root_password(), "SELECT").await?;
+    database.create_user("somebody", database.password(), "SELECT").await?;
     let mut watching = database.conn().await?;
     let idle = connect(tcp(&database, "somebody"), Some(&tls)).await?;
     let mut busy = connect(tcp(&database, "somebody"), Some(&tls)).await?;

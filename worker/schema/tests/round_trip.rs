@@ -9,7 +9,7 @@ use dm_schema::{
     LoadWriter, Pieces, RowChange, RowWriter, RowWriterOptions, SqlMode, TableDefaults, TableModel,
     TableName, TokenMode,
 };
-use dm_tests::{Database, DatabaseOptions, Flavor};
+use dm_tests::{Database, DatabaseOptions, Flavor, Pair, Server, pairs};
 use futures::{StreamExt, stream};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, OptsBuilder, Row, Value};
@@ -189,7 +189,7 @@ async fn content(conn: &mut Conn, model: &TableModel) -> Result<Vec<Vec<Option<V
     Ok(out)
 }
 
-async fn every_type(from: Flavor, to: Flavor) -> Result<()> {
+async fn every_type((from, to): Pair) -> Result<()> {
     let source = Database::start(from, DatabaseOptions::default()).await?;
     let other = if from == to { None } else { Some(Database::start(to, DatabaseOptions::default()).await?) };
     let target_db = other.as_ref().unwrap_or(&source);
@@ -204,8 +204,8 @@ async fn every_type(from: Flavor, to: Flavor) -> Result<()> {
         .await?;
     for (table, key) in [("k", ", PRIMARY KEY (id)"), ("n", "")] {
         let extra = match (from, to) {
-            (Flavor::MySql, Flavor::MySql) => ", v VECTOR(2)",
-            (Flavor::MariaDb, Flavor::MariaDb) => ", u UUID, i4 INET4, i6 INET6",
+            (Server::MySql97, Server::MySql97) => ", v VECTOR(2)",
+            (Server::MariaDb, Server::MariaDb) => ", u UUID, i4 INET4, i6 INET6",
             _ => "",
         };
         let body = format!("(id INT NOT NULL, {COLUMNS}{extra}{key})");
@@ -227,13 +227,13 @@ async fn every_type(from: Flavor, to: Flavor) -> Result<()> {
         targets.push(target_model);
     }
     let mut rows: Vec<String> = ROWS.iter().map(|r| (*r).to_owned()).collect();
-    if from != to {
+    if from.flavor() != to.flavor() {
         // MariaDB shows no negative zero.
         rows.retain(|row| !row.contains("-0e0"));
     }
     match (from, to) {
-        (Flavor::MySql, Flavor::MySql) => rows.push("v=STRING_TO_VECTOR('[1.5,-2]')".to_owned()),
-        (Flavor::MariaDb, Flavor::MariaDb) => rows.extend([
+        (Server::MySql97, Server::MySql97) => rows.push("v=STRING_TO_VECTOR('[1.5,-2]')".to_owned()),
+        (Server::MariaDb, Server::MariaDb) => rows.extend([
             "u='123e4567-e89b-12d3-a456-426655440000', i4='1.2.3.0', i6='2001:db8::ff00:42:0'".to_owned(),
             "u='01890a5d-ac96-774b-bcce-b302099a8057', i4='0.0.0.0', i6='::'".to_owned(),
             "u='ffffffff-ffff-ffff-ffff-ffffffffffff', i6='::ffff:1.2.3.4'".to_owned(),
@@ -342,22 +342,27 @@ fn squeeze(text: &Option<Vec<u8>>) -> Option<Vec<u8>> {
 
 #[tokio::test]
 async fn every_type_mysql_to_mariadb() -> Result<()> {
-    every_type(Flavor::MySql, Flavor::MariaDb).await
+    every_type(pairs::MYSQL_80_TO_MARIADB).await
 }
 
 #[tokio::test]
 async fn every_type_mariadb_to_mysql() -> Result<()> {
-    every_type(Flavor::MariaDb, Flavor::MySql).await
+    every_type((Server::MariaDb, Server::MySql84)).await
 }
 
 #[tokio::test]
 async fn every_type_mariadb() -> Result<()> {
-    every_type(Flavor::MariaDb, Flavor::MariaDb).await
+    every_type(pairs::MARIADB_TO_MARIADB).await
 }
 
 #[tokio::test]
 async fn every_type_mysql() -> Result<()> {
-    every_type(Flavor::MySql, Flavor::MySql).await
+    every_type(pairs::MYSQL_80_TO_84).await
+}
+
+#[tokio::test]
+async fn every_type_mysql_97() -> Result<()> {
+    every_type((Server::MySql97, Server::MySql97)).await
 }
 
 /// Rows without a key that differ only in case, accent, trailing blank, sign of zero or NULL.

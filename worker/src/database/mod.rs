@@ -68,7 +68,7 @@ pub fn source_of(server: &dm_tests::Database) -> dm_proto::config::SourceConfig 
     dm_proto::config::SourceConfig::parse(&format!(
         "source-id: s\nfrom: {{host: 127.0.0.1, port: {}, user: root, password: '{}'}}\n",
         server.port(),
-        server.root_password()
+        server.password()
     ))
     .unwrap()
 }

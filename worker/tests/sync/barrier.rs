@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, OperatorKind, Stage, SubtaskReport};
-use dm_tests::{Flavor, wait_until};
+use dm_tests::{Flavor, Pair, ServerChoice, pairs, wait_until};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{
@@ -15,7 +15,11 @@ pub const A: &str = "SELECT * FROM shop.a";
 pub const B: &str = "SELECT * FROM shop.b";
 
 /// Tables `a` and `b` at both ends; somebody holds `a` at the target.
-pub async fn scene(source: Flavor, target: Flavor, gtid: bool) -> Result<(Scene, Leader, Conn)> {
+pub async fn scene(
+    source: impl ServerChoice,
+    target: impl ServerChoice,
+    gtid: bool,
+) -> Result<(Scene, Leader, Conn)> {
     held(Scene::start(source, target, gtid).await?).await
 }
 
@@ -71,7 +75,7 @@ pub async fn blocked(leader: &Leader, text: &str) -> Result<()> {
 }
 
 /// Rows of `b` go on while `a` is altered, also after a kill in the middle and by another owner, and rows of `a` come after it.
-async fn others_go_on(source: Flavor, target: Flavor, gtid: bool) -> Result<()> {
+async fn others_go_on((source, target): Pair, gtid: bool) -> Result<()> {
     let (mut scene, leader, mut holder) = scene(source, target, gtid).await?;
     let (file, pos) = scene.end().await?;
     scene.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7, DROP COLUMN v"]).await?;
@@ -117,23 +121,23 @@ async fn others_go_on(source: Flavor, target: Flavor, gtid: bool) -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_gtid_rows_of_other_tables_go_on() -> Result<()> {
-    others_go_on(Flavor::MySql, Flavor::MySql, true).await
+async fn mysql_57_to_80_gtid_rows_of_other_tables_continue() -> Result<()> {
+    others_go_on(pairs::MYSQL_57_TO_80, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_position_rows_of_other_tables_go_on() -> Result<()> {
-    others_go_on(Flavor::MySql, Flavor::MariaDb, false).await
+async fn mysql_80_to_mariadb_position_rows_of_other_tables_continue() -> Result<()> {
+    others_go_on(pairs::MYSQL_80_TO_MARIADB, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_gtid_rows_of_other_tables_go_on() -> Result<()> {
-    others_go_on(Flavor::MariaDb, Flavor::MariaDb, true).await
+async fn mariadb_to_mariadb_gtid_rows_of_other_tables_continue() -> Result<()> {
+    others_go_on(pairs::MARIADB_TO_MARIADB, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_position_rows_of_other_tables_go_on() -> Result<()> {
-    others_go_on(Flavor::MariaDb, Flavor::MySql, false).await
+async fn mariadb_to_80_position_rows_of_other_tables_continue() -> Result<()> {
+    others_go_on(pairs::MARIADB_TO_80, false).await
 }
 
 /// Whoever reads the target misses what the DDL changes, however new the rows of other tables are.
@@ -159,7 +163,7 @@ async fn lag_is_measured_by_the_ddl_while_later_rows_are_applied() -> Result<()>
 }
 
 /// The DDL fails after later transactions were applied: the task stops at its place, and a person's word counts.
-async fn an_error_stops_at_its_place(source: Flavor, target: Flavor, gtid: bool) -> Result<()> {
+async fn an_error_stops_at_its_place((source, target): Pair, gtid: bool) -> Result<()> {
     let (scene, leader, mut holder) = scene(source, target, gtid).await?;
     let (file, pos) = scene.end().await?;
     scene.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
@@ -195,18 +199,18 @@ async fn an_error_stops_at_its_place(source: Flavor, target: Flavor, gtid: bool)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_gtid_an_error_stops_at_its_place() -> Result<()> {
-    an_error_stops_at_its_place(Flavor::MySql, Flavor::MySql, true).await
+async fn mysql_84_to_80_gtid_an_error_stops_at_its_position() -> Result<()> {
+    an_error_stops_at_its_place(pairs::MYSQL_84_TO_80, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_position_an_error_stops_at_its_place() -> Result<()> {
-    an_error_stops_at_its_place(Flavor::MariaDb, Flavor::MariaDb, false).await
+async fn mariadb_to_mariadb_position_an_error_stops_at_its_position() -> Result<()> {
+    an_error_stops_at_its_place(pairs::MARIADB_TO_MARIADB, false).await
 }
 
 /// Killed at each step of the DDL while rows of another table come; then paused and resumed while it waits.
-async fn killed_at_each_step(flavor: Flavor, gtid: bool) -> Result<()> {
-    let (mut scene, leader, mut holder) = scene(flavor, flavor, gtid).await?;
+async fn killed_at_each_step((source, target): Pair, gtid: bool) -> Result<()> {
+    let (mut scene, leader, mut holder) = scene(source, target, gtid).await?;
     holder.query_drop("UNLOCK TABLES").await?;
     scene.pause(&leader).await?;
     scene.worker().kill9()?;
@@ -250,13 +254,13 @@ async fn killed_at_each_step(flavor: Flavor, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_gtid_killed_at_each_step() -> Result<()> {
-    killed_at_each_step(Flavor::MySql, true).await
+async fn mysql_80_to_57_gtid_killed_at_each_step() -> Result<()> {
+    killed_at_each_step(pairs::MYSQL_80_TO_57, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_position_killed_at_each_step() -> Result<()> {
-    killed_at_each_step(Flavor::MariaDb, false).await
+async fn mariadb_to_mariadb_position_killed_at_each_step() -> Result<()> {
+    killed_at_each_step(pairs::MARIADB_TO_MARIADB, false).await
 }
 
 /// Killed between intent and done of statements whose names the server makes up, or that swap columns: the definition tells.

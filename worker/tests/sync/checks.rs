@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use dm_proto::worker::{CheckItem, CheckRequest, MetaStage, SubtaskReport};
-use dm_tests::{DatabaseOptions, Flavor, Proxy};
+use dm_tests::{DatabaseOptions, Flavor, Proxy, TARGET_USER};
 use mysql_async::prelude::Queryable;
 
 use crate::{
@@ -51,7 +51,7 @@ async fn a_mariadb_source_that_can_not_serve_the_task() -> Result<()> {
 async fn an_account_that_gets_no_binlog() -> Result<()> {
     let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     assert_eq!(item(&scene, "replication_privilege", "").await?.state, "success");
-    scene.source.create_user("narrow", scene.source.root_password(), "ALL").await?;
+    scene.source.create_user("narrow", scene.source.password(), "ALL").await?;
     scene.source.run(&["ALTER USER narrow WITH MAX_USER_CONNECTIONS 1"]).await?;
     scene.source_user = "narrow";
     let refused = item(&scene, "replication_privilege", "log in for the binlog").await?;
@@ -231,5 +231,23 @@ async fn many_tables_over_a_slow_link_do_not_fail_the_check() -> Result<()> {
     (scene.source_port, scene.target_port) = (Some(proxy.port()), None);
     proxy.delay(Duration::from_millis(25));
     assert_eq!(told(&scene).await?.context("nothing is said")?.state, "warning");
+    Ok(())
+}
+
+/// MySQL refuses to create a foreign key without REFERENCES. MariaDB does not, so its accounts need no warning.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mysql_target_account_without_references_is_reported() -> Result<()> {
+    for (target, state) in [(Flavor::MySql, "warning"), (Flavor::MariaDb, "success")] {
+        let scene = Scene::start(Flavor::MariaDb, target, true).await?;
+        let privilege_check = async || {
+            let items = checked(&scene).await?.items;
+            items.into_iter().find(|item| item.name == "target_privilege").context("no such check")
+        };
+        assert_eq!(privilege_check().await?.state, "success", "the documented privileges on {target:?}");
+        scene.target.run(&[&format!("REVOKE REFERENCES ON `%`.* FROM {TARGET_USER}")]).await?;
+        let item = privilege_check().await?;
+        assert_eq!(item.state, state, "{item:?}");
+        assert_eq!(item.message.contains("lacks REFERENCES"), target == Flavor::MySql, "{item:?}");
+    }
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::Result;
 use dm_proto::worker::MetaStage;
-use dm_tests::Flavor;
+use dm_tests::{Pair, pairs};
 use mysql_async::prelude::Queryable;
 
 use crate::{
@@ -19,8 +19,8 @@ use crate::{
 
 const KILLS: u64 = 5;
 
-async fn killed_while_writing(source: Flavor, gtid: bool) -> Result<()> {
-    let scene = Scene::start(source, Flavor::MariaDb, gtid).await?;
+async fn killed_while_writing((source, target): Pair, gtid: bool) -> Result<()> {
+    let scene = Scene::start(source, target, gtid).await?;
     writing_and_killed(scene).await.map(drop)
 }
 
@@ -44,7 +44,9 @@ pub async fn writing_and_killed(mut scene: Scene) -> Result<(Scene, Leader)> {
             tokio::spawn(async move {
                 let mut conn = mysql_async::Conn::new(opts).await?;
                 let mut n = 0;
+                let mut pace = crate::pace::per_second(50);
                 while !stop.load(Ordering::Relaxed) {
+                    pace.tick().await;
                     n += 1;
                     // An application tries again what the source's lock detection has rolled back.
                     while let Err(error) = transaction(&mut conn, w, n).await {
@@ -86,18 +88,18 @@ pub async fn writing_and_killed(mut scene: Scene) -> Result<(Scene, Leader)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_gtid_killed_while_writing() -> Result<()> {
-    killed_while_writing(Flavor::MariaDb, true).await
+async fn mariadb_to_mariadb_gtid_killed_while_writing() -> Result<()> {
+    killed_while_writing(pairs::MARIADB_TO_MARIADB, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_gtid_killed_while_writing() -> Result<()> {
-    killed_while_writing(Flavor::MySql, true).await
+async fn mysql_57_to_84_gtid_killed_while_writing() -> Result<()> {
+    killed_while_writing(pairs::MYSQL_57_TO_84, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_position_killed_while_writing() -> Result<()> {
-    killed_while_writing(Flavor::MariaDb, false).await
+async fn mariadb_to_80_position_killed_while_writing() -> Result<()> {
+    killed_while_writing(pairs::MARIADB_TO_80, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

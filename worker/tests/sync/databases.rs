@@ -1,7 +1,7 @@
 //! Statements on whole databases: they go where the tables go, and the target loses and changes nothing that is not the task's.
 use anyhow::Result;
 use dm_proto::worker::{MetaStage, OperatorKind};
-use dm_tests::Flavor;
+use dm_tests::{Flavor, Pair, TARGET_USER, pairs};
 
 use crate::{
     operators::{consumed, operator, set, stopped},
@@ -26,7 +26,7 @@ async fn charset(scene: &Scene, schema: &str) -> Result<Vec<String>> {
 }
 
 /// The target has databases of its own, with the names of others at the source.
-async fn rules_are_followed(source: Flavor, target: Flavor) -> Result<()> {
+async fn rules_are_followed((source, target): Pair) -> Result<()> {
     let mut scene = Scene::start(source, target, true).await?;
     scene
         .target
@@ -105,9 +105,13 @@ async fn rules_are_followed(source: Flavor, target: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn statements_on_databases_follow_the_rules_of_their_tables() -> Result<()> {
-    rules_are_followed(Flavor::MySql, Flavor::MySql).await?;
-    rules_are_followed(Flavor::MariaDb, Flavor::MariaDb).await
+async fn statements_on_databases_follow_the_rules_of_their_tables_from_mysql_57_to_84() -> Result<()> {
+    rules_are_followed(pairs::MYSQL_57_TO_84).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn statements_on_databases_follow_the_rules_of_their_tables_from_mariadb_to_mariadb() -> Result<()> {
+    rules_are_followed(pairs::MARIADB_TO_MARIADB).await
 }
 
 /// Another task's table, a view, a routine and an event stand beside the task's tables; a person decides.
@@ -115,6 +119,8 @@ async fn statements_on_databases_follow_the_rules_of_their_tables() -> Result<()
 async fn a_drop_takes_nothing_that_the_task_has_not_brought() -> Result<()> {
     for flavor in [Flavor::MariaDb, Flavor::MySql] {
         let mut scene = Scene::start(flavor, flavor, true).await?;
+        // Only with these optional privileges does the account see routines and events.
+        scene.target.run(&[&format!("GRANT ALTER ROUTINE, EVENT ON `%`.* TO {TARGET_USER}")]).await?;
         for database in [&scene.source, &scene.target] {
             // Neither of its tables has a row that the stream brings.
             database.run(&["CREATE DATABASE shop", "CREATE TABLE shop.older (id INT PRIMARY KEY)"]).await?;

@@ -130,7 +130,7 @@ async fn executable_comments(
 async fn executable_comments_of_mysql_mean_the_same_on_mariadb() -> Result<()> {
     let statements = [
         "CREATE TABLE shop.p (a INT PRIMARY KEY /*!80000 , b INT */ /*M!100301 , c INT */) /*!50100 PARTITION BY HASH (a) PARTITIONS 3 */",
-        "ALTER TABLE shop.p ADD d INT /*! , ADD e INT */ /*!90600 , ADD f INT */ /*!98000 , ADD g INT */",
+        "ALTER TABLE shop.p ADD d INT /*! , ADD e INT */ /*!80033 , ADD f INT */ /*!80400 , ADD g INT */",
     ];
     executable_comments(Flavor::MySql, Flavor::MariaDb, &statements, &["a", "b", "d", "e", "f"]).await
 }

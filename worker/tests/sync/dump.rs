@@ -77,7 +77,7 @@ async fn a_dump_is_loaded_by_other_tools(flavor: Flavor) -> Result<()> {
 
     let loaded = Command::new("myloader")
         .args(["-h", "127.0.0.1", "-u", "root", "-P", &scene.target.port().to_string()])
-        .args(["-p", scene.target.root_password(), "-v", "3", "-d"])
+        .args(["-p", scene.target.password(), "-v", "3", "-d"])
         .arg(&folder)
         .output()?;
     let said = String::from_utf8_lossy(&loaded.stderr);

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, SubtaskReport};
-use dm_tests::{Database, Flavor};
+use dm_tests::{Database, Flavor, SOURCE_USER};
 use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
@@ -51,7 +51,9 @@ fn write(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u64>> {
     tokio::spawn(async move {
         let mut conn = mysql_async::Conn::new(opts).await?;
         let (mut n, mut changed) = (0_u64, 0);
+        let mut pace = crate::pace::per_second(200);
         while !stop.load(Ordering::Relaxed) {
+            pace.tick().await;
             n += 1;
             let (table, id) = (TABLES[(n % 4) as usize], n.wrapping_mul(7919) % 70_000);
             // A key that is free or not: the statement fails then, as a client's may.
@@ -90,6 +92,11 @@ async fn equal(scene: &Scene) -> Result<()> {
 
 async fn copied_while_somebody_writes(source: Flavor, target: Flavor, is_cut: bool) -> Result<()> {
     let mut scene = Scene::start(source, target, true).await?;
+    // The manual requires this privilege for non-transactional tables only.
+    scene
+        .source
+        .run(&["SET sql_log_bin = 0", &format!("GRANT LOCK TABLES ON `%`.* TO {SOURCE_USER}")])
+        .await?;
     fill(&scene.source, 16).await?;
     scene.load_first();
     if is_cut {

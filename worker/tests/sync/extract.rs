@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{BoundSource, MetaStage, Stage};
-use dm_tests::{Database, DatabaseOptions, Flavor, wait_until};
+use dm_tests::{Database, DatabaseOptions, Flavor, SOURCE_USER, wait_until};
 
 use crate::scene::{Scene, checked, rows};
 
@@ -66,9 +66,9 @@ fn both(scene: &Scene, second: &Database, epoch: u64, meta: MetaStage) -> Vec<Bo
     let mut other = sources[0].clone();
     other.source_id = "s2".to_owned();
     other.config = format!(
-        "source-id: s2\nfrom:\n  host: 127.0.0.1\n  port: {}\n  user: root\n  password: {}\n",
+        "source-id: s2\nfrom:\n  host: 127.0.0.1\n  port: {}\n  user: {SOURCE_USER}\n  password: {}\n",
         second.port(),
-        second.root_password()
+        second.password()
     );
     sources.push(other);
     sources

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dm_proto::worker::MetaStage;
-use dm_tests::{Database, Flavor};
+use dm_tests::{Database, Flavor, Pair, Server, ServerChoice, pairs};
 use mysql_async::prelude::Queryable;
 
 use crate::scene::{Scene, rows, same};
@@ -37,8 +37,8 @@ async fn equal(scene: &Scene, tables: &[&str]) -> Result<()> {
 
 /// Half of the tables are loaded, half made by the stream.
 async fn followed(
-    source: Flavor,
-    target: Flavor,
+    source: impl ServerChoice,
+    target: impl ServerChoice,
     before: &[&str],
     after: &[&str],
     tables: &[&str],
@@ -115,30 +115,46 @@ async fn statements_that_only_mysql_takes() -> Result<()> {
 }
 
 /// `REFERENCES p` is the parent's primary key for MySQL, and its column of the same name for MariaDB.
+async fn references_without_columns((source, target): Pair, parent: &str) -> Result<()> {
+    let create = format!("CREATE TABLE shop.p ({parent} INT PRIMARY KEY)");
+    followed(
+        source,
+        target,
+        &["CREATE DATABASE shop", &create],
+        &[
+            "CREATE TABLE shop.c (a INT PRIMARY KEY, b INT NOT NULL REFERENCES p ON DELETE CASCADE)",
+            "CREATE TABLE shop.d (a INT PRIMARY KEY, b INT, FOREIGN KEY (b) REFERENCES p)",
+            "INSERT INTO shop.p VALUES (1), (2)",
+            "INSERT INTO shop.c VALUES (1, 1), (2, 2)",
+            &format!("DELETE FROM shop.p WHERE {parent} = 1"),
+        ],
+        &["p", "c", "d"],
+    )
+    .await
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn references_without_columns() -> Result<()> {
-    for (source, target, parent) in [
-        (Flavor::MySql, Flavor::MySql, "id"),
-        (Flavor::MariaDb, Flavor::MySql, "b"),
-        (Flavor::MariaDb, Flavor::MariaDb, "b"),
-    ] {
-        let create = format!("CREATE TABLE shop.p ({parent} INT PRIMARY KEY)");
-        followed(
-            source,
-            target,
-            &["CREATE DATABASE shop", &create],
-            &[
-                "CREATE TABLE shop.c (a INT PRIMARY KEY, b INT NOT NULL REFERENCES p ON DELETE CASCADE)",
-                "CREATE TABLE shop.d (a INT PRIMARY KEY, b INT, FOREIGN KEY (b) REFERENCES p)",
-                "INSERT INTO shop.p VALUES (1), (2)",
-                "INSERT INTO shop.c VALUES (1, 1), (2, 2)",
-                &format!("DELETE FROM shop.p WHERE {parent} = 1"),
-            ],
-            &["p", "c", "d"],
-        )
-        .await?;
-    }
-    Ok(())
+async fn references_without_columns_from_mysql_97() -> Result<()> {
+    references_without_columns((Server::MySql97, Server::MySql84), "id").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn references_without_columns_from_mariadb() -> Result<()> {
+    references_without_columns(pairs::MARIADB_TO_80, "b").await?;
+    references_without_columns(pairs::MARIADB_TO_MARIADB, "b").await
+}
+
+/// MySQL 8.0 ignores the clause, and MariaDB obeys it. A foreign key on the target would delete the child row.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reference_that_the_source_ignores_creates_no_foreign_key() -> Result<()> {
+    let statements = [
+        "CREATE TABLE shop.c (a INT PRIMARY KEY, b INT NOT NULL REFERENCES p (id) ON DELETE CASCADE)",
+        "INSERT INTO shop.p VALUES (1), (2)",
+        "INSERT INTO shop.c VALUES (1, 1), (2, 3)",
+        "DELETE FROM shop.p WHERE id = 1",
+    ];
+    let before = ["CREATE DATABASE shop", "CREATE TABLE shop.p (id INT PRIMARY KEY)"];
+    followed(Server::MySql80, Server::MariaDb, &before, &statements, &["p", "c"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

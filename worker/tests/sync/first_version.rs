@@ -92,7 +92,7 @@ async fn scene((_, flavor, gtid): Case, statements: &[&str]) -> Result<Scene> {
     scene.worker().kill9()?;
     scene.source_lines = "enable-relay: true\n";
     scene.load_first();
-    let reset = if flavor == Flavor::MySql { "RESET BINARY LOGS AND GTIDS" } else { "RESET MASTER" };
+    let reset = scene.source.server().reset_binlog();
     scene.source.run(&[&["SET sql_log_bin = 0"], statements, &[reset]].concat()).await?;
     Ok(scene)
 }
@@ -150,10 +150,9 @@ async fn make(case: Case) -> Result<()> {
     let end = format!("({file}, {pos})");
     leader.until_relay("the whole relay log", |r| r.is_some_and(|r| r.relay_binlog == end)).await?;
     scene.worker().kill9()?;
-    let others =
-        "SELECT ID FROM information_schema.PROCESSLIST WHERE USER = 'root' AND ID <> CONNECTION_ID()";
+    let others = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER = 'dm_target'";
     wait_until(DEADLINE, "the end of the worker's connections", || async {
-        Ok(rows(&scene.target, others).await?.len() == 1)
+        Ok(rows(&scene.target, others).await?.is_empty())
     })
     .await?;
     reader.disconnect().await?;

@@ -1,7 +1,7 @@
 //! The target follows the source.
 use anyhow::Result;
 use dm_proto::worker::{MetaStage, Stage, SyncProgress};
-use dm_tests::Flavor;
+use dm_tests::{Flavor, Pair, pairs};
 
 use crate::{
     data,
@@ -10,7 +10,7 @@ use crate::{
     source::purge,
 };
 
-async fn all_types(source: Flavor, target: Flavor, gtid: bool) -> Result<()> {
+async fn all_types((source, target): Pair, gtid: bool) -> Result<()> {
     let scene = Scene::start(source, target, gtid).await?;
     let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
     scene.source.run(&["CREATE DATABASE shop", data::TYPES]).await?;
@@ -81,22 +81,27 @@ async fn definitions(scene: &Scene) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_to_mariadb_with_gtids() -> Result<()> {
-    all_types(Flavor::MariaDb, Flavor::MariaDb, true).await
+    all_types(pairs::MARIADB_TO_MARIADB, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_to_mysql_with_gtids() -> Result<()> {
-    all_types(Flavor::MySql, Flavor::MySql, true).await
+async fn mysql_84_to_80_with_gtids() -> Result<()> {
+    all_types(pairs::MYSQL_84_TO_80, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_to_mariadb_by_position() -> Result<()> {
-    all_types(Flavor::MySql, Flavor::MariaDb, false).await
+async fn mysql_57_to_84_by_position() -> Result<()> {
+    all_types(pairs::MYSQL_57_TO_84, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_to_mysql_by_position() -> Result<()> {
-    all_types(Flavor::MariaDb, Flavor::MySql, false).await
+async fn mysql_80_to_mariadb_by_position() -> Result<()> {
+    all_types(pairs::MYSQL_80_TO_MARIADB, false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mariadb_to_80_by_position() -> Result<()> {
+    all_types(pairs::MARIADB_TO_80, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -145,8 +150,8 @@ async fn resumed(scene: &Scene, leader: &Leader) -> Result<usize> {
 
 /// The source is not made to search its binlog where the checkpoint knows the place; what is not there any more is asked for
 /// by GTID. A table without a key shows every row that comes twice.
-async fn goes_on_at_its_place(flavor: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, Flavor::MariaDb, true).await?;
+async fn goes_on_at_its_place((source, target): Pair) -> Result<()> {
+    let mut scene = Scene::start(source, target, true).await?;
     let leader = scene.followed().await?;
     scene.pause(&leader).await?;
     scene.source.run(&["INSERT INTO shop.n VALUES (2), (2)"]).await?;
@@ -168,13 +173,18 @@ async fn goes_on_at_its_place(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mariadb_stream_by_gtid_goes_on_at_its_place() -> Result<()> {
-    goes_on_at_its_place(Flavor::MariaDb).await
+async fn a_stream_by_gtid_resumes_at_its_position_from_mariadb_to_mariadb() -> Result<()> {
+    goes_on_at_its_place(pairs::MARIADB_TO_MARIADB).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mysql_stream_by_gtid_goes_on_at_its_place() -> Result<()> {
-    goes_on_at_its_place(Flavor::MySql).await
+async fn a_stream_by_gtid_resumes_at_its_position_from_mysql_57_to_84() -> Result<()> {
+    goes_on_at_its_place(pairs::MYSQL_57_TO_84).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stream_by_gtid_resumes_at_its_position_from_mysql_84_to_80() -> Result<()> {
+    goes_on_at_its_place(pairs::MYSQL_84_TO_80).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

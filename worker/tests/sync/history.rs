@@ -8,9 +8,10 @@ use std::{
 };
 
 use anyhow::Result;
-use dm_tests::Database;
+use dm_tests::{Database, within};
 use mysql_async::{Conn, Opts, Row, prelude::Queryable};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use tokio::sync::watch;
 
 /// Sessions that write side by side.
 const WRITERS: u64 = 4;
@@ -22,37 +23,54 @@ const BALLAST: u32 = 500;
 /// Beginnings of unique texts: many are equal to one another under a collation and differ in bytes.
 const TEXTS: [&str; 14] = ["s", "S", "ss", "SS", "ß", "a", "A", "á", "Ä", "ae", "æ", "o", "ø", "O"];
 
-/// Writers that go on until they are told to stop.
+/// The rate of each writer outside [`History::write`].
+const BACKGROUND_TRANSACTIONS_PER_SECOND: u32 = 10;
+
+/// Writers that run until they are told to stop. Most of their transactions are requested by count, so the length of a
+/// history depends little on the speed of the machine.
 pub struct History {
     stop: Arc<AtomicBool>,
-    pub committed: Arc<AtomicU64>,
+    committed: watch::Receiver<u64>,
+    /// The writers run at full speed until this many transactions are committed.
+    requested: Arc<AtomicU64>,
     writers: Vec<tokio::task::JoinHandle<Result<()>>>,
 }
 
 impl History {
     /// What each session does follows from the seed; how they meet does not.
     pub fn start(source: &Database, seed: u64) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let committed = Arc::new(AtomicU64::new(0));
+        let (stop, requested) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let (count, committed) = watch::channel(0);
         let shards = Arc::new(tokio::sync::Mutex::new(()));
         let writers = (0..WRITERS).map(|number| {
-            let (stop, committed, shards) = (Arc::clone(&stop), Arc::clone(&committed), Arc::clone(&shards));
-            let opts = source.opts();
+            let (stop, requested, shards) = (Arc::clone(&stop), Arc::clone(&requested), Arc::clone(&shards));
+            let (opts, count) = (source.opts(), count.clone());
             tokio::spawn(async move {
                 let mut writer = Writer::open(opts, number, seed, shards).await?;
+                let mut pace = crate::pace::per_second(BACKGROUND_TRANSACTIONS_PER_SECOND);
                 while !stop.load(Ordering::Relaxed) {
+                    if *count.borrow() >= requested.load(Ordering::Relaxed) {
+                        pace.tick().await;
+                    }
                     if writer.transaction().await? {
-                        committed.fetch_add(1, Ordering::Relaxed);
+                        count.send_modify(|committed| *committed += 1);
                     }
                 }
                 Ok(writer.conn.disconnect().await?)
             })
         });
-        let (opts, stopping) = (source.opts(), Arc::clone(&stop));
         let random = StdRng::seed_from_u64(seed.wrapping_mul(1000) + WRITERS);
         let mut writers: Vec<_> = writers.collect();
-        writers.push(tokio::spawn(crate::history_ddl::alter(opts, random, stopping)));
-        Self { stop, committed, writers }
+        writers.push(tokio::spawn(crate::history_ddl::alter(source.opts(), random, committed.clone())));
+        Self { stop, committed, requested, writers }
+    }
+
+    /// Returns when the source has committed this many more transactions.
+    pub async fn write(&mut self, transactions: u64) -> Result<()> {
+        let until = *self.committed.borrow() + transactions;
+        self.requested.store(until, Ordering::Relaxed);
+        let reached = self.committed.wait_for(|committed| *committed >= until);
+        within(Duration::from_secs(120), "the transactions of the history", reached).await.map(drop)
     }
 
     /// Ends the writers; gives the number of transactions.
@@ -61,7 +79,7 @@ impl History {
         for writer in self.writers {
             tokio::time::timeout(Duration::from_secs(60), writer).await???;
         }
-        Ok(self.committed.load(Ordering::Relaxed))
+        Ok(*self.committed.borrow())
     }
 }
 

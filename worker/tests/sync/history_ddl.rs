@@ -1,23 +1,17 @@
 //! DDL between the transactions of random histories.
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-    time::Duration,
-};
-
 use anyhow::Result;
 use mysql_async::{Conn, Opts, prelude::Queryable};
 use rand::{RngExt as _, rngs::StdRng};
+use tokio::sync::watch;
 
-/// Alters `e1` and `e2` until it is told to stop.
-pub async fn alter(opts: Opts, mut random: StdRng, stop: Arc<AtomicBool>) -> Result<()> {
+/// Alters `e1` and `e2` after every few committed transactions, until the writers end.
+pub async fn alter(opts: Opts, mut random: StdRng, mut committed: watch::Receiver<u64>) -> Result<()> {
     let mut conn = Conn::new(opts).await?;
     conn.query_drop("SET lock_wait_timeout = 2").await?;
     let mut columns = [Vec::new(), Vec::new()];
     let mut next = 0;
-    while !stop.load(Ordering::Relaxed) {
+    let mut due = 0;
+    while committed.wait_for(|count| *count >= due).await.is_ok() {
         let which = random.random_range(0..2);
         let (table, columns) = (["e1", "e2"][which], &mut columns[which]);
         next += 1;
@@ -42,8 +36,7 @@ pub async fn alter(opts: Opts, mut random: StdRng, stop: Arc<AtomicBool>) -> Res
             Err(mysql_async::Error::Server(e)) if matches!(e.code, 1205 | 1213) => {}
             Err(error) => return Err(error.into()),
         }
-        // How often is an input, not a wait for something.
-        tokio::time::sleep(Duration::from_millis(random.random_range(5..150))).await;
+        due = *committed.borrow() + random.random_range(1..60);
     }
     Ok(conn.disconnect().await?)
 }

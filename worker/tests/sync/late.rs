@@ -85,7 +85,7 @@ async fn a_stop_without_the_target_says_what_may_still_arrive() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stop_ends_what_a_pause_could_not_settle() -> Result<()> {
     let (scene, _proxy, leader, _lock) = lost_under_way().await?;
-    scene.target.run(&["SET PASSWORD = PASSWORD('another one')"]).await?;
+    scene.target.run(&["ALTER USER dm_target IDENTIFIED BY 'another one'"]).await?;
     leader.change(|s| s.set_desired(Stage::Paused)).await?;
     let refused = |s: &SubtaskReport| s.stage() == Stage::Paused && !s.errors.is_empty();
     leader.until("the login is refused", CAUGHT_UP, refused).await?;

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use dm_proto::worker::{MetaStage, Stage, SubtaskReport};
-use dm_tests::{Database, Flavor};
+use dm_tests::{Database, Flavor, Pair, pairs};
 
 use crate::{
     leader::Leader,
@@ -47,8 +47,8 @@ async fn cut(scene: &mut Scene) -> Result<()> {
     Ok(())
 }
 
-async fn cut_load_goes_on(flavor: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, Flavor::MariaDb, true).await?;
+async fn cut_load_goes_on((source, target): Pair) -> Result<()> {
+    let mut scene = Scene::start(source, target, true).await?;
     fill(&scene.source).await?;
     cut(&mut scene).await?;
     // The source goes on: what was loaded already is changed and removed.
@@ -78,13 +78,13 @@ async fn cut_load_goes_on(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_load_goes_on_from_mariadb() -> Result<()> {
-    cut_load_goes_on(Flavor::MariaDb).await
+async fn an_interrupted_load_resumes_from_mariadb_to_mariadb() -> Result<()> {
+    cut_load_goes_on(pairs::MARIADB_TO_MARIADB).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_load_goes_on_from_mysql() -> Result<()> {
-    cut_load_goes_on(Flavor::MySql).await
+async fn an_interrupted_load_resumes_from_mysql_57_to_84() -> Result<()> {
+    cut_load_goes_on(pairs::MYSQL_57_TO_84).await
 }
 
 /// `task-mode: full` ends with the load, also for a worker that takes the source over later: it must not go on into the
@@ -122,8 +122,8 @@ async fn a_finished_full_task_stays_finished_on_another_worker() -> Result<()> {
 }
 
 /// An account that may not read the binlog can copy tables.
-async fn copied_without_replication_privileges(flavor: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, Flavor::MariaDb, true).await?;
+async fn copied_without_replication_privileges((source, target): Pair) -> Result<()> {
+    let mut scene = Scene::start(source, target, true).await?;
     scene
         .source
         .run(&[
@@ -132,7 +132,7 @@ async fn copied_without_replication_privileges(flavor: Flavor) -> Result<()> {
             "INSERT INTO shop.k VALUES (1)",
         ])
         .await?;
-    scene.source.create_user("reader", scene.source.root_password(), "SELECT, RELOAD, LOCK TABLES").await?;
+    scene.source.create_user("reader", scene.source.password(), "SELECT, RELOAD, LOCK TABLES").await?;
     scene.source_user = "reader";
     scene.load_only();
     let refused: Vec<_> = checked(&scene).await?.items.into_iter().filter(|i| i.state == "failure").collect();
@@ -145,13 +145,13 @@ async fn copied_without_replication_privileges(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mysql_source_is_copied_without_replication_privileges() -> Result<()> {
-    copied_without_replication_privileges(Flavor::MySql).await
+async fn tables_are_copied_without_replication_privileges_from_mysql_84_to_80() -> Result<()> {
+    copied_without_replication_privileges(pairs::MYSQL_84_TO_80).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_mariadb_source_is_copied_without_replication_privileges() -> Result<()> {
-    copied_without_replication_privileges(Flavor::MariaDb).await
+async fn tables_are_copied_without_replication_privileges_from_mariadb_to_80() -> Result<()> {
+    copied_without_replication_privileges(pairs::MARIADB_TO_80).await
 }
 
 /// A row that no packet of the target can hold stops the load with the remedy, instead of copying everything again and

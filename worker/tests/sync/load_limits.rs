@@ -17,6 +17,12 @@ fn bounded(scene: &mut Scene, bound: &str) {
     scene.with_rules("    loader-config-name: slow\n", &section);
 }
 
+/// Sets `max-history-length` for a slow load, and grants the privilege that the manual requires for this key.
+async fn bound_history(scene: &mut Scene) -> Result<()> {
+    bounded(scene, "max-history-length: 300, max-rows-per-second: 1");
+    scene.source.run(&["SET sql_log_bin = 0", "GRANT PROCESS ON *.* TO dm_source"]).await
+}
+
 /// At a row a second it would take hours.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bound_is_changed_while_the_load_runs() -> Result<()> {
@@ -43,7 +49,7 @@ async fn a_login_that_is_refused_does_not_pass_for_a_slow_target() -> Result<()>
     let leader = assign(&scene, 1).await?;
     let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
     leader.until("rows are loaded", DEADLINE, begun).await?;
-    scene.target.run(&["SET PASSWORD = PASSWORD('another one')"]).await?;
+    scene.target.run(&["ALTER USER dm_target IDENTIFIED BY 'another one'"]).await?;
     let refused = |s: &SubtaskReport| s.stage() == Stage::Paused && !s.errors.is_empty();
     let seen = leader.until("the load stops", DEADLINE, refused).await?;
     assert!(seen.errors[0].raw_cause.contains("Access denied"), "{seen:?}");
@@ -55,7 +61,7 @@ async fn a_login_that_is_refused_does_not_pass_for_a_slow_target() -> Result<()>
 async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
     for source in [Flavor::MariaDb, Flavor::MySql] {
         let mut scene = scene(source, true, ROWS, 10).await?;
-        bounded(&mut scene, "max-history-length: 300, max-rows-per-second: 1");
+        bound_history(&mut scene).await?;
         let leader = assign(&scene, 1).await?;
         let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
         leader.until("rows are loaded", DEADLINE, begun).await?;
@@ -86,7 +92,7 @@ async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_that_gets_no_further_asks_for_a_longer_history() -> Result<()> {
     let mut scene = scene(Flavor::MariaDb, true, 10, ROWS).await?;
-    bounded(&mut scene, "max-history-length: 300, max-rows-per-second: 1");
+    bound_history(&mut scene).await?;
     let leader = assign(&scene, 1).await?;
     let updates: Vec<String> =
         (1..=200).map(|n| format!("UPDATE shop.k SET v = 'n {n}' WHERE id = 2")).collect();

@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, OperatorKind, Stage, StopPoint};
-use dm_tests::{Flavor, wait_until, wait_until_value};
+use dm_tests::{Flavor, Pair, Server, ServerChoice, pairs, wait_until, wait_until_value};
 use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
@@ -22,25 +22,26 @@ use crate::{
 pub const DEADLINE: Duration = Duration::from_secs(120);
 pub const KEYED: &str = "SELECT id, u, v FROM shop.k";
 /// Connections of a worker.
-const OTHERS: &str =
-    "SELECT ID FROM information_schema.PROCESSLIST WHERE USER = 'root' AND ID <> CONNECTION_ID()";
+const OTHERS: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER IN ('dm_source', 'dm_target')";
 pub const KEYLESS: &str = "SELECT a, v, COUNT(*) FROM shop.n GROUP BY 1, 2";
 
 /// `shop.k` with a second unique key and `shop.n` without any, of so many rows of half a kilobyte each.
 async fn fill(scene: &Scene, keyed: u32, keyless: u32) -> Result<()> {
+    // MySQL 5.7 has no recursive queries.
+    let digits = (0..10).map(|digit| format!("SELECT {digit} AS d")).collect::<Vec<_>>().join(" UNION ALL ");
     let numbers = |rows: u32| {
-        format!("WITH RECURSIVE n AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM n WHERE i < {rows}) SELECT")
+        let places = 0..=rows.max(1).ilog10();
+        let sum: String = places.clone().map(|n| format!(" + {} * t{n}.d", 10_u32.pow(n))).collect();
+        let tables = places.map(|n| format!("({digits}) AS t{n}")).collect::<Vec<_>>().join(", ");
+        format!("(SELECT 1{sum} AS i FROM {tables}) AS n WHERE i <= {rows} ORDER BY i")
     };
     let mut conn = scene.source.conn().await?;
-    // MariaDB has no bound of its own that matters here, and no such variable.
-    let _ = conn.query_drop("SET SESSION cte_max_recursion_depth = 1000000").await;
-    let _ = conn.query_drop("SET SESSION max_recursive_iterations = 1000000").await;
     for sql in [
         "CREATE DATABASE shop".to_owned(),
         "CREATE TABLE shop.k (id INT PRIMARY KEY, u INT UNIQUE, v VARCHAR(600) NOT NULL)".to_owned(),
         "CREATE TABLE shop.n (a INT, v VARCHAR(600))".to_owned(),
-        format!("INSERT INTO shop.k {} i * 2, i, CONCAT(REPEAT('x', 500), i) FROM n", numbers(keyed)),
-        format!("INSERT INTO shop.n {} i DIV 3, REPEAT('y', 500) FROM n", numbers(keyless)),
+        format!("INSERT INTO shop.k SELECT i * 2, i, CONCAT(REPEAT('x', 500), i) FROM {}", numbers(keyed)),
+        format!("INSERT INTO shop.n SELECT i DIV 3, REPEAT('y', 500) FROM {}", numbers(keyless)),
         // Chunks are cut by the server's own idea of how long a row is.
         "ANALYZE TABLE shop.k, shop.n".to_owned(),
     ] {
@@ -62,7 +63,9 @@ impl Writer {
         let task = tokio::spawn(async move {
             let mut conn = mysql_async::Conn::new(opts).await?;
             let mut n = 0;
+            let mut pace = crate::pace::per_second(80);
             while !stopped.load(Ordering::Relaxed) {
+                pace.tick().await;
                 n += 1;
                 // Odd keys are free, and rows whose number ends in 00 are left alone.
                 let (row, other, free) = (n * 14 % 4000 + 2, n * 38 % 6000 + 6, n * 2 + 1);
@@ -102,7 +105,11 @@ impl Writer {
 
 /// A worker that stops at failpoints, before tables that are to be copied.
 pub async fn scene(source: Flavor, gtid: bool, keyed: u32, keyless: u32) -> Result<Scene> {
-    let mut scene = Scene::start(source, Flavor::MariaDb, gtid).await?;
+    scene_between((source.as_source(), Server::MariaDb), gtid, keyed, keyless).await
+}
+
+async fn scene_between((source, target): Pair, gtid: bool, keyed: u32, keyless: u32) -> Result<Scene> {
+    let mut scene = Scene::start(source, target, gtid).await?;
     fill(&scene, keyed, keyless).await?;
     scene.load_first();
     scene.worker().kill9()?;
@@ -124,9 +131,9 @@ pub async fn until_sync(leader: &Leader) -> Result<()> {
 }
 
 /// The load dies at every step that it makes durable, under writes.
-async fn killed_at_every_step(source: Flavor, gtid: bool) -> Result<()> {
+async fn killed_at_every_step(pair: Pair, gtid: bool) -> Result<()> {
     // Several pieces of `shop.k` are beyond the writer's reach: of its chunk something is left at every step.
-    let mut scene = scene(source, gtid, 9000, 2000).await?;
+    let mut scene = scene_between(pair, gtid, 9000, 2000).await?;
     let writer = Writer::start(&scene);
     let steps = [
         "before_plan",
@@ -155,23 +162,23 @@ async fn killed_at_every_step(source: Flavor, gtid: bool) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_gtid_killed_at_every_step() -> Result<()> {
-    killed_at_every_step(Flavor::MariaDb, true).await
+async fn mariadb_to_mariadb_gtid_killed_at_every_step() -> Result<()> {
+    killed_at_every_step(pairs::MARIADB_TO_MARIADB, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_gtid_killed_at_every_step() -> Result<()> {
-    killed_at_every_step(Flavor::MySql, true).await
+async fn mysql_80_to_84_gtid_killed_at_every_step() -> Result<()> {
+    killed_at_every_step(pairs::MYSQL_80_TO_84, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_position_killed_at_every_step() -> Result<()> {
-    killed_at_every_step(Flavor::MariaDb, false).await
+async fn mariadb_to_80_position_killed_at_every_step() -> Result<()> {
+    killed_at_every_step(pairs::MARIADB_TO_80, false).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_position_killed_at_every_step() -> Result<()> {
-    killed_at_every_step(Flavor::MySql, false).await
+async fn mysql_57_to_80_position_killed_at_every_step() -> Result<()> {
+    killed_at_every_step(pairs::MYSQL_57_TO_80, false).await
 }
 
 /// A load in which the first chunk of `shop.k` can't come to its end while another one has.

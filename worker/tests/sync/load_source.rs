@@ -19,7 +19,7 @@ const WRITERS: u32 = 4;
 
 /// An account of the source that may read and follow, and lock nothing.
 async fn without_reload(scene: &mut Scene) -> Result<()> {
-    let user = format!("CREATE USER few IDENTIFIED BY '{}'", scene.source.root_password());
+    let user = format!("CREATE USER few IDENTIFIED BY '{}'", scene.source.password());
     scene.source.run(&[&user, "GRANT SELECT, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO few"]).await?;
     scene.source_user = "few";
     Ok(())

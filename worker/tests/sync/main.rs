@@ -51,6 +51,7 @@ mod online_ddl;
 mod online_ddl_refused;
 mod online_ddl_tool;
 mod operators;
+mod pace;
 mod partial;
 mod present;
 mod random;

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use dm_proto::worker::MetaStage;
-use dm_tests::{Database, Flavor, compare_databases};
+use dm_tests::{Database, Flavor, Pair, Server, compare_databases, pairs};
 use mysql_async::prelude::Queryable;
 
 use crate::{
@@ -143,12 +143,13 @@ pub async fn equal(scene: &Scene, when: &str) -> Result<()> {
     Ok(())
 }
 
-async fn matrix(source: Flavor, target: Flavor) -> Result<()> {
+async fn matrix((source, target): Pair) -> Result<()> {
     let mut scene = Scene::start(source, target, true).await?;
-    let all = tables(source, target);
+    let all = tables((source, target));
+    let invisible_key = source.flavor() == Flavor::MySql && ![source, target].contains(&Server::MySql57);
     run(&scene.source, &["CREATE DATABASE fid CHARACTER SET utf8mb4".to_owned()]).await?;
     run(&scene.source, &create(&all, "")).await?;
-    if source == Flavor::MySql {
+    if invisible_key {
         let mut conn = scene.source.conn().await?;
         conn.query_drop("SET sql_generate_invisible_primary_key=ON").await?;
         conn.query_drop("CREATE TABLE fid.gipk (id INT, v VARCHAR(9))").await?;
@@ -163,11 +164,11 @@ async fn matrix(source: Flavor, target: Flavor) -> Result<()> {
     equal(&scene, "inserted").await?;
     let mut later = changes(&all, "", 0);
     later.extend(changes(&all, "", 100));
-    if source == Flavor::MySql {
+    if invisible_key {
         later.push("INSERT INTO fid.gipk VALUES (2, 'b')".to_owned());
         later.push("UPDATE fid.gipk SET v = 'c' WHERE id = 1 LIMIT 1".to_owned());
     }
-    if source == target {
+    if source.flavor() == target.flavor() {
         // By the source's own statements.
         later.extend(create(&all, "_made"));
         later.extend(inserts(&all, "_made", 0));
@@ -178,21 +179,36 @@ async fn matrix(source: Flavor, target: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_type_from_mysql_to_mysql() -> Result<()> {
-    matrix(Flavor::MySql, Flavor::MySql).await
+async fn every_type_from_mysql_57_to_80() -> Result<()> {
+    matrix(pairs::MYSQL_57_TO_80).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_type_from_mysql_to_mariadb() -> Result<()> {
-    matrix(Flavor::MySql, Flavor::MariaDb).await
+async fn every_type_from_mysql_80_to_84() -> Result<()> {
+    matrix(pairs::MYSQL_80_TO_84).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_type_from_mariadb_to_mysql() -> Result<()> {
-    matrix(Flavor::MariaDb, Flavor::MySql).await
+async fn every_type_from_mysql_80_to_57() -> Result<()> {
+    matrix(pairs::MYSQL_80_TO_57).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_type_of_mysql_97() -> Result<()> {
+    matrix((Server::MySql97, Server::MySql97)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_type_from_mysql_80_to_mariadb() -> Result<()> {
+    matrix(pairs::MYSQL_80_TO_MARIADB).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_type_from_mariadb_to_80() -> Result<()> {
+    matrix(pairs::MARIADB_TO_80).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_type_from_mariadb_to_mariadb() -> Result<()> {
-    matrix(Flavor::MariaDb, Flavor::MariaDb).await
+    matrix(pairs::MARIADB_TO_MARIADB).await
 }

@@ -1,10 +1,10 @@
 //! Every column type with edge values.
-use dm_tests::Flavor;
+use dm_tests::{Flavor, Pair, Server};
 
 /// Name, columns without the key, and rows as SET lists; what a list leaves out is NULL.
 pub type TypeTable = (&'static str, &'static str, &'static [&'static str]);
 
-const BOTH: &[TypeTable] = &[
+const COMMON: &[TypeTable] = &[
     (
         "ints",
         "a TINYINT, au TINYINT UNSIGNED, b SMALLINT, bu SMALLINT UNSIGNED, c MEDIUMINT, cu MEDIUMINT UNSIGNED, d INT, \
@@ -99,9 +99,8 @@ const BOTH: &[TypeTable] = &[
     ),
     (
         "computed",
-        "a INT, v INT GENERATED ALWAYS AS (a + 1) VIRTUAL, s VARCHAR(20) GENERATED ALWAYS AS (CONCAT('s', a)) STORED, \
-         h INT INVISIBLE, hv INT GENERATED ALWAYS AS (a * 2) VIRTUAL INVISIBLE, b INT",
-        &["a=1, h=2, b=3", "a=-1", "h=9"],
+        "a INT, v INT GENERATED ALWAYS AS (a + 1) VIRTUAL, s VARCHAR(20) GENERATED ALWAYS AS (CONCAT('s', a)) STORED, b INT",
+        &["a=1, b=3", "a=-1", "b=9"],
     ),
     (
         // Without strict mode a server cuts what it computes.
@@ -111,6 +110,12 @@ const BOTH: &[TypeTable] = &[
         &["a=1, t='\u{e9}\u{e9}'", "a=2, t='xyz', e='x'", "a=-3, t='', e='y'"],
     ),
 ];
+
+const INVISIBLE_COLUMNS: &[TypeTable] = &[(
+    "invisible",
+    "a INT, v INT GENERATED ALWAYS AS (a + 1) VIRTUAL, h INT INVISIBLE, hv INT GENERATED ALWAYS AS (a * 2) VIRTUAL INVISIBLE, b INT",
+    &["a=1, h=2, b=3", "a=-1", "h=9"],
+)];
 
 const MARIADB: &[TypeTable] = &[(
     "maria",
@@ -124,23 +129,40 @@ const MARIADB: &[TypeTable] = &[(
 )];
 
 const MYSQL: &[TypeTable] = &[(
-    "vectors",
-    "v VECTOR(3), w VECTOR, j JSON, s GEOMETRY SRID 4326, p POINT SRID 0",
+    "typed_json",
+    "j JSON",
     &[
-        "v=STRING_TO_VECTOR('[1,-2.5,3.4e38]'), w=STRING_TO_VECTOR('[0]'), \
-         j=JSON_OBJECT('t', CAST('2024-02-29 01:02:03.000004' AS DATETIME(6)), 'd', CAST(1.50 AS DECIMAL(5,2)), 'b', CAST(X'00FF' AS BINARY)), \
-         s=ST_GeomFromText('POINT(10 20)', 4326), p=ST_GeomFromText('POINT(1 2)')",
-        "v=STRING_TO_VECTOR('[0,0,0]'), j=CAST(TIME'-12:34:56.5' AS JSON)",
+        "j=JSON_OBJECT('t', CAST('2024-02-29 01:02:03.000004' AS DATETIME(6)), 'd', CAST(1.50 AS DECIMAL(5,2)), 'b', CAST(X'00FF' AS BINARY))",
+        "j=CAST(TIME'-12:34:56.5' AS JSON)",
         "j='{\"e\": 1e300, \"z\": 0.1, \"i\": 1}'",
     ],
 )];
 
-/// What the source can make and the target can hold.
-pub fn tables(source: Flavor, target: Flavor) -> Vec<TypeTable> {
-    let own = match source {
-        _ if source != target => &[][..],
-        Flavor::MySql => MYSQL,
-        Flavor::MariaDb => MARIADB,
-    };
-    BOTH.iter().chain(own).copied().collect()
+const SINCE_MYSQL_80: &[TypeTable] = &[(
+    "srids",
+    "s GEOMETRY SRID 4326, p POINT SRID 0",
+    &[
+        "s=ST_GeomFromText('POINT(10 20)', 4326), p=ST_GeomFromText('POINT(1 2)')",
+        "p=ST_GeomFromText('POINT(0 0)')",
+    ],
+)];
+
+const MYSQL_97: &[TypeTable] = &[(
+    "vectors",
+    "v VECTOR(3), w VECTOR",
+    &["v=STRING_TO_VECTOR('[1,-2.5,3.4e38]'), w=STRING_TO_VECTOR('[0]')", "v=STRING_TO_VECTOR('[0,0,0]')"],
+)];
+
+/// The tables that the source can create and the target can hold.
+pub fn tables((source, target): Pair) -> Vec<TypeTable> {
+    let both = |has: fn(Server) -> bool| has(source) && has(target);
+    let groups = [
+        (true, COMMON),
+        (both(|server| server != Server::MySql57), INVISIBLE_COLUMNS),
+        (both(|server| server.flavor() == Flavor::MariaDb), MARIADB),
+        (both(|server| server.flavor() == Flavor::MySql), MYSQL),
+        (both(|server| server.flavor() == Flavor::MySql && server != Server::MySql57), SINCE_MYSQL_80),
+        (both(|server| server == Server::MySql97), MYSQL_97),
+    ];
+    groups.into_iter().filter(|(supported, _)| *supported).flat_map(|(_, tables)| tables).copied().collect()
 }

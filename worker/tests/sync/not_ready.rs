@@ -57,8 +57,8 @@ async fn waits(
 
 async fn scene(flavor: Flavor) -> Result<(Scene, Leader)> {
     let mut scene = Scene::start(flavor, flavor, true).await?;
-    scene.target.create_user("narrow", scene.target.root_password(), PRIVILEGES).await?;
-    scene.source.create_user("narrow", scene.source.root_password(), PRIVILEGES).await?;
+    scene.target.create_user("narrow", scene.target.password(), PRIVILEGES).await?;
+    scene.source.create_user("narrow", scene.source.password(), PRIVILEGES).await?;
     scene.mark_start().await?;
     (scene.source_user, scene.target_user) = ("narrow", "narrow");
     let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;

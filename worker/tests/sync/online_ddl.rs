@@ -144,7 +144,9 @@ pub fn writing(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u
     tokio::spawn(async move {
         let mut conn = mysql_async::Conn::new(opts).await?;
         let mut n = 0;
+        let mut pace = crate::pace::per_second(40);
         while !stop.load(Ordering::Relaxed) {
+            pace.tick().await;
             for sql in [
                 format!("INSERT INTO shop.t (v, w) VALUES ('w{n}', {n})"),
                 format!("UPDATE shop.t SET w = w + 1 WHERE id % 5 = {}", n % 5),

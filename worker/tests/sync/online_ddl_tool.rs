@@ -27,7 +27,7 @@ const MANY: &str = "INSERT INTO shop.t (v, w) WITH RECURSIVE n AS (SELECT 1 AS i
 
 /// Runs the tool to its end.
 async fn change(source: &Database, alter: &str) -> Result<()> {
-    let dsn = format!("h=127.0.0.1,P={},u=root,p={},D=shop,t=t", source.port(), source.root_password());
+    let dsn = format!("h=127.0.0.1,P={},u=root,p={},D=shop,t=t", source.port(), source.password());
     let mut command = Command::new(TOOL);
     command
         .args(["--execute", "--no-version-check", "--recursion-method", "none", "--charset", "utf8mb4"])

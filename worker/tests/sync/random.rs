@@ -1,16 +1,13 @@
 //! Random histories through 1 to 8 lanes, with crashes, take-overs and lost target commits at random points: the target
 //! always equals the source in the end, and no transaction is ever visible there in part.
 //!
-//! `RAFT_DM_RANDOM_SECONDS` sets how long each history is written (10 by default), `RAFT_DM_RANDOM_SEED` changes what its
-//! writers and its troubles do. No seed repeats how they meet.
-use std::{
-    sync::atomic::Ordering,
-    time::{Duration, Instant},
-};
+//! `RAFT_DM_RANDOM_FAULTS` sets the number of faults in each history, and `RAFT_DM_RANDOM_SEED` changes the writes and the
+//! faults. No seed repeats how they interleave.
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use dm_proto::worker::{MetaStage, Stage};
-use dm_tests::{DatabaseOptions, Flavor, Flush, wait_until};
+use dm_tests::{DatabaseOptions, Flavor, Flush};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use crate::{
@@ -21,11 +18,11 @@ use crate::{
     witness::Witness,
 };
 
+const FAULTS: u64 = 8;
 /// Transactions of a history that proves that a broken promise is noticed.
 const BACKLOG: u64 = 2000;
 #[cfg(feature = "test-switches")]
 const HISTORIES: u64 = 15;
-const BROKEN: Duration = Duration::from_secs(60);
 
 struct Case {
     source: Flavor,
@@ -80,7 +77,7 @@ async fn compare(scene: &Scene, merges: bool) -> Result<()> {
 
 async fn equals_the_serial_result(seed: u64, case: Case) -> Result<()> {
     let seed = number("RAFT_DM_RANDOM_SEED")?.unwrap_or(seed);
-    let seconds = number("RAFT_DM_RANDOM_SECONDS")?.unwrap_or(10);
+    let faults = number("RAFT_DM_RANDOM_FAULTS")?.unwrap_or(FAULTS);
     println!(
         "repeat with: RAFT_DM_RANDOM_SEED={seed} cargo nextest run --features dm-worker/test-switches -p dm-worker random::"
     );
@@ -96,16 +93,10 @@ async fn equals_the_serial_result(seed: u64, case: Case) -> Result<()> {
     let mut owners = Owners { term: 1, leader: None };
     owners.bind(&scene).await?;
     let witness = Witness::start(scene.target.opts());
-    let history = History::start(&scene.source, seed);
-    let end = Instant::now() + Duration::from_secs(seconds);
+    let mut history = History::start(&scene.source, seed);
     let mut troubles = Vec::new();
-    while Instant::now() < end {
-        // At a random point of the history: when so many more transactions are committed at the source.
-        let until = history.committed.load(Ordering::Relaxed) + random.random_range(20..400);
-        wait_until(Duration::from_secs(60), "the history goes on", async || {
-            Ok(history.committed.load(Ordering::Relaxed) >= until || Instant::now() >= end)
-        })
-        .await?;
+    for _ in 0..faults {
+        history.write(random.random_range(20..200)).await?;
         troubles.push(trouble(&mut scene, case.merges(), &mut owners, &mut random).await?);
     }
     let count = history.end().await?;
@@ -174,9 +165,8 @@ async fn result_of(broken: &'static str, seed: u64) -> Result<Option<String>> {
         Case { source: Flavor::MariaDb, target: Flavor::MariaDb, gtid: true, collations, image: "FULL" };
     let mut scene = scene(&case).await?;
     set_lanes(&mut scene, case.merges(), 8);
-    let history = History::start(&scene.source, seed);
-    wait_until(BROKEN, "a backlog", async || Ok(history.committed.load(Ordering::Relaxed) >= BACKLOG))
-        .await?;
+    let mut history = History::start(&scene.source, seed);
+    history.write(BACKLOG).await?;
     history.end().await?;
     scene.worker().kill9()?;
     scene.broken = broken;

@@ -1,10 +1,10 @@
 //! Rows are read as they were written: by the definitions, character sets and savepoints of their time, whatever came later; and what
 //! is not migrated is passed over.
-use std::{path::Path, time::Duration};
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use dm_proto::worker::{DefinitionOp, DefinitionRequest, MetaStage, Stage};
-use dm_tests::Flavor;
+use dm_tests::{Flavor, Server, ServerChoice};
 use mysql_async::prelude::Queryable;
 
 use crate::scene::{Scene, TASK, rows, same};
@@ -19,7 +19,7 @@ async fn compare(scene: &Scene, tables: &[&str]) -> Result<()> {
     Ok(())
 }
 
-async fn scene(flavor: Flavor) -> Result<Scene> {
+async fn scene(flavor: impl ServerChoice) -> Result<Scene> {
     let mut scene = Scene::start(flavor, flavor, true).await?;
     scene.with_rules("    block-allow-list: some\n", RULES);
     Ok(scene)
@@ -79,18 +79,14 @@ async fn late_and_others(scene: &Scene, tables: &[&str]) -> Result<()> {
     scene.caught_up().await?;
     scene.pause(&leader).await?;
     scene.source.run(&LATE).await?;
-    let dir = match scene.source.flavor() {
-        // Its root is another one.
-        Flavor::MySql => Path::new("/tmp").join(scene.source.dir().file_name().context("no folder")?),
-        Flavor::MariaDb => scene.source.dir().to_owned(),
-    };
-    let file = dir.join("loaded").display().to_string();
+    let file = scene.source.inner_dir()?.join("loaded").display().to_string();
     let others: Vec<String> = OTHERS.iter().map(|sql| sql.replace("@@", &file)).collect();
     scene.source.run(&others.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     scene.resume(&leader).await?;
     scene.caught_up().await?;
     compare(scene, tables).await?;
-    // A trigger changes what is migrated, and nothing in the binlog says so.
+    // A trigger changes what is migrated, and nothing in the binlog says so. Only this optional privilege shows triggers.
+    scene.source.run(&["SET sql_log_bin = 0", "GRANT TRIGGER ON `%`.* TO dm_source"]).await?;
     scene
         .source
         .run(&[
@@ -123,34 +119,42 @@ async fn definitions_of_their_time_at_mariadb() -> Result<()> {
 }
 
 /// The events name the character sets of some columns, and each server counts others.
-#[tokio::test(flavor = "multi_thread")]
-async fn logged_character_sets_belong_to_their_columns() -> Result<()> {
+async fn logged_character_sets(server: Server, kind: &str, value: &str) -> Result<()> {
     let columns = "a VARCHAR(20) CHARACTER SET latin1, u VARCHAR(20) CHARACTER SET utf8mb4, b VARCHAR(20) CHARACTER SET latin1";
-    for (flavor, kind, value) in [
-        (Flavor::MariaDb, "POINT", "ST_GeomFromText('POINT(1 2)')"),
-        (Flavor::MySql, "VECTOR(2)", "STRING_TO_VECTOR('[1,2]')"),
-    ] {
-        let scene = scene(flavor).await?;
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        let first = format!("CREATE TABLE shop.f (id INT PRIMARY KEY, x {kind}, {columns})");
-        let last =
-            format!("CREATE TABLE shop.l (id INT PRIMARY KEY, title VARCHAR(99), body TEXT, x {kind})");
-        let into_first = format!("INSERT INTO shop.f VALUES (1, {value}, 'é', 'é😀', 'é')");
-        let into_last = format!("INSERT INTO shop.l VALUES (1, 'é', '😀', {value})");
-        let mut statements = vec!["CREATE DATABASE shop", &first, &last];
-        let levels = ["SET GLOBAL binlog_row_metadata = MINIMAL", "SET GLOBAL binlog_row_metadata = FULL"];
-        for level in levels {
-            statements.extend([level, &into_first, &into_last, "UPDATE shop.f SET b = 'ü', u = '😀'"]);
-            statements.extend([
-                "UPDATE shop.f SET id = id + 1 ORDER BY id DESC",
-                "UPDATE shop.l SET id = id + 1 ORDER BY id DESC",
-            ]);
-        }
-        scene.source.run(&statements).await?;
-        scene.caught_up().await?;
-        compare(&scene, &["shop.f", "shop.l"]).await?;
+    let scene = scene(server).await?;
+    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let first = format!("CREATE TABLE shop.f (id INT PRIMARY KEY, x {kind}, {columns})");
+    let last = format!("CREATE TABLE shop.l (id INT PRIMARY KEY, title VARCHAR(99), body TEXT, x {kind})");
+    let into_first = format!("INSERT INTO shop.f VALUES (1, {value}, 'é', 'é😀', 'é')");
+    let into_last = format!("INSERT INTO shop.l VALUES (1, 'é', '😀', {value})");
+    let mut statements = vec!["CREATE DATABASE shop", &first, &last];
+    let levels = ["SET GLOBAL binlog_row_metadata = MINIMAL", "SET GLOBAL binlog_row_metadata = FULL"];
+    for level in levels {
+        statements.extend([level, &into_first, &into_last, "UPDATE shop.f SET b = 'ü', u = '😀'"]);
+        statements.extend([
+            "UPDATE shop.f SET id = id + 1 ORDER BY id DESC",
+            "UPDATE shop.l SET id = id + 1 ORDER BY id DESC",
+        ]);
     }
+    scene.source.run(&statements).await?;
+    scene.caught_up().await?;
+    compare(&scene, &["shop.f", "shop.l"]).await?;
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn logged_character_sets_belong_to_their_columns_on_mariadb() -> Result<()> {
+    logged_character_sets(Server::MariaDb, "POINT", "ST_GeomFromText('POINT(1 2)')").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn logged_character_sets_belong_to_their_columns_on_mysql() -> Result<()> {
+    logged_character_sets(Server::MySql80, "POINT", "ST_GeomFromText('POINT(1 2)')").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn logged_character_sets_belong_to_their_columns_on_mysql_97() -> Result<()> {
+    logged_character_sets(Server::MySql97, "VECTOR(2)", "STRING_TO_VECTOR('[1,2]')").await
 }
 
 /// Nothing says that the column had another character set when the row was written but the person who follows the advice.

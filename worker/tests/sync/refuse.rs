@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use dm_proto::worker::{CheckRequest, MetaStage, Stage};
-use dm_tests::{Database, DatabaseOptions, Flavor};
+use dm_tests::{Database, DatabaseOptions, Flavor, SOURCE_USER};
 
 use crate::{
     leader::{Leader, check, mistaken},
@@ -91,10 +91,8 @@ async fn a_source_without_binlog_fails_the_check_and_the_task() -> Result<()> {
 async fn a_user_without_privileges_is_told_which() -> Result<()> {
     let scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     scene.source.create_user("poor", "secret-word", "SELECT").await?;
-    let config = scene
-        .source_config()
-        .replace("user: root", "user: poor")
-        .replace(scene.source.root_password(), "secret-word");
+    let config =
+        scene.source_config().replace(SOURCE_USER, "poor").replace(scene.source.password(), "secret-word");
     let request =
         CheckRequest { source_id: "s1".to_owned(), source_config: config.clone(), ..CheckRequest::default() };
     let answer = check(&scene.address, request).await?;

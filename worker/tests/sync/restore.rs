@@ -100,7 +100,7 @@ async fn files_of_mydumper_come_exactly_once() -> Result<()> {
     let dir = scene.scratch.path().join("files");
     let dumped = Command::new("mydumper")
         .args(["-h", "127.0.0.1", "-u", "root", "-P", &scene.source.port().to_string(), "-B", "shop"])
-        .args(["-p", scene.source.root_password(), "-s", "100000", "-o"])
+        .args(["-p", scene.source.password(), "-s", "100000", "-o"])
         .arg(scene.scratch.path().join("files.t1"))
         .output()?;
     ensure!(dumped.status.success(), "{}", String::from_utf8_lossy(&dumped.stderr));

@@ -7,7 +7,8 @@ use std::{
 use anyhow::{Context, Result};
 use dm_proto::worker::{BoundSource, CheckRequest, CheckResponse, MetaStage, SourceReport, Stage, Subtask};
 use dm_tests::{
-    Database, DatabaseOptions, Flavor, Program, Running, Scratch, StandIn, Switch, free_port, wait_until,
+    Database, DatabaseOptions, Flavor, Program, Running, SOURCE_USER, Scratch, ServerChoice, StandIn, Switch,
+    TARGET_USER, free_port, wait_until,
 };
 use mysql_async::prelude::Queryable;
 
@@ -53,25 +54,30 @@ pub struct Scene {
 }
 
 impl Scene {
-    pub async fn start(source: Flavor, target: Flavor, gtid: bool) -> Result<Self> {
+    pub async fn start(source: impl ServerChoice, target: impl ServerChoice, gtid: bool) -> Result<Self> {
         Self::start_with(source, DatabaseOptions { gtid, ..DatabaseOptions::default() }, target).await
     }
 
-    pub async fn start_with(source: Flavor, options: DatabaseOptions, target: Flavor) -> Result<Self> {
+    pub async fn start_with(
+        source: impl ServerChoice,
+        options: DatabaseOptions,
+        target: impl ServerChoice,
+    ) -> Result<Self> {
         Self::start_between((source, options), (target, DatabaseOptions::default())).await
     }
 
     pub async fn start_between(
-        source: (Flavor, DatabaseOptions),
-        mut target: (Flavor, DatabaseOptions),
+        source: (impl ServerChoice, DatabaseOptions),
+        target: (impl ServerChoice, DatabaseOptions),
     ) -> Result<Self> {
         let as_tidb = std::env::var_os("RAFT_DM_STAND_IN").is_some();
-        if as_tidb {
-            target.0 = Flavor::MySql;
-        }
+        let server = if as_tidb { Flavor::MySql.as_target() } else { target.0.as_target() };
         let (source, target) =
-            tokio::try_join!(Database::start(source.0, source.1), Database::start(target.0, target.1))?;
+            tokio::try_join!(Database::start(source.0, source.1), Database::start(server, target.1))?;
         let address = format!("127.0.0.1:{}", free_port());
+        if as_tidb {
+            target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
+        }
         let stand_in =
             if as_tidb { Some(StandIn::start(target.port(), &Switch::tidb_8()).await?) } else { None };
         let mut scene = Self {
@@ -87,8 +93,8 @@ impl Scene {
             mode: "incremental",
             source_port: None,
             target_port: None,
-            source_user: "root",
-            target_user: "root",
+            source_user: SOURCE_USER,
+            target_user: TARGET_USER,
             source_lines: "",
             target_lines: "",
             broken: "",
@@ -141,10 +147,7 @@ impl Scene {
     /// The present end of the source's binlog.
     pub async fn end(&self) -> Result<(String, u64)> {
         let mut conn = self.source.conn().await?;
-        let sql = match self.source.flavor() {
-            Flavor::MySql => "SHOW BINARY LOG STATUS",
-            Flavor::MariaDb => "SHOW MASTER STATUS",
-        };
+        let sql = self.source.server().show_binlog_status();
         let row: mysql_async::Row = conn.query_first(sql).await?.context("no binlog")?;
         conn.disconnect().await?;
         Ok((row.get(0).context("file")?, row.get(1).context("pos")?))
@@ -309,7 +312,7 @@ impl Scene {
             "source-id: s1\n{relay}from:\n  host: 127.0.0.1\n  port: {}\n  user: {}\n  password: {}\n{}",
             self.source_port.unwrap_or_else(|| self.source.port()),
             self.source_user,
-            self.source.root_password(),
+            self.source.password(),
             self.source_lines,
         )
     }
@@ -324,7 +327,7 @@ impl Scene {
                 .or(self.stand_in.as_ref().map(StandIn::port))
                 .unwrap_or_else(|| self.target.port()),
             self.target_user,
-            self.target.root_password(),
+            self.target.password(),
             self.target_lines,
             self.start,
         )

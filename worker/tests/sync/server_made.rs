@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dm_proto::worker::MetaStage;
-use dm_tests::{Database, DatabaseOptions, Flavor, compare_databases};
+use dm_tests::{Database, DatabaseOptions, Flavor, Pair, compare_databases, pairs};
 use mysql_async::prelude::Queryable;
 
 use crate::scene::{Scene, checked, rows, same};
@@ -77,8 +77,9 @@ async fn columns(database: &Database) -> Result<Vec<String>> {
     rows(database, sql).await
 }
 
-async fn history(source: Flavor, target: Flavor) -> Result<()> {
+async fn history((source, target): Pair) -> Result<()> {
     let scene = Scene::start(source, target, true).await?;
+    let (source, target) = (source.flavor(), target.flavor());
     session(&scene.source, BOTH).await?;
     if source == Flavor::MySql {
         session(&scene.source, MYSQL).await?;
@@ -97,18 +98,18 @@ async fn history(source: Flavor, target: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_mysql_makes_of_statements() -> Result<()> {
-    history(Flavor::MySql, Flavor::MySql).await
+async fn implicit_results_of_ddl_from_mysql_80_to_84() -> Result<()> {
+    history(pairs::MYSQL_80_TO_84).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_mariadb_makes_of_statements() -> Result<()> {
-    history(Flavor::MariaDb, Flavor::MariaDb).await
+async fn implicit_results_of_ddl_from_mariadb_to_mariadb() -> Result<()> {
+    history(pairs::MARIADB_TO_MARIADB).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_mysql_makes_of_statements_at_a_mariadb_target() -> Result<()> {
-    history(Flavor::MySql, Flavor::MariaDb).await
+async fn implicit_results_of_ddl_from_mysql_80_to_mariadb() -> Result<()> {
+    history(pairs::MYSQL_80_TO_MARIADB).await
 }
 
 /// A load writes out keys that the source's server has made for foreign keys: at the target they do not give way.

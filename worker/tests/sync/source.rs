@@ -53,18 +53,11 @@ async fn followed(source: Flavor, gtid: bool, broken: &'static str) -> Result<(S
     Ok((scene, leader))
 }
 
-fn reset(flavor: Flavor) -> &'static str {
-    match flavor {
-        Flavor::MySql => "RESET BINARY LOGS AND GTIDS",
-        Flavor::MariaDb => "RESET MASTER",
-    }
-}
-
 /// The source is reset and has again more transactions than we applied. `None`: the task went on.
 async fn after_reset(source: Flavor, gtid: bool, broken: &'static str) -> Result<Option<String>> {
     let (scene, leader) = followed(source, gtid, broken).await?;
     scene.pause(&leader).await?;
-    scene.source.run(&[reset(source)]).await?;
+    scene.source.run(&[scene.source.server().reset_binlog()]).await?;
     insert(&scene, 100, 100 + AFTER).await?;
     scene.resume(&leader).await?;
     if broken.is_empty() {
@@ -111,7 +104,7 @@ async fn mysql_reset_with_more_transactions_by_position() -> Result<()> {
 async fn reset_while_running(source: Flavor, gtid: bool) -> Result<()> {
     for (after, code) in [(AFTER, 51008), (1, if gtid { 51009 } else { 51008 })] {
         let (scene, leader) = followed(source, gtid, "").await?;
-        scene.source.run(&[reset(source)]).await?;
+        scene.source.run(&[scene.source.server().reset_binlog()]).await?;
         insert(&scene, 100, 100 + after).await?;
         stops(&leader, code).await?;
     }

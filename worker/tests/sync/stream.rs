@@ -7,7 +7,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, Stage};
-use dm_tests::{DatabaseOptions, Flavor, Proxy};
+use dm_tests::{DatabaseOptions, Flavor, Proxy, Server};
 use mysql_async::prelude::Queryable;
 
 use crate::scene::{CAUGHT_UP, Scene, rows, same};
@@ -82,7 +82,7 @@ async fn a_damaged_event_is_named_by_its_place() -> Result<()> {
 /// Names with tags, read back from the checkpoint after a kill.
 #[tokio::test(flavor = "multi_thread")]
 async fn tagged_gtids() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MySql, true).await?;
+    let mut scene = Scene::start(Server::MySql84, Flavor::MySql, true).await?;
     let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
     scene.source.run(CREATE).await?;
     let tagged = |n: i32| {
@@ -165,11 +165,8 @@ async fn mariadb_domains_and_server_ids() -> Result<()> {
 /// File numbers grow by a digit: they order as numbers, not as text.
 async fn a_digit_more(flavor: Flavor) -> Result<()> {
     let mut scene = Scene::start(flavor, Flavor::MariaDb, false).await?;
-    let reset = match flavor {
-        Flavor::MySql => "RESET BINARY LOGS AND GTIDS TO 999999",
-        Flavor::MariaDb => "RESET MASTER TO 999999",
-    };
-    scene.source.run(&[reset]).await?;
+    let reset = format!("{} TO 999999", scene.source.server().reset_binlog());
+    scene.source.run(&[&reset]).await?;
     scene.mark_start().await?;
     let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
     scene.source.run(CREATE).await?;

@@ -9,6 +9,10 @@ use crate::scene::{CAUGHT_UP, Scene, same};
 async fn replica_of(primary: &Database) -> Result<Database> {
     primary.create_user("repl", "repl-word", "REPLICATION SLAVE").await?;
     let (options, flavor) = (DatabaseOptions::default(), primary.flavor());
+    if flavor == Flavor::MySql {
+        // By commit order, the default of MySQL 8.0, consecutive transactions never overtake each other on a replica.
+        primary.run(&["SET GLOBAL binlog_transaction_dependency_tracking = WRITESET"]).await?;
+    }
     let options = match flavor {
         Flavor::MySql => options.line("replica-parallel-workers=4").line("replica-preserve-commit-order=OFF"),
         Flavor::MariaDb => options

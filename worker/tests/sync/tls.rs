@@ -5,8 +5,8 @@ use dm_tests::{Authority, Certificate, DatabaseOptions, Flavor};
 
 use crate::scene::{CAUGHT_UP, Scene, checked, rows};
 
-/// Everybody who comes over TCP has to show a certificate of the authority.
-const STRICT: &str = "ALTER USER 'root'@'127.0.0.1' REQUIRE X509";
+/// The worker has to show a certificate of the authority.
+const STRICT: &str = "ALTER USER dm_source, dm_target REQUIRE X509";
 
 fn security(authority: &Authority, own: Option<&Certificate>, more: &str) -> String {
     format!("  security: {}\n", authority.security(own, more))

@@ -1,4 +1,5 @@
 //! What happens to a worker and its target at random points of a history.
+use dm_tests::TARGET_USER;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -60,7 +61,7 @@ impl Owners {
 
 async fn kill_sessions(scene: &Scene) -> Result<()> {
     let mut conn = scene.target.conn().await?;
-    let sql = "SELECT id FROM information_schema.processlist WHERE user = 'root' AND id <> CONNECTION_ID()";
+    let sql = format!("SELECT id FROM information_schema.processlist WHERE user = '{TARGET_USER}'");
     let ids: Vec<u64> = conn.query(sql).await?;
     for id in ids {
         match conn.query_drop(format!("KILL {id}")).await {

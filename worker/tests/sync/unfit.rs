@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{CheckItem, CheckRequest, MetaStage};
-use dm_tests::{DatabaseOptions, Flavor};
+use dm_tests::{DatabaseOptions, Flavor, Server};
 
 use crate::{
     leader::check,
@@ -324,8 +324,8 @@ async fn shards_of_other_types_keep_their_order_from_mysql() -> Result<()> {
 
 /// What a MariaDB target has no type for is said before the task starts.
 #[tokio::test(flavor = "multi_thread")]
-async fn types_that_the_target_lacks_fail_the_check() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+async fn types_of_mysql_97_that_the_target_lacks_fail_the_check() -> Result<()> {
+    let mut scene = Scene::start(Server::MySql97, Flavor::MariaDb, true).await?;
     scene
         .source
         .run(&[

@@ -6,7 +6,7 @@ use dm_proto::worker::{
     MetaStage, RowErrorKind, RowErrorState, RowVerdict, RowVerdictKind, Stage, SubtaskReport, Validation,
     ValidationReport,
 };
-use dm_tests::Flavor;
+use dm_tests::{Flavor, Pair, pairs};
 use mysql_async::prelude::Queryable;
 
 use crate::{leader::Leader, scene::Scene};
@@ -54,8 +54,8 @@ async fn moment(scene: &Scene) -> Result<String> {
     Ok(time)
 }
 
-async fn altered_rows_are_found(flavor: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, flavor, true).await?;
+async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
+    let mut scene = Scene::start(source, target, true).await?;
     scene.with_rules(
         "    validator-config-name: v\n",
         "validators:\n  v:\n    validate-interval: 200ms\n    row-error-delay: 1s\n",
@@ -137,13 +137,18 @@ async fn altered_rows_are_found(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_altered_at_the_target_are_found_from_mariadb() -> Result<()> {
-    altered_rows_are_found(Flavor::MariaDb).await
+async fn rows_altered_at_the_target_are_found_from_mariadb_to_mariadb() -> Result<()> {
+    altered_rows_are_found(pairs::MARIADB_TO_MARIADB).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_altered_at_the_target_are_found_from_mysql() -> Result<()> {
-    altered_rows_are_found(Flavor::MySql).await
+async fn rows_altered_at_the_target_are_found_from_mysql_57_to_84() -> Result<()> {
+    altered_rows_are_found(pairs::MYSQL_57_TO_84).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_altered_at_the_target_are_found_from_mysql_80_to_57() -> Result<()> {
+    altered_rows_are_found(pairs::MYSQL_80_TO_57).await
 }
 
 /// What was not looked at before the worker died is looked at by the next one.

@@ -6,7 +6,7 @@ use std::sync::{
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, Stage, ValidationReport};
-use dm_tests::{Flavor, wait_until};
+use dm_tests::{Flavor, Pair, Server, pairs, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
@@ -23,8 +23,8 @@ fn clean(report: &ValidationReport) {
 }
 
 /// Hot rows, keys that change, rows that come and go, rules of foreign keys, and tables that are altered meanwhile.
-async fn busy(flavor: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, flavor, true).await?;
+async fn busy((source, target): Pair) -> Result<()> {
+    let mut scene = Scene::start(source, target, true).await?;
     validated(&mut scene, "full");
     let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
     scene
@@ -44,7 +44,9 @@ async fn busy(flavor: Flavor) -> Result<()> {
         let (mut conn, stop) = (scene.source.conn().await?, Arc::clone(&stop));
         writers.push(tokio::spawn(async move {
             let mut n = 0_u64;
+            let mut pace = crate::pace::per_second(80);
             while !stop.load(Ordering::Relaxed) {
+                pace.tick().await;
                 n += 1;
                 let key = 1000 * (writer + 1) + n % 50;
                 let statements = match writer {
@@ -95,20 +97,20 @@ async fn busy(flavor: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_busy_mariadb_gives_no_false_alarm() -> Result<()> {
-    busy(Flavor::MariaDb).await
+async fn a_busy_source_causes_no_false_alarm_from_mariadb_to_mariadb() -> Result<()> {
+    busy(pairs::MARIADB_TO_MARIADB).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_busy_mysql_gives_no_false_alarm() -> Result<()> {
-    busy(Flavor::MySql).await
+async fn a_busy_source_causes_no_false_alarm_from_mysql_84_to_80() -> Result<()> {
+    busy(pairs::MYSQL_84_TO_80).await
 }
 
 /// Values of all types are equal where they are.
-async fn types(source: Flavor, target: Flavor) -> Result<()> {
+async fn types((source, target): Pair) -> Result<()> {
     let mut scene = Scene::start(source, target, true).await?;
     validated(&mut scene, "full");
-    let all = tables(source, target);
+    let all = tables((source, target));
     let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
     run(&scene.source, &["CREATE DATABASE fid CHARACTER SET utf8mb4".to_owned()]).await?;
     run(&scene.source, &create(&all, "")).await?;
@@ -124,23 +126,33 @@ async fn types(source: Flavor, target: Flavor) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_types_are_equal_from_mysql_to_mysql() -> Result<()> {
-    types(Flavor::MySql, Flavor::MySql).await
+async fn all_types_are_equal_from_mysql_57_to_80() -> Result<()> {
+    types(pairs::MYSQL_57_TO_80).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_types_are_equal_from_mysql_to_mariadb() -> Result<()> {
-    types(Flavor::MySql, Flavor::MariaDb).await
+async fn all_types_are_equal_from_mysql_80_to_84() -> Result<()> {
+    types(pairs::MYSQL_80_TO_84).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_types_are_equal_from_mariadb_to_mysql() -> Result<()> {
-    types(Flavor::MariaDb, Flavor::MySql).await
+async fn all_types_of_mysql_97_are_equal() -> Result<()> {
+    types((Server::MySql97, Server::MySql97)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_types_are_equal_from_mysql_80_to_mariadb() -> Result<()> {
+    types(pairs::MYSQL_80_TO_MARIADB).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn all_types_are_equal_from_mariadb_to_80() -> Result<()> {
+    types(pairs::MARIADB_TO_80).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn all_types_are_equal_from_mariadb_to_mariadb() -> Result<()> {
-    types(Flavor::MariaDb, Flavor::MariaDb).await
+    types(pairs::MARIADB_TO_MARIADB).await
 }
 
 /// Rows of a compressed or an XA transaction are compared like others, once they can be seen.

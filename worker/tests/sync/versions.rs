@@ -1,7 +1,7 @@
 //! Servers of different versions at both ends.
 use anyhow::{Context, Result};
 use dm_proto::worker::MetaStage;
-use dm_tests::{DatabaseOptions, Flavor, Release};
+use dm_tests::{Flavor, Server};
 
 use crate::scene::{Scene, checked, rows, same};
 
@@ -17,10 +17,9 @@ const PORTIONS: [&str; 3] = [
 ];
 
 /// The target does not know the collations that the source takes by itself.
-async fn unknown_collations(source: (Flavor, Release), target: (Flavor, Release)) -> Result<()> {
-    let server = |(flavor, release)| (flavor, DatabaseOptions { release, ..DatabaseOptions::default() });
-    let mut scene = Scene::start_between(server(source), server(target)).await?;
-    let periods = source.0 == Flavor::MariaDb && target.0 == Flavor::MariaDb;
+async fn unknown_collations(source: Server, target: Server) -> Result<()> {
+    let mut scene = Scene::start(source, target, true).await?;
+    let periods = source.flavor() == Flavor::MariaDb && target.flavor() == Flavor::MariaDb;
     let create = [
         "CREATE DATABASE shop",
         "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(20), w VARCHAR(20) CHARACTER SET latin1, UNIQUE (v))",
@@ -66,16 +65,16 @@ async fn unknown_collations(source: (Flavor, Release), target: (Flavor, Release)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mysql_9_into_mariadb_10_5() -> Result<()> {
-    unknown_collations((Flavor::MySql, Release::Usual), (Flavor::MariaDb, Release::Older)).await
+async fn mysql_80_into_mariadb_10_5() -> Result<()> {
+    unknown_collations(Server::MySql80, Server::MariaDb105).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_11_8_into_10_5() -> Result<()> {
-    unknown_collations((Flavor::MariaDb, Release::Newer), (Flavor::MariaDb, Release::Older)).await
+    unknown_collations(Server::MariaDb118, Server::MariaDb105).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_11_8_into_mysql_9() -> Result<()> {
-    unknown_collations((Flavor::MariaDb, Release::Newer), (Flavor::MySql, Release::Usual)).await
+async fn mariadb_11_8_into_mysql_84() -> Result<()> {
+    unknown_collations(Server::MariaDb118, Server::MySql84).await
 }

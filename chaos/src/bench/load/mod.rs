@@ -5,7 +5,7 @@ mod shape;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use dm_tests::{Cluster, Database, Flavor, Scratch, SourceFile, TaskFile, compare_databases, within};
+use dm_tests::{Cluster, Database, Scratch, SourceFile, TaskFile, compare_databases, within};
 use mysql_async::{Conn, prelude::Queryable};
 
 use self::{
@@ -14,7 +14,7 @@ use self::{
 };
 pub use self::{rivals::Rival, shape::Shape};
 use super::{
-    setting::{Setting, Way},
+    setting::{Servers, Setting, Way},
     spent::Spent,
     usage::Usage,
 };
@@ -33,12 +33,8 @@ pub struct Options {
     /// Tables, or sources, in place of the shape's number.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub tables: Option<u32>,
-    /// The source's server: `mariadb` or `mysql`.
-    #[arg(long, default_value = "mariadb", value_parser = flavor)]
-    pub source: Flavor,
-    /// The target's server.
-    #[arg(long, default_value = "mariadb", value_parser = flavor)]
-    pub target: Flavor,
+    #[command(flatten)]
+    pub servers: Servers,
     /// Of every tool, for reading and for writing; each number is measured.
     #[arg(long, value_delimiter = ',', default_value = "4", value_parser = clap::value_parser!(u32).range(1..=64))]
     pub connections: Vec<u32>,
@@ -52,23 +48,16 @@ pub struct Options {
 impl Options {
     /// A shape as it is, between two MariaDB servers, beside mydumper.
     pub fn of(shape: Shape) -> Self {
-        let (source, target, setting) = (Flavor::MariaDb, Flavor::MariaDb, Setting::default());
         Self {
             shape,
             rows: None,
             tables: None,
-            source,
-            target,
+            servers: Servers::default(),
             connections: vec![4],
             rivals: vec![Rival::Mydumper],
-            setting,
+            setting: Setting::default(),
         }
     }
-}
-
-fn flavor(name: &str) -> Result<Flavor, String> {
-    let known = Flavor::ALL.into_iter().find(|flavor| flavor.name() == name);
-    known.ok_or_else(|| "it is mariadb or mysql".to_owned())
 }
 
 /// One copy by us.
@@ -93,9 +82,9 @@ pub struct Figures {
 pub async fn run(options: &Options) -> Result<Figures> {
     let tables = options.shape.tables(options.tables, options.rows);
     let rows: u64 = tables.iter().map(|table| u64::from(table.rows)).sum();
-    let (from, to) = (options.source.name(), options.target.name());
+    let (from, to) = options.servers.pair();
     println!("{:?}, {from} to {to}: {rows} rows in {} tables", options.shape, tables.len());
-    let source = Database::start(options.source, options.setting.server(options.source, "2G")).await?;
+    let source = Database::start(from, options.setting.server(from, "2G")).await?;
     within(DEADLINE, "fill the source", fill(&source, &tables)).await?;
     let bench = Bench { options, source, tables };
     let mut figures = Figures::default();
@@ -119,8 +108,8 @@ struct Bench<'a> {
 impl Bench<'_> {
     /// A new one, once the disk has what earlier copies have written.
     async fn target(&self) -> Result<Database> {
-        let flavor = self.options.target;
-        let target = Database::start(flavor, self.options.setting.server(flavor, "2G")).await?;
+        let server = self.options.servers.target;
+        let target = Database::start(server, self.options.setting.server(server, "2G")).await?;
         rustix::fs::sync();
         Ok(target)
     }
@@ -228,7 +217,7 @@ impl Bench<'_> {
 
     /// Servers of one kind have the same checksums, which is quicker than reading every row.
     async fn compare(&self, target: &Database) -> Result<()> {
-        if self.options.source != self.options.target {
+        if self.options.servers.source != self.options.servers.target {
             let diff = compare_databases(&self.source, target, &schemas(&self.tables)).await?;
             ensure!(diff.is_equal(), "not equal after the benchmark: {diff}");
             return Ok(());

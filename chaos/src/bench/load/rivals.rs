@@ -113,7 +113,7 @@ impl Copy<'_> {
                 "-u",
                 "root",
                 "-p",
-                database.root_password(),
+                database.password(),
             ]);
             command.args(["-t", &self.connections.to_string()]);
             command
@@ -135,7 +135,7 @@ impl Copy<'_> {
 fn client(database: &Database, port: u16) -> Command {
     let mut command = Command::new("mariadb");
     command.args(["--protocol=tcp", "-h127.0.0.1", "-uroot"]).arg(format!("-P{port}"));
-    command.env("MYSQL_PWD", database.root_password());
+    command.env("MYSQL_PWD", database.password());
     command
 }
 

@@ -19,7 +19,8 @@ pub struct Migration {
 
 /// A MySQL, the stand-in in front of it, and the way in.
 pub async fn stand_in(switches: &[Switch]) -> Result<(Database, StandIn, Opts)> {
-    let mysql = Database::start(Flavor::MySql, DatabaseOptions::default().line("local-infile=ON")).await?;
+    let mysql =
+        Database::start_target(Flavor::MySql, DatabaseOptions::default().line("local-infile=ON")).await?;
     let stand_in = StandIn::start(mysql.port(), switches).await?;
     let opts = OptsBuilder::from_opts(mysql.opts()).tcp_port(stand_in.port()).into();
     Ok((mysql, stand_in, opts))

@@ -1,35 +1,28 @@
-//! Runs a case over seeds, for a time.
+//! Runs a case with a fixed number of seeds.
 //!
-//! `RAFT_DM_FUZZ_SECONDS` sets the time for each target (8 by default, a minute for all). A seed that fails prints the line that repeats
-//! it; where the whole process ends instead, the last line printed names a range, and `RAFT_DM_FUZZ_SEED` takes ranges
-//! too (`2000..3000`) and then prints every seed before it runs.
+//! A seed that fails prints the command that repeats it. If the process aborts instead, the last line printed names a range
+//! of seeds. `RAFT_DM_FUZZ_SEED` selects one seed or a range (`2000..3000`). Within a short range every seed is printed
+//! before it runs.
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
-use std::time::{Duration, Instant};
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
+const DEFAULT_SEEDS: Range<u64> = 0..50_000;
 const STEP: u64 = 1000;
 
 /// Runs `case` with one seed after the other; `target` is the name of the test, `package` where it is. No case may have
 /// more than `bound` bytes at once; what is allocated is counted for its own thread, whatever runs beside it.
 pub fn fuzz(package: &str, target: &str, bound: usize, mut case: impl FnMut(&mut StdRng)) {
-    let seconds = std::env::var("RAFT_DM_FUZZ_SECONDS").ok().map_or(8, |s| s.parse().unwrap());
-    let end = Instant::now() + Duration::from_secs(seconds);
-    let (seeds, told) = match std::env::var("RAFT_DM_FUZZ_SEED") {
-        Ok(text) => (range(&text), true),
-        Err(_) => (0..u64::MAX, false),
-    };
+    let seeds = std::env::var("RAFT_DM_FUZZ_SEED").map_or(DEFAULT_SEEDS, |text| range(&text));
+    let print_each = seeds.end - seeds.start <= STEP;
     let mut highest = 0;
     let mut ran = 0u64;
     for seed in seeds {
-        if told {
+        if print_each {
             eprintln!("seed {seed}");
         } else if seed % STEP == 0 {
-            if Instant::now() >= end {
-                break;
-            }
             eprintln!("seeds {seed}..{}", seed + STEP);
         }
         let mut outcome = Ok(());

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 
 use dm_binlog::{BinlogPosition, KeyPart, type_code as code};
 use dm_replication::StartAt;
-use dm_tests::{Database, DatabaseOptions, Flavor};
+use dm_tests::{Database, DatabaseOptions, Flavor, Server};
 use mysql_async::prelude::Queryable as _;
 
 use crate::support::{Stream, source};
 
 /// Everything the two servers write in forms of their own, in one file.
-fn history(flavor: Flavor) -> Vec<&'static str> {
+fn history(server: Server) -> Vec<&'static str> {
     let mut sql = vec![
         "CREATE DATABASE d",
         "USE d",
@@ -43,12 +43,18 @@ fn history(flavor: Flavor) -> Vec<&'static str> {
         "UPDATE k SET v = CONCAT(@v, RAND() > 2), a = LAST_INSERT_ID() + 100 + a",
         "SET binlog_format = ROW",
     ];
-    match flavor {
+    if server == Server::MySql97 {
+        sql.extend([
+            "CREATE TABLE v (id INT PRIMARY KEY, v VECTOR(3))",
+            "INSERT INTO v VALUES (1, TO_VECTOR('[1,2,3]')), (2, NULL)",
+        ]);
+    }
+    match server.flavor() {
         Flavor::MySql => sql.extend([
             "SET binlog_rows_query_log_events = ON",
-            "CREATE TABLE j (id INT PRIMARY KEY, j JSON, v VECTOR(3))",
-            r#"INSERT INTO j VALUES (1, '{"a": [1, {"b": "c"}, 2.5, null, true], "long": "filler filler filler filler filler"}',
-               TO_VECTOR('[1,2,3]')), (2, '[]', NULL), (3, CAST(CAST('2024-02-29' AS DATE) AS JSON), NULL)"#,
+            "CREATE TABLE j (id INT PRIMARY KEY, j JSON)",
+            r#"INSERT INTO j VALUES (1, '{"a": [1, {"b": "c"}, 2.5, null, true], "long": "filler filler filler filler filler"}'),
+               (2, '[]'), (3, CAST(CAST('2024-02-29' AS DATE) AS JSON))"#,
             "SET binlog_row_value_options = PARTIAL_JSON",
             "UPDATE j SET j = JSON_SET(j, '$.a[0]', 'one', '$.n', 3) WHERE id = 1",
             "UPDATE j SET j = JSON_REMOVE(j, '$.a[1].b', '$.n') WHERE id = 1",
@@ -84,13 +90,14 @@ async fn present_file(db: &Database) -> (String, PathBuf) {
 
 /// What the stream brings is, byte for byte, the source's file: no event is missing and none is changed. MariaDB leaves
 /// ANNOTATE_ROWS out unless it is asked. With `RAFT_DM_CAPTURE` set, the file becomes the corpus of the fuzz tests.
-async fn identical(flavor: Flavor) {
+async fn identical(server: Server) {
+    let flavor = server.flavor();
     let options =
         DatabaseOptions::default().line("binlog-row-metadata=FULL").line("sql_mode=NO_ENGINE_SUBSTITUTION");
-    let db = source(flavor, options).await;
+    let db = source(server, options).await;
     db.run(&["FLUSH BINARY LOGS"]).await.unwrap();
     let (file, path) = present_file(&db).await;
-    db.run(&history(flavor)).await.unwrap();
+    db.run(&history(server)).await.unwrap();
     let written = std::fs::read(&path).unwrap();
     let mut stream = Stream::open(&db, StartAt::Position(BinlogPosition::new(file, 4))).await.unwrap();
     let mut seen = b"\xFEbin".to_vec();
@@ -125,7 +132,8 @@ async fn identical(flavor: Flavor) {
     for wanted in own {
         assert!(types.contains(wanted), "no event of type {wanted}: {types:?}");
     }
-    if let Some(dir) = std::env::var_os("RAFT_DM_CAPTURE") {
+    // MySQL 9.7 writes every event and type that 8.0 writes, and more.
+    if let Some(dir) = std::env::var_os("RAFT_DM_CAPTURE").filter(|_| server != Server::MySql80) {
         let name = format!("{}.binlog", flavor.name());
         std::fs::write(PathBuf::from(dir).join(name), &written).unwrap();
     }
@@ -133,12 +141,17 @@ async fn identical(flavor: Flavor) {
 
 #[tokio::test]
 async fn the_stream_is_the_file_of_mysql() {
-    identical(Flavor::MySql).await;
+    identical(Server::MySql80).await;
+}
+
+#[tokio::test]
+async fn the_stream_is_the_file_of_mysql_97() {
+    identical(Server::MySql97).await;
 }
 
 #[tokio::test]
 async fn the_stream_is_the_file_of_mariadb() {
-    identical(Flavor::MariaDb).await;
+    identical(Server::MariaDb).await;
 }
 
 /// `PRIMARY KEY (a, b)` where b stands before a, and one of a prefix: the key's own order is kept.

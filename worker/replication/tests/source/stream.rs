@@ -2,7 +2,7 @@
 
 use dm_binlog::{ChecksumAlgorithm, DecodeErrorKind, Decoder, Event, GtidSet, RowsKind, Value, maria_flags};
 use dm_replication::StartAt;
-use dm_tests::{DatabaseOptions, Flavor};
+use dm_tests::{DatabaseOptions, Flavor, Server};
 use rand::{RngExt as _, SeedableRng as _};
 
 use crate::support::{Stream, config, executed, of, source};
@@ -104,7 +104,7 @@ async fn minimal_images_and_xa() {
 
 #[tokio::test]
 async fn tagged_gtids_of_mysql() {
-    let db = source(Flavor::MySql, DatabaseOptions::default()).await;
+    let db = source(Server::MySql84, DatabaseOptions::default()).await;
     let start = executed(&db).await;
     db.run(&[
         "CREATE DATABASE g",

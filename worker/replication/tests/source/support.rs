@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use dm_binlog::{BinlogPosition, ColumnHint, Decoder, Event, Gtid, GtidSet, RowsKind, TableMap};
 use dm_replication::{BinlogClient, Password, ReplicationConfig, ReplicationError, StartAt};
-use dm_tests::{Database, DatabaseOptions, Flavor};
+use dm_tests::{Database, DatabaseOptions, Flavor, SOURCE_USER, ServerChoice};
 use mysql_async::prelude::Queryable as _;
 
 pub fn of(flavor: Flavor) -> dm_binlog::Flavor {
@@ -14,16 +14,16 @@ pub fn of(flavor: Flavor) -> dm_binlog::Flavor {
     }
 }
 
-pub async fn source(flavor: Flavor, options: DatabaseOptions) -> Database {
-    Database::start(flavor, options).await.unwrap()
+pub async fn source(server: impl ServerChoice, options: DatabaseOptions) -> Database {
+    Database::start(server, options).await.unwrap()
 }
 
 pub fn config(db: &Database, start: StartAt) -> ReplicationConfig {
     ReplicationConfig {
         host: "127.0.0.1".into(),
         port: db.port(),
-        user: "root".into(),
-        password: Password::from(db.root_password()),
+        user: SOURCE_USER.into(),
+        password: Password::from(db.password()),
         tls: None,
         server_id: 77,
         flavor: of(db.flavor()),
@@ -46,10 +46,7 @@ pub async fn executed(db: &Database) -> GtidSet {
 
 /// File and position of the source's end.
 pub async fn position(db: &Database) -> StartAt {
-    let sql = match db.flavor() {
-        Flavor::MySql => "SHOW BINARY LOG STATUS",
-        Flavor::MariaDb => "SHOW MASTER STATUS",
-    };
+    let sql = db.server().show_binlog_status();
     let row: mysql_async::Row = db.conn().await.unwrap().query_first(sql).await.unwrap().unwrap();
     StartAt::Position(BinlogPosition { file: row.get(0).unwrap(), pos: row.get(1).unwrap() })
 }

@@ -17,9 +17,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use dm_schema::ddl::{DdlKind, DdlStatement, Sequences, parse, quote_names};
+use dm_schema::ddl::{DdlKind, DdlStatement, Sequences, parse, quote_names, references};
 use dm_schema::{Key, SqlMode, TableDefaults, TableModel, TableName, shown};
-use dm_tests::{Database, DatabaseOptions, Flavor};
+use dm_tests::{Database, DatabaseOptions, Flavor, Server};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Row};
 
@@ -33,10 +33,21 @@ const CONNECTIONS: usize = 6;
 const SCHEMAS: [&str; 5] = ["d", "x", "o", "y", "nope"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_servers_agree_with_us() -> Result<()> {
+async fn mysql_80_agrees_with_us() -> Result<()> {
+    let options = DatabaseOptions { gtid: false, binlog: false, ..DatabaseOptions::default() };
+    let mysql = Database::start(Server::MySql80, options).await?;
+    let Outcome { accepted, wrong } = run(&mysql, &Arc::new(corpus())).await?;
+    assert!(accepted.len() >= 300, "the server accepted only {} statements", accepted.len());
+    assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
+    Ok(())
+}
+
+/// Together these two servers accept every statement that the corpus demands.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mysql_97_and_mariadb_agree_with_us() -> Result<()> {
     let options = DatabaseOptions { gtid: false, binlog: false, ..DatabaseOptions::default() };
     let (mysql, mariadb) = tokio::try_join!(
-        Database::start(Flavor::MySql, options.clone()),
+        Database::start(Server::MySql97, options.clone()),
         Database::start(Flavor::MariaDb, options)
     )?;
     let cases = Arc::new(corpus());
@@ -63,7 +74,8 @@ struct Outcome {
 async fn run(database: &Database, cases: &Arc<Vec<Case>>) -> Result<Outcome> {
     let mut workers = Vec::new();
     for number in 0..CONNECTIONS {
-        let mut judge = Judge { conn: database.conn().await?, flavor: database.flavor() };
+        let mut judge =
+            Judge { conn: database.conn().await?, flavor: database.flavor(), server: database.server() };
         let cases = cases.clone();
         workers.push(tokio::spawn(async move {
             let mut outcome = Outcome::default();
@@ -114,6 +126,7 @@ fn back(name: &TableName) -> TableName {
 struct Judge {
     conn: Conn,
     flavor: Flavor,
+    server: Server,
 }
 
 impl Judge {
@@ -174,9 +187,21 @@ impl Judge {
         if let [statement] = statements.as_slice()
             && statement.sequences != Sequences::Subject
         {
-            self.model(statement, before, case).await?;
+            self.model(&self.as_executed(statement), before, case).await?;
         }
         Ok(true)
+    }
+
+    /// MySQL before 9.0 ignores `REFERENCES` in a column definition. The worker removes the clause for such a source before
+    /// the model sees the statement.
+    fn as_executed(&self, statement: &DdlStatement) -> DdlStatement {
+        let mut executed = statement.clone();
+        if self.server == Server::MySql80 {
+            for clause in references(statement.canonical()).iter().rev().filter(|clause| clause.of_column) {
+                executed.cut(clause.start..clause.end);
+            }
+        }
+        executed
     }
 
     async fn drop(&mut self, sql: &str) -> Result<()> {

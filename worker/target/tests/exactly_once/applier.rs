@@ -1,5 +1,6 @@
 //! The child process: applies the history with one epoch until it is done, killed or superseded.
 
+use dm_tests::TARGET_USER;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -48,7 +49,7 @@ fn applier_process() {
     let address = TargetAddress {
         host: "127.0.0.1".to_owned(),
         port: var("PORT").parse().unwrap(),
-        user: "root".to_owned(),
+        user: TARGET_USER.to_owned(),
         password: var("PASSWORD"),
         tls: None,
         session: Vec::new(),

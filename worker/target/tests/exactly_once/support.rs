@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use dm_target::{Mode, TargetAddress, TargetSpec, create_meta};
-use dm_tests::{Database, DatabaseOptions, Flavor, Program, Running};
+use dm_tests::{Database, DatabaseOptions, Flavor, Program, Running, TARGET_USER};
 use mysql_async::prelude::Queryable as _;
 
 use crate::history::{ACCOUNTS, Tables};
@@ -12,7 +12,7 @@ use crate::history::{ACCOUNTS, Tables};
 pub const DEADLINE: Duration = Duration::from_secs(120);
 
 pub async fn server(flavor: Flavor) -> Database {
-    Database::start(flavor, DatabaseOptions::default()).await.unwrap()
+    Database::start_target(flavor, DatabaseOptions::default()).await.unwrap()
 }
 
 /// The usual GTID mode of a source of this flavor (the target's flavor doesn't matter for it).
@@ -27,8 +27,8 @@ pub fn spec(db: &Database, task: &str, epoch: u64, mode: Mode) -> TargetSpec {
     let address = TargetAddress {
         host: "127.0.0.1".to_owned(),
         port: db.port(),
-        user: "root".to_owned(),
-        password: db.root_password().to_owned(),
+        user: TARGET_USER.to_owned(),
+        password: db.password().to_owned(),
         tls: None,
         session: Vec::new(),
     };
@@ -115,7 +115,7 @@ impl Child {
         Program::new(std::env::current_exe().unwrap())
             .args(["applier::applier_process", "--exact", "--ignored", "--nocapture"])
             .env("APPLIER_PORT", db.port().to_string())
-            .env("APPLIER_PASSWORD", db.root_password())
+            .env("APPLIER_PASSWORD", db.password())
             .env("APPLIER_SCHEMA", &self.schema)
             .env("APPLIER_EPOCH", self.epoch.to_string())
             .env("APPLIER_MODE", format!("{:?}", self.mode))

@@ -22,7 +22,7 @@ async fn applied(db: &Database, more_than: u64) {
 
 async fn loses_commits(flavor: Flavor) {
     let options = DatabaseOptions { flush: Flush::Lossy, ..DatabaseOptions::default() };
-    let mut db = Database::start(flavor, options).await.unwrap();
+    let mut db = Database::start_target(flavor, options).await.unwrap();
     let mode = gtid_mode(flavor);
     prepare(&db, "lossy", mode).await;
     // The tables themselves are no part of what this test loses.
@@ -53,7 +53,7 @@ async fn a_target_killed_with_relaxed_flush_is_filled_up_on_mysql() {
 }
 
 async fn put_back(flavor: Flavor) {
-    let mut db = Database::start(flavor, DatabaseOptions::default()).await.unwrap();
+    let mut db = Database::start_target(flavor, DatabaseOptions::default()).await.unwrap();
     let mode = gtid_mode(flavor);
     prepare(&db, "lossy", mode).await;
     let mut child = Child::new(&db, "lossy", mode, COUNT, 0);
