@@ -1,14 +1,15 @@
 //! How every SQL connection for reading is opened, to sources and to the target. What writes goes through `dm-target`.
+mod foreign_keys;
 mod questions;
 mod reading;
 
 use std::time::Duration;
 
 use dm_proto::config::{DatabaseTls, Endpoint};
-use dm_schema::TableName;
 use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
 
 pub use self::{
+    foreign_keys::{FOREIGN_KEYS, foreign_key, foreign_keys},
     questions::{Ask, Found, typed},
     reading::Reading,
 };
@@ -44,30 +45,14 @@ pub async fn collations(conn: &mut Conn) -> mysql_async::Result<Vec<(u16, String
     }
 }
 
-/// For [`foreign_key`].
-pub const FOREIGN_KEYS: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
-     NOT (DELETE_RULE IN ('RESTRICT', 'NO ACTION') AND UPDATE_RULE IN ('RESTRICT', 'NO ACTION')) \
-     FROM information_schema.REFERENTIAL_CONSTRAINTS";
-
-/// Child and parent of a foreign key, and whether a rule of it changes the child's rows.
-pub fn foreign_key(
-    (cs, ct, ps, pt, rule): (String, String, String, String, bool),
-) -> (TableName, TableName, bool) {
-    (TableName::new(cs, ct), TableName::new(ps, pt), rule)
-}
-
-/// All foreign keys of a server.
-pub async fn foreign_keys(conn: &mut Conn) -> mysql_async::Result<Vec<(TableName, TableName, bool)>> {
-    Ok(conn.query(FOREIGN_KEYS).await?.into_iter().map(foreign_key).collect())
-}
-
-/// A test's server as a source, read as root.
+/// A test's server as a source, read with the documented privileges.
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 pub fn source_of(server: &dm_tests::Database) -> dm_proto::config::SourceConfig {
     dm_proto::config::SourceConfig::parse(&format!(
-        "source-id: s\nfrom: {{host: 127.0.0.1, port: {}, user: root, password: '{}'}}\n",
+        "source-id: s\nfrom: {{host: 127.0.0.1, port: {}, user: {}, password: '{}'}}\n",
         server.port(),
+        dm_tests::SOURCE_USER,
         server.password()
     ))
     .unwrap()
