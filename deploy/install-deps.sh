@@ -1,17 +1,24 @@
 #!/bin/sh
 # Installs what building, testing and the demo need from the system's packages, when it is missing.
 # Starts no service. Safe to run again. Uses sudo when not root.
-#   --demo   only what the demo needs
+#   (no option)   what tests/run.sh needs
+#   --demo        only what the demo needs
+#   --full        also what tests/run.sh --full needs
 set -eu
 
 # command that shows the package is there : package
-needed='mariadbd:mariadb-server mariadb:mariadb-client sysbench:sysbench mydumper:mydumper
-pt-online-schema-change:percona-toolkit faketime:faketime mkfs.ext4:e2fsprogs
-debootstrap:debootstrap openssl:openssl ip:iproute2 ps:procps setpriv:util-linux cc:gcc flock:util-linux
-shellcheck:shellcheck npx:npm chromium:chromium chromedriver:chromium-driver certutil:libnss3-tools prometheus:prometheus tmux:tmux
-jq:jq buildah:buildah systemd-nspawn:systemd-container socat:socat dnsmasq:dnsmasq-base readelf:binutils strace:strace
-xz:xz-utils'
-[ "${1:-}" != --demo ] || needed='mariadbd:mariadb-server mariadb:mariadb-client setpriv:util-linux cc:gcc flock:util-linux'
+for_demo='mariadbd:mariadb-server mariadb:mariadb-client setpriv:util-linux cc:gcc flock:util-linux'
+for_tests='mydumper:mydumper pt-online-schema-change:percona-toolkit faketime:faketime mkfs.ext4:e2fsprogs openssl:openssl
+ip:iproute2 ps:procps shellcheck:shellcheck npx:npm chromium:chromium chromedriver:chromium-driver certutil:libnss3-tools
+prometheus:prometheus tmux:tmux jq:jq strace:strace xz:xz-utils'
+for_full='debootstrap:debootstrap buildah:buildah systemd-nspawn:systemd-container socat:socat
+dnsmasq:dnsmasq-base readelf:binutils'
+case ${1:-} in
+    --demo) needed=$for_demo ;;
+    '') needed="$for_demo $for_tests" ;;
+    --full) needed="$for_demo $for_tests $for_full" ;;
+    *) echo "unknown option $1; use --demo or --full" >&2; exit 2 ;;
+esac
 
 PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"
 missing=''

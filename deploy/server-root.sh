@@ -1,7 +1,7 @@
 #!/bin/sh
 # Makes folders with a small Debian root that holds a database server, for the tests to run with chroot, and one with
 # systemd, which they boot to install the package:
-#   deploy/server-root.sh [SERVER...]      mysql, mariadb-10.5, mariadb-11.8, systemd; all of them without an argument
+#   deploy/server-root.sh [SERVER...]      mysql (9.7), mariadb-10.5, mariadb-11.8, systemd; all of them without an argument
 #   ${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/SERVER-root
 # Does nothing for one that is there. A root that is cut short is never left under that name.
 set -eu

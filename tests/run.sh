@@ -1,26 +1,30 @@
 #!/bin/bash
-# Formatting, lints and all tests, from a clean clone: needs only Rust, git and apt.
+# Runs the lints and the tests. Works from a clean clone, with only Rust, git and apt.
 #
-#   tests/run.sh                 everything
+#   tests/run.sh                 lints, all unit tests, and tests of every feature on real servers
+#   tests/run.sh --full          everything: also long fault runs, the simulation, packages, upgrades, more servers
 #   tests/run.sh --no-lint       tests only
 #   tests/run.sh --lint          formatting and lints only
 #   tests/run.sh -p PACKAGE ...  lints and tests of these packages only (repeatable)
-#   tests/run.sh -j N            so many tests at a time (default 2)
-#   tests/run.sh FILTER ...      only tests whose name contains FILTER
-#   tests/run.sh --no-install    nothing is installed; what is missing fails
+#   tests/run.sh --test NAME     builds and runs one test program only, such as the worker's `sync`; no lints
+#   tests/run.sh FILTER ...      the tests whose name contains FILTER, including those of the full run
+#   tests/run.sh -j N            runs N tests concurrently (default: three for each core; two with --full)
+#   tests/run.sh --no-install    installs nothing; a test fails if it lacks a program
 #   RAFT_DM_TARGET='mysql://USER:PASSWORD@HOST:4000' tests/run.sh target
 #                                migrations into a server of your own, such as a TiDB
 #
-# RAFT_DM_CACHE (default ~/.cache/raft-dm) holds what is kept between runs: build output, the MySQL root, database
-# templates, the programs of the earliest release. RAFT_DM_KEEP=1 keeps the scratch folders of tests that pass, too.
-# RAFT_DM_DIST names a folder that deploy/release.sh has filled: its files are installed and tried, in place of packages
-# of the tests' own build.
+# RAFT_DM_CACHE (default ~/.cache/raft-dm) holds what is kept between runs: build output, database servers and their
+# templates, the programs of the earliest release. RAFT_DM_KEEP=1 keeps the scratch directories of tests that pass, too.
+# RAFT_DM_DIST names a directory that deploy/release.sh has filled: --full installs and tests its files instead of
+# packaging the tests' own build.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-lint=1 test=1 install=1 jobs=2 packages=() filters=()
+lint=1 test=1 install=1 full='' program='' jobs='' packages=() filters=()
 while [ $# -gt 0 ]; do
     case $1 in
+        --full) full=1 ;;
+        --test) program=$2 lint=; shift ;;
         --no-lint) lint= ;;
         --lint) test= ;;
         --no-install) install= ;;
@@ -32,6 +36,10 @@ while [ $# -gt 0 ]; do
     esac
     shift
 done
+# Most tests wait more than they compute. The long tests of the full run need a larger share of the machine.
+per_core=3
+[ -z "$full" ] || per_core=2
+jobs=${jobs:-$((per_core * $(nproc)))}
 if [ -n "${RAFT_DM_TARGET:-}" ] && [ "${filters[*]-}" = target ]; then
     echo "At ${RAFT_DM_TARGET##*@} each test creates two databases, raft_dm_test_XXXXXXXX and raft_dm_test_XXXXXXXX_meta, writes some"
     echo 'thousand rows there, and drops both. It changes no setting, and kills no connection but its own.'
@@ -43,30 +51,36 @@ fi
 # Tests run programs with test switches (worker/src/test_switches.rs, raft-master/src/test_switches.rs); a plain or
 # release build never has them.
 switches=() features=()
-for program in dm-worker dm-master; do
-    switches+=(--features "$program/test-switches")
+for package in dm-worker dm-master; do
+    switches+=(--features "$package/test-switches")
     case " ${packages[*]-} " in
-        '  ' | *" $program "*) features+=(--features "$program/test-switches") ;;
+        '  ' | *" $package "*) features+=(--features "$package/test-switches") ;;
     esac
 done
-# Cargo builds a dependency anew for each set of features, and the set follows from the packages that are named. So all
+# Cargo builds a dependency again for each set of features, and the set follows from the packages that are named. So all
 # steps name the same ones as far as they can. The simulation needs seams that nothing else is tested with.
 whole=''
-[ ${#packages[@]} -gt 0 ] || whole=1 packages=(--workspace --exclude dm-sim --exclude raft-dm)
-simulation=(--workspace --exclude raft-dm --test sim)
+[ ${#packages[@]} -gt 0 ] || whole=1 packages=(--workspace --exclude dm-sim)
+simulation=(--workspace --test sim)
 
 export RAFT_DM_CACHE=${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$RAFT_DM_CACHE/target}
 export CARGO_TERM_COLOR=${CARGO_TERM_COLOR:-never}
+export PATH=$PATH:$RAFT_DM_CACHE/conda/nextest/bin
 mkdir -p "$RAFT_DM_CACHE"
 
-started=$SECONDS step='' report=() green=''
+started=$SECONDS step='' report=() green='' scratch=''
 begin() { step=$1 step_started=$SECONDS; echo "== $step"; }
 end() { report+=("$step $((SECONDS - step_started)) s"); step=''; }
 closing() {
     local code=$?
     local steps
     steps=$(printf '%s; ' "${report[@]+"${report[@]}"}")
+    if [ -n "$scratch" ] && [ -n "$green" ] && [ -z "${RAFT_DM_KEEP:-}" ]; then
+        rm -rf "$scratch"
+    elif [ -n "$scratch" ] && ! rmdir "$scratch" 2>/dev/null; then
+        echo "== scratch directories remain in $scratch, which takes memory"
+    fi
     if [ "$code" -eq 0 ] && [ -n "$green" ]; then
         echo "== ALL GREEN in $((SECONDS - started)) s: ${steps%; }"
     else
@@ -80,8 +94,12 @@ trap 'exit 143' TERM HUP
 
 if [ -n "$install" ]; then
     begin 'install'
-    ./deploy/install-deps.sh
+    ./deploy/install-deps.sh ${full:+--full}
     if [ -n "$test" ]; then
+        ./deploy/conda-install.sh
+        cargo nextest --version >/dev/null 2>&1 || ./deploy/conda-install.sh nextest
+    fi
+    if [ -n "$test" ] && [ -n "$full" ]; then
         ./deploy/server-root.sh
         ./deploy/earlier-build.sh
         ./deploy/schemathesis.sh
@@ -99,6 +117,9 @@ if [ -n "$lint" ]; then
         exit 1
     fi
     git grep -lE '^#!.*(ba|/)sh$' -- ':!*.rs' ':!*.md' | xargs shellcheck --external-sources --check-sourced
+    ruff=$(./deploy/python-tool.sh ruff)
+    "$ruff" check --no-cache --quiet --extend-select ANN deploy
+    "$ruff" format --no-cache --quiet --check --line-length 110 deploy/*.py
     (cd raft-master/web && npx --yes @biomejs/biome@2.6.11 ci --error-on-warnings --colors=off)
     end
     begin 'clippy'
@@ -115,7 +136,12 @@ if [ -n "$test" ]; then
     # End-to-end tests start the programs of every crate, whichever packages are tested.
     # Together with the tests, whose dependencies turn on more features: apart, every crate would be built twice.
     targets=(--bins)
-    [ -z "$whole" ] || targets+=(--tests)
+    if [ -n "$program" ]; then
+        targets+=(--test "$program")
+        packages+=(--test "$program")
+    elif [ -n "$whole" ]; then
+        targets+=(--tests)
+    fi
     cargo build --locked "${targets[@]}" "${switches[@]}"
     # Links: building the tests of some packages may put a plain worker in the place of this one.
     export DM_BIN_DIR=$CARGO_TARGET_DIR/test-bins
@@ -124,41 +150,39 @@ if [ -n "$test" ]; then
     ln "$CARGO_TARGET_DIR"/debug/{dm-master,dm-worker,dmctl,dm-chaos} "$DM_BIN_DIR"
     case " ${packages[*]} " in
         *' --workspace '* | *' dm-tests '*)
-            if [ -z "${RAFT_DM_DIST:-}${RAFT_DM_TARGET:-}" ]; then
+            if [ -n "$full" ] && [ -z "${RAFT_DM_DIST:-}${RAFT_DM_TARGET:-}" ]; then
                 export RAFT_DM_DIST=$CARGO_TARGET_DIR/test-dist
                 ./deploy/release.sh --out "$RAFT_DM_DIST" --from-build cargo build --locked "${targets[@]}" "${switches[@]}"
             fi
             ;;
     esac
     end
-    run_tests() {
-        if cargo nextest --version >/dev/null 2>&1; then
-            cargo nextest run --locked "$@" --no-fail-fast --no-tests=warn --test-threads "$jobs" \
-                "${filters[@]+"${filters[@]}"}"
-        else
-            # A filter of `cargo test` is one word: several are several runs.
-            for filter in "${filters[@]+"${filters[@]}"}" ''; do
-                [ -n "$filter" ] || [ ${#filters[@]} -eq 0 ] || continue
-                cargo test --locked "$@" --no-fail-fast -- --test-threads "$jobs" ${filter:+"$filter"}
-            done
-        fi
-    }
-    begin 'tests'
-    run_tests "${packages[@]}" "${features[@]+"${features[@]}"}"
-    end
-    if [ -n "$whole" ] && [ ${#filters[@]} -eq 0 ]; then
-        begin 'tests of the worker through the stand-in for TiDB'
-        filters=(load:: load_resume::mysql crash::mysql online_ddl::mysql xa:: safe_mode:: rules:: feeders:: validation::)
-        RAFT_DM_STAND_IN=1 run_tests "${packages[@]}" --test sync "${features[@]}"
-        filters=()
-        end
+
+    # Servers sync their files for every DDL statement. In memory that costs nothing, and no test cuts the power.
+    if [ -z "${TMPDIR:-}" ] && [ "$(df --output=avail --block-size=1G /dev/shm | tail -n 1)" -ge $((jobs + 2)) ] \
+        && ! findmnt --noheadings --output OPTIONS /dev/shm | grep -q noexec; then
+        scratch=$(mktemp -d /dev/shm/tests.XXXX)
+        export TMPDIR=$scratch
     fi
-    if [ -n "$whole" ]; then
+    # The profiles are in .config/nextest.toml.
+    run_tests() {
+        cargo nextest run --locked --profile "$@" --no-fail-fast --no-tests=warn --test-threads "$jobs" \
+            "${filters[@]+"${filters[@]}"}"
+    }
+    profile=quick
+    [ -z "$full" ] && [ ${#filters[@]} -eq 0 ] || profile=default
+    begin 'tests'
+    run_tests "$profile" "${packages[@]}" "${features[@]+"${features[@]}"}"
+    end
+    if [ -n "$full" ] && [ -n "$whole" ] && [ -z "$program" ]; then
+        begin 'tests of the worker through the stand-in for TiDB'
+        RAFT_DM_STAND_IN=1 run_tests stand-in "${packages[@]}" --test sync "${features[@]}"
+        end
         begin 'build of the simulation'
         cargo build --locked "${simulation[@]}"
         end
         begin 'simulation'
-        run_tests "${simulation[@]}"
+        run_tests default "${simulation[@]}"
         end
     fi
 fi
