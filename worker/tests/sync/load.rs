@@ -69,7 +69,7 @@ async fn cut_load_goes_on((source, target): Pair) -> Result<()> {
     scene.caught_up().await?;
     for sql in [
         "SELECT COUNT(*), SUM(CRC32(CONCAT_WS('|', id, v))) FROM shop.k",
-        "SELECT HEX(a), b, COUNT(*) FROM shop.n GROUP BY 1, 2",
+        "SELECT HEX(CONVERT(a USING utf8mb4)), b, COUNT(*) FROM shop.n GROUP BY 1, 2",
     ] {
         same(&scene, sql, sql).await?;
     }
