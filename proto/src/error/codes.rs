@@ -555,6 +555,30 @@ codes! {
     WorkerTooOld 51091 "scheduler" Internal Medium NeedsPerson,
         "The worker's version can't read the checkpoint of one of the source's tasks.",
         "Please upgrade that worker, or use one of the later version. To go back to the earlier version, execute `stop-task`; empty the copied tables at the target; then execute `start-task --remove-meta`.";
+    ReplicationLoop 51100 "task-check" Internal High NeedsPerson,
+        "The task would read its own writes, or writes that came from its target.",
+        "Please route the tables to another database or server, or stop the task that replicates in the opposite direction.";
+    DdlContext 51101 "sync-unit" Downstream High NeedsPerson,
+        "A DDL statement would give another result on the target than it gave on the source. It was not executed.",
+        "Please give the target an equivalent statement with `binlog replace`.";
+    TargetAutomation 51102 "task-check" Downstream High NeedsPerson,
+        "A trigger or an enabled event on the target would change migrated rows.",
+        "Please drop the trigger or disable the event on the target, and create or enable it after the migration.";
+    CascadeNotReplicated 51103 "task-check" Upstream High NeedsPerson,
+        "A foreign key cascade on the source is not in the binlog, and the target would not perform it.",
+        "Please migrate the parent table together with the child table.";
+    CatalogNotVisible 51104 "task-check" Internal High NeedsPerson,
+        "The account lacks a privilege to see all objects, so an empty result proves nothing.",
+        "Please grant the privilege that the message names.";
+    ReplicaUpdatesNotLogged 51105 "task-check" Upstream High NeedsPerson,
+        "The source is a replica that does not write replicated changes to its binlog.",
+        "Please restart the source with `log_slave_updates=ON`, or use its primary as the source.";
+    DefinitionRejected 51106 "task-check" Downstream High NeedsPerson,
+        "The target rejects the definition of a table.",
+        "Please create the table on the target with a definition that the target supports.";
+    ValueNotRepresentable 51107 "sync-unit" Internal High NeedsPerson,
+        "A value or a definition cannot be read or written without changing it.",
+        "Please change the column that the message names, or exclude its table from the task.";
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ mod checkpoint;
 mod collations;
 mod columns;
 mod connections;
+mod definitions;
 mod dump_lock;
 pub mod examine;
 mod expressions;
@@ -12,6 +13,7 @@ mod grants;
 mod ignored;
 mod items;
 pub mod listing;
+mod loops;
 mod profile;
 mod sequences;
 mod session;
@@ -121,7 +123,10 @@ async fn check(request: &CheckRequest, found: &CheckedTarget, items: &mut Items)
                 return ignored::apply(&subtask.ignore_checks, items);
             }
         };
-        tables::check(&subtask, &profile.unwrap_or_default(), goes_on, &mut conn, &mut target, items).await;
+        let profile = profile.unwrap_or_default();
+        loops::check(request, &subtask, goes_on, &mut conn, &mut target, items).await;
+        tables::check(&subtask, &profile, goes_on, &mut conn, &mut target, items).await;
+        definitions::check(&source, &subtask, &profile, goes_on, &mut conn, &mut target, items).await;
         start_point::check(request, &source, &subtask, goes_on, &mut conn, items).await;
         if let Some(failure) = readable.err().filter(|_| !request.begins_anew) {
             items.fail(ADDED_TABLES, &failure);

@@ -9,7 +9,7 @@ use super::{ShardMode, TaskMode};
 const NAME_MAX_CHARS: usize = 53;
 
 /// Names that `ignore-checking-items` may hold.
-pub(super) const CHECK_ITEMS: [&str; 24] = [
+pub(super) const CHECK_ITEMS: [&str; 31] = [
     "all",
     "dump_privilege",
     "replication_privilege",
@@ -34,6 +34,13 @@ pub(super) const CHECK_ITEMS: [&str; 24] = [
     "downstream_table_empty",
     "primary_key",
     "added_tables",
+    "target_triggers",
+    "target_events",
+    "foreign_key_cascades",
+    "catalog_visibility",
+    "log_replica_updates",
+    "other_objects",
+    "target_definitions",
 ];
 
 pub(super) fn name(name: Option<String>) -> Result<String, Error> {

@@ -1,0 +1,1 @@
+//! DDL is replayed with the session in which it ran on the source.

@@ -1,0 +1,1 @@
+//! DDL that must not reach the target as it is written.

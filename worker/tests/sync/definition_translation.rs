@@ -1,0 +1,1 @@
+//! Definitions are translated between server versions, or rejected before the first row.

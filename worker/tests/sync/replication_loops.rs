@@ -1,0 +1,1 @@
+//! A task never applies writes that came from its own target.

@@ -1,0 +1,1 @@
+//! Triggers, events and cascades that change rows outside the binlog.

@@ -1,0 +1,1 @@
+//! Values and definitions that servers print or parse with a loss.

@@ -1,0 +1,1 @@
+//! Accounts that cannot see every object, and sources that do not log every change.
