@@ -134,6 +134,7 @@ pub async fn pre_check(
             task_config,
             begins_anew: removes_meta || !start_time.is_empty(),
             start_time: start_time.to_owned(),
+            ..CheckRequest::default()
         };
         let items = check::run(ctx, &binding.worker, request).await;
         items.map_err(|NotRun(error)| Problem::Refused(error))
