@@ -7,6 +7,8 @@ use std::fmt::Write;
 use std::sync::OnceLock;
 
 const STEP: &str = "    ";
+/// DM has no such field. It is omitted when empty, so the status of a healthy task matches DM's output.
+const FINDINGS: &str = "pb.SubTaskStatus.findings";
 
 /// Prints `message`, whose type is `pb.<name>`.
 pub fn print(message: &impl Message, name: &str) -> Result<String, Failure> {
@@ -29,8 +31,9 @@ fn write_message(out: &mut String, message: &DynamicMessage, indent: &str) {
     out.push_str("{\n");
     let mut first = true;
     for field in message.descriptor().fields() {
-        if field.containing_oneof().is_some() && !message.has_field(&field) {
-            continue; // an unset oneof is the only thing that is left out
+        let optional = field.containing_oneof().is_some() || field.full_name() == FINDINGS;
+        if optional && !message.has_field(&field) {
+            continue;
         }
         if !std::mem::take(&mut first) {
             out.push_str(",\n");

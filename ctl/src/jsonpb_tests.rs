@@ -78,6 +78,15 @@ fn an_error_and_a_dump_unit() {
 }
 
 #[test]
+fn findings_are_printed_only_when_there_are_any() {
+    let mut subtask = pb::SubTaskStatus::default();
+    assert!(!print(&subtask, "SubTaskStatus").unwrap().contains("findings"));
+    subtask.findings.push(pb::ProcessError { err_code: 51102, ..Default::default() });
+    let text = print(&subtask, "SubTaskStatus").unwrap();
+    assert!(text.contains("\"findings\": [") && text.contains("51102"), "{text}");
+}
+
+#[test]
 fn members_of_all_three_kinds() {
     let worker = |name: &str, addr: &str, stage: &str, source: &str| pb::WorkerInfo {
         name: name.into(),

@@ -61,6 +61,7 @@ pub fn reported(source: &str, report: &SubtaskReport, current: bool) -> SubTaskS
         status: detail,
         target_profile: Some(report.target_profile.clone()).filter(|text| !text.is_empty()),
         validation: report.validation.as_ref().map(|v| validation_status(&report.task, source, v)),
+        findings: report.findings.iter().cloned().map(Into::into).collect(),
     }
 }
 

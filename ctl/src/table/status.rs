@@ -2,7 +2,8 @@
 
 use super::{Table, visible};
 use dm_proto::pb::{
-    ProcessResult, QueryStatusListResponse, SubTaskStatus, TableLoadStatus, sub_task_status::Status,
+    ProcessError, ProcessResult, QueryStatusListResponse, SubTaskStatus, TableLoadStatus,
+    sub_task_status::Status,
 };
 
 /// `query-status`: a line for each subtask, then one for each table that is being copied.
@@ -57,7 +58,8 @@ fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &st
         }
         Some(Status::Msg(_) | Status::Check(_)) | None => {}
     }
-    let notes = [error(subtask.result.as_ref()), waits(subtask), message.to_owned()];
+    let finding = subtask.findings.first().map(describe).unwrap_or_default();
+    let notes = [error(subtask.result.as_ref()), waits(subtask), message.to_owned(), finding];
     let note = notes.into_iter().find(|note| !note.is_empty()).unwrap_or_default();
     let cells = [&subtask.name, source, worker, subtask.stage().as_str_name(), subtask.unit().as_str_name()];
     let cells = cells.into_iter().map(str::to_owned);
@@ -66,7 +68,10 @@ fn subtask_row(subtask: &SubTaskStatus, source: &str, worker: &str, message: &st
 
 /// The first error with its cause, and what to do.
 fn error(result: Option<&ProcessResult>) -> String {
-    let Some(error) = result.and_then(|result| result.errors.first()) else { return String::new() };
+    result.and_then(|result| result.errors.first()).map(describe).unwrap_or_default()
+}
+
+fn describe(error: &ProcessError) -> String {
     let parts = [&error.message, &error.raw_cause, &error.workaround].map(|part| part.trim_end_matches('.'));
     let parts: Vec<&str> = parts.into_iter().filter(|part| !part.is_empty()).collect();
     format!("{}: {}", error.err_code, parts.join(". "))

@@ -11,9 +11,10 @@ pub const TARGET_USER: &str = "dm_target";
 /// The global privileges of [`SOURCE_USER`]. A test compares all three lists with the quickstart.
 pub const SOURCE_GLOBAL_PRIVILEGES: &str = "RELOAD, REPLICATION SLAVE, REPLICATION CLIENT";
 /// The privileges of [`SOURCE_USER`] on user databases.
-pub const SOURCE_PRIVILEGES: &str = "SELECT";
+pub const SOURCE_PRIVILEGES: &str = "SELECT, TRIGGER, EVENT, EXECUTE";
 /// The privileges of [`TARGET_USER`] on user databases. The account has no global privilege.
-pub const TARGET_PRIVILEGES: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, DROP, INDEX, REFERENCES";
+pub const TARGET_PRIVILEGES: &str =
+    "SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, DROP, INDEX, REFERENCES, TRIGGER, EVENT, EXECUTE";
 
 /// The server's `init-file`, one statement per line. It runs at each start, so a restored data directory gets the
 /// accounts too.

@@ -1,6 +1,6 @@
 //! What is observed of one subtask.
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
@@ -9,6 +9,7 @@ use dm_proto::worker::{
     LoadProgress, MetaStage, ProcessError, ShardDdl, ShardReport, Stage, StopPoint, SubtaskReport,
     ValidationReport,
 };
+use tracing::warn;
 
 use super::{ChangeSignal, NeededBinlog, SyncStats};
 use crate::{
@@ -23,6 +24,8 @@ struct State {
     stage: Stage,
     unit: &'static str,
     errors: Vec<ProcessError>,
+    /// Risks that do not stop the task, by the name of the check that reported them.
+    findings: BTreeMap<&'static str, Vec<ProcessError>>,
     /// The errors say that the source is not reached from here.
     source_unreachable: bool,
     /// The same of source or target.
@@ -137,6 +140,18 @@ impl SubtaskStatus {
         });
     }
 
+    /// Replaces the findings of one check. They outlive the attempt, and an empty list removes them.
+    pub fn set_findings(&self, check: &'static str, findings: &[Failure]) {
+        let shown: Vec<ProcessError> = findings.iter().map(|finding| self.shown(&finding.error)).collect();
+        let previous = self.lock().findings.insert(check, shown.clone()).unwrap_or_default();
+        if previous != shown {
+            for finding in shown.iter().filter(|finding| !previous.contains(finding)) {
+                warn!(check, code = finding.code, "{}", finding.message);
+            }
+            self.changes.notify();
+        }
+    }
+
     /// With commands that can be typed as they stand.
     fn shown(&self, error: &Error) -> ProcessError {
         ProcessError { workaround: with_task(&error.workaround, &self.task), ..error.into() }
@@ -246,6 +261,7 @@ impl SubtaskStatus {
             stage: s.stage.into(),
             unit: s.unit.to_owned(),
             errors: s.errors.clone(),
+            findings: s.findings.values().flatten().cloned().collect(),
             waits_for_server: s.waits_for_server,
             meta_wanted: s.meta_wanted.into(),
             meta_owner: s.meta_owner.clone(),
