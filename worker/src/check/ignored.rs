@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use super::{Items, start_point::START_TIME};
 
 /// Items that no setting leaves out: without them there is nothing to check or nothing to write to.
-const NEVER: [&str; 8] = [
+const NEVER: [&str; 9] = [
     "source_connection",
     "target_connection",
     "source_config",
@@ -12,6 +12,7 @@ const NEVER: [&str; 8] = [
     "deadline",
     "table_map",
     "rules",
+    "replication_loop",
     START_TIME,
 ];
 /// Items of ours that belong to one of the names that `ignore-checking-items` may hold.

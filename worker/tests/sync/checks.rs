@@ -97,6 +97,7 @@ async fn start(flavor: Flavor) -> Result<()> {
             source_config: scene.source_config(),
             task_config: scene.task_config(),
             start_time: time.to_owned(),
+            ..CheckRequest::default()
         };
         let items = check(&scene.address, request).await?.items;
         let found = items.iter().find(|i| i.name == "start_time").context("no start_time")?;
