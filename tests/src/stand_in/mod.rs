@@ -2,7 +2,9 @@
 //! lexer of its own, so that it shares no mistake with the product.
 
 mod alter;
+mod cascades;
 mod charsets;
+mod members;
 mod rewrite;
 mod session;
 mod state;
@@ -78,6 +80,16 @@ impl StandIn {
     /// Each packet waits so long, as the round trip to a distant server does.
     pub fn delay(&self, round_trip: Duration) {
         self.shared.lock().delay = round_trip;
+    }
+
+    /// While this is on, every login fails with 1105, as it does at a TiProxy that has no TiDB server.
+    pub fn refuse_logins(&self, on: bool) {
+        self.shared.lock().refuses_logins = on;
+    }
+
+    /// The number of logins that [`Self::refuse_logins`] has rejected.
+    pub fn refused_logins(&self) -> u64 {
+        self.shared.lock().refused_logins
     }
 
     /// All DDL so far, oldest first.

@@ -4,12 +4,14 @@ use super::state::{Refusal, State, Table};
 use super::statement::{Statement, find, hex};
 use super::switch::Switch;
 use super::wire::Answer;
-use super::{alter, charsets};
+use super::{alter, charsets, members};
 
 const MAX_ROW: usize = 6 << 20;
 const MAX_TRANSACTION: usize = 1 << 20;
 const EXPLICIT_RANDOM: &str = "allow_auto_random_explicit_insert";
-const VARIABLES: [(&str, &str); 4] = [
+const STATISTICS_WAIT: &str = "tidb_stats_load_sync_wait";
+const VARIABLES: [(&str, &str); 5] = [
+    (STATISTICS_WAIT, "100"),
     ("tidb_txn_mode", "optimistic"),
     ("tidb_dml_batch_size", "0"),
     ("tidb_constraint_check_in_place_pessimistic", "ON"),
@@ -26,6 +28,11 @@ pub(super) struct Rewriter {
     /// Bytes of the open transaction.
     written: Option<usize>,
     explicit_random: bool,
+    skips_statistics: bool,
+    /// The previous statement has one more warning than MySQL counts.
+    warned: bool,
+    /// The session has turned `foreign_key_checks` off.
+    pub skips_foreign_keys: bool,
 }
 
 impl Rewriter {
@@ -36,6 +43,7 @@ impl Rewriter {
     pub fn statement(&mut self, sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
         self.tables(sql, state)?;
         charsets::literals(sql, state)?;
+        self.statistics(sql, state);
         if sql.is_any(0, &["BEGIN", "COMMIT", "ROLLBACK"]) {
             self.written = sql.is(0, "BEGIN").then_some(0);
             self.optimistic = sql.is(0, "BEGIN") && find(sql.text, b"PESSIMISTIC").is_none();
@@ -53,6 +61,16 @@ impl Rewriter {
         let hides = sql.positions("INVISIBLE").into_iter().any(|at| at > 0 && !sql.is(at - 1, ")"));
         if hides && sql.is(0, "CREATE TABLE") && state.applies(Switch::VisibleColumns) {
             return Err((1064, "syntax error near INVISIBLE".to_owned()));
+        }
+        if sql.is(0, "CREATE FULLTEXT INDEX") && state.applies(Switch::NoFulltextIndex) {
+            return Err((8200, "FULLTEXT and SPATIAL index is not supported".to_owned()));
+        }
+        if !sql.positions("@@datadir").is_empty() && state.applies(Switch::NoDatadir) {
+            return Err((1193, "Unknown system variable 'datadir'".to_owned()));
+        }
+        if sql.is_ddl() {
+            state.has_foreign_keys |= !sql.positions("REFERENCES").is_empty();
+            partitions(sql, state);
         }
         if sql.is_ddl() || sql.is(0, "SET") {
             charsets::names(sql, state)?;
@@ -72,18 +90,24 @@ impl Rewriter {
     fn tables(&self, sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
         let Some(dot) = (1..sql.count()).find(|at| sql.token(*at) == b".") else { return Ok(()) };
         let (key, name) = ((sql.name(dot - 1), sql.name(dot + 1)), sql.spelled(dot + 1));
-        let Some(table) = state.tables.get(&key) else {
+        let Some(table) = state.tables.get_mut(&key) else {
             if sql.is(0, "CREATE TABLE") {
-                state
-                    .tables
-                    .insert(key, Table { name, auto_random: find(sql.text, b"AUTO_RANDOM").is_some() });
+                let auto_random = find(sql.text, b"AUTO_RANDOM").is_some();
+                state.tables.insert(key, Table { name, auto_random, member_columns: members::defined(sql) });
             }
             return Ok(());
         };
+        if sql.is(0, "ALTER TABLE") {
+            table.member_columns.extend(members::defined(sql));
+        }
+        let member_columns = table.member_columns.clone();
         let (made_as, gives_random) =
             (table.name.clone(), table.auto_random && sql.is_any(0, &["INSERT", "REPLACE"]));
         if gives_random && !self.explicit_random && state.applies(Switch::AutoRandom) {
             return Err((8216, "Explicit insertion on auto_random column is disabled".to_owned()));
+        }
+        if !member_columns.is_empty() {
+            members::quote_numbers(sql, &member_columns, state);
         }
         if made_as != name && state.applies(Switch::FoldedNames) {
             sql.replace(dot + 1, dot + 1, format!("`{made_as}`"));
@@ -92,6 +116,17 @@ impl Rewriter {
             state.tables.remove(&key);
         }
         Ok(())
+    }
+
+    fn statistics(&mut self, sql: &mut Statement<'_>, state: &mut State) {
+        if self.warned {
+            for at in sql.positions("@@warning_count") {
+                sql.replace(at, at, "(@@warning_count + 1)");
+            }
+        }
+        self.warned = sql.is_any(0, &["UPDATE", "DELETE"])
+            && !self.skips_statistics
+            && state.applies(Switch::StatisticsTimeouts);
     }
 
     fn sizes(&mut self, sql: &Statement<'_>, state: &mut State) -> Result<(), Refusal> {
@@ -115,8 +150,12 @@ impl Rewriter {
     }
 
     fn set(&mut self, sql: &mut Statement<'_>, state: &mut State) {
+        for at in sql.positions("foreign_key_checks =") {
+            self.skips_foreign_keys = sql.is_any(at + 2, &["0", "OFF"]);
+        }
         if sql.is(1, "SESSION") && (sql.name(2).starts_with("tidb_") || sql.is(2, EXPLICIT_RANDOM)) {
             self.explicit_random |= sql.is(2, EXPLICIT_RANDOM) && sql.is(4, "1");
+            self.skips_statistics |= sql.is(2, STATISTICS_WAIT) && sql.is(4, "0");
             return sql.replace(0, sql.count(), "DO 0");
         }
         let mut head = b"SET".to_vec();
@@ -146,6 +185,19 @@ impl Rewriter {
         for at in sql.positions("@@GLOBAL . tidb_enable_foreign_key") {
             sql.replace(at, at + 2, if state.applies(Switch::NoForeignKeys) { "0" } else { "1" });
         }
+    }
+}
+
+/// TiDB ignores LINEAR. Its hash function for KEY differs from MySQL's, for which MySQL's other KEY method stands here.
+fn partitions(sql: &mut Statement<'_>, state: &mut State) {
+    for at in
+        sql.positions("PARTITION BY LINEAR").into_iter().filter(|_| state.applies(Switch::OtherPartitions))
+    {
+        sql.replace(at + 2, at + 2, "");
+    }
+    for at in sql.positions("PARTITION BY KEY").into_iter().filter(|_| state.applies(Switch::OtherPartitions))
+    {
+        sql.replace(at + 2, at + 2, "LINEAR KEY");
     }
 }
 

@@ -8,6 +8,7 @@ use anyhow::{Result, bail, ensure};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
+use super::cascades;
 use super::rewrite::{self, Rewriter};
 use super::state::{Job, Shared};
 use super::statement::{Statement, hex, statements};
@@ -34,7 +35,12 @@ struct Session {
 pub(super) async fn serve(client: TcpStream, port: u16, shared: Arc<Shared>) -> Result<()> {
     let mut client = Wire::new(client)?;
     let mut mysql = Wire::new(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?)?;
-    let id = log_in(&mut client, &mut mysql).await?;
+    let refusal = {
+        let mut state = shared.lock();
+        state.refused_logins += u64::from(state.refuses_logins);
+        state.refuses_logins.then(|| (1105, "No available TiDB instances".to_owned()))
+    };
+    let id = log_in(&mut client, &mut mysql, refusal).await?;
     let (kill, killed) = watch::channel(false);
     shared.lock().sessions.insert(id, kill);
     let mut session = Session { client, mysql, shared, rewriter: Rewriter::new(id), killed };
@@ -129,8 +135,10 @@ impl Session {
             return Ok(refusal.into());
         }
         if sql.is_ddl() {
+            self.keep_constraints(sql).await?;
             return self.job(sql).await;
         }
+        self.touch_children(sql).await?;
         if sql.is(0, "COMMIT") {
             return self.commit().await;
         }
@@ -144,6 +152,41 @@ impl Session {
             }
         }
         Ok(answer)
+    }
+
+    /// Removes each `DROP CONSTRAINT` that does not name a CHECK constraint from an ALTER TABLE.
+    async fn keep_constraints(&mut self, sql: &mut Statement<'_>) -> Result<()> {
+        for at in sql.positions("DROP CONSTRAINT") {
+            let checks = format!(
+                "SELECT 1 FROM information_schema.CHECK_CONSTRAINTS WHERE CONSTRAINT_NAME = {}",
+                hex(sql.spelled(at + 2).as_bytes())
+            );
+            if self.query(checks).await?.into_rows()?.is_empty()
+                && self.shared.applies(Switch::KeptConstraints)
+            {
+                sql.replace(at, at + 2, "LOCK = DEFAULT");
+            }
+        }
+        Ok(())
+    }
+
+    async fn touch_children(&mut self, sql: &Statement<'_>) -> Result<()> {
+        let cascades = {
+            let state = self.shared.lock();
+            state.has_foreign_keys
+                && state.has(Switch::CascadeTimestamps)
+                && !self.rewriter.skips_foreign_keys
+        };
+        let Some(children) = cascades::children_query(sql).filter(|_| cascades) else { return Ok(()) };
+        for child in self.query(children).await?.into_rows()? {
+            let Some(touch) = cascades::touch(sql, &child) else { continue };
+            let answer = self.query(touch).await?;
+            if let Some(code) = answer.error() {
+                bail!("error {code} while setting the timestamps of {child:?}");
+            }
+            self.shared.applies(Switch::CascadeTimestamps);
+        }
+        Ok(())
     }
 
     async fn commit(&mut self) -> Result<Answer> {

@@ -28,6 +28,10 @@ pub(super) struct State {
     pub hold_job: Option<String>,
     pub hold_statement: Option<String>,
     pub commits: u64,
+    pub refuses_logins: bool,
+    pub refused_logins: u64,
+    /// Some DDL has created a foreign key. Until then no statement needs a catalog query for its cascades.
+    pub has_foreign_keys: bool,
     /// By database and name in lower case.
     pub tables: BTreeMap<(String, String), Table>,
 }
@@ -37,6 +41,8 @@ pub(super) struct Table {
     /// As it was spelled when it was made.
     pub name: String,
     pub auto_random: bool,
+    /// The names of its ENUM and SET columns, in lower case.
+    pub member_columns: BTreeSet<String>,
 }
 
 impl State {

@@ -103,6 +103,22 @@ impl<'a> Statement<'a> {
         self.is_any(0, &["INSERT", "REPLACE", "UPDATE", "DELETE"])
     }
 
+    /// The assignments of an UPDATE: the positions of the column and of the first and last token of its value.
+    pub fn assignments(&self) -> Vec<(usize, usize, usize)> {
+        let mut found = Vec::new();
+        let Some(set) = self.positions("SET").first().copied().filter(|_| self.is(0, "UPDATE")) else {
+            return found;
+        };
+        let end = self.positions("WHERE").first().copied().unwrap_or(self.count());
+        let mut column = set + 1;
+        while column + 2 < end {
+            let next = self.item_end(column).min(end);
+            found.push((column, column + 2, next - 1));
+            column = next + 1;
+        }
+        found
+    }
+
     /// Where the item of a list ends that begins here: at a comma, a closing parenthesis, or the end.
     pub fn item_end(&self, mut at: usize) -> usize {
         loop {

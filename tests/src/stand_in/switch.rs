@@ -73,11 +73,27 @@ switches! {
     VisibleColumns,
     /// Foreign keys are said to be off, as before 6.6 (page "FOREIGN KEY").
     NoForeignKeys,
+    /// An UPDATE converts a number for an ENUM or SET column to text, which matches a label before an index (pingcap/tidb#56832).
+    NumbersAsLabels,
+    /// `DROP CONSTRAINT` means `DROP CHECK`: a unique key or foreign key of that name stays (ddl/executor.go).
+    KeptConstraints,
+    /// LINEAR HASH and KEY partitioning put rows into other partitions than MySQL does (page "Partitioning").
+    OtherPartitions,
+    /// A referential action is an ordinary UPDATE, so it sets `ON UPDATE CURRENT_TIMESTAMP` columns (executor/foreign_key.go).
+    CascadeTimestamps,
+    /// There is no `@@datadir`, as in TiDB Cloud Starter (page "Limited SQL Features on TiDB Cloud").
+    NoDatadir,
+    /// `CREATE FULLTEXT INDEX` fails with 8200 (ddl/executor.go).
+    NoFulltextIndex,
+    /// An UPDATE or DELETE warns that loading statistics timed out, unless the session does not wait for them
+    /// (planner/core/rule_collect_plan_stats.go).
+    StatisticsTimeouts,
 }
 
 impl Switch {
     /// Faults, and a limit that is far lower than TiDB's.
-    const TROUBLES: [Self; 3] = [Self::CommitConflicts, Self::UnknownCommits, Self::TransactionLimit];
+    const TROUBLES: [Self; 4] =
+        [Self::CommitConflicts, Self::UnknownCommits, Self::StatisticsTimeouts, Self::TransactionLimit];
 
     /// A healthy TiDB 6.5.
     pub fn tidb_6() -> Vec<Self> {

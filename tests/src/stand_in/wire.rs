@@ -104,8 +104,9 @@ impl Wire {
     }
 }
 
-/// Lets the client log in at the server; gives the server's id of the connection.
-pub(super) async fn log_in(client: &mut Wire, server: &mut Wire) -> Result<u64> {
+/// Lets the client log in at the server; gives the server's id of the connection. A `refusal` answers the client's
+/// handshake response instead.
+pub(super) async fn log_in(client: &mut Wire, server: &mut Wire, refusal: Option<Refusal>) -> Result<u64> {
     let mut greeting = server.read().await?;
     if greeting.first() == Some(&ERROR) {
         client.send(&greeting).await?;
@@ -117,6 +118,11 @@ pub(super) async fn log_in(client: &mut Wire, server: &mut Wire) -> Result<u64> 
         greeting[id_at + at] &= !bits;
     }
     client.send(&greeting).await?;
+    if let Some(refusal) = refusal {
+        client.read().await?;
+        client.send(&Answer::from(refusal).0.concat()).await?;
+        anyhow::bail!("the login is refused");
+    }
     loop {
         tokio::select! {
             _ = client.readable() => server.send(&client.read().await?).await?,
@@ -154,6 +160,14 @@ impl Answer {
         let Some(last) = self.0.last_mut() else { return };
         let status = if last[0] == EOF { 3 } else { number(last, number(last, 1).1).1 };
         last[status] |= MORE_RESULTS;
+    }
+
+    /// The rows of a result that has text in all columns.
+    pub fn into_rows(mut self) -> Result<Vec<Vec<String>>> {
+        anyhow::ensure!(self.error().is_none(), "{}", String::from_utf8_lossy(&self.0.concat()));
+        let mut found = Vec::new();
+        self.change_rows(|rows| found = std::mem::take(rows));
+        Ok(found)
     }
 
     /// Changes the rows of a result that has text in all columns.

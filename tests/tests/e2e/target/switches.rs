@@ -85,6 +85,45 @@ fn case(switch: Switch) -> Option<(Vec<&'static str>, [&'static str; 2])> {
             ["e", "d"],
         ),
         Switch::NoForeignKeys => (vec!["SELECT @@GLOBAL.tidb_enable_foreign_key"], ["1", "0"]),
+        Switch::NumbersAsLabels => (
+            vec![
+                "CREATE TABLE d.u (e ENUM('0', '1'))",
+                "INSERT INTO d.u VALUES ('0')",
+                "UPDATE d.u SET e = 1",
+                "SELECT e FROM d.u",
+            ],
+            ["0", "1"],
+        ),
+        Switch::KeptConstraints => (
+            vec![
+                "CREATE TABLE d.u (a INT, UNIQUE KEY k (a))",
+                "ALTER TABLE d.u DROP CONSTRAINT k",
+                "INSERT INTO d.u VALUES (1), (1)",
+            ],
+            ["", "1062"],
+        ),
+        Switch::OtherPartitions => (
+            vec![
+                "CREATE TABLE d.u (a INT) PARTITION BY LINEAR HASH (a) PARTITIONS 3",
+                "INSERT INTO d.u VALUES (3)",
+                "ALTER TABLE d.u TRUNCATE PARTITION p0",
+                "SELECT COUNT(*) FROM d.u",
+            ],
+            ["1", "0"],
+        ),
+        Switch::CascadeTimestamps => (
+            vec![
+                "CREATE TABLE d.u (t INT, at DATETIME ON UPDATE NOW(), FOREIGN KEY (t) REFERENCES d.t (id) ON UPDATE CASCADE)",
+                "INSERT INTO d.t VALUES (1, '')",
+                "INSERT INTO d.u VALUES (1, NULL)",
+                "UPDATE d.t SET id = 2 WHERE id = 1",
+                "SELECT at IS NULL FROM d.u",
+            ],
+            ["1", "0"],
+        ),
+        Switch::NoDatadir => (vec!["SELECT @@datadir IS NULL"], ["0", "1193"]),
+        Switch::NoFulltextIndex => (vec!["CREATE FULLTEXT INDEX f ON d.t (v)"], ["", "8200"]),
+        Switch::StatisticsTimeouts => (vec!["DELETE FROM d.t", "SELECT @@warning_count"], ["0", "1"]),
         // These need a client that dies or a large packet: see `ddl_jobs`, `limits`, and the test below.
         Switch::DetachedDdl | Switch::KillCancelsJob | Switch::TransactionLimit | Switch::OrphanedPackets => {
             return None;
