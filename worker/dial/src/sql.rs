@@ -12,6 +12,7 @@ use crate::packet::{answer, read, send};
 use crate::{DialError, Tls, relay::relay, request, sha256, signature, upgrade};
 
 const ACCESS_DENIED: u16 = 1045;
+const UNKNOWN_ERROR: u16 = 1105;
 /// The most that any server takes; each keeps its own limit.
 const LARGEST_PACKET: usize = 1 << 30;
 
@@ -20,6 +21,16 @@ const LARGEST_PACKET: usize = 1 << 30;
 /// # Errors
 /// The driver's; a [`DialError`] that needs a person is its `Other`.
 pub async fn connect(opts: impl Into<Opts>, tls: Option<&Tls>) -> Result<Conn, Error> {
+    match log_in(opts.into(), tls).await {
+        // TiProxy answers a login with this code while it has no TiDB server. Callers wait for it as for a closed port.
+        Err(Error::Server(refusal)) if refusal.code == UNKNOWN_ERROR => {
+            Err(io::Error::new(io::ErrorKind::ConnectionRefused, refusal).into())
+        }
+        connected => connected,
+    }
+}
+
+async fn log_in(opts: Opts, tls: Option<&Tls>) -> Result<Conn, Error> {
     // What the driver is not told it asks the server, in a round trip. Only its pools use the time.
     let told = OptsBuilder::from_opts(opts).max_allowed_packet(Some(LARGEST_PACKET)).wait_timeout(Some(0));
     let opts = Opts::from(told);

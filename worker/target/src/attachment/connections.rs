@@ -16,6 +16,8 @@ use crate::spec::TargetSpec;
 /// server id and data folder together tell servers behind one address apart.
 const IDENTITY: &str = "SELECT VERSION(), CONCAT_WS('|', @@hostname, @@port, @@server_id, @@datadir /*!50700 , @@server_uuid */), \
      @@max_allowed_packet";
+/// The same for TiDB, where connections may reach different servers. TiDB Cloud Starter hides variables such as `@@datadir`.
+const ANY_SERVER: &str = "SELECT VERSION(), '', @@max_allowed_packet";
 
 /// A connection, and the server behind it.
 pub(super) struct Opened {
@@ -42,7 +44,8 @@ pub(super) async fn open(
     questions: &[String],
 ) -> Result<(Opened, Results), TargetError> {
     let of = of.filter(|_| spec.profile.ddl == DdlTracking::UserLock);
-    let mut asked = vec![IDENTITY.to_owned()];
+    let identity = if spec.profile.ddl == DdlTracking::UserLock { IDENTITY } else { ANY_SERVER };
+    let mut asked = vec![identity.to_owned()];
     asked
         .extend(of.map(|(lane, attempt)| lock_query(&lock_name(spec, stream_of(spec, lane), lane, attempt))));
     asked.extend_from_slice(questions);
