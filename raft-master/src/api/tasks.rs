@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use dm_proto::{
     config::{SourceConfig, TaskConfig, TaskMode},
     error::{Code, Error},
-    worker::{CheckItem, CheckRequest, Stage},
+    worker::{CheckItem, CheckRequest, RunningSubtask, Stage},
 };
 use dm_state::Binding;
 use futures::future::try_join_all;
@@ -115,6 +115,32 @@ pub async fn owners(
     }
 }
 
+/// Lists the running subtasks of other tasks, with which a task could close a replication loop. Workers also detect a
+/// loop in the stream, so the list can omit subtasks that do not fit into a request or whose files cannot be decrypted.
+fn running_subtasks(ctx: &LeaderContext, task: &str) -> Vec<RunningSubtask> {
+    const MAX_BYTES: usize = 1 << 20;
+    let stored = ctx.state(|state| {
+        let others =
+            state.tasks.iter().filter(|(name, _)| *name != task).flat_map(|(_, other)| &other.subtasks);
+        let running = others.filter(|(_, subtask)| subtask.desired == Stage::Running);
+        let with_source = running.filter_map(|(id, subtask)| {
+            Some((id.clone(), state.sources.get(id)?.config.clone(), subtask.config.clone()))
+        });
+        with_source.collect::<Vec<_>>()
+    });
+    let opened = stored.into_iter().filter_map(|(source_id, source, task)| {
+        let (source_config, task_config) = (ctx.open_config(&source).ok()?, ctx.open_config(&task).ok()?);
+        Some(RunningSubtask { source_id, source_config, task_config })
+    });
+    let mut bytes = 0;
+    opened
+        .take_while(|subtask| {
+            bytes += subtask.source_config.len() + subtask.task_config.len();
+            bytes <= MAX_BYTES
+        })
+        .collect()
+}
+
 /// Has the owners check their sources and the target for a task.
 pub async fn pre_check(
     ctx: &LeaderContext,
@@ -123,6 +149,7 @@ pub async fn pre_check(
     (remove_meta, start_time): (bool, &str),
     owners: &[(String, Binding)],
 ) -> Result<Vec<CheckItem>, Problem> {
+    let running = &running_subtasks(ctx, name);
     let checks = owners.iter().map(|(id, binding)| async move {
         let stored = ctx.state(|state| state.sources.get(id).map(|s| s.config.clone()).unwrap_or_default());
         let source_config = ctx.open_config(&stored)?;
@@ -134,7 +161,7 @@ pub async fn pre_check(
             task_config,
             begins_anew: removes_meta || !start_time.is_empty(),
             start_time: start_time.to_owned(),
-            ..CheckRequest::default()
+            running: running.clone(),
         };
         let items = check::run(ctx, &binding.worker, request).await;
         items.map_err(|NotRun(error)| Problem::Refused(error))

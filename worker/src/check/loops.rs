@@ -1,7 +1,258 @@
-//! Pre-check that a task does not read its own writes.
-use dm_proto::{config::SubtaskConfig, worker::CheckRequest};
-use mysql_async::Conn;
+//! Pre-check that a task does not read its own writes: directly, through other tasks of the cluster, or through native
+//! replication from its target to its source.
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    time::Duration,
+};
 
-use super::Items;
+use dm_dial::ServerIdentity;
+use dm_proto::{
+    config::{Endpoint, SourceConfig, SubtaskConfig, TaskConfig},
+    error::{Code, Scope, shell_word},
+    worker::{CheckRequest, RunningSubtask},
+};
+use dm_schema::TableName;
+use futures::{StreamExt as _, stream};
+use mysql_async::{Conn, Row, prelude::Queryable};
+use tracing::warn;
 
-pub async fn check(_: &CheckRequest, _: &SubtaskConfig, _: bool, _: &mut Conn, _: &mut Conn, _: &mut Items) {}
+use super::{Items, tables::SOURCE_TABLES};
+use crate::{
+    database::{self, typed},
+    failure::{Failure, from_mysql},
+    unit::{
+        origins::{Origin, maps_to_itself},
+        rules::Rules,
+    },
+};
+
+const ITEM: &str = "replication_loop";
+/// A server of another task that is down must not block this task. The stream still detects a loop through it.
+const OTHER_SERVER_TIMEOUT: Duration = Duration::from_secs(2);
+const CONCURRENT_SERVERS: usize = 32;
+/// Stands for the future tables of a task that has no table yet.
+const ANY_NAME: &str = "*";
+
+/// Something that copies changes from one server to another.
+struct Link {
+    from: ServerIdentity,
+    to: ServerIdentity,
+    /// The task and its rules; `None` for native replication.
+    task: Option<(String, Rules)>,
+}
+
+impl Link {
+    fn target_of(&self, table: &TableName) -> Option<TableName> {
+        match &self.task {
+            // A task stops at a table with an ambiguous route.
+            Some((_, rules)) => rules.target_of(table).ok().flatten(),
+            None => Some(table.clone()),
+        }
+    }
+}
+
+pub async fn check(
+    request: &CheckRequest,
+    subtask: &SubtaskConfig,
+    _resumes: bool,
+    source: &mut Conn,
+    target: &mut Conn,
+    items: &mut Items,
+) {
+    // The check of the tables reports invalid rules.
+    let Ok(rules) = Rules::new(subtask) else { return };
+    match find_loop(request, subtask, rules, source, target).await {
+        Ok(()) => items.pass(ITEM),
+        Err(failure) => items.fail(ITEM, &failure),
+    }
+}
+
+async fn find_loop(
+    request: &CheckRequest,
+    subtask: &SubtaskConfig,
+    rules: Rules,
+    source: &mut Conn,
+    target: &mut Conn,
+) -> Result<(), Failure> {
+    let at_source = |error| from_mysql(&error, Scope::Upstream, "fail to identify the source");
+    let at_target = |error| from_mysql(&error, Scope::Downstream, "fail to identify the target");
+    let (of_source, of_target) = tokio::join!(Variables::read(source), Variables::read(target));
+    let (of_source, of_target) = (of_source.map_err(at_source)?, of_target.map_err(at_target)?);
+    let (from, to) = (of_source.identity(), of_target.identity());
+
+    let tables = tables(subtask, &rules, source).await.map_err(at_source)?;
+    let mut links = links_into(&from, &tables, &request.running).await;
+    if is_replica_of(source, &of_target).await.map_err(at_source)? {
+        links.push(Link { from: to.clone(), to: from.clone(), task: None });
+    }
+    let own = Link { from, to, task: Some((subtask.task.clone(), rules)) };
+    for table in &tables {
+        if let Some(path) = way_back(table, &own, &links) {
+            return Err(loop_error(table, &path));
+        }
+    }
+    Ok(())
+}
+
+/// Lists the migrated tables. If there is none yet, returns names that stand for the tables that will be migrated.
+async fn tables(
+    subtask: &SubtaskConfig,
+    rules: &Rules,
+    source: &mut Conn,
+) -> mysql_async::Result<Vec<TableName>> {
+    let names: Vec<(String, String)> = typed(source.query(SOURCE_TABLES).await?)?;
+    let mut tables: Vec<TableName> =
+        names.into_iter().map(|(schema, table)| TableName::new(schema, table)).collect();
+    tables.retain(|table| rules.migrates(table));
+    if tables.is_empty() {
+        let list = &subtask.block_allow;
+        tables.push(TableName::new(ANY_NAME, ANY_NAME));
+        tables.extend(list.do_dbs.iter().map(|schema| TableName::new(schema, ANY_NAME)));
+        tables.extend(list.do_tables.iter().map(|table| TableName::new(&table.schema, &table.table)));
+        tables.retain(|table| rules.migrates(table));
+    }
+    Ok(tables)
+}
+
+/// Returns the links after `own` over which a change of `table` returns to that table.
+fn way_back<'a>(table: &TableName, own: &'a Link, others: &'a [Link]) -> Option<Vec<&'a Link>> {
+    let start = Origin::of(&own.from, table);
+    let mut pending = vec![(&own.to, own.target_of(table)?, Vec::new())];
+    let mut visited = HashSet::new();
+    while let Some((server, name, path)) = pending.pop() {
+        let origin = Origin::of(server, &name);
+        if origin == start {
+            return Some(path);
+        }
+        if visited.insert(origin) {
+            for link in others.iter().chain([own]).filter(|link| link.from == *server) {
+                let longer = [&path[..], &[link]].concat();
+                pending.extend(link.target_of(&name).map(|next| (&link.to, next, longer)));
+            }
+        }
+    }
+    None
+}
+
+fn loop_error(table: &TableName, path: &[&Link]) -> Failure {
+    let Some(last) = path.last() else { return maps_to_itself(table) };
+    let name = |link: &&Link| match &link.task {
+        Some((task, _)) => format!("task {task}"),
+        None => "native replication".to_owned(),
+    };
+    let through = path.iter().map(name).collect::<Vec<_>>().join(", then ");
+    let message = format!("changes of {table} would return from the target to the source through {through}");
+    Failure::new(Code::ReplicationLoop, message).workaround(match &last.task {
+        Some((task, _)) => {
+            format!(
+                "Please wait until that task is synced, then execute `dmctl stop-task {}`.",
+                shell_word(task)
+            )
+        }
+        None => "Please choose another target, or stop the replication on the source first.".to_owned(),
+    })
+}
+
+/// Finds the running subtasks that write to `source`, those that write to their sources, and so on.
+async fn links_into(source: &ServerIdentity, tables: &[TableName], running: &[RunningSubtask]) -> Vec<Link> {
+    let mut others: Vec<_> = running.iter().filter_map(following).collect();
+    if !others.iter().any(|(_, _, rules)| tables.iter().any(|table| rules.may_feed(table))) {
+        return Vec::new();
+    }
+    let targets = identify(others.iter().map(|(_, subtask, _)| &subtask.target)).await;
+    let (mut links, mut reached) = (Vec::new(), vec![source.clone()]);
+    while let Some(to) = reached.pop() {
+        let writers: Vec<_> = others
+            .extract_if(.., |(_, subtask, _)| targets.get(&address(&subtask.target)) == Some(&to))
+            .collect();
+        let sources = identify(writers.iter().map(|(source, ..)| &source.from)).await;
+        for (source, subtask, rules) in writers {
+            let Some(from) = sources.get(&address(&source.from)) else { continue };
+            reached.push(from.clone());
+            links.push(Link { from: from.clone(), to: to.clone(), task: Some((subtask.task, rules)) });
+        }
+    }
+    links
+}
+
+/// Returns the configuration of a subtask that follows the binlog. A subtask with an invalid file cannot run.
+fn following(running: &RunningSubtask) -> Option<(SourceConfig, SubtaskConfig, Rules)> {
+    let source = SourceConfig::parse(&running.source_config).ok()?;
+    let subtask =
+        TaskConfig::parse(&running.task_config).ok()?.subtask(&running.source_id)?.with_source(&source);
+    let rules = Rules::new(&subtask).ok()?;
+    subtask.task_mode.syncs().then_some((source, subtask, rules))
+}
+
+fn address(server: &Endpoint) -> String {
+    format!("{}:{}", server.host, server.port)
+}
+
+/// Returns the identities of the servers that respond, by address.
+async fn identify<'a>(servers: impl Iterator<Item = &'a Endpoint>) -> HashMap<String, ServerIdentity> {
+    let distinct: HashMap<String, Endpoint> =
+        servers.map(|server| (address(server), server.clone())).collect();
+    let identified = stream::iter(distinct).map(|(address, server)| async move {
+        let reading = async { Variables::read(&mut database::open(&server).await?).await };
+        let reason = match tokio::time::timeout(OTHER_SERVER_TIMEOUT, Box::pin(reading)).await {
+            Ok(Ok(variables)) => return Some((address, variables.identity())),
+            Ok(Err(error)) => error.to_string(),
+            Err(timeout) => timeout.to_string(),
+        };
+        warn!(server = %address, %reason, "the check for replication loops cannot reach a server of another task");
+        None
+    });
+    identified.buffer_unordered(CONCURRENT_SERVERS).filter_map(std::future::ready).collect().await
+}
+
+/// The variables that identify a server.
+struct Variables(BTreeMap<String, String>);
+
+impl Variables {
+    async fn read(conn: &mut Conn) -> mysql_async::Result<Self> {
+        let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({})", ServerIdentity::VARIABLES);
+        Ok(Self(typed::<(String, String)>(conn.query(sql).await?)?.into_iter().collect()))
+    }
+
+    fn get(&self, name: &str) -> &str {
+        self.0.get(name).map_or("", String::as_str)
+    }
+
+    fn identity(&self) -> ServerIdentity {
+        ServerIdentity::of(|name| self.get(name))
+    }
+}
+
+/// Returns whether the source is applying all changes of the target as a replica.
+async fn is_replica_of(source: &mut Conn, target: &Variables) -> mysql_async::Result<bool> {
+    for sql in ["SHOW ALL SLAVES STATUS", "SHOW REPLICA STATUS", "SHOW SLAVE STATUS"] {
+        match source.query::<Row, _>(sql).await {
+            Ok(channels) => return Ok(channels.iter().any(|channel| replicates_from(channel, target))),
+            // The server has another spelling, or the account lacks the privilege, which another item reports.
+            Err(mysql_async::Error::Server(error)) if matches!(error.code, 1064 | 1227) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(false)
+}
+
+fn replicates_from(channel: &Row, target: &Variables) -> bool {
+    let field = |name: &str| {
+        let names = [name.to_owned(), name.replace("Master", "Source").replace("Slave", "Replica")];
+        names.iter().find_map(|name| channel.get_opt::<String, &str>(name)?.ok()).unwrap_or_default()
+    };
+    let filters = [
+        "Do_DB",
+        "Ignore_DB",
+        "Do_Table",
+        "Ignore_Table",
+        "Wild_Do_Table",
+        "Wild_Ignore_Table",
+        "Rewrite_DB",
+    ];
+    field("Slave_SQL_Running") == "Yes"
+        && field("Master_UUID") == target.get("server_uuid")
+        && field("Master_Server_Id") == target.get("server_id")
+        && field("Master_Port") == target.get("port")
+        && filters.iter().all(|filter| field(&format!("Replicate_{filter}")).is_empty())
+}

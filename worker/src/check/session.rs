@@ -1,4 +1,5 @@
-//! Pre-check of the target's `session`: each variable is set once, and what the target refuses is named.
+//! Pre-check of the session variables on the target: those of the task file's `session`, and those that raft-dm pins.
+use dm_dial::Unpinned;
 use dm_proto::{
     config::SubtaskConfig,
     error::{Code, Scope},
@@ -9,23 +10,34 @@ use mysql_async::prelude::Queryable;
 use super::Items;
 use crate::{
     context::{foreign_key_checks, target_address},
-    downstream,
+    database,
     failure::{Failure, from_mysql},
 };
 
 const ITEM: &str = "target_session";
 
-/// On a connection of its own, which ends with it.
+/// Uses a connection of its own, so that the settings do not affect other checks.
 pub async fn check(subtask: &SubtaskConfig, items: &mut Items) {
-    match set(subtask).await {
+    match set(subtask, items).await {
         Ok(refused) if refused.is_empty() => items.pass(ITEM),
         Ok(refused) => refused.iter().for_each(|failure| items.fail(ITEM, failure)),
         Err(failure) => items.fail(ITEM, &failure),
     }
 }
 
-async fn set(subtask: &SubtaskConfig) -> Result<Vec<Failure>, Failure> {
-    let mut conn = downstream::connect(subtask).await?;
+async fn set(subtask: &SubtaskConfig, items: &mut Items) -> Result<Vec<Failure>, Failure> {
+    let failed = |error, doing: &str| from_mysql(&error, Scope::Downstream, format!("fail to {doing}"));
+    // The deadline of the pre-check bounds these waits.
+    let session = database::open_session(&subtask.target).await;
+    let dm_dial::Session { mut conn, unpinned, .. } =
+        session.map_err(|e| failed(e, "connect to the target"))?;
+    if !unpinned.is_empty() {
+        let account = conn.query_first::<Vec<u8>, _>("SELECT CURRENT_USER()").await;
+        let account = account.map_err(|e| failed(e, "read the account's name"))?.unwrap_or_default();
+        for variable in &unpinned {
+            warn_of(variable, &String::from_utf8_lossy(&account), items);
+        }
+    }
     let mut refused = Vec::new();
     for statement in session_statements(&target_address(subtask), foreign_key_checks(subtask)) {
         match conn.query_drop(&statement).await {
@@ -37,12 +49,26 @@ async fn set(subtask: &SubtaskConfig) -> Result<Vec<Failure>, Failure> {
                 )
                 .scope(Scope::Downstream),
             ),
-            Err(error) => {
-                return Err(from_mysql(&error, Scope::Downstream, format!("fail to execute {statement}")));
-            }
+            Err(error) => return Err(failed(error, &format!("execute {statement}"))),
         }
     }
-    // What it has set is gone with it.
+    // The settings end with the connection, however it closes.
     let _ = conn.disconnect().await;
     Ok(refused)
+}
+
+/// The variables that need a privilege only affect DDL, and a task whose tables they do not affect runs correctly.
+fn warn_of(unpinned: &Unpinned, account: &str, items: &mut Items) {
+    let Unpinned { variable, value, wanted, error } = unpinned;
+    let mut advice = format!("Please execute `SET GLOBAL {variable} = {wanted};` on the target");
+    if error.message.contains("SESSION_VARIABLES_ADMIN") {
+        let (user, host) = account.rsplit_once('@').unwrap_or((account, "%"));
+        let [user, host] = [user, host].map(dm_schema::quote_string);
+        advice += &format!(", or `GRANT SESSION_VARIABLES_ADMIN ON *.* TO {user}@{host};`");
+    }
+    let message = format!(
+        "the target has {variable}={value}, which can reject or change a table definition, and the account may not set \
+         the variable for its sessions: {error}"
+    );
+    items.warn(ITEM, message, advice + ".");
 }

@@ -1,5 +1,5 @@
 //! How every SQL connection for reading is opened, to sources and to the target. What writes goes through `dm-target`.
-mod foreign_keys;
+pub mod foreign_keys;
 mod questions;
 mod reading;
 
@@ -14,12 +14,16 @@ pub use self::{
     reading::Reading,
 };
 
-/// What every reading session needs, whatever the server's own defaults are: definitions in back quotes above all.
-const SETTINGS: &str =
-    "SET NAMES utf8mb4, SESSION time_zone = '+00:00', sql_mode = '', sql_quote_show_create = 1";
+/// What a reading session needs in addition to the variables that [`dm_dial::open`] pins.
+const SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = ''";
 
 /// Opens one connection without a default schema. Deadlines are the caller's.
 pub async fn open(server: &Endpoint) -> mysql_async::Result<Conn> {
+    Ok(open_session(server).await?.conn)
+}
+
+/// Does the same as [`open`], and also returns the variables that the account may not set.
+pub async fn open_session(server: &Endpoint) -> mysql_async::Result<dm_dial::Session> {
     let opts = OptsBuilder::default()
         .ip_or_hostname(server.host.clone())
         .tcp_port(server.port)
@@ -27,9 +31,8 @@ pub async fn open(server: &Endpoint) -> mysql_async::Result<Conn> {
         .pass(Some(server.password.expose().to_owned()))
         .prefer_socket(false)
         .tcp_keepalive(Some(Duration::from_secs(5)))
-        .stmt_cache_size(0)
-        .setup(vec![SETTINGS]);
-    dm_dial::connect(opts, server.tls.as_ref().map(DatabaseTls::client)).await
+        .stmt_cache_size(0);
+    Box::pin(dm_dial::open(opts, server.tls.as_ref().map(DatabaseTls::client), &[SETTINGS.to_owned()])).await
 }
 
 /// Numbers and names of all collations that a server knows.

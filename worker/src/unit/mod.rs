@@ -9,6 +9,7 @@ mod applied_before;
 pub mod dump;
 pub mod expression_rules;
 pub mod load;
+pub mod origins;
 mod packed;
 pub mod relay;
 pub mod rules;

@@ -13,6 +13,17 @@ use dm_schema::{
 use super::expression_rules::ExpressionRules;
 use crate::failure::Failure;
 
+const META_TABLE_SUFFIXES: [&str; 8] = [
+    "_checkpoint",
+    "_ddl",
+    "_definition",
+    "_lane",
+    "_load",
+    "_syncer_checkpoint",
+    "_validation",
+    "_validation_error",
+];
+
 /// The block-allow-list and the routes of one subtask, compiled. Load and sync must agree on every table.
 pub struct Rules {
     pub(crate) allow: BlockAllowList,
@@ -30,6 +41,8 @@ pub struct Rules {
     pub(crate) source_id: String,
     /// At the target.
     meta_schema: String,
+    /// The task's name, with which the names of its tables in the meta schema begin.
+    task: String,
 }
 
 /// What a table is to an online schema change of a table that is migrated.
@@ -78,6 +91,7 @@ impl Rules {
             time_zone: subtask.timezone.clone(),
             source_id: subtask.source_id.clone(),
             meta_schema: subtask.meta_schema.clone(),
+            task: subtask.task.clone(),
             ..Self::of_tables(&rules, &routes, online, subtask.case_sensitive)?
         })
     }
@@ -103,6 +117,7 @@ impl Rules {
             time_zone: None,
             source_id: String::new(),
             meta_schema: String::new(),
+            task: String::new(),
         })
     }
 
@@ -177,7 +192,7 @@ impl Rules {
         if !self.allow.allows_table(&source.schema, &source.table) || self.online(source) != Online::No {
             return Ok(None);
         }
-        self.router.route_name(source).map(Some).map_err(|e| ambiguous(source, &e))
+        self.route(source)
     }
 
     /// The name under which a table is copied; `None` for one that is not, whose changes may be followed all the same.
@@ -185,7 +200,15 @@ impl Rules {
         if !self.copies(source) || self.online(source) != Online::No {
             return Ok(None);
         }
-        self.router.route_name(source).map(Some).map_err(|e| ambiguous(source, &e))
+        self.route(source)
+    }
+
+    /// Routes a table, unless it would replace one of this task's meta tables. The source has tables of these names if it
+    /// is also the target, or the target of another task with the same name.
+    fn route(&self, source: &TableName) -> Result<Option<TableName>, Failure> {
+        let target = self.router.route_name(source).map_err(|e| ambiguous(source, &e))?;
+        let suffix = target.table.strip_prefix(&self.task).filter(|_| target.schema == self.meta_schema);
+        Ok((!suffix.is_some_and(|suffix| META_TABLE_SUFFIXES.contains(&suffix))).then_some(target))
     }
 
     /// Whether a table is copied, whatever its name says of online schema changes.

@@ -2,6 +2,7 @@
 use std::collections::BTreeMap;
 
 use dm_binlog::Flavor;
+use dm_dial::ServerIdentity;
 use dm_proto::{config::SourceConfig, error::Scope};
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -10,7 +11,7 @@ use crate::failure::{Failure, from_mysql};
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'server_uuid', \
      'server_uid', 'gtid_mode', 'gtid_strict_mode', 'gtid_executed', 'gtid_binlog_pos', 'gtid_domain_id', 'log_bin', \
      'binlog_format', 'binlog_storage_engine', 'binlog_row_image', 'binlog_row_value_options', 'explicit_defaults_for_timestamp', \
-     'lower_case_table_names', 'innodb_native_foreign_keys', 'old_mode')";
+     'lower_case_table_names', 'innodb_native_foreign_keys', 'old_mode', 'hostname', 'port')";
 
 /// Variables of the server that decide how it is read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,6 +57,11 @@ impl SourceIdentity {
             // The uid came with later releases; the id alone is the best an older server tells.
             Flavor::MariaDb => format!("mariadb:{}:{}", self.server_id, self.variable("server_uid")),
         }
+    }
+
+    /// The identity by which a task recognises this server as its target.
+    pub fn server(&self) -> ServerIdentity {
+        ServerIdentity::of(|name| self.variable(name))
     }
 
     /// True when every transaction of this server's binlog has a GTID, and those of a domain only grow.

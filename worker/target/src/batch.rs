@@ -73,6 +73,9 @@ pub struct Batch {
     pub tokens: Vec<u64>,
     /// Tables that it changes, as the caller numbers them (duplicates are fine): a DDL of one of them waits for it.
     pub tables: Vec<u64>,
+    /// Where its rows came from, in the caller's format. A reader of the target's binlog finds this text in the same
+    /// transaction as the rows.
+    pub origins: Vec<u8>,
     /// Row changes, for statistics.
     pub rows: u64,
     /// Set for a piece of a load chunk; `txns` is empty then.
@@ -177,6 +180,7 @@ impl Batch {
         self.sql_bytes()
             + self.statements.len() * 96
             + (self.tokens.len() + self.tables.len()) * 16
+            + self.origins.len()
             + self.txns.len() * 64
             + 256
     }

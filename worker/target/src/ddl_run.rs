@@ -9,6 +9,8 @@ use crate::ddl_jobs::moved;
 use crate::error::TargetError;
 use crate::link::Link;
 use crate::literal::{self, text_string};
+use crate::names::CONTROL_LANE;
+use crate::packet::Packet;
 use crate::profile::DdlTracking;
 use crate::rows::{definitions_text, session_text};
 use crate::session;
@@ -64,9 +66,12 @@ impl Shared {
             jobs,
         };
         let intent = self.intent_sql(&record);
+        let origins = record.txn.as_ref().and_then(|txn| self.state().ddl_origins.get(txn).cloned());
+        let origins = origins.unwrap_or_default();
         hold(Failpoint::BeforeIntent);
         // Settings change nothing that lasts: they travel beside the records.
-        let (stored, set) = tokio::join!(self.store_intent(&intent), self.set_session(link, &record));
+        let (stored, set) =
+            tokio::join!(self.store_intent(&intent, &origins), self.set_session(link, &record));
         stored?;
         hold(Failpoint::AfterIntent);
         set?;
@@ -85,12 +90,17 @@ impl Shared {
         Ok(())
     }
 
-    async fn store_intent(&self, intent: &[u8]) -> Result<(), TargetError> {
+    async fn store_intent(&self, intent: &[u8], origins: &[u8]) -> Result<(), TargetError> {
         if self.spec.breaks_intent() {
             return Ok(());
         }
         self.with_control_lane(async |shared, control| {
-            shared.control_packet(control, &[], |packet| packet.record(intent)).await
+            let seq = control.seq;
+            let fill = |packet: &mut Packet| {
+                packet.record(intent);
+                packet.origins(&shared.spec, &shared.names, (CONTROL_LANE, seq), origins);
+            };
+            shared.control_packet(control, &[], fill).await
         })
         .await
     }
@@ -176,7 +186,8 @@ impl Shared {
 
     async fn restore_session(&self, link: &mut Link, record: &DdlRecord) -> Result<(), TargetError> {
         if !record.session.is_empty() {
-            link.run(session::for_writing(&self.spec).join(";").as_bytes(), self.spec.limits.packet).await?;
+            let settings = session::after_ddl(&self.spec, &record.session).join(";");
+            link.run(settings.as_bytes(), self.spec.limits.packet).await?;
         }
         Ok(())
     }

@@ -91,6 +91,7 @@ impl Lane {
             swap.seq = self.seq;
         }
         let mut packet = Packet::begin(&shared.spec, &shared.names, swap);
+        packet.origins(&shared.spec, &shared.names, (swap.lane, swap.seq), &work.batch.origins);
         packet.rows(&work.batch, &shared.spec);
         if let Some(mark) = &work.batch.chunk {
             let mut sql = format!(

@@ -65,10 +65,8 @@ impl Link {
         let settings = session::for_writing(spec);
         let mut answered = Vec::new();
         let opening = async {
-            let mut wire = dial(spec).await?;
-            for reply in until_refused(&mut wire, &[&settings, questions].concat()).await? {
-                answered.push(reply?);
-            }
+            let wire;
+            (wire, answered) = dial(spec, &[&settings, questions].concat()).await?;
             Ok(wire)
         };
         let link = Self::opened(Box::pin(opening), name, spec.limits.connect).await?;
@@ -82,11 +80,8 @@ impl Link {
 
     /// Connects for [`crate::probe`].
     pub(crate) async fn for_trying(address: &TargetAddress, deadline: Duration) -> Result<Self, TargetError> {
-        let opening = async {
-            let mut conn = connect(address).await?;
-            conn.query_drop(session::FOR_TRYING).await?;
-            Ok(Wire::Server(conn))
-        };
+        let opening =
+            async { Ok(Wire::Server(connect(address, &[session::FOR_TRYING.to_owned()]).await?.conn)) };
         Ok(Self::opened(Box::pin(opening), "probe", deadline).await?.trying())
     }
 
@@ -268,15 +263,19 @@ impl Link {
     }
 }
 
-async fn dial(spec: &TargetSpec) -> mysql_async::Result<Wire> {
+/// Connects and returns the rows of `statements`, which must be safe to repeat.
+async fn dial(spec: &TargetSpec, statements: &[String]) -> mysql_async::Result<(Wire, Vec<Vec<Row>>)> {
     #[cfg(feature = "simulation")]
     if let Some(connecting) = crate::simulation::connect(spec) {
-        return Ok(Wire::Simulated(connecting.await?));
+        let mut wire = Wire::Simulated(connecting.await?);
+        let results = until_refused(&mut wire, statements).await?.into_iter().collect::<Result<_, _>>()?;
+        return Ok((wire, results));
     }
-    connect(&spec.address).await.map(Wire::Server)
+    let session = connect(&spec.address, statements).await?;
+    Ok((Wire::Server(session.conn), session.results))
 }
 
-async fn connect(address: &TargetAddress) -> mysql_async::Result<Conn> {
+async fn connect(address: &TargetAddress, statements: &[String]) -> mysql_async::Result<dm_dial::Session> {
     let opts = OptsBuilder::default()
         .ip_or_hostname(address.host.clone())
         .tcp_port(address.port)
@@ -288,7 +287,7 @@ async fn connect(address: &TargetAddress) -> mysql_async::Result<Conn> {
         .stmt_cache_size(0)
         // A change must match its row even where it changes nothing: count matched rows, not changed ones.
         .client_found_rows(true);
-    dm_dial::connect(opts, address.tls.as_ref()).await
+    dm_dial::open(opts, address.tls.as_ref(), statements).await
 }
 
 async fn ping(wire: &mut Wire) -> mysql_async::Result<()> {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use dm_dial::ServerIdentity;
 use mysql_async::{Row, prelude::FromRow};
 
 use crate::error::{TargetError, Verdict};
@@ -18,15 +19,19 @@ const DEADLINE: Duration = Duration::from_secs(10);
 /// A little more than the 6 MiB that a row may have in TiDB by default.
 const LARGE_ROW: usize = 6_500_000;
 /// Variables that some servers have, with the values that writing sessions need: duplicates are found by the statement that makes
-/// them, no statement commits in pieces, and AUTO_RANDOM columns take the source's values.
-const SETTINGS: [(&str, u8); 3] = [
+/// them, no statement commits in pieces or warns that loading statistics timed out, and AUTO_RANDOM columns take the source's values.
+const SETTINGS: [(&str, u8); 4] = [
     ("tidb_constraint_check_in_place_pessimistic", 1),
     ("tidb_dml_batch_size", 0),
+    ("tidb_stats_load_sync_wait", 0),
     ("allow_auto_random_explicit_insert", 1),
 ];
 /// MariaDB writes a statement's text into its binlog beside the rows: for a load's INSERTs that is all data twice. Some versions
 /// want a privilege for this.
 const NO_ANNOTATIONS: &str = "SET SESSION autocommit = 1 /*M! , SESSION binlog_annotate_row_events = 0 */";
+
+/// Without this setting a `TIMESTAMP NOT NULL` column gains a default and `ON UPDATE`. MySQL 5.7 can require SUPER for it.
+const EXPLICIT_TIMESTAMPS: &str = "SET SESSION explicit_defaults_for_timestamp = 1";
 
 /// Tries what the server can do; fails where writing to it would not be safe.
 pub async fn probe(address: &TargetAddress, meta_schema: &str, task: &str) -> Result<Profile, TargetError> {
@@ -139,8 +144,9 @@ impl Probe {
     async fn asked(&mut self) -> Result<(Profile, bool), TargetError> {
         let names: String = SETTINGS.iter().map(|(name, _)| format!(", '{name}'")).collect();
         let show = format!(
-            "SHOW VARIABLES WHERE Variable_name IN ('version', 'local_infile', 'lower_case_table_names', \
-             'innodb_autoinc_lock_mode', 'tidb_txn_mode'{names})"
+            "SHOW VARIABLES WHERE Variable_name IN ('version', 'local_infile', 'log_bin', {}, \
+             'innodb_autoinc_lock_mode', 'explicit_defaults_for_timestamp', 'tidb_txn_mode'{names})",
+            ServerIdentity::VARIABLES
         );
         let questions = [
             &show,
@@ -158,6 +164,8 @@ impl Probe {
         let tidb = variables.contains_key("tidb_txn_mode");
         let mut profile = Profile {
             version: value("version").to_owned(),
+            server: ServerIdentity::of(value),
+            has_binlog: !tidb && matches!(value("log_bin"), "ON" | "1"),
             mariadb: is_true(mariadb)?,
             settings: settings.map(|(name, value)| format!("SET SESSION {name} = {value}")).collect(),
             converts_text: is_true(converts)?,
@@ -180,14 +188,30 @@ impl Probe {
         } else {
             "STRING_TO_VECTOR"
         };
+        let implicit_timestamps = !tidb && matches!(value("explicit_defaults_for_timestamp"), "OFF" | "0");
+        let tablespaces = if tidb || profile.mariadb {
+            "DO 0"
+        } else if profile.version.starts_with("5.") {
+            "SELECT DISTINCT TABLESPACE_NAME FROM information_schema.FILES WHERE TABLESPACE_NAME NOT LIKE 'innodb%'"
+        } else {
+            "SELECT NAME FROM information_schema.INNODB_TABLESPACES_BRIEF WHERE NAME NOT LIKE '%/%'"
+        };
         let questions = [
             "SELECT COLLATION_NAME FROM information_schema.COLLATIONS",
+            tablespaces,
+            if implicit_timestamps { EXPLICIT_TIMESTAMPS } else { "DO 0" },
             // Those of MariaDB since 10.10 go with several character sets, and only here stand with their full names.
             "SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY",
             NO_ANNOTATIONS,
             &format!("SELECT {vector}('[1]') IS NOT NULL"),
         ];
-        let [collations, full_names, unannotated, vectors] = each(&mut self.link, questions).await?;
+        let [collations, tablespaces, explicit, full_names, unannotated, vectors] =
+            each(&mut self.link, questions).await?;
+        profile.tablespaces = typed(tried(tablespaces)?.unwrap_or_default())?;
+        match tried(explicit)? {
+            Some(_) if implicit_timestamps => profile.settings.push(EXPLICIT_TIMESTAMPS.to_owned()),
+            _ => profile.implicit_timestamps = implicit_timestamps,
+        }
         profile.collations = typed(tried(full_names)?.map_or(collations, Ok)?)?;
         if profile.mariadb && !tidb && tried(unannotated)?.is_some() {
             profile.load_settings.push(NO_ANNOTATIONS.to_owned());

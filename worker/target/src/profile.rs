@@ -73,6 +73,10 @@ pub enum Feature {
 pub struct Profile {
     /// `VERSION()`, for people.
     pub version: String,
+    /// Tells this server from the sources.
+    pub server: dm_dial::ServerIdentity,
+    /// It writes a binlog, which another task can read.
+    pub has_binlog: bool,
     /// It executes MariaDB's comments, and so has its dialect.
     pub mariadb: bool,
     /// What stops a packet.
@@ -107,6 +111,10 @@ pub struct Profile {
     pub default_collations: BTreeMap<String, String>,
     /// What it ignores or refuses in definitions.
     pub lacks: Vec<Feature>,
+    /// Its sessions have `explicit_defaults_for_timestamp=OFF`, and the account may not change that.
+    pub implicit_timestamps: bool,
+    /// Names of its general tablespaces, as far as the account may list them.
+    pub tablespaces: Vec<String>,
     /// It has the type VECTOR.
     pub vectors: bool,
 }
@@ -115,6 +123,8 @@ impl Default for Profile {
     fn default() -> Self {
         Self {
             version: String::new(),
+            server: dm_dial::ServerIdentity::default(),
+            has_binlog: false,
             mariadb: false,
             guard: Guard::Branch,
             begin: "BEGIN",
@@ -132,6 +142,8 @@ impl Default for Profile {
             collations: Vec::new(),
             default_collations: BTreeMap::new(),
             lacks: Vec::new(),
+            implicit_timestamps: false,
+            tablespaces: Vec::new(),
             vectors: false,
         }
     }

@@ -32,6 +32,33 @@ pub(crate) fn for_writing(spec: &TargetSpec) -> Vec<String> {
     [session_statements(&spec.address, spec.foreign_key_checks), own].concat()
 }
 
+/// Variables that a DDL statement can set to the values of its session on the source.
+const SET_BY_DDL: [&str; 8] = [
+    "auto_increment_increment",
+    "auto_increment_offset",
+    "collation_server",
+    "default_collation_for_utf8mb4",
+    "default_week_format",
+    "div_precision_increment",
+    "explicit_defaults_for_timestamp",
+    "lc_time_names",
+];
+
+/// Returns the statements that undo the `settings` of a DDL statement.
+pub(crate) fn after_ddl(spec: &TargetSpec, settings: &[String]) -> Vec<String> {
+    // A variable that the statement did not set can be missing on this server, or need a privilege.
+    let plain = |setting: &&String| !setting.contains("/*");
+    let changed =
+        SET_BY_DDL.iter().filter(|name| settings.iter().filter(plain).any(|set| set.contains(**name)));
+    let restore = |name: &&str| {
+        format!(
+            "SET SESSION {name} = {}",
+            dm_dial::pinned_value(name).unwrap_or_else(|| "DEFAULT".to_owned())
+        )
+    };
+    changed.map(restore).chain(for_writing(spec)).collect()
+}
+
 fn modes(address: &TargetAddress) -> Vec<String> {
     let mut modes: Vec<String> = MODES.iter().map(|m| (*m).to_owned()).collect();
     for (_, value) in address.session.iter().filter(|(name, _)| name.eq_ignore_ascii_case("sql_mode")) {

@@ -59,6 +59,8 @@ pub(crate) struct State {
     pub(crate) open_chunks: HashMap<u64, OpenChunk>,
     /// Tables of the DDL that is executed beside rows of others.
     pub(crate) ddl_tables: Vec<u64>,
+    /// The marker of origins for each DDL transaction that is not applied yet.
+    pub(crate) ddl_origins: HashMap<TxnId, Vec<u8>>,
     /// An unfinished DDL has to be settled first.
     pub(crate) unfinished: bool,
     /// Transactions of the batch whose packet was refused.

@@ -1,1 +1,296 @@
 //! A task never applies writes that came from its own target.
+use anyhow::{Context, Result, ensure};
+use dm_proto::worker::{BoundSource, CheckItem, CheckRequest, RunningSubtask, Stage, Subtask, SubtaskReport};
+use dm_tests::{
+    Database, DatabaseOptions, SOURCE_USER, Server, TARGET_USER,
+    pairs::{MARIADB_TO_80, MARIADB_TO_MARIADB, MYSQL_57_TO_80, MYSQL_80_TO_84, Pair},
+    wait_until,
+};
+use mysql_async::{Row, prelude::Queryable};
+
+use crate::{
+    leader::{Leader, check},
+    scene::{CAUGHT_UP, Scene, rows},
+};
+
+const LOOP: i32 = 51100;
+const SCHEMA: [&str; 4] = [
+    "CREATE DATABASE shop",
+    "CREATE TABLE shop.k (id INT PRIMARY KEY, v INT)",
+    "CREATE TABLE shop.n (v INT)",
+    "INSERT INTO shop.k VALUES (1, 0)",
+];
+
+/// A task with a source of its own name.
+#[derive(Clone)]
+struct Task {
+    name: &'static str,
+    source: String,
+    config: String,
+}
+
+impl Task {
+    /// Follows the binlog from its current end. `route` is a database or table and its name on the target.
+    async fn new(name: &'static str, from: &Database, to: &Database, route: (&str, &str)) -> Result<Self> {
+        let status: Row =
+            from.conn().await?.query_first(from.server().show_binlog_status()).await?.context("no binlog")?;
+        let (file, position): (String, u64) =
+            (status.get(0).context("file")?, status.get(1).context("position")?);
+        let split =
+            |name: &str| name.split_once('.').map(|(schema, table)| (schema.to_owned(), table.to_owned()));
+        let (list, rule) = match split(route.0).zip(split(route.1)) {
+            Some(((schema, table), (to_schema, to_table))) => (
+                format!("do-tables: [{{db-name: {schema}, tbl-name: {table}}}]"),
+                format!(
+                    "schema-pattern: {schema}, table-pattern: {table}, target-schema: {to_schema}, target-table: {to_table}"
+                ),
+            ),
+            None => (
+                format!("do-dbs: [{}]", route.0),
+                format!("schema-pattern: {}, target-schema: {}", route.0, route.1),
+            ),
+        };
+        let account = |host, server: &Database, user| {
+            format!(
+                "{{host: {host}, port: {}, user: {user}, password: '{}'}}",
+                server.port(),
+                server.password()
+            )
+        };
+        Ok(Self {
+            name,
+            source: format!("source-id: {name}\nfrom: {}\n", account("127.0.0.1", from, SOURCE_USER)),
+            // Another host name than the source's, so that comparing addresses would not find a loop.
+            config: format!(
+                "name: {name}\ntask-mode: incremental\ntarget-database: {}\nmysql-instances:\n  - source-id: {name}\n    \
+                 meta: {{binlog-name: {file}, binlog-pos: {position}}}\n    block-allow-list: l\n    route-rules: [r]\n\
+                 block-allow-list:\n  l: {{{list}}}\nroutes:\n  r: {{{rule}}}\n",
+                account("localhost", to, TARGET_USER)
+            ),
+        })
+    }
+
+    fn loading_first(mut self) -> Self {
+        self.config = self.config.replace("task-mode: incremental", "task-mode: all");
+        self
+    }
+
+    fn bound(&self, epoch: u64) -> BoundSource {
+        let subtask = Subtask {
+            task: self.name.to_owned(),
+            config: self.config.clone(),
+            task_revision: 1,
+            desired: Stage::Running.into(),
+            ..Subtask::default()
+        };
+        BoundSource {
+            source_id: self.name.to_owned(),
+            epoch,
+            config: self.source.clone(),
+            subtasks: vec![subtask],
+            ..BoundSource::default()
+        }
+    }
+
+    /// The result of the pre-check for loops, while the other tasks run.
+    async fn checked(&self, scene: &Scene, others: &[&Self]) -> Result<CheckItem> {
+        let running = others.iter().map(|task| RunningSubtask {
+            source_id: task.name.to_owned(),
+            source_config: task.source.clone(),
+            task_config: task.config.clone(),
+        });
+        let request = CheckRequest {
+            source_id: self.name.to_owned(),
+            source_config: self.source.clone(),
+            task_config: format!("{}ignore-checking-items: [all]\n", self.config),
+            running: running.collect(),
+            ..CheckRequest::default()
+        };
+        let items = check(&scene.address, request).await?.items;
+        items.iter().find(|item| item.name == "replication_loop").cloned().context(format!("{items:?}"))
+    }
+}
+
+const SHOP: (&str, &str) = ("shop", "shop");
+
+/// Two servers with the same tables. The target of the scene is called B.
+async fn two_servers((a, b): Pair) -> Result<(Scene, Leader)> {
+    let scene = Scene::start(a, b, true).await?;
+    tokio::try_join!(scene.source.run(&SCHEMA), scene.target.run(&SCHEMA))?;
+    let leader = scene.leader(1).await?;
+    Ok((scene, leader))
+}
+
+/// Runs tasks without a pre-check, as if they belonged to different clusters.
+async fn run(leader: &Leader, epoch: u64, tasks: &[&Task]) -> Result<()> {
+    leader.assign(tasks.iter().map(|task| task.bound(epoch)).collect()).await
+}
+
+async fn stopped_by_loop(leader: &Leader, task: &Task) -> Result<SubtaskReport> {
+    let report =
+        leader.until(task.name, CAUGHT_UP, |s| s.task == task.name && s.stage() == Stage::Paused).await?;
+    ensure!(report.errors.iter().any(|error| error.code == LOOP), "{:?}", report.errors);
+    Ok(report)
+}
+
+async fn arrives(server: &Database, sql: &str, expected: &[&str]) -> Result<()> {
+    // The table itself can be on its way.
+    wait_until(CAUGHT_UP, sql, || async { Ok(rows(server, sql).await.is_ok_and(|found| found == expected)) })
+        .await
+}
+
+fn refusal(item: &CheckItem) -> &str {
+    assert_eq!(item.error.as_ref().map(|error| error.code), Some(LOOP), "{item:?}");
+    &item.message
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_task_that_maps_a_table_to_itself_is_refused_and_writes_nothing() -> Result<()> {
+    let (scene, leader) = two_servers(MARIADB_TO_MARIADB).await?;
+    let a = &scene.source;
+    let task = Task::new("same", a, a, SHOP).await?;
+    assert!(refusal(&task.checked(&scene, &[]).await?).contains("into itself"));
+    let before_any_table = Task::new("same", a, a, ("later", "later")).await?;
+    refusal(&before_any_table.checked(&scene, &[]).await?);
+
+    a.run(&["INSERT INTO shop.n VALUES (1)"]).await?;
+    let mut loading = Task::new("loading", a, a, ("shop.n", "shop.n")).await?.loading_first();
+    loading.source += "server-id: 77\n";
+    run(&leader, 1, &[&task, &loading]).await?;
+    stopped_by_loop(&leader, &task).await?;
+    stopped_by_loop(&leader, &loading).await?;
+    assert_eq!(rows(a, "SELECT v FROM shop.n").await?, ["'1'"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn opposite_tasks_are_refused_and_stop_before_a_write_returns() -> Result<()> {
+    let (scene, leader) = two_servers(MYSQL_57_TO_80).await?;
+    let (a, b) = (&scene.source, &scene.target);
+    // A marker has to survive minimal row images.
+    b.run(&["SET GLOBAL binlog_row_image = MINIMAL"]).await?;
+    let (forward, reverse) =
+        (Task::new("forward", a, b, SHOP).await?, Task::new("reverse", b, a, SHOP).await?);
+    let item = reverse.checked(&scene, &[&forward]).await?;
+    assert!(refusal(&item).contains("through task forward"));
+    assert!(item.instruction.contains("`dmctl stop-task forward`"), "{item:?}");
+
+    run(&leader, 1, &[&forward, &reverse]).await?;
+    a.run(&["UPDATE shop.k SET v = v + 1"; 200]).await?;
+    let report = stopped_by_loop(&leader, &reverse).await?;
+    assert!(!report.errors[0].workaround.contains("binlog skip"), "{:?}", report.errors);
+    arrives(b, "SELECT v FROM shop.k", &["'200'"]).await?;
+    assert_eq!(rows(a, "SELECT v FROM shop.k").await?, ["'200'"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restarted_forward_task_does_not_replay_the_reverse_tasks_writes() -> Result<()> {
+    let (scene, leader) = two_servers(MYSQL_80_TO_84).await?;
+    let (a, b) = (&scene.source, &scene.target);
+    let forward = Task::new("forward", a, b, SHOP).await?;
+    run(&leader, 1, &[&forward]).await?;
+    a.run(&["INSERT INTO shop.n VALUES (1)"]).await?;
+    arrives(b, "SELECT v FROM shop.n", &["'1'"]).await?;
+    scene.pause(&leader).await?;
+
+    let reverse = Task::new("reverse", b, a, SHOP).await?;
+    assert_eq!(reverse.checked(&scene, &[]).await?.state, "success");
+    run(&leader, 2, &[&reverse]).await?;
+    b.run(&["INSERT INTO shop.n VALUES (2)"]).await?;
+    arrives(a, "SELECT v FROM shop.n", &["'1'", "'2'"]).await?;
+
+    run(&leader, 3, &[&forward]).await?;
+    stopped_by_loop(&leader, &forward).await?;
+    assert_eq!(rows(b, "SELECT v FROM shop.n").await?, ["'1'", "'2'"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ddl_does_not_return_even_after_a_restart() -> Result<()> {
+    let (scene, leader) = two_servers(MARIADB_TO_80).await?;
+    let (a, b) = (&scene.source, &scene.target);
+    let (forward, reverse) =
+        (Task::new("forward", a, b, SHOP).await?, Task::new("reverse", b, a, SHOP).await?);
+    run(&leader, 1, &[&forward]).await?;
+    a.run(&["TRUNCATE TABLE shop.k", "INSERT INTO shop.k VALUES (2, 2)"]).await?;
+    arrives(b, "SELECT id FROM shop.k", &["'2'"]).await?;
+
+    run(&leader, 2, &[&reverse]).await?;
+    stopped_by_loop(&leader, &reverse).await?;
+    scene.resume(&leader).await?;
+    leader
+        .until("the second stop", CAUGHT_UP, |s| s.resume_serial == 1 && s.stage() == Stage::Paused)
+        .await?;
+    assert_eq!(rows(a, "SELECT id FROM shop.k").await?, ["'2'"]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chain_runs_until_a_third_task_closes_it() -> Result<()> {
+    let (scene, leader) = two_servers(MARIADB_TO_MARIADB).await?;
+    let (a, b) = (&scene.source, &scene.target);
+    let c = &Database::start(Server::MySql57, DatabaseOptions::default()).await?;
+    c.run(&SCHEMA.map(|sql| sql.replace("shop", "store")).each_ref().map(String::as_str)).await?;
+    let first = Task::new("first", a, b, SHOP).await?;
+    let second = Task::new("second", b, c, ("shop", "store")).await?;
+    let third = Task::new("third", c, a, ("store", "shop")).await?;
+    assert_eq!(second.checked(&scene, &[&first]).await?.state, "success");
+    assert!(
+        refusal(&third.checked(&scene, &[&first, &second]).await?).contains("task first, then task second")
+    );
+
+    run(&leader, 1, &[&first, &second, &third]).await?;
+    a.run(&["INSERT INTO shop.n VALUES (1)"]).await?;
+    stopped_by_loop(&leader, &third).await?;
+    for (server, sql) in [(a, "SELECT v FROM shop.n"), (c, "SELECT v FROM store.n")] {
+        assert_eq!(rows(server, sql).await?, ["'1'"]);
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copies_that_form_no_cycle_keep_running() -> Result<()> {
+    let (scene, leader) = two_servers(MARIADB_TO_MARIADB).await?;
+    let (a, b) = (&scene.source, &scene.target);
+    let mut tasks = [
+        // Different tables of one database in opposite directions.
+        Task::new("keyed", a, b, ("shop.k", "shop.k")).await?,
+        Task::new("keyless", b, a, ("shop.n", "shop.n")).await?,
+        // A chain within one server.
+        Task::new("copy", a, a, ("shop", "copy")).await?.loading_first(),
+        Task::new("archive", a, a, ("copy", "archive")).await?,
+    ];
+    for (task, id) in tasks.iter_mut().zip(70..) {
+        task.source += &format!("server-id: {id}\n");
+    }
+    for task in &tasks {
+        let others: Vec<&Task> = tasks.iter().filter(|other| other.name != task.name).collect();
+        assert_eq!(task.checked(&scene, &others).await?.state, "success", "{}", task.name);
+    }
+    run(&leader, 1, &tasks.each_ref()).await?;
+    a.run(&["UPDATE shop.k SET v = 5"]).await?;
+    b.run(&["INSERT INTO shop.n VALUES (7)"]).await?;
+    arrives(b, "SELECT v FROM shop.k", &["'5'"]).await?;
+    arrives(a, "SELECT k.v, n.v FROM archive.k, archive.n", &["'5', '7'"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_is_a_replica_of_the_target_is_refused() -> Result<()> {
+    let scene = Scene::start(Server::MySql80, Server::MySql80, true).await?;
+    let (replica, primary) = (&scene.source, &scene.target);
+    let follow = format!(
+        "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {}, SOURCE_USER = '{SOURCE_USER}', \
+         SOURCE_PASSWORD = '{}', GET_SOURCE_PUBLIC_KEY = 1, SOURCE_AUTO_POSITION = 1",
+        primary.port(),
+        primary.password()
+    );
+    replica.run(&[&follow, "START REPLICA"]).await?;
+    primary.run(&SCHEMA).await?;
+    arrives(replica, "SELECT id FROM shop.k", &["'1'"]).await?;
+    let task = Task::new("back", replica, primary, SHOP).await?;
+    assert!(refusal(&task.checked(&scene, &[]).await?).contains("native replication"));
+    let elsewhere = Task::new("back", replica, primary, ("shop", "copy")).await?;
+    assert_eq!(elsewhere.checked(&scene, &[]).await?.state, "success");
+    Ok(())
+}

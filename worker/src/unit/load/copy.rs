@@ -27,7 +27,11 @@ use super::{
 use crate::{
     context::SubtaskContext,
     failure::Failure,
-    unit::{rules::Rules, target_failure},
+    unit::{
+        origins::{LoopGuard, Marker},
+        rules::Rules,
+        target_failure,
+    },
 };
 
 /// What was read.
@@ -147,6 +151,9 @@ impl Copy<'_> {
         chunk: usize,
         copied: &mut Copied,
     ) -> Result<Conn, Failure> {
+        let LoadTable { source, target, .. } = table.table();
+        let origin = LoopGuard::new(self.context).check(source, target, &Marker::default())?;
+        let origins = Marker { origins: [origin].into(), ..Marker::default() }.encode();
         let (pieces, mut read) = mpsc::channel(1);
         let reader = ChunkReader {
             table: Arc::clone(table),
@@ -159,25 +166,26 @@ impl Copy<'_> {
         // A task for each, so that they turn rows into text on as many cores.
         let reading = AbortOnDropHandle::new(tokio::spawn(reader.run(conn).in_current_span()));
         while let Some(piece) = read.recv().await {
-            self.submit(table.index, piece, copied).await?;
+            self.submit(table.index, piece, &origins, copied).await?;
         }
-        let source = &table.table().source;
         let (conn, last) =
             reading.await.map_err(|e| Failure::internal(format!("the reader of {source}: {e}")))??;
         if self.lock.has(source) {
             self.lock.is_held().await?;
         }
-        self.submit(table.index, last, copied).await?;
+        self.submit(table.index, last, &origins, copied).await?;
         Ok(conn)
     }
 
     async fn submit(
         &self,
         table: usize,
-        (batch, rows, bytes): Piece,
+        (mut batch, rows, bytes): Piece,
+        origins: &[u8],
         copied: &mut Copied,
     ) -> Result<(), Failure> {
         let context = self.context;
+        batch.origins = origins.to_vec();
         self.throttle.pass(rows, bytes).await;
         if let Some(piece) = &batch.chunk {
             self.attachment.room_for_piece(piece.chunk).await;

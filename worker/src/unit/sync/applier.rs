@@ -10,7 +10,11 @@ use super::{
     target::Target,
     transaction::recent::RecentTransactions,
 };
-use crate::{context::SubtaskContext, metrics::SubtaskSyncMetrics, unit::load::dialect};
+use crate::{
+    context::SubtaskContext,
+    metrics::SubtaskSyncMetrics,
+    unit::{load::dialect, origins::LoopGuard},
+};
 
 /// The applying half of one attempt.
 pub struct Applier<'a> {
@@ -24,6 +28,7 @@ pub struct Applier<'a> {
     pub operators: Operators<'a>,
     pub recent: &'a RecentTransactions,
     pub ddl: DdlState,
+    pub loops: LoopGuard<'a>,
 }
 
 impl<'a> Applier<'a> {
@@ -46,6 +51,7 @@ impl<'a> Applier<'a> {
             safe_mode,
             operators: Operators::new(context),
             recent,
+            loops: LoopGuard::new(context),
             ddl: DdlState::new(dialect::of(context), done_ddl),
         }
     }

@@ -6,6 +6,7 @@
 mod applier;
 mod checkpoint;
 mod ddl;
+mod ddl_origins;
 mod operators;
 mod pipeline;
 mod rows;

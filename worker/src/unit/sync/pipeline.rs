@@ -18,6 +18,7 @@ use tracing::warn;
 use super::{
     applier::Applier,
     checkpoint::{proof_candidates::ProofCandidates, writer::CheckpointWriter},
+    ddl_origins::DdlOrigins,
     operators::{
         pending::replaces_event,
         stop::{is_of_one_event, stopped},
@@ -63,6 +64,7 @@ pub struct Pipeline<'a> {
     prepared_xa: PreparedXa,
     order: GtidOrder,
     applier: Applier<'a>,
+    ddl_origins: DdlOrigins,
     /// Since the source was last asked for the end of its binlog.
     heartbeats: u32,
     /// Kept only while a DDL runs.
@@ -100,6 +102,7 @@ impl<'a> Pipeline<'a> {
             prepared_xa: PreparedXa::new(space),
             order,
             applier,
+            ddl_origins: DdlOrigins::default(),
             heartbeats: 0,
             last_event: LastEvent::default(),
         })
@@ -349,6 +352,7 @@ impl<'a> Pipeline<'a> {
         let location = Location::of(&transaction);
         let (start, gtid) = (transaction.position().clone(), transaction.gtid.clone());
         let stop = |failure: Failure| stopped(location.locate(failure), self.context, &start, gtid.as_ref());
+        self.ddl_origins.check(applier, &txn, &transaction).map_err(stop)?;
         if !transaction.statement_changes.is_empty() {
             let checked =
                 applier.ddl.side_effects.check(&transaction.statement_changes, applier.tables.source()).await;

@@ -32,6 +32,10 @@ impl<'a> Target<'a> {
         self.attachment.low()
     }
 
+    pub fn set_ddl_origins(&self, txn: &TxnId, origins: Vec<u8>) {
+        self.attachment.set_ddl_origins(txn, origins);
+    }
+
     pub fn max_packet(&self) -> usize {
         self.attachment.max_packet()
     }

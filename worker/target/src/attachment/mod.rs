@@ -247,6 +247,15 @@ impl Attachment {
         self.shared.state().refused_statement
     }
 
+    /// Sets the text that the intent of each DDL statement of `txn` writes to the target's binlog, like [`Batch::origins`].
+    pub fn set_ddl_origins(&self, txn: &TxnId, origins: Vec<u8>) {
+        let state = &mut *self.shared.state();
+        state.ddl_origins.retain(|earlier, _| !state.tracker.acked().contains(earlier));
+        if !origins.is_empty() {
+            state.ddl_origins.insert(txn.clone(), origins);
+        }
+    }
+
     /// How far away the target is.
     pub fn distance(&self) -> Distance {
         self.shared.distance

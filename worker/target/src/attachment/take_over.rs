@@ -144,6 +144,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         part_lane: None,
         open_chunks: std::collections::HashMap::new(),
         ddl_tables: Vec::new(),
+        ddl_origins: std::collections::HashMap::new(),
         unfinished: unfinished.is_some(),
         refused: Vec::new(),
         refused_statement: 0,

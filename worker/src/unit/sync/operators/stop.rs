@@ -16,9 +16,10 @@ pub fn is_of_one_event(failure: &Failure) -> bool {
     !others.iter().any(|c| failure.error.is(*c))
 }
 
-/// Nothing is wrong with the event: whoever skips it loses its rows.
-fn lacks_room(failure: &Failure) -> bool {
-    [Code::SpoolFull, Code::TargetFull].iter().any(|c| failure.error.is(*c))
+/// Skipping is bad advice for these errors. With a full disk it loses the event's rows. In a loop it skips only one of
+/// many transactions, and can let a DDL statement through.
+fn must_not_skip(failure: &Failure) -> bool {
+    [Code::SpoolFull, Code::TargetFull, Code::ReplicationLoop].iter().any(|c| failure.error.is(*c))
 }
 
 /// Puts the place and the commands that end it to an error about one transaction.
@@ -38,7 +39,7 @@ pub fn stopped(
         pos: at.pos,
         gtid: gtid.map(ToString::to_string).unwrap_or_default(),
     };
-    if lacks_room(&failure) {
+    if must_not_skip(&failure) {
         return failure.at(stop);
     }
     let [task, source] = [&context.task, &context.source_id].map(|name| shell_word(name));

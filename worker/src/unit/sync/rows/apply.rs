@@ -93,6 +93,11 @@ impl Applier<'_> {
         }
         match table {
             Some(table) if !skip && !table.filter.skips(&rows, &table.source)? => {
+                let origin = self.loops.check(&table.source, table.writer.target(), &transaction.marker)?;
+                if changes.origins.is_empty() {
+                    changes.origins.extend(&transaction.marker.origins);
+                }
+                changes.origins.insert(origin);
                 let (count, skipped) = changes.write(&rows, &table).map_err(|f| f.context(ends()))?;
                 if skipped > 0 {
                     self.context.status.sync.filtered(skipped);

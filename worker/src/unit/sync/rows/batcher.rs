@@ -5,7 +5,12 @@ use dm_proto::error::Code;
 use dm_target::{Batch, Distance, PartMark, Resume, TxnId};
 
 use super::{changes::Changes, merge::Merger};
-use crate::{context::SubtaskContext, failure::Failure, status::SyncStats, unit::sync::target::Target};
+use crate::{
+    context::SubtaskContext,
+    failure::Failure,
+    status::SyncStats,
+    unit::{origins::Marker, sync::target::Target},
+};
 
 /// Least row bound of a batch while behind, whatever the task file says. The fence, the commit and the wake-ups of both sides
 /// are paid once for a batch.
@@ -36,6 +41,7 @@ pub struct Batcher<'a> {
     /// Transactions of the batch that is being collected.
     txns: Vec<TxnId>,
     merger: Merger,
+    marker: Marker,
     /// A change that matches no row stops the task, also where a key says which row is meant.
     strict: bool,
     max_rows: u64,
@@ -65,6 +71,7 @@ impl<'a> Batcher<'a> {
             sync,
             txns: Vec::new(),
             merger: Merger::default(),
+            marker: Marker::default(),
             strict: syncer.strict,
             max_rows: usual_rows(context),
             distance: target.distance(),
@@ -117,6 +124,7 @@ impl<'a> Batcher<'a> {
         let mut batch = Batch::new();
         batch.part =
             Some(PartMark { txn: txn.clone(), ordinal: changes.ordinal, checksum: changes.checksum });
+        batch.origins = Marker { origins: changes.origins.clone(), ..Marker::default() }.encode();
         let mut merger = Merger::default();
         merger.add(changes, 0);
         merger.move_into(&mut batch, self.strict);
@@ -137,6 +145,7 @@ impl<'a> Batcher<'a> {
             self.flush().await?;
         }
         self.txns.append(&mut self.joins);
+        self.marker.origins.extend(&changes.origins);
         self.merger.add(changes, self.txns.len());
         let large = self.parts.remove(&txn).is_some();
         self.txns.push(txn);
@@ -157,6 +166,7 @@ impl<'a> Batcher<'a> {
         let mut batch = Batch::new();
         batch.txns = std::mem::take(&mut self.txns);
         batch.txns.first().into_iter().for_each(|txn| self.sync.submitted(txn));
+        batch.origins = std::mem::take(&mut self.marker).encode();
         self.merger.move_into(&mut batch, self.strict);
         self.target.submit(batch).await
     }

@@ -1,5 +1,5 @@
 //! Row images of one transaction as text and conflict tokens.
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use dm_binlog::{DecodeError, RowsEvent, RowsKind, TableMap};
 use dm_proto::error::Code;
@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::replay::Replay;
 use crate::{
     failure::Failure,
+    unit::origins::Origin,
     unit::sync::{
         tables::{table::Table, unwritable_value},
         transaction::spool::Passed,
@@ -35,6 +36,8 @@ pub struct Changes {
     own_tokens: Vec<u64>,
     /// Tokens of all of them.
     pub(super) extra_tokens: Vec<u64>,
+    /// The tables from which the changes were read, here and earlier in a chain of tasks.
+    pub origins: BTreeSet<Origin>,
     pub rows: u64,
     bytes: usize,
     /// Whether they may have been applied before.
@@ -45,7 +48,7 @@ pub struct Changes {
 }
 
 /// Flag of a row event: the source's session had `foreign_key_checks=0`.
-const NO_FOREIGN_KEY_CHECKS: u16 = 2;
+pub const NO_FOREIGN_KEY_CHECKS: u16 = 2;
 /// About what a statement's words and its guard add, if it holds one change only.
 const STATEMENT_BYTES: usize = 160;
 

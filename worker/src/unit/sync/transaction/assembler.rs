@@ -323,6 +323,9 @@ impl Assembler {
 
     fn rows(&mut self, rows: &RowsEvent<'_>, raw: &Bytes) -> Result<Option<Transaction>, Failure> {
         let ends_statement = rows.ends_statement();
+        if let Some(open) = &mut self.open {
+            open.marker.read(rows);
+        }
         let held = if self.excluded(&rows.table) {
             let (kind, table) = (rows.kind, Arc::clone(&rows.table));
             Held::Passed(Passed { kind, rows: rows.count(), table })

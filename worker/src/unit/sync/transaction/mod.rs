@@ -24,7 +24,7 @@ use dm_target::{ExecutedSet, TxnId};
 use self::{
     savepoint::Savepoints, spool::Spool, statement::Statement, statement_changes::StatementChanges, xid::Xa,
 };
-use crate::failure::Failure;
+use crate::{failure::Failure, unit::origins::Marker};
 
 /// One source transaction whose end has been read.
 #[derive(Debug, Default)]
@@ -40,6 +40,8 @@ pub struct Transaction {
     statement_start: Option<BinlogPosition>,
     /// Row events.
     pub events: Spool,
+    /// Where its changes came from, if a raft-dm task wrote them.
+    pub marker: Marker,
     /// The statement before the rows (or without any).
     pub ddl: Option<Statement>,
     /// What it is to an XA transaction.

@@ -1,0 +1,23 @@
+//! Identifies a server by what it reports, because one server can have many addresses.
+
+/// Tells one server from all others. It is the same whether the server was reached as a source or as a target.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub struct ServerIdentity {
+    /// The values of the identifying variables.
+    pub text: String,
+    /// Whether table names that differ only in letter case name the same table.
+    pub folds_names: bool,
+}
+
+impl ServerIdentity {
+    /// The variables that [`Self::of`] needs, as a list for `SHOW VARIABLES WHERE Variable_name IN (...)`.
+    pub const VARIABLES: &str =
+        "'server_uuid', 'server_uid', 'server_id', 'hostname', 'port', 'lower_case_table_names'";
+
+    /// Builds the identity from a server's variables. `value` returns an empty string for a missing variable.
+    pub fn of<'a>(value: impl Fn(&'static str) -> &'a str) -> Self {
+        // A copy of a data directory keeps its UUID, and an older MariaDB has only `server_id`, which is often 1.
+        let text = ["server_uuid", "server_uid", "server_id", "hostname", "port"].map(&value).join("|");
+        Self { text, folds_names: matches!(value("lower_case_table_names"), "1" | "2") }
+    }
+}

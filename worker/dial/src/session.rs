@@ -1,0 +1,178 @@
+//! Opens SQL sessions whose results do not depend on the server's global variables or on `init_connect`.
+//!
+//! Servers differ in the variables that they have, and a proxy can report any version. So a new session reads its own
+//! variables, and changes only those that exist and have an unsuitable value.
+
+use mysql_async::{Conn, Error, Opts, Row, ServerError};
+
+use crate::{
+    several::{Reply, until_refused},
+    sql::connect,
+    tls::Tls,
+};
+
+/// The settings on which `SHOW VARIABLES` itself depends. Every supported server has them.
+const FIRST_SETTINGS: &str = "SET NAMES utf8mb4, SESSION sql_select_limit = 18446744073709551615, sql_big_selects = 1 \
+     /*M!100101 , max_statement_time = 0 */";
+
+/// The values of a variable with which raft-dm works correctly.
+#[derive(Debug, Clone, Copy)]
+enum Suitable {
+    /// Any of these values, as `SHOW VARIABLES` prints them. The first replaces an unsuitable value.
+    OneOf(&'static [&'static str]),
+    /// This number or a larger number.
+    AtLeast(u64),
+}
+
+use Suitable::{AtLeast, OneOf};
+
+const ON: Suitable = OneOf(&["ON", "1"]);
+const OFF: Suitable = OneOf(&["OFF", "0"]);
+const ISOLATION: Suitable = OneOf(&["REPEATABLE-READ", "READ-COMMITTED"]);
+
+/// The session variables of MySQL, MariaDB and TiDB that can change a result. The callers of [`open`] set the time
+/// zone, `sql_mode` and the key checks, because reading and writing sessions need different values.
+const PINNED: &[(&str, Suitable)] = &[
+    // Transactions.
+    ("autocommit", ON),
+    ("completion_type", OneOf(&["NO_CHAIN"])),
+    ("transaction_isolation", ISOLATION),
+    ("tx_isolation", ISOLATION),
+    ("transaction_read_only", OFF),
+    ("tx_read_only", OFF),
+    ("innodb_table_locks", ON),
+    // The rows that a statement finds.
+    ("sql_auto_is_null", OFF),
+    ("sql_safe_updates", OFF),
+    ("system_versioning_asof", OneOf(&["DEFAULT"])),
+    ("tidb_enable_external_ts_read", OFF),
+    ("max_sort_length", AtLeast(1024)),
+    // The results of functions in filters, defaults and generated columns.
+    ("block_encryption_mode", OneOf(&["aes-128-ecb"])),
+    ("default_regex_flags", OneOf(&[""])),
+    ("default_week_format", OneOf(&["0"])),
+    ("div_precision_increment", OneOf(&["4"])),
+    ("group_concat_max_len", AtLeast(1024)),
+    ("lc_time_names", OneOf(&["en_US"])),
+    // A rounded value causes only a note, and the guards of the target protocol count notes.
+    ("sql_notes", ON),
+    ("note_verbosity", OneOf(&["basic,explain", "basic", "basic,unusable_keys,explain"])),
+    // Some errors differ only in their text.
+    ("lc_messages", OneOf(&["en_US"])),
+    // The definitions that a server prints.
+    ("sql_quote_show_create", ON),
+    ("show_create_table_verbosity", OFF),
+    ("show_gipk_in_create_table_and_information_schema", ON),
+    // The effect of DDL.
+    ("alter_algorithm", OneOf(&["DEFAULT"])),
+    ("default_collation_for_utf8mb4", OneOf(&["utf8mb4_0900_ai_ci", "utf8mb4_bin"])),
+    ("enforce_storage_engine", OneOf(&["InnoDB", ""])),
+    ("restrict_fk_on_non_standard_key", OFF),
+    ("sql_generate_invisible_primary_key", OFF),
+    ("sql_if_exists", OFF),
+    ("sql_require_primary_key", OFF),
+    // Limits that would interrupt a snapshot or a long statement. Every wait of raft-dm has its own deadline.
+    ("idle_readonly_transaction_timeout", OneOf(&["0"])),
+    ("idle_transaction_timeout", OneOf(&["0"])),
+    ("idle_write_transaction_timeout", OneOf(&["0"])),
+    ("max_execution_time", OneOf(&["0"])),
+    ("net_read_timeout", AtLeast(30)),
+    ("net_write_timeout", AtLeast(60)),
+    ("wait_timeout", AtLeast(60)),
+];
+
+impl Suitable {
+    fn accepts(self, value: &str) -> bool {
+        match self {
+            OneOf(values) => values.iter().any(|suitable| suitable.eq_ignore_ascii_case(value)),
+            AtLeast(minimum) => value.parse().is_ok_and(|number: u64| number >= minimum),
+        }
+    }
+
+    fn literal(self) -> String {
+        match self {
+            AtLeast(minimum) => minimum.to_string(),
+            OneOf([number, ..]) if number.parse::<u64>().is_ok() => (*number).to_owned(),
+            OneOf(values) => format!("'{}'", values.first().copied().unwrap_or_default()),
+        }
+    }
+}
+
+/// The SQL literal of the value that [`open`] gives a variable, if it is one of the pinned variables.
+pub fn pinned_value(variable: &str) -> Option<String> {
+    PINNED.iter().find(|(name, _)| *name == variable).map(|(_, suitable)| suitable.literal())
+}
+
+/// A variable that kept an unsuitable value, because the server refused to change it.
+#[derive(Debug, Clone)]
+pub struct Unpinned {
+    /// The name of the variable.
+    pub variable: &'static str,
+    /// The value that the session has.
+    pub value: String,
+    /// The SQL literal of the value that it should have.
+    pub wanted: String,
+    /// The server's reason, usually a missing privilege.
+    pub error: ServerError,
+}
+
+/// A new session.
+#[derive(Debug)]
+pub struct Session {
+    /// Its connection.
+    pub conn: Conn,
+    /// The rows of each of the caller's statements.
+    pub results: Vec<Vec<Row>>,
+    /// The variables that could not be pinned. The pre-check reports them.
+    pub unpinned: Vec<Unpinned>,
+}
+
+/// Connects, pins the session variables, and then runs `statements`, which can override them. The statements must be
+/// safe to repeat: they share the first request, and run again if a variable had to change.
+///
+/// # Errors
+/// Returns the driver's error, or the server's error for one of `statements`. Deadlines are the caller's.
+pub async fn open(opts: impl Into<Opts>, tls: Option<&Tls>, statements: &[String]) -> Result<Session, Error> {
+    let mut conn = connect(opts, tls).await?;
+    let names: Vec<String> = PINNED.iter().map(|(name, _)| format!("'{name}'")).collect();
+    let show = format!("SHOW SESSION VARIABLES WHERE Variable_name IN ({})", names.join(", "));
+    let request = [&[FIRST_SETTINGS.to_owned(), show], statements].concat();
+    let mut replies = until_refused(&mut conn, &request).await?;
+    let inherited = rows_of(replies.drain(..replies.len().min(2)))?.pop().unwrap_or_default();
+    let mut pending = unsuitable(inherited);
+    let mut unpinned = Vec::new();
+    while !pending.is_empty() {
+        let settings = pending.iter().map(|(name, _, wanted)| format!("SET SESSION {name} = {wanted}"));
+        let request: Vec<String> = settings.chain(statements.iter().cloned()).collect();
+        replies = until_refused(&mut conn, &request).await?;
+        let answered = replies.len().min(pending.len());
+        for ((variable, value, wanted), reply) in pending.drain(..answered).zip(replies.drain(..answered)) {
+            if let Err(error) = reply {
+                unpinned.push(Unpinned { variable, value, wanted, error });
+            }
+        }
+        if pending.is_empty() && replies.is_empty() {
+            // The last setting was refused, so the server did not reach the caller's statements.
+            replies = until_refused(&mut conn, statements).await?;
+        }
+    }
+    Ok(Session { conn, results: rows_of(replies)?, unpinned })
+}
+
+fn rows_of(replies: impl IntoIterator<Item = Reply>) -> Result<Vec<Vec<Row>>, Error> {
+    Ok(replies.into_iter().collect::<Result<_, _>>()?)
+}
+
+/// Returns the name, the inherited value and the wanted literal of each variable that has to change.
+fn unsuitable(inherited: Vec<Row>) -> Vec<(&'static str, String, String)> {
+    let text = |row: &Row, index| {
+        let bytes = row.get_opt::<Vec<u8>, usize>(index)?.ok()?;
+        Some(String::from_utf8_lossy(&bytes).into_owned())
+    };
+    let check = |row: Row| {
+        let (variable, value) = (text(&row, 0)?, text(&row, 1)?);
+        let (name, suitable) = PINNED.iter().find(|(name, _)| name.eq_ignore_ascii_case(&variable))?;
+        (!suitable.accepts(&value)).then(|| (*name, value, suitable.literal()))
+    };
+    inherited.into_iter().filter_map(check).collect()
+}
