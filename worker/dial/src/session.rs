@@ -64,7 +64,7 @@ const PINNED: &[(&str, Suitable)] = &[
     ("show_create_table_verbosity", OFF),
     ("show_gipk_in_create_table_and_information_schema", ON),
     // The effect of DDL.
-    ("alter_algorithm", OneOf(&["DEFAULT"])),
+    ("alter_algorithm", OneOf(&["DEFAULT", "COPY"])),
     ("default_collation_for_utf8mb4", OneOf(&["utf8mb4_0900_ai_ci", "utf8mb4_bin"])),
     ("enforce_storage_engine", OneOf(&["InnoDB", ""])),
     ("restrict_fk_on_non_standard_key", OFF),
@@ -92,6 +92,8 @@ impl Suitable {
     fn literal(self) -> String {
         match self {
             AtLeast(minimum) => minimum.to_string(),
+            // MariaDB accepts this value only as a keyword, and then ignores the global value.
+            OneOf(["DEFAULT"]) => "DEFAULT".to_owned(),
             OneOf([number, ..]) if number.parse::<u64>().is_ok() => (*number).to_owned(),
             OneOf(values) => format!("'{}'", values.first().copied().unwrap_or_default()),
         }

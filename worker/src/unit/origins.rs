@@ -12,6 +12,7 @@ use dm_schema::TableName;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
+use super::rules::Rules;
 use crate::{context::SubtaskContext, failure::Failure};
 
 /// The first line of a marker. The second line is JSON, and the target crate appends a third.
@@ -86,6 +87,12 @@ pub struct LoopGuard<'a> {
 impl<'a> LoopGuard<'a> {
     pub fn new(context: &'a SubtaskContext) -> Self {
         Self { context, source: context.identity.server() }
+    }
+
+    /// Returns whether the load copies a table. Fails if the table's target is the table itself.
+    pub fn copies(&self, rules: &Rules, source: &TableName) -> Result<bool, Failure> {
+        let Some(target) = rules.copied_as(source)? else { return Ok(false) };
+        self.check(source, &target, &Marker::default()).map(|_| true)
     }
 
     /// Returns the origin of the changes that are read from `source` and written to `target`. `marker` is the marker of

@@ -69,6 +69,8 @@ pub struct Batch {
     pub(crate) lines: Bytes,
     /// A statement changes the session (`foreign_key_checks`), which a ROLLBACK does not undo.
     pub(crate) changes_session: bool,
+    /// A statement changes the session's time zone.
+    pub(crate) changes_time_zone: bool,
     /// Conflict tokens of all row changes; duplicates are fine.
     pub tokens: Vec<u64>,
     /// Tables that it changes, as the caller numbers them (duplicates are fine): a DDL of one of them waits for it.
@@ -145,6 +147,14 @@ impl Batch {
     pub fn check_foreign_keys(&mut self, on: bool) {
         self.changes_session = true;
         self.push_statement(if on { CHECKS_ON } else { CHECKS_OFF }.as_bytes(), None, false);
+    }
+
+    /// Sets the time zone of the statements that follow, in minutes east of UTC. Each batch begins and ends in UTC.
+    pub fn set_time_zone(&mut self, minutes: i16) {
+        self.changes_time_zone = true;
+        let (sign, size) = (if minutes < 0 { '-' } else { '+' }, minutes.unsigned_abs());
+        let sql = format!("SET time_zone = '{sign}{:02}:{:02}'", size / 60, size % 60);
+        self.push_statement(sql.as_bytes(), None, false);
     }
 
     /// Lets `write` append the text of one statement, which saves a copy; it gives what the statement has to do. `txns` are the

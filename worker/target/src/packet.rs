@@ -12,6 +12,8 @@ use crate::rows::store_beside;
 use crate::session;
 use crate::spec::TargetSpec;
 
+const UTC: &[u8] = b"SET time_zone = '+00:00'";
+
 /// The rows of the checkpoint table from this `stream` number on hold markers of origins.
 const FIRST_ORIGINS_ROW: u32 = 2000;
 
@@ -103,6 +105,9 @@ impl Packet {
         if batch.changes_session {
             self.add(Role::Frame, if spec.foreign_key_checks { CHECKS_ON } else { CHECKS_OFF }.as_bytes());
         }
+        if batch.changes_time_zone {
+            self.add(Role::Frame, UTC);
+        }
         let mode = |non_strict| session::set_mode(&spec.address, non_strict).into_bytes();
         let mut is_non_strict = false;
         if batch.statements.iter().any(|s| s.expected.non_strict) {
@@ -128,6 +133,9 @@ impl Packet {
         }
         if is_non_strict {
             self.add(Role::Frame, &mode(false));
+        }
+        if batch.changes_time_zone {
+            self.add(Role::Frame, UTC);
         }
     }
 
