@@ -7,7 +7,7 @@ use std::{
 
 use dm_proto::error::{Code, Scope};
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, normalise_charset, quote_string, shown};
-use dm_target::{Feature, Profile};
+use dm_target::{DdlTracking, Feature, Profile};
 
 use crate::{
     context::SubtaskContext,
@@ -27,6 +27,8 @@ pub struct TargetDefinitions {
     profile: Arc<Profile>,
     /// Read ahead, and when; each is given once.
     ahead: HashMap<TableName, (Instant, String)>,
+    /// Child and parent of each foreign key with a referential action, as [`Self::foreign_keys`] has last read them from a TiDB.
+    cascading: Vec<(TableName, TableName)>,
 }
 
 impl TargetDefinitions {
@@ -35,12 +37,15 @@ impl TargetDefinitions {
             reading: context.reading.clone(),
             profile: Arc::clone(&context.profile),
             ahead: HashMap::new(),
+            cascading: Vec::new(),
         }
     }
 
     /// Adds to a definition what its text leaves to the server.
     pub fn on_server(&self, mut model: TableModel) -> TableModel {
         model.utf8_only = !self.profile.converts_text;
+        model.validates_ascii =
+            !self.profile.mariadb && !model.utf8_only && !self.profile.version.starts_with("5.");
         for column in &mut model.columns {
             let Some(charset) = &column.charset else { continue };
             let is_binary = |(own, default): (&String, &String)| {
@@ -141,7 +146,29 @@ impl TargetDefinitions {
                 keys.push((child.clone(), parent, key.cascades));
             }
         }
+        self.cascading = keys.iter().filter(|key| key.2).map(|key| (key.0.clone(), key.1.clone())).collect();
         Ok(keys)
+    }
+
+    /// Returns the tables that referential actions reach from `table`, if the target's actions set
+    /// `ON UPDATE CURRENT_TIMESTAMP` columns. Call [`Self::foreign_keys`] first.
+    pub async fn cascade_descendants(&mut self, table: &TableName) -> Result<Vec<TableModel>, Failure> {
+        if self.profile.ddl != DdlTracking::Jobs {
+            return Ok(Vec::new());
+        }
+        let (mut found, mut parents) = (BTreeSet::new(), vec![table]);
+        while let Some(parent) = parents.pop() {
+            let parent = parent.quoted().to_lowercase();
+            let children = self.cascading.iter().filter(|(_, other)| other.quoted().to_lowercase() == parent);
+            parents.extend(
+                children.map(|(child, _)| child).filter(|child| found.insert(TableName::clone(child))),
+            );
+        }
+        let mut models = Vec::new();
+        for name in found {
+            models.extend(self.model(&name).await?);
+        }
+        Ok(models)
     }
 
     /// Columns to which these foreign keys refer, given by child and parent.
@@ -175,7 +202,7 @@ pub fn show_create(name: &TableName) -> String {
 
 /// The definition in the answer to that.
 pub fn created(found: Found) -> Option<String> {
-    let create: String = found?.first()?.get_opt(1)?.ok()?;
+    let create: Vec<u8> = found?.first()?.get_opt(1)?.ok()?;
     Some(shown(&create).into_owned())
 }
 

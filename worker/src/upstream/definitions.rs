@@ -2,15 +2,16 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_binlog::BinlogLocation;
+use dm_dial::Query as _;
 use dm_proto::{
     config::SourceConfig,
     error::{Code, Scope},
 };
 use dm_schema::{TableName, quote_string};
 use dm_target::without_counter;
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{Conn, Row};
 
-use super::{binlog_end, connect, identity::SourceIdentity};
+use super::{binlog_end, connect, exact_definition::exact_definition, identity::SourceIdentity};
 use crate::{
     database,
     failure::{Failure, Next, from_mysql},
@@ -66,6 +67,12 @@ impl Definitions {
             let at = end_of(&mut conn).await?;
             let after = show_create(&mut conn, name).await?;
             if before.as_deref().map(without_counter) == after.as_deref().map(without_counter) {
+                if let Some(create) = &mut before {
+                    // Members that stay unreadable are replicated by their numbers.
+                    let doing = format!("fail to read the members and defaults of {name}");
+                    let exact = exact_definition(&mut conn, name, create).await;
+                    *create = exact.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?.create;
+                }
                 self.conn = Some(conn);
                 return Ok(before.map(|create| Definition { create, at }));
             }
@@ -112,7 +119,7 @@ impl Definitions {
             let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Upstream, doing);
             let files: Vec<mysql_async::Row> = conn.query("SHOW BINARY LOGS").await.map_err(failed)?;
             self.conn = Some(conn);
-            Ok(files.iter().filter_map(|row| Some((row.get(0)?, row.get(1)?))).collect())
+            Ok(files.iter().filter_map(|row| Some((row.get_opt(0)?.ok()?, row.get_opt(1)?.ok()?))).collect())
         };
         within(doing, work).await
     }
@@ -233,7 +240,7 @@ async fn show_create(conn: &mut Conn, name: &TableName) -> Result<Option<String>
     let sql = format!("SHOW CREATE TABLE {}", name.quoted());
     match conn.query_first::<Row, _>(sql).await {
         Ok(Some(row)) => {
-            let create = row.get_opt::<String, _>(1).and_then(Result::ok);
+            let create = row.get_opt::<Vec<u8>, _>(1).and_then(Result::ok);
             Ok(create.map(|create| dm_schema::shown(&create).into_owned()))
         }
         Ok(None) => Ok(None),

@@ -49,6 +49,7 @@ impl TableModel {
             sequence: false,
             system_versioned: false,
             utf8_only: false,
+            validates_ascii: false,
         };
         // Options stand after the columns, but columns inherit from them.
         let body = c.index();

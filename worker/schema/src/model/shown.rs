@@ -5,9 +5,62 @@ use std::borrow::Cow;
 use crate::lex::tokenize;
 use crate::sql_mode::SqlMode;
 
-/// The text of `SHOW CREATE TABLE` with the NULL of an AUTO_INCREMENT column that may hold it: servers leave it out, and take
-/// the column of the same text for NOT NULL.
-pub fn shown(create: &str) -> Cow<'_, str> {
+/// Turns the result of `SHOW CREATE TABLE` into a statement that creates the same table.
+pub fn shown<T: AsRef<[u8]> + ?Sized>(create: &T) -> Cow<'_, str> {
+    match std::str::from_utf8(create.as_ref()) {
+        Ok(create) => with_nullable_counter(create),
+        Err(_) => Cow::Owned(with_nullable_counter(&with_hex_literals(create.as_ref())).into_owned()),
+    }
+}
+
+/// MySQL 5.7 and MariaDB print binary strings as raw bytes. This writes those that are not UTF-8 as `X'..'`.
+fn with_hex_literals(mut rest: &[u8]) -> String {
+    let mut out = String::with_capacity(rest.len());
+    while let Some(start) = rest.iter().position(|byte| matches!(byte, b'\'' | b'`')) {
+        out.push_str(&String::from_utf8_lossy(&rest[..start]));
+        let (value, length) = unquote(&rest[start..]);
+        let quoted = &rest[start..start + length];
+        // A comment has to be a quoted string.
+        let is_value = rest[start] == b'\'' && !out.trim_end_matches([' ', '=']).ends_with("COMMENT");
+        if is_value && std::str::from_utf8(quoted).is_err() {
+            // The space separates it from an introducer.
+            out.push_str(if out.ends_with([' ', '(', ',']) { "X'" } else { " X'" });
+            out.extend(value.iter().map(|byte| format!("{byte:02X}")));
+            out.push('\'');
+        } else {
+            out.push_str(&String::from_utf8_lossy(quoted));
+        }
+        rest = &rest[start + length..];
+    }
+    out.push_str(&String::from_utf8_lossy(rest));
+    out
+}
+
+/// Returns the value of the string or identifier at the start of `text`, and its length with the quotes.
+fn unquote(text: &[u8]) -> (Vec<u8>, usize) {
+    let (quote, mut value, mut at) = (text[0], Vec::new(), 1);
+    loop {
+        let (byte, length) = match text[at..] {
+            [] => return (value, at),
+            [b'\\', escaped, ..] if quote == b'\'' => match escaped {
+                b'0' => (0, 2),
+                b'n' => (b'\n', 2),
+                b'r' => (b'\r', 2),
+                b'Z' => (0x1a, 2),
+                other => (other, 2),
+            },
+            [first, second, ..] if first == quote && second == quote => (quote, 2),
+            [byte, ..] if byte == quote => return (value, at + 1),
+            [byte, ..] => (byte, 1),
+        };
+        value.push(byte);
+        at += length;
+    }
+}
+
+/// Adds the NULL of an AUTO_INCREMENT column that may hold it: servers leave it out, and take the column of the same text
+/// for NOT NULL.
+fn with_nullable_counter(create: &str) -> Cow<'_, str> {
     const COUNTER: &str = "AUTO_INCREMENT";
     let mut plain = create.match_indices(COUNTER);
     let said = |(at, _): (usize, &str)| {
@@ -30,6 +83,17 @@ pub fn shown(create: &str) -> Cow<'_, str> {
 #[cfg(test)]
 mod tests {
     use super::shown;
+
+    #[test]
+    fn strings_that_are_not_utf8_become_hexadecimal() {
+        assert_eq!(
+            shown(
+                b"(`it's` binary(4) DEFAULT '\xFF''\\0\\\\' COMMENT 'a', `b` char(1) AS (_latin1'\xE9'))"
+                    .as_slice()
+            ),
+            "(`it's` binary(4) DEFAULT X'FF27005C' COMMENT 'a', `b` char(1) AS (_latin1 X'E9'))"
+        );
+    }
 
     #[test]
     fn only_a_column_that_may_be_null_gets_a_word() {

@@ -44,6 +44,8 @@ pub struct TableModel {
     pub system_versioned: bool,
     /// Its server takes text only as UTF-8, whatever the character set of a column is, and vectors as text.
     pub utf8_only: bool,
+    /// Its server rejects bytes above 0x7F in ascii columns.
+    pub validates_ascii: bool,
 }
 
 impl TableModel {

@@ -131,6 +131,17 @@ pub(super) fn column_type(
     Ok(false)
 }
 
+/// Returns the label of a member that is written as `X'..'` or `0x..`. If its bytes are not UTF-8, the label is their
+/// digits after a replacement character.
+fn hex_label(token: &crate::lex::Token<'_>) -> Option<String> {
+    let digits =
+        token.text.get(2..).filter(|_| token.kind == crate::lex::TokenKind::Hex)?.trim_end_matches('\'');
+    let digits = format!("{}{}", "0".repeat(digits.len() % 2), digits.to_ascii_lowercase());
+    let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+    let bytes = (0..digits.len()).step_by(2).map(byte).collect::<Option<Vec<_>>>()?;
+    Some(String::from_utf8(bytes).unwrap_or_else(|_| format!("{}{digits}", char::REPLACEMENT_CHARACTER)))
+}
+
 fn parameters(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelError> {
     if !c.is_punct('(') {
         return Ok(());
@@ -142,7 +153,7 @@ fn parameters(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelEr
             if c.peek().is_some_and(|t| t.kind == crate::lex::TokenKind::Introducer) {
                 c.take();
             }
-            let label = c.peek().and_then(|t| t.string_value());
+            let label = c.peek().and_then(|t| t.string_value().or_else(|| hex_label(t).map(Into::into)));
             let Some(label) = label else { return Err(syntax(c, "a member was expected")) };
             c.take();
             ty.labels.push(label.into_owned());

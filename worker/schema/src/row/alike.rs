@@ -1,8 +1,7 @@
 //! When two texts of a column mean the same value.
 
-use serde_json::Value as Json;
-
 use super::digits::vector;
+use super::json_numbers::comparable;
 use crate::model::TypeKind;
 
 /// Stands for a document that is too long to be read, and for whatever it says; no document itself.
@@ -70,10 +69,7 @@ impl Alike {
                 members(a) == members(b)
             }
             Self::Json if [a, b].contains(&UNREAD.as_bytes()) => true,
-            Self::Json => match (serde_json::from_slice(a), serde_json::from_slice(b)) {
-                (Ok(a), Ok(b)) => documents(&a, &b),
-                _ => false,
-            },
+            Self::Json => comparable(a).is_some_and(|a| Some(a) == comparable(b)),
         }
     }
 }
@@ -102,35 +98,14 @@ fn moment(text: &[u8]) -> &[u8] {
     text.strip_suffix(b" 00:00:00").unwrap_or(text)
 }
 
-/// The servers write numbers and the order of keys in their own ways.
-fn documents(a: &Json, b: &Json) -> bool {
-    match (a, b) {
-        (Json::Number(a), Json::Number(b)) => {
-            a == b
-                || match (a.as_f64(), b.as_f64()) {
-                    // Two texts of one DOUBLE may be read one bit apart.
-                    (Some(a), Some(b)) => (a - b).abs() <= 1e-14 * a.abs().max(b.abs()),
-                    _ => false,
-                }
-        }
-        (Json::Array(a), Json::Array(b)) => {
-            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| documents(a, b))
-        }
-        (Json::Object(a), Json::Object(b)) => {
-            a.len() == b.len()
-                && a.iter().all(|(key, value)| b.get(key).is_some_and(|other| documents(value, other)))
-        }
-        (a, b) => a == b,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::Alike::{self, *};
 
     #[test]
     fn texts_that_mean_the_same() {
-        let cases: [(Alike, &str, &str); 12] = [
+        let cases: [(Alike, &str, &str); 13] = [
+            (Json, "[1e15, -0.0, 1.5e-7]", "[1000000000000000, 0, 0.00000015]"),
             (Digits, "00042", "42"),
             (Digits, "1.50", "1.5000"),
             (Digits, "7", "7.00"),
@@ -151,7 +126,10 @@ mod tests {
 
     #[test]
     fn texts_that_do_not() {
-        let cases: [(Alike, &str, &str); 11] = [
+        let cases: [(Alike, &str, &str); 14] = [
+            (Json, "[25.529404008730594]", "[25.52940400873059]"),
+            (Json, "[9007199254740993]", "[9007199254740992]"),
+            (Json, "[1]", r#"["n1e0"]"#),
             (Digits, "42", "420"),
             (Digits, "1.5", "1.05"),
             (Digits, "-1", "1"),

@@ -98,4 +98,6 @@ pub struct Misfit {
     pub target_type: String,
     /// What would get lost.
     pub why: String,
+    /// The advice, if a wider type on the target would not help.
+    pub remedy: Option<String>,
 }

@@ -135,7 +135,12 @@ impl RowFinder {
 
 fn member<'a>(labels: &'a [String], value: &Value<'_>) -> Option<&'a String> {
     match value {
-        Value::Enum(number) => labels.get(usize::from(*number).checked_sub(1)?),
+        Value::Enum(number) => {
+            // The server may have printed another character as `?`, and that label would find no row at either end.
+            labels
+                .get(usize::from(*number).checked_sub(1)?)
+                .filter(|label| !label.contains(['?', char::REPLACEMENT_CHARACTER]))
+        }
         _ => None,
     }
 }

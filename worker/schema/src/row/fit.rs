@@ -1,6 +1,7 @@
 //! Whether a target column can hold every value of a source column.
 
 use super::capacity::{charset_holds, text_fits};
+use super::members::positions;
 use crate::charset::char_bytes;
 use crate::model::{Column, ColumnType, TypeKind};
 
@@ -46,6 +47,8 @@ impl Fit {
             (TypeKind::LongText, TypeKind::Json) => Ok(Fit::Wider),
             (TypeKind::Json, TypeKind::LongText) => held_charset(Some("utf8mb4"), target).map(|_| Fit::Wider),
             (TypeKind::Uuid, b) if b.is_text() && text_fits(to, 36, 36) => Ok(Fit::Wider),
+            (TypeKind::Inet4, b) if b.is_text() && text_fits(to, 15, 15) => Ok(Fit::Wider),
+            (TypeKind::Inet6, b) if b.is_text() && text_fits(to, 39, 39) => Ok(Fit::Wider),
             (a, b) => Err(format!("{} does not turn into {} without loss", word(a), word(b))),
         }
     }
@@ -216,16 +219,10 @@ fn held_charset(from: Option<&str>, target: &Column) -> Result<Fit, String> {
 
 /// A member that the target lacks makes the column unfit, used or not: the next row may use it.
 fn members(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
-    // The servers take blanks at the end off.
-    let bare = |label: &str| label.trim_end_matches(' ').to_owned();
-    let there: Vec<String> = to.labels.iter().map(|l| bare(l)).collect();
     let mut map = Vec::with_capacity(from.labels.len());
-    for label in &from.labels {
-        let label = bare(label);
-        match there.iter().position(|l| *l == label).and_then(|n| u16::try_from(n).ok()) {
-            Some(n) => map.push(n),
-            None => return Err(format!("the target's list lacks the member '{label}'")),
-        }
+    for (label, position) in from.labels.iter().zip(positions(from, to)) {
+        let label = label.trim_end_matches(' ');
+        map.push(position.ok_or_else(|| format!("the target's list lacks the member '{label}'"))?);
     }
     if map.iter().enumerate().any(|(n, to)| usize::from(*to) != n) {
         return Ok(Fit::Members(map));

@@ -1,6 +1,7 @@
 //! Rows read with SELECT, written as the lines that `LOAD DATA` reads.
 
 use super::error::WriteError;
+use super::json_numbers::needs_expression;
 use super::literal::renumbered;
 use super::plan::{Bytes, ColumnPlan, WARNED_OF};
 use crate::model::TypeKind;
@@ -22,7 +23,7 @@ impl LineWriter {
     /// `assigned`: what the target's own columns get. `None` where the server would misread lines, or warn of good ones.
     pub(super) fn new(target: &TableName, columns: &[ColumnPlan], assigned: &[String]) -> Option<Self> {
         // An empty line says nothing of its only column, and a number's text may begin with zeros.
-        if columns.len() < 2 || columns.iter().any(|plan| plan.quoted_value) {
+        if columns.len() < 2 || columns.iter().any(|plan| plan.quoted_value || plan.labels.is_some()) {
             return None;
         }
         let (mut fields, mut assigned) = (Vec::new(), assigned.to_vec());
@@ -50,6 +51,13 @@ impl LineWriter {
     /// The statement that reads the lines.
     pub fn statement(&self) -> &[u8] {
         &self.statement
+    }
+
+    /// Whether a line can carry this row exactly. A JSON document with long numbers needs an INSERT.
+    pub fn takes<B: AsRef<[u8]>>(&self, values: &[Option<B>]) -> bool {
+        let documents =
+            self.columns.iter().zip(values).filter(|(plan, _)| plan.target_kind == TypeKind::Json);
+        !documents.filter_map(|(_, value)| value.as_ref()).any(|text| needs_expression(text.as_ref()))
     }
 
     /// Appends one line.

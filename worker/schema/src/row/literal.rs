@@ -7,6 +7,7 @@ use dm_binlog::{DecodeError, Value, inflate_column};
 use super::byte_literal::{push_binary, push_characters};
 use super::digits::{vector, without_zeros};
 use super::fit::Fit;
+use super::json_numbers;
 use super::plan::{Bytes, ColumnPlan};
 use crate::model::TypeKind;
 use crate::quote::push_quoted_bytes;
@@ -20,6 +21,10 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
         push_characters(out, &text);
         return Ok(());
     }
+    if let Some(label) = label(plan, value) {
+        push_label(out, &label);
+        return Ok(());
+    }
     match value {
         Value::Null => out.extend_from_slice(b"NULL"),
         Value::Bytes(bytes) => push_bytes(out, plan, bytes),
@@ -29,7 +34,7 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
         Value::Json(_) | Value::ChangedJson { .. } => {
             let mut text = Vec::new();
             value.write_text(&mut text)?;
-            push_characters(out, &text);
+            push_utf8(out, plan, &text);
         }
         Value::Year(_)
         | Value::Date { .. }
@@ -41,8 +46,7 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
             push_digits(out, plan, value)?;
             out.push(b'\'');
         }
-        Value::Enum(index) => out.extend_from_slice(enum_index(&plan.fit, *index).to_string().as_bytes()),
-        Value::Set(mask) => out.extend_from_slice(set_mask(&plan.fit, *mask).to_string().as_bytes()),
+        Value::Enum(_) | Value::Set(_) => push_member_number(out, plan, value),
         // The nearest DOUBLE of a FLOAT's short text is another number.
         Value::Float(x) if plan.target_kind == TypeKind::Double => {
             Value::Double(f64::from(*x)).write_text(out)?;
@@ -56,6 +60,40 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
         | Value::Bit(_) => push_digits(out, plan, value)?,
     }
     Ok(())
+}
+
+/// Returns the text of an ENUM or SET value, if the column is written by labels.
+pub(super) fn label(plan: &ColumnPlan, value: &Value<'_>) -> Option<String> {
+    let labels = plan.labels.as_ref()?;
+    match value {
+        Value::Enum(index) => labels.text(u64::from(*index)),
+        Value::Set(mask) => labels.text(*mask),
+        _ => None,
+    }
+}
+
+fn push_label(out: &mut Vec<u8>, label: &str) {
+    // The loader of dump files recognises index 0 by the plain empty literal.
+    if label.is_empty() { out.extend_from_slice(b"''") } else { push_characters(out, label.as_bytes()) }
+}
+
+/// Appends the target's number for an ENUM or SET value.
+pub(super) fn push_member_number(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) {
+    let number = match value {
+        Value::Enum(index) => u64::from(enum_index(&plan.fit, *index)),
+        Value::Set(mask) => set_mask(&plan.fit, *mask),
+        _ => return,
+    };
+    out.extend_from_slice(number.to_string().as_bytes());
+}
+
+/// Appends UTF-8 text, or the expression that a JSON column needs to store it exactly.
+fn push_utf8(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8]) {
+    let is_json = plan.target_kind == TypeKind::Json;
+    match is_json.then(|| json_numbers::expression(text)).flatten() {
+        Some(expression) => out.extend_from_slice(&expression),
+        None => push_characters(out, text),
+    }
 }
 
 fn push_digits(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
@@ -86,12 +124,13 @@ fn set_mask(fit: &Fit, mask: u64) -> u64 {
 pub(super) fn push_bytes(out: &mut Vec<u8>, plan: &ColumnPlan, bytes: &[u8]) {
     match &plan.bytes {
         Bytes::Same => push_quoted_bytes(out, bytes),
+        Bytes::Introduced(introducer) if introducer == "_utf8mb4" => push_utf8(out, plan, bytes),
         Bytes::Introduced(introducer) => {
             out.extend_from_slice(introducer.as_bytes());
             push_quoted_bytes(out, bytes);
         }
         Bytes::Transcoded(transcoder, _) => match transcoder.to_utf8(bytes) {
-            Some(text) => push_characters(out, &text),
+            Some(text) => push_utf8(out, plan, &text),
             // Only in a condition: `ColumnPlan::check` lets no such value be written, so no row has it.
             None => out.extend_from_slice(b"NULL"),
         },
@@ -103,7 +142,7 @@ pub(super) fn push_bytes(out: &mut Vec<u8>, plan: &ColumnPlan, bytes: &[u8]) {
         Bytes::Padded(length) => push_binary(out, bytes, *length),
         Bytes::Uuid => push_characters(out, uuid_text(&filled::<16>(bytes)).as_bytes()),
         Bytes::Inet4 => push_characters(out, Ipv4Addr::from(filled::<4>(bytes)).to_string().as_bytes()),
-        Bytes::Inet6 => push_characters(out, Ipv6Addr::from(filled::<16>(bytes)).to_string().as_bytes()),
+        Bytes::Inet6 => push_characters(out, inet6_text(filled::<16>(bytes)).as_bytes()),
     }
 }
 
@@ -116,6 +155,8 @@ pub(super) fn push_selected(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8]) {
         if !text.iter().any(|b| matches!(b, b'e' | b'E')) {
             out.extend_from_slice(b"e0");
         }
+    } else if let Some(label) = plan.labels.as_ref().and_then(|labels| labels.text(selected_number(text)?)) {
+        push_label(out, &label);
     } else if let Some(n) = renumbered(plan, text) {
         out.extend_from_slice(n.to_string().as_bytes());
     } else if plan.quoted_value && !is_temporal(kind) {
@@ -139,11 +180,32 @@ pub(super) fn renumbered(plan: &ColumnPlan, text: &[u8]) -> Option<u64> {
     if !matches!(plan.fit, Fit::Members(_)) {
         return None;
     }
-    let n: u64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+    let n = selected_number(text)?;
     Some(match (plan.source_kind, u16::try_from(n)) {
         (TypeKind::Enum, Ok(index)) => u64::from(enum_index(&plan.fit, index)),
         _ => set_mask(&plan.fit, n),
     })
+}
+
+fn selected_number(text: &[u8]) -> Option<u64> {
+    std::str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// Returns an IPv6 address as MariaDB prints it, so that the load and the stream write the same text. Unlike RFC 5952,
+/// MariaDB abbreviates a single zero group, and prints IPv4-compatible addresses with dots.
+fn inet6_text(bytes: [u8; 16]) -> String {
+    let groups = Ipv6Addr::from(bytes).segments();
+    let zeros = |start: usize| groups[start..].iter().take_while(|group| **group == 0).count();
+    // Of equal maxima the last is returned, which is the first run here.
+    let start = (0..groups.len()).rev().max_by_key(|start| zeros(*start)).unwrap_or(0);
+    let hex = |groups: &[u16]| groups.iter().map(|group| format!("{group:x}")).collect::<Vec<_>>().join(":");
+    let ipv4 = Ipv4Addr::new(bytes[12], bytes[13], bytes[14], bytes[15]);
+    match (start, zeros(start)) {
+        (_, 0) => hex(&groups),
+        (0, 6) => format!("::{ipv4}"),
+        (0, 5) if groups[5] == 0xffff => format!("::ffff:{ipv4}"),
+        (_, length) => format!("{}::{}", hex(&groups[..start]), hex(&groups[start + length..])),
+    }
 }
 
 fn is_temporal(kind: TypeKind) -> bool {

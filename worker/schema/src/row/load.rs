@@ -1,5 +1,6 @@
 //! Rows read with SELECT, written with INSERT.
 
+use super::coarse_keys::CoarseKeys;
 use super::error::WriteError;
 use super::extracted::extend;
 use super::lines::{LineWriter, check_row};
@@ -28,6 +29,9 @@ pub struct LoadWriter {
     assigned: Vec<String>,
     strict_mode: StrictMode,
     own_times: OwnTimes,
+    coarse_keys: Option<CoarseKeys>,
+    /// The literals of the columns that only the target has.
+    added: Vec<Vec<u8>>,
 }
 
 impl LoadWriter {
@@ -51,10 +55,32 @@ impl LoadWriter {
         self
     }
 
-    /// The same, for rows that may be there already, or others in their place: REPLACE.
+    /// The same, for rows that may be there already, or others in their place: REPLACE. With [`Self::has_coarse_keys`]
+    /// it stays an INSERT, which has to follow the [`Self::deletions`] of its rows.
     pub fn replacing(&self) -> Self {
+        if self.has_coarse_keys() {
+            return self.clone();
+        }
         let rest = self.insert.strip_prefix(b"INSERT").unwrap_or(&self.insert);
         LoadWriter { insert: [b"REPLACE".as_slice(), rest].concat(), ..self.clone() }
+    }
+
+    /// Whether a unique key of the target may treat different rows of the source as duplicates. REPLACE would lose one.
+    pub fn has_coarse_keys(&self) -> bool {
+        self.coarse_keys.is_some()
+    }
+
+    /// Returns the statements that remove what a row replaces, if the table [`Self::has_coarse_keys`].
+    pub fn deletions<B: AsRef<[u8]>>(&self, values: &[Option<B>]) -> Vec<Vec<u8>> {
+        let literal = |column: usize, plan: &ColumnPlan| {
+            let Some(value) = values.get(column) else {
+                return self.added.get(column - values.len()).cloned();
+            };
+            let mut out = Vec::new();
+            push_selected(&mut out, plan, value.as_ref()?.as_ref());
+            Some(out)
+        };
+        self.coarse_keys.as_ref().map(|keys| keys.deletions(literal)).unwrap_or_default()
     }
 
     /// The same rows for `LOAD DATA`; `None` for a table that takes none.
@@ -75,11 +101,12 @@ impl LoadWriter {
     ) -> Result<Self, WriteError> {
         let (extended, added) = extend(source, target, extracted)?;
         let mut columns = plans(&extended, target)?;
-        let (mut rest, mut assigned) = (Vec::new(), Vec::new());
+        let (mut rest, mut assigned, mut literals) = (Vec::new(), Vec::new(), Vec::new());
         for (plan, value) in columns.iter().skip(source.columns.len()).zip(&added) {
             rest.push(b',');
             let from = rest.len();
             value.push(&mut rest, plan)?;
+            literals.push(rest[from..].to_vec());
             let (column, value) =
                 (String::from_utf8_lossy(&plan.quoted), String::from_utf8_lossy(&rest[from..]));
             assigned.push(format!("{column}={value}"));
@@ -92,10 +119,22 @@ impl LoadWriter {
         let mut insert = format!("INSERT INTO {} (", target.name.quoted()).into_bytes();
         insert.extend_from_slice(&names.join(&b','));
         insert.extend_from_slice(b") VALUES ");
+        let coarse_keys = CoarseKeys::of(&extended, target, &columns);
         columns.truncate(read);
         let own_times = OwnTimes::of(&extended, target);
         let target = target.name.clone();
-        Ok(LoadWriter { target, columns, select, insert, rest, assigned, strict_mode, own_times })
+        Ok(LoadWriter {
+            target,
+            columns,
+            select,
+            insert,
+            rest,
+            assigned,
+            strict_mode,
+            own_times,
+            coarse_keys,
+            added: literals,
+        })
     }
 
     /// The select list, such as `` `id`,`f`*1e0 ``; rows must come with exactly these columns.

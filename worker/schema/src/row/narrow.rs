@@ -9,6 +9,7 @@ use super::capacity::{charset_holds, text_fits};
 use super::digits::{split, trimmed};
 use super::error::Misfit;
 use super::fit::{Fit, bounds, digits};
+use super::members::positions;
 use crate::charset::{char_bytes, is_wide, normalise_charset};
 use crate::model::{Column, ColumnType, TypeKind};
 
@@ -185,11 +186,7 @@ pub(super) fn becomes_text(kind: TypeKind) -> bool {
 }
 
 fn members(from: &ColumnType, to: &ColumnType) -> (Fit, Rule) {
-    let bare = |label: &str| label.trim_end_matches(' ').to_owned();
-    let there: Vec<String> = to.labels.iter().map(|l| bare(l)).collect();
-    let place = |label: &String| there.iter().position(|l| *l == bare(label));
-    let place = |label| place(label).and_then(|n| u16::try_from(n).ok());
-    let map: Vec<u16> = from.labels.iter().map(|label| place(label).unwrap_or(NO_MEMBER)).collect();
+    let map: Vec<u16> = positions(from, to).into_iter().map(|n| n.unwrap_or(NO_MEMBER)).collect();
     let missing = map.iter().zip(0_u32..).filter(|(to, _)| **to == NO_MEMBER).map(|(_, n)| n);
     let rule = match from.kind {
         TypeKind::Set => Rule::NoBits(missing.fold(0, |bits, n| bits | 1_u64.checked_shl(n).unwrap_or(0))),

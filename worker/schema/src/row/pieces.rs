@@ -39,6 +39,8 @@ pub struct RowPieces {
     /// Columns whose value is another one than before; in number.
     pub(super) changed: usize,
     pub(super) changes: usize,
+    /// The first of the statements that have to run before it, and their number.
+    pub(super) preparations: (usize, usize),
     /// It has to be a statement of its own.
     pub(super) alone: bool,
     /// It may have been carried out before.
@@ -126,6 +128,7 @@ impl RowPieces {
         self.included += by;
         self.changed += by;
         self.values += by;
+        self.preparations.0 += by;
         self
     }
 

@@ -9,6 +9,7 @@ use super::byte_literal::introducer;
 use super::digits::{split, trimmed, without_zeros};
 use super::error::{Misfit, WriteError};
 use super::fit::{Fit, describe};
+use super::members::Labels;
 use super::narrow::{Narrow, becomes_text};
 use crate::charset::normalise_charset;
 use crate::model::{Column, TableModel, TypeKind};
@@ -51,6 +52,10 @@ pub(super) struct ColumnPlan {
     pub fit: Fit,
     /// The target can't hold every value.
     pub narrow: Option<Arc<Narrow>>,
+    /// The values of an ENUM or SET are written as these labels instead of as numbers.
+    pub labels: Option<Arc<Labels>>,
+    /// The error for a byte above 0x7F in an ascii column, if the target rejects such bytes.
+    pub not_ascii: Option<Arc<Misfit>>,
     /// A number that becomes text.
     pub quoted_value: bool,
     /// The target computes the value: never written.
@@ -84,7 +89,9 @@ impl ColumnPlan {
     pub fn check(&self, value: &Value<'_>) -> Result<(), WriteError> {
         match (value, &self.bytes) {
             (Value::Bytes(bytes), _) => self.check_characters(bytes)?,
-            (Value::CompressedBytes(bytes), Bytes::Transcoded(..)) => {
+            (Value::CompressedBytes(bytes), form)
+                if self.not_ascii.is_some() || matches!(form, Bytes::Transcoded(..)) =>
+            {
                 self.check_characters(&inflate_column(bytes)?)?
             }
             _ => {}
@@ -101,6 +108,7 @@ impl ColumnPlan {
     }
 
     fn check_characters(&self, stored: &[u8]) -> Result<(), WriteError> {
+        refuse(self.not_ascii.as_deref().filter(|_| !stored.is_ascii()).cloned())?;
         let Bytes::Transcoded(transcoder, misfit) = &self.bytes else { return Ok(()) };
         refuse(transcoder.to_utf8(stored).is_none().then(|| Misfit::clone(misfit)))
     }
@@ -139,7 +147,19 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         target_column: other.name.clone(),
         target_type: describe(other),
         why,
+        remedy: None,
     };
+    let is_ascii = column.ty.kind.is_text() && column.charset.as_deref() == Some("ascii");
+    // MySQL 5.7 and MariaDB store any byte in an ascii column.
+    let not_ascii = (is_ascii && target.validates_ascii && other.charset.as_deref() != Some("latin1")).then(|| {
+        let remedy = format!(
+            "Please change column {} of {} on the target to CHARACTER SET latin1, which stores the bytes unchanged, then resume the task.",
+            quote_identifier(&other.name),
+            target.name.quoted()
+        );
+        let why = "the value has a byte above 0x7F, which is not ASCII and which the target rejects";
+        Arc::new(Misfit { remedy: Some(remedy), ..misfit(why.to_owned()) })
+    });
     let bytes = match column.charset.as_deref().unwrap_or("utf8mb4") {
         charset if target.utf8_only && column.ty.kind.is_text() && !other.ty.kind.is_binary() => {
             let why = format!(
@@ -168,6 +188,8 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         bytes,
         fit,
         narrow,
+        labels: Labels::of(column, other, target.utf8_only).map(Arc::new),
+        not_ascii,
         quoted_value: !column.ty.kind.is_text() && becomes_text(column.ty.kind) && other.ty.kind.is_text(),
         generated: other.is_generated(),
         absent: Absent::of(column, other).for_target(target),
@@ -203,6 +225,8 @@ fn bytes_of(source: &Column, target: &Column) -> Bytes {
     }
     if kind.is_text() {
         return match (&source.charset, &target.charset) {
+            // ASCII needs no conversion, and bytes above 0x7F would not survive one.
+            (Some(from), Some(to)) if from == "ascii" && to == "latin1" => Bytes::Same,
             (Some(from), Some(to)) if normalise_charset(from) != normalise_charset(to) => {
                 Bytes::Introduced(introducer(from))
             }

@@ -2,7 +2,8 @@
 
 use dm_binlog::{DecodeError, Value};
 
-use super::literal::push_value;
+use super::json_numbers::has_integral_double;
+use super::literal::{label, push_member_number, push_value};
 use super::plan::{Bytes, ColumnPlan};
 use crate::model::TypeKind;
 
@@ -18,6 +19,11 @@ pub(super) fn push_key_condition(
         return Ok(());
     }
     out.push(b'=');
+    // The empty text equals both index 0 and an empty member.
+    if label(plan, value).is_some_and(|label| label.is_empty()) {
+        push_member_number(out, plan, value);
+        return Ok(());
+    }
     push_value(out, plan, value)
 }
 
@@ -40,9 +46,14 @@ pub(super) fn push_exact_condition(
         Value::Bytes(_) | Value::CompressedBytes(_) | Value::Json(_) if plan.target_kind.is_text() => {
             text_condition(out, plan, value)
         }
+        Value::Enum(_) | Value::Set(_) if label(plan, value).is_some_and(|label| !label.is_empty()) => {
+            wrapped(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY)=");
+            push_value(out, plan, value)
+        }
         Value::Enum(_) | Value::Set(_) => {
             wrapped(out, b"CAST(", plan, b" AS UNSIGNED)=");
-            push_value(out, plan, value)
+            push_member_number(out, plan, value);
+            Ok(())
         }
         Value::Vector(_) if plan.bytes == Bytes::VectorText => push_key_condition(out, plan, value),
         Value::Geometry(bytes) | Value::Vector(bytes) => {
@@ -60,6 +71,27 @@ pub(super) fn push_exact_condition(
         Value::Double(x) if *x == 0.0 => zero_condition(out, plan, x.is_sign_negative()),
         _ => push_key_condition(out, plan, value),
     }
+}
+
+/// Appends a comparison by JSON value if the target may hold this document with `1` for `1.0`, which
+/// [`push_exact_condition`] would miss. Returns whether it has done so.
+pub(super) fn push_json_value_condition(
+    out: &mut Vec<u8>,
+    plan: &ColumnPlan,
+    value: &Value<'_>,
+) -> Result<bool, DecodeError> {
+    if plan.target_kind != TypeKind::Json || !matches!(value, Value::Json(_)) {
+        return Ok(false);
+    }
+    let mut document = Vec::new();
+    value.write_text(&mut document)?;
+    if !has_integral_double(&document) {
+        return Ok(false);
+    }
+    wrapped(out, b"", plan, b"=CAST(");
+    push_value(out, plan, value)?;
+    out.extend_from_slice(b" AS JSON)");
+    Ok(true)
 }
 
 /// `-0` and `0` compare equal, so the sign is asked for apart: MySQL prints it, and MariaDB, which never shows it,

@@ -18,7 +18,7 @@ impl RowWriter {
                 return Err(self.not_full(i));
             }
         }
-        Ok(RowPieces { again: true, ..self.pieces(out, change)? })
+        self.append_pieces(out, change, true)
     }
 
     /// Breaks a promise, for a test: an image that leaves columns out is written again as if it were whole.

@@ -58,9 +58,23 @@ impl RowWriter {
         expect
     }
 
+    /// Returns the statements that have to run before a change, with foreign key checks off. They may match any number
+    /// of rows. `cascades` says whether the source has performed foreign key actions with the change.
+    pub fn preparations<'p>(
+        &self,
+        pieces: &'p Pieces,
+        change: &RowPieces,
+        cascades: bool,
+    ) -> impl Iterator<Item = &'p [u8]> + use<'p> {
+        let (first, count) = change.preparations;
+        let count = if cascades || change.kind == RowKind::Insert { count } else { 0 };
+        (first..first + count).map(move |piece| pieces.get(piece))
+    }
+
     fn inserts(&self, out: &mut Vec<u8>, pieces: &Pieces, changes: &[RowPieces], first: &RowPieces) {
         let included = pieces.get(first.included);
-        out.extend_from_slice(if first.again { b"REPLACE INTO " } else { b"INSERT INTO " });
+        let replaces = first.again && self.coarse_keys.is_none();
+        out.extend_from_slice(if replaces { b"REPLACE INTO " } else { b"INSERT INTO " });
         self.begin_insert(out, |i| has(included, i));
         for (n, change) in changes.iter().enumerate() {
             out.extend_from_slice(if n == 0 { b"(" } else { b",(" });

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use dm_binlog::Value;
 
+use super::cascades::Cascades;
 use super::change::{RowChange, RowImage};
+use super::coarse_keys::CoarseKeys;
 use super::error::WriteError;
 use super::extracted::{Fixed, extend};
 use super::own_times::OwnTimes;
@@ -64,6 +66,8 @@ pub struct RowWriter {
     /// What else holds of its rows where no key finds them.
     pub(super) left_out: Vec<String>,
     pub(super) own_times: OwnTimes,
+    pub(super) coarse_keys: Option<CoarseKeys>,
+    pub(super) cascades: Option<Cascades>,
 }
 
 impl RowWriter {
@@ -100,6 +104,8 @@ impl RowWriter {
         let identity = identity.map(|(_, columns)| columns);
         Ok(RowWriter {
             strict_mode: StrictMode::of(source, target, &columns),
+            coarse_keys: CoarseKeys::of(source, target, &columns),
+            cascades: None,
             safe: SafeKeys::of(source, target),
             name: target.name.clone(),
             table: target.name.quoted().into_bytes(),
@@ -123,6 +129,12 @@ impl RowWriter {
     /// In which zone they get it: the target has to know its name.
     pub fn set_time_zone(&mut self, zone: &str) {
         self.own_times.set_zone(zone);
+    }
+
+    /// Makes changes of this table keep the `ON UPDATE CURRENT_TIMESTAMP` columns of `descendants`, the target's tables
+    /// that its foreign key actions reach. See [`Self::preparations`].
+    pub fn keep_child_timestamps(&mut self, descendants: &[TableModel]) {
+        self.cascades = Cascades::of(descendants);
     }
 
     /// Columns whose values at the target may be others than the source's before an image says so; names in any case.

@@ -5,23 +5,36 @@ use dm_binlog::Value;
 use super::absent::Absent;
 use super::change::{RowChange, RowImage};
 use super::error::WriteError;
+use super::json_numbers::is_expression;
 use super::literal::push_value;
 use super::pieces::{Pieces, RowKind, RowPieces, push_bits, same};
-use super::predicate::{push_exact_condition, push_key_condition};
+use super::plan::ColumnPlan;
+use super::predicate::{push_exact_condition, push_json_value_condition, push_key_condition};
 use super::strict_mode::RowNeeds;
 use super::tokens::TokenMode;
 use super::writer::RowWriter;
+use crate::quote::quote_identifier;
 
 impl RowWriter {
     /// Appends the pieces of a change.
     pub fn pieces(&self, out: &mut Pieces, change: RowChange<'_, '_>) -> Result<RowPieces, WriteError> {
+        self.append_pieces(out, change, false)
+    }
+
+    /// `again` says that the change may have been applied before.
+    pub(super) fn append_pieces(
+        &self,
+        out: &mut Pieces,
+        change: RowChange<'_, '_>,
+        again: bool,
+    ) -> Result<RowPieces, WriteError> {
         let (text, pieces) = (out.text.len(), out.ends.len());
         let written = match change {
-            RowChange::Insert { after } => self.pieces_of(out, RowKind::Insert, None, Some(after)),
+            RowChange::Insert { after } => self.pieces_of(out, RowKind::Insert, None, Some(after), again),
             RowChange::Update { before, after } => {
-                self.pieces_of(out, RowKind::Update, Some(before), Some(after))
+                self.pieces_of(out, RowKind::Update, Some(before), Some(after), again)
             }
-            RowChange::Delete { before } => self.pieces_of(out, RowKind::Delete, Some(before), None),
+            RowChange::Delete { before } => self.pieces_of(out, RowKind::Delete, Some(before), None, again),
         };
         // A change that failed half way leaves nothing behind.
         if written.is_err() {
@@ -36,6 +49,7 @@ impl RowWriter {
         kind: RowKind,
         before: Option<RowImage<'_, '_>>,
         after: Option<RowImage<'_, '_>>,
+        again: bool,
     ) -> Result<RowPieces, WriteError> {
         for image in [before, after].into_iter().flatten() {
             self.check(image)?;
@@ -43,6 +57,12 @@ impl RowWriter {
         let begin = out.text.len();
         let key = out.next();
         self.key_condition(&mut out.text, before, after)?;
+        // The row may be gone already, and the target's key would then find another one.
+        if let (true, Some(keys), Some(identity), Some(_)) =
+            (again, &self.coarse_keys, &self.identity, before)
+        {
+            keys.narrow(&mut out.text, identity, |i, plan| key_literal(plan, value_of(before, i)));
+        }
         out.end();
         let key_bytes = out.text.len() - begin;
         let rest = out.next();
@@ -66,16 +86,18 @@ impl RowWriter {
         let changes = push_bits(&mut out.text, self.columns.len(), differs);
         out.end();
         let values = out.next();
-        let mut needs = RowNeeds::default();
+        let (mut needs, mut has_expression) = (RowNeeds::default(), false);
         for (i, (plan, value)) in self.columns.iter().zip(after.unwrap_or_default()).enumerate() {
             if !written(i) {
                 continue;
             }
             match (value, &plan.absent) {
                 (Some(value), _) => {
-                    plan.check(value)?;
+                    plan.check(value).map_err(|error| with_row(error, out.get(key)))?;
                     needs += self.strict_mode.of_value(plan, value);
+                    let start = out.text.len();
                     push_value(&mut out.text, plan, value)?;
+                    has_expression |= is_expression(&out.text[start..]);
                 }
                 (None, Absent::Null) => out.text.extend_from_slice(b"NULL"),
                 (None, Absent::Default(text)) => out.text.extend_from_slice(text),
@@ -83,6 +105,18 @@ impl RowWriter {
             }
             out.end();
         }
+        let statements = match (before, &self.coarse_keys) {
+            (Some(before), _) => self.cascade_statements([out.get(key), out.get(rest)], before, after)?,
+            (None, Some(keys)) if again => keys.deletions(|i, plan| key_literal(plan, value_of(after, i))),
+            (None, _) => Vec::new(),
+        };
+        let preparations = (out.next(), statements.len());
+        for statement in &statements {
+            out.text.extend_from_slice(statement);
+            out.end();
+        }
+        // Of several rows a CASE sets the value. Its warnings are others, and it may turn a JSON value into text.
+        let needs_plain_update = kind == RowKind::Update && (needs.has_zeros() || has_expression);
         // `CASE WHEN key THEN value` for each column.
         let repeated = if kind == RowKind::Update { values_written * (key_bytes + 12) } else { 0 };
         Ok(RowPieces {
@@ -93,11 +127,38 @@ impl RowWriter {
             included,
             changed,
             changes,
-            // Of several rows a CASE sets the value, and the warnings are others.
-            alone: self.stands_alone(kind, before, after) || (kind == RowKind::Update && needs.has_zeros()),
-            again: false,
+            preparations,
+            alone: self.stands_alone(kind, before, after) || needs_plain_update || !statements.is_empty(),
+            again,
             needs,
             bytes: out.text.len() - begin + repeated + self.own_times.bytes() + 32,
+        })
+    }
+
+    /// Returns the foreign key actions that the worker performs for an UPDATE or DELETE of the row with `conditions`.
+    fn cascade_statements(
+        &self,
+        conditions: [&[u8]; 2],
+        before: RowImage<'_, '_>,
+        after: Option<RowImage<'_, '_>>,
+    ) -> Result<Vec<Vec<u8>>, WriteError> {
+        let Some(cascades) = &self.cascades else { return Ok(Vec::new()) };
+        let conditions: Vec<_> = conditions.into_iter().filter(|condition| !condition.is_empty()).collect();
+        let mut assignments = Vec::new();
+        for (i, plan) in self.columns.iter().enumerate() {
+            if let Some(value) = value_of(after, i).filter(|value| !same(before[i], Some(*value))) {
+                let mut literal = Vec::new();
+                push_value(&mut literal, plan, &value)?;
+                assignments.push((quote_identifier(&plan.name.to_lowercase()), literal));
+            }
+        }
+        let (table, condition) = (self.target().quoted(), conditions.join(b" AND ".as_slice()));
+        cascades.statements(&table, &condition, after.map(|_| assignments)).ok_or_else(|| WriteError::Value {
+            table,
+            column: "(foreign keys)".to_owned(),
+            what: "its cascades have too many paths to keep the child tables' ON UPDATE CURRENT_TIMESTAMP columns; \
+                   remove that attribute on the target"
+                .to_owned(),
         })
     }
 
@@ -148,7 +209,7 @@ impl RowWriter {
             return Ok(());
         }
         let key = self.identity.as_deref().unwrap_or_default();
-        let mut and = false;
+        let (mut and, mut preferred) = (false, Vec::new());
         for (i, (plan, value)) in self.columns.iter().zip(before).enumerate() {
             // A text key is equal under its collation only; other key columns are said already.
             let said = key.contains(&i) && !plan.target_kind.is_text();
@@ -164,7 +225,17 @@ impl RowWriter {
                 out.extend_from_slice(b" AND ");
             }
             and = true;
-            push_exact_condition(out, plan, value)?;
+            if !push_json_value_condition(out, plan, value)? {
+                push_exact_condition(out, plan, value)?;
+            } else if self.is_keyless() {
+                preferred.extend_from_slice(if preferred.is_empty() {
+                    b" ORDER BY ".as_slice()
+                } else {
+                    b","
+                });
+                push_exact_condition(&mut preferred, plan, value)?;
+                preferred.extend_from_slice(b" DESC");
+            }
         }
         for condition in &self.left_out {
             if and {
@@ -173,10 +244,30 @@ impl RowWriter {
             and = true;
             out.extend_from_slice(condition.as_bytes());
         }
+        // Of several rows with equal JSON values, the one with the same text is meant. Such a change is never merged.
+        out.extend_from_slice(&preferred);
         Ok(())
     }
 }
 
 fn value_of<'v>(image: Option<RowImage<'_, 'v>>, column: usize) -> Option<Value<'v>> {
     image.and_then(|image| image[column])
+}
+
+/// Returns `None` for NULL and for a missing value. A damaged value fails where the row itself is written.
+fn key_literal(plan: &ColumnPlan, value: Option<Value<'_>>) -> Option<Vec<u8>> {
+    let (value, mut literal) = (value.filter(|value| !matches!(value, Value::Null))?, Vec::new());
+    push_value(&mut literal, plan, &value).ok()?;
+    Some(literal)
+}
+
+/// Names the row in an error about a value that no wider column would take.
+fn with_row(mut error: WriteError, key: &[u8]) -> WriteError {
+    if let WriteError::DoesNotFit(misfit) = &mut error
+        && misfit.remedy.is_some()
+        && !key.is_empty()
+    {
+        misfit.why = format!("{}, in the row with {}", misfit.why, String::from_utf8_lossy(key));
+    }
+    error
 }

@@ -1,9 +1,10 @@
 //! What keeps added tables from being loaded while the task's other tables stand at an earlier position of the binlog.
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_dial::Query as _;
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, ddl::DdlStatement};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::addition::{Addition, Changed, changed_by};
 use crate::{
@@ -138,7 +139,8 @@ async fn has_key(target: &mut Conn, table: &TableName) -> Result<bool, Failure> 
         target.query_first::<mysql_async::Row, _>(format!("SHOW CREATE TABLE {}", table.quoted())).await;
     let shown = shown
         .map_err(|e| from_mysql(&e, Scope::Downstream, format!("fail to read the definition of {table}")))?;
-    let create: String = shown.and_then(|row| row.get_opt(1)?.ok()).unwrap_or_default();
+    let create: Vec<u8> = shown.and_then(|row| row.get_opt(1)?.ok()).unwrap_or_default();
+    let create = dm_schema::shown(&create).into_owned();
     let model =
         TableModel::parse_create(&create, SqlMode::default(), &table.schema, &TableDefaults::default());
     Ok(model.is_ok_and(|model| model.identity_key().is_some()))

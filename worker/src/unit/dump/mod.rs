@@ -74,6 +74,11 @@ async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Fail
     for (database, _, create) in &plan.databases {
         folder.write_definition(database, None, create).await?;
     }
+    for table in &plan.tables {
+        table.check_creatable().map_err(|failure| {
+            failure.workaround("Please store each member in one row on the source, or exclude the table. Then resume the task.")
+        })?;
+    }
     let shown: Vec<usize> = plan
         .tables
         .iter()

@@ -83,6 +83,9 @@ impl Load<'_> {
         let former = FormerRows::new(rules, dialect::of(self.context), &note.strangers);
         for (table, found) in plan.tables.iter().zip(look_at_all(self.context, &plan.targets()).await?) {
             let target = &table.target;
+            if found == Found::Nothing {
+                table.check_creatable()?;
+            }
             let alone = writers.only(&table.source, target);
             if alone && found == Found::Rows && table.model.identity_key().is_none() {
                 return Err(not_twice(target));

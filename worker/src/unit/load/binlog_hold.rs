@@ -1,8 +1,9 @@
 //! Keeps the source from purging the binlogs since the snapshot, which the stream will need.
 use std::time::{Duration, Instant};
 
+use dm_dial::Query as _;
 use dm_replication::{BinlogClient, StartAt};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{Conn, Row};
 use tracing::warn;
 
 use super::deadline::{ANSWER, within};
@@ -72,7 +73,8 @@ async fn first_file(conn: &mut Conn, since: &str) -> mysql_async::Result<(String
             if matches!(&e, mysql_async::Error::Server(e) if e.code == 1193) { Ok(None) } else { Err(e) }
         })?;
     let files: Vec<Row> = conn.query("SHOW BINARY LOGS").await?;
-    let files: Vec<(String, u64)> = files.iter().filter_map(|row| Some((row.get(0)?, row.get(1)?))).collect();
+    let files: Vec<(String, u64)> =
+        files.iter().filter_map(|row| Some((row.get_opt(0)?.ok()?, row.get_opt(1)?.ok()?))).collect();
     let keeps = seconds.filter(|s| *s > 0.0).map(Duration::from_secs_f64);
     Ok((far_enough(&files, since).to_owned(), keeps))
 }

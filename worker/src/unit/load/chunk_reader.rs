@@ -8,10 +8,11 @@ use std::{
 };
 
 use dm_binlog::Flavor;
+use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
 use dm_target::{Batch, without_counter};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{Conn, Row};
 use tokio::sync::mpsc::Sender;
 
 use super::{
@@ -78,7 +79,8 @@ impl TableCopy {
         let source = &self.table().source;
         LoadTable::open(conn, source, 0).await?;
         let now = show_create(conn, "TABLE", &source.quoted()).await?;
-        if without_counter(&now) == without_counter(&self.table().create) {
+        let planned = self.table().printed.as_ref().unwrap_or(&self.table().create);
+        if without_counter(&now) == without_counter(planned) {
             return Ok(());
         }
         Err(Failure::new(Code::LoadFailed, format!("{source} was altered while it was being copied"))

@@ -96,13 +96,18 @@ impl<'a> Pieces<'a> {
     pub fn push(&mut self, row: &Row) -> Result<Option<(Batch, u64, u64)>, Failure> {
         let values = text_values(row, &self.table.source)?;
         let row_bytes = values.iter().flatten().map(|v| v.len() as u64).sum::<u64>();
+        let mut full = None;
+        if self.lines.is_some_and(|lines| !lines.takes(&values)) {
+            // The rest of the chunk is written with INSERT.
+            full = (self.rows > 0).then(|| self.end_piece(false));
+            self.lines = None;
+        }
         self.bytes += row_bytes;
         if let Some(lines) = self.lines {
             return self.push_line(lines, &values);
         }
         let before = self.statement.len();
         self.write(&values)?;
-        let mut full = None;
         if !self.fits() && (self.statement_rows > 0 || self.batch.statements() > 0) {
             // Alone it may fit: what was there before leaves first.
             self.statement.truncate(before);
@@ -114,6 +119,12 @@ impl<'a> Pieces<'a> {
         }
         if !self.fits() {
             return Err(self.too_large(self.statement.len()));
+        }
+        if self.replace {
+            // The statement with the row follows in the same piece.
+            for deletion in self.writer.deletions(&values) {
+                self.batch.push_statement(&deletion, None, false);
+            }
         }
         self.statement_rows += 1;
         self.needs += self.writer.needs(&values);

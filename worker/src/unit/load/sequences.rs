@@ -1,11 +1,12 @@
 //! Sequences of a MariaDB source at a MariaDB target: with their present values, which the stream then moves on.
+use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{
     SqlMode, TableName,
     ddl::{self, Sequences},
 };
 use dm_target::{DdlClass, DdlObject, DdlStep};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{Conn, Row};
 
 use super::{
     deadline::{ANSWER, within},
@@ -83,7 +84,7 @@ async fn state(conn: &mut Conn, name: &TableName) -> Result<String, Failure> {
     };
     let row = within(&doing, ANSWER, reading).await?;
     let values: Option<Vec<String>> =
-        row.map(|row| (0..row.len()).filter_map(|column| row.get::<String, _>(column)).collect());
+        row.map(|row| (0..row.len()).filter_map(|column| row.get_opt::<String, _>(column)?.ok()).collect());
     values
         .filter(|values| !values.is_empty())
         .map(|values| values.join(", "))

@@ -1,7 +1,8 @@
 //! The tables of the source, and their definitions as it prints them.
+use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, becomes_innodb, is_transactional, shown};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::deadline::{ANSWER, SCAN, within};
 use crate::failure::{Failure, Next, from_mysql};
@@ -62,9 +63,8 @@ pub async fn show_create(conn: &mut Conn, kind: &str, object: &str) -> Result<St
         let row = conn.query_first::<mysql_async::Row, _>(&sql).await;
         row.map_err(|e| failed(&e, &sql))
     };
-    let row: Option<(String, String)> =
-        within(&sql, ANSWER, asking).await?.and_then(|row| Some((row.get(0)?, row.get(1)?)));
-    row.map(|(_, create)| shown(&create).into_owned()).ok_or_else(|| {
+    let create: Option<Vec<u8>> = within(&sql, ANSWER, asking).await?.and_then(|row| row.get_opt(1)?.ok());
+    create.map(|create| shown(&create).into_owned()).ok_or_else(|| {
         Failure::new(Code::LoadFailed, format!("{sql} gave no definition")).scope(Scope::Upstream)
     })
 }

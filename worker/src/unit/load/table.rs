@@ -1,17 +1,22 @@
 //! One source table of the load, and the chunks in which it is read.
 use dm_binlog::Flavor;
+use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{Extracted, TableModel, TableName};
 use dm_target::LoadChunk;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::{
     before::Before,
     chunks::{CHUNK_BYTES, ChunkPlan},
-    deadline::{ANSWER, within},
+    deadline::{ANSWER, SCAN, within},
     source_tables::{Listed, changed, failed, parse, show_create, unfit},
 };
-use crate::{failure::Failure, unit::rules::Rules};
+use crate::{
+    failure::Failure,
+    unit::rules::Rules,
+    upstream::{ExactDefinition, exact_definition},
+};
 
 const LONG_ROW: u64 = 1024;
 
@@ -31,8 +36,12 @@ pub struct Chunk {
 pub struct LoadTable {
     pub source: TableName,
     pub target: TableName,
-    /// `SHOW CREATE TABLE` as the snapshot's connection gave it.
+    /// `SHOW CREATE TABLE` as the snapshot's connection gave it, with the true members and defaults in place of `?`.
     pub create: String,
+    /// The text as it was printed, if that is another one.
+    pub printed: Option<String>,
+    /// The columns in which a `?` may still stand for another character.
+    pub unreadable: Vec<String>,
     pub model: TableModel,
     /// Columns that only the target has.
     pub extracted: Vec<Extracted>,
@@ -66,8 +75,12 @@ impl LoadTable {
         let quoted = source.quoted();
         // One that is new is read from, which tells whether the snapshot has it.
         Self::open(conn, &source, u8::from(!before.knows(&source))).await?;
-        let create = show_create(conn, "TABLE", &quoted).await?;
-        before.has(&source, &create)?;
+        let printed = show_create(conn, "TABLE", &quoted).await?;
+        before.has(&source, &printed)?;
+        let doing = format!("read the members and defaults of {source}");
+        let reading =
+            async { exact_definition(conn, &source, &printed).await.map_err(|e| failed(&e, &doing)) };
+        let ExactDefinition { create, unreadable } = within(&doing, SCAN, reading).await?;
         let model = parse(&create, &source)?;
         if let Some(why) = unfit(&model) {
             return Err(Failure::new(Code::LoadFailed, format!("{quoted} can't be copied: {why}"))
@@ -78,6 +91,8 @@ impl LoadTable {
             extracted: rules.extracted(&source)?,
             source,
             target,
+            printed: (printed != create).then_some(printed),
+            unreadable,
             create,
             model,
             rows_estimate: listed.rows,
@@ -106,6 +121,22 @@ impl LoadTable {
             }
         };
         within(&doing, ANSWER, opening).await
+    }
+
+    /// Fails if a table that is created from [`Self::create`] might have other members or defaults than the source's.
+    pub fn check_creatable(&self) -> Result<(), Failure> {
+        if self.unreadable.is_empty() {
+            return Ok(());
+        }
+        let (source, target, columns) = (&self.source, &self.target, self.unreadable.join(", "));
+        let message = format!(
+            "the definition of {source} cannot be read exactly: in {columns}, the source prints `?` for a member or default that may \
+             have another character, and no row reveals it"
+        );
+        Err(Failure::new(Code::ValueNotRepresentable, message).scope(Scope::Upstream).workaround(format!(
+            "Please create {target} on the target with the true members, in the order of the source, or store each member in one row \
+             on the source. Then resume the task."
+        )))
     }
 
     /// Servers read the lines of `LOAD DATA` byte by byte: from this length on they parse a statement faster.

@@ -1,11 +1,12 @@
 //! The validation's own tables in the target's meta schema. Rows are written with the sync unit's checkpoints only.
 use dm_binlog::{BinlogPosition, Flavor, GtidSet};
+use dm_dial::Query as _;
 use dm_proto::{
     error::Scope,
     worker::{RowCounts, RowError, RowErrorKind, RowErrorState, RowVerdict, RowVerdictKind},
 };
 use dm_schema::{TableName, quote_string};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{Conn, Row};
 
 use super::watermark::Watermark;
 use crate::{

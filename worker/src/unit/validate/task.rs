@@ -22,7 +22,12 @@ use super::{
     validator::Validator,
     watermark::Watermark,
 };
-use crate::{context::SubtaskContext, downstream, failure::Failure, upstream::find_start_time};
+use crate::{
+    context::SubtaskContext,
+    downstream,
+    failure::Failure,
+    upstream::{find_start_time, gtids_at},
+};
 
 /// Between two reports.
 const SHOW_EVERY: Duration = Duration::from_millis(500);
@@ -166,7 +171,10 @@ async fn try_run(
     let Some(mode) = wanted.mode else {
         return attend_errors(context, sync_link, &store, conn, &found, None, report).await;
     };
-    let (at, mark) = beginning(context, wanted, stored.as_ref(), origin).await?;
+    let (at, mut mark) = beginning(context, wanted, stored.as_ref(), origin).await?;
+    if mark.gtids.is_none() && mark.is_known() && context.gtid_mode() {
+        mark.gtids = gtids_before(context, &mark).await?;
+    }
     info!(mode = mode.as_str(), from = ?at, "validation begins");
     let processed = stored.map(|s| s.processed).unwrap_or_default();
     let gtids = mark.gtids.clone();
@@ -225,6 +233,20 @@ async fn beginning(
             Ok((origin.at.clone(), Watermark { position, gtids: origin.gtids.clone() }))
         }
     }
+}
+
+/// Returns the GTID set at a mark that has only a position. Without it, a cutover GTID would never be reached.
+async fn gtids_before(context: &SubtaskContext, mark: &Watermark) -> Result<Option<GtidSet>, Failure> {
+    let text = match gtids_at(&context.source, &context.identity, &mark.position).await {
+        // Rows can be validated without the set.
+        Err(failure) if failure.error.is(Code::PositionBeyondEnd) => {
+            warn!(%failure, "the validation does not know its GTID set: give the cutover as a binlog position");
+            return Ok(None);
+        }
+        text => text?,
+    };
+    let set = GtidSet::parse(context.identity.flavor, &text);
+    set.map(Some).map_err(|e| Failure::internal(format!("the GTID set {text:?} of the source: {e}")))
 }
 
 fn fill(report: &mut ValidationReport, errors: Errors) {

@@ -210,6 +210,8 @@ impl Load<'_> {
                 source: source.clone(),
                 target: target.clone(),
                 create,
+                printed: None,
+                unreadable: Vec::new(),
                 model,
                 extracted,
                 rows_estimate,
@@ -257,7 +259,9 @@ impl Load<'_> {
         throttle: &Throttle<'_>,
     ) -> Result<(), Failure> {
         let File { rows, writer, piece_bytes, packet_bytes } = file;
-        let replace = table.replaces || self.context.subtask.loader.on_duplicate == OnDuplicate::Replace;
+        // With coarse keys REPLACE could remove another row of the dump, so a duplicate stops the load.
+        let replace = (table.replaces || self.context.subtask.loader.on_duplicate == OnDuplicate::Replace)
+            && !writer.has_coarse_keys();
         let mut statements = Statements::open(rows.path.clone()).await?;
         let zeros = Zeros::new(&table.model);
         // Of the file's own text: the same whatever the target is called, and takes.

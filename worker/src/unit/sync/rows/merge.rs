@@ -185,6 +185,17 @@ impl Merger {
             // A row that takes its own place again is no loss to its children; what the rules did at the source they do here.
             let again = changes.first().is_some_and(RowPieces::comes_again);
             let wanted = group.cascades || (usual && !again);
+            for sql in
+                changes.iter().flat_map(|c| group.table.writer.preparations(&self.pieces, c, group.cascades))
+            {
+                if std::mem::take(&mut checks) {
+                    batch.check_foreign_keys(false);
+                }
+                batch.write_statement(group.txns, |out| {
+                    out.extend_from_slice(sql);
+                    Expected::default()
+                });
+            }
             if checks != wanted {
                 batch.check_foreign_keys(wanted);
                 checks = wanted;

@@ -33,7 +33,8 @@ fn same_type(a: &Column, b: &Column) -> bool {
         && lengths
         && a.ty.unsigned == b.ty.unsigned
         && a.ty.decimals.unwrap_or(0) == b.ty.decimals.unwrap_or(0)
-        && a.ty.labels == b.ty.labels
+        && a.ty.labels.len() == b.ty.labels.len()
+        && a.ty.members_agree(&b.ty)
 }
 
 #[cfg(test)]

@@ -9,6 +9,10 @@ use crate::failure::Failure;
 pub fn unwritable(source: &TableName, target: &TableName, error: WriteError) -> Failure {
     let message = format!("{source} can't be written to {target}");
     let failure = match &error {
+        WriteError::DoesNotFit(misfit) if misfit.remedy.is_some() => {
+            Failure::new(Code::ValueNotRepresentable, message)
+                .workaround(misfit.remedy.clone().unwrap_or_default())
+        }
         WriteError::DoesNotFit(misfit) => {
             let (column, target_column) = (&misfit.column, &misfit.target_column);
             let remedy = format!(

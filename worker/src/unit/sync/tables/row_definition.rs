@@ -199,8 +199,7 @@ impl RowDefinitions<'_> {
 
 /// A member of ENUM or SET has the same number in both lists, as far as both go.
 fn same_members(a: &dm_schema::Column, b: &dm_schema::Column) -> bool {
-    !matches!(b.ty.kind, TypeKind::Enum | TypeKind::Set)
-        || a.ty.labels.iter().zip(&b.ty.labels).all(|(a, b)| a == b)
+    !matches!(b.ty.kind, TypeKind::Enum | TypeKind::Set) || a.ty.members_agree(&b.ty)
 }
 
 fn mismatch(name: &TableName, at: &BinlogPosition, error: &dm_schema::ModelError) -> Failure {

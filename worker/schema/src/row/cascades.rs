@@ -1,0 +1,210 @@
+//! Referential actions for a target that runs them as ordinary UPDATE statements.
+//!
+//! InnoDB leaves `ON UPDATE CURRENT_TIMESTAMP` columns alone when a foreign key changes a child row. TiDB sets them. So
+//! the worker changes such child rows itself, with foreign key checks off, before it changes the parent row. The
+//! target's own action then finds no rows.
+
+use crate::lex::tokenize;
+use crate::model::{ForeignKey, TableModel};
+use crate::name::TableName;
+use crate::quote::quote_identifier;
+use crate::sql_mode::SqlMode;
+
+/// InnoDB fails a statement whose cascades are nested more deeply, so the source has logged none.
+const MAX_DEPTH: usize = 15;
+/// Limits the work for one row where several cycles of `ON DELETE CASCADE` multiply the paths.
+const MAX_PATHS: usize = 1000;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Action {
+    Restrict,
+    Cascade,
+    SetNull,
+}
+
+/// One foreign key. Names are quoted, and column names are in lower case.
+#[derive(Debug, Clone)]
+struct Link {
+    parent: String,
+    child: String,
+    referenced: Vec<String>,
+    columns: Vec<String>,
+    on_delete: Action,
+    on_update: Action,
+    /// The child's `ON UPDATE CURRENT_TIMESTAMP` columns.
+    timestamps: Vec<String>,
+    /// An update of the child's rows may set a timestamp there or further down.
+    update_matters: bool,
+    /// A deletion of the parent's rows may do so.
+    delete_matters: bool,
+}
+
+impl Link {
+    fn of(child: &TableModel, key: &ForeignKey) -> Option<Self> {
+        let quoted = |name: &str| quote_identifier(&name.to_lowercase());
+        let tokens = tokenize(&key.rest.0, SqlMode::default()).ok()?;
+        let list = tokens.iter().take_while(|token| !token.is_punct(')'));
+        let action = |event: &str| {
+            let at = tokens.iter().position(|token| token.is_word(event));
+            match at.and_then(|at| tokens.get(at + 1..)) {
+                Some([word, ..]) if word.is_word("CASCADE") => Action::Cascade,
+                Some([_, word, ..]) if word.is_word("NULL") => Action::SetNull,
+                _ => Action::Restrict,
+            }
+        };
+        let parent =
+            TableName::new(key.parent_schema.as_ref().unwrap_or(&child.name.schema), &key.parent_table);
+        let timestamps: Vec<_> =
+            child.columns.iter().filter(|c| c.on_update_now).map(|c| quoted(&c.name)).collect();
+        Some(Self {
+            parent: parent.quoted(),
+            child: child.name.quoted(),
+            referenced: list.filter_map(|token| Some(quoted(&token.identifier()?))).collect(),
+            columns: key.columns.iter().map(|name| quoted(name)).collect(),
+            on_delete: action("DELETE"),
+            on_update: action("UPDATE"),
+            update_matters: !timestamps.is_empty(),
+            delete_matters: false,
+            timestamps,
+        })
+    }
+
+    fn refers_to(&self, table: &str) -> bool {
+        self.parent.to_lowercase() == table.to_lowercase()
+    }
+}
+
+/// A quoted column name in lower case, and its new value.
+pub(super) type Assignment = (String, Vec<u8>);
+
+/// The foreign keys below one table.
+#[derive(Debug, Clone)]
+pub(super) struct Cascades {
+    links: Vec<Link>,
+}
+
+/// The rows of one table that a change reaches.
+struct Rows<'a> {
+    table: &'a str,
+    condition: Vec<u8>,
+    /// Their new values, or `None` if they are deleted.
+    assignments: Option<Vec<Assignment>>,
+    /// The worker updates them with foreign key checks off, so it has to perform every action below them too.
+    is_unchecked: bool,
+    /// The tables that were updated on the way here. InnoDB treats a second update of one as RESTRICT.
+    updated: Vec<&'a str>,
+    depth: usize,
+}
+
+impl Cascades {
+    /// Returns `None` if no referential action in these tables can set a timestamp.
+    pub fn of(descendants: &[TableModel]) -> Option<Self> {
+        let keys =
+            descendants.iter().flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));
+        let mut links: Vec<_> =
+            keys.filter(|(_, key)| key.cascades).filter_map(|(child, key)| Link::of(child, key)).collect();
+        // Each round carries the flags at least one level up.
+        for _ in 0..=MAX_DEPTH {
+            for n in 0..links.len() {
+                let link = &links[n];
+                let below = || links.iter().filter(|next| next.refers_to(&link.child));
+                let update = link.update_matters
+                    || below().any(|next| next.on_update != Action::Restrict && next.update_matters);
+                let delete = match link.on_delete {
+                    Action::Restrict => false,
+                    Action::Cascade => below().any(|next| next.delete_matters),
+                    Action::SetNull => update,
+                };
+                (links[n].update_matters, links[n].delete_matters) = (update, delete);
+            }
+        }
+        links.iter().any(|link| link.update_matters).then_some(Self { links })
+    }
+
+    /// Returns the statements to run before the row with `condition` gets `assignments`, or is deleted. Returns `None`
+    /// if there would be too many.
+    pub fn statements(
+        &self,
+        table: &str,
+        condition: &[u8],
+        assignments: Option<Vec<Assignment>>,
+    ) -> Option<Vec<Vec<u8>>> {
+        let updated = assignments.iter().map(|_| table).collect();
+        let rows = Rows {
+            table,
+            condition: condition.to_vec(),
+            assignments,
+            is_unchecked: false,
+            updated,
+            depth: 0,
+        };
+        let (mut statements, mut paths_left) = (Vec::new(), MAX_PATHS);
+        self.follow(&rows, &mut statements, &mut paths_left)?;
+        Some(statements)
+    }
+
+    /// Deeper tables come first, because their rows are found through the old values of the tables above them.
+    fn follow<'a>(
+        &'a self,
+        rows: &Rows<'a>,
+        statements: &mut Vec<Vec<u8>>,
+        paths_left: &mut usize,
+    ) -> Option<()> {
+        for link in self.links.iter().filter(|link| rows.depth < MAX_DEPTH && link.refers_to(rows.table)) {
+            let Some(children) = rows.children(link) else { continue };
+            *paths_left = paths_left.checked_sub(1)?;
+            self.follow(&children, statements, paths_left)?;
+            let Some(assignments) = &children.assignments else { continue };
+            let assigned =
+                assignments.iter().map(|(column, value)| [column.as_bytes(), b"=", value].concat());
+            let is_kept = |name: &&String| assignments.iter().all(|(column, _)| column != *name);
+            let kept =
+                link.timestamps.iter().filter(is_kept).map(|name| format!("{name}={name}").into_bytes());
+            let list = assigned.chain(kept).collect::<Vec<_>>().join(&b',');
+            statements.push(
+                [b"UPDATE ", link.child.as_bytes(), b" SET ", &list, b" WHERE ", &children.condition]
+                    .concat(),
+            );
+        }
+        Some(())
+    }
+}
+
+impl<'a> Rows<'a> {
+    /// Returns the child rows that `link` changes, or `None` if the target's own action gives the right result.
+    fn children(&self, link: &'a Link) -> Option<Self> {
+        let nulls = || link.columns.iter().map(|column| (column.clone(), b"NULL".to_vec())).collect();
+        let assignments: Option<Vec<Assignment>> = match &self.assignments {
+            None if !link.delete_matters => return None,
+            None => (link.on_delete == Action::SetNull).then(nulls),
+            Some(assignments) => {
+                let new_value = |(column, referenced): (&String, &String)| {
+                    let (_, value) = assignments.iter().find(|(assigned, _)| assigned == referenced)?;
+                    Some((column.clone(), value.clone()))
+                };
+                let changed: Vec<_> =
+                    link.columns.iter().zip(&link.referenced).filter_map(new_value).collect();
+                let acts = !changed.is_empty() && link.on_update != Action::Restrict;
+                let is_repeated = self.updated.iter().any(|table| table.eq_ignore_ascii_case(&link.child));
+                if !acts || is_repeated || !(link.update_matters || self.is_unchecked) {
+                    return None;
+                }
+                Some(if link.on_update == Action::SetNull { nulls() } else { changed })
+            }
+        };
+        // The derived table allows an UPDATE to read its own table.
+        let (columns, referenced) = (link.columns.join(","), link.referenced.join(","));
+        let head =
+            format!("({columns}) IN (SELECT * FROM (SELECT DISTINCT {referenced} FROM {} WHERE ", self.table);
+        let mut updated = self.updated.clone();
+        updated.extend(assignments.iter().map(|_| link.child.as_str()));
+        Some(Self {
+            table: &link.child,
+            condition: [head.as_bytes(), &self.condition, b") parents)"].concat(),
+            is_unchecked: assignments.is_some(),
+            assignments,
+            updated,
+            depth: self.depth + 1,
+        })
+    }
+}

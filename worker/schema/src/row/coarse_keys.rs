@@ -1,0 +1,127 @@
+//! Unique keys that are coarser on the target: its collation may treat two values as equal that the source tells apart,
+//! such as `'a'` and `'a '` when the target has no NO PAD collation.
+//!
+//! REPLACE would silently remove the other row. Such tables get a DELETE of the rows that conflict on the source too,
+//! followed by an INSERT, which fails with a duplicate-key error if only the target sees a conflict.
+
+use super::byte_literal::introducer;
+use super::plan::{Bytes, ColumnPlan};
+use crate::charset::default_collation;
+use crate::collation::same_rules;
+use crate::model::{Column, Key, TableModel};
+
+/// The unique keys of a target table of which at least one is coarser than on the source.
+#[derive(Debug, Clone)]
+pub(super) struct CoarseKeys {
+    table: String,
+    /// The keys that consist of whole columns of the source. A conflict in any other key fails the INSERT.
+    keys: Vec<Vec<Part>>,
+}
+
+#[derive(Debug, Clone)]
+struct Part {
+    /// The position in `columns` of [`CoarseKeys::of`].
+    column: usize,
+    /// Its literals name their character set, so that they can be converted.
+    plan: ColumnPlan,
+    /// How the source compares the column, if the target's comparison is coarser.
+    source: Option<Comparison>,
+}
+
+/// A comparison that is no coarser than the source's collation. It ignores letter case and trailing spaces if the
+/// collation does, so that a replayed change still finds a row whose key has changed only in these.
+#[derive(Debug, Clone, Copy)]
+struct Comparison {
+    ignores_case: bool,
+    pads: bool,
+}
+
+impl Comparison {
+    fn if_coarser(source: &Column, target: &Column) -> Option<Self> {
+        if !source.ty.kind.is_text() || !target.ty.kind.is_text() {
+            return None;
+        }
+        let (from, to) = (collation(source)?, collation(target)?);
+        let pads = |name: &str| !name.contains("_0900_") && !name.contains("_nopad_");
+        let is_finer = to.ends_with("_bin") && (pads(from) || !pads(to));
+        let is_same = from == to || same_rules(from, to);
+        (!is_same && !is_finer).then(|| Self { ignores_case: from.ends_with("_ci"), pads: pads(from) })
+    }
+
+    fn push_operand(self, out: &mut Vec<u8>, operand: &[u8]) {
+        let (lower, trim) =
+            (if self.ignores_case { "LOWER" } else { "" }, if self.pads { "RTRIM" } else { "" });
+        out.extend_from_slice(format!("CAST({lower}({trim}(CONVERT(").as_bytes());
+        out.extend_from_slice(operand);
+        out.extend_from_slice(b" USING utf8mb4))) AS BINARY)");
+    }
+}
+
+fn collation(column: &Column) -> Option<&str> {
+    column.collation.as_deref().or_else(|| default_collation(column.charset.as_deref()?))
+}
+
+impl Part {
+    /// Appends ` AND ` and the source's comparison with `value`, if the target's is not enough.
+    fn push_source_condition(&self, out: &mut Vec<u8>, value: &[u8]) {
+        let Some(comparison) = self.source else { return };
+        out.extend_from_slice(b" AND ");
+        comparison.push_operand(out, &self.plan.quoted);
+        out.push(b'=');
+        comparison.push_operand(out, value);
+    }
+}
+
+impl CoarseKeys {
+    /// Returns `None` if no unique key is coarser. `columns` are the plans of the values that a row has.
+    pub fn of(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Option<Self> {
+        let comparison = |name: &str| Comparison::if_coarser(source.column(name)?, target.column(name)?);
+        let mut names =
+            target.unique_keys().flat_map(|key| &key.parts).filter_map(|part| part.column.as_deref());
+        names.find_map(comparison)?;
+        let part = |index: usize| {
+            let there = &target.columns[index];
+            let column = columns.iter().position(|plan| there.is_named(&plan.name))?;
+            let (mut plan, compared) = (columns[column].clone(), comparison(&there.name));
+            if let (Some(_), Bytes::Same, Some(charset)) = (compared, &plan.bytes, &there.charset) {
+                plan.bytes = Bytes::Introduced(introducer(charset));
+            }
+            Some(Part { column, plan, source: compared })
+        };
+        let parts = |key: &Key| target.whole_columns(key)?.into_iter().map(part).collect::<Option<Vec<_>>>();
+        Some(Self { table: target.name.quoted(), keys: target.unique_keys().filter_map(parts).collect() })
+    }
+
+    /// Returns the DELETE statements that make room for a row. `literal` returns the literal of a column's value for
+    /// the given plan, or `None` for NULL, which conflicts with nothing.
+    pub fn deletions(&self, literal: impl Fn(usize, &ColumnPlan) -> Option<Vec<u8>>) -> Vec<Vec<u8>> {
+        let deletion = |key: &Vec<Part>| {
+            let mut sql = format!("DELETE FROM {}", self.table).into_bytes();
+            for (n, part) in key.iter().enumerate() {
+                let value = literal(part.column, &part.plan)?;
+                sql.extend_from_slice(if n == 0 { b" WHERE ".as_slice() } else { b" AND " });
+                sql.extend_from_slice(&part.plan.quoted);
+                sql.push(b'=');
+                sql.extend_from_slice(&value);
+                part.push_source_condition(&mut sql, &value);
+            }
+            Some(sql)
+        };
+        self.keys.iter().filter_map(deletion).collect()
+    }
+
+    /// Appends to a condition on the `identity` columns what keeps it from matching another row of the source.
+    pub fn narrow(
+        &self,
+        out: &mut Vec<u8>,
+        identity: &[usize],
+        literal: impl Fn(usize, &ColumnPlan) -> Option<Vec<u8>>,
+    ) {
+        let key = self.keys.iter().find(|key| key.iter().map(|part| &part.column).eq(identity));
+        for part in key.into_iter().flatten() {
+            if let Some(value) = literal(part.column, &part.plan) {
+                part.push_source_condition(out, &value);
+            }
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Numbers in JSON documents.
+//!
+//! MySQL's JSON parser does not round correctly: it reads some numbers of 16 or more digits as a neighbouring DOUBLE, and
+//! every DECIMAL as a DOUBLE. Its SQL parser is exact. A document with such a number is therefore written with
+//! `JSON_ARRAY` and `JSON_OBJECT` instead of as text.
+
+use std::ops::Range;
+
+use serde_json::Value as Json;
+
+use super::byte_literal::push_characters;
+
+/// The JSON parser is exact if both the digits and the power of ten are exact as a DOUBLE.
+const EXACT_DIGITS: usize = 15;
+const EXACT_POWER: u64 = 22;
+/// The limits of DECIMAL.
+const MAX_DECIMAL_DIGITS: usize = 65;
+const MAX_DECIMAL_SCALE: usize = 30;
+/// MySQL rejects documents that are nested more deeply.
+const MAX_DEPTH: usize = 100;
+
+/// Whether MySQL's JSON parser may change a number of this document.
+pub(super) fn needs_expression(document: &[u8]) -> bool {
+    tokens(document).any(|token| as_number(&document[token]).is_some_and(|number| !is_parsed_exactly(number)))
+}
+
+/// Returns an SQL expression for a UTF-8 document that [`needs_expression`]. Returns `None` for every other document,
+/// and for invalid JSON, which the server rejects.
+pub(super) fn expression(document: &[u8]) -> Option<Vec<u8>> {
+    if !needs_expression(document) {
+        return None;
+    }
+    // This checks the syntax, on which the builder relies.
+    serde_json::from_slice::<Json>(document).ok()?;
+    let mut builder =
+        Builder { document, tokens: tokens(document), out: Vec::with_capacity(document.len() * 2) };
+    let first = builder.tokens.next()?;
+    let is_scalar = !matches!(document[first.start], b'[' | b'{');
+    builder.value(first, 0)?;
+    Some(if is_scalar {
+        [b"JSON_EXTRACT(JSON_ARRAY(", &builder.out[..], b"),_utf8mb4'$[0]')"].concat()
+    } else {
+        builder.out
+    })
+}
+
+/// Whether the document has a DOUBLE such as `1.0`. MySQL 5.7 prints it as `1`, so a load has stored an integer.
+pub(super) fn has_integral_double(document: &[u8]) -> bool {
+    tokens(document).any(|token| as_number(&document[token]).is_some_and(|number| number.ends_with(".0")))
+}
+
+/// Whether a written value is the result of [`expression`].
+pub(super) fn is_expression(value: &[u8]) -> bool {
+    value.starts_with(b"JSON_")
+}
+
+/// Parses a document for a comparison. Numbers become strings of all their digits, so that none is rounded.
+pub(super) fn comparable(document: &[u8]) -> Option<Json> {
+    let (mut text, mut copied) = (Vec::with_capacity(document.len() * 2), 0);
+    for token in tokens(document) {
+        text.extend_from_slice(&document[copied..token.start]);
+        copied = token.end;
+        let token = &document[token];
+        match (as_number(token), token.strip_prefix(b"\"")) {
+            (Some(number), _) => {
+                // A number with an exponent is a DOUBLE, of which several texts may exist.
+                let value = if has_exponent(number) {
+                    Decimal::of_double(number.parse().ok()?)
+                } else {
+                    Decimal::of(number)
+                }?;
+                let sign = if value.negative { "-" } else { "" };
+                text.extend_from_slice(format!("\"n{sign}{}e{}\"", value.digits, value.power).as_bytes());
+            }
+            (None, Some(string)) => {
+                text.extend_from_slice(b"\"s");
+                text.extend_from_slice(string);
+            }
+            (None, None) => text.extend_from_slice(token),
+        }
+    }
+    serde_json::from_slice(&text).ok()
+}
+
+/// Yields the strings, numbers, words and brackets of a document.
+fn tokens(document: &[u8]) -> impl Iterator<Item = Range<usize>> {
+    let is_separator = |byte: u8| byte.is_ascii_whitespace() || matches!(byte, b',' | b':');
+    let is_bracket = |byte: u8| matches!(byte, b'[' | b']' | b'{' | b'}');
+    let mut at = 0;
+    std::iter::from_fn(move || {
+        while is_separator(*document.get(at)?) {
+            at += 1;
+        }
+        let start = at;
+        at += 1;
+        if document[start] == b'"' {
+            while let Some(&byte) = document.get(at) {
+                at += if byte == b'\\' { 2 } else { 1 };
+                if byte == b'"' {
+                    break;
+                }
+            }
+            at = at.min(document.len());
+        } else if !is_bracket(document[start]) {
+            while document.get(at).is_some_and(|&byte| !is_separator(byte) && !is_bracket(byte)) {
+                at += 1;
+            }
+        }
+        Some(start..at)
+    })
+}
+
+fn as_number(token: &[u8]) -> Option<&str> {
+    matches!(token.first()?, b'-' | b'0'..=b'9').then(|| std::str::from_utf8(token).ok())?
+}
+
+fn has_exponent(number: &str) -> bool {
+    number.contains(['e', 'E'])
+}
+
+fn is_integer(number: &str) -> bool {
+    number.parse::<i64>().is_ok() || number.parse::<u64>().is_ok()
+}
+
+/// Returns the digits before the point, the digits after it, and the power of ten of the last digit.
+fn split(number: &str) -> Option<(&str, &str, i64)> {
+    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
+    let mantissa = mantissa.trim_start_matches('-');
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    Some((whole, fraction, i64::from(exponent.parse::<i32>().ok()?) - i64::try_from(fraction.len()).ok()?))
+}
+
+fn is_parsed_exactly(number: &str) -> bool {
+    is_integer(number)
+        || split(number).is_some_and(|(whole, fraction, power)| {
+            let digits = whole.bytes().chain(fraction.bytes()).skip_while(|digit| *digit == b'0').count();
+            digits <= EXACT_DIGITS && power.unsigned_abs() <= EXACT_POWER
+        })
+}
+
+/// A number in a form that is equal for equal values.
+#[derive(Default, PartialEq)]
+struct Decimal {
+    negative: bool,
+    digits: String,
+    power: i64,
+}
+
+impl Decimal {
+    fn of(number: &str) -> Option<Self> {
+        let (whole, fraction, power) = split(number)?;
+        let all = format!("{whole}{fraction}");
+        let digits = all.trim_matches('0');
+        if digits.is_empty() {
+            return Some(Self::default());
+        }
+        let zeros = i64::try_from(all.len() - all.trim_end_matches('0').len()).ok()?;
+        Some(Self { negative: number.starts_with('-'), digits: digits.to_owned(), power: power + zeros })
+    }
+
+    /// The shortest decimal number that identifies the DOUBLE, as the servers print it.
+    fn of_double(value: f64) -> Option<Self> {
+        Self::of(&format!("{value:e}"))
+    }
+}
+
+/// Returns the SQL literal of a number: an integer, a DECIMAL if no DOUBLE has these digits, or a DOUBLE.
+fn literal(number: &str) -> Option<String> {
+    if is_integer(number) {
+        return Some(number.to_owned());
+    }
+    let double = number.parse::<f64>().ok().filter(|value| value.is_finite())?;
+    let (whole, fraction, _) = split(number)?;
+    let is_decimal = !has_exponent(number)
+        && whole.len() + fraction.len() <= MAX_DECIMAL_DIGITS
+        && fraction.len() <= MAX_DECIMAL_SCALE
+        && Decimal::of(number) != Decimal::of_double(double);
+    Some(if is_decimal { number.to_owned() } else { format!("{double:e}") })
+}
+
+struct Builder<'d, T> {
+    document: &'d [u8],
+    tokens: T,
+    out: Vec<u8>,
+}
+
+impl<T: Iterator<Item = Range<usize>>> Builder<'_, T> {
+    /// Writes the value that begins with the token `first`. Returns whether the JSON parser would read it exactly.
+    fn value(&mut self, first: Range<usize>, depth: usize) -> Option<bool> {
+        let token = &self.document[first.clone()];
+        match token {
+            b"[" | b"{" => return self.container(first.start, depth + 1),
+            [b'"', ..] => {
+                push_characters(&mut self.out, serde_json::from_slice::<String>(token).ok()?.as_bytes())
+            }
+            b"true" | b"false" | b"null" => self.out.extend_from_slice(token),
+            _ => {
+                let number = as_number(token)?;
+                self.out.extend_from_slice(literal(number)?.as_bytes());
+                return Some(is_parsed_exactly(number));
+            }
+        }
+        Some(true)
+    }
+
+    fn container(&mut self, start: usize, depth: usize) -> Option<bool> {
+        if depth > MAX_DEPTH {
+            return None;
+        }
+        let written = self.out.len();
+        self.out.extend_from_slice(if self.document[start] == b'[' {
+            b"JSON_ARRAY(".as_slice()
+        } else {
+            b"JSON_OBJECT("
+        });
+        let (mut exact, mut first) = (true, true);
+        // Keys and values alternate, as the arguments of JSON_OBJECT do.
+        let end = loop {
+            let token = self.tokens.next()?;
+            if matches!(self.document[token.start], b']' | b'}') {
+                break token.end;
+            }
+            if !std::mem::take(&mut first) {
+                self.out.push(b',');
+            }
+            exact &= self.value(token, depth)?;
+        };
+        if exact {
+            // The server parses text faster than it evaluates functions.
+            self.out.truncate(written);
+            self.out.extend_from_slice(b"JSON_EXTRACT(");
+            push_characters(&mut self.out, &self.document[start..end]);
+            self.out.extend_from_slice(b",_utf8mb4'$'");
+        }
+        self.out.push(b')');
+        Some(exact)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written(document: &str) -> Option<String> {
+        expression(document.as_bytes()).map(|sql| String::from_utf8(sql).unwrap())
+    }
+
+    #[test]
+    fn only_documents_with_long_numbers_become_expressions() {
+        for text in [
+            r#"{"a": [1.5, -7, 18446744073709551615, 1e22], "25.529404008730594": true}"#,
+            "[1e300",
+            "1e300 1",
+        ] {
+            assert_eq!(written(text), None, "{text}");
+        }
+        assert_eq!(
+            written(r#"{"a\"": [25.529404008730594, null, 1.5], "b": [1], "c": 0.12345678901234567890}"#)
+                .unwrap(),
+            "JSON_OBJECT(_utf8mb4'a\"',JSON_ARRAY(2.5529404008730594e1,null,1.5e0),\
+             _utf8mb4'b',JSON_EXTRACT(_utf8mb4'[1]',_utf8mb4'$'),_utf8mb4'c',0.12345678901234567890)"
+        );
+        assert_eq!(written("1e300").unwrap(), "JSON_EXTRACT(JSON_ARRAY(1e300),_utf8mb4'$[0]')");
+        assert_eq!(written(&format!("{}1e300{}", "[".repeat(10_000), "]".repeat(10_000))), None);
+    }
+}

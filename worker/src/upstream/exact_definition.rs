@@ -1,0 +1,238 @@
+//! Recovers the ENUM and SET members and the defaults that `SHOW CREATE TABLE` prints with `?`.
+//!
+//! Servers convert definitions to utf8mb3, which has no supplementary characters such as emoji. `information_schema`
+//! has the same loss. FLOAT defaults are rounded to six digits, and are recovered here too.
+//!
+//! The queries here need only the SELECT privilege, and write nothing.
+use std::{collections::BTreeMap, ops::Range};
+
+use dm_dial::Query as _;
+use dm_schema::{
+    Column, SqlMode, TableDefaults, TableModel, TableName, TypeKind,
+    lex::{Token, TokenKind, tokenize},
+    quote_identifier, quote_string,
+};
+use mysql_async::{Conn, Error, Result};
+
+/// The character sets with values that utf8mb3 cannot represent.
+const LOSSY_CHARSETS: [&str; 6] = ["utf8mb4", "utf16", "utf16le", "utf32", "gb18030", "binary"];
+/// The number of rows that are searched for members on MySQL 5.7.
+const MAX_SAMPLED_ROWS: u32 = 1_000_000;
+const SYNTAX_ERROR: u16 = 1064;
+
+/// A table's definition with the true values in place of `?`.
+pub struct ExactDefinition {
+    pub create: String,
+    /// The columns that are left as printed, because the server does not reveal what a `?` in them stands for.
+    pub unreadable: Vec<String>,
+}
+
+/// A string literal of a definition that may not be the true value.
+struct Suspect {
+    span: Range<usize>,
+    printed: String,
+    /// The member's number from 1, or `None` for the default.
+    member: Option<u32>,
+}
+
+/// Repairs the `printed` definition of `table`. Only members and defaults with `?`, and FLOAT defaults, cost a query.
+pub async fn exact_definition(conn: &mut Conn, table: &TableName, printed: &str) -> Result<ExactDefinition> {
+    let mut exact = ExactDefinition { create: printed.to_owned(), unreadable: Vec::new() };
+    // From the end, so that the positions of the other literals stay valid.
+    for (column, suspects) in suspects(table, printed).into_iter().rev() {
+        match true_literals(conn, table, &column, &suspects).await? {
+            Some(literals) => {
+                for (suspect, literal) in suspects.into_iter().zip(literals).rev() {
+                    exact.create.replace_range(suspect.span, &literal);
+                }
+            }
+            None => exact.unreadable.insert(0, column.name),
+        }
+    }
+    Ok(exact)
+}
+
+/// Returns nothing for a definition that does not parse: its caller parses it too, and reports the error.
+fn suspects(table: &TableName, create: &str) -> Vec<(Column, Vec<Suspect>)> {
+    if !create.contains('?') && !create.contains("` float") {
+        return Vec::new();
+    }
+    let model =
+        TableModel::parse_create(create, SqlMode::default(), &table.schema, &TableDefaults::default());
+    let (Ok(model), Ok(tokens)) = (model, tokenize(create, SqlMode::default())) else { return Vec::new() };
+    let body = tokens.iter().position(|token| token.is_punct('(')).map_or(tokens.len(), |at| at + 1);
+    let mut depth = 0;
+    let items = tokens[body..].split(|token| {
+        depth += i32::from(token.is_punct('(')) - i32::from(token.is_punct(')'));
+        depth == 0 && token.is_punct(',')
+    });
+    // The columns are the first items of the list.
+    let columns = model.columns.into_iter().zip(items);
+    columns
+        .filter(|(column, _)| {
+            is_float(column)
+                || column.charset.as_deref().is_some_and(|charset| LOSSY_CHARSETS.contains(&charset))
+        })
+        .map(|(column, item)| {
+            let found = suspects_of(&column, item);
+            (column, found)
+        })
+        .filter(|(_, found)| !found.is_empty())
+        .collect()
+}
+
+/// FLOAT(M,D) is printed with all its digits.
+fn is_float(column: &Column) -> bool {
+    column.ty.kind == TypeKind::Float && column.ty.decimals.is_none()
+}
+
+fn suspects_of(column: &Column, item: &[Token<'_>]) -> Vec<Suspect> {
+    // The item begins with the name, the type and a parenthesis. Commas separate the members.
+    let members = item.iter().skip(3).step_by(2).take(column.ty.labels.len()).zip((1..).map(Some));
+    // The defaults of TEXT columns are expressions, which servers print exactly.
+    let is_converted = matches!(
+        column.ty.kind,
+        TypeKind::Char | TypeKind::VarChar | TypeKind::Enum | TypeKind::Set | TypeKind::Float
+    );
+    let mut from_default = item.iter().skip_while(|token| !token.is_word("DEFAULT")).skip(1);
+    let default =
+        from_default.find(|token| !token.is_punct('-')).filter(|_| is_converted).map(|token| (token, None));
+    let suspect = |(token, member): (&Token<'_>, Option<u32>)| {
+        // MariaDB prints numbers without quotes.
+        let number = (is_float(column) && token.kind == TokenKind::Number).then_some(token.text.into());
+        let printed = token.string_value().or(number)?.into_owned();
+        let is_suspect = if is_float(column) { printed != "0" } else { printed.contains('?') };
+        is_suspect.then_some(Suspect { span: token.start..token.end, printed, member })
+    };
+    members.chain(default).filter_map(suspect).collect()
+}
+
+/// Returns a literal for each suspect, or `None` if one of them cannot be read.
+async fn true_literals(
+    conn: &mut Conn,
+    table: &TableName,
+    column: &Column,
+    suspects: &[Suspect],
+) -> Result<Option<Vec<String>>> {
+    let reader = ColumnReader::new(table, column);
+    if is_float(column) {
+        let value =
+            reader.default(conn).await?.and_then(|text| String::from_utf8(text).ok()?.parse::<f64>().ok());
+        return Ok(Some(suspects.iter().filter_map(|suspect| suspect.float_literal(value?)).collect()));
+    }
+    let numbers: Vec<u32> = suspects.iter().filter_map(|suspect| suspect.member).collect();
+    let mut members = BTreeMap::new();
+    if !numbers.is_empty() {
+        members = reader.members_by_number(conn, &numbers).await?;
+        let is_known = |suspect: &Suspect| {
+            suspect.member.is_none_or(|n| members.get(&n).is_some_and(|value| suspect.may_be(value)))
+        };
+        if !suspects.iter().all(is_known) {
+            members = reader.members_in_rows(conn).await?;
+        }
+    }
+    let mut literals = Vec::new();
+    for suspect in suspects {
+        let value = match suspect.member {
+            Some(number) => members.remove(&number),
+            None => reader.default(conn).await?,
+        };
+        let Some(value) = value.filter(|value| suspect.may_be(value)) else { return Ok(None) };
+        literals.push(match std::str::from_utf8(&value) {
+            Ok(text) => quote_string(text),
+            Err(_) => {
+                format!("X'{}'", value.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>().concat())
+            }
+        });
+    }
+    Ok(Some(literals))
+}
+
+impl Suspect {
+    /// Returns the literal of a FLOAT default, or `None` if the printed one is exact.
+    fn float_literal(&self, value: f64) -> Option<String> {
+        let printed = f64::from(self.printed.parse::<f32>().ok()?);
+        // The sign of an unquoted number is a token of its own, and stays where it is.
+        let value = value.copysign(printed);
+        (value.to_bits() != printed.to_bits()).then(|| format!("{value:e}"))
+    }
+
+    /// Guards against a server version on which a query of [`ColumnReader`] returns something else, such as the number.
+    fn may_be(&self, value: &[u8]) -> bool {
+        let is_kept = |byte: &&u8| byte.is_ascii() && **byte != b'?';
+        !value.is_empty() && value.iter().filter(is_kept).eq(self.printed.as_bytes().iter().filter(is_kept))
+    }
+}
+
+/// Queries for the values of one column. Each names the column `v` in a derived table.
+struct ColumnReader {
+    table: String,
+    column: String,
+    is_set: bool,
+    /// The expression for `v` as UTF-8, as its bytes in a binary column, or as a DOUBLE.
+    value: &'static str,
+}
+
+impl ColumnReader {
+    fn new(table: &TableName, column: &Column) -> Self {
+        let is_binary = column.charset.as_deref() == Some("binary");
+        Self {
+            table: table.quoted(),
+            column: quote_identifier(&column.name),
+            is_set: column.ty.kind == TypeKind::Set,
+            value: if is_float(column) {
+                "(v * 1e0)"
+            } else if is_binary {
+                "CAST(v AS BINARY)"
+            } else {
+                "CAST(CONVERT(v USING utf8mb4) AS BINARY)"
+            },
+        }
+    }
+
+    /// The column of a recursive CTE takes its type from the nonrecursive part, so the server converts the numbers of the
+    /// recursive part to members. MySQL keeps the ENUM type only if a NULL comes first. Returns nothing on MySQL 5.7.
+    async fn members_by_number(&self, conn: &mut Conn, numbers: &[u32]) -> Result<BTreeMap<u32, Vec<u8>>> {
+        let Self { table, column, value, .. } = self;
+        let numbers = numbers.iter().map(|n| format!("SELECT {n} n")).collect::<Vec<_>>().join(" UNION ALL ");
+        let stored = if self.is_set { "1 << (wanted.n - 1)" } else { "wanted.n" };
+        let sql = format!(
+            "WITH RECURSIVE members (n, v) AS (SELECT 0, NULL UNION ALL SELECT 0, {column} FROM {table} WHERE FALSE \
+             UNION ALL SELECT wanted.n, {stored} FROM members, ({numbers}) wanted WHERE members.n = 0) \
+             SELECT n, {value} FROM members WHERE v IS NOT NULL"
+        );
+        match conn.query::<(u32, Vec<u8>), _>(sql).await {
+            Err(Error::Server(error)) if error.code == SYNTAX_ERROR => Ok(BTreeMap::new()),
+            rows => Ok(rows?.into_iter().collect()),
+        }
+    }
+
+    /// Returns the members that the table's first rows use.
+    async fn members_in_rows(&self, conn: &mut Conn) -> Result<BTreeMap<u32, Vec<u8>>> {
+        let Self { table, column, value, .. } = self;
+        let sql = format!(
+            "SELECT DISTINCT CAST(v AS UNSIGNED), {value} FROM (SELECT {column} v FROM {table} LIMIT {MAX_SAMPLED_ROWS}) sample \
+             WHERE v IS NOT NULL"
+        );
+        let mut members = BTreeMap::new();
+        for (number, text) in conn.query::<(u64, Vec<u8>), _>(sql).await? {
+            if self.is_set {
+                let numbers = (1..=u64::BITS).filter(|n| number >> (n - 1) & 1 == 1);
+                members.extend(numbers.zip(text.split(|byte| *byte == b',').map(<[u8]>::to_vec)));
+            } else {
+                members.extend(u32::try_from(number).ok().map(|number| (number, text)));
+            }
+        }
+        Ok(members)
+    }
+
+    /// `DEFAULT()` needs a row. The outer join provides one for an empty table, and LIMIT has it materialized.
+    async fn default(&self, conn: &mut Conn) -> Result<Option<Vec<u8>>> {
+        let Self { table, column, value, .. } = self;
+        let sql = format!(
+            "SELECT {} FROM (SELECT t.{column} v FROM (SELECT 1) one_row LEFT JOIN {table} t ON FALSE LIMIT 1) sample",
+            value.replacen("(v ", "(DEFAULT(v) ", 1)
+        );
+        Ok(conn.query_first::<Option<Vec<u8>>, _>(sql).await?.flatten())
+    }
+}
