@@ -6,7 +6,9 @@ pub mod database;
 pub mod desired;
 pub mod downstream;
 pub mod failure;
+pub mod guards;
 pub mod metrics;
+pub mod privileges;
 pub mod runtime;
 pub mod server;
 #[cfg(feature = "simulation")]

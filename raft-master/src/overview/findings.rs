@@ -70,6 +70,10 @@ pub fn of_subtask(view: &SubtaskView, report: Option<&SubtaskReport>) -> Vec<Fin
         let summary = format!("the validation of {it} does not get on, and tries again");
         found.push(with_error(finding(Severity::Warning, "validation-error", summary), error.clone()));
     }
+    for risk in report.iter().flat_map(|report| &report.findings) {
+        let summary = format!("{it}: a check found a risk to the data (code {})", risk.code);
+        found.push(with_error(finding(Severity::Warning, "task-finding", summary), risk.clone().into()));
+    }
     if let Some(missed) = report.and_then(|r| r.sync.as_ref()).map(|s| s.rows_missed).filter(|n| *n > 0) {
         let summary = format!("{it}: changes have not found their row at the target ({missed})");
         let advice = "Somebody else may write to these tables at the target. The worker's log names them.";

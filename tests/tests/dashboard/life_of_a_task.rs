@@ -90,6 +90,8 @@ async fn fill_form(browser: &Browser, target: &Database) -> Result<()> {
     let own = "source-id: shop-1\n  loader: {max-rows-per-second: 200}\n  validator-config-name: quick";
     let file = file.as_str().unwrap().replace("source-id: shop-1", own);
     ensure!(file.contains(own), "{file}");
+    // A later step corrupts a row with a trigger on the target.
+    let file = format!("{file}ignore-checking-items: [target_triggers]\n");
     browser
         .fill(
             "File",

@@ -104,7 +104,10 @@ async fn a_sound_cluster_has_no_finding_and_each_fault_has_its_own() -> Result<(
         || Database::start(Flavor::MariaDb, DatabaseOptions { flush: Flush::Durable, ..Default::default() });
     let (cluster, source, target) = tokio::try_join!(Cluster::start_with(options), durable(), durable())?;
     let mut scene = Scene { cluster, source, target };
-    scene.source.create_user("dm", PASSWORD, "SELECT, RELOAD, REPLICATION SLAVE, BINLOG MONITOR").await?;
+    scene
+        .source
+        .create_user("dm", PASSWORD, "SELECT, TRIGGER, EVENT, RELOAD, REPLICATION SLAVE, BINLOG MONITOR")
+        .await?;
     scene
         .source
         .run(&[

@@ -4,8 +4,8 @@ use dm_proto::{
     error::{Code, Scope},
 };
 
-use super::{Items, grants::Grants};
-use crate::{failure::Failure, upstream::SourceIdentity};
+use super::Items;
+use crate::{failure::Failure, privileges::Grants, upstream::SourceIdentity};
 
 const ITEM: &str = "dump_lock";
 const EVERYTHING: &[&str] = &["RELOAD", "FLUSH_TABLES"];

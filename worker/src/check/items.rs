@@ -48,6 +48,13 @@ impl Items {
         });
     }
 
+    /// Records an error as a warning.
+    pub fn warn_of(&mut self, name: &str, failure: &Failure) {
+        let error = &failure.error;
+        let cause = if error.raw_cause.is_empty() { String::new() } else { format!(": {}", error.raw_cause) };
+        self.warn(name, format!("{}{cause}", error.message), error.workaround.to_string());
+    }
+
     /// A rule decides something at this source. Others may share it, and have nothing for it.
     pub fn used(&mut self, name: &str, rule: String) {
         self.pass(name);

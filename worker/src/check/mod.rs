@@ -9,11 +9,13 @@ mod definitions;
 mod dump_lock;
 pub mod examine;
 mod expressions;
-mod grants;
+mod hazards;
 mod ignored;
 mod items;
 pub mod listing;
+mod load_privileges;
 mod loops;
+mod other_objects;
 mod profile;
 mod sequences;
 mod session;
@@ -89,6 +91,9 @@ async fn check(request: &CheckRequest, found: &CheckedTarget, items: &mut Items)
     }
     if subtask.task_mode == TaskMode::Dump {
         // Nothing is written to the target, which may not be there.
+        if let Some(conn) = &mut checked {
+            hazards::check(&subtask, false, conn, None, items).await;
+        }
         return ignored::apply(&subtask.ignore_checks, items);
     }
     // On connections of their own, and so side by side.
@@ -105,12 +110,15 @@ async fn check(request: &CheckRequest, found: &CheckedTarget, items: &mut Items)
     let reached = async { of_server.await.ok_or(()) };
     let beside = async { Ok(tokio::join!(session, Box::pin(profile)).1) };
     // A target that can't be reached is told once, and at once.
-    let (target, profile) = tokio::try_join!(Box::pin(reached), beside).ok().unzip();
+    let (mut target, profile) = tokio::try_join!(Box::pin(reached), beside).ok().unzip();
     let profile = profile.flatten();
     found.set(&subtask, profile.clone());
     if target.is_some() {
         items.append(of_session);
         items.append(of_profile);
+    }
+    if let (Some((target, ..)), TaskMode::Load) = (&mut target, subtask.task_mode) {
+        hazards::check_load_from_files(&subtask, target, items).await;
     }
     // The source need not have what is in the files.
     if let (Some(mut conn), Some((mut target, has_checkpoint, readable)), false) =
@@ -126,6 +134,7 @@ async fn check(request: &CheckRequest, found: &CheckedTarget, items: &mut Items)
         let profile = profile.unwrap_or_default();
         loops::check(request, &subtask, goes_on, &mut conn, &mut target, items).await;
         tables::check(&subtask, &profile, goes_on, &mut conn, &mut target, items).await;
+        hazards::check(&subtask, goes_on, &mut conn, Some(&mut target), items).await;
         definitions::check(&source, &subtask, &profile, goes_on, &mut conn, &mut target, items).await;
         start_point::check(request, &source, &subtask, goes_on, &mut conn, items).await;
         if let Some(failure) = readable.err().filter(|_| !request.begins_anew) {

@@ -7,9 +7,10 @@ use dm_proto::{
 use dm_schema::quote_string;
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::{Items, dump_lock, grants::Grants};
+use super::{Items, dump_lock};
 use crate::{
     failure::{Failure, from_mysql},
+    privileges::Grants,
     upstream::{self, SourceIdentity, can_log_in},
 };
 

@@ -5,10 +5,11 @@ use dm_proto::{
 };
 use mysql_async::{Conn, prelude::Queryable};
 
-use super::{Items, grants::Grants};
+use super::Items;
 use crate::{
     downstream,
     failure::{Failure, from_mysql},
+    privileges::Grants,
 };
 
 /// Gives the connection for further checks when the target could be reached.

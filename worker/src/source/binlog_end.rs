@@ -26,6 +26,9 @@ const KEEP: Duration = Duration::from_secs(10);
 const DEADLINE: Duration = Duration::from_secs(5);
 /// Subtasks that follow closely may take so long to apply what the source had when it was asked.
 const CATCH_UP: Duration = Duration::from_millis(120);
+/// An answer waits for the guards as long as their last check took, up to this limit, plus the slack.
+const MAX_GUARD_TIME: Duration = Duration::from_secs(1);
+const GUARD_SLACK: Duration = Duration::from_millis(100);
 const STEP: Duration = Duration::from_millis(5);
 
 /// Asks while the source is bound here and a subtask follows it, or has followed it.
@@ -72,7 +75,10 @@ async fn ask_for_ever(
                 },
                 Err(failure) => Err(failure.to_string()),
             };
-            tell(questions, &subtasks, answer, begun.elapsed());
+            // The master waits according to the duration of the last answer, so that duration includes the guards.
+            let guard_time = subtasks.iter().map(|s| s.guards.check_duration()).max().unwrap_or_default();
+            let guard_time = guard_time.min(MAX_GUARD_TIME);
+            tell(questions, &subtasks, answer, begun.elapsed() + guard_time);
             for subtask in &subtasks {
                 // The units of paused tasks do not show it.
                 process.metrics.sync.of(subtask.task(), source_id).show(&subtask.sync);
@@ -80,6 +86,16 @@ async fn ask_for_ever(
             if wanted {
                 last = Instant::now();
                 caught_up(&subtasks).await;
+            }
+            let asked_at = Instant::now();
+            let at_end: Vec<&SubtaskStatus> = subtasks
+                .iter()
+                .map(Arc::as_ref)
+                .filter(|s| s.stage() == Stage::Running && s.sync.has_reached_end())
+                .collect();
+            at_end.iter().for_each(|s| s.guards.request_check());
+            if wanted {
+                guards_checked(&at_end, asked_at, guard_time).await;
             }
             next = Instant::now() + EVERY;
         }
@@ -120,6 +136,18 @@ async fn caught_up(subtasks: &[Arc<SubtaskStatus>]) {
     let until = Instant::now() + CATCH_UP;
     let close = |s: &&Arc<SubtaskStatus>| s.stage() == Stage::Running && s.sync.lag_seconds() <= 1;
     while Instant::now() < until && subtasks.iter().filter(close).any(|s| !s.sync.has_reached_end()) {
+        tokio::time::sleep(STEP).await;
+    }
+}
+
+/// Waits for the checks that were requested at `asked_at`. If the binlog has not grown since an earlier check, a slow
+/// target does not delay the answer beyond the slack.
+async fn guards_checked(subtasks: &[&SubtaskStatus], asked_at: Instant, guard_time: Duration) {
+    let is_pending = |s: &&SubtaskStatus| {
+        let limit = if s.sync.awaits_guard_check() { GUARD_SLACK + guard_time } else { GUARD_SLACK };
+        asked_at.elapsed() < limit && !s.guards.has_checked_since(asked_at)
+    };
+    while subtasks.iter().any(is_pending) {
         tokio::time::sleep(STEP).await;
     }
 }

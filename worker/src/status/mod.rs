@@ -2,6 +2,7 @@
 mod binlog_end;
 mod change_signal;
 mod definition_call;
+mod guards;
 mod needed_binlog;
 mod rate;
 mod registry;
@@ -12,6 +13,7 @@ mod sync;
 pub use binlog_end::BinlogEndQuestions;
 pub use change_signal::ChangeSignal;
 pub use definition_call::DefinitionCall;
+pub use guards::{DdlCounts, GuardState};
 pub use needed_binlog::NeededBinlog;
 pub use registry::Statuses;
 pub use relay::RelayStatus;

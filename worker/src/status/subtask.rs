@@ -11,7 +11,7 @@ use dm_proto::worker::{
 };
 use tracing::warn;
 
-use super::{ChangeSignal, NeededBinlog, SyncStats};
+use super::{ChangeSignal, GuardState, NeededBinlog, SyncStats};
 use crate::{
     desired::Desired,
     failure::{Failure, Next},
@@ -56,12 +56,19 @@ pub struct SubtaskStatus {
     changes: ChangeSignal,
     /// Progress of the sync unit, read whenever a report is made.
     pub sync: SyncStats,
+    pub guards: GuardState,
 }
 
 impl SubtaskStatus {
     pub fn new(task: &str, changes: ChangeSignal) -> Self {
         let state = State { stage: Stage::New, ..State::default() };
-        Self { task: task.to_owned(), state: Mutex::new(state), changes, sync: SyncStats::default() }
+        Self {
+            task: task.to_owned(),
+            state: Mutex::new(state),
+            changes,
+            sync: SyncStats::default(),
+            guards: GuardState::default(),
+        }
     }
 
     pub fn task(&self) -> &str {
@@ -150,6 +157,10 @@ impl SubtaskStatus {
             }
             self.changes.notify();
         }
+    }
+
+    pub fn has_findings(&self, check: &str) -> bool {
+        self.lock().findings.get(check).is_some_and(|findings| !findings.is_empty())
     }
 
     /// With commands that can be typed as they stand.

@@ -38,6 +38,12 @@ struct State {
     server: String,
     /// Where the source's binlog ended when it was asked last.
     end: Option<Arc<SourceEnd>>,
+    /// `synced` needs a guard check that began after the end of the binlog was applied.
+    needs_guard_check: bool,
+    /// The last end of the binlog that has had such a check.
+    guarded_end: Option<Arc<SourceEnd>>,
+    /// The target may have wrong rows, so the task is never `synced`.
+    synced_withheld: bool,
     /// When nothing was left to apply, as far as was known.
     level_at: Option<Instant>,
     events: u64,
@@ -216,6 +222,44 @@ impl SyncStats {
         self.lock().has_reached_end()
     }
 
+    /// Returns the source's last known end of the binlog if everything up to it is applied.
+    pub fn reached_end(&self) -> Option<Arc<SourceEnd>> {
+        let s = self.lock();
+        s.end.clone().filter(|_| s.has_reached_end())
+    }
+
+    pub fn require_guard_checks(&self, required: bool) {
+        self.lock().needs_guard_check = required;
+    }
+
+    /// Records a guard check that found nothing. `end` was reached before the check began.
+    pub fn set_guarded_end(&self, end: Option<Arc<SourceEnd>>) {
+        if end.is_some() {
+            self.lock().guarded_end = end;
+        }
+    }
+
+    /// Whether only a guard check keeps the task from being `synced`.
+    pub fn awaits_guard_check(&self) -> bool {
+        let s = self.lock();
+        s.has_reached_end() && !s.is_end_guarded()
+    }
+
+    pub fn withhold_synced(&self) {
+        self.lock().synced_withheld = true;
+    }
+
+    /// The number of row changes that the stream has read for the target.
+    pub fn rows_read(&self) -> u64 {
+        self.lock().rows
+    }
+
+    /// The same number, if all of these changes are applied.
+    pub fn rows_read_if_idle(&self) -> Option<u64> {
+        let s = self.lock();
+        (s.marks.is_empty() && s.batch.is_none() && s.open.is_none()).then_some(s.rows)
+    }
+
     pub fn set_blocking_ddl(&self, sql: &str) {
         self.lock().blocking_ddl = sql.to_owned();
     }
@@ -250,6 +294,7 @@ impl SyncStats {
         let recent_rps = s.row_rate.per_second(now, rows);
         let reached_end = s.has_reached_end();
         let synced = s.idle() && (s.end.is_none() || reached_end);
+        let trusted = !s.synced_withheld && s.is_end_guarded();
         let uptime = s.started.map_or(1, |at| at.elapsed().as_secs().max(1));
         let applied_gtids = s.low.as_ref().map(gtids).unwrap_or_default();
         let source = s.source_end();
@@ -275,8 +320,8 @@ impl SyncStats {
             recent_tps,
             total_rps: Some(rows / uptime),
             recent_rps: Some(recent_rps),
-            synced,
-            reached_end,
+            synced: synced && trusted,
+            reached_end: reached_end && trusted,
             seconds_behind: s.behind(),
             receive_lag_seconds: if synced || s.received_timestamp == 0 {
                 0
@@ -337,6 +382,13 @@ impl State {
     fn has_reached_end(&self) -> bool {
         let Some(end) = &self.end else { return false };
         (end.server == self.server && self.has_applied(&end.position)) || self.has_executed(&end.gtids)
+    }
+
+    fn is_end_guarded(&self) -> bool {
+        let Some(end) = self.end.as_ref().filter(|_| self.needs_guard_check) else { return true };
+        self.guarded_end
+            .as_ref()
+            .is_some_and(|guarded| guarded.server == end.server && guarded.position == end.position)
     }
 
     /// Also what another server of the same transactions has.

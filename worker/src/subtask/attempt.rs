@@ -1,5 +1,5 @@
 //! One attempt: from the files and the servers to a running unit.
-use std::{future::pending, sync::Arc};
+use std::{future::pending, sync::Arc, time::Duration};
 
 use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskConfig, TaskMode},
@@ -20,6 +20,7 @@ use crate::{
     database::Reading,
     desired::Desired,
     failure::{Failure, Next},
+    guards::Watch,
     status::{NeededBinlog, SubtaskStatus},
     unit::{
         Unit, UnitEnd,
@@ -32,6 +33,9 @@ use crate::{
     },
     upstream::{self, SourceIdentity, takes_start_time},
 };
+
+/// A pause waits at most this long for the last check of the guards.
+const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Everything one attempt starts from.
 pub struct Attempt {
@@ -152,7 +156,8 @@ impl Attempt {
             status: Arc::clone(&self.status),
             lessons: Arc::clone(&self.lessons),
             desired: self.changes.clone(),
-            drain: self.drain.clone(),
+            // A child token, so that a guard can drain the unit.
+            drain: self.drain.child_token(),
         })
     }
 
@@ -363,10 +368,24 @@ impl Attempt {
             executed = %resume.executed, "unit starts"
         );
         self.status.set_unit(unit.name());
+        let watch = match self.until_drained(Box::pin(start_watch(context, unit.name() == "Sync"))).await {
+            Ok(watch) => watch.flatten(),
+            Err(failure) => {
+                if let Err(error) = attachment.close().await {
+                    warn!(%error, "closing the connections of a unit that did not start");
+                }
+                return Err(failure);
+            }
+        };
         // In the other order, a report could show a running task with the previous error, which fails `resume-task`.
         self.status.set_failure(None);
         self.status.set_stage(Stage::Running);
-        match unit.run(context, attachment, resume).await {
+        let running = unit.run(context, attachment, resume);
+        let end = match watch {
+            Some(watch) => Box::pin(watched(context, watch, running)).await,
+            None => running.await,
+        };
+        match end {
             Err(failure) => Err(with_tables(failure, context).await),
             end => end,
         }
@@ -375,6 +394,42 @@ impl Attempt {
     fn target_error(&self, error: &TargetError) -> Failure {
         target_failure(&self.process, &self.task, &self.source_id, error)
     }
+}
+
+/// Returns `None` in a simulation, whose servers have no catalog.
+async fn start_watch(context: &SubtaskContext, streams: bool) -> Result<Option<Watch<'_>>, Failure> {
+    #[cfg(feature = "simulation")]
+    if crate::simulation::upstream().is_some() {
+        return Ok(None);
+    }
+    let mut watch = Watch::new(context, streams)?;
+    watch.start().await?;
+    Ok(Some(watch))
+}
+
+/// Runs a unit until it ends or a guard finds a hazard.
+async fn watched(
+    context: &SubtaskContext,
+    mut watch: Watch<'_>,
+    mut running: impl Future<Output = Result<UnitEnd, Failure>> + Unpin,
+) -> Result<UnitEnd, Failure> {
+    let end = tokio::select! {
+        end = &mut running => end?,
+        hazard = Box::pin(watch.until_hazard()) => {
+            context.drain.cancel();
+            if let Err(error) = running.await {
+                warn!(%error, "the unit failed while a guard was stopping it");
+            }
+            return Err(hazard);
+        }
+    };
+    let finishing = Box::pin(watch.finish());
+    match end {
+        UnitEnd::Finished => finishing.await?,
+        // After a timeout the end of the binlog stays unchecked, and the task does not report `synced`.
+        UnitEnd::Drained => tokio::time::timeout(FINAL_CHECK_TIMEOUT, finishing).await.unwrap_or(Ok(()))?,
+    }
+    Ok(end)
 }
 
 fn sync_unit() -> Box<dyn Unit> {

@@ -61,7 +61,7 @@ pub use error::{TargetError, Verdict};
 pub use executed::{ExecutedSet, MariaDbExecuted, PositionExecuted, ResumePoint};
 pub use format::{FORMAT, check_format};
 pub use load::{ChunkState, LoadChunk, LoadState};
-pub use meta::{create_meta, foreign_owner};
+pub use meta::{GUARDED_TASK_COMMENT, create_meta, foreign_owner};
 pub use probe::{probe, probe_rows};
 pub use profile::{DdlTracking, Feature, Guard, Profile};
 pub use remove::remove_meta;

@@ -13,6 +13,9 @@ use crate::spec::{MAIN_STREAM, TargetSpec};
 /// Of columns in keys: none may take more than 767 bytes, which is all that MySQL 5.6, and tables in the format COMPACT, allow.
 const KEY: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
 const END: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+/// The comment of the lane table. A table without it comes from a release that did not check for triggers, events and
+/// lost cascades, and an upgrade must not stop such a task. Earlier releases ignore the comment.
+pub const GUARDED_TASK_COMMENT: &str = "raft-dm guards=1";
 
 /// Meta stage CREATING: creates database, tables and the bare lane -1 row (epoch 0) where they are missing; idempotent.
 /// Needs `may_create`; rows of another cluster become ours with `adopt` or `adopt_from`. They do so once: later that cluster may take them back in the
@@ -121,7 +124,8 @@ fn tables(names: &Names) -> [String; 5] {
             "CREATE TABLE IF NOT EXISTS {} (`source_id` VARCHAR(191) {KEY}, `stream` INT UNSIGNED NOT NULL, \
              `lane` INT NOT NULL, `cluster_id` VARCHAR(191) {KEY}, `epoch` BIGINT UNSIGNED NOT NULL, \
              `attempt` BIGINT UNSIGNED NOT NULL, `seq` BIGINT UNSIGNED NOT NULL, `generation` BIGINT UNSIGNED NOT NULL, \
-             `low` MEDIUMTEXT NOT NULL, `done` MEDIUMTEXT NOT NULL, PRIMARY KEY (`source_id`, `stream`, `lane`)) {END}",
+             `low` MEDIUMTEXT NOT NULL, `done` MEDIUMTEXT NOT NULL, PRIMARY KEY (`source_id`, `stream`, `lane`)) {END} \
+             COMMENT '{GUARDED_TASK_COMMENT}'",
             names.lane
         ),
         format!(

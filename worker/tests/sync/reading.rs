@@ -85,8 +85,7 @@ async fn late_and_others(scene: &Scene, tables: &[&str]) -> Result<()> {
     scene.resume(&leader).await?;
     scene.caught_up().await?;
     compare(scene, tables).await?;
-    // A trigger changes what is migrated, and nothing in the binlog says so. Only this optional privilege shows triggers.
-    scene.source.run(&["SET sql_log_bin = 0", "GRANT TRIGGER ON `%`.* TO dm_source"]).await?;
+    // A trigger changes what is migrated, and nothing in the binlog says so.
     scene
         .source
         .run(&[

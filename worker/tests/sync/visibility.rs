@@ -1,1 +1,277 @@
 //! Accounts that cannot see every object, and sources that do not log every change.
+use anyhow::{Context, Result};
+use dm_proto::{pb::Severity, worker::MetaStage};
+use dm_tests::{
+    Database, DatabaseOptions,
+    Server::{self, MariaDb, MySql57, MySql80, MySql84},
+    wait_until,
+};
+
+use crate::{
+    scene::{CAUGHT_UP, Scene, checked, rows},
+    target_automation::{
+        assert_item, assert_passes, doctor, runs_with_finding, stop_error, stops_without_synced,
+        until_synced, upgrade,
+    },
+};
+
+const ITEM: &str = "catalog_visibility";
+const SHOP: [&str; 3] = [
+    "CREATE DATABASE shop",
+    "CREATE TABLE shop.a (id INT PRIMARY KEY, v INT)",
+    "CREATE TABLE shop.b (id INT PRIMARY KEY, v INT)",
+];
+const REPLICATION: &str = "RELOAD, REPLICATION SLAVE, REPLICATION CLIENT";
+/// What the released versions documented for the target.
+const RELEASED_TARGET_PRIVILEGES: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, DROP, INDEX";
+
+fn select(scene: &mut Scene, list: &str) {
+    scene.with_rules("    block-allow-list: b\n", &format!("block-allow-list:\n  b: {{{list}}}\n"));
+}
+
+async fn unlogged(server: &Database, statements: &[&str]) -> Result<()> {
+    server.run(&[&["SET sql_log_bin = 0"], statements].concat()).await
+}
+
+/// Lets the task read the source with a new account.
+async fn read_as(scene: &mut Scene, user: &'static str, grants: &[&str]) -> Result<()> {
+    scene.source.create_user(user, scene.source.password(), REPLICATION).await?;
+    scene.source_user = user;
+    unlogged(&scene.source, grants).await
+}
+
+/// Executes the GRANT statement that a message advises.
+async fn follow_advice(server: &Database, advice: &str) -> Result<()> {
+    unlogged(server, &[advice.split('"').nth(1).context("no statement in the advice")?]).await
+}
+
+async fn shop(source: Server, target: Server) -> Result<Scene> {
+    let mut scene = Scene::start(source, target, true).await?;
+    scene.load_first();
+    select(&mut scene, "do-dbs: [shop]");
+    scene.source.run(&SHOP).await?;
+    Ok(scene)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_database_that_is_readable_only_in_part_fails_the_pre_check() -> Result<()> {
+    for server in [MariaDb, MySql57, MySql80] {
+        let mut scene = shop(server, MariaDb).await?;
+        for (user, grants) in [
+            ("nothing", &[][..]),
+            ("one_table", &["GRANT SELECT ON shop.a TO one_table"]),
+            (
+                "some_columns",
+                &["GRANT SELECT ON shop.a TO some_columns", "GRANT SELECT (id) ON shop.b TO some_columns"],
+            ),
+            // The server uses only the most specific database grant.
+            ("shadowed", &["GRANT SELECT ON `sh%`.* TO shadowed", "GRANT LOCK TABLES ON shop.* TO shadowed"]),
+        ] {
+            read_as(&mut scene, user, grants).await?;
+            let item = assert_item(&scene, ITEM, "failure", &["`shop`", user]).await?;
+            assert_eq!(item.error.context("no error")?.code, 51104);
+            follow_advice(&scene.source, &item.instruction).await?;
+            assert_passes(&scene, ITEM).await?;
+        }
+        read_as(&mut scene, "wild", &["GRANT SELECT ON `s_o%`.* TO wild"]).await?;
+        assert_passes(&scene, ITEM).await?;
+        select(&mut scene, "do-dbs: ['~op$']");
+        assert_item(&scene, ITEM, "warning", &["every database"]).await?;
+
+        read_as(
+            &mut scene,
+            "listed",
+            &["GRANT SELECT ON shop.a TO listed", "GRANT SELECT (id) ON shop.b TO listed"],
+        )
+        .await?;
+        select(&mut scene, "do-tables: [{db-name: shop, tbl-name: a}]");
+        assert_passes(&scene, ITEM).await?;
+        for (table, named) in [("b", "`shop`.`b`"), ("'a*'", "`shop`")] {
+            select(&mut scene, &format!("do-tables: [{{db-name: shop, tbl-name: {table}}}]"));
+            assert_item(&scene, ITEM, "failure", &[named]).await?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn roles_count_only_when_active_and_partial_revokes_hide_a_database() -> Result<()> {
+    for (server, activate) in
+        [(MariaDb, "SET DEFAULT ROLE r FOR member"), (MySql80, "SET DEFAULT ROLE r TO member")]
+    {
+        let mut scene = shop(server, MariaDb).await?;
+        read_as(&mut scene, "member", &["CREATE ROLE r", "GRANT SELECT ON shop.* TO r", "GRANT r TO member"])
+            .await?;
+        assert_item(&scene, ITEM, "failure", &["`shop`"]).await?;
+        unlogged(&scene.source, &[activate]).await?;
+        assert_passes(&scene, ITEM).await?;
+        if server == MySql80 {
+            let grants = [
+                "SET GLOBAL partial_revokes = ON",
+                "GRANT SELECT ON *.* TO most",
+                "REVOKE SELECT ON shop.* FROM most",
+            ];
+            read_as(&mut scene, "most", &grants).await?;
+            scene.with_rules("", "");
+            assert_item(&scene, ITEM, "failure", &["`shop`"]).await?;
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_grants_of_earlier_releases_start_a_task_with_findings() -> Result<()> {
+    let mut scene = shop(MySql57, MySql80).await?;
+    read_as(&mut scene, "released", &["GRANT SELECT ON shop.* TO released"]).await?;
+    scene.target.create_user("released", scene.target.password(), "USAGE").await?;
+    for schema in ["shop", "dm_meta"] {
+        scene.target.run(&[&format!("GRANT {RELEASED_TARGET_PRIVILEGES} ON {schema}.* TO released")]).await?;
+    }
+    scene.target_user = "released";
+    let items = checked(&scene).await?.items;
+    assert!(items.iter().all(|item| item.state != "failure"), "{items:?}");
+    assert_item(&scene, "other_objects", "warning", &["cannot see", "`shop`"]).await?;
+    assert_item(&scene, ITEM, "warning", &["cannot see the events of `shop` on the target"]).await?;
+    let item =
+        assert_item(&scene, ITEM, "warning", &["cannot see the triggers of `shop` on the target"]).await?;
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    runs_with_finding(&leader, "cannot see the triggers").await?;
+    until_synced(&scene).await?;
+
+    scene
+        .target
+        .run(&["CREATE TRIGGER shop.unseen BEFORE INSERT ON shop.a FOR EACH ROW SET NEW.v = 0"])
+        .await?;
+    runs_with_finding(&leader, "CREATE TRIGGER ran").await?;
+    follow_advice(&scene.target, &item.instruction).await?;
+    assert!(stop_error(&leader, 51102).await?.message.contains("unseen"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn views_triggers_routines_and_events_are_listed() -> Result<()> {
+    for server in [MariaDb, MySql57, MySql84] {
+        let scene = shop(server, MariaDb).await?;
+        scene.source.run(&["CREATE DATABASE other", "CREATE VIEW other.v AS SELECT 1"]).await?;
+        assert_passes(&scene, "other_objects").await?;
+        scene
+            .source
+            .run(&[
+                "CREATE VIEW shop.v AS SELECT * FROM shop.a",
+                "CREATE TRIGGER shop.tr BEFORE INSERT ON shop.a FOR EACH ROW SET NEW.v = 0",
+                "CREATE FUNCTION shop.f() RETURNS INT DETERMINISTIC RETURN 1",
+                "CREATE PROCEDURE shop.p() SELECT 1",
+                "CREATE EVENT shop.e ON SCHEDULE EVERY 1 DAY DISABLE DO DELETE FROM shop.a",
+            ])
+            .await?;
+        let list = "views `shop`.`v`; triggers `shop`.`tr`; stored routines `shop`.`f`, `shop`.`p`; events `shop`.`e`";
+        assert_item(&scene, "other_objects", "warning", &[list]).await?;
+        let found = doctor(&scene).await?;
+        let listed = found.iter().find(|finding| finding.kind == "other-objects").context("not listed")?;
+        assert!(listed.summary.contains(list) && listed.severity() == Severity::Notice, "{listed:?}");
+    }
+    Ok(())
+}
+
+const HEARTBEAT: [&str; 2] = ["CREATE DATABASE other", "CREATE TABLE other.hb (id INT)"];
+const STATEMENT_FORMAT: &str = "SET SESSION binlog_format = STATEMENT";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_statement_whose_trigger_or_function_is_hidden_stops_the_task() -> Result<()> {
+    let trigger =
+        "CREATE TRIGGER other.tr AFTER INSERT ON other.hb FOR EACH ROW INSERT INTO shop.a VALUES (NEW.id, 0)";
+    let function = "CREATE FUNCTION other.f() RETURNS INT DETERMINISTIC BEGIN INSERT INTO shop.a VALUES (1, 0); RETURN 1; END";
+    for (server, object, grant, value, named) in [
+        (MySql80, trigger, "SELECT", "1", "trigger other.tr"),
+        (MariaDb, trigger, "SELECT", "1", "trigger other.tr"),
+        (MySql57, function, "TRIGGER", "other.f()", "function other.f"),
+    ] {
+        let mut scene = shop(server, MariaDb).await?;
+        scene.source.run(&[HEARTBEAT[0], HEARTBEAT[1], object]).await?;
+        read_as(
+            &mut scene,
+            "narrow",
+            &["GRANT SELECT ON shop.* TO narrow", &format!("GRANT {grant} ON other.* TO narrow")],
+        )
+        .await?;
+        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+        scene.source.run(&[STATEMENT_FORMAT, &format!("INSERT INTO other.hb VALUES ({value})")]).await?;
+        let error = stops_without_synced(&scene, &leader, 36014).await?;
+        assert!(error.message.contains("cannot see"), "{error:?}");
+        follow_advice(&scene.source, &error.workaround).await?;
+        scene.resume(&leader).await?;
+        leader
+            .until(named, CAUGHT_UP, |s| s.errors.iter().any(|error| error.message.contains(named)))
+            .await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upgraded_task_reports_such_a_statement_and_keeps_running() -> Result<()> {
+    let mut scene = shop(MariaDb, MariaDb).await?;
+    scene.source.run(&HEARTBEAT).await?;
+    read_as(&mut scene, "narrow", &["GRANT SELECT ON shop.* TO narrow"]).await?;
+    drop(scene.sync(1, 1, MetaStage::MetaNone).await?);
+    let leader = upgrade(&mut scene, &[]).await?;
+    scene.source.run(&[STATEMENT_FORMAT, "INSERT INTO other.hb VALUES (1)"]).await?;
+    runs_with_finding(&leader, "cannot see the triggers of `other`.`hb`").await?;
+    until_synced(&scene).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_does_not_log_its_updates_is_refused() -> Result<()> {
+    for server in [MariaDb, MySql57, MySql84] {
+        let options = DatabaseOptions::default().line("log-slave-updates=OFF");
+        let (mut scene, primary) = tokio::try_join!(
+            Scene::start_with(server, options, MariaDb),
+            Database::start(server, DatabaseOptions::default())
+        )?;
+        scene.load_first();
+        assert_passes(&scene, "log_replica_updates").await?;
+        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+        until_synced(&scene).await?;
+
+        // The source is demoted to a replica while the task runs.
+        let (port, password) = (primary.port(), primary.password());
+        let change = format!(
+            "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT={port}, MASTER_USER='root', MASTER_PASSWORD='{password}'"
+        );
+        let (change, replica) = match server {
+            MariaDb => (format!("{change}, MASTER_USE_GTID=slave_pos"), "SLAVE"),
+            MySql57 => (format!("{change}, MASTER_AUTO_POSITION=1"), "SLAVE"),
+            _ => {
+                let change =
+                    change.replace("MASTER TO", "REPLICATION SOURCE TO").replace("MASTER_", "SOURCE_");
+                (format!("{change}, SOURCE_AUTO_POSITION=1, GET_SOURCE_PUBLIC_KEY=1"), "REPLICA")
+            }
+        };
+        scene.source.run(&[&change, &format!("START {replica}")]).await?;
+        primary.run(&SHOP).await?;
+        wait_until(CAUGHT_UP, "the replica applies", async || {
+            Ok(rows(&scene.source, "SELECT 1 FROM shop.b").await.is_ok())
+        })
+        .await?;
+        stops_without_synced(&scene, &leader, 51105).await?;
+        assert_item(&scene, "log_replica_updates", "failure", &["running replica"]).await?;
+        scene.source.run(&[&format!("STOP {replica}")]).await?;
+        assert_item(&scene, "log_replica_updates", "warning", &["stopped"]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pre_check_names_the_privileges_that_only_some_loads_need() -> Result<()> {
+    let mut scene = shop(MySql80, MariaDb).await?;
+    assert_passes(&scene, "dump_privilege").await?;
+    scene.source.run(&["CREATE TABLE shop.m (v INT) ENGINE=MyISAM"]).await?;
+    scene.with_more_rules("    loader-config-name: l\n", "loaders:\n  l: {max-history-length: 1000}\n");
+    let process = assert_item(&scene, "dump_privilege", "failure", &["PROCESS"]).await?;
+    let lock = assert_item(&scene, "dump_privilege", "warning", &["LOCK TABLES", "`shop`.`m`"]).await?;
+    follow_advice(&scene.source, &process.instruction).await?;
+    follow_advice(&scene.source, &lock.instruction).await?;
+    // The grant on `shop` replaces the test account's wildcard grant.
+    unlogged(&scene.source, &["GRANT SELECT ON shop.* TO dm_source"]).await?;
+    assert_passes(&scene, "dump_privilege").await?;
+    scene.sync(1, 1, MetaStage::MetaNone).await.map(drop)
+}

@@ -127,6 +127,11 @@ impl BlockAllowList {
         self.reason(schema, table).allows()
     }
 
+    /// Whether `do-tables` selects tables of a schema with a wildcard or a regular expression.
+    pub fn selects_by_pattern(&self, schema: &str) -> bool {
+        self.allows_schema(schema) && self.do_tables.iter().any(|(s, t)| s.matches(schema) && !t.is_exact())
+    }
+
     /// Names of tables of a schema that the lists may be thinking of.
     pub(super) fn samples(&self, schema: &str) -> impl Iterator<Item = String> {
         let lists = self.do_tables.iter().chain(&self.ignore_tables);

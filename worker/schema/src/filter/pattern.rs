@@ -78,6 +78,11 @@ impl Pattern {
 }
 
 impl Pattern {
+    /// Whether the pattern is a plain name.
+    pub fn is_exact(&self) -> bool {
+        matches!(self.kind, Kind::Exact(_))
+    }
+
     /// A name that matches, to try what other rules say of it; `None` where none was found.
     pub fn sample(&self) -> Option<String> {
         let name = match &self.kind {

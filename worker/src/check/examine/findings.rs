@@ -12,6 +12,8 @@ use crate::{
     failure::Failure,
 };
 
+const NOT_EXAMINED: &str = "not-examined";
+
 /// Findings about one object. They outlive an examination that is given up at its deadline.
 pub struct Findings {
     /// As sentences name it, such as `source s1`.
@@ -52,6 +54,11 @@ impl Findings {
         }
     }
 
+    /// Whether the server responded to every query.
+    pub fn is_complete(&self) -> bool {
+        self.described.is_some() && self.list.iter().all(|finding| finding.kind != NOT_EXAMINED)
+    }
+
     /// Says so where an examination has not come to its end; `None`: its time was over.
     pub fn ended(&mut self, outcome: Option<Result<(), Failure>>, deadline: Duration) {
         let cause = match outcome {
@@ -63,6 +70,6 @@ impl Findings {
         let advice =
             "Please look at the server's load and locks (SHOW PROCESSLIST), then run `dmctl doctor` again.";
         self.list
-            .push(Finding { cause, ..Finding::advising(Severity::Warning, "not-examined", summary, advice) });
+            .push(Finding { cause, ..Finding::advising(Severity::Warning, NOT_EXAMINED, summary, advice) });
     }
 }

@@ -1,5 +1,6 @@
 //! `dmctl doctor` at the databases: what will hurt tasks that have started. Nothing is changed anywhere.
 mod findings;
+mod hazards;
 mod retention;
 mod server;
 mod source;

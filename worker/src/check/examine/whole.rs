@@ -11,7 +11,7 @@ use dm_proto::{
 use futures::{StreamExt, stream};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::{findings::Findings, retention, source, target};
+use super::{findings::Findings, hazards, retention, source, target};
 use crate::{check::subtask, context::Process, failure::Failure};
 
 /// For source and targets.
@@ -52,12 +52,20 @@ async fn databases(request: &ExamineRequest, at_source: &mut Findings) -> Result
     }
     let until = Instant::now() + DEADLINE;
     let targets: Vec<_> = tasks.iter().map(|(_, subtask)| at_target(subtask, until)).collect();
-    let (outcome, targets) = tokio::join!(
+    let pairs: Vec<_> = tasks.iter().map(|(_, subtask)| at_both(&config, subtask, until)).collect();
+    let (outcome, targets, pairs) = tokio::join!(
         timeout_at(until, Box::pin(source::examine(&config, &tasks, at_source))),
         stream::iter(targets).buffered(TARGETS_AT_ONCE).collect::<Vec<_>>(),
+        stream::iter(pairs).buffered(TARGETS_AT_ONCE).collect::<Vec<_>>(),
     );
     at_source.ended(outcome.ok(), DEADLINE);
-    let (at_targets, stored): (Vec<_>, Vec<_>) = targets.into_iter().unzip();
+    let (mut at_targets, stored): (Vec<Findings>, Vec<_>) = targets.into_iter().unzip();
+    for (at_target, pair) in at_targets.iter_mut().zip(pairs) {
+        // A server that is down or hangs already has its finding.
+        if at_source.is_complete() && at_target.is_complete() {
+            at_target.list.extend(pair.list);
+        }
+    }
     let mut behind = Vec::new();
     for ((task, subtask), stored) in tasks.iter().zip(stored) {
         let position = reported(task).or(stored).filter(|_| task.behind && retention::follows(subtask));
@@ -80,6 +88,13 @@ async fn at_target(subtask: &SubtaskConfig, until: Instant) -> (Findings, Option
         found.ended(outcome.ok().map(|outcome| outcome.map(|position| stored = position)), DEADLINE);
     }
     (found, stored)
+}
+
+async fn at_both(config: &SourceConfig, subtask: &SubtaskConfig, until: Instant) -> Findings {
+    let mut found = Findings::about(format!("task {} on source {}", subtask.task, subtask.source_id));
+    let outcome = timeout_at(until, Box::pin(hazards::examine(config, subtask, &mut found))).await;
+    found.ended(outcome.ok(), DEADLINE);
+    found
 }
 
 fn reported(task: &ExaminedTask) -> Option<StartPosition> {

@@ -384,6 +384,9 @@ impl<'a> Pipeline<'a> {
                 applier.batches.join(joins);
             }
         }
+        if !replaced {
+            applier.check_side_effects(&transaction).await.map_err(stop)?;
+        }
         let result = match (&operator, &transaction.ddl) {
             (Some(operator), _) => applier.operated(operator, &txn, &transaction).await,
             (None, Some(statement)) => applier.definition(&txn, statement, &transaction, Vec::new()).await,

@@ -13,3 +13,4 @@ mod merge_text_keys;
 mod merge_text_tests;
 pub(super) mod replay;
 pub(super) mod safe_mode;
+mod side_effects;

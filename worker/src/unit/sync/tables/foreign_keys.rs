@@ -1,15 +1,28 @@
 //! Foreign keys of the target: tables whose changes depend on each other.
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
+use dm_proto::error::Scope;
 use dm_schema::{TableModel, TableName};
 
 use super::names::lower;
-use crate::{downstream::TargetDefinitions, failure::Failure};
+use crate::{
+    context::SubtaskContext,
+    downstream::TargetDefinitions,
+    failure::Failure,
+    guards::{
+        cascades::{self, LostCascade, RiskyChanges},
+        within,
+    },
+    unit::rules::Rules,
+    upstream,
+};
 
 /// Every foreign key of the target, as far as the order of changes depends on it.
 pub struct ForeignKeys {
     /// `None`: to be read when the next table asks.
     read: Option<Keys>,
+    /// Derived from the keys when a transaction first needs it.
+    risky: Option<RiskyChanges>,
     /// The source logs what rules of foreign keys change.
     logs_cascades: bool,
     /// The sessions at the target check foreign keys.
@@ -34,12 +47,31 @@ impl Keys {
 
 impl ForeignKeys {
     pub fn new(logs_cascades: bool, checked: bool) -> Self {
-        Self { read: None, logs_cascades, checked }
+        Self { read: None, risky: None, logs_cascades, checked }
     }
 
     /// They may be others now.
     pub fn forget(&mut self) {
-        self.read = None;
+        (self.read, self.risky) = (None, None);
+    }
+
+    /// Returns the changes that may start a cascade which the filters keep from the target.
+    pub async fn risky_changes(
+        &mut self,
+        context: &SubtaskContext,
+        rules: &Rules,
+        definitions: &mut TargetDefinitions,
+    ) -> Result<&RiskyChanges, Failure> {
+        if self.risky.is_none() && !self.logs_cascades {
+            let keys = match &mut self.read {
+                Some(keys) => keys,
+                read => read.insert(Keys::new(definitions.foreign_keys().await?, self.checked)),
+            };
+            let finding = find_risky_changes(&keys.rules, context, rules);
+            self.risky =
+                Some(within(Scope::Upstream, "fail to read the foreign keys of the source", finding).await?);
+        }
+        Ok(self.risky.get_or_insert_default())
     }
 
     /// The token of all tables whose changes have to keep their order, because foreign keys connect them; `None` where nothing depends
@@ -86,6 +118,40 @@ impl ForeignKeys {
     pub fn checked(&self) -> bool {
         self.checked
     }
+}
+
+/// The source's catalog may be ahead of the stream, whereas the target's keys are those of the stream's position. The
+/// target therefore decides which tables have a cascading key, and the source supplies the actions.
+async fn find_risky_changes(
+    target_keys: &[(TableName, TableName)],
+    context: &SubtaskContext,
+    rules: &Rules,
+) -> Result<RiskyChanges, Failure> {
+    let subtask = &context.subtask;
+    let only_selects_tables = subtask.routes.is_empty()
+        && subtask.filters.is_empty()
+        && subtask.expressions.is_empty()
+        && rules.condition().is_none();
+    let suspects: Vec<_> = target_keys
+        .iter()
+        .filter(|(child, parent)| rules.may_feed(child) && !(only_selects_tables && rules.migrates(parent)))
+        .collect();
+    if suspects.is_empty() {
+        return Ok(RiskyChanges::default());
+    }
+    let source_keys = cascades::source_keys(&mut upstream::connect(&context.source).await?).await?;
+    let children: HashSet<TableName> = suspects.iter().map(|(child, _)| lower(child)).collect();
+    let mut lost = cascades::lost_to_filters(&source_keys, subtask, rules);
+    lost.retain(
+        |one| matches!(rules.target_of(&one.child), Ok(Some(child)) if children.contains(&lower(&child))),
+    );
+    let parents: HashSet<TableName> = source_keys.iter().map(|key| lower(&key.parent)).collect();
+    for (child, parent) in suspects {
+        if !rules.migrates(parent) && !rules.may_feed(parent) && !parents.contains(&lower(parent)) {
+            lost.extend(LostCascade::of_excluded_parent(child, parent));
+        }
+    }
+    Ok(RiskyChanges::new(&lost, &source_keys, rules))
 }
 
 /// The tables given, and all that foreign keys connect to them in one step or several; in lower case.

@@ -21,6 +21,8 @@ use super::{
 use crate::{
     context::SubtaskContext,
     failure::Failure,
+    guards::cascades::RiskyChanges,
+    privileges::Grants,
     unit::{rules::Rules, sync::rows::filter::RowFilter},
     upstream::{Definitions, damaged},
 };
@@ -29,6 +31,8 @@ use crate::{
 pub struct Tables {
     pub catalog: Catalog,
     pub servers: Servers,
+    /// The privileges of the source account, once a statement-format write has needed them.
+    pub source_grants: Option<Grants>,
     task: String,
     /// In which columns of the target's own get the present time: as the task says, and as it was found out.
     time_zone: (Option<String>, Option<String>),
@@ -48,6 +52,7 @@ impl Tables {
                 stored.in_cluster(&context.cluster_id),
             ),
             servers: Servers::new(context),
+            source_grants: None,
             task: context.task.clone(),
             time_zone: (context.subtask.timezone.clone(), None),
             foreign_keys: ForeignKeys::new(context.identity.logs_cascades(), checked),
@@ -103,6 +108,11 @@ impl Tables {
         };
         self.writers.remember(map, table.clone());
         Ok(table)
+    }
+
+    /// Returns the changes that may start a cascade which the filters keep from the target.
+    pub async fn risky_changes(&mut self, context: &SubtaskContext) -> Result<&RiskyChanges, Failure> {
+        self.foreign_keys.risky_changes(context, &self.catalog.rules, &mut self.servers.target).await
     }
 
     /// The answer that was given for the map of the same statement.

@@ -80,7 +80,7 @@ impl Assembler {
                 format!("a change was logged as a statement, origin SQL: [{}]", short(&statement.sql)),
             ));
         };
-        open.statement_changes.add(tables, &statement.sql, statement.sql_mode);
+        open.statement_changes.add(tables, &statement.schema, &statement.sql, statement.sql_mode);
         if open.begun { Ok(None) } else { self.finish().map(Some) }
     }
 }

@@ -3,11 +3,16 @@
 //! They are passed over, unless a trigger, a view or a function of the source may have changed a migrated table with them.
 use std::collections::{BTreeSet, HashSet};
 
-use dm_proto::error::Code;
-use dm_schema::{SqlMode, TableName, ddl::called, is_system_schema};
+use dm_proto::error::{Code, Scope};
+use dm_schema::{SqlMode, TableName, ddl::called, is_system_schema, lex::tokenize};
 
 use super::text::short;
-use crate::{failure::Failure, upstream::Definitions};
+use crate::{
+    failure::Failure,
+    guards::visibility::{self, cannot_see},
+    privileges::Grants,
+    upstream::Definitions,
+};
 
 /// Names remembered; forgotten whole beyond this.
 const REMEMBERED: usize = 4096;
@@ -17,6 +22,8 @@ const REMEMBERED: usize = 4096;
 pub struct StatementChanges {
     tables: BTreeSet<TableName>,
     functions: BTreeSet<String>,
+    /// The databases in which those names may be stored functions.
+    function_schemas: BTreeSet<String>,
     /// The last of them.
     sql: String,
 }
@@ -26,15 +33,60 @@ impl StatementChanges {
         self.tables.is_empty()
     }
 
-    /// Adds a statement that changes these tables.
-    pub fn add(&mut self, tables: &[TableName], sql: &str, mode: SqlMode) {
+    /// Adds a statement that changes these tables. `schema` is its default database.
+    pub fn add(&mut self, tables: &[TableName], schema: &str, sql: &str, mode: SqlMode) {
         // Servers allow no triggers on their own tables.
         if !tables.iter().all(|t| is_system_schema(&t.schema)) {
             self.tables.extend(tables.iter().cloned());
             self.functions.extend(called(sql, mode));
+            self.function_schemas.extend(function_schemas(tables, schema, sql, mode));
             sql.clone_into(&mut self.sql);
         }
     }
+
+    /// Returns an error if the account could not see a trigger or a stored function that the statements ran.
+    pub fn hidden_from(&self, grants: &Grants) -> Option<Failure> {
+        let tables: Vec<TableName> =
+            self.tables.iter().filter(|table| !grants.sees_triggers(table)).cloned().collect();
+        let schemas = self.function_schemas.iter().filter(|schema| !grants.sees_routines(schema));
+        let schemas: Vec<TableName> = schemas.map(TableName::schema_only).collect();
+        let hidden = cannot_see(grants, Scope::Upstream, "the triggers", "TRIGGER", &tables)
+            .or_else(|| cannot_see(grants, Scope::Upstream, "the stored functions", "EXECUTE", &schemas))?;
+        let message = format!(
+            "a change was logged as a statement and may have changed migrated tables indirectly: {}, origin SQL: [{}]",
+            hidden.error.message,
+            short(&self.sql)
+        );
+        Some(Failure::new(Code::DmlStatement, message).workaround(format!(
+            "{} Then execute `resume-task`. If no such object writes to a migrated table, you can add `{}` to \
+             `ignore-checking-items` instead.",
+            hidden.error.workaround,
+            visibility::ITEM
+        )))
+    }
+}
+
+/// Returns the databases in which the server resolves the names that a statement follows with a parenthesis.
+fn function_schemas(tables: &[TableName], default: &str, sql: &str, mode: SqlMode) -> Vec<String> {
+    let tokens = tokenize(sql, mode).unwrap_or_default();
+    let mut schemas = Vec::new();
+    for at in (1..tokens.len()).filter(|at| tokens[*at].is_punct('(')) {
+        let Some(name) = tokens[at - 1].identifier().filter(|_| !tokens[at - 1].is_word("VALUES")) else {
+            continue;
+        };
+        let schema = match &tokens[..at - 1] {
+            [.., qualifier, dot] if dot.is_punct('.') => {
+                qualifier.identifier().unwrap_or_default().into_owned()
+            }
+            _ => default.to_owned(),
+        };
+        // The column list of an INSERT follows the name of its table.
+        let is_table = tables.iter().any(|table| table.schema == schema && table.table == name);
+        if !is_table && !schema.is_empty() && !is_system_schema(&schema) {
+            schemas.push(schema);
+        }
+    }
+    schemas
 }
 
 /// Tables and functions that were looked up at the source, and change nothing else.

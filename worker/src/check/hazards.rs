@@ -1,0 +1,142 @@
+//! Pre-checks of triggers, events, cascades, replication and what the accounts cannot see. `doctor` repeats them.
+use dm_proto::{
+    config::{SubtaskConfig, TaskMode},
+    error::Scope,
+};
+use mysql_async::Conn;
+
+use super::{Items, load_privileges, other_objects};
+use crate::{
+    failure::Failure,
+    guards::{
+        Hazard, MigratedTables,
+        automation::{Automation, Offenders},
+        cascades::{self, TargetKeys},
+        replica::ReplicaState,
+        visibility,
+    },
+    unit::rules::Rules,
+    upstream::SourceIdentity,
+};
+
+/// Records the results of the checks.
+struct Report<'a> {
+    items: &'a mut Items,
+    /// The task resumes, and was first started by a release without these checks.
+    lenient: bool,
+}
+
+impl Report<'_> {
+    fn fail(&mut self, item: &str, failure: Option<Failure>) {
+        match failure {
+            None => self.items.pass(item),
+            Some(failure) if self.lenient => self.items.warn_of(item, &failure),
+            Some(failure) => self.items.fail(item, &failure),
+        }
+    }
+
+    fn hazard(&mut self, hazard: Hazard, objects: &[String]) {
+        self.fail(hazard.item(), hazard.failure(objects));
+    }
+
+    fn automation(&mut self, offenders: &Offenders) {
+        self.hazard(Hazard::Triggers, &offenders.triggers);
+        self.hazard(Hazard::Events, &offenders.events);
+    }
+}
+
+/// `resumes`: the task has a checkpoint. A dump has no target.
+pub async fn check(
+    subtask: &SubtaskConfig,
+    resumes: bool,
+    source: &mut Conn,
+    target: Option<&mut Conn>,
+    items: &mut Items,
+) {
+    // Invalid rules are reported by the check of the tables.
+    let Ok(rules) = Rules::new(subtask) else { return };
+    if let Err(failure) = Box::pin(run(subtask, &rules, resumes, source, target, items)).await {
+        items.fail(visibility::ITEM, &failure);
+    }
+}
+
+/// Checks the target of a task that only loads files.
+pub async fn check_load_from_files(subtask: &SubtaskConfig, target: &mut Conn, items: &mut Items) {
+    let Ok(rules) = Rules::new(subtask) else { return };
+    match Automation::read(target, subtask).await {
+        Ok(automation) => Report { items, lenient: false }.automation(&automation.by_rules(&rules)),
+        Err(failure) => items.fail(Hazard::Triggers.item(), &failure),
+    }
+}
+
+async fn run(
+    subtask: &SubtaskConfig,
+    rules: &Rules,
+    resumes: bool,
+    source: &mut Conn,
+    mut target: Option<&mut Conn>,
+    items: &mut Items,
+) -> Result<(), Failure> {
+    let identity = SourceIdentity::read(source).await?;
+    let migrated = MigratedTables::read(source, rules).await?;
+    let mut report = Report { items, lenient: false };
+    let mut target_is_tidb = false;
+    if let Some(target) = target.as_deref_mut() {
+        let automation = Automation::read(target, subtask).await?;
+        report.lenient = resumes && automation.legacy_task;
+        report.automation(&automation.on_tables(&migrated));
+        let grants = visibility::read_grants(target, Scope::Downstream).await?;
+        target_is_tidb = grants.is_tidb();
+        for finding in visibility::hidden_automation(&grants, &migrated) {
+            report.items.warn_of(visibility::ITEM, &finding);
+        }
+    }
+    let grants = visibility::read_grants(source, Scope::Upstream).await?;
+    let schemas = visibility::read_schemas(source).await?;
+    let copies = matches!(subtask.task_mode, TaskMode::All | TaskMode::Full | TaskMode::Dump);
+    match visibility::hidden_tables(&grants, &schemas, subtask, rules) {
+        // The stream does not skip a hidden table: it stops at the table's first change.
+        Some(finding) if !copies => report.items.warn_of(visibility::ITEM, &finding),
+        failure => report.fail(visibility::ITEM, failure),
+    }
+    if copies && let Some(finding) = visibility::hidden_databases(&grants, subtask) {
+        report.items.warn_of(visibility::ITEM, &finding);
+    }
+    other_objects::check(rules, &grants, &schemas, &migrated, source, report.items).await;
+    if copies && !resumes {
+        load_privileges::check(subtask, rules, &identity, &grants, source, report.items).await?;
+    }
+    let Some(target) = target.filter(|_| subtask.task_mode.syncs()) else { return Ok(()) };
+    check_replica(&identity, source, &mut report).await;
+    if identity.logs_cascades() {
+        return Ok(());
+    }
+    let mut keys = cascades::source_keys(source).await?;
+    keys.retain(|key| rules.migrates(&key.child));
+    let mut lost = cascades::lost_to_filters(&keys, subtask, rules);
+    if !keys.is_empty() {
+        let missing = TargetKeys::read(target, !target_is_tidb).await?.missing(&keys, rules);
+        match Hazard::Cascades.failure(&cascades::describe(&missing)) {
+            // The stream may still add the key. The running task checks again when it has caught up.
+            Some(finding) if resumes => report.items.warn_of(Hazard::Cascades.item(), &finding),
+            _ => lost.extend(missing),
+        }
+    }
+    report.hazard(Hazard::Cascades, &cascades::describe(&lost));
+    Ok(())
+}
+
+async fn check_replica(identity: &SourceIdentity, source: &mut Conn, report: &mut Report<'_>) {
+    let hazard = Hazard::UnloggedReplica;
+    let finding = match ReplicaState::read(source, identity).await {
+        Ok(ReplicaState::Stopped) => {
+            hazard.failure(&["the source is or was a replica, now stopped".to_owned()])
+        }
+        Ok(state) => return report.hazard(hazard, &state.offenders()),
+        // The missing REPLICATION CLIENT privilege is a failure of its own.
+        Err(failure) => Some(failure),
+    };
+    if let Some(finding) = finding {
+        report.items.warn_of(hazard.item(), &finding);
+    }
+}

@@ -1,0 +1,72 @@
+//! Pre-check of the source privileges that only some loads need.
+use dm_binlog::Flavor;
+use dm_proto::{
+    config::SubtaskConfig,
+    error::{Code, Scope},
+};
+use dm_schema::{TableName, becomes_innodb, quote_identifier};
+use mysql_async::Conn;
+
+use super::Items;
+use crate::{
+    database::Ask as _,
+    failure::{Failure, from_mysql},
+    guards::name_list,
+    privileges::Grants,
+    unit::rules::Rules,
+    upstream::SourceIdentity,
+};
+
+const ITEM: &str = "dump_privilege";
+const OTHER_ENGINES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES \
+     WHERE TABLE_TYPE = 'BASE TABLE' AND ENGINE <> 'InnoDB' ORDER BY 1, 2";
+
+pub async fn check(
+    subtask: &SubtaskConfig,
+    rules: &Rules,
+    identity: &SourceIdentity,
+    grants: &Grants,
+    source: &mut Conn,
+    items: &mut Items,
+) -> Result<(), Failure> {
+    let account = grants.account();
+    // MariaDB reports the history length in a status variable, which needs no privilege.
+    if subtask.loader.max_history_length > 0
+        && identity.flavor == Flavor::MySql
+        && !grants.global(&["PROCESS"])
+    {
+        let message =
+            format!("account {account} lacks PROCESS on the source, which `max-history-length` needs");
+        let remedy = format!("Please execute \"GRANT PROCESS ON *.* TO {account};\" on the source.");
+        items.fail(ITEM, &Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(remedy));
+    }
+    if grants.global(&["LOCK TABLES"]) {
+        return Ok(());
+    }
+    let rows = source.rows::<(String, String, String)>(OTHER_ENGINES.to_owned()).await;
+    let rows =
+        rows.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to list the source's storage engines"))?;
+    let tables: Vec<TableName> = rows
+        .into_iter()
+        .filter(|(.., engine)| becomes_innodb(engine))
+        .map(|(schema, table, _)| TableName::new(schema, table))
+        .filter(|table| rules.copies(table) && !grants.on_schema(&table.schema, &["LOCK TABLES"]))
+        .collect();
+    if let Some(first) = tables.first() {
+        // Whether a table needs the lock depends on its keys and on the target. The load stops before it copies a row.
+        let names: Vec<String> = tables.iter().map(ToString::to_string).collect();
+        items.warn(
+            ITEM,
+            format!(
+                "account {account} lacks LOCK TABLES on the source, which the load may need for these \
+                 non-transactional tables: {}",
+                name_list(&names)
+            ),
+            format!(
+                "Please execute \"GRANT LOCK TABLES ON {}.* TO {account};\" on the source, for each of their databases.",
+                quote_identifier(&first.schema)
+            ),
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,89 @@
+//! Lists the views, triggers, stored routines and events of the source, which a task does not migrate.
+use dm_proto::error::Scope;
+use dm_schema::TableName;
+use mysql_async::Conn;
+
+use super::Items;
+use crate::{
+    database::Ask as _,
+    failure::{Failure, from_mysql},
+    guards::{MigratedTables, name_list, visibility::cannot_see},
+    privileges::Grants,
+    unit::rules::Rules,
+};
+
+pub const ITEM: &str = "other_objects";
+
+/// Each query returns the database, the object, and the table whose filter decides whether the object matters.
+const KINDS: [(&str, &str); 4] = [
+    (
+        "views",
+        "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'VIEW'",
+    ),
+    ("triggers", "SELECT TRIGGER_SCHEMA, TRIGGER_NAME, EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS"),
+    ("stored routines", "SELECT ROUTINE_SCHEMA, ROUTINE_NAME, '' FROM information_schema.ROUTINES"),
+    ("events", "SELECT EVENT_SCHEMA, EVENT_NAME, '' FROM information_schema.EVENTS"),
+];
+
+/// `schemas` are the databases that the account can see.
+pub async fn check(
+    rules: &Rules,
+    grants: &Grants,
+    schemas: &[String],
+    migrated: &MigratedTables,
+    source: &mut Conn,
+    items: &mut Items,
+) {
+    let mut wanted = migrated.source_schemas();
+    wanted.extend(
+        schemas.iter().map(String::as_str).filter(|name| rules.migrates(&TableName::schema_only(*name))),
+    );
+    let (mut lists, mut findings): (Vec<String>, Vec<Failure>) = Default::default();
+    for (kind, sql) in KINDS {
+        let rows: Vec<(String, String, String)> = match source.rows(sql.to_owned()).await {
+            Ok(rows) => rows,
+            Err(error) => {
+                findings.push(from_mysql(
+                    &error,
+                    Scope::Upstream,
+                    format!("fail to list the {kind} of the source"),
+                ));
+                continue;
+            }
+        };
+        let mut names: Vec<String> = rows
+            .iter()
+            .filter(|(schema, _, table)| match table.as_str() {
+                "" => wanted.contains(schema.as_str()),
+                table => rules.migrates(&TableName::new(schema, table)),
+            })
+            .map(|(schema, name, _)| TableName::new(schema, name).to_string())
+            .collect();
+        names.sort();
+        if !names.is_empty() {
+            lists.push(format!("{kind} {}", name_list(&names)));
+        }
+    }
+    let hidden: Vec<TableName> = wanted
+        .into_iter()
+        .map(TableName::schema_only)
+        .filter(|db| {
+            !(grants.sees_triggers(db) && grants.sees_events(&db.schema) && grants.sees_routines(&db.schema))
+        })
+        .collect();
+    let what = "all triggers, events and stored routines, which are not migrated,";
+    findings.extend(cannot_see(grants, Scope::Upstream, what, "TRIGGER, EVENT, EXECUTE", &hidden));
+    if !lists.is_empty() {
+        items.warn(
+            ITEM,
+            format!("these objects are not migrated: {}", lists.join("; ")),
+            "Please create views and stored routines on the target yourself. Create triggers and enable events there \
+             only after the migration.",
+        );
+    } else if findings.is_empty() {
+        items.pass(ITEM);
+    }
+    for finding in &findings {
+        items.warn_of(ITEM, finding);
+    }
+}

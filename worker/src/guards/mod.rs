@@ -1,0 +1,16 @@
+//! Conditions outside the binlog that leave wrong data on the target although every event is applied.
+//!
+//! The pre-check, `doctor` and the running task ([`Watch`]) share the code that detects these conditions.
+pub mod automation;
+pub mod cascades;
+mod deadline;
+mod hazard;
+mod migrated;
+pub mod replica;
+pub mod visibility;
+mod watch;
+
+pub use deadline::within;
+pub use hazard::{Hazard, is_ignored, name_list};
+pub use migrated::{MigratedTables, SourceTable};
+pub use watch::Watch;

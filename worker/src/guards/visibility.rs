@@ -1,0 +1,147 @@
+//! The objects that an account cannot see, and the grants that would reveal them.
+use std::collections::BTreeSet;
+
+use dm_proto::{
+    config::SubtaskConfig,
+    error::{Code, Scope},
+};
+use dm_schema::{TableName, quote_identifier};
+
+use super::{hazard::name_list, migrated::MigratedTables};
+use crate::{
+    database::Ask,
+    failure::{Failure, from_mysql},
+    privileges::Grants,
+    unit::rules::Rules,
+};
+
+/// The name in `ignore-checking-items`.
+pub const ITEM: &str = "catalog_visibility";
+/// Stands for any name that neither a filter nor a grant mentions.
+const ANY_NAME: &str = "\u{1}";
+
+pub async fn read_grants(conn: &mut impl Ask, scope: Scope) -> Result<Grants, Failure> {
+    Grants::read(conn).await.map_err(|e| from_mysql(&e, scope, "fail to read the grants"))
+}
+
+/// Returns the databases of the source that the account can see.
+pub async fn read_schemas(source: &mut impl Ask) -> Result<Vec<String>, Failure> {
+    let schemas = source.rows("SELECT SCHEMA_NAME FROM information_schema.SCHEMATA".to_owned()).await;
+    schemas.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to list the source's databases"))
+}
+
+/// Builds the finding that an account cannot see `what` in some databases or tables.
+pub fn cannot_see(
+    grants: &Grants,
+    scope: Scope,
+    what: &str,
+    privileges: &str,
+    objects: &[TableName],
+) -> Option<Failure> {
+    let server = if scope == Scope::Upstream { "source" } else { "target" };
+    let first = objects.first()?;
+    let first =
+        if first.is_schema() { format!("{}.*", quote_identifier(&first.schema)) } else { first.quoted() };
+    let names: Vec<String> = objects.iter().map(ToString::to_string).collect();
+    let account = grants.account();
+    let others = if objects.len() > 1 { ", and likewise for the other names" } else { "" };
+    let message = format!("account {account} cannot see {what} of {} on the {server}", name_list(&names));
+    let remedy =
+        format!("Please execute \"GRANT {privileges} ON {first} TO {account};\" on the {server}{others}.");
+    Some(Failure::new(Code::CatalogNotVisible, message).scope(scope).workaround(remedy))
+}
+
+/// Reports the migrated databases of the target in which triggers and events would go unnoticed.
+pub fn hidden_automation(grants: &Grants, migrated: &MigratedTables) -> Vec<Failure> {
+    let lacking = |sees: &dyn Fn(&TableName) -> bool| -> Vec<TableName> {
+        migrated.target_schemas().into_iter().map(TableName::schema_only).filter(|name| !sees(name)).collect()
+    };
+    let triggers = lacking(&|name| grants.sees_triggers(name));
+    let events = lacking(&|name| grants.sees_events(&name.schema));
+    [("the triggers", "TRIGGER", triggers), ("the events", "EVENT", events)]
+        .iter()
+        .filter_map(|(what, privilege, schemas)| {
+            cannot_see(grants, Scope::Downstream, what, privilege, schemas)
+        })
+        .collect()
+}
+
+/// Reports the databases and tables that the task selects and the source account cannot read completely.
+///
+/// `schemas` are the databases that the account can see.
+pub fn hidden_tables(
+    grants: &Grants,
+    schemas: &[String],
+    subtask: &SubtaskConfig,
+    rules: &Rules,
+) -> Option<Failure> {
+    let list = &subtask.block_allow;
+    let same = |a: &str, b: &str| a == b || (!subtask.case_sensitive && a.to_lowercase() == b.to_lowercase());
+    let named = list.do_dbs.iter().chain(list.do_tables.iter().map(|table| &table.schema));
+    let invisible = named.filter(|name| is_literal(name) && !schemas.iter().any(|schema| same(schema, name)));
+    let candidates: BTreeSet<&str> =
+        schemas.iter().chain(invisible).map(String::as_str).chain(grants.revoked_schemas()).collect();
+    let mut hidden = BTreeSet::new();
+    for schema in candidates.into_iter().filter(|schema| !grants.on_schema(schema, &["SELECT"])) {
+        // The task's own checkpoints may be on the same server.
+        if schema == subtask.meta_schema {
+            continue;
+        }
+        if rules.allow.allows_table(schema, ANY_NAME) {
+            hidden.insert(TableName::schema_only(schema));
+            continue;
+        }
+        for pattern in list.do_tables.iter().map(|table| &table.table) {
+            let table = TableName::new(schema, pattern);
+            if is_literal(pattern)
+                && rules.migrates(&table)
+                && !grants.can_select(&table, subtask.case_sensitive)
+            {
+                hidden.insert(table);
+            }
+        }
+        if rules.allow.selects_by_pattern(schema) {
+            hidden.insert(TableName::schema_only(schema));
+        }
+    }
+    let hidden: Vec<TableName> = hidden.into_iter().collect();
+    let failure = cannot_see(grants, Scope::Upstream, "all tables and columns", "SELECT", &hidden)?;
+    let remedy = format!(
+        "{} The load would skip hidden tables. To migrate only some tables, list them in `do-tables`.",
+        failure.error.workaround
+    );
+    Some(failure.workaround(remedy))
+}
+
+/// Reports that the task's patterns may select databases which the source account cannot see at all.
+pub fn hidden_databases(grants: &Grants, subtask: &SubtaskConfig) -> Option<Failure> {
+    let list = &subtask.block_allow;
+    let mut patterns: Vec<&str> = list.do_dbs.iter().map(String::as_str).collect();
+    if patterns.is_empty() {
+        patterns.extend(list.do_tables.iter().map(|table| table.schema.as_str()));
+    }
+    if patterns.is_empty() {
+        patterns.push("*");
+    }
+    let is_covered = |pattern: &&str| {
+        let sample = match pattern.starts_with('~') || pattern.contains('[') {
+            true => ANY_NAME.to_owned(),
+            false => pattern.replace(['*', '?'], ANY_NAME),
+        };
+        is_literal(pattern) || grants.on_schema(&sample, &["SELECT"])
+    };
+    let pattern = patterns.into_iter().find(|pattern| !is_covered(pattern))?;
+    let account = grants.account();
+    let message = format!(
+        "account {account} cannot see every database of the source that may match `{pattern}`, and the task skips \
+         hidden databases"
+    );
+    let remedy = format!(
+        "Please name the databases in `do-dbs`, or execute \"GRANT SELECT ON *.* TO {account};\" on the source."
+    );
+    Some(Failure::new(Code::CatalogNotVisible, message).scope(Scope::Upstream).workaround(remedy))
+}
+
+fn is_literal(pattern: &str) -> bool {
+    !pattern.starts_with('~') && !pattern.contains(['*', '?', '['])
+}

@@ -1,0 +1,298 @@
+//! The privileges of the connected account, parsed from `SHOW GRANTS`.
+//!
+//! `information_schema` omits the objects on which an account has no privilege. An empty result therefore proves
+//! nothing until these privileges show that the account can see the objects.
+use std::collections::BTreeSet;
+
+use dm_schema::{
+    SqlMode, TableName,
+    lex::{Token, tokenize},
+    quote_string,
+};
+
+use crate::database::Ask;
+
+/// The variables that decide how names in grants match.
+const VARIABLES: &str =
+    "SHOW VARIABLES WHERE Variable_name IN ('version', 'partial_revokes', 'lower_case_table_names')";
+
+type Privileges = BTreeSet<String>;
+
+/// What the account may do. Servers include the privileges of its active roles in the output.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Grants {
+    /// The account as a GRANT statement names it.
+    account: String,
+    version: String,
+    global: Privileges,
+    /// By database name pattern.
+    databases: Vec<(String, Privileges)>,
+    /// Column grants are not included.
+    tables: Vec<(TableName, Privileges)>,
+    /// Partial revokes of global privileges, by database name.
+    revoked: Vec<(String, Privileges)>,
+    roles: bool,
+    /// With `partial_revokes`, `%` and `_` in database names are ordinary characters.
+    literal_names: bool,
+    folds_names: bool,
+}
+
+impl Grants {
+    pub async fn read(conn: &mut impl Ask) -> mysql_async::Result<Self> {
+        // A line may contain a password hash, which is not always valid UTF-8.
+        let lines: Vec<Vec<u8>> = conn.rows("SHOW GRANTS".to_owned()).await?;
+        let lines: Vec<String> =
+            lines.iter().map(|line| String::from_utf8_lossy(line).into_owned()).collect();
+        let mut grants = Self::parse(lines.iter().map(String::as_str));
+        let variables: Vec<(String, String)> = conn.rows(VARIABLES.to_owned()).await?;
+        for (name, value) in variables {
+            match name.as_str() {
+                "version" => grants.version = value,
+                "partial_revokes" => grants.literal_names = value == "ON",
+                _ => grants.folds_names = value != "0",
+            }
+        }
+        Ok(grants)
+    }
+
+    pub fn parse<'a>(lines: impl Iterator<Item = &'a str>) -> Self {
+        let mut grants = Self::default();
+        // A line that does not parse grants nothing, which errs on the side of "cannot see".
+        for tokens in lines.filter_map(|line| tokenize(line, SqlMode::default()).ok()) {
+            grants.add(&tokens);
+        }
+        grants
+    }
+
+    fn add(&mut self, tokens: &[Token<'_>]) {
+        let Some((verb, rest)) = tokens.split_first() else { return };
+        let Some(on) = rest.iter().position(|token| token.is_word("ON")) else {
+            self.roles |= verb.is_word("GRANT");
+            return;
+        };
+        // Grants on routines and proxy grants have another shape.
+        let [schema, dot, table, _, grantee @ ..] = &rest[on + 1..] else { return };
+        if !dot.is_punct('.') {
+            return;
+        }
+        self.roles |= grantee.first().is_some_and(|name| name.is_word("PUBLIC"));
+        if self.account.is_empty()
+            && let [user, at, host, ..] = grantee
+            && at.is_punct('@')
+        {
+            let quoted = |token: &Token<'_>| {
+                quote_string(&token.identifier().or_else(|| token.string_value()).unwrap_or_default())
+            };
+            self.account = format!("{}@{}", quoted(user), quoted(host));
+        }
+        let privileges = privilege_names(&rest[..on]);
+        match (verb.is_word("GRANT"), schema.identifier(), table.identifier()) {
+            (true, None, _) => self.global.extend(privileges),
+            (true, Some(schema), None) => self.databases.push((schema.into_owned(), privileges)),
+            (true, Some(schema), Some(table)) => {
+                self.tables.push((TableName::new(schema, table), privileges))
+            }
+            (false, Some(schema), None) => self.revoked.push((schema.into_owned(), privileges)),
+            (false, ..) => {}
+        }
+    }
+
+    /// The account as a GRANT statement names it.
+    pub fn account(&self) -> &str {
+        &self.account
+    }
+
+    /// Whether one of these privileges is granted on `*.*`.
+    pub fn global(&self, names: &[&str]) -> bool {
+        includes(&self.global, names)
+    }
+
+    /// Whether one of these privileges is granted globally, or on any database or table.
+    pub fn somewhere(&self, names: &[&str]) -> bool {
+        self.global(names)
+            || self.databases.iter().any(|(_, privileges)| includes(privileges, names))
+            || self.tables.iter().any(|(_, privileges)| includes(privileges, names))
+    }
+
+    /// Whether one of these privileges applies to everything in a database.
+    pub fn on_schema(&self, schema: &str, names: &[&str]) -> bool {
+        let is_revoked = |name: &str| {
+            self.revoked
+                .iter()
+                .any(|(from, privileges)| self.same(from, schema) && includes(privileges, &[name]))
+        };
+        if names.iter().any(|name| self.global(&[name]) && !is_revoked(name)) {
+            return true;
+        }
+        let matching: Vec<(usize, &Privileges)> = self
+            .databases
+            .iter()
+            .filter_map(|(pattern, privileges)| Some((self.specificity(pattern, schema)?, privileges)))
+            .collect();
+        // The server uses only the most specific grant of each grantee. The output does not always say which grants
+        // come from a role, so with roles all of them count.
+        let best = matching.iter().map(|(specificity, _)| *specificity).max();
+        matching.iter().any(|(specificity, privileges)| {
+            (self.roles || Some(*specificity) == best) && includes(privileges, names)
+        })
+    }
+
+    /// Whether one of these privileges applies to all columns of a table.
+    pub fn on_table(&self, table: &TableName, names: &[&str]) -> bool {
+        self.on_schema(&table.schema, names)
+            || self.tables.iter().any(|(name, privileges)| {
+                self.same(&name.table, &table.table)
+                    && self.same(&name.schema, &table.schema)
+                    && includes(privileges, names)
+            })
+    }
+
+    /// Whether the account can read all columns of a table that a filter names.
+    pub fn can_select(&self, table: &TableName, case_sensitive: bool) -> bool {
+        let lower = |name: &TableName| name.quoted().to_lowercase();
+        let spellings = self
+            .tables
+            .iter()
+            .map(|(name, _)| name)
+            .filter(|name| !case_sensitive && lower(name) == lower(table));
+        spellings.chain([table]).any(|name| self.on_table(name, &["SELECT"]))
+    }
+
+    /// Whether `information_schema.TRIGGERS` lists the triggers of a table, or of every table of a database.
+    pub fn sees_triggers(&self, object: &TableName) -> bool {
+        let names: &[&str] = match self.version.contains("MariaDB") {
+            true => &["TRIGGER", "INSERT", "UPDATE", "DELETE"],
+            false => &["TRIGGER"],
+        };
+        self.is_tidb() || self.on_table(object, names)
+    }
+
+    /// Whether `information_schema.EVENTS` lists the events of a database.
+    pub fn sees_events(&self, schema: &str) -> bool {
+        self.is_tidb() || self.on_schema(schema, &["EVENT"])
+    }
+
+    /// Whether `information_schema.ROUTINES` lists the stored routines of a database.
+    pub fn sees_routines(&self, schema: &str) -> bool {
+        self.is_tidb()
+            || self.global(&["SELECT", "SHOW_ROUTINE"])
+            || self.on_schema(schema, &["EXECUTE", "ALTER ROUTINE", "CREATE ROUTINE"])
+    }
+
+    /// TiDB has no triggers, events or stored routines.
+    pub fn is_tidb(&self) -> bool {
+        self.version.contains("TiDB")
+    }
+
+    /// The databases from which a global privilege is revoked.
+    pub fn revoked_schemas(&self) -> impl Iterator<Item = &str> {
+        self.revoked.iter().map(|(schema, _)| schema.as_str())
+    }
+
+    /// Whether the account has roles.
+    pub fn roles(&self) -> bool {
+        self.roles
+    }
+
+    fn same(&self, a: &str, b: &str) -> bool {
+        a == b || (self.folds_names && a.to_lowercase() == b.to_lowercase())
+    }
+
+    /// Returns the length of the pattern before its first wildcard, or `None` if the pattern does not match.
+    fn specificity(&self, pattern: &str, schema: &str) -> Option<usize> {
+        if self.literal_names {
+            return self.same(pattern, schema).then_some(usize::MAX);
+        }
+        let chars = |text: &str| -> Vec<char> {
+            if self.folds_names { text.to_lowercase().chars().collect() } else { text.chars().collect() }
+        };
+        let (mut pattern, name) = (chars(pattern).into_iter().enumerate(), chars(schema));
+        // `matched[n]`: the pattern so far matches the first n characters of the name.
+        let mut matched: Vec<bool> = (0..=name.len()).map(|n| n == 0).collect();
+        let mut first_wildcard = usize::MAX;
+        while let Some((index, c)) = pattern.next() {
+            let literal = match c {
+                '%' | '_' => None,
+                '\\' => Some(pattern.next().map_or(c, |(_, escaped)| escaped)),
+                c => Some(c),
+            };
+            if literal.is_none() {
+                first_wildcard = first_wildcard.min(index);
+            }
+            let mut next = vec![c == '%' && matched[0]];
+            for (n, actual) in name.iter().enumerate() {
+                next.push(match c {
+                    '%' => next[n] || matched[n + 1],
+                    _ => matched[n] && literal.is_none_or(|wanted| wanted == *actual),
+                });
+            }
+            matched = next;
+        }
+        matched[name.len()].then_some(first_wildcard)
+    }
+}
+
+fn includes(privileges: &Privileges, names: &[&str]) -> bool {
+    privileges.contains("ALL PRIVILEGES") || names.iter().any(|name| privileges.contains(*name))
+}
+
+/// Returns the privileges of a comma-separated list, except those that have a column list.
+fn privilege_names(tokens: &[Token<'_>]) -> Privileges {
+    let mut depth = 0;
+    let lists = tokens.split(|token| {
+        depth += i32::from(token.is_punct('(')) - i32::from(token.is_punct(')'));
+        depth == 0 && token.is_punct(',')
+    });
+    lists
+        .filter(|words| !words.iter().any(|token| token.is_punct('(')))
+        .map(|words| words.iter().map(|word| word.text.to_ascii_uppercase()).collect::<Vec<_>>().join(" "))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_servers_forms_are_understood() {
+        let grants = Grants::parse(
+            [
+                "GRANT REPLICATION SLAVE, BINLOG MONITOR ON *.* TO `u`@`%` IDENTIFIED BY PASSWORD '*X'",
+                "GRANT SELECT ON `db`.* TO `u`@`%`",
+            ]
+            .into_iter(),
+        );
+        assert!(grants.global(&["REPLICATION SLAVE", "REPLICATION REPLICA"]));
+        assert!(grants.global(&["REPLICATION CLIENT", "BINLOG MONITOR"]));
+        assert!(!grants.global(&["SELECT"]) && grants.somewhere(&["SELECT"]));
+        assert!(!grants.roles());
+        assert_eq!(grants.account(), "'u'@'%'");
+        let root = Grants::parse(["GRANT ALL PRIVILEGES ON *.* TO `root`@`localhost`"].into_iter());
+        assert!(root.global(&["RELOAD"]));
+        assert!(Grants::parse(["GRANT `r`@`%` TO `u`@`%`"].into_iter()).roles());
+    }
+
+    #[test]
+    fn only_the_most_specific_database_grant_applies() {
+        let grants = Grants::parse(
+            [
+                "GRANT SELECT ON `sh%`.* TO 'u'@'%'",
+                "GRANT INSERT ON `shop`.* TO 'u'@'%'",
+                r"GRANT SELECT ON `my\_db`.* TO 'u'@'%'",
+                "GRANT SELECT ON `a_c`.* TO 'u'@'%'",
+            ]
+            .into_iter(),
+        );
+        for (schema, granted) in [
+            ("sh", true),
+            ("shed", true),
+            ("shop", false),
+            ("my_db", true),
+            ("myxdb", false),
+            ("abc", true),
+            ("ac", false),
+        ] {
+            assert_eq!(grants.on_schema(schema, &["SELECT"]), granted, "{schema}");
+        }
+    }
+}

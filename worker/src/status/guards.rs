@@ -1,0 +1,94 @@
+//! What the guards of a subtask remember across attempts, and how other parts wake them.
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
+};
+
+use tokio::sync::Notify;
+
+/// How many DDL statements the stream has read.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DdlCounts {
+    pub all: u64,
+    /// Statements that may add a foreign key.
+    pub with_references: u64,
+}
+
+#[derive(Default)]
+struct State {
+    /// False until the target has shown the mark of a guarded task.
+    guarded_task: bool,
+    /// The offending objects that the first check of each item found in a legacy task.
+    tolerated: BTreeMap<&'static str, BTreeSet<String>>,
+    ddl: DdlCounts,
+    last_check_began: Option<Instant>,
+    check_duration: Duration,
+}
+
+/// Shared by the watch of a subtask, its stream, and the poller of the source's binlog position.
+#[derive(Default)]
+pub struct GuardState {
+    state: Mutex<State>,
+    requests: Notify,
+}
+
+impl GuardState {
+    /// Whether the task was first started by a release without guards. An upgrade must not stop such a task.
+    pub fn is_legacy(&self) -> bool {
+        !self.lock().guarded_task
+    }
+
+    pub fn set_legacy(&self, legacy_task: bool) {
+        self.lock().guarded_task = !legacy_task;
+    }
+
+    /// Splits offending objects into those that a legacy task already had and those that stop the task.
+    pub fn partition(&self, item: &'static str, objects: &[String]) -> (Vec<String>, Vec<String>) {
+        let mut state = self.lock();
+        let legacy_task = !state.guarded_task;
+        let tolerated = state
+            .tolerated
+            .entry(item)
+            .or_insert_with(|| objects.iter().filter(|_| legacy_task).cloned().collect());
+        objects.iter().cloned().partition(|object| tolerated.contains(object))
+    }
+
+    pub fn count_ddl(&self, has_references: bool) {
+        let ddl = &mut self.lock().ddl;
+        ddl.all += 1;
+        ddl.with_references += u64::from(has_references);
+    }
+
+    pub fn ddl_counts(&self) -> DdlCounts {
+        self.lock().ddl
+    }
+
+    /// Asks the watch for a check that starts after this call.
+    pub fn request_check(&self) {
+        self.requests.notify_one();
+    }
+
+    pub async fn check_requested(&self) {
+        self.requests.notified().await;
+    }
+
+    /// How long the last check took.
+    pub fn check_duration(&self) -> Duration {
+        self.lock().check_duration
+    }
+
+    /// Whether a check that began at or after this time has ended.
+    pub fn has_checked_since(&self, time: Instant) -> bool {
+        self.lock().last_check_began >= Some(time)
+    }
+
+    pub fn end_check(&self, began: Instant) {
+        let mut state = self.lock();
+        (state.last_check_began, state.check_duration) = (Some(began), began.elapsed());
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,99 @@
+//! Stops before a transaction whose effects on migrated tables may be missing from the binlog.
+use dm_binlog::RowsKind;
+use dm_proto::error::Scope;
+use dm_schema::TableName;
+
+use super::changes::NO_FOREIGN_KEY_CHECKS;
+use crate::{
+    failure::Failure,
+    guards::{Hazard, cascades::ParentChange, is_ignored, visibility, within},
+    unit::sync::{
+        applier::Applier,
+        transaction::{assembler::Transaction, spool::Held},
+    },
+    upstream::{self, damaged},
+};
+
+const HIDDEN_SIDE_EFFECTS: &str = "hidden_side_effects";
+
+impl Applier<'_> {
+    /// Runs before any part of the transaction is applied.
+    pub async fn check_side_effects(&mut self, transaction: &Transaction) -> Result<(), Failure> {
+        if let Some(statement) = &transaction.ddl {
+            self.context.status.guards.count_ddl(statement.sql.to_ascii_uppercase().contains("REFERENCES"));
+            // The statement may be a REVOKE.
+            self.tables.source_grants = None;
+            return Ok(());
+        }
+        let subtask = &self.context.subtask;
+        if !transaction.statement_changes.is_empty() && !is_ignored(subtask, visibility::ITEM) {
+            let failure = Box::pin(self.hidden_side_effects(transaction)).await?;
+            self.stop_unless_legacy(HIDDEN_SIDE_EFFECTS, failure)?;
+        }
+        if !transaction.events.is_empty() && !is_ignored(subtask, Hazard::Cascades.item()) {
+            let failure = self.lost_cascade(transaction).await?;
+            self.stop_unless_legacy("lost_cascade", failure)?;
+        }
+        Ok(())
+    }
+
+    fn stop_unless_legacy(&self, check: &'static str, failure: Option<Failure>) -> Result<(), Failure> {
+        let Some(failure) = failure else { return Ok(()) };
+        let status = &self.context.status;
+        if !status.guards.is_legacy() {
+            return Err(failure);
+        }
+        // The first occurrence is kept, so that a busy table does not flood the log.
+        if !status.has_findings(check) {
+            status.set_findings(check, &[failure]);
+        }
+        Ok(())
+    }
+
+    /// Finding no trigger or function behind a statement-format write proves nothing if the account cannot see them.
+    async fn hidden_side_effects(&mut self, transaction: &Transaction) -> Result<Option<Failure>, Failure> {
+        let changes = &transaction.statement_changes;
+        if self.tables.source_grants.as_ref().is_some_and(|grants| changes.hidden_from(grants).is_none()) {
+            return Ok(None);
+        }
+        if self.context.status.has_findings(HIDDEN_SIDE_EFFECTS) {
+            return Ok(None);
+        }
+        let reading = async {
+            visibility::read_grants(&mut upstream::connect(&self.context.source).await?, Scope::Upstream)
+                .await
+        };
+        let grants = within(Scope::Upstream, "fail to read the grants", reading).await?;
+        let hidden = changes.hidden_from(&grants);
+        self.tables.source_grants = Some(grants);
+        Ok(hidden)
+    }
+
+    async fn lost_cascade(&mut self, transaction: &Transaction) -> Result<Option<Failure>, Failure> {
+        let risky = self.tables.risky_changes(self.context).await?;
+        if risky.is_empty() {
+            return Ok(None);
+        }
+        let mut events = transaction.events.read()?;
+        while let Some(held) = events.advance()? {
+            let (kind, map) = match &held {
+                Held::Passed(passed) => (passed.kind, &passed.table),
+                Held::Rows(rows) => match rows.read().map_err(|e| damaged(transaction.end.text(), e))? {
+                    event if event.flags & NO_FOREIGN_KEY_CHECKS != 0 => continue,
+                    event => (event.kind, &rows.table),
+                },
+            };
+            let change = match kind {
+                RowsKind::Write => continue,
+                RowsKind::Update => ParentChange::Update,
+                RowsKind::Delete => ParentChange::Delete,
+            };
+            let table = TableName::new(map.schema_lossy(), map.table_lossy());
+            if let Some(cascade) = risky.cascade_of(&table, change) {
+                let failure = Hazard::Cascades.failure(std::slice::from_ref(cascade));
+                return Ok(failure.map(|failure| failure.context(format!("{} on {table}", change.keyword()))));
+            }
+        }
+        Ok(None)
+    }
+}
