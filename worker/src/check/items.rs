@@ -1,15 +1,29 @@
 //! The list of results.
+use std::time::{Duration, Instant};
+
 use dm_proto::worker::CheckItem;
 
 use crate::failure::Failure;
 
 /// Results in the order of checking; names are those of `ignore-checking-items`.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Items {
+    begun: Instant,
     list: Vec<CheckItem>,
 }
 
+impl Default for Items {
+    fn default() -> Self {
+        Self { begun: Instant::now(), list: Vec::new() }
+    }
+}
+
 impl Items {
+    /// The time since the check began.
+    pub fn elapsed(&self) -> Duration {
+        self.begun.elapsed()
+    }
+
     pub fn pass(&mut self, name: &str) {
         self.list.push(CheckItem {
             name: name.to_owned(),
