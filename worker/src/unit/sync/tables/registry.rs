@@ -183,6 +183,9 @@ impl Tables {
         let other_charset = doubted.then(|| other_charset(&self.task, &self.catalog.rules.source_id, &name));
         self.writers.unify(&target, &mut writer);
         let referenced = self.foreign_keys.referenced(&model, &target, &self.servers.target).await?;
+        if referenced.is_some() {
+            writer.keep_child_timestamps(&self.servers.target.cascade_descendants(&target).await?);
+        }
         let table = Arc::new(Table {
             source: name,
             hints: model.column_hints(),
