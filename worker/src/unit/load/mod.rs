@@ -164,7 +164,8 @@ impl Load<'_> {
         };
         let throttle = &self.throttle;
         throttle.purged().await?;
-        let wanted = |name: &TableName| rules.copied_as(name).map(|target| target.is_some());
+        let loops = super::origins::LoopGuard::new(self.context);
+        let wanted = |name: &TableName| loops.copies(&rules, name);
         let readers = self.context.subtask.mydumper.threads;
         let plain = self.nontransactional(&rules, cut.as_ref().map(|(state, note)| (*state, note))).await?;
         let mut snapshot = Snapshot::open(self.context, readers, wanted, &plain.lock).await?;
