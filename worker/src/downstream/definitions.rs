@@ -8,6 +8,7 @@ use std::{
 use dm_proto::error::{Code, Scope};
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, normalise_charset, quote_string, shown};
 use dm_target::{DdlTracking, Feature, Profile};
+use mysql_async::prelude::FromRow;
 
 use crate::{
     context::SubtaskContext,
@@ -108,6 +109,16 @@ impl TargetDefinitions {
         within_time(limit, doing, asking).await
     }
 
+    /// Returns the rows of all these queries.
+    pub async fn evaluate<T: FromRow>(&self, doing: &str, queries: &[String]) -> Result<Vec<T>, Failure> {
+        let work = async {
+            let found = self.reading.clone().each(queries).await;
+            let rows = found.and_then(|found| typed(found.into_iter().flatten().flatten().collect()));
+            rows.map_err(|e| from_mysql(&e, Scope::Downstream, doing))
+        };
+        within(doing, work).await
+    }
+
     /// The definition parsed, under the name that was asked for.
     pub async fn model(&mut self, name: &TableName) -> Result<Option<TableModel>, Failure> {
         let Some(create) = self.read(name).await? else { return Ok(None) };
@@ -187,12 +198,7 @@ impl TargetDefinitions {
             )
         };
         let questions: Vec<String> = keys.iter().map(question).collect();
-        let work = async {
-            let found = self.reading.clone().each(&questions).await;
-            let columns = found.and_then(|found| typed(found.into_iter().flatten().flatten().collect()));
-            columns.map_err(|e| from_mysql(&e, Scope::Downstream, doing))
-        };
-        within(doing, work).await
+        self.evaluate(doing, &questions).await
     }
 }
 

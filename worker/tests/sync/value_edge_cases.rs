@@ -441,3 +441,78 @@ async fn a_cutover_gtid_is_reached_after_a_validation_with_a_start_time() -> Res
     }
     Ok(())
 }
+
+/// `simple` is evaluated by the worker, `mixed` by the servers.
+const GENERATED_TABLES: [&str; 3] = [
+    "CREATE DATABASE d",
+    "CREATE TABLE d.simple (id INT, ts TIMESTAMP NULL, n INT, d DATE AS (DATE(ts)) STORED, h INT AS (HOUR(ts)) STORED)",
+    "CREATE TABLE d.mixed (id INT PRIMARY KEY, ts TIMESTAMP(3) NULL, n INT, s VARCHAR(9) CHARSET latin1 DEFAULT 'é', \
+     hour INT AS (HOUR(ts)) VIRTUAL, label VARCHAR(40) AS (CONCAT(s, hour, ':', MINUTE(ts), '/', n)) STORED, \
+     day DATE AS (ts + INTERVAL 1 DAY) STORED) CHARSET utf8mb4",
+];
+
+/// Writes rows with ids from `first` in sessions with several time zones.
+async fn write_in_zones(scene: &Scene, first: usize) -> Result<()> {
+    for (id, zone) in (first..).step_by(3).zip(["+02:00", "+00:00", "-05:00", "+05:45"]) {
+        let values = format!(
+            "({id}, '2025-07-01 00:30:00', 0), ({id} + 1, '2025-12-31 23:50:01', 0), ({id} + 2, NULL, 0)"
+        );
+        let [simple, mixed] =
+            ["simple", "mixed"].map(|table| format!("INSERT INTO d.{table} (id, ts, n) VALUES {values}"));
+        run(&scene.source, &["SET sql_mode = ''", &format!("SET time_zone = '{zone}'"), &simple, &mixed])
+            .await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_generated_columns_keep_the_values_of_the_time_zone_that_wrote_them() -> Result<()> {
+    for (source, target) in [pairs::MYSQL_57_TO_80, pairs::MARIADB_TO_MARIADB, pairs::MYSQL_80_TO_57] {
+        let mut scene = Scene::start(source, target, true).await?;
+        run(&scene.source, &GENERATED_TABLES).await?;
+        write_in_zones(&scene, 0).await?;
+        scene.load_first();
+        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+        write_in_zones(&scene, 100).await?;
+        for table in ["simple", "mixed"] {
+            let update = format!("UPDATE d.{table} SET n = n + 1, ts = ts + INTERVAL 0 DAY WHERE id % 2 = 0");
+            let delete = format!("DELETE FROM d.{table} WHERE id IN (1, 101)");
+            scene.source.run(&["SET sql_mode = '', time_zone = '+09:00'", &update, &delete]).await?;
+        }
+        scene.caught_up().await?;
+        assert_same(&scene, "SELECT id, UNIX_TIMESTAMP(ts), n, d, h FROM d.simple").await?;
+        assert_same(&scene, "SELECT id, UNIX_TIMESTAMP(ts), n, HEX(label), day FROM d.mixed").await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_generated_value_that_no_time_zone_gives_stops_the_task_before_the_row() -> Result<()> {
+    let mut scene = Scene::start(Server::MariaDb, Server::MariaDb, true).await?;
+    let create = |table| {
+        format!(
+            "CREATE TABLE d.{table} (id INT PRIMARY KEY, ts TIMESTAMP NULL, m INT AS (MINUTE(ts)) STORED)"
+        )
+    };
+    let insert = |table| format!("INSERT INTO d.{table} (id, ts) VALUES (42, '2025-07-01 00:30:00')");
+    let zone = "SET time_zone = '+00:07'";
+    scene
+        .source
+        .run(&["CREATE DATABASE d", &create("loaded"), &create("streamed"), zone, &insert("loaded")])
+        .await?;
+    scene.load_first();
+    let leader = started(&scene).await?;
+    for (table, row) in [("loaded", "id = 42"), ("streamed", "`id`=42")] {
+        let (code, error) = stopped(&leader).await?;
+        assert!(code == 51107 && error.contains(&format!("`d`.`{table}`")) && error.contains(row), "{error}");
+        scene.target.run(&[&format!("ALTER TABLE d.{table} MODIFY m INT")]).await?;
+        scene.resume(&leader).await?;
+        leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync" && s.stage() == Stage::Running).await?;
+        scene.caught_up().await?;
+        assert_same(&scene, &format!("SELECT id, UNIX_TIMESTAMP(ts), m FROM d.{table}")).await?;
+        if table == "loaded" {
+            scene.source.run(&[zone, &insert("streamed")]).await?;
+        }
+    }
+    Ok(())
+}

@@ -92,6 +92,11 @@ impl CoarseKeys {
         Some(Self { table: target.name.quoted(), keys: target.unique_keys().filter_map(parts).collect() })
     }
 
+    /// See [`ColumnPlan::set_offset`].
+    pub fn set_offset(&mut self, minutes: i16) {
+        self.keys.iter_mut().flatten().for_each(|part| part.plan.set_offset(minutes));
+    }
+
     /// Returns the DELETE statements that make room for a row. `literal` returns the literal of a column's value for
     /// the given plan, or `None` for NULL, which conflicts with nothing.
     pub fn deletions(&self, literal: impl Fn(usize, &ColumnPlan) -> Option<Vec<u8>>) -> Vec<Vec<u8>> {

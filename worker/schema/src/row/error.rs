@@ -78,6 +78,19 @@ pub enum WriteError {
     Decode(#[from] DecodeError),
 }
 
+impl WriteError {
+    /// Names the row, by the condition on its key, in an error about a value that no wider column would take.
+    pub(super) fn in_row(mut self, key: &[u8]) -> Self {
+        if let Self::DoesNotFit(misfit) = &mut self
+            && misfit.remedy.is_some()
+            && !key.is_empty()
+        {
+            misfit.why = format!("{}, in the row with {}", misfit.why, String::from_utf8_lossy(key));
+        }
+        self
+    }
+}
+
 /// Two columns, and what would get lost between them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, thiserror::Error)]
 #[error(

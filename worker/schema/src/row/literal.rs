@@ -42,9 +42,11 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
         | Value::DateTime { .. }
         | Value::Timestamp { .. } => {
             // Digits, signs, points, colons and blanks: nothing to escape.
+            let start = out.len();
             out.push(b'\'');
             push_digits(out, plan, value)?;
             out.push(b'\'');
+            shift(out, start, plan.offset);
         }
         Value::Enum(_) | Value::Set(_) => push_member_number(out, plan, value),
         // The nearest DOUBLE of a FLOAT's short text is another number.
@@ -93,6 +95,14 @@ fn push_utf8(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8]) {
     match is_json.then(|| json_numbers::expression(text)).flatten() {
         Some(expression) => out.extend_from_slice(&expression),
         None => push_characters(out, text),
+    }
+}
+
+/// Turns the TIMESTAMP literal from `start` on, which is in UTC, into the local time of a session with this offset.
+pub(super) fn shift(out: &mut Vec<u8>, start: usize, minutes: i16) {
+    if minutes != 0 && !out[start..].starts_with(b"'0000-") {
+        out.splice(start..start, *b"(TIMESTAMP");
+        out.extend_from_slice(format!(" + INTERVAL {minutes} MINUTE)").as_bytes());
     }
 }
 

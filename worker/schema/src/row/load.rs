@@ -4,10 +4,11 @@ use super::coarse_keys::CoarseKeys;
 use super::error::WriteError;
 use super::extracted::extend;
 use super::lines::{LineWriter, check_row};
-use super::literal::push_selected;
+use super::literal::{push_selected, shift};
 use super::own_times::OwnTimes;
 use super::plan::{ColumnPlan, plans};
 use super::strict_mode::{RowNeeds, StrictMode, Terms};
+use super::zone_search::ZoneSearch;
 use crate::filter::Extracted;
 use crate::model::{TableModel, TypeKind};
 use crate::name::TableName;
@@ -30,6 +31,7 @@ pub struct LoadWriter {
     strict_mode: StrictMode,
     own_times: OwnTimes,
     coarse_keys: Option<CoarseKeys>,
+    zone_search: Option<ZoneSearch>,
     /// The literals of the columns that only the target has.
     added: Vec<Vec<u8>>,
 }
@@ -112,6 +114,7 @@ impl LoadWriter {
             assigned.push(format!("{column}={value}"));
         }
         let strict_mode = StrictMode::of(&extended, target, &columns);
+        let zone_search = ZoneSearch::of(source, target, source, &columns);
         columns.retain(|p| !p.generated);
         let read = columns.len() - added.len();
         let select = columns.iter().take(read).map(select_expression).collect::<Vec<_>>().join(",");
@@ -133,6 +136,7 @@ impl LoadWriter {
             strict_mode,
             own_times,
             coarse_keys,
+            zone_search,
             added: literals,
         })
     }
@@ -140,6 +144,20 @@ impl LoadWriter {
     /// The select list, such as `` `id`,`f`*1e0 ``; rows must come with exactly these columns.
     pub fn select_list(&self) -> &str {
         &self.select
+    }
+
+    /// Returns one more item for the select list if a stored generated column depends on the time zone. Its value is for
+    /// [`Self::take_offset`].
+    pub fn offset_item(&self) -> Option<String> {
+        self.zone_search.as_ref().map(ZoneSearch::offset_expression)
+    }
+
+    /// Removes the value of [`Self::offset_item`] from a row, and returns the offset from UTC in which the row is written.
+    pub fn take_offset<B: AsRef<[u8]>>(&self, values: &mut Vec<Option<B>>) -> Result<i16, WriteError> {
+        let Some(search) = &self.zone_search else { return Ok(0) };
+        let minutes =
+            values.pop().flatten().and_then(|text| std::str::from_utf8(text.as_ref()).ok()?.parse().ok());
+        minutes.ok_or_else(|| search.not_found())
     }
 
     /// What a row asks of the session that writes it.
@@ -192,6 +210,17 @@ impl LoadWriter {
         first: bool,
         values: &[Option<B>],
     ) -> Result<(), WriteError> {
+        self.row_with_offset(out, first, values, 0)
+    }
+
+    /// The same for a session with this offset from UTC, in minutes.
+    pub fn row_with_offset<B: AsRef<[u8]>>(
+        &self,
+        out: &mut Vec<u8>,
+        first: bool,
+        values: &[Option<B>],
+        offset: i16,
+    ) -> Result<(), WriteError> {
         check_row(&self.target, &self.columns, values)?;
         out.extend_from_slice(if first { b"(" } else { b",(" });
         for (i, (plan, value)) in self.columns.iter().zip(values).enumerate() {
@@ -200,7 +229,13 @@ impl LoadWriter {
             }
             match value {
                 None => out.extend_from_slice(b"NULL"),
-                Some(text) => push_selected(out, plan, text.as_ref()),
+                Some(text) => {
+                    let start = out.len();
+                    push_selected(out, plan, text.as_ref());
+                    if plan.target_kind == TypeKind::Timestamp {
+                        shift(out, start, offset);
+                    }
+                }
             }
         }
         out.extend_from_slice(&self.rest);

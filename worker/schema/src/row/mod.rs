@@ -35,6 +35,8 @@ mod tokens;
 mod writer;
 mod writer_pieces;
 mod writer_tokens;
+mod writer_zones;
+mod zone_search;
 
 pub use change::{RowChange, RowImage};
 pub use comparer::{Incomparable, RowComparer};

@@ -38,7 +38,8 @@ impl OwnTimes {
 
     pub fn set_zone(&mut self, zone: &str) {
         for time in &mut self.0 {
-            time.value = format!("CONVERT_TZ(NOW({}),'+00:00',{})", time.digits, quote_string(zone));
+            time.value =
+                format!("CONVERT_TZ(UTC_TIMESTAMP({}),'+00:00',{})", time.digits, quote_string(zone));
         }
     }
 

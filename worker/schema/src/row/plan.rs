@@ -56,6 +56,8 @@ pub(super) struct ColumnPlan {
     pub labels: Option<Arc<Labels>>,
     /// The error for a byte above 0x7F in an ascii column, if the target rejects such bytes.
     pub not_ascii: Option<Arc<Misfit>>,
+    /// The offset from UTC, in minutes, of the session that writes the value. It is 0 except for TIMESTAMP columns.
+    pub offset: i16,
     /// A number that becomes text.
     pub quoted_value: bool,
     /// The target computes the value: never written.
@@ -85,6 +87,13 @@ pub fn narrower(source: &TableModel, target: &TableModel) -> Vec<Misfit> {
 }
 
 impl ColumnPlan {
+    /// Makes the literals fit a session with this offset from UTC.
+    pub fn set_offset(&mut self, minutes: i16) {
+        if self.target_kind == TypeKind::Timestamp {
+            self.offset = minutes;
+        }
+    }
+
     /// Refuses a value that the target would cut.
     pub fn check(&self, value: &Value<'_>) -> Result<(), WriteError> {
         match (value, &self.bytes) {
@@ -190,6 +199,7 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         narrow,
         labels: Labels::of(column, other, target.utf8_only).map(Arc::new),
         not_ascii,
+        offset: 0,
         quoted_value: !column.ty.kind.is_text() && becomes_text(column.ty.kind) && other.ty.kind.is_text(),
         generated: other.is_generated(),
         absent: Absent::of(column, other).for_target(target),

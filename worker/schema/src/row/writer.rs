@@ -15,6 +15,7 @@ use super::plan::{ColumnPlan, plans};
 use super::safe_keys::SafeKeys;
 use super::strict_mode::{StrictMode, Terms};
 use super::tokens::{TableTokenReason, TokenMode, Tokens};
+use super::zone_search::ZoneSearch;
 use crate::filter::Extracted;
 use crate::merge::is_left_out;
 use crate::model::{Column, TableModel};
@@ -68,6 +69,9 @@ pub struct RowWriter {
     pub(super) own_times: OwnTimes,
     pub(super) coarse_keys: Option<CoarseKeys>,
     pub(super) cascades: Option<Cascades>,
+    pub(super) zone_search: Option<Arc<ZoneSearch>>,
+    /// The offset from UTC, in minutes, of the session that has to run its statements.
+    pub(super) offset: i16,
 }
 
 impl RowWriter {
@@ -106,6 +110,8 @@ impl RowWriter {
             strict_mode: StrictMode::of(source, target, &columns),
             coarse_keys: CoarseKeys::of(source, target, &columns),
             cascades: None,
+            zone_search: ZoneSearch::of(source, target, target, &columns).map(Arc::new),
+            offset: 0,
             safe: SafeKeys::of(source, target),
             name: target.name.clone(),
             table: target.name.quoted().into_bytes(),

@@ -93,7 +93,7 @@ impl RowWriter {
             }
             match (value, &plan.absent) {
                 (Some(value), _) => {
-                    plan.check(value).map_err(|error| with_row(error, out.get(key)))?;
+                    plan.check(value).map_err(|error| error.in_row(out.get(key)))?;
                     needs += self.strict_mode.of_value(plan, value);
                     let start = out.text.len();
                     push_value(&mut out.text, plan, value)?;
@@ -176,8 +176,12 @@ impl RowWriter {
         if *self.token_mode() != TokenMode::Keys {
             return true;
         }
-        kind == RowKind::Update
-            && !self.key_columns.iter().all(|&i| same(value_of(before, i), value_of(after, i)))
+        let changes = |i: usize| !same(value_of(before, i), value_of(after, i));
+        // A statement for several rows sets only changed columns. A generated column may change with the time zone alone.
+        let recomputes = || {
+            self.needs_offsets() && (0..self.columns.len()).any(|i| self.columns[i].generated && changes(i))
+        };
+        kind == RowKind::Update && (self.key_columns.iter().any(|&i| changes(i)) || recomputes())
     }
 
     /// The identity key of the row as it was, or as it is where it was not there.
@@ -259,15 +263,4 @@ fn key_literal(plan: &ColumnPlan, value: Option<Value<'_>>) -> Option<Vec<u8>> {
     let (value, mut literal) = (value.filter(|value| !matches!(value, Value::Null))?, Vec::new());
     push_value(&mut literal, plan, &value).ok()?;
     Some(literal)
-}
-
-/// Names the row in an error about a value that no wider column would take.
-fn with_row(mut error: WriteError, key: &[u8]) -> WriteError {
-    if let WriteError::DoesNotFit(misfit) = &mut error
-        && misfit.remedy.is_some()
-        && !key.is_empty()
-    {
-        misfit.why = format!("{}, in the row with {}", misfit.why, String::from_utf8_lossy(key));
-    }
-    error
 }

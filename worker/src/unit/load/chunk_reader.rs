@@ -108,9 +108,10 @@ impl ChunkReader {
         let (copy, table) = (&self.table, self.table.table());
         let (source, chunk) = (&table.source, &table.chunks[self.chunk]);
         let sql = format!(
-            "SELECT {}{} FROM {}{}{}",
+            "SELECT {}{}{} FROM {}{}{}",
             unhindered(self.flavor),
             copy.writers.plain.select_list(),
+            copy.writers.plain.offset_item().map(|item| format!(",{item}")).unwrap_or_default(),
             source.quoted(),
             chunk.condition,
             copy.filter(chunk),

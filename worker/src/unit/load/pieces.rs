@@ -51,6 +51,8 @@ pub struct Pieces<'a> {
     batch: Batch,
     statement: Vec<u8>,
     statement_rows: u64,
+    /// The offset from UTC, in minutes, in which the statement's rows are written.
+    offset: i16,
     /// What the rows of the statement, or of the lines, ask of the session.
     needs: RowNeeds,
     rows: u64,
@@ -81,6 +83,7 @@ impl<'a> Pieces<'a> {
             batch: Batch::new(),
             statement: Vec::new(),
             statement_rows: 0,
+            offset: 0,
             needs: RowNeeds::default(),
             rows: 0,
             bytes: 0,
@@ -94,10 +97,11 @@ impl<'a> Pieces<'a> {
 
     /// Adds a row; gives a piece when one is full.
     pub fn push(&mut self, row: &Row) -> Result<Option<(Batch, u64, u64)>, Failure> {
-        let values = text_values(row, &self.table.source)?;
+        let mut values = text_values(row, &self.table.source)?;
+        let offset = self.writer.take_offset(&mut values).map_err(|e| self.unwritable(&values, &e))?;
         let row_bytes = values.iter().flatten().map(|v| v.len() as u64).sum::<u64>();
         let mut full = None;
-        if self.lines.is_some_and(|lines| !lines.takes(&values)) {
+        if self.lines.is_some_and(|lines| offset != 0 || !lines.takes(&values)) {
             // The rest of the chunk is written with INSERT.
             full = (self.rows > 0).then(|| self.end_piece(false));
             self.lines = None;
@@ -105,6 +109,10 @@ impl<'a> Pieces<'a> {
         self.bytes += row_bytes;
         if let Some(lines) = self.lines {
             return self.push_line(lines, &values);
+        }
+        if offset != self.offset {
+            self.end_statement();
+            self.offset = offset;
         }
         let before = self.statement.len();
         self.write(&values)?;
@@ -169,7 +177,7 @@ impl<'a> Pieces<'a> {
         if first {
             self.writer.begin(&mut self.statement);
         }
-        let written = self.writer.row(&mut self.statement, first, values);
+        let written = self.writer.row_with_offset(&mut self.statement, first, values, self.offset);
         written.map_err(|e| self.unwritable(values, &e))
     }
 
@@ -214,9 +222,15 @@ impl<'a> Pieces<'a> {
         if self.statement_rows > 0 {
             // Fewer rows inserted than sent can't go unseen; one that takes another's place counts twice.
             let expected = (!self.replace).then_some(self.statement_rows);
+            if self.offset != 0 {
+                self.batch.set_time_zone(self.offset);
+            }
             self.batch.push_statement(&self.statement, expected, true);
             let terms = self.writer.terms(std::mem::take(&mut self.needs));
             self.batch.expect_warnings(terms.warnings, terms.non_strict);
+            if self.offset != 0 {
+                self.batch.set_time_zone(0);
+            }
             self.statement.clear();
             self.statement_rows = 0;
         }

@@ -1,14 +1,19 @@
 //! Rows on their way through the pipeline: into the batch, or in parts where a transaction is larger than one.
-use dm_binlog::{BinlogPosition, EventHeader, position_before};
+use dm_binlog::{BinlogPosition, EventHeader, RowsEvent, position_before};
 use dm_target::TxnId;
 use tracing::info;
 
-use super::{batcher::check_part, changes::Changes};
+use super::{
+    batcher::check_part,
+    changes::{Changes, failed},
+};
 use crate::{
+    downstream::TargetDefinitions,
     failure::Failure,
     unit::sync::{
         applier::Applier,
         ddl::overtakes,
+        tables::table::Table,
         transaction::{
             assembler::Transaction,
             spool::{Held, HeldRows},
@@ -98,6 +103,10 @@ impl Applier<'_> {
                     changes.origins.extend(&transaction.marker.origins);
                 }
                 changes.origins.insert(origin);
+                if table.writer.needs_offsets() {
+                    let found = Box::pin(offsets(&rows, &table, &self.tables.servers.target)).await;
+                    changes.offsets = found.map_err(|f| f.context(ends()))?;
+                }
                 let (count, skipped) = changes.write(&rows, &table).map_err(|f| f.context(ends()))?;
                 if skipped > 0 {
                     self.context.status.sync.filtered(skipped);
@@ -131,4 +140,40 @@ fn event_end(end: &BinlogPosition, event: &[u8]) -> String {
     let bits = EventHeader::parse(event).ok().and_then(|header| header.next_position());
     let pos = bits.map_or(end.pos, |bits| position_before(end.pos, bits));
     format!("the event ends at {}", BinlogPosition { file: end.file.clone(), pos }.text())
+}
+
+/// Returns the offset from UTC in which each row is written, or `None` for a row whose values no offset reproduces.
+/// It takes at most one round trip to the target.
+async fn offsets(
+    rows: &RowsEvent<'_>,
+    table: &Table,
+    target: &TargetDefinitions,
+) -> Result<Vec<Option<i16>>, Failure> {
+    const MAX_QUERY_ROWS: usize = 200;
+    let (writer, mut offsets, mut unknown) = (&table.writer, Vec::new(), Vec::new());
+    let mut cursor = rows.cursor(&table.hints);
+    while let Some(row) = cursor.advance().map_err(|error| failed(table, error.into()))? {
+        let (before, after) =
+            (row.before.as_deref().unwrap_or_default(), row.after.as_deref().unwrap_or_default());
+        // An UPDATE's after image may omit what it does not change. A DELETE has none, and needs no offset.
+        let image: Vec<_> =
+            after.iter().enumerate().map(|(i, value)| value.or_else(|| *before.get(i)?)).collect();
+        let offset = writer.known_offset(&image);
+        if offset.is_none() {
+            unknown
+                .push(writer.offset_query_row(offsets.len(), &image).map_err(|error| failed(table, error))?);
+        }
+        offsets.push(offset);
+    }
+    if !unknown.is_empty() {
+        let queries: Vec<String> =
+            unknown.chunks(MAX_QUERY_ROWS).map(|rows| writer.offset_query(rows)).collect();
+        let doing = format!("fail to evaluate the generated columns of {} on the target", writer.target());
+        for (number, offset) in target.evaluate::<(usize, Option<i16>)>(&doing, &queries).await? {
+            if let Some(slot) = offsets.get_mut(number) {
+                *slot = offset;
+            }
+        }
+    }
+    Ok(offsets)
 }

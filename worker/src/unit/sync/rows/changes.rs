@@ -38,6 +38,10 @@ pub struct Changes {
     pub(super) extra_tokens: Vec<u64>,
     /// The tables from which the changes were read, here and earlier in a chain of tasks.
     pub origins: BTreeSet<Origin>,
+    /// For each row of the next event, the offset from UTC in which it is written. Empty if the table needs none.
+    pub(super) offsets: Vec<Option<i16>>,
+    /// Tables, and their copies that write with an offset. Changes merge only within one copy.
+    zoned: Vec<(Arc<Table>, Arc<Table>)>,
     pub rows: u64,
     bytes: usize,
     /// Whether they may have been applied before.
@@ -95,12 +99,28 @@ impl Changes {
     fn changes(&mut self, rows: &RowsEvent<'_>, table: &Arc<Table>) -> Result<u64, Failure> {
         let mut skipped = 0;
         let mut cursor = rows.cursor(&table.hints);
+        let mut offsets = std::mem::take(&mut self.offsets).into_iter();
         while let Some(row) = cursor.advance().map_err(|error| decode_failed(table, error))? {
+            let offset = offsets.next().unwrap_or(Some(0));
             let Some(change) = change_of(row.before.as_deref(), row.after.as_deref()) else { continue };
             if table.filter.skips_row(change, &table.source)? {
                 skipped += 1;
                 continue;
             }
+            let zoned;
+            let table = match offset {
+                Some(0) => table,
+                Some(minutes) => {
+                    zoned = self.with_offset(table, minutes);
+                    &zoned
+                }
+                None => {
+                    return Err(failed(
+                        table,
+                        table.writer.no_offset(row.after.as_deref().unwrap_or_default()),
+                    ));
+                }
+            };
             let cascades = rows.flags & NO_FOREIGN_KEY_CHECKS == 0 && table.cascades_with(change);
             let written = if table.writer.adds_columns() {
                 let before = row.before.as_deref().map(|image| table.writer.extended(image));
@@ -115,6 +135,18 @@ impl Changes {
             written.map_err(|error| failed(table, error))?;
         }
         Ok(skipped)
+    }
+
+    fn with_offset(&mut self, table: &Arc<Table>, minutes: i16) -> Arc<Table> {
+        let mut known = self.zoned.iter();
+        if let Some((_, zoned)) =
+            known.find(|(of, zoned)| Arc::ptr_eq(of, table) && zoned.writer.offset() == minutes)
+        {
+            return Arc::clone(zoned);
+        }
+        let zoned = Arc::new(Table { writer: table.writer.with_offset(minutes), ..Table::clone(table) });
+        self.zoned.push((Arc::clone(table), Arc::clone(&zoned)));
+        zoned
     }
 
     /// Takes one row change; `cascades`: the source has carried out foreign keys' rules with it.
@@ -205,7 +237,7 @@ fn change_of<'r, 'v>(
     }
 }
 
-fn failed(table: &Table, error: WriteError) -> Failure {
+pub(super) fn failed(table: &Table, error: WriteError) -> Failure {
     match error {
         WriteError::Decode(error) => decode_failed(table, error),
         error @ WriteError::DoesNotFit(_) => {

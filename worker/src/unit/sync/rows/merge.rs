@@ -171,7 +171,7 @@ impl Merger {
     /// Moves everything into a batch, whose transactions are known.
     pub fn move_into(&mut self, batch: &mut Batch, strict: bool) {
         let usual = self.groups.first().is_some_and(|group| group.table.checked);
-        let mut checks = usual;
+        let (mut checks, mut offset) = (usual, 0);
         let mut changes = Vec::new();
         for group in self.groups.drain(..) {
             changes.clear();
@@ -181,6 +181,10 @@ impl Merger {
             }
             if !batch.tables.contains(&group.table.number) {
                 batch.tables.push(group.table.number);
+            }
+            if offset != group.table.writer.offset() {
+                offset = group.table.writer.offset();
+                batch.set_time_zone(offset);
             }
             // A row that takes its own place again is no loss to its children; what the rules did at the source they do here.
             let again = changes.first().is_some_and(RowPieces::comes_again);
@@ -208,6 +212,9 @@ impl Merger {
                 let Terms { non_strict, warnings } = expect.terms;
                 Expected { rows, strict, warnings, non_strict }
             });
+        }
+        if offset != 0 {
+            batch.set_time_zone(0);
         }
         if checks != usual {
             batch.check_foreign_keys(usual);

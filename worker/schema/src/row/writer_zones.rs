@@ -1,0 +1,67 @@
+//! Writes rows in the time zone that their stored generated columns need. See [`super::zone_search`].
+
+use super::change::RowImage;
+use super::error::WriteError;
+use super::predicate::push_key_condition;
+use super::writer::RowWriter;
+use crate::model::TypeKind;
+
+impl RowWriter {
+    /// Whether a stored generated column depends on the session's time zone. Each new row image then needs an offset, from
+    /// [`Self::known_offset`] or [`Self::offset_query`].
+    pub fn needs_offsets(&self) -> bool {
+        self.zone_search.is_some()
+    }
+
+    /// Returns the offset from UTC for a row, in minutes, if no server is needed to find it.
+    pub fn known_offset(&self, row: RowImage<'_, '_>) -> Option<i16> {
+        // The default of an omitted TIMESTAMP column is written in UTC.
+        let omits = self
+            .columns
+            .iter()
+            .zip(row)
+            .any(|(plan, value)| value.is_none() && plan.target_kind == TypeKind::Timestamp);
+        self.zone_search.as_ref().filter(|_| !omits).map_or(Some(0), |search| search.known_offset(row))
+    }
+
+    /// Returns the part of [`Self::offset_query`] that stands for one row with the given number.
+    pub fn offset_query_row(&self, number: usize, row: RowImage<'_, '_>) -> Result<String, WriteError> {
+        let list = self.zone_search.as_ref().map(|search| search.select_list(row)).transpose()?;
+        Ok(format!("SELECT {number} `dm row`, {}", list.unwrap_or_default()))
+    }
+
+    /// Returns a query for the target, in UTC. It yields the number of each row, and its offset or NULL.
+    pub fn offset_query(&self, rows: &[String]) -> String {
+        let offset =
+            self.zone_search.as_ref().map_or_else(|| "0".to_owned(), |search| search.offset_expression());
+        format!("SELECT `dm row`, {offset} FROM ({}) changed", rows.join(" UNION ALL "))
+    }
+
+    /// Returns the error for a row without an offset.
+    pub fn no_offset(&self, row: RowImage<'_, '_>) -> WriteError {
+        let mut key = Vec::new();
+        for &i in self.identity.iter().flatten() {
+            let Some(Some(value)) = row.get(i) else { continue };
+            key.extend_from_slice(if key.is_empty() { b"".as_slice() } else { b" AND " });
+            if let Err(error) = push_key_condition(&mut key, &self.columns[i], value) {
+                return error.into();
+            }
+        }
+        self.zone_search.as_ref().map_or_else(|| self.not_full(0), |search| search.not_found().in_row(&key))
+    }
+
+    /// Returns a writer whose statements need a session with this offset from UTC.
+    #[must_use]
+    pub fn with_offset(&self, minutes: i16) -> Self {
+        let mut writer = self.clone();
+        writer.offset = minutes;
+        writer.columns.iter_mut().for_each(|plan| plan.set_offset(minutes));
+        writer.coarse_keys.iter_mut().for_each(|keys| keys.set_offset(minutes));
+        writer
+    }
+
+    /// The offset from UTC, in minutes, of the session that has to run this writer's statements.
+    pub fn offset(&self) -> i16 {
+        self.offset
+    }
+}
