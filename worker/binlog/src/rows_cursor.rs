@@ -34,6 +34,8 @@ pub struct RowCursor<'r> {
     after: Option<&'r ColumnSet>,
     /// After images may hold parts of values only.
     partial: bool,
+    /// The event holds one row that takes no bytes, and it has not been returned yet.
+    empty_row: bool,
     row: Row<'r>,
     /// There is nothing to walk.
     error: Option<DecodeError>,
@@ -63,13 +65,20 @@ impl<'r> RowCursor<'r> {
             .collect();
         let image = |set: Option<&ColumnSet>| set.map(|_| Vec::with_capacity(table.columns.len()));
         let row = Row { before: image(before), after: image(after) };
-        Self { reader, plan, before, after, partial, row, error }
+        // With minimal images MySQL logs `INSERT INTO t () VALUES ()` without any column. It rejects a statement that
+        // would add a second row of this kind to the event.
+        let empty_row = reader.is_empty() && before.is_none() && after.is_some_and(|set| set.present() == 0);
+        Self { reader, plan, before, after, partial, empty_row, row, error }
     }
 
     /// The next row; `None` after the last. After an error the cursor is of no more use.
     pub fn advance(&mut self) -> Result<Option<&Row<'r>>, DecodeError> {
         if let Some(error) = &self.error {
             return Err(error.clone());
+        }
+        if std::mem::take(&mut self.empty_row) {
+            self.row.after = Some(vec![None; self.plan.len()]);
+            return Ok(Some(&self.row));
         }
         if self.reader.is_empty() {
             return Ok(None);
