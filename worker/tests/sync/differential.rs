@@ -1,1 +1,196 @@
-//! Seeded migrations with random servers, settings and statements. The source is the oracle.
+//! Seeded migrations with random servers, settings and statements. The source is the oracle: rows and definitions end
+//! equal, or the task refuses or stops before any difference.
+//!
+//! | variable | effect |
+//! |---|---|
+//! | `RAFT_DM_DIFFERENTIAL_SEEDS=1000..2000` | runs these seeds instead of the fixed ones |
+//! | `RAFT_DM_DIFFERENTIAL_GRAMMAR=FILE` | uses another grammar, without a rebuild |
+//! | `RAFT_DM_DIFFERENTIAL_SCRIPTS=FILE` | replays the cases in a file, in the form in which they are printed |
+//!
+//! A long run exceeds nextest's time limit, so use `cargo test`:
+//!
+//! ```text
+//! RAFT_DM_DIFFERENTIAL_SEEDS=1000..2000 cargo test -p dm-worker --test sync -- --nocapture random_migrations
+//! ```
+mod grammar;
+mod oracle;
+mod regressions;
+mod script;
+mod snapshot;
+
+use std::{collections::BTreeMap, time::Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use dm_tests::{Pair, pairs};
+use rand::RngExt as _;
+
+use self::{
+    grammar::{Generator, Grammar},
+    script::{Case, Outcome, Servers},
+};
+
+const FIXED_SEEDS: [u64; 6] = [0, 1, 3, 10, 12, 61];
+/// Consecutive seeds share their servers, because starting a pair costs more than a case.
+const SEEDS_PER_PAIR: u64 = 10;
+/// A product that refuses everything never differs from the source, and must not pass.
+const MIN_EQUAL_PERCENT: usize = 40;
+/// How often a rule is expanded until the source accepts the result.
+const MAX_ATTEMPTS: usize = 5;
+const STREAM_ROUNDS: usize = 8;
+
+/// The versions, and whether the source has GTIDs.
+type Setup = (Pair, bool);
+
+enum Input {
+    Seed(u64),
+    Script(String),
+}
+
+fn setup_of(seed: u64) -> Setup {
+    let group = (seed / SEEDS_PER_PAIR) as usize;
+    (pairs::ALL[group % pairs::ALL.len()], group % 3 != 1)
+}
+
+fn inputs() -> Result<Vec<(Setup, Input)>> {
+    if let Some(path) = std::env::var_os("RAFT_DM_DIFFERENTIAL_SCRIPTS") {
+        let parse = |case: &str| {
+            let (header, script) = case.split_once('\n').context("a case has no steps")?;
+            let [source, target, gtid] = header.split_whitespace().collect::<Vec<_>>()[..] else {
+                bail!("expected `servers SOURCE TARGET gtid=BOOLEAN`: {header}")
+            };
+            Ok((((source.parse()?, target.parse()?), gtid == "gtid=true"), Input::Script(script.to_owned())))
+        };
+        return format!("\n{}", std::fs::read_to_string(path)?)
+            .split("\nservers ")
+            .skip(1)
+            .map(parse)
+            .collect();
+    }
+    let seeds = match std::env::var("RAFT_DM_DIFFERENTIAL_SEEDS") {
+        Ok(range) => {
+            let (first, end) = range.split_once("..").context("expected seeds as FIRST..END")?;
+            (first.parse::<u64>()?..end.parse()?).collect()
+        }
+        Err(_) => FIXED_SEEDS.to_vec(),
+    };
+    Ok(seeds.into_iter().map(|seed| (setup_of(seed), Input::Seed(seed))).collect())
+}
+
+/// Runs one expansion of a rule, and another one if the source rejects it.
+async fn apply(case: &mut Case<'_>, generator: &mut Generator<'_>, rule: &str) -> Result<()> {
+    for _ in 0..MAX_ATTEMPTS {
+        let before = (case.script.len(), case.accepted);
+        for line in generator.lines(rule, case.source())? {
+            case.step(&line).await?;
+        }
+        if case.script.len() == before.0 || case.accepted > before.1 {
+            break;
+        }
+    }
+    Ok(())
+}
+
+async fn generate(case: &mut Case<'_>, grammar: &Grammar, seed: u64) -> Result<()> {
+    let mut generator = Generator::new(grammar, seed);
+    for line in generator.lines("setup", case.source())? {
+        case.step(&line).await?;
+    }
+    for _ in 0..generator.random.random_range(1..=3) {
+        apply(case, &mut generator, "populated_table").await?;
+        apply(case, &mut generator, "change").await?;
+    }
+    case.step("start").await?;
+    for _ in 0..STREAM_ROUNDS {
+        if generator.random.random_ratio(1, 5) {
+            case.step("pause").await?;
+        }
+        for _ in 0..generator.random.random_range(1..=4) {
+            apply(case, &mut generator, "change").await?;
+        }
+        case.step("compare").await?;
+    }
+    Ok(())
+}
+
+/// Returns the steps that ran, also when the case could not be completed.
+async fn run(servers: &mut Servers, grammar: &Grammar, input: &Input) -> (Vec<String>, Result<Outcome>) {
+    let mut case = Case::new(servers);
+    let outcome = async {
+        match input {
+            Input::Seed(seed) => generate(&mut case, grammar, *seed).await?,
+            Input::Script(script) => case.steps(script).await?,
+        }
+        case.finish().await
+    }
+    .await;
+    (case.script, outcome)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn random_migrations_end_equal_or_stop_in_time() -> Result<()> {
+    let grammar = match std::env::var_os("RAFT_DM_DIFFERENTIAL_GRAMMAR") {
+        Some(path) => std::fs::read_to_string(path)?,
+        None => include_str!("differential/grammar.txt").to_owned(),
+    };
+    let (inputs, started) = (inputs()?, Instant::now());
+    let mut running: Option<(Setup, Servers)> = None;
+    let mut counts = BTreeMap::<String, usize>::new();
+    let mut failed = Vec::new();
+    for (number, (setup, input)) in inputs.iter().enumerate() {
+        let &((source, target), gtid) = setup;
+        let mut servers = match running.take().filter(|(previous, _)| previous == setup) {
+            Some((_, servers)) => servers,
+            None => Servers::start((source, target), gtid).await?,
+        };
+        let (script, outcome) = Box::pin(run(&mut servers, &Grammar::parse(&grammar, source)?, input)).await;
+        let name = match input {
+            Input::Seed(seed) => format!("seed {seed}"),
+            Input::Script(_) => format!("script {}", number + 1),
+        };
+        println!("servers {source} {target} gtid={gtid}\n{}", script.join("\n"));
+        let (label, details) = match &outcome {
+            Ok(outcome) => (outcome.label(), outcome.to_string()),
+            Err(error) => ("INCOMPLETE".to_owned(), format!("INCOMPLETE: {error:#}")),
+        };
+        println!("-- {name}, {source} to {target}: {}\n", details.replace('\n', "\n-- "));
+        *counts.entry(label).or_default() += 1;
+        if matches!(outcome, Ok(Outcome::Different(_)) | Err(_)) {
+            failed.push(name);
+        }
+        // An incomplete case has not restored its servers.
+        running = outcome.is_ok().then_some((*setup, servers));
+    }
+    println!("-- {} cases in {:.0?}: {counts:?}", inputs.len(), started.elapsed());
+    ensure!(failed.is_empty(), "these cases failed; their scripts are printed above: {}", failed.join(", "));
+    let equal = counts.get(&Outcome::Equal.label()).copied().unwrap_or(0);
+    ensure!(
+        equal > 0 && equal * 100 >= inputs.len() * MIN_EQUAL_PERCENT,
+        "too few cases ended equal: {counts:?}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_oracle_sees_a_damaged_row_and_a_damaged_definition() -> Result<()> {
+    let mut servers = Servers::start(pairs::MARIADB_TO_MARIADB, true).await?;
+    let migration = "CREATE DATABASE d1
+        CREATE TABLE d1.t (id INT PRIMARY KEY, f FLOAT, s VARCHAR(5) DEFAULT 'a', KEY k (s))
+        INSERT INTO d1.t VALUES (1, 1.0000001, 'x')
+        start";
+    let stop = "on-target INSERT INTO d1.t (id) VALUES (2)\nINSERT INTO d1.t (id) VALUES (2)";
+    assert!(matches!(servers.replay(migration).await?, Outcome::Equal));
+    assert!(matches!(servers.replay(&format!("{migration}\n{stop}")).await?, Outcome::Stopped(_)));
+    for (damage, then, expected) in [
+        ("UPDATE d1.t SET f = 1", "", "d1.t: rows"),
+        ("ALTER TABLE d1.t ALTER s SET DEFAULT 'A'", "", "d1.t: definition: Default of 's'"),
+        ("ALTER TABLE d1.t DROP KEY k", stop, "d1.t: definition: Index of 'index k'"),
+        ("UPDATE d1.t SET s = 'x '", stop, "d1.t: rows"),
+    ] {
+        let outcome = servers.replay(&format!("{migration}\non-target {damage}\n{then}")).await?;
+        assert!(
+            matches!(&outcome, Outcome::Different(found) if found[0].starts_with(expected)),
+            "{damage}: {outcome}"
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,213 @@
+//! Expands the rules of `grammar.txt` into statements that fit the tables the source has at that moment.
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result, bail, ensure};
+use dm_tests::Server;
+use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+
+use super::snapshot::{Column, Definition, Snapshot, quote};
+
+const DEFAULT_WEIGHT: u32 = 10;
+/// How many alternatives of one rule are tried before the rule counts as not applicable.
+const MAX_ATTEMPTS: usize = 6;
+const SERVER_TAGS: [&str; 3] = ["my57", "my8", "maria"];
+
+/// The weighted alternatives of each rule that one source version accepts.
+pub struct Grammar(BTreeMap<String, Vec<(u32, String)>>);
+
+impl Grammar {
+    pub fn parse(text: &str, source: Server) -> Result<Self> {
+        let tag = match source {
+            Server::MySql57 => "my57",
+            Server::MySql80 | Server::MySql84 | Server::MySql97 => "my8",
+            Server::MariaDb105 | Server::MariaDb | Server::MariaDb118 => "maria",
+        };
+        let mut rules = BTreeMap::<String, Vec<(u32, String)>>::new();
+        let mut rule = "";
+        for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+            let (mut weight, mut tags) = (DEFAULT_WEIGHT, Vec::new());
+            let alternatives;
+            if line.starts_with(' ') {
+                let conditions;
+                (conditions, alternatives) =
+                    line.split_once(':').with_context(|| format!("no colon: {line}"))?;
+                for word in conditions.split_whitespace() {
+                    if SERVER_TAGS.contains(&word) {
+                        tags.push(word);
+                    } else {
+                        weight = word.parse().with_context(|| format!("no weight or server: {line}"))?;
+                    }
+                }
+            } else {
+                (rule, alternatives) = line.split_once(" =").with_context(|| format!("no rule: {line}"))?;
+                ensure!(rules.insert(rule.to_owned(), Vec::new()).is_none(), "{rule} is defined twice");
+            }
+            if tags.is_empty() || tags.contains(&tag) {
+                let alternatives = alternatives.split(" | ").map(str::trim).filter(|text| !text.is_empty());
+                let weighted =
+                    alternatives.map(|text| (weight, if text == "-" { "" } else { text }.to_owned()));
+                rules.entry(rule.to_owned()).or_default().extend(weighted);
+            }
+        }
+        Ok(Self(rules))
+    }
+}
+
+/// What the earlier parts of one statement have chosen.
+#[derive(Clone, Default)]
+struct Scope {
+    table: Definition,
+    /// The column that `$value` refers to.
+    column: Option<Column>,
+    /// The columns that `$values` refers to.
+    inserted: Vec<Column>,
+    remembered: BTreeMap<String, String>,
+}
+
+/// The random choices of one case.
+pub struct Generator<'a> {
+    grammar: &'a Grammar,
+    pub random: StdRng,
+    serial: u32,
+    scope: Scope,
+}
+
+impl<'a> Generator<'a> {
+    pub fn new(grammar: &'a Grammar, seed: u64) -> Self {
+        Self { grammar, random: StdRng::seed_from_u64(seed), serial: 0, scope: Scope::default() }
+    }
+
+    /// Returns the script lines of one expansion of `rule`, or none if the source has no table that the rule fits.
+    pub fn lines(&mut self, rule: &str, source: &Snapshot) -> Result<Vec<String>> {
+        self.scope = Scope::default();
+        let text = self.rule(rule, source)?.unwrap_or_default();
+        Ok(text.split("&&").map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect())
+    }
+
+    fn rule(&mut self, name: &str, source: &Snapshot) -> Result<Option<String>> {
+        let grammar = self.grammar;
+        let Some(alternatives) = grammar.0.get(name) else { bail!("the grammar has no rule {name}") };
+        if alternatives.is_empty() {
+            return Ok(None);
+        }
+        for _ in 0..MAX_ATTEMPTS {
+            let (_, template) = alternatives.choose_weighted(&mut self.random, |(weight, _)| *weight)?;
+            let before = self.scope.clone();
+            if let Some(text) = self.expand(template, source)? {
+                return Ok(Some(text));
+            }
+            self.scope = before;
+        }
+        Ok(None)
+    }
+
+    fn expand(&mut self, template: &str, source: &Snapshot) -> Result<Option<String>> {
+        let mut text = String::new();
+        let mut rest = template;
+        while let Some((literal, after)) = rest.split_once('$') {
+            text.push_str(literal);
+            let in_reference = |c: char| c.is_ascii_lowercase() || matches!(c, '_' | ':' | '/' | '@');
+            let reference;
+            (reference, rest) = after.split_at(after.find(|c| !in_reference(c)).unwrap_or(after.len()));
+            if reference.is_empty() {
+                text.push('$');
+            } else if let Some(after) = rest.strip_prefix('?') {
+                rest = after;
+                if self.random.random_ratio(1, 4) {
+                    text.push_str(&self.reference(reference, source)?.unwrap_or_default());
+                }
+            } else {
+                let Some(expansion) = self.reference(reference, source)? else { return Ok(None) };
+                text.push_str(&expansion);
+            }
+        }
+        Ok(Some(text + rest))
+    }
+
+    fn reference(&mut self, reference: &str, source: &Snapshot) -> Result<Option<String>> {
+        let Some((name, label)) = reference.split_once('@') else { return self.builtin(reference, source) };
+        if let Some(text) = self.scope.remembered.get(label) {
+            return Ok(Some(text.clone()));
+        }
+        let text = self.builtin(name, source)?;
+        self.scope.remembered.extend(text.clone().map(|text| (label.to_owned(), text)));
+        Ok(text)
+    }
+
+    /// Expands a reference that depends on the source's tables, or else the rule of that name.
+    fn builtin(&mut self, reference: &str, source: &Snapshot) -> Result<Option<String>> {
+        let (name, classes) = reference.split_once(':').unwrap_or((reference, ""));
+        Ok(match name {
+            "serial" => {
+                self.serial += 1;
+                Some(self.serial.to_string())
+            }
+            "table" | "other_table" => self.table(source, name == "table"),
+            "new" => self.rule("column_name", source)?.map(|name| {
+                let column = Column { name, class: classes.to_owned(), generated: false };
+                self.scope.table.columns.push(column.clone());
+                self.select(column)
+            }),
+            "column" => {
+                let fits =
+                    |c: &&Column| classes.is_empty() || classes.split('/').any(|class| class == c.class);
+                let columns: Vec<Column> = self.scope.table.columns.iter().filter(fits).cloned().collect();
+                columns.choose(&mut self.random).map(|column| self.select(column.clone()))
+            }
+            "value" => match self.scope.column.clone() {
+                Some(column) => self.value(&column, source)?,
+                None => None,
+            },
+            "columns" => {
+                let mut columns = self.scope.table.columns.clone();
+                columns.retain(|column| !column.generated && self.random.random_ratio(9, 10));
+                let names: Vec<String> = columns.iter().map(|column| quote(&column.name)).collect();
+                self.scope.inserted = columns;
+                Some(names.join(", "))
+            }
+            "values" => {
+                let columns = self.scope.inserted.clone();
+                let values: Result<Option<Vec<_>>> = columns.iter().map(|c| self.value(c, source)).collect();
+                values?.map(|values| values.join(", "))
+            }
+            "index" => self.scope.table.indexes.choose(&mut self.random).map(|name| quote(name)),
+            "foreign_key" => self.scope.table.foreign_keys.choose(&mut self.random).cloned(),
+            "check" => self.scope.table.checks.choose(&mut self.random).cloned(),
+            "partition" => self.scope.table.partitions.choose(&mut self.random).cloned(),
+            _ => self.rule(name, source)?,
+        })
+    }
+
+    fn table(&mut self, source: &Snapshot, select: bool) -> Option<String> {
+        let tables: Vec<_> = source.tables.iter().collect();
+        let ((database, name), table) = *tables.choose(&mut self.random)?;
+        if select {
+            self.scope.table = Definition::clone(&table.definition);
+        }
+        let name = self.identifier(name);
+        // The session's default database is d1.
+        Some(if database == "d1" && self.random.random_bool(0.5) {
+            name
+        } else {
+            format!("{database}.{name}")
+        })
+    }
+
+    fn select(&mut self, column: Column) -> String {
+        let name = self.identifier(&column.name);
+        self.scope.column = Some(column);
+        name
+    }
+
+    fn value(&mut self, column: &Column, source: &Snapshot) -> Result<Option<String>> {
+        if self.random.random_ratio(1, 12) {
+            return self.rule("no_value", source);
+        }
+        self.rule(&format!("{}_value", column.class), source)
+    }
+
+    fn identifier(&mut self, name: &str) -> String {
+        let plain = name.chars().all(|c| c.is_alphanumeric() || c == '_');
+        if plain && self.random.random_ratio(3, 4) { name.to_owned() } else { quote(name) }
+    }
+}

@@ -1,0 +1,435 @@
+//! Runs the script of one case: a migration between two running servers.
+//!
+//! A script has one step per line. A line that starts with none of these words is SQL for the source, with `;;`
+//! between statements.
+//!
+//! | line | effect |
+//! |---|---|
+//! | `source-global NAME=VALUE`, `target-global ...` | sets a global variable until the case ends |
+//! | `source-grant PRIVILEGES ON OBJECT`, `target-grant ...` | the task uses an account with only these grants |
+//! | `source-file LINE`, `task-file LINE`, `syncer LINE` | adds a line to that configuration |
+//! | `route` | the task writes `d1` to `r1` |
+//! | `start` | runs the pre-check and the load, and compares |
+//! | `pause` | pauses the task, so that the following statements become a backlog |
+//! | `compare` | resumes the task if necessary, waits until it has caught up, and compares |
+//! | `on-target SQL` | changes the target behind the task's back |
+use std::{fmt, time::Duration};
+
+use anyhow::{Context, Result};
+use dm_proto::worker::{CheckRequest, MetaStage, ProcessError, Stage, SubtaskReport};
+use dm_tests::{DatabaseOptions, Pair, SOURCE_USER, TARGET_USER, within};
+use mysql_async::{Conn, prelude::Queryable};
+
+use super::{
+    oracle::Oracle,
+    snapshot::{Observer, Snapshot},
+};
+use crate::{
+    leader::{Leader, check},
+    scene::Scene,
+};
+
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_INTERVAL: Duration = Duration::from_millis(15);
+const CASE_USER: &str = "dm_case";
+/// New York's rules for 2025, which is the year of the grammar's values. A new server has no named time zones.
+const NAMED_ZONE: &str = "INSERT INTO mysql.time_zone VALUES (1, 'N'); \
+    INSERT INTO mysql.time_zone_name VALUES ('America/New_York', 1); \
+    INSERT INTO mysql.time_zone_transition_type VALUES (1, 0, -18000, 0, 'EST'), (1, 1, -14400, 1, 'EDT'); \
+    INSERT INTO mysql.time_zone_transition VALUES (1, 1741503600, 1), (1, 1762063200, 0)";
+
+/// How a case ended.
+#[derive(Debug)]
+pub enum Outcome {
+    Equal,
+    /// The pre-check failed.
+    Refused(ProcessError),
+    /// The task stopped, and the target has nothing that the source never had.
+    Stopped(ProcessError),
+    /// The fault that this test looks for.
+    Different(Vec<String>),
+}
+
+impl Outcome {
+    /// The name under which the outcome is counted.
+    pub fn label(&self) -> String {
+        match self {
+            Self::Equal => "equal".to_owned(),
+            Self::Refused(error) => format!("refused {}", error.code),
+            Self::Stopped(error) => format!("stopped {}", error.code),
+            Self::Different(_) => "DIFFERENT".to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.label())?;
+        match self {
+            Self::Equal => Ok(()),
+            Self::Refused(error) | Self::Stopped(error) => {
+                write!(f, ": {} {}", error.message, error.raw_cause)
+            }
+            Self::Different(differences) => write!(f, ": {}", differences.join("\n")),
+        }
+    }
+}
+
+/// Two servers and a worker, which many cases use in turn.
+pub struct Servers {
+    scene: Scene,
+    leader: Leader,
+    source: Observer,
+    target: Observer,
+    oracle: Oracle,
+    epoch: u64,
+}
+
+impl Servers {
+    pub async fn start(pair: Pair, gtid: bool) -> Result<Self> {
+        let source = DatabaseOptions { gtid, ..DatabaseOptions::default() };
+        let mut scene = Scene::start_with(pair.0, source, pair.1).await?;
+        scene.load_first();
+        let mut source = Observer::open(&scene.source, pair.0.flavor()).await?;
+        let mut target = Observer::open(&scene.target, pair.0.flavor()).await?;
+        source.run(NAMED_ZONE).await?;
+        target.run(NAMED_ZONE).await?;
+        let collations =
+            "SELECT REPLACE(COLLATION_NAME, 'utf8_', 'utf8mb3_') FROM information_schema.COLLATIONS";
+        let oracle =
+            Oracle { pair, target_collations: target.column(collations).await?.into_iter().collect() };
+        let leader = scene.leader(1).await?;
+        Ok(Self { scene, leader, source, target, oracle, epoch: 0 })
+    }
+
+    /// Runs a complete script, which ends with an implicit `compare`.
+    pub async fn replay(&mut self, script: &str) -> Result<Outcome> {
+        let mut case = Case::new(self);
+        case.steps(script).await?;
+        case.finish().await
+    }
+
+    /// The worker's report about the present case.
+    fn report(&self) -> Option<SubtaskReport> {
+        let report = self.leader.reports.borrow();
+        report.sources.iter().find(|source| source.epoch == self.epoch)?.subtasks.first().cloned()
+    }
+
+    fn stop_error(&self) -> Option<ProcessError> {
+        self.report().filter(|report| report.stage() == Stage::Paused)?.errors.into_iter().next()
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Side {
+    Source,
+    Target,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    NotStarted,
+    Running,
+    Paused,
+}
+
+/// One migration. Steps after its outcome is known do nothing.
+pub struct Case<'a> {
+    servers: &'a mut Servers,
+    /// The steps so far, with the source's errors as comments.
+    pub script: Vec<String>,
+    /// How many SQL steps the source has accepted completely.
+    pub accepted: usize,
+    outcome: Option<Outcome>,
+    phase: Phase,
+    /// Opened at the first statement, so that it inherits the case's global variables.
+    session: Option<Conn>,
+    changed_globals: Vec<(Side, String)>,
+    own_accounts: Vec<Side>,
+    source_lines: String,
+    task_lines: String,
+    syncer_lines: String,
+    routed: bool,
+    /// The source's states since the last comparison. The last one is the present state.
+    states: Vec<Snapshot>,
+    marker: u64,
+}
+
+impl<'a> Case<'a> {
+    pub fn new(servers: &'a mut Servers) -> Self {
+        servers.epoch += 1;
+        Self {
+            servers,
+            script: Vec::new(),
+            accepted: 0,
+            outcome: None,
+            phase: Phase::NotStarted,
+            session: None,
+            changed_globals: Vec::new(),
+            own_accounts: Vec::new(),
+            source_lines: String::new(),
+            task_lines: String::new(),
+            syncer_lines: String::new(),
+            routed: false,
+            states: vec![Snapshot::default()],
+            marker: 0,
+        }
+    }
+
+    pub fn source(&self) -> &Snapshot {
+        &self.states[self.states.len() - 1]
+    }
+
+    pub async fn steps(&mut self, script: &str) -> Result<()> {
+        for line in script.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with("--")) {
+            self.step(line).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn step(&mut self, line: &str) -> Result<()> {
+        if self.outcome.is_some() {
+            return Ok(());
+        }
+        self.script.push(line.to_owned());
+        let (word, argument) = line.split_once(' ').unwrap_or((line, ""));
+        match word {
+            "source-global" => self.set_global(Side::Source, argument).await?,
+            "target-global" => self.set_global(Side::Target, argument).await?,
+            "source-grant" => self.grant(Side::Source, argument).await?,
+            "target-grant" => self.grant(Side::Target, argument).await?,
+            "source-file" => add_line(&mut self.source_lines, "", argument),
+            "task-file" => add_line(&mut self.task_lines, "", argument),
+            "syncer" => add_line(&mut self.syncer_lines, "    ", argument),
+            "route" => self.routed = true,
+            "start" => Box::pin(self.start()).await?,
+            "pause" => {
+                self.servers.scene.pause(&self.servers.leader).await?;
+                self.phase = Phase::Paused;
+            }
+            "compare" => Box::pin(self.compare()).await?,
+            "on-target" => self.servers.target.run(argument).await?,
+            _ => Box::pin(self.execute(line)).await?,
+        }
+        Ok(())
+    }
+
+    /// Compares a last time, and restores the servers for the next case.
+    pub async fn finish(&mut self) -> Result<Outcome> {
+        if self.script.last().is_none_or(|line| line != "compare") {
+            self.step("compare").await?;
+        }
+        self.servers.leader.assign(Vec::new()).await?;
+        let mut reports = self.servers.leader.reports.clone();
+        let ended = reports.wait_for(|report| {
+            report.sources.iter().flat_map(|s| &s.subtasks).all(|t| t.stage() == Stage::Stopped)
+        });
+        within(STEP_TIMEOUT, "the end of the task", ended).await?;
+        if let Some(session) = self.session.take() {
+            session.disconnect().await?;
+        }
+        for (side, name) in self.changed_globals.clone() {
+            self.observer(side).run(&format!("SET GLOBAL {name} = @previous_{name}")).await?;
+        }
+        for side in [Side::Source, Side::Target] {
+            let drops =
+                ["d1", "d2", "r1", "marker", "dm_meta"].map(|name| format!("DROP DATABASE IF EXISTS {name}"));
+            self.observer(side)
+                .run(&format!("{}; DROP USER IF EXISTS {CASE_USER}", drops.join("; ")))
+                .await?;
+            self.observer(side).clear_cache();
+        }
+        Ok(self.outcome.take().unwrap_or(Outcome::Equal))
+    }
+
+    fn observer(&mut self, side: Side) -> &mut Observer {
+        match side {
+            Side::Source => &mut self.servers.source,
+            Side::Target => &mut self.servers.target,
+        }
+    }
+
+    /// A variable or value that this version lacks is recorded in the script and skipped.
+    async fn set_global(&mut self, side: Side, assignment: &str) -> Result<()> {
+        let (name, _) = assignment.split_once('=').context("no assignment")?;
+        let key = (side, name.trim().to_owned());
+        if self.changed_globals.contains(&key) {
+            self.script.pop();
+            return Ok(());
+        }
+        let sql = format!("SET @previous_{0} = @@GLOBAL.{0}; SET GLOBAL {assignment}", key.1);
+        match self.observer(side).run(&sql).await {
+            Ok(()) => self.changed_globals.push(key),
+            Err(error) => match error.downcast_ref::<mysql_async::Error>() {
+                Some(mysql_async::Error::Server(error)) => self.script.push(format!("-- rejected: {error}")),
+                _ => return Err(error),
+            },
+        }
+        Ok(())
+    }
+
+    async fn grant(&mut self, side: Side, grant: &str) -> Result<()> {
+        let password = self.servers.scene.source.password();
+        self.own_accounts.push(side);
+        let create = format!("CREATE USER IF NOT EXISTS {CASE_USER} IDENTIFIED BY '{password}'");
+        self.observer(side).run(&format!("{create}; GRANT {grant} TO {CASE_USER}")).await
+    }
+
+    /// The source decides which statements are valid. A rejected one stays in the script, since it may have had an effect.
+    async fn execute(&mut self, line: &str) -> Result<()> {
+        let mut session = match self.session.take() {
+            Some(session) => session,
+            None => {
+                let mut session = self.servers.scene.source.conn().await?;
+                session.query_drop("SET NAMES utf8mb4").await?;
+                session
+            }
+        };
+        let mut accepted = true;
+        let mut after_ddl = false;
+        for sql in line.split(";;").map(str::trim).filter(|sql| !sql.is_empty()).chain(["COMMIT"]) {
+            // The task may stop between two statements of one line.
+            if after_ddl && sql != "COMMIT" {
+                self.record_state().await?;
+            }
+            after_ddl = ["CREATE", "ALTER", "DROP"].iter().any(|word| sql.starts_with(word));
+            match tokio::time::timeout(STEP_TIMEOUT, session.query_drop(sql)).await.context("no response")? {
+                Ok(()) => {}
+                Err(mysql_async::Error::Server(error)) => {
+                    accepted = false;
+                    self.script.push(format!("-- rejected: {}", error.to_string().replace('\n', " ")));
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        self.session = Some(session);
+        self.accepted += usize::from(accepted);
+        self.record_state().await
+    }
+
+    async fn record_state(&mut self) -> Result<()> {
+        let state = self.servers.source.snapshot("d1").await?;
+        self.states.push(state);
+        Ok(())
+    }
+
+    fn configure(&mut self) {
+        let user = |side, standard| if self.own_accounts.contains(&side) { CASE_USER } else { standard };
+        let scene = &mut self.servers.scene;
+        scene.source_user = user(Side::Source, SOURCE_USER);
+        scene.target_user = user(Side::Target, TARGET_USER);
+        scene.with_rules(
+            "    block-allow-list: case\n    syncer-config-name: case\n",
+            &format!(
+                "block-allow-list:\n  case:\n    do-dbs: [d1, d2, marker]\nsyncers:\n  case:\n    worker-count: 4\n{}{}",
+                self.syncer_lines, self.task_lines
+            ),
+        );
+        if self.routed {
+            let route = "routes:\n  case:\n    schema-pattern: d1\n    target-schema: r1\n";
+            scene.with_more_rules("    route-rules: [case]\n", route);
+        }
+    }
+
+    async fn start(&mut self) -> Result<()> {
+        let marker = "CREATE DATABASE marker; CREATE TABLE marker.m (n BIGINT PRIMARY KEY)";
+        self.servers.source.run(marker).await?;
+        self.configure();
+        let mut sources = self.servers.scene.bound(self.servers.epoch, MetaStage::MetaNone);
+        sources[0].config.push_str(&self.source_lines);
+        let request = CheckRequest {
+            source_id: sources[0].source_id.clone(),
+            source_config: sources[0].config.clone(),
+            task_config: self.servers.scene.task_config(),
+            ..CheckRequest::default()
+        };
+        for item in check(&self.servers.scene.address, request).await?.items {
+            if item.state == "failure" {
+                let message = format!("{}: {}", item.name, item.message);
+                self.outcome =
+                    Some(Outcome::Refused(ProcessError { message, ..item.error.unwrap_or_default() }));
+                return Ok(());
+            } else if item.state == "warning" {
+                self.script.push(format!("-- warning {}: {}", item.name, item.message.replace('\n', " ")));
+            }
+        }
+        self.servers.leader.assign(sources).await?;
+        self.phase = Phase::Running;
+        self.states.drain(..self.states.len() - 1);
+        let servers = &*self.servers;
+        let loaded = async {
+            let mut reports = servers.leader.reports.clone();
+            while servers.report().is_none_or(|report| report.unit != "Sync") {
+                if let Some(error) = servers.stop_error() {
+                    return Ok(Some(error));
+                }
+                reports.changed().await?;
+            }
+            anyhow::Ok(None)
+        };
+        let Some(error) = within(STEP_TIMEOUT, "the load", loaded).await? else {
+            return self.compare().await;
+        };
+        let target = self.target_snapshot().await?;
+        self.outcome = Some(stopped(error, Oracle::load_damage(self.source(), &target)));
+        Ok(())
+    }
+
+    async fn compare(&mut self) -> Result<()> {
+        anyhow::ensure!(self.phase != Phase::NotStarted, "the script has no `start`");
+        // A statement on a database waits for all earlier changes, so the marker row arrives last.
+        self.marker += 1;
+        let marker = format!(
+            "SET sql_log_bin = 1; ALTER DATABASE marker COLLATE utf8mb4_bin; INSERT INTO marker.m VALUES ({}); \
+             SET sql_log_bin = 0",
+            self.marker
+        );
+        self.servers.source.run(&marker).await?;
+        if self.phase == Phase::Paused {
+            self.servers.scene.resume(&self.servers.leader).await?;
+            self.phase = Phase::Running;
+        }
+        let arrived = format!("SELECT 'yes' FROM marker.m WHERE n = {}", self.marker);
+        let servers = &mut *self.servers;
+        let caught_up = async {
+            while servers.target.column(&arrived).await?.is_empty() {
+                if let Some(error) = servers.stop_error() {
+                    return Ok(Some(error));
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            anyhow::Ok(None)
+        };
+        let caught_up = within(STEP_TIMEOUT, "the marker row on the target", caught_up).await;
+        let error = caught_up.with_context(|| format!("last report: {:?}", self.servers.report()))?;
+        let target = self.target_snapshot().await?;
+        if let Some(error) = error {
+            self.outcome = Some(stopped(error, self.servers.oracle.damage(&self.states, &target)));
+        } else {
+            let differences = self.servers.oracle.differences(self.source(), &target);
+            self.outcome = (!differences.is_empty()).then_some(Outcome::Different(differences));
+        }
+        self.states.drain(..self.states.len() - 1);
+        Ok(())
+    }
+
+    async fn target_snapshot(&mut self) -> Result<Snapshot> {
+        self.servers.target.snapshot(if self.routed { "r1" } else { "d1" }).await
+    }
+}
+
+/// Appends a YAML line unless its key is already there.
+fn add_line(lines: &mut String, indent: &str, line: &str) {
+    let key = line.split(':').next();
+    if !lines.lines().any(|other| other.trim().split(':').next() == key) {
+        lines.push_str(&format!("{indent}{line}\n"));
+    }
+}
+
+fn stopped(error: ProcessError, mut damage: Vec<String>) -> Outcome {
+    if damage.is_empty() {
+        return Outcome::Stopped(error);
+    }
+    damage.push(format!("then the task {}", Outcome::Stopped(error)));
+    Outcome::Different(damage)
+}
