@@ -33,7 +33,7 @@ mod transcode;
 mod unnamed;
 
 pub use charset::normalise_charset;
-pub use dialect::Dialect;
+pub use dialect::{Dialect, ServerVersion, Servers};
 pub use engine::{becomes_innodb, is_transactional, with_innodb};
 pub use expression::{BoundExpression, EvaluationError, Expression, ExpressionError, SUPPORTED_EXPRESSIONS};
 pub use filter::{

@@ -2,7 +2,7 @@
 use std::borrow::Cow;
 
 use crate::charset::normalise_charset;
-use crate::lex::{Cursor, Token, TokenKind, tokenize};
+use crate::lex::{Cursor, Token, TokenKind, tokenize, without_set_statement};
 use crate::sql_mode::SqlMode;
 
 const CHARSET: &str = "utf8mb4";
@@ -30,7 +30,8 @@ impl Unnamed<'_> {
         default: impl Fn(&str) -> Option<String>,
     ) -> Cow<'s, str> {
         let Ok(tokens) = tokenize(sql, mode) else { return Cow::Borrowed(sql) };
-        let mut c = Cursor::new(&tokens);
+        let tokens = without_set_statement(&tokens);
+        let mut c = Cursor::new(tokens);
         let creates = c.eat_word("CREATE");
         if !creates && !c.eat_word("ALTER") {
             return Cow::Borrowed(sql);
@@ -40,7 +41,7 @@ impl Unnamed<'_> {
         if !database && !tokens.iter().take(5).any(|t| t.is_word("TABLE")) {
             return Cow::Borrowed(sql);
         }
-        let parts = parts(&tokens, creates);
+        let parts = parts(tokens, creates);
         let mut places = Vec::new();
         for part in &parts {
             let says = |words: &[&str]| part.iter().any(|t| words.iter().any(|w| t.is_word(w)));

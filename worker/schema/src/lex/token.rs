@@ -105,3 +105,16 @@ impl<'a> Token<'a> {
         Some(Cow::Owned(out))
     }
 }
+
+/// Skips MariaDB's prefix `SET STATEMENT ... FOR` of a CREATE or ALTER. The binlog has the prefix as it was written.
+pub(crate) fn without_set_statement<'t, 'a>(tokens: &'t [Token<'a>]) -> &'t [Token<'a>] {
+    match tokens {
+        [set, statement, rest @ ..] if set.is_word("SET") && statement.is_word("STATEMENT") => {
+            let begins = |pair: &[Token<'_>]| {
+                pair[0].is_word("FOR") && (pair[1].is_word("CREATE") || pair[1].is_word("ALTER"))
+            };
+            rest.windows(2).position(begins).map_or(tokens, |at| &rest[at + 1..])
+        }
+        _ => tokens,
+    }
+}

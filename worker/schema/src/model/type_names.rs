@@ -3,21 +3,23 @@
 use std::borrow::Cow;
 
 use super::definitions::definitions;
-use crate::lex::{TokenKind, tokenize};
+use crate::lex::{Cursor, Token, TokenKind, tokenize, without_set_statement};
 use crate::sql_mode::SqlMode;
 
 /// The statement with the names that every session understands alike: `sql_mode=ORACLE` of MariaDB has types of its own and other
-/// meanings for DATE and BLOB, MAXDB for TIMESTAMP, and MariaDB's `oracle_schema.date` says so itself.
+/// meanings for DATE and BLOB, MAXDB for TIMESTAMP, and MariaDB's `oracle_schema.date` says so itself. MariaDB's JSON is an alias of
+/// LONGTEXT, and MySQL's JSON type would rewrite the text of each value.
 pub fn plain_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
     let oracle = mode.is_mariadb() && mode.is_oracle();
     let upper = sql.to_ascii_uppercase();
-    if !oracle && !mode.is_maxdb() && !["_SCHEMA", "SERIAL"].iter().any(|word| upper.contains(word)) {
+    if !oracle && !mode.is_maxdb() && !["_SCHEMA", "SERIAL", "JSON"].iter().any(|word| upper.contains(word)) {
         return Cow::Borrowed(sql);
     }
     let Ok(tokens) = tokenize(sql, mode) else { return Cow::Borrowed(sql) };
+    let tokens = without_set_statement(&tokens);
     let mut out = String::new();
     let mut copied = 0;
-    for name in definitions(&tokens) {
+    for name in definitions(tokens) {
         let Some(mut ty) = tokens.get(name + 1) else { continue };
         let start = ty.start;
         let mut after = name + 2;
@@ -30,6 +32,11 @@ pub fn plain_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
         }
         if oracle && !meaning.0 && ty.is_word("DATE") {
             // `mariadb_schema.date`: without its schema the target's session would take it for DATETIME too.
+            continue;
+        }
+        if mode.is_mariadb() && ty.is_word("JSON") {
+            out.push_str(&sql[copied..start]);
+            copied = json_as_longtext(sql, tokens, name, after, &mut out);
             continue;
         }
         let sized = tokens.get(after).is_some_and(|t| t.is_punct('('));
@@ -65,11 +72,68 @@ pub fn plain_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
+/// Appends the type and attributes of a MariaDB JSON column as the server stores them, and returns the offset in `sql`
+/// up to which they are copied. `name` and `attributes` are token indexes.
+fn json_as_longtext(
+    sql: &str,
+    tokens: &[Token<'_>],
+    name: usize,
+    attributes: usize,
+    out: &mut String,
+) -> usize {
+    let mut c = Cursor::new(tokens);
+    c.go_to(attributes);
+    let type_end = c.end_of_last();
+    if c.eat_word("COMPRESSED") && c.eat_punct('=') {
+        c.take();
+    }
+    let charset_at = c.end_of_last();
+    let (mut has_collation, mut has_check) = (false, false);
+    let ends = |c: &Cursor<'_, '_>| {
+        c.is_punct(',')
+            || c.is_punct(')')
+            || c.is_any_word(&["REFERENCES", "FIRST", "AFTER", "PARTITION", "REMOVE"])
+    };
+    while !c.at_end() && !ends(&c) && !c.is_punct(';') {
+        has_collation |= c.is_word("COLLATE");
+        has_check |= c.is_word("CHECK");
+        if c.is_punct('(') {
+            c.skip_parens();
+        } else {
+            c.take();
+        }
+    }
+    out.extend(["LONGTEXT", &sql[type_end..charset_at]]);
+    if !has_collation {
+        out.push_str(" CHARACTER SET utf8mb4 COLLATE utf8mb4_bin");
+    }
+    out.push_str(&sql[charset_at..c.end_of_last()]);
+    // The column's own constraint replaces the implicit one.
+    if !has_check {
+        out.extend([" CHECK (json_valid(", tokens[name].text, "))"]);
+    }
+    c.end_of_last()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const ORACLE: u64 = SqlMode::ORACLE | SqlMode::ANSI_QUOTES;
+
+    #[test]
+    fn json_of_mariadb_is_longtext() {
+        const TEXT: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
+        let sql = "ALTER TABLE t ADD json JSON NOT NULL AFTER a, ADD (b JSON COMPRESSED CHECK (b <> '1'), c JSON COLLATE latin1_bin)";
+        assert_eq!(
+            plain_types(sql, SqlMode::default().read_by(true)),
+            format!(
+                "ALTER TABLE t ADD json LONGTEXT {TEXT} NOT NULL CHECK (json_valid(json)) AFTER a, ADD (b LONGTEXT COMPRESSED {TEXT} \
+                 CHECK (b <> '1'), c LONGTEXT COLLATE latin1_bin CHECK (json_valid(c)))"
+            )
+        );
+        assert_eq!(plain_types(sql, SqlMode::default().read_by(false)), sql);
+    }
 
     #[test]
     fn types_of_oracle_are_written_as_every_session_has_them() {

@@ -3,30 +3,30 @@ use std::collections::HashSet;
 
 use dm_binlog::Flavor;
 use dm_proto::error::{Code, Scope};
-use dm_schema::{Dialect, Extracted, SqlMode, TableName, Unnamed, extract_misfits};
-use dm_target::{Attachment, DdlClass, DdlObject, DdlStep, DdlTracking};
+use dm_schema::{Extracted, TableName, extract_misfits};
+use dm_target::{Attachment, DdlClass, DdlObject, DdlStep, DdlTracking, TargetError, Verdict};
 
 use super::{
-    dialect,
+    deadline::{SCAN, within},
+    dialect::{self, as_made, existing_tables},
     late_keys::without_late,
     plan::Plan,
-    rename::{SESSION, rename},
+    rename::SESSION,
     sequences,
     sequences::{no_sequences, takes_values},
 };
 use crate::{
     context::SubtaskContext,
     downstream::TargetDefinitions,
-    failure::Failure,
+    failure::{Failure, from_mysql},
     unit::{rules::Rules, target_failure},
 };
-
-/// What servers leave out of the definitions that they print. Those with another default print it.
-const UNNAMED: Unnamed<'_> = Unnamed { utf8mb4: Some("utf8mb4_general_ci"), database: None };
 
 /// Statements that share one record, and so its round trips and commits; and their bytes, about.
 const TOGETHER: usize = 100;
 const TOGETHER_BYTES: usize = 128 << 10;
+/// ER_DBACCESS_DENIED_ERROR and ER_TABLEACCESS_DENIED_ERROR, which say nothing about a definition.
+const ACCESS_DENIED: [u16; 2] = [1044, 1142];
 
 /// Creates what is missing at the target; what is there stays as it is. The keys of some tables come later. `told` hears
 /// how many of the plan's first tables are there.
@@ -37,9 +37,10 @@ pub async fn create(
     rules: &Rules,
     told: impl Fn(usize) + Sync,
 ) -> Result<(), Failure> {
-    let target = dialect::of(context);
-    let mut there = TargetDefinitions::new(context);
-    let mut done = HashSet::new();
+    let target = dialect::between(context.identity.flavor, &context.profile);
+    // Even with IF NOT EXISTS, the target rejects a definition that it cannot parse, so a table that the user has
+    // created in its place gets no statement.
+    let mut done = existing(context, plan).await?;
     // Even with IF NOT EXISTS, MySQL lets CREATE DATABASE wait for open transactions in that database.
     if !context.profile.mariadb {
         let databases = attachment.databases().await.map_err(|e| {
@@ -70,13 +71,13 @@ pub async fn create(
             continue;
         }
         if table.is_some() && !target.is_same() && takes_values(create, &source) {
-            // Its defaults have no meaning there; a person may have made it without them.
-            match there.read(&to).await? {
-                Some(_) => continue,
-                None => return Err(no_sequences(&source, &to)),
-            }
+            return Err(no_sequences(&source, &to));
         }
         let mut sql = as_made(create, &source, &to, rules, &target)?;
+        if let Some(why) = target.refusal(&sql) {
+            let failure = Failure::new(Code::DefinitionRejected, format!("cannot create {to}: {why}"));
+            return Err(failure.scope(Scope::Downstream).workaround(create_manually(&to)));
+        }
         if let Some(table) = table.filter(|t| t.keys_later) {
             sql = without_late(&sql, &table.model);
         }
@@ -88,6 +89,22 @@ pub async fn create(
     creating.flush().await?;
     told(plan.tables.len());
     Ok(())
+}
+
+async fn existing(context: &SubtaskContext, plan: &Plan) -> Result<HashSet<TableName>, Failure> {
+    let doing = "list the tables of the target";
+    let listing = async {
+        let found = existing_tables(&mut context.reading.clone(), &context.profile, &plan.targets()).await;
+        found.map_err(|e| from_mysql(&e, Scope::Downstream, doing))
+    };
+    within(doing, SCAN, listing).await.map_err(|failure| failure.scope(Scope::Downstream))
+}
+
+fn create_manually(table: &TableName) -> String {
+    format!(
+        "Please create {table} on the target with a definition that the target supports, then execute `resume-task`. The load \
+         keeps a table that exists."
+    )
 }
 
 /// Executes statements in their order.
@@ -147,23 +164,21 @@ impl Creating<'_> {
         let (context, attachment, ordinal) = (self.context, self.attachment, self.ordinal);
         self.ordinal += 1;
         attachment.ddl_beside(DdlStep { ordinal, ..step }, more).await.map_err(|e| {
-            let name = names.get(attachment.refused_statement()).or(names.first()).map(TableName::quoted);
-            target_failure(&context.process, &context.task, &context.source_id, &e)
-                .context(format!("create {} at the target", name.unwrap_or_default()))
+            let name = names.get(attachment.refused_statement()).or(names.first());
+            let failure = target_failure(&context.process, &context.task, &context.source_id, &e)
+                .context(format!("create {} at the target", name.map(TableName::quoted).unwrap_or_default()));
+            match (name, &e) {
+                (Some(table), TargetError::Sql { code, .. })
+                    if !table.is_schema()
+                        && e.verdict() == Verdict::NeedsPerson
+                        && !ACCESS_DENIED.contains(code) =>
+                {
+                    failure.workaround(create_manually(table))
+                }
+                _ => failure,
+            }
         })
     }
-}
-
-/// The target's definition for one of the source.
-pub fn as_made(
-    create: &str,
-    source: &TableName,
-    to: &TableName,
-    rules: &Rules,
-    target: &Dialect,
-) -> Result<String, Failure> {
-    let create = UNNAMED.write_into(create, SqlMode::default());
-    Ok(dialect::translate(target, &rename(&create, source, to, rules)?))
 }
 
 /// Tables to which a route adds columns are made by a person: their keys usually hold these columns.

@@ -1,16 +1,36 @@
-//! Definitions of one server family at the other.
+//! Builds the translation from a source to its target, and applies it to statements and to the load's definitions.
+use std::collections::{BTreeSet, HashSet};
+
 use dm_binlog::Flavor;
-use dm_schema::{Dialect, charset::default_collation, collation::KnownCollations, with_innodb};
-use dm_target::{Feature, Profile};
+use dm_schema::{
+    Dialect, ServerVersion, SqlMode, TableName, Unnamed, charset::default_collation,
+    collation::KnownCollations, quote_string, with_innodb,
+};
+use dm_target::{DdlTracking, Feature, Profile};
 use tracing::warn;
 
-use crate::{context::SubtaskContext, unit::sync::short};
+pub use super::rename::SESSION;
+use super::rename::rename;
+use crate::{
+    context::SubtaskContext,
+    database::Ask,
+    failure::Failure,
+    unit::{rules::Rules, sync::short},
+};
 
-/// From a subtask's source to its target.
+/// What servers leave out of the definitions that they print. Those with another default print it.
+const UNNAMED: Unnamed<'_> = Unnamed { utf8mb4: Some("utf8mb4_general_ci"), database: None };
+
+/// The translation of the statements in a subtask's binlog.
 pub fn of(context: &SubtaskContext) -> Dialect {
-    between(context.identity.flavor, &context.profile)
+    let source = &context.identity;
+    let mut dialect = between(source.flavor, &context.profile);
+    dialect.servers.source = ServerVersion::parse(source.flavor, &source.version);
+    dialect
 }
 
+/// The translation of printed definitions. The source's version does not matter: a server prints only what is in effect,
+/// and a dump may come from another version.
 pub fn between(source: Flavor, target: &Profile) -> Dialect {
     let flavor = if target.mariadb { Flavor::MariaDb } else { Flavor::MySql };
     let mut dialect = Dialect::between(source, flavor, KnownCollations::new(target.collations.clone()));
@@ -20,7 +40,12 @@ pub fn between(source: Flavor, target: &Profile) -> Dialect {
         .get("latin1")
         .is_some_and(|own| Some(own.as_str()) != default_collation("latin1"));
     dialect.other_algorithms = target.lacks.contains(&Feature::AlterAlgorithms);
-    dialect.all_visible = target.lacks.contains(&Feature::InvisibleColumns);
+    dialect.servers.target = match target.ddl {
+        DdlTracking::Jobs => ServerVersion::TiDb,
+        DdlTracking::UserLock => ServerVersion::parse(flavor, &target.version),
+    };
+    dialect.servers.implicit_timestamps = target.implicit_timestamps;
+    dialect.servers.tablespaces = target.tablespaces.as_slice().into();
     dialect.old_type_names |= target.version.starts_with("5.");
     dialect
 }
@@ -30,8 +55,68 @@ pub fn translate(dialect: &Dialect, sql: &str) -> String {
     let warned = |from: &str, to: &str| {
         warn!(from, to, "the target does not know a collation of the source and gets the closest one");
     };
-    let sql = dialect.translate(sql, warned);
+    let adapted = dialect.adapt(sql, |what| log_omission(what, sql));
+    let sql = dialect.translate(&adapted, warned);
     let of = sql.lines().next().unwrap_or_default();
     let replaced = |what: &str| warn!(what, statement = %short(of), "the target's table is InnoDB, the source's has no transactions");
     with_innodb(&sql, replaced).into_owned()
+}
+
+/// Logs a part of a statement that the translation has left out.
+pub fn log_omission(what: &str, sql: &str) {
+    let first_line = sql.lines().next().unwrap_or_default();
+    warn!(what, statement = %short(first_line), "a part of the definition is left out: the target does not have it");
+}
+
+/// The target's definition for one that the source has printed.
+pub fn as_made(
+    create: &str,
+    source: &TableName,
+    to: &TableName,
+    rules: &Rules,
+    dialect: &Dialect,
+) -> Result<String, Failure> {
+    Ok(translate(dialect, &routed(create, source, to, rules)?))
+}
+
+/// The same text as [`as_made`], without log lines. Omissions are reported to the caller instead.
+pub fn preview(
+    create: &str,
+    (source, to): (&TableName, &TableName),
+    rules: &Rules,
+    dialect: &Dialect,
+    omitted: impl FnMut(&str),
+) -> Result<String, Failure> {
+    let routed = routed(create, source, to, rules)?;
+    let adapted = dialect.adapt(&routed, omitted);
+    Ok(with_innodb(&dialect.translate(&adapted, |_, _| {}), |_| {}).into_owned())
+}
+
+fn routed(create: &str, source: &TableName, to: &TableName, rules: &Rules) -> Result<String, Failure> {
+    rename(&UNNAMED.write_into(create, SqlMode::default()), source, to, rules)
+}
+
+/// Returns those of the tables that the target has, and whose definitions are therefore not needed. The query reads only
+/// names, so it waits for no table lock.
+pub async fn existing_tables(
+    target: &mut impl Ask,
+    profile: &Profile,
+    tables: &[&TableName],
+) -> mysql_async::Result<HashSet<TableName>> {
+    let schemas: BTreeSet<String> =
+        tables.iter().map(|t| format!("LOWER({})", quote_string(&t.schema))).collect();
+    if schemas.is_empty() {
+        return Ok(HashSet::new());
+    }
+    let query = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE LOWER(TABLE_SCHEMA) IN ({})",
+        Vec::from_iter(schemas).join(", ")
+    );
+    let key = |schema: &str, table: &str| match profile.folds_names {
+        true => TableName::new(schema.to_lowercase(), table.to_lowercase()),
+        false => TableName::new(schema, table),
+    };
+    let listed: Vec<(String, String)> = target.rows(query).await?;
+    let listed: HashSet<TableName> = listed.iter().map(|(schema, table)| key(schema, table)).collect();
+    Ok(tables.iter().filter(|t| listed.contains(&key(&t.schema, &t.table))).map(|t| (*t).clone()).collect())
 }

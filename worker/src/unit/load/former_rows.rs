@@ -2,7 +2,7 @@
 use dm_schema::{Dialect, TableName};
 
 use super::{
-    definitions::as_made,
+    dialect::as_made,
     found::{Found, look_at_all},
     job::Load,
     other_writers::{OtherWriters, former_sources, replaceable},

@@ -1,29 +1,33 @@
-//! Definitions of one server family at the other.
+//! The entry points of the translation, and the rules that replace single words.
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use dm_binlog::Flavor;
 
+use super::{
+    alter, checks, columns,
+    edits::Edits,
+    expressions, keys, options,
+    outline::Outline,
+    servers::{ServerVersion, Servers, Syntax},
+};
 use crate::charset::{default_collation, is_charset, normalise_charset};
 use crate::collation::KnownCollations;
-use crate::lex::{Cursor, Token, TokenKind, tokenize};
-use crate::model::definitions;
+use crate::lex::{Token, TokenKind, tokenize};
 use crate::sql_mode::SqlMode;
 use crate::unnamed::{Unnamed, charset_name};
 
-/// The families of both ends.
+/// Translates the DDL of a source for a target.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dialect {
-    source: Flavor,
-    target: Flavor,
+    /// The versions of the servers. [`Dialect::between`] assumes the newest ones.
+    pub servers: Servers,
     /// Of the target; empty: nothing is known, and nothing replaced.
     collations: Arc<KnownCollations>,
     /// A character set without a collation has another one at the target than in MySQL and MariaDB.
     pub other_defaults: bool,
     /// The target has other ways to execute an ALTER TABLE than InnoDB.
     pub other_algorithms: bool,
-    /// The target has no invisible columns.
-    pub all_visible: bool,
     /// The target does not know the type names that MySQL prints since 8.0.
     pub old_type_names: bool,
 }
@@ -32,19 +36,22 @@ impl Dialect {
     /// From a source to a target with these collations.
     pub fn between(source: Flavor, target: Flavor, collations: KnownCollations) -> Self {
         Dialect {
-            source,
-            target,
+            servers: Servers {
+                source: ServerVersion::parse(source, ""),
+                target: ServerVersion::parse(target, ""),
+                implicit_timestamps: false,
+                tablespaces: Arc::default(),
+            },
             collations: Arc::new(collations),
             other_defaults: false,
             other_algorithms: false,
-            all_visible: false,
             old_type_names: target == Flavor::MariaDb,
         }
     }
 
     /// Both ends are of one family.
     pub fn is_same(&self) -> bool {
-        self.source == self.target
+        self.servers.source.flavor() == self.servers.target.flavor()
     }
 
     /// What stands for a collation at the target, and whether its rules are others; `None` where the name can stay.
@@ -57,7 +64,7 @@ impl Dialect {
 
     /// Types that MySQL prints by names of its own.
     fn types(&self) -> &'static [(&'static str, &'static str)] {
-        match (self.source, self.old_type_names) {
+        match (self.servers.source.flavor(), self.old_type_names) {
             (Flavor::MySql, true) => &[("geomcollection", "geometrycollection")],
             _ => &[],
         }
@@ -65,7 +72,108 @@ impl Dialect {
 
     /// From MySQL to MariaDB.
     pub fn is_to_mariadb(&self) -> bool {
-        (self.source, self.target) == (Flavor::MySql, Flavor::MariaDb)
+        self.servers.is_to_mariadb()
+    }
+
+    /// Rewrites the clauses that the target's grammar lacks or understands differently, and reports to `omitted` what
+    /// the target's definition loses. All names in `sql` must be in backticks.
+    pub fn adapt<'s>(&self, sql: &'s str, omitted: impl FnMut(&str)) -> Cow<'s, str> {
+        let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Cow::Borrowed(sql) };
+        let (mut edits, servers) = (Edits::new(sql, &tokens), &self.servers);
+        if let Some(outline) = Outline::of(&edits) {
+            expressions::remove_introducers(&mut edits, servers);
+            expressions::add_introducers(&mut edits, servers);
+            // Where IGNORE has deleted or changed a row on the source, MySQL fails instead.
+            if let Some(ignore) =
+                (1..3).find(|at| servers.is_to_mysql() && edits.is(*at, &["IGNORE", "TABLE"]))
+            {
+                edits.remove(ignore..ignore + 1);
+            }
+            for column in &outline.columns {
+                columns::adapt(&mut edits, servers, column);
+            }
+            keys::in_table(&mut edits, servers, &outline);
+            options::in_table(&mut edits, servers, &outline);
+            // The names of the constraints that an ALTER TABLE adds depend on the table.
+            if checks::remove_unsupported(&mut edits, servers, &outline) && outline.creates {
+                checks::between_families(&mut edits, servers, &outline, &[]);
+            }
+            edits.remove_stray_commas(outline.tail);
+        } else {
+            keys::in_statement(&mut edits, servers);
+            options::in_database(&mut edits, servers);
+        }
+        edits.omitted.iter().map(String::as_str).for_each(omitted);
+        edits.finish().map_or(Cow::Borrowed(sql), Cow::Owned)
+    }
+
+    /// Whether [`Self::adapt_to_table`] can change a statement, so that the target's definition is worth a query.
+    pub fn depends_on_table(&self, sql: &str) -> bool {
+        let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+        let edits = Edits::new(sql, &tokens);
+        let Some(outline) = Outline::of(&edits).filter(|outline| !outline.creates) else { return false };
+        let mut words = outline.tail..tokens.len();
+        words.any(|at| {
+            edits.is_any(at, &["CHECK", "CONSTRAINT", "ALTER"])
+                || edits.is(at, &["RENAME", "COLUMN"])
+                || (self.is_to_mariadb() && edits.is(at, &["CONVERT", "TO"]))
+                || (self.servers.is_to_mysql() && edits.is_any(at, &["MODIFY", "CHANGE"]))
+        })
+    }
+
+    /// Completes the translation of an ALTER TABLE. `create` is the target's SHOW CREATE TABLE, printed in the time zone
+    /// in which the statement will run. Returns `None` if the statement stays as it is.
+    pub fn adapt_to_table(&self, sql: &str, create: &str, omitted: impl FnMut(&str)) -> Option<String> {
+        let (tokens, printed) =
+            (tokenize(sql, SqlMode::default()).ok()?, tokenize(create, SqlMode::default()).ok()?);
+        let table = alter::Table::of(Edits::new(create, &printed))?;
+        let mut edits = Edits::new(sql, &tokens);
+        let outline = Outline::of(&edits).filter(|outline| !outline.creates)?;
+        alter::adapt(&mut edits, &self.servers, &outline, &table);
+        edits.remove_stray_commas(outline.tail);
+        edits.omitted.iter().map(String::as_str).for_each(omitted);
+        edits.finish()
+    }
+
+    /// Explains why a translated statement must not run although the target would accept it.
+    pub fn refusal(&self, sql: &str) -> Option<String> {
+        let tokens = self.servers.implicit_timestamps.then(|| tokenize(sql, SqlMode::default()).ok())??;
+        let edits = Edits::new(sql, &tokens);
+        columns::refusal(&edits, &self.servers, &Outline::of(&edits)?)
+    }
+
+    /// The same for an ALTER TABLE and the target's SHOW CREATE TABLE.
+    pub fn refusal_for_table(&self, sql: &str, create: &str) -> Option<String> {
+        let (tokens, printed) =
+            (tokenize(sql, SqlMode::default()).ok()?, tokenize(create, SqlMode::default()).ok()?);
+        alter::refusal(
+            &Edits::new(sql, &tokens),
+            &self.servers,
+            &alter::Table::of(Edits::new(create, &printed))?,
+        )
+    }
+
+    /// A statement that has to follow the session's `SET sql_mode`. NO_ZERO_DATE would reject the zero default that
+    /// [`Self::adapt`] gives to TIMESTAMP columns, in every later ALTER TABLE too.
+    pub fn session_setting(&self) -> Option<&'static str> {
+        self.servers
+            .implicit_timestamps
+            .then_some("SET sql_mode = REPLACE(@@SESSION.sql_mode, 'NO_ZERO_DATE', '')")
+    }
+
+    /// The names of a source table's constraints that must be unique in the database on the target, but only in the
+    /// table on the source.
+    pub fn database_wide_names(&self, create: &str) -> Vec<String> {
+        let Servers { source, target, .. } = self.servers;
+        let differ = self.servers.is_to_mysql() && source.has(Syntax::Checks) && target.has(Syntax::Checks);
+        // TiDB stores no CHECK constraints by default.
+        if !differ || target == ServerVersion::TiDb || !create.contains("CONSTRAINT") {
+            return Vec::new();
+        }
+        let tokens = tokenize(create, SqlMode::default()).unwrap_or_default();
+        let edits = Edits::new(create, &tokens);
+        let checks = Outline::of(&edits).map(|outline| checks::find(&edits, &outline)).unwrap_or_default();
+        checks.into_iter().filter_map(|check| check.name).filter(|name| !checks::is_numbered(name)).collect()
     }
 
     /// Replaces what the target does not know by what has the same effect there: collations, type names, operators, ways to execute
@@ -114,10 +222,8 @@ impl Dialect {
             };
             changes.push((token.start, token.end, to.to_owned()));
         }
-        if self.all_visible {
-            changes.extend(visibilities(&tokens).map(|word| (word.start, word.end, String::new())));
-        }
-        if self.is_to_mariadb() {
+        // The operators take no introducer, which `adapt` has added for MySQL 5.7.
+        if self.is_to_mariadb() || !self.servers.target.has(Syntax::StoredLiteralCharsets) {
             changes.extend(json_paths(&tokens));
         }
         if tokens.first().is_some_and(|t| t.is_word("ALTER")) {
@@ -142,12 +248,12 @@ impl Dialect {
     fn ways_to_alter(&self, tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
         let added =
             |what: &str| tokens.windows(2).filter(|t| t[0].is_word("ADD") && t[1].is_word(what)).count();
-        let copies = match self.target {
+        let copies = match self.servers.target.flavor() {
             Flavor::MySql => added("FULLTEXT") > 1 && !self.other_algorithms,
             // It gives a second key without a name the name of the first.
             Flavor::MariaDb => added("FOREIGN") > 0,
         };
-        if self.is_same() && !copies && !self.other_algorithms {
+        if self.servers.source == self.servers.target && !copies && !self.other_algorithms {
             return Vec::new();
         }
         let (mut changes, mut said, mut depth) = (Vec::new(), false, 0_u32);
@@ -179,25 +285,15 @@ impl Dialect {
     }
 }
 
-/// The words that say whether a column is visible; keys have the same ones.
-fn visibilities<'t, 'a>(tokens: &'t [Token<'a>]) -> impl Iterator<Item = &'t Token<'a>> {
-    let attributes = definitions(tokens).into_iter().flat_map(|name| {
-        let mut c = Cursor::new(tokens);
-        c.go_to(name);
-        c.skip_item();
-        tokens.get(name + 1..c.index()).unwrap_or_default()
-    });
-    attributes.filter(|word| word.is_word("INVISIBLE") || word.is_word("VISIBLE"))
-}
-
 /// `column->'path'` and `column->>'path'` as the functions that they stand for.
 fn json_paths(tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
     let mut changes = Vec::new();
     for (index, token) in tokens.iter().enumerate().skip(1) {
         let arrow = token.is_punct('-') && tokens.get(index + 1).is_some_and(|t| t.is_punct('>'));
         let unquotes = tokens.get(index + 2).is_some_and(|t| t.is_punct('>'));
-        let path = tokens.get(index + 2 + usize::from(unquotes));
-        let Some(path) = path.filter(|t| arrow && matches!(t.kind, TokenKind::Str { .. })) else { continue };
+        let operand = tokens.get(index + 2 + usize::from(unquotes)..).filter(|_| arrow).unwrap_or_default();
+        let path = operand.iter().find(|t| t.kind != TokenKind::Introducer);
+        let Some(path) = path.filter(|t| matches!(t.kind, TokenKind::Str { .. })) else { continue };
         // `table`.`column`
         let mut first = index - 1;
         while first >= 2 && tokens[first - 1].is_punct('.') {
@@ -208,7 +304,7 @@ fn json_paths(tokens: &[Token<'_>]) -> Vec<(usize, usize, String)> {
             false => ("JSON_EXTRACT(", ")"),
         };
         changes.push((tokens[first].start, tokens[first].start, before.to_owned()));
-        changes.push((token.start, path.start, ", ".to_owned()));
+        changes.push((token.start, operand[0].start, ", ".to_owned()));
         changes.push((path.end, path.end, after.to_owned()));
     }
     changes

@@ -1,0 +1,228 @@
+//! Clauses of an ALTER TABLE whose translation depends on the target's table.
+use std::ops::Range;
+
+use super::{
+    checks::{self, Check},
+    columns::INVISIBLE_COLUMNS,
+    defaults::{self, TypeClass, ZERO_TIMESTAMP},
+    edits::Edits,
+    outline::Outline,
+    servers::{ServerVersion, Servers, Syntax},
+};
+use crate::{lex::TokenKind, model::same_name, quote::quote_identifier};
+
+/// The target's table, as SHOW CREATE TABLE prints it.
+pub(super) struct Table<'t, 'a> {
+    text: Edits<'t, 'a>,
+    outline: Outline,
+    checks: Vec<Check>,
+}
+
+impl<'t, 'a> Table<'t, 'a> {
+    pub fn of(text: Edits<'t, 'a>) -> Option<Self> {
+        let outline = Outline::of(&text)?;
+        let checks = checks::find(&text, &outline);
+        Some(Self { text, outline, checks })
+    }
+
+    fn check_names(&self) -> impl Iterator<Item = &str> {
+        self.checks.iter().filter_map(|check| check.name.as_deref())
+    }
+
+    /// The target's name for a CHECK constraint of the source. Generated names differ between the families, and contain
+    /// the table's name, which a route may change.
+    fn check_name(&self, name: &str) -> Option<&str> {
+        let suffix = if checks::is_numbered(name) { Some(name) } else { checks::suffix(name) };
+        let same_suffix = || self.check_names().find(|own| suffix.is_some() && checks::suffix(own) == suffix);
+        self.check_names().find(|own| same_name(own, name)).or_else(same_suffix)
+    }
+
+    /// Whether DROP CONSTRAINT can mean a unique key or a foreign key by this name.
+    fn has_key_constraint(&self, name: &str) -> bool {
+        let text = &self.text;
+        self.outline.clauses.iter().map(|clause| clause.range.start).any(|at| {
+            (text.is(at, &["PRIMARY"]) && same_name(name, "PRIMARY"))
+                || (text.is(at, &["UNIQUE"]) && same_name(name, &text.name(at + 2)))
+                || (text.is(at + 2, &["FOREIGN"]) && same_name(name, &text.name(at + 1)))
+        })
+    }
+}
+
+/// Translates an ALTER TABLE that the rules for any table have already translated.
+pub(super) fn adapt(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outline, table: &Table<'_, '_>) {
+    let (mut dropped, mut renames) = (Vec::new(), Vec::new());
+    for range in outline.clauses.iter().filter(|clause| !clause.listed).map(|clause| clause.range.clone()) {
+        let at = range.start;
+        if edits.is_any(at, &["DROP", "ALTER"]) && edits.is_any(at + 1, &["CHECK", "CONSTRAINT"]) {
+            dropped.extend(constraint(edits, servers, table, range));
+        } else if edits.is(at, &["ALTER"]) && !edits.is_any(at + 1, &["INDEX", "KEY"]) {
+            alter_column(edits, servers, table, range);
+        } else if edits.is(at, &["RENAME", "COLUMN"]) {
+            renames.push((edits.name(range.end - 3), edits.name(range.end - 1)));
+            if !servers.target.has(Syntax::RenameColumn) {
+                rename_as_change(edits, outline, table, range);
+            }
+        }
+    }
+    if !servers.source.has(Syntax::Checks) || !servers.target.has(Syntax::Checks) {
+        return;
+    }
+    let existing = table.check_names().filter(|name| !dropped.contains(name));
+    let existing: Vec<String> = existing.map(str::to_owned).collect();
+    checks::between_families(edits, servers, outline, &existing);
+    if servers.is_to_mysql() {
+        follow_columns(edits, outline, table, &existing, renames);
+    }
+}
+
+/// Explains why a statement would change other columns on the target than it has changed on the source.
+pub(super) fn refusal(edits: &Edits<'_, '_>, servers: &Servers, table: &Table<'_, '_>) -> Option<String> {
+    let convert = (0..edits.tokens.len()).find(|at| edits.is(*at, &["CONVERT", "TO"]))?;
+    let charset = edits.name(convert + 3 + usize::from(edits.is(convert + 3, &["SET"])));
+    if !servers.is_to_mariadb() || charset.eq_ignore_ascii_case("utf8mb4") {
+        return None;
+    }
+    let column = table.checks.iter().find_map(|check| check.json_column(&table.text))?;
+    Some(format!(
+        "MariaDB stores the JSON column {} as text and would convert it to {charset} too, which MySQL does not; use MODIFY \
+         for the other columns instead",
+        quote_identifier(&column)
+    ))
+}
+
+/// Translates a clause that drops or alters a constraint. Returns the name of a CHECK constraint that it drops.
+fn constraint<'n>(
+    edits: &mut Edits<'_, '_>,
+    servers: &Servers,
+    table: &'n Table<'_, '_>,
+    range: Range<usize>,
+) -> Option<&'n str> {
+    let drops = edits.is(range.start, &["DROP"]);
+    let at = if drops { range.end - 1 } else { range.start + 2 };
+    let name = edits.name(at);
+    let enables = edits.is(at + 1, &["ENFORCED"]);
+    if edits.is(range.start + 1, &["CONSTRAINT"]) && table.has_key_constraint(&name) {
+        return None;
+    }
+    let Some(own) = table.check_name(&name) else {
+        // The translation has left the constraint out.
+        if !servers.target.has(Syntax::Checks) || (servers.is_to_mariadb() && !enables) {
+            edits.remove(range);
+        }
+        return None;
+    };
+    if servers.is_to_mariadb() && enables {
+        edits.remove(range);
+        return None;
+    }
+    if servers.is_to_mariadb() {
+        if !drops {
+            edits.omit(range.clone(), checks::NOT_ENFORCED);
+        }
+        edits.replace(range, format!("DROP CONSTRAINT {}", quote_identifier(own)));
+    } else if own != name {
+        edits.replace(at..at + 1, quote_identifier(own));
+    }
+    drops.then_some(own)
+}
+
+/// Translates `ALTER [COLUMN] name {SET DEFAULT | DROP DEFAULT | SET VISIBLE | SET INVISIBLE}`.
+fn alter_column(edits: &mut Edits<'_, '_>, servers: &Servers, table: &Table<'_, '_>, range: Range<usize>) {
+    let Some(verb) = range.clone().find(|at| edits.is_any(*at, &["SET", "DROP"])) else { return };
+    if edits.is_any(verb + 1, &["VISIBLE", "INVISIBLE"]) {
+        if servers.is_to_mariadb() || !servers.target.has(Syntax::InvisibleColumns) {
+            edits.omit(range, INVISIBLE_COLUMNS);
+        }
+        return;
+    }
+    let Some(column) = table.outline.column(&table.text, &edits.name(verb - 1)) else { return };
+    let class = TypeClass::of(&table.text, column);
+    let is_timestamp = table.text.is(column.name + 1, &["TIMESTAMP"]);
+    if servers.is_to_mysql() && column.is_generated(&table.text) {
+        // MariaDB ignores the clause.
+        edits.remove(range);
+    } else if edits.is(verb, &["SET", "DEFAULT"]) && verb + 2 < range.end {
+        defaults::in_set_default(edits, servers, class, verb + 2..range.end);
+    } else if servers.implicit_timestamps && is_timestamp && column.is_not_null(&table.text) {
+        // Without a default, the target would add ON UPDATE CURRENT_TIMESTAMP.
+        edits.replace(verb..range.end, format!("SET DEFAULT {ZERO_TIMESTAMP}"));
+    } else if class == TypeClass::LargeObject
+        && servers.target != ServerVersion::TiDb
+        && !servers.target.has(Syntax::ExpressionDefaults)
+    {
+        // The column cannot have a default, and MySQL 5.7 rejects the clause.
+        edits.remove(range);
+    }
+}
+
+/// Replaces RENAME COLUMN with a CHANGE that repeats the column's definition. Where that could change values, the clause
+/// stays and the target rejects it.
+fn rename_as_change(
+    edits: &mut Edits<'_, '_>,
+    outline: &Outline,
+    table: &Table<'_, '_>,
+    range: Range<usize>,
+) {
+    let (old, new, text) = (edits.name(range.end - 3), edits.name(range.end - 1), &table.text);
+    let Some(column) = table.outline.column(text, &old) else { return };
+    let (start, end) = (column.name + 1, column.clause.range.end);
+    // Servers print characters outside the Basic Multilingual Plane as `?`.
+    let is_lossy = (start..end).any(|at| {
+        matches!(text.tokens[at].kind, TokenKind::Str { .. })
+            && text.tokens[at].text.contains(['?', char::REPLACEMENT_CHARACTER])
+            && !text.is(at - 1, &["COMMENT"])
+    });
+    // The printed definition leaves out a character set that is the table's default.
+    let changes_charset =
+        outline.options(edits).into_iter().any(|at| edits.is_any(at, &["CHARSET", "CHARACTER", "COLLATE"]));
+    let (Some(first), Some(separator)) = (text.tokens.get(start), text.tokens.get(end)) else { return };
+    if !is_lossy && !changes_charset {
+        let definition = text.sql[first.start..separator.start].trim_end();
+        let (old, new) = (quote_identifier(&old), quote_identifier(&new));
+        edits.replace(range, format!("CHANGE COLUMN {old} {new} {definition}"));
+    }
+}
+
+/// Makes MySQL's constraints follow the columns as MariaDB's do: a new definition of a column replaces the column's
+/// constraint, and a new name is written into every constraint.
+fn follow_columns(
+    edits: &mut Edits<'_, '_>,
+    outline: &Outline,
+    table: &Table<'_, '_>,
+    existing: &[String],
+    mut renames: Vec<(String, String)>,
+) {
+    let mut redefined = Vec::new();
+    for column in &outline.columns {
+        let Some(old) = &column.replaces else { continue };
+        redefined.push(old.as_str());
+        renames.push((old.clone(), edits.name(column.name)));
+    }
+    renames.retain(|(old, new)| !same_name(old, new));
+    let text = &table.text;
+    for check in &table.checks {
+        let Some(name) = check.name.as_ref().filter(|name| existing.contains(name)) else { continue };
+        let drop = format!("DROP CHECK {}, ", quote_identifier(name));
+        if redefined.iter().any(|column| check.belongs_to(text, column)) {
+            edits.insert_before(outline.tail, &drop);
+            continue;
+        }
+        let mut renamed = Edits::new(text.sql, text.tokens);
+        for at in check.column_names(text) {
+            if let Some((_, new)) = renames.iter().find(|(old, _)| same_name(old, &text.name(at))) {
+                renamed.replace(at..at + 1, quote_identifier(new));
+            }
+        }
+        let expression = renamed.text(check.expression.clone());
+        // MySQL prints a four-byte character in an expression as `????`. Such a constraint stays, and blocks the rename.
+        if expression != text.text(check.expression.clone()) && !expression.contains("????") {
+            let owner = renames.iter().find(|(old, _)| check.belongs_to(text, old));
+            let new_name = owner.and_then(|(_, new)| checks::prefixed(&outline.table, new));
+            let new_name = quote_identifier(new_name.as_ref().unwrap_or(name));
+            edits.insert_before(
+                outline.tail,
+                &format!("{drop}ADD CONSTRAINT {new_name} CHECK {expression}, "),
+            );
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! CHECK constraints.
+//!
+//! | | MySQL 8.0 | MariaDB |
+//! |---|---|---|
+//! | a name is unique in | the database | the table |
+//! | an unnamed constraint becomes | `t_chk_1` | `CONSTRAINT_1` |
+//! | a constraint in a column definition | belongs to the table, and names only that column | belongs to the column |
+//! | renaming a column that a constraint names | fails | changes the constraint |
+//!
+//! On MySQL, a constraint that MariaDB knows by the implicit name `x` is called `t_chk_x`. MySQL updates that prefix when
+//! the table is renamed.
+use std::ops::Range;
+
+use super::{
+    edits::Edits,
+    outline::{Clause, ColumnClause, Outline},
+    servers::{Servers, Syntax},
+};
+use crate::{lex::TokenKind, model::same_name, quote::quote_identifier};
+
+const MAX_NAME_CHARS: usize = 64;
+const INFIX: &str = "_chk_";
+pub(super) const NOT_ENFORCED: &str = "CHECK constraints that are not enforced";
+
+/// A constraint that a statement defines.
+#[derive(Debug, Clone)]
+pub(super) struct Check {
+    /// From CONSTRAINT or CHECK to the last token.
+    range: Range<usize>,
+    pub name: Option<String>,
+    /// With its parentheses.
+    pub expression: Range<usize>,
+    enforced: bool,
+    clause: Clause,
+    /// The column in whose definition the constraint is written.
+    column: Option<ColumnClause>,
+}
+
+impl Check {
+    /// The tokens whose removal leaves a valid statement.
+    fn extent(&self) -> Range<usize> {
+        if self.column.is_some() { self.range.clone() } else { self.clause.range.clone() }
+    }
+
+    /// The tokens of the expression that name a column.
+    pub fn column_names(&self, edits: &Edits<'_, '_>) -> Vec<usize> {
+        self.expression.clone().filter(|at| edits.tokens[*at].kind == TokenKind::QuotedIdent).collect()
+    }
+
+    /// The column of a constraint that is exactly `json_valid(column)`, which MariaDB gives to every JSON column.
+    pub fn json_column(&self, edits: &Edits<'_, '_>) -> Option<String> {
+        let at = self.expression.start;
+        (self.expression.len() == 6 && edits.is(at + 1, &["json_valid"])).then(|| edits.name(at + 3))
+    }
+
+    /// Whether a MySQL table has this constraint in place of the one in the definition of a MariaDB column.
+    pub fn belongs_to(&self, edits: &Edits<'_, '_>, column: &str) -> bool {
+        let Some(suffix) = self.name.as_deref().and_then(suffix) else { return false };
+        // CREATE TABLE ... LIKE numbers the constraints, and so did earlier releases.
+        let is_json = self.json_column(edits).is_some_and(|json| same_name(&json, column));
+        same_name(suffix, column) || (is_json && suffix.parse::<u32>().is_ok())
+    }
+}
+
+/// Finds the constraints that a statement defines.
+pub(super) fn find(edits: &Edits<'_, '_>, outline: &Outline) -> Vec<Check> {
+    let mut checks = Vec::new();
+    for clause in &outline.clauses {
+        for at in edits.top_level(clause.range.clone()) {
+            if !edits.is(at, &["CHECK"]) || !edits.is_punct(at + 1, '(') {
+                continue;
+            }
+            let keyword =
+                (at.saturating_sub(2).max(clause.range.start)..at).find(|at| edits.is(*at, &["CONSTRAINT"]));
+            let is_named = keyword == Some(at - 2) || edits.is(at - 2, &["EXISTS"]);
+            let expression = at + 1..edits.after_parens(at + 1);
+            let mut c = edits.cursor(expression.end);
+            let enforced = c.eat_word("ENFORCED") || !c.eat_words(&["NOT", "ENFORCED"]);
+            checks.push(Check {
+                range: keyword.unwrap_or(at)..c.index(),
+                name: is_named.then(|| edits.name(at - 1)),
+                expression,
+                enforced,
+                clause: clause.clone(),
+                column: outline.column_of(clause).cloned(),
+            });
+        }
+    }
+    checks.sort_by_key(|check| check.range.start);
+    checks
+}
+
+/// Removes the constraints if the source or the target discards them. Returns whether both servers keep constraints.
+pub(super) fn remove_unsupported(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outline) -> bool {
+    let (on_source, on_target) = (servers.source.has(Syntax::Checks), servers.target.has(Syntax::Checks));
+    if on_source && on_target {
+        return true;
+    }
+    for check in find(edits, outline) {
+        match on_source {
+            true => edits.omit(check.extent(), "CHECK constraints"),
+            // The source's rows may violate it.
+            false => edits.remove(check.extent()),
+        }
+    }
+    false
+}
+
+/// Translates new constraints between the families. `existing` names the constraints of the target's table.
+pub(super) fn between_families(
+    edits: &mut Edits<'_, '_>,
+    servers: &Servers,
+    outline: &Outline,
+    existing: &[String],
+) {
+    if servers.is_to_mariadb() {
+        to_mariadb(edits, outline, existing);
+    } else if servers.is_to_mysql() {
+        to_mysql(edits, outline, existing);
+    }
+}
+
+fn to_mariadb(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[String]) {
+    let mut number = existing.iter().filter_map(|name| suffix(name)?.parse::<u32>().ok()).max().unwrap_or(0);
+    for check in find(edits, outline) {
+        // MySQL's own name, by which a later statement drops the constraint.
+        let name = check.name.clone().or_else(|| {
+            number = number.saturating_add(1);
+            prefixed(&outline.table, &number.to_string())
+        });
+        if check.enforced {
+            regexp_as_operator(edits, &check.expression);
+            rewrite(edits, &check, name.as_deref(), check.column.is_some());
+        } else {
+            edits.omit(check.extent(), NOT_ENFORCED);
+        }
+    }
+}
+
+fn to_mysql(edits: &mut Edits<'_, '_>, outline: &Outline, existing: &[String]) {
+    let checks = find(edits, outline);
+    let mut taken: Vec<String> =
+        existing.iter().map(|name| suffix(name).unwrap_or(name).to_owned()).collect();
+    taken.extend(checks.iter().filter_map(|check| check.name.clone()));
+    for check in checks {
+        let column = check.column.as_ref().map(|column| edits.name(column.name));
+        let implicit = match (&column, &check.name) {
+            (Some(column), _) => column.clone(),
+            (None, Some(name)) if is_numbered(name) => name.clone(),
+            (None, Some(_)) => continue,
+            (None, None) => {
+                let mut names = (1..=taken.len() + 1).map(|number| format!("CONSTRAINT_{number}"));
+                names.find(|name| !taken.contains(name)).unwrap_or_default()
+            }
+        };
+        let names_others = column.is_some_and(|column| {
+            check.column_names(edits).into_iter().any(|at| !same_name(&edits.name(at), &column))
+        });
+        rewrite(edits, &check, prefixed(&outline.table, &implicit).as_deref(), names_others);
+        taken.push(implicit);
+    }
+}
+
+/// Gives a constraint a name. `moves` takes it out of its column's definition.
+fn rewrite(edits: &mut Edits<'_, '_>, check: &Check, name: Option<&str>, moves: bool) {
+    let head = name
+        .map_or_else(|| "CHECK".to_owned(), |name| format!("CONSTRAINT {} CHECK", quote_identifier(name)));
+    if moves {
+        let add = if check.clause.listed { "" } else { "ADD " };
+        let text = format!(", {add}{head} {}", edits.text(check.expression.clone()));
+        edits.remove(check.range.clone());
+        edits.insert_after(check.clause.range.end - 1, &text);
+        return;
+    }
+    if name != check.name.as_deref() {
+        match (&check.name, name) {
+            (Some(_), Some(name)) => {
+                let at = check.expression.start - 2;
+                edits.replace(at..at + 1, quote_identifier(name));
+            }
+            _ => edits.replace(check.range.start..check.expression.start, head),
+        }
+    }
+    edits.remove(check.expression.end..check.range.end);
+}
+
+/// MySQL 8.0 prints `a REGEXP b` as `regexp_like(a,b)`, which MariaDB does not have.
+fn regexp_as_operator(edits: &mut Edits<'_, '_>, expression: &Range<usize>) {
+    for at in expression.clone() {
+        if !edits.is(at, &["regexp_like"]) {
+            continue;
+        }
+        let close = edits.after_parens(at + 1) - 1;
+        let commas: Vec<usize> =
+            edits.top_level(at + 2..close).into_iter().filter(|at| edits.is_punct(*at, ',')).collect();
+        if let [comma] = commas[..] {
+            edits.replace(at..at + 1, "(");
+            edits.replace(comma..comma + 1, ") REGEXP (");
+            edits.replace(close..close + 1, "))");
+        }
+    }
+}
+
+/// Whether MariaDB has generated this name.
+pub(super) fn is_numbered(name: &str) -> bool {
+    name.strip_prefix("CONSTRAINT_").is_some_and(|number| number.parse::<u32>().is_ok())
+}
+
+/// MySQL's form of a generated name, or `None` if it would be too long.
+pub(super) fn prefixed(table: &str, suffix: &str) -> Option<String> {
+    Some(format!("{table}{INFIX}{suffix}")).filter(|name| name.chars().count() <= MAX_NAME_CHARS)
+}
+
+/// The part of a generated name that does not depend on the table's name.
+pub(super) fn suffix(name: &str) -> Option<&str> {
+    name.rsplit_once(INFIX).map(|(_, suffix)| suffix)
+}

@@ -1,0 +1,176 @@
+//! Column defaults.
+//!
+//! MariaDB takes any expression as the default of any type. MySQL 8.0 needs parentheses around an expression, and around
+//! any default of a TEXT or BLOB column. MySQL 5.7 takes only literals and CURRENT_TIMESTAMP.
+use std::ops::Range;
+
+use super::{
+    edits::Edits,
+    outline::ColumnClause,
+    servers::{Servers, Syntax},
+};
+use crate::lex::{Token, TokenKind};
+
+/// The default that MySQL gives a TIMESTAMP NOT NULL column's existing rows.
+pub(super) const ZERO_TIMESTAMP: &str = "'0000-00-00 00:00:00'";
+
+/// Keywords that begin the attribute after a default.
+#[rustfmt::skip]
+const ATTRIBUTES: [&str; 24] = [
+    "NOT", "NULL", "ON", "DEFAULT", "AUTO_INCREMENT", "SERIAL", "UNIQUE", "PRIMARY", "KEY", "COMMENT", "COLLATE", "CHECK",
+    "CONSTRAINT", "VISIBLE", "INVISIBLE", "COLUMN_FORMAT", "STORAGE", "SRID", "REF_SYSTEM_ID", "WITH", "WITHOUT",
+    "COMPRESSED", "ENGINE_ATTRIBUTE", "SECONDARY_ENGINE_ATTRIBUTE",
+];
+#[rustfmt::skip]
+const LARGE_OBJECTS: [&str; 19] = [
+    "TINYTEXT", "TEXT", "MEDIUMTEXT", "LONGTEXT", "TINYBLOB", "BLOB", "MEDIUMBLOB", "LONGBLOB", "LONG", "JSON", "GEOMETRY",
+    "POINT", "LINESTRING", "POLYGON", "MULTIPOINT", "MULTILINESTRING", "MULTIPOLYGON", "GEOMETRYCOLLECTION", "GEOMCOLLECTION",
+];
+
+/// Types that differ in the defaults that they take.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TypeClass {
+    LargeObject,
+    /// DATETIME or TIMESTAMP, with the number of fractional digits.
+    DateTime(u64),
+    Other,
+}
+
+impl TypeClass {
+    pub fn of(edits: &Edits<'_, '_>, column: &ColumnClause) -> Self {
+        let ty = column.name + 1;
+        if edits.is_any(ty, &LARGE_OBJECTS) {
+            Self::LargeObject
+        } else if edits.is_any(ty, &["DATETIME", "TIMESTAMP"]) {
+            let mut c = edits.cursor(ty + 1);
+            Self::DateTime(if c.eat_punct('(') { c.eat_number().unwrap_or(0) } else { 0 })
+        } else {
+            Self::Other
+        }
+    }
+}
+
+/// The tokens of a column's default, without the keyword.
+pub(super) fn default_of(edits: &Edits<'_, '_>, column: &ColumnClause) -> Option<Range<usize>> {
+    const TAKE_DEFAULT: [&str; 4] = ["COLUMN_FORMAT", "STORAGE", "SERIAL", "COLLATE"];
+    let is_keyword = |at: &usize| edits.is(*at, &["DEFAULT"]) && !edits.is_any(at - 1, &TAKE_DEFAULT);
+    column.attributes.iter().copied().rfind(is_keyword).map(|keyword| value_from(edits, column, keyword + 1))
+}
+
+fn value_from(edits: &Edits<'_, '_>, column: &ColumnClause, start: usize) -> Range<usize> {
+    let next = column.attributes.iter().copied().find(|at| *at > start && edits.is_any(*at, &ATTRIBUTES));
+    start..next.unwrap_or(column.end).max(start)
+}
+
+/// Translates the DEFAULT and ON UPDATE attributes of a column definition.
+pub(super) fn in_definition(edits: &mut Edits<'_, '_>, servers: &Servers, column: &ColumnClause) {
+    let class = TypeClass::of(edits, column);
+    let default = default_of(edits, column).filter(|value| !value.is_empty());
+    if let Some(value) = default.clone() {
+        match (class, now_digits(edits, &value)) {
+            // MariaDB replaces no precision, or one that is too high, with the column's.
+            (TypeClass::DateTime(own), Some(digits))
+                if servers.is_to_mysql() && (digits == 0 || digits >= own) =>
+            {
+                if digits != own || is_parenthesized(edits, &value) {
+                    edits.replace(value, current_timestamp(own));
+                }
+            }
+            (TypeClass::DateTime(own), Some(digits))
+                if digits == own && !servers.target.has(Syntax::ExpressionDefaults) =>
+            {
+                if is_parenthesized(edits, &value) {
+                    edits.replace(value, current_timestamp(own));
+                }
+            }
+            _ => adapt_value(edits, servers, class, value),
+        }
+    }
+    if let (Some(update), TypeClass::DateTime(own)) = (column.find(edits, &["UPDATE"]), class) {
+        let value = value_from(edits, column, update + 1);
+        if servers.is_to_mysql() && now_digits(edits, &value).is_some_and(|digits| digits != own) {
+            edits.replace(value, current_timestamp(own));
+        }
+    }
+    // Without a default, the target would add DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP.
+    let is_nullable = column.nullability(edits).is_some() && !column.is_not_null(edits);
+    let is_plain_timestamp = edits.is(column.name + 1, &["TIMESTAMP"]) && !column.is_generated(edits);
+    if servers.implicit_timestamps && is_plain_timestamp && !is_nullable && default.is_none() {
+        let type_end = edits.after_parens(column.name + 2);
+        edits.insert_after(type_end - 1, &format!(" DEFAULT {ZERO_TIMESTAMP}"));
+    }
+}
+
+/// Translates the value of `ALTER COLUMN ... SET DEFAULT`.
+pub(super) fn in_set_default(
+    edits: &mut Edits<'_, '_>,
+    servers: &Servers,
+    class: TypeClass,
+    value: Range<usize>,
+) {
+    let wraps = servers.is_to_mysql() && servers.target.has(Syntax::ExpressionDefaults);
+    if wraps && class == TypeClass::LargeObject && is_literal(edits, &value) && !is_null(edits, &value) {
+        // In this clause MySQL rejects a literal even in parentheses.
+        edits.insert_before(value.start, "(CONCAT(");
+        edits.insert_after(value.end - 1, "))");
+    } else {
+        adapt_value(edits, servers, class, value);
+    }
+}
+
+fn adapt_value(edits: &mut Edits<'_, '_>, servers: &Servers, class: TypeClass, value: Range<usize>) {
+    let is_plain = is_null(edits, &value) || (is_literal(edits, &value) && class != TypeClass::LargeObject);
+    if !servers.target.has(Syntax::ExpressionDefaults) {
+        let tokens = edits.tokens;
+        for paren in value.filter(|at| is_plain && is_paren(&tokens[*at])) {
+            edits.remove(paren..paren + 1);
+        }
+    } else if servers.is_to_mysql() && !is_plain && !is_parenthesized(edits, &value) {
+        edits.insert_before(value.start, "(");
+        edits.insert_after(value.end - 1, ")");
+    }
+}
+
+fn current_timestamp(digits: u64) -> String {
+    if digits == 0 { "CURRENT_TIMESTAMP".to_owned() } else { format!("CURRENT_TIMESTAMP({digits})") }
+}
+
+fn is_paren(token: &Token<'_>) -> bool {
+    token.is_punct('(') || token.is_punct(')')
+}
+
+fn is_parenthesized(edits: &Edits<'_, '_>, value: &Range<usize>) -> bool {
+    edits.is_punct(value.start, '(') && edits.after_parens(value.start) == value.end
+}
+
+fn without_parens<'t, 'a>(edits: &Edits<'t, 'a>, value: &Range<usize>) -> Vec<&'t Token<'a>> {
+    edits.tokens.get(value.clone()).unwrap_or_default().iter().filter(|token| !is_paren(token)).collect()
+}
+
+fn is_null(edits: &Edits<'_, '_>, value: &Range<usize>) -> bool {
+    matches!(without_parens(edits, value).as_slice(), [word] if word.is_word("NULL"))
+}
+
+fn is_literal(edits: &Edits<'_, '_>, value: &Range<usize>) -> bool {
+    use TokenKind::{Bit, Hex, Introducer, Number, Punct, Str};
+    let tokens = without_parens(edits, value);
+    let kinds: Vec<TokenKind> = tokens.iter().map(|token| token.kind).collect();
+    match kinds.strip_prefix(&[Introducer]).unwrap_or(&kinds) {
+        [Number | Hex | Bit] | [Punct('-' | '+'), Number] => true,
+        [TokenKind::Word] => tokens.iter().any(|word| word.is_word("TRUE") || word.is_word("FALSE")),
+        strings => !strings.is_empty() && strings.iter().all(|kind| matches!(kind, Str { .. })),
+    }
+}
+
+/// The fractional digits of a value that is CURRENT_TIMESTAMP or one of its synonyms.
+fn now_digits(edits: &Edits<'_, '_>, value: &Range<usize>) -> Option<u64> {
+    const NOW: [&str; 4] = ["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"];
+    let tokens = without_parens(edits, value);
+    let (function, arguments) = tokens.split_first()?;
+    match arguments {
+        _ if !NOW.iter().any(|word| function.is_word(word)) => None,
+        [] => Some(0),
+        [digits] => digits.text.parse().ok(),
+        _ => None,
+    }
+}

@@ -1,0 +1,71 @@
+//! String literals in the expressions of generated columns, CHECK constraints and defaults.
+use super::{
+    edits::Edits,
+    servers::{Servers, Syntax},
+};
+use crate::lex::TokenKind;
+
+/// The tokens of the expressions that follow one of these keywords.
+fn tokens_of_expressions(edits: &Edits<'_, '_>, keywords: &[&str]) -> Vec<usize> {
+    let (mut found, mut at) = (Vec::new(), 0);
+    while at < edits.tokens.len() {
+        let has_expression = edits.is_any(at, keywords);
+        at += 1;
+        if has_expression {
+            let end = edits.after_parens(at);
+            found.extend(at..end);
+            at = end;
+        }
+    }
+    found
+}
+
+/// MariaDB stores an expression as text, and does not escape a literal correctly that has a character set introducer:
+/// `_utf8mb4'é'` becomes `'xC3xA9'`. MySQL 8.0 prints an introducer before every literal.
+pub(super) fn remove_introducers(edits: &mut Edits<'_, '_>, servers: &Servers) {
+    if !servers.is_to_mariadb() {
+        return;
+    }
+    let tokens = edits.tokens;
+    for at in tokens_of_expressions(edits, &["AS", "CHECK", "DEFAULT"])
+        .into_iter()
+        .filter(|at| tokens[*at].kind == TokenKind::Introducer)
+    {
+        let Some(literal) = tokens.get(at + 1) else { continue };
+        let charset = tokens[at].text.trim_start_matches('_').to_ascii_lowercase();
+        let needs_escape = |byte: u8| !matches!(byte, b' '..=b'~') || matches!(byte, b'\'' | b'\\');
+        let bytes = match literal.string_value() {
+            Some(text) if !text.bytes().any(needs_escape) => continue,
+            // The session's character set is utf8mb4.
+            Some(_) if charset.starts_with("utf8") => {
+                edits.remove(at..at + 1);
+                continue;
+            }
+            Some(text) => {
+                format!("X'{}'", text.bytes().map(|byte| format!("{byte:02X}")).collect::<String>())
+            }
+            None => literal.text.to_owned(),
+        };
+        edits.replace(at..at + 2, format!("CONVERT({bytes} USING {charset})"));
+    }
+}
+
+/// MySQL 5.7 parses a generated column again in the character set of whichever session opens the table. The sessions that
+/// write rows are binary, so `UPPER(CONCAT('a', n))` would return lowercase letters.
+pub(super) fn add_introducers(edits: &mut Edits<'_, '_>, servers: &Servers) {
+    const NO_INTRODUCER_AFTER: [&str; 7] =
+        ["DATE", "TIME", "TIMESTAMP", "COLLATE", "CHARSET", "SET", "USING"];
+    if servers.target.has(Syntax::StoredLiteralCharsets) {
+        return;
+    }
+    let tokens = edits.tokens;
+    let is_string = |at: usize| matches!(tokens[at].kind, TokenKind::Str { .. });
+    for at in tokens_of_expressions(edits, &["AS"]) {
+        let has_charset =
+            tokens[at].text.starts_with(['n', 'N']) || tokens[at - 1].kind == TokenKind::Introducer;
+        if is_string(at) && !has_charset && !is_string(at - 1) && !edits.is_any(at - 1, &NO_INTRODUCER_AFTER)
+        {
+            edits.insert_before(at, "_utf8mb4");
+        }
+    }
+}
