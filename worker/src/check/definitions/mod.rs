@@ -1,0 +1,302 @@
+//! Pre-check that the target accepts the definitions of the tables that the load will create.
+//!
+//! Translation rules are never complete, so the target itself decides: each distinct definition is created as a scratch
+//! table and dropped again.
+mod shapes;
+mod trial;
+
+use std::{
+    collections::{BTreeMap, HashMap, HashSet},
+    time::Duration,
+};
+
+use dm_proto::{
+    config::{SourceConfig, SubtaskConfig, TaskMode},
+    error::{Code, Scope},
+};
+use dm_schema::{
+    Dialect, SqlMode, TableDefaults, TableModel, TableName,
+    ddl::{self, Sequences},
+    quote_identifier,
+};
+use dm_target::Profile;
+use mysql_async::Conn;
+use tokio::time::{Instant, timeout_at};
+
+use self::{
+    shapes::{Group, Groups, Route},
+    trial::Candidate,
+};
+use super::{DEADLINE, Items, tables::SOURCE_TABLES};
+use crate::{
+    database::Ask as _,
+    downstream::{created, show_create},
+    failure::{Failure, from_mysql},
+    unit::{
+        load::{dialect, unfit},
+        rules::Rules,
+    },
+    upstream::SourceIdentity,
+};
+
+const ITEM: &str = "target_definitions";
+/// The part of the pre-check's deadline that is left for the last request and for the later checks.
+const RESERVE: Duration = Duration::from_secs(4);
+/// The same for a task with a checkpoint, whose later checks read the binlog.
+const RESERVE_WITH_CHECKPOINT: Duration = Duration::from_secs(12);
+/// How long the check waits for the request that was sent last.
+const LAST_REQUEST: Duration = Duration::from_secs(2);
+/// The time for definitions that only combine columns, indexes and options that others have shown to work.
+const COMBINATIONS: Duration = Duration::from_secs(3);
+/// Definitions that one request reads from the source.
+const READ_BATCH: usize = 200;
+/// Limits of a message: its entries, and the tables that one entry names.
+const MAX_ENTRIES: usize = 200;
+const MAX_NAMES: usize = 20;
+
+/// What the check has found. Tables have their names on the target.
+#[derive(Debug, Default)]
+struct Report {
+    rejected: Vec<String>,
+    /// What the translation leaves out, and of which tables.
+    omitted: BTreeMap<String, Vec<TableName>>,
+    missing: usize,
+    decided: usize,
+    /// What has ended the trial early, other than its time limit.
+    obstacle: Option<Failure>,
+}
+
+/// `goes_on`: the task has a checkpoint, and a missing table may still be created by a statement in its binlog.
+pub async fn check(
+    _: &SourceConfig,
+    subtask: &SubtaskConfig,
+    profile: &Profile,
+    goes_on: bool,
+    source: &mut Conn,
+    target: &mut Conn,
+    items: &mut Items,
+) {
+    let is_ignored = [ITEM, "all"].iter().any(|name| subtask.ignore_checks.contains(*name));
+    // The other modes take their definitions from the binlog or from files. Without a profile, another item has said why.
+    if is_ignored
+        || !matches!(subtask.task_mode, TaskMode::All | TaskMode::Full)
+        || profile.version.is_empty()
+    {
+        return;
+    }
+    let reserve = if goes_on { RESERVE_WITH_CHECKPOINT } else { RESERVE };
+    let time = DEADLINE.saturating_sub(items.elapsed() + reserve);
+    if time.is_zero() {
+        // Even listing the tables could exceed the deadline, which fails the pre-check.
+        let advice = "Nothing needs to be done: the load stops at a table that the target rejects.";
+        return items.warn(ITEM, "there was no time to try the definitions on the target", advice);
+    }
+    let end = Instant::now() + time;
+    let mut report = Report::default();
+    if let Err(failure) = Box::pin(run(subtask, profile, (source, target), end, &mut report)).await {
+        report.obstacle = Some(failure);
+    }
+    report.add_to(items, goes_on);
+}
+
+async fn run(
+    subtask: &SubtaskConfig,
+    profile: &Profile,
+    (source, target): (&mut Conn, &mut Conn),
+    end: Instant,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let rules = Rules::new(subtask)?;
+    let missing = missing_tables(&rules, profile, source, target).await?;
+    report.missing = missing.len();
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let dialect = dialect::between(SourceIdentity::read(source).await?.flavor, profile);
+    // A third of the time is kept for the target.
+    let read_end = Instant::now() + end.saturating_duration_since(Instant::now()) * 2 / 3;
+    let groups = read_definitions(missing, &dialect, source, read_end, report).await?;
+    let (mut tried, mut candidates) = (Vec::new(), Vec::new());
+    let translate_end = Instant::now() + end.saturating_duration_since(Instant::now()) / 3;
+    for group in groups.iter().take_while(|_| Instant::now() < translate_end) {
+        match report.translate(group, &rules, &dialect)? {
+            Some(sql) => {
+                tried.push(group);
+                candidates.push((sql, group.is_new_kind));
+            }
+            None => report.decided += group.tables.len(),
+        }
+    }
+    if candidates.is_empty() {
+        return Ok(());
+    }
+    let combinations_end = end.min(Instant::now() + COMBINATIONS);
+    let candidates = candidates
+        .into_iter()
+        .map(|(sql, is_new_kind)| Candidate { sql, until: if is_new_kind { end } else { combinations_end } });
+    let mut verdicts = trial::start(subtask, profile, candidates.collect());
+    let scratch = trial::scratch_table(subtask);
+    for group in tried {
+        let Ok(Some(verdict)) = timeout_at(end + LAST_REQUEST, verdicts.recv()).await else { break };
+        if let (Some(error), Some((_, first))) = (verdict?, group.tables.first()) {
+            let message =
+                error.message.replace(&scratch.schema, &first.schema).replace(&scratch.table, &first.table);
+            report.reject(group, &format!("Error {} ({}): {message}", error.code, error.state));
+        }
+        report.decided += group.tables.len();
+    }
+    Ok(())
+}
+
+/// Lists the tables that the load would create. Of merged shards, the first one gives the definition.
+async fn missing_tables(
+    rules: &Rules,
+    profile: &Profile,
+    source: &mut Conn,
+    target: &mut Conn,
+) -> Result<Vec<Route>, Failure> {
+    let listed = source.rows::<(String, String)>(SOURCE_TABLES.to_owned()).await;
+    let mut listed =
+        listed.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to list the source's tables"))?;
+    listed.sort();
+    let (mut routes, mut seen) = (Vec::new(), HashSet::new());
+    for name in listed.into_iter().map(|(schema, table)| TableName::new(schema, table)) {
+        // The user creates the tables to which a route adds columns.
+        if let Some(to) = rules.target_of(&name)?
+            && rules.extracted(&name)?.is_empty()
+            && seen.insert(to.clone())
+        {
+            routes.push((name, to));
+        }
+    }
+    let names: Vec<&TableName> = routes.iter().map(|(_, to)| to).collect();
+    let existing = dialect::existing_tables(target, profile, &names).await;
+    let existing =
+        existing.map_err(|e| from_mysql(&e, Scope::Downstream, "fail to list the target's tables"))?;
+    routes.retain(|(_, to)| !existing.contains(to));
+    Ok(routes)
+}
+
+/// Reads and groups definitions until `end`. It also finds conflicts between tables, which one scratch table cannot show.
+async fn read_definitions(
+    routes: Vec<Route>,
+    dialect: &Dialect,
+    source: &mut Conn,
+    end: Instant,
+    report: &mut Report,
+) -> Result<Vec<Group>, Failure> {
+    let (mut groups, mut constraints) = (Groups::default(), HashMap::new());
+    for batch in routes.chunks(READ_BATCH) {
+        if Instant::now() >= end {
+            break;
+        }
+        let queries: Vec<String> = batch.iter().map(|(name, _)| show_create(name)).collect();
+        let answers = source.each(&queries).await;
+        let answers =
+            answers.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to read the source's definitions"))?;
+        for (route @ (_, to), answer) in batch.iter().zip(answers) {
+            let Some(create) = created(answer) else {
+                // The table was dropped after it was listed.
+                report.decided += 1;
+                continue;
+            };
+            for name in dialect.database_wide_names(&create) {
+                if let Some(other) = constraints.insert((&to.schema, name.to_lowercase()), to) {
+                    report.rejected.push(format!(
+                        "{to}: {other} also has a CHECK constraint {}, and on the target the name must be unique in the database",
+                        quote_identifier(&name)
+                    ));
+                }
+            }
+            groups.add(route.clone(), create);
+        }
+    }
+    Ok(groups.in_trial_order())
+}
+
+/// Whether another item reports this table, or it depends on a sequence that the load has yet to create.
+fn is_exempt(create: &str, name: &TableName) -> bool {
+    let model = TableModel::parse_create(create, SqlMode::default(), &name.schema, &TableDefaults::default());
+    let parsed = ddl::parse(create, SqlMode::default(), &name.schema);
+    model.is_ok_and(|model| unfit(&model).is_some())
+        || parsed.is_ok_and(|all| all.iter().any(|statement| statement.sequences != Sequences::None))
+}
+
+impl Report {
+    /// Returns the statement that the load would send, or `None` if there is nothing to try.
+    fn translate(
+        &mut self,
+        group: &Group,
+        rules: &Rules,
+        dialect: &Dialect,
+    ) -> Result<Option<String>, Failure> {
+        let Some((name, to)) = group.tables.first().filter(|(name, _)| !is_exempt(&group.create, name))
+        else {
+            return Ok(None);
+        };
+        let sql = dialect::preview(&group.create, (name, to), rules, dialect, |what| {
+            self.omitted
+                .entry(what.to_owned())
+                .or_default()
+                .extend(group.tables.iter().map(|(_, to)| to.clone()));
+        })?;
+        let Some(why) = dialect.refusal(&sql) else { return Ok(Some(sql)) };
+        self.reject(group, &why);
+        Ok(None)
+    }
+
+    fn reject(&mut self, group: &Group, why: &str) {
+        let names: Vec<&TableName> = group.tables.iter().map(|(_, to)| to).collect();
+        self.rejected.push(format!("{}: {why}", list(&names, ", ", MAX_NAMES)));
+    }
+
+    fn add_to(self, items: &mut Items, goes_on: bool) {
+        if !self.omitted.is_empty() {
+            let entries: Vec<String> = self
+                .omitted
+                .iter()
+                .map(|(what, tables)| format!("{what} ({})", list(tables, ", ", MAX_NAMES)))
+                .collect();
+            items.warn(
+                ITEM,
+                format!("the target's tables are created without {}", list(&entries, "; ", MAX_ENTRIES)),
+                "The rows are the same. Where the definition matters, please create the tablespace or the table on the \
+                 target before the start.",
+            );
+        }
+        if let Some(obstacle) = &self.obstacle {
+            let message = format!("the definitions could not be tried on the target: {obstacle}");
+            items.warn(ITEM, message, "The load stops at a table that the target rejects, and names it.");
+        } else if self.decided < self.missing {
+            items.warn(
+                ITEM,
+                format!("there was time to try the definitions of only {} of {} tables", self.decided, self.missing),
+                "Nothing needs to be done: unusual definitions were tried first, and the load stops at a table that the \
+                 target rejects.",
+            );
+        }
+        if self.rejected.is_empty() {
+            return items.pass(ITEM);
+        }
+        let message =
+            format!("tables cannot be created on the target: {}", list(&self.rejected, "; ", MAX_ENTRIES));
+        let advice = "Please create these tables on the target with definitions that it supports (the load keeps a table that \
+                      exists), or exclude them with block-allow-list.";
+        if goes_on {
+            items.warn(ITEM, message, advice);
+        } else {
+            items.fail(
+                ITEM,
+                &Failure::new(Code::DefinitionRejected, message).scope(Scope::Downstream).workaround(advice),
+            );
+        }
+    }
+}
+
+fn list(entries: &[impl ToString], separator: &str, max: usize) -> String {
+    let mut shown: Vec<String> = entries.iter().take(max).map(ToString::to_string).collect();
+    if entries.len() > max {
+        shown.push(format!("and {} more", entries.len() - max));
+    }
+    shown.join(separator)
+}

@@ -1,0 +1,118 @@
+//! Chooses which definitions are tried, and in which order. A CREATE TABLE takes milliseconds, so there is no time to
+//! try 10,000 of them.
+use std::collections::{HashMap, HashSet};
+
+use dm_schema::{
+    SqlMode, TableName,
+    lex::{Token, TokenKind, tokenize},
+};
+use xxhash_rust::xxh3::Xxh3;
+
+/// No server rejects a comment of this length.
+const SHORT_COMMENT_BYTES: usize = 255;
+
+/// A table of the source and its name on the target.
+pub type Route = (TableName, TableName);
+
+/// Tables whose definitions differ only in names, comments and the AUTO_INCREMENT counter.
+#[derive(Debug)]
+pub struct Group {
+    /// The definition of the first table.
+    pub create: String,
+    pub tables: Vec<Route>,
+    /// The definition has a kind of column, index or option that no earlier group has.
+    pub is_new_kind: bool,
+}
+
+/// Collects definitions into groups.
+#[derive(Debug, Default)]
+pub struct Groups {
+    groups: Vec<Group>,
+    by_shape: HashMap<u64, usize>,
+    line_kinds: HashSet<u64>,
+}
+
+impl Groups {
+    /// Adds the output of SHOW CREATE TABLE.
+    pub fn add(&mut self, route: Route, create: String) {
+        let tokens = tokenize(&create, SqlMode::default()).unwrap_or_default();
+        let index = *self.by_shape.entry(shape(&tokens)).or_insert(self.groups.len());
+        if let Some(group) = self.groups.get_mut(index) {
+            return group.tables.push(route);
+        }
+        let known = self.line_kinds.len();
+        let lines = tokens.chunk_by(|left, right| !create[left.end..right.start].contains('\n'));
+        self.line_kinds.extend(lines.map(line_kind));
+        let is_new_kind = self.line_kinds.len() > known;
+        self.groups.push(Group { create, tables: vec![route], is_new_kind });
+    }
+
+    /// Returns the groups, those with something new first.
+    pub fn in_trial_order(mut self) -> Vec<Group> {
+        self.groups.sort_by_key(|group| !group.is_new_kind);
+        self.groups
+    }
+}
+
+/// Hashes a definition with each name replaced by its number.
+fn shape(tokens: &[Token<'_>]) -> u64 {
+    let (mut hash, mut names) = (Xxh3::new(), HashMap::new());
+    for (at, token) in tokens.iter().enumerate() {
+        let follows =
+            |word: &str| tokens[..at].iter().rfind(|t| !t.is_punct('=')).is_some_and(|t| t.is_word(word));
+        match token.kind {
+            TokenKind::QuotedIdent if !is_setting(tokens, at) => {
+                let next = names.len();
+                hash.update(&names.entry(token.text).or_insert(next).to_le_bytes());
+            }
+            TokenKind::Number if follows("AUTO_INCREMENT") => {}
+            TokenKind::Str { .. } if follows("COMMENT") && token.text.len() <= SHORT_COMMENT_BYTES => {}
+            _ => hash.update(token.text.as_bytes()),
+        }
+        hash.update(b" ");
+    }
+    hash.digest()
+}
+
+/// Hashes the keywords of a line: one column, one index, or the table options.
+fn line_kind(tokens: &[Token<'_>]) -> u64 {
+    let mut hash = Xxh3::new();
+    for (at, token) in tokens.iter().enumerate() {
+        if token.kind == TokenKind::Word || (token.kind == TokenKind::QuotedIdent && is_setting(tokens, at)) {
+            hash.update(token.text.as_bytes());
+            hash.update(b" ");
+        }
+    }
+    hash.digest()
+}
+
+/// Whether a quoted name is an option of MariaDB, a tablespace or a full-text parser, which a target may lack.
+fn is_setting(tokens: &[Token<'_>], at: usize) -> bool {
+    let previous = tokens[..at].iter().rfind(|token| !token.is_punct('='));
+    tokens.get(at + 1).is_some_and(|next| next.is_punct('=') && next.start == tokens[at].end)
+        || previous.is_some_and(|word| word.is_word("TABLESPACE") || word.is_word("PARSER"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn equal_definitions_are_tried_once_and_new_kinds_first() {
+        let mut groups = Groups::default();
+        for (name, column, options) in [
+            ("a", "`x` varchar(5) COMMENT 'one'", "AUTO_INCREMENT=5"),
+            ("b", "`y` varchar(5) COMMENT 'two'", "AUTO_INCREMENT=77"),
+            ("c", "`x` varchar(6) COMMENT 'one'", "AUTO_INCREMENT=5"),
+            ("d", "`x` uuid", "AUTO_INCREMENT=5"),
+            ("e", "`x` uuid", "`encrypted`='yes'"),
+            ("f", "`x` uuid", "`unknown`='yes'"),
+        ] {
+            let table = TableName::new("d", name);
+            groups.add((table.clone(), table), format!("CREATE TABLE `{name}` (\n  {column}\n) {options}"));
+        }
+        let names =
+            |group: &Group| group.tables.iter().map(|(name, _)| name.table.as_str()).collect::<String>();
+        assert_eq!(groups.in_trial_order().iter().map(names).collect::<Vec<_>>(), ["ab", "d", "e", "f", "c"]);
+    }
+}

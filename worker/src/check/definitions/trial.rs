@@ -1,0 +1,158 @@
+//! Creates and drops a scratch table in the meta schema, once for each definition.
+use std::time::Duration;
+
+use dm_dial::{Outcome, outcome, until_refused};
+use dm_proto::{
+    config::SubtaskConfig,
+    error::{Code, Scope},
+};
+use dm_schema::{SqlMode, TableName, ddl, lex::tokenize, quote_identifier};
+use dm_target::{DdlTracking, Profile, session_statements};
+use mysql_async::{Conn, Error, ServerError};
+use tokio::{sync::mpsc, time::Instant};
+use tracing::{Instrument as _, warn};
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    context::target_address,
+    downstream,
+    failure::{Failure, from_mysql},
+    unit::load::dialect::SESSION,
+};
+
+/// Definitions in one request, and their size.
+const BATCH: usize = 8;
+const BATCH_BYTES: usize = 128 << 10;
+/// After this time a trial closes its connection to a target that hangs.
+const ABANDON_AFTER: Duration = Duration::from_secs(120);
+const UNKNOWN_DATABASE: u16 = 1049;
+/// Errors that say nothing about a definition: no access to the meta schema, or a concurrent check of the same subtask.
+const UNRELATED_ERRORS: [u16; 4] = [1044, UNKNOWN_DATABASE, 1050, 1142];
+
+/// A translated CREATE TABLE, and the time after which it is no longer tried.
+pub struct Candidate {
+    pub sql: String,
+    pub until: Instant,
+}
+
+/// The result for the next candidate: the target's error if it rejects the definition. A failure ends the trial.
+pub type Verdict = Result<Option<ServerError>, Failure>;
+
+/// The name is the same in each check of a subtask, so a check removes a table that an interrupted one has left.
+pub fn scratch_table(subtask: &SubtaskConfig) -> TableName {
+    let id = xxh3_64(format!("{}\0{}", subtask.task, subtask.source_id).as_bytes());
+    TableName::new(subtask.meta_schema.as_str(), format!("trial_{id:016x}"))
+}
+
+/// Starts the trial. It runs as a task of its own, so that it drops its table even if the check is cancelled.
+pub fn start(
+    subtask: &SubtaskConfig,
+    profile: &Profile,
+    candidates: Vec<Candidate>,
+) -> mpsc::Receiver<Verdict> {
+    let (verdicts, receiver) = mpsc::channel(candidates.len() + 1);
+    let session = [
+        session_statements(&target_address(subtask), false),
+        profile.settings.clone(),
+        SESSION.map(str::to_owned).to_vec(),
+    ];
+    // Each DDL job of TiDB takes about a second.
+    let batch = if profile.ddl == DdlTracking::Jobs { 1 } else { BATCH };
+    let trial = Trial { scratch: scratch_table(subtask), session: session.concat(), batch, verdicts };
+    let subtask = subtask.clone();
+    let work = async move {
+        let failure = match tokio::time::timeout(ABANDON_AFTER, trial.run(&subtask, &candidates)).await {
+            Ok(Ok(())) => return,
+            Ok(Err(failure)) => failure,
+            Err(_) => Failure::new(Code::DatabaseQuery, "the target does not answer"),
+        };
+        warn!(%failure, table = %trial.scratch, "the trial of the definitions has ended early");
+        // The check may have ended already.
+        let _ = trial.verdicts.send(Err(failure)).await;
+    };
+    tokio::spawn(Box::pin(work).in_current_span());
+    receiver
+}
+
+struct Trial {
+    scratch: TableName,
+    session: Vec<String>,
+    batch: usize,
+    verdicts: mpsc::Sender<Verdict>,
+}
+
+impl Trial {
+    async fn run(&self, subtask: &SubtaskConfig, candidates: &[Candidate]) -> Result<(), Failure> {
+        let mut conn = downstream::connect(subtask).await?;
+        let tried = self.try_all(&mut conn, candidates).await;
+        // Every request has ended with its DROP TABLE, so it does not matter how the connection closes.
+        let _ = conn.disconnect().await;
+        tried.map_err(|e| {
+            from_mysql(&e, Scope::Downstream, format!("fail to use the scratch table {}", self.scratch))
+        })
+    }
+
+    async fn try_all(&self, conn: &mut Conn, mut left: &[Candidate]) -> Result<(), Error> {
+        let drop_table = format!("DROP TABLE IF EXISTS {}", self.scratch.quoted());
+        self.prepare(conn, &drop_table).await?;
+        while left.first().is_some_and(|next| Instant::now() < next.until) && !self.verdicts.is_closed() {
+            let (mut statements, mut bytes) = (Vec::new(), 0);
+            for candidate in left.iter().take(self.batch) {
+                bytes += candidate.sql.len();
+                if bytes > BATCH_BYTES && !statements.is_empty() {
+                    break;
+                }
+                statements.extend([as_scratch(&candidate.sql, &self.scratch)?, drop_table.clone()]);
+            }
+            for replies in until_refused(conn, &statements).await?.chunks(2) {
+                let verdict = match replies {
+                    [Err(error)] if is_rejection(error) => Some(error.clone()),
+                    [.., Err(error)] => return Err(Error::Server(error.clone())),
+                    _ => None,
+                };
+                left = &left[1..];
+                // If the check has ended, the loop ends too.
+                let _ = self.verdicts.send(Ok(verdict)).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets up the load's session, and creates the meta schema if it is missing. The schema stays: another task may begin
+    /// to use it at any time.
+    async fn prepare(&self, conn: &mut Conn, drop_table: &str) -> Result<(), Error> {
+        let schema = quote_identifier(&self.scratch.schema);
+        let statements =
+            [self.session.as_slice(), &[format!("USE {schema}"), drop_table.to_owned()]].concat();
+        let mut replies = until_refused(conn, &statements).await?;
+        // Not unconditionally: even with IF NOT EXISTS, MySQL waits for the open transactions in the database.
+        if matches!(replies.last(), Some(Err(error)) if error.code == UNKNOWN_DATABASE) {
+            replies = until_refused(conn, &[format!("CREATE DATABASE IF NOT EXISTS {schema}")]).await?;
+        }
+        replies.pop().transpose().map(drop).map_err(Error::Server)
+    }
+}
+
+fn is_rejection(error: &ServerError) -> bool {
+    !UNRELATED_ERRORS.contains(&error.code) && outcome(error.code, &error.message) == Outcome::Final
+}
+
+/// Rewrites a CREATE TABLE so that it touches no other table: its foreign keys refer to a table that does not exist, and
+/// its constraints, whose names must be unique in the database, are named after the scratch table.
+fn as_scratch(sql: &str, scratch: &TableName) -> Result<String, Error> {
+    let parsed = ddl::parse(sql, SqlMode::default(), "").map_err(|e| Error::Other(Box::new(e)))?;
+    let [create] = parsed.as_slice() else {
+        return Err(Error::Other("a definition is not one statement".into()));
+    };
+    let parent = TableName::new(&scratch.schema, format!("{}_parent", scratch.table));
+    let renamed =
+        create.rewrite(|name| if Some(name) == create.subject() { scratch.clone() } else { parent.clone() });
+    let tokens = tokenize(&renamed, SqlMode::default()).map_err(|e| Error::Other(Box::new(e)))?;
+    let mut text = renamed.clone();
+    for (number, pair) in tokens.windows(2).enumerate().rev() {
+        if pair[0].is_word("CONSTRAINT") && pair[1].text.starts_with('`') {
+            text.replace_range(pair[1].start..pair[1].end, &format!("`{}_{number}`", scratch.table));
+        }
+    }
+    Ok(text)
+}
