@@ -1,13 +1,14 @@
 //! Pre-check of the tables that a task takes in which has run by other rules.
 use std::time::Duration;
 
+use dm_dial::Query as _;
 use dm_proto::{
     config::{SourceConfig, SubtaskConfig},
     error::{Code, Scope},
 };
 use dm_schema::{TableName, quote_string};
 use dm_target::ExecutedSet;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::Items;
 use crate::{

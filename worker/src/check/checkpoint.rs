@@ -1,7 +1,8 @@
 //! Whether a task goes on from where it stopped.
+use dm_dial::Query as _;
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{TableName, quote_string};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use crate::failure::{Failure, from_mysql};
 

@@ -2,10 +2,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::Flavor;
+use dm_dial::Query as _;
 use dm_proto::error::Scope;
 use dm_schema::{TableName, collation::same_rules};
 use dm_target::Profile;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::Items;
 use crate::{

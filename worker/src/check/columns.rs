@@ -2,6 +2,7 @@
 use std::time::Duration;
 
 use dm_binlog::Flavor;
+use dm_dial::Query as _;
 use dm_proto::{
     config::{SubtaskConfig, TaskMode},
     error::{Code, Scope},
@@ -11,7 +12,7 @@ use dm_schema::{
     narrower, shown,
 };
 use dm_target::Profile;
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{Conn, Row};
 use tokio::time::Instant;
 
 use super::Items;
@@ -278,12 +279,16 @@ async fn with_text(
     scope: Scope,
 ) -> Result<Option<(TableModel, String)>, Failure> {
     let create = match conn.query_first::<Row, _>(show_create(name)).await {
-        Ok(row) => row.and_then(|r| r.get_opt::<String, _>(1)).and_then(Result::ok),
+        Ok(row) => row.and_then(|r| r.get_opt::<Vec<u8>, _>(1)).and_then(Result::ok),
         // No such table or schema.
         Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049) => None,
         Err(e) => return Err(from_mysql(&e, scope, format!("fail to read the definition of {name}"))),
     };
-    create.map(|create| Ok((parsed(&shown(&create), name, scope)?, create))).transpose()
+    create
+        .map(|create| {
+            Ok((parsed(&shown(&create), name, scope)?, String::from_utf8_lossy(&create).into_owned()))
+        })
+        .transpose()
 }
 
 fn parsed(create: &str, name: &TableName, scope: Scope) -> Result<TableModel, Failure> {

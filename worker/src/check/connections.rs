@@ -1,6 +1,7 @@
 //! Pre-check of the connections that a server has left.
+use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::Items;
 use crate::failure::{Failure, from_mysql};

@@ -1,15 +1,16 @@
 //! Which tables a source has now, and where a task writes them. Nothing is changed.
+use dm_dial::Query as _;
 use dm_proto::{
     config::SourceConfig,
     error::{Code, Scope},
     worker::{TableTarget, TablesRequest, TablesResponse},
 };
 use dm_schema::TableName;
-use mysql_async::prelude::Queryable;
 
-use super::{DEADLINE, subtask, tables::SOURCE_TABLES};
+use super::{DEADLINE, subtask};
 use crate::{
     failure::{Failure, from_mysql},
+    guards::SOURCE_TABLES,
     unit::rules::Rules,
     upstream,
 };

@@ -1,8 +1,9 @@
 //! Pre-check of MariaDB's sequences, which no other target has.
+use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
 use dm_target::Profile;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::Items;
 use crate::{

@@ -1,11 +1,12 @@
 //! Pre-checks of the source.
 use dm_binlog::Flavor;
+use dm_dial::Query as _;
 use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
 use dm_schema::quote_string;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::{Items, dump_lock};
 use crate::{

@@ -1,11 +1,12 @@
 //! Pre-checks of the tables: engines and columns at the target.
+use dm_dial::Query as _;
 use dm_proto::{
     config::{SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
 use dm_schema::TableName;
 use dm_target::Profile;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::{Items, binlog_db, collations, columns, expressions, sequences, table_map};
 use crate::{
@@ -13,8 +14,8 @@ use crate::{
     unit::rules::{Online, Rules},
 };
 
-pub(super) const SOURCE_TABLES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE IN \
-     ('BASE TABLE', 'SYSTEM VERSIONED') AND TABLE_SCHEMA NOT IN ('mysql', 'information_schema', 'performance_schema', 'sys')";
+pub(super) use crate::guards::SOURCE_TABLES;
+
 const OTHER_ENGINES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES WHERE \
      TABLE_TYPE = 'BASE TABLE' AND ENGINE <> 'InnoDB' AND TABLE_SCHEMA NOT IN ('mysql', 'information_schema', \
      'performance_schema', 'sys')";

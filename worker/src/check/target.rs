@@ -1,9 +1,10 @@
 //! Pre-checks of the target.
+use dm_dial::Query as _;
 use dm_proto::{
     config::SubtaskConfig,
     error::{Code, Scope},
 };
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::Items;
 use crate::{

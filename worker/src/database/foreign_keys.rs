@@ -1,7 +1,7 @@
 //! The foreign keys of a server.
 use std::collections::{BTreeMap, HashSet};
 
-use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, lex::tokenize};
+use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, lex::tokenize, shown};
 use mysql_async::Conn;
 
 use super::questions::Ask;
@@ -96,9 +96,13 @@ pub async fn listed_key_rules(conn: &mut impl Ask) -> mysql_async::Result<Vec<Fo
 
 /// Returns the foreign keys of every table that the account can read, with their actions.
 pub async fn key_rules(conn: &mut Conn) -> mysql_async::Result<Vec<ForeignKeyRules>> {
+    let references: Vec<(String, String, String, String)> = conn.rows(REFERENCES.to_owned()).await?;
+    // MariaDB and MySQL 5.7 open every table for each of the two lists.
+    if references.is_empty() {
+        return Ok(Vec::new());
+    }
     let mut keys = listed_key_rules(conn).await?;
     let listed: HashSet<TableName> = keys.iter().map(|key| key.child.clone()).collect();
-    let references: Vec<(String, String, String, String)> = conn.rows(REFERENCES.to_owned()).await?;
     let mut unlisted: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
     for (schema, table, parent_schema, parent_table) in references {
         let child = TableName::new(schema, table);
@@ -150,7 +154,7 @@ async fn read_definitions(
             };
             let create = rows.first().and_then(|row| row.get_opt::<Vec<u8>, _>(1)?.ok());
             models.push(create.and_then(|create| {
-                let create = String::from_utf8_lossy(&create);
+                let create = shown(&create);
                 TableModel::parse_create(&create, SqlMode::default(), &name.schema, &TableDefaults::default())
                     .ok()
             }));

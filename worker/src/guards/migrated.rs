@@ -10,7 +10,8 @@ use crate::{
     unit::rules::Rules,
 };
 
-const TABLES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES \
+/// Lists the base tables of a source, without those of the server itself.
+pub const SOURCE_TABLES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES \
      WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED') \
      AND TABLE_SCHEMA NOT IN ('mysql', 'information_schema', 'performance_schema', 'sys')";
 
@@ -27,7 +28,7 @@ pub struct MigratedTables {
 
 impl MigratedTables {
     pub async fn read(source: &mut impl Ask, rules: &Rules) -> Result<Self, Failure> {
-        let rows = source.rows::<(String, String)>(TABLES.to_owned()).await;
+        let rows = source.rows::<(String, String)>(SOURCE_TABLES.to_owned()).await;
         let rows = rows.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to list the source's tables"))?;
         let mut tables = Vec::new();
         for (schema, table) in rows {

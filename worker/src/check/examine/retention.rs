@@ -1,10 +1,11 @@
 //! How long the source keeps the binlog that a task still needs.
+use dm_dial::Query as _;
 use dm_proto::{
     config::{SourceConfig, StartPosition, SubtaskConfig, TaskMode},
     error::{Code, Scope},
     pb::{Finding, Severity},
 };
-use mysql_async::{Row, prelude::Queryable};
+use mysql_async::Row;
 
 use super::{findings::Findings, server::Server};
 use crate::{

@@ -1,8 +1,9 @@
 //! What is asked of sources and targets alike: settings, clock, free connections, TLS.
 use std::{collections::BTreeMap, time::SystemTime};
 
+use dm_dial::Query as _;
 use dm_proto::{config::Endpoint, error::Scope, finding::is_loopback, pb::Severity};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::findings::Findings;
 use crate::{

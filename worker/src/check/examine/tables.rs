@@ -1,14 +1,16 @@
 //! The source's tables that tasks replicate now: are they in the binlog, and do they have keys?
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_dial::Query as _;
 use dm_proto::{config::SubtaskConfig, error::Scope, pb::Finding};
 use dm_schema::TableName;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::findings::Findings;
 use crate::{
-    check::{Items, binlog_db, tables::SOURCE_TABLES},
+    check::{Items, binlog_db},
     failure::{Failure, from_mysql},
+    guards::SOURCE_TABLES,
     unit::rules::Rules,
 };
 

@@ -1,11 +1,12 @@
 //! The target of one task.
+use dm_dial::Query as _;
 use dm_proto::{
     config::{StartPosition, SubtaskConfig},
     error::Scope,
     pb::Severity,
 };
 use dm_schema::{TableName, quote_string};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::{findings::Findings, server::Server};
 use crate::{
