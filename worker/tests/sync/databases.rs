@@ -142,7 +142,7 @@ async fn a_drop_takes_nothing_that_the_task_has_not_brought() -> Result<()> {
                 "CREATE TABLE shop.of_others (id INT PRIMARY KEY)",
                 "CREATE VIEW shop.seen AS SELECT 1 AS a",
                 "CREATE PROCEDURE shop.work() SELECT 1",
-                "CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY DO SELECT 1",
+                "CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY DISABLE DO SELECT 1",
             ])
             .await?;
         scene.source.run(&["DROP DATABASE alone", "DROP DATABASE shop"]).await?;
