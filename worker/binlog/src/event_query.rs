@@ -63,6 +63,8 @@ const UTF8MB4: u16 = 45;
 
 /// Bit of [`StatusVars::flags2`]: `foreign_key_checks=0`.
 const NO_FOREIGN_KEY_CHECKS: u32 = 1 << 26;
+/// The same, on MariaDB: `check_constraint_checks=0`.
+const NO_CHECK_CONSTRAINT_CHECKS: u32 = 1 << 15;
 /// The same, on MariaDB: `explicit_defaults_for_timestamp=1`.
 const EXPLICIT_TIMESTAMPS: u32 = 1 << 24;
 
@@ -70,6 +72,11 @@ impl StatusVars<'_> {
     /// Whether the session had `foreign_key_checks=0`.
     pub fn foreign_key_checks_off(&self) -> bool {
         self.flags2.is_some_and(|f| f & NO_FOREIGN_KEY_CHECKS != 0)
+    }
+
+    /// Whether a MariaDB session had `check_constraint_checks=0`.
+    pub fn check_constraint_checks_off(&self) -> bool {
+        self.flags2.is_some_and(|f| f & NO_CHECK_CONSTRAINT_CHECKS != 0)
     }
 
     /// The session's `explicit_defaults_for_timestamp`; `None` where the event does not say it. MariaDB says it only where it is on.

@@ -72,6 +72,22 @@ impl SqlMode {
         self.bits & Self::MAXDB != 0
     }
 
+    /// `STRICT_TRANS_TABLES` or `STRICT_ALL_TABLES`.
+    pub const fn is_strict(self) -> bool {
+        self.bits & (0b11 << 21) != 0
+    }
+
+    /// MariaDB's `EMPTY_STRING_IS_NULL`. MySQL uses the same bit for another flag.
+    pub const fn empty_string_is_null(self) -> bool {
+        self.is_mariadb() && self.bits & (1 << 32) != 0
+    }
+
+    /// Excess fractional seconds are truncated, not rounded: MySQL with `TIME_TRUNCATE_FRACTIONAL`, and MariaDB without
+    /// `TIME_ROUND_FRACTIONAL`.
+    pub const fn truncates_fractions(self) -> bool {
+        if self.is_mariadb() { self.bits & (1 << 34) == 0 } else { self.bits & (1 << 32) != 0 }
+    }
+
     /// All bits as given.
     pub const fn bits(self) -> u64 {
         self.bits

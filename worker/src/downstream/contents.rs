@@ -1,7 +1,8 @@
 //! What a database of the target holds.
+use dm_dial::Query as _;
 use dm_proto::error::Scope;
 use dm_schema::{quote_identifier, quote_string};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::TargetDefinitions;
 use crate::{
@@ -21,6 +22,8 @@ pub struct Contents {
     pub tables: Vec<String>,
     /// Views, routines and events, each with its kind.
     pub others: Vec<String>,
+    /// The account lacks the privileges to see routines or events, so `others` may be incomplete.
+    pub hides_objects: bool,
     /// The server takes names without regard to letter case.
     pub folds: bool,
 }
@@ -74,6 +77,7 @@ async fn read(conn: &mut Conn, schema: &str) -> mysql_async::Result<Option<Conte
             found.tables.push(name);
         }
     }
+    found.hides_objects = !sees_routines_and_events(conn).await?;
     let schema = quote_string(schema);
     let others = [
         format!(
@@ -86,4 +90,23 @@ async fn read(conn: &mut Conn, schema: &str) -> mysql_async::Result<Option<Conte
         found.others.extend(named.iter().map(|(kind, name)| format!("{kind} {}", quote_identifier(name))));
     }
     Ok(Some(found))
+}
+
+/// Whether the account sees all routines and events of the default database. The server is asked, because grants can
+/// come from roles and wildcards: it checks the privilege before it looks for the routine, and no routine has this name.
+async fn sees_routines_and_events(conn: &mut Conn) -> mysql_async::Result<bool> {
+    const NO_SUCH_ROUTINE: u16 = 1305;
+    const ROUTINE: &str = "`raft-dm privilege probe 5f0c9a7e41d3`";
+    Ok(error_code(conn, "SHOW EVENTS".to_owned()).await?.is_none()
+        && (error_code(conn, format!("ALTER PROCEDURE {ROUTINE}")).await? == Some(NO_SUCH_ROUTINE)
+            || error_code(conn, format!("CALL {ROUTINE}()")).await? == Some(NO_SUCH_ROUTINE)))
+}
+
+/// Runs a statement and returns the code with which the server refuses it.
+async fn error_code(conn: &mut Conn, sql: String) -> mysql_async::Result<Option<u16>> {
+    match conn.query_drop(sql).await {
+        Ok(()) => Ok(None),
+        Err(mysql_async::Error::Server(e)) => Ok(Some(e.code)),
+        Err(other) => Err(other),
+    }
 }

@@ -1,5 +1,6 @@
 //! Metrics of the sync unit.
 use dm_process::metrics::Metrics;
+use dm_schema::ddl::StoredObject;
 use prometheus::{
     Histogram, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts,
     exponential_buckets, linear_buckets,
@@ -27,6 +28,7 @@ pub struct SyncMetrics {
     rows_missed: IntGaugeVec,
     spool_bytes: IntGaugeVec,
     rows_filtered: IntGaugeVec,
+    skipped_object_ddl: IntCounterVec,
 }
 
 /// The samples of one subtask.
@@ -48,6 +50,8 @@ pub struct SubtaskSyncMetrics {
     pub rows_missed: IntGauge,
     pub spool_bytes: IntGauge,
     pub rows_filtered: IntGauge,
+    /// In the order of [`StoredObject::ALL`].
+    pub skipped_object_ddl: [IntCounter; StoredObject::ALL.len()],
 }
 
 impl SubtaskSyncMetrics {
@@ -156,6 +160,11 @@ impl SyncMetrics {
                 "Rows that binlog event filters and expression filters have skipped",
                 &["worker", "task", "source_id"],
             )?)?,
+            skipped_object_ddl: metrics.add(counter(
+                "dm_syncer_skipped_object_ddl_total",
+                "DDL statements on views, triggers, routines and events of migrated databases, which are not replicated",
+                &["worker", "task", "source_id", "type"],
+            )?)?,
             rows_missed: metrics.add(int_gauge(
                 "dm_syncer_rows_missed",
                 "Changes that did not hit exactly one row at the target",
@@ -191,6 +200,9 @@ impl SyncMetrics {
             ddl_duration: self.ddl_duration.with_label_values(&[task, worker, source]),
             flush_interval: self.flush_interval.with_label_values(&[worker, task, source]),
             rows_filtered: self.rows_filtered.with_label_values(&[worker, task, source]),
+            skipped_object_ddl: StoredObject::ALL.map(|object| {
+                self.skipped_object_ddl.with_label_values(&[worker, task, source, object.name()])
+            }),
             rows_missed: self.rows_missed.with_label_values(&[worker, task, source]),
             spool_bytes: self.spool_bytes.with_label_values(&[worker, task, source]),
         }

@@ -197,15 +197,14 @@ async fn sources_that_were_never_copied_say_what_they_have() -> Result<()> {
 }
 
 /// The table moves from one source to the other, and the statements of both are executed at one time.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_table_that_another_source_makes_meanwhile_keeps_its_rows() -> Result<()> {
+async fn table_moves_between_sources(wait_for_error: bool) -> Result<()> {
     let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     scene.worker().kill9()?;
     scene.holds = true;
     scene.start_worker()?;
     scene.load_first();
     scene.with_rules("  - source-id: s2\n", "");
-    let (second, _leaders) = with_second(&mut scene, &["CREATE DATABASE shop"]).await?;
+    let (second, leaders) = with_second(&mut scene, &["CREATE DATABASE shop"]).await?;
     let make = "CREATE TABLE shop.moved (id INT PRIMARY KEY)";
     scene.source.run(&[make, "INSERT INTO shop.moved VALUES (1)"]).await?;
     scene.caught_up().await?;
@@ -218,9 +217,26 @@ async fn a_table_that_another_source_makes_meanwhile_keeps_its_rows() -> Result<
         Ok(!rows(&scene.target, sql).await?.is_empty())
     })
     .await?;
+    if wait_for_error {
+        let report = leaders[1].until("the end of its wait", DEADLINE, |s| !s.errors.is_empty()).await?;
+        let advice = &report.errors[0].workaround;
+        assert!(advice.contains("continues by itself") && !advice.contains("binlog skip"), "{advice}");
+        // The held worker has been idle for as long as the target keeps its connections.
+        return Ok(());
+    }
     scene.release("before_intent")?;
     wait_until(DEADLINE, "the row of the second source", async || {
         Ok(rows(&scene.target, "SELECT id FROM shop.moved").await.unwrap_or_default() == ["'2'"])
     })
     .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_another_source_makes_meanwhile_keeps_its_rows() -> Result<()> {
+    table_moves_between_sources(false).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_source_that_waits_for_the_drop_of_another_does_not_advise_a_skip() -> Result<()> {
+    table_moves_between_sources(true).await
 }

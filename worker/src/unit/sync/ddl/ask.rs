@@ -1,13 +1,29 @@
 //! Asks the servers for what the rules of a DDL have to know.
-use super::facts::{Answers, Facts, Question, Stop};
+use std::time::Duration;
+
+use dm_dial::Query as _;
+use dm_proto::error::{Code, Scope};
+use dm_schema::quote_string;
+use mysql_async::Conn;
+
+use super::{
+    facts::{Answers, Facts, Question, Side, Stop},
+    zone_reader::read_zone,
+};
 use crate::{
+    context::SubtaskContext,
     downstream,
-    failure::Failure,
+    failure::{Failure, Next, from_mysql},
     unit::{
         load::{Found, look},
         sync::applier::Applier,
     },
+    upstream,
 };
+
+const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
+/// A scan reads a whole table, as the ALTER TABLE after it will.
+const SCAN_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 
 impl Applier<'_> {
     /// Calls a rule until it has all answers that it needs.
@@ -17,7 +33,9 @@ impl Applier<'_> {
             let facts = Facts {
                 catalog: &self.tables.catalog,
                 source: &self.context.identity,
+                target: &self.context.profile,
                 dialect: &self.ddl.dialect,
+                task_time_zone: self.context.subtask.timezone.as_deref(),
                 answers: &answers,
             };
             match rule(&facts) {
@@ -39,9 +57,38 @@ impl Applier<'_> {
             Question::SourceCharsets => {
                 answers.source_charsets = Some(servers.source.schema_charsets().await?);
             }
-            Question::TimeZone { name, timestamp } => {
-                let offset = servers.source.zone_offset(&name, timestamp).await?;
-                answers.time_zones.insert((name, timestamp), offset);
+            Question::SourceText(name) => {
+                let text = servers.source.read(&name).await?.map(|definition| definition.create);
+                answers.source_texts.insert(name, text);
+            }
+            Question::SourceGlobal(variable) => {
+                let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name = {}", quote_string(variable));
+                let doing = format!("fail to read the source's {variable}");
+                let mut conn = connect(self.context, Side::Source).await?;
+                let mut rows: Vec<(String, String)> =
+                    within(QUERY_TIMEOUT, Side::Source, doing, conn.query(sql)).await?;
+                close(conn).await;
+                answers.source_globals.insert(variable, rows.pop().map(|(_, value)| value));
+            }
+            Question::TimeZone(side, name) => {
+                let key = (side, name);
+                if !self.ddl.time_zones.contains_key(&key) {
+                    let doing = format!("fail to read the rules of time zone {}", key.1);
+                    let mut conn = connect(self.context, side).await?;
+                    let rules = within(QUERY_TIMEOUT, side, doing, read_zone(&mut conn, &key.1)).await?;
+                    close(conn).await;
+                    self.ddl.time_zones.insert(key, rules);
+                }
+                answers.time_zones.clone_from(&self.ddl.time_zones);
+            }
+            Question::TargetScan(sql) => {
+                self.batches.flush().await?;
+                self.target.drain().await?;
+                let doing = format!("fail to examine the rows that a DDL statement converts: [{sql}]");
+                let mut conn = connect(self.context, Side::Target).await?;
+                let rows = within(SCAN_TIMEOUT, Side::Target, doing, conn.query(sql.as_str())).await?;
+                close(conn).await;
+                answers.target_scans.insert(sql, rows);
             }
             Question::TargetTable(name) => {
                 let model = servers.target.model(&name).await?;
@@ -61,12 +108,39 @@ impl Applier<'_> {
                 self.target.drain().await?;
                 let mut conn = downstream::connect(&self.context.subtask).await?;
                 let found = look(&mut conn, &name.quoted()).await?;
-                // It was only read from.
-                drop(conn.disconnect().await);
+                close(conn).await;
                 answers.target_rows.insert(name, found == Found::Rows);
             }
             Question::OtherSources => answers.other_sources = Some(servers.others.now().await?),
         }
         Ok(())
+    }
+}
+
+async fn connect(context: &SubtaskContext, side: Side) -> Result<Conn, Failure> {
+    match side {
+        Side::Source => upstream::connect(&context.source).await,
+        Side::Target => downstream::connect(&context.subtask).await,
+    }
+}
+
+/// Closes a connection that has only read, so that a failure to close it loses nothing.
+async fn close(conn: Conn) {
+    drop(tokio::time::timeout(QUERY_TIMEOUT, conn.disconnect()).await);
+}
+
+async fn within<T>(
+    limit: Duration,
+    side: Side,
+    doing: String,
+    query: impl Future<Output = mysql_async::Result<T>>,
+) -> Result<T, Failure> {
+    let scope = if side == Side::Source { Scope::Upstream } else { Scope::Downstream };
+    match tokio::time::timeout(limit, query).await {
+        Ok(result) => result.map_err(|error| from_mysql(&error, scope, doing)),
+        Err(_) => Err(Failure::new(Code::DatabaseQuery, doing)
+            .scope(scope)
+            .cause(format!("no answer within {limit:?}"))
+            .next(Next::Unreachable)),
     }
 }

@@ -9,14 +9,14 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement, parse},
     lex::{Cursor, tokenize},
 };
-use dm_target::{DdlObject, DdlStep, TxnId};
+use dm_target::{DdlClass, DdlObject, DdlStep, TxnId};
 
 use super::{
     event_filter::skipped,
     facts::{Facts, Stop},
     other_writers::{keeps_rows, other_writer_to, would_remove},
     plan::{Note, Plan, refused, refused_as},
-    steps::step,
+    steps::{second_step, step},
 };
 use crate::{
     downstream::Contents,
@@ -48,6 +48,37 @@ pub fn for_each_target(
     Ok(steps.collect())
 }
 
+/// Removes the `READ ONLY` option from an ALTER DATABASE. It controls access to one server, as a grant does, and would
+/// block every write to that database of the target.
+pub fn remove_read_only(statement: &mut Statement) -> Option<Note> {
+    let part = statement.statements.iter_mut().find(|part| part.kind == DdlKind::AlterDatabase)?;
+    let sql = part.canonical().to_owned();
+    let tokens = tokenize(&sql, SqlMode::default()).ok()?;
+    let mut c = Cursor::new(&tokens);
+    let (mut options, mut other_tokens) = (Vec::new(), 0);
+    while !c.at_end() {
+        let start = c.offset();
+        if c.eat_words(&["READ", "ONLY"]) {
+            c.eat_punct('=');
+            c.take();
+            options.push(start..c.end_of_last());
+        } else {
+            c.take();
+            other_tokens += 1;
+        }
+    }
+    if options.is_empty() {
+        return None;
+    }
+    // ALTER, DATABASE and the name.
+    if other_tokens == 3 {
+        part.skip("READ ONLY option");
+    } else {
+        options.into_iter().rev().for_each(|option| part.cut(option));
+    }
+    Some(Note::warning(&sql, "the READ ONLY option of a database is not replicated"))
+}
+
 /// One statement on a database, and one database of the target that it is about.
 struct OfDatabase<'a> {
     part: &'a DdlStatement,
@@ -73,6 +104,20 @@ pub fn limit(
         let target = TableName::schema_only(&object.schema);
         let asked = OfDatabase { part, source, target, statement, end };
         let sql = String::from_utf8_lossy(&step.sql).into_owned();
+        // TiDB has no routines and events.
+        let uncertain = facts
+            .target_database(&asked.target.schema)?
+            .filter(|db| db.hides_objects && !facts.target_is_tidb());
+        let creates = part.kind == DdlKind::CreateDatabase && !part.replaces();
+        if creates
+            && (!part.if_not_exists || statement.effective)
+            && uncertain.is_some_and(|there| there.is_empty() && !makes(&sql, there))
+            && !facts.catalog.is_shared(source, &asked.target)?
+        {
+            // An earlier DROP DATABASE has left it.
+            plan.steps.extend(as_alter(&step, &sql));
+            continue;
+        }
         match keeps_out(facts, &asked, &sql, &mut plan.notes)? {
             Some(why) => {
                 let text = format!("a statement on a database is not executed at the target: {why}");
@@ -84,13 +129,46 @@ pub fn limit(
                     step.sql = if_absent(&step.sql);
                 }
                 if part.kind == DdlKind::DropDatabase && facts.catalog.others_write_to(&asked.target) {
-                    plan.pending.removes.push((asked.target.schema, String::new()));
+                    plan.pending.removes.push((asked.target.schema.clone(), String::new()));
                 }
-                plan.steps.push(step);
+                match uncertain.filter(|_| part.kind == DdlKind::DropDatabase || part.replaces()) {
+                    Some(there) => drop_tables_only(plan, step, &sql, there),
+                    None => plan.steps.push(step),
+                }
             }
         }
     }
     Ok(())
+}
+
+/// Replaces a statement that drops a database by one that drops its tables, which all belong to the task. The server
+/// would also drop the routines and events that the account cannot see.
+fn drop_tables_only(plan: &mut Plan, step: DdlStep, sql: &str, there: &Contents) {
+    let schema = step.objects.first().map(|object| object.schema.as_str()).unwrap_or_default();
+    let text = "the tables are dropped, but the database is kept on the target: without the privileges EXECUTE and \
+                EVENT the account cannot see whether the database holds routines or events";
+    plan.notes.push(Note::warning(sql, text));
+    let tables: Vec<String> =
+        there.tables.iter().map(|table| TableName::new(schema, table).quoted()).collect();
+    let alter = as_alter(&step, sql);
+    if !tables.is_empty() {
+        let drop = format!("DROP TABLE IF EXISTS {}", tables.join(", "));
+        plan.steps.push(DdlStep { sql: drop.into_bytes(), class: DdlClass::Repeatable, ..step });
+    }
+    plan.steps.extend(alter);
+}
+
+/// Returns the step that gives an existing database the options of a CREATE DATABASE; `None` for other statements.
+fn as_alter(step: &DdlStep, sql: &str) -> Option<DdlStep> {
+    let tokens = tokenize(sql, SqlMode::default()).ok()?;
+    let mut c = Cursor::new(&tokens);
+    let creates = c.eat_word("CREATE");
+    c.eat_words(&["OR", "REPLACE"]);
+    c.take();
+    c.eat_words(&["IF", "NOT", "EXISTS"]);
+    let has_options = creates && c.peek_at(1).is_some();
+    has_options
+        .then(|| second_step(step, format!("ALTER DATABASE {}", &sql[c.offset()..]), DdlClass::Repeatable))
 }
 
 /// Why there is nothing to do at this database of the target; `None`: the statement is to be executed. An error where only a person can

@@ -1,5 +1,6 @@
 //! What becomes of a DDL event at the target.
 use dm_binlog::BinlogPosition;
+use dm_proto::error::Code;
 use dm_schema::{
     TableName,
     ddl::{DdlKind, DdlStatement},
@@ -7,15 +8,18 @@ use dm_schema::{
 use dm_target::TxnId;
 
 use super::{
-    databases,
+    databases, default_charset,
     event_filter::skipped,
     extracted_columns::check_made,
     facts::{Facts, Stop},
     if_not_exists, nondeterministic,
     online::{Handling, handlings},
     other_writers::{keeps_rows, other_writer, taken, would_remove},
-    plan::{Note, Plan, refused},
-    planner, references, shorter_keys, timestamps, utf8,
+    partitions,
+    plan::{Mismatch, Note, Plan, refused, refused_as},
+    planner, references, row_order, shorter_keys, source_engine,
+    target_session::with_target_sessions,
+    timestamps, truncated_text, utf8,
 };
 use crate::unit::{
     rules::Online,
@@ -40,9 +44,10 @@ pub fn decide(
     utf8::write_out(facts, &mut named)?;
     let mut statement = written_out(facts, &named)?;
     if_not_exists::settle(facts, &mut statement)?;
+    let mut notes = Vec::from_iter(databases::remove_read_only(&mut statement));
     let original = (statement.statements.len() == 1).then_some(statement.sql.as_str());
     let handled = handlings(&statement.statements, &catalog.rules, catalog.online())?;
-    let (mut notes, mut left_out, mut removes) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut left_out, mut removes) = (Vec::new(), Vec::new());
     for (ordinal, (part, handling)) in statement.statements.iter().zip(&handled).enumerate() {
         match handling {
             Handling::CutOver(real) => is_known(facts, part, real, &statement, end)?,
@@ -86,26 +91,26 @@ pub fn decide(
     plan.steps.retain(|step| !left_out.contains(&step.ordinal));
     databases::limit(facts, &mut plan, &statement, end)?;
     nondeterministic::check(facts, &plan.steps, &statement, end)?;
-    with_time_zone(facts, plan, &statement)
+    row_order::check(facts, &plan.steps, &statement, end)?;
+    truncated_text::check(facts, &plan.steps, &statement, end)?;
+    partitions::check(facts, &plan.steps, &statement, end)?;
+    match with_target_sessions(facts, plan, &statement)? {
+        (plan, None) => Ok(plan),
+        (_, Some(Mismatch { reason, advice })) => {
+            Err(refused_as(Code::DdlContext, &statement, end, &reason).workaround(advice).into())
+        }
+    }
 }
 
 /// The statement with everything written out that the source's server and session have implied: the target's may imply something else.
 pub fn written_out(facts: &Facts<'_>, statement: &Statement) -> Result<Statement, Stop> {
     let mut statement = statement.clone();
+    default_charset::write_out(facts, &mut statement)?;
     timestamps::write_out(facts, &mut statement)?;
     references::write_out(facts, &mut statement)?;
+    source_engine::remove_ignored_foreign_keys(facts, &mut statement)?;
     shorter_keys::write_out(facts, &mut statement)?;
     Ok(statement)
-}
-
-/// Defaults of DATETIME columns, and literals of TIMESTAMP columns, depend on the session's time zone; the target may not know it by
-/// its name.
-pub fn with_time_zone(facts: &Facts<'_>, mut plan: Plan, statement: &Statement) -> Result<Plan, Stop> {
-    let named = statement.time_zone.as_deref().filter(|zone| !zone.starts_with(['+', '-']));
-    if let Some(zone) = named.filter(|_| plan.needs_time_zone()) {
-        plan.set_time_zone(facts.time_zone(zone, statement.timestamp)?);
-    }
-    Ok(plan)
 }
 
 /// A tool makes a shadow of a table that exists; another table only has a name like that, and would be left out.

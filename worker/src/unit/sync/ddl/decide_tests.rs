@@ -3,7 +3,7 @@ use dm_proto::config::TaskConfig;
 use dm_schema::{
     Dialect, SqlMode, TableDefaults, TableModel, TableName, collation::KnownCollations, ddl::parse,
 };
-use dm_target::TxnId;
+use dm_target::{Profile, TxnId};
 
 use super::{
     decide::decide,
@@ -16,7 +16,10 @@ use crate::{
         rules::Rules,
         sync::{
             tables::{catalog::Catalog, stored::StoredTables},
-            transaction::assembler::{Statement, Transaction},
+            transaction::{
+                assembler::{Statement, Transaction},
+                statement::SessionVariables,
+            },
         },
     },
     upstream::SourceIdentity,
@@ -31,6 +34,8 @@ fn decided(sql: &str, version: &str, answers: &Answers) -> Result<Plan, Stop> {
         catalog: &catalog,
         source: &SourceIdentity::of([("version".to_owned(), version.to_owned())]),
         dialect: &Dialect::between(Flavor::MySql, Flavor::MySql, KnownCollations::default()),
+        target: &Profile::default(),
+        task_time_zone: None,
         answers,
     };
     let statement = Statement {
@@ -42,6 +47,7 @@ fn decided(sql: &str, version: &str, answers: &Answers) -> Result<Plan, Stop> {
         microseconds: 0,
         time_zone: None,
         explicit_timestamps: None,
+        variables: SessionVariables::default(),
         effective: false,
         garbled: false,
     };

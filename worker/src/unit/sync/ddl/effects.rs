@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use dm_proto::error::Code;
 use dm_schema::{
     SqlMode, TableName,
-    ddl::{DdlKind, DdlStatement, Sequences},
+    ddl::{DdlKind, DdlStatement, Rewritten, Sequences, TableObjects},
 };
 use dm_target::TxnId;
 
@@ -262,7 +262,14 @@ impl<'a> Effects<'a> {
     fn alter(&mut self, mut table: StoredTable, part: &DdlStatement, mode: u64) -> Result<(), Failure> {
         let before = table.name();
         let mut model = table.model()?;
-        let sql = part.canonical().to_owned();
+        let sql = match TableObjects::of_model(model.clone()).resolve_conditions(part.canonical()) {
+            Rewritten::Unchanged => part.canonical().to_owned(),
+            Rewritten::Text(sql) => sql,
+            Rewritten::Empty => {
+                self.put(table);
+                return Ok(());
+            }
+        };
         model.apply_alter(&sql, SqlMode::from_bits(mode)).map_err(|e| {
             Failure::new(
                 Code::DdlUnparseable,

@@ -7,7 +7,8 @@ use dm_target::{DdlStep, TxnId};
 use tracing::info;
 
 use super::{
-    already_at_target, decidable, decide::decide, effects::Effects, for_target::for_target, plan::Plan,
+    already_at_target, conditional, decidable, decide::decide, effects::Effects, for_target::for_target,
+    plan::Plan, stored_objects::skip_view_renames,
 };
 use crate::{
     failure::Failure,
@@ -43,6 +44,8 @@ impl Applier<'_> {
             // One at a time, and its definitions are what the last one has left.
             self.ddl_ended().await?;
         }
+        let statement = &self.decide(|facts| skip_view_renames(facts, statement)).await?;
+        self.report_stored_objects(statement);
         self.tables.catalog.add_existing(has_after(statement));
         let mut plan = self.decide(|facts| decide(facts, txn, statement, transaction)).await?;
         plan.log_notes();
@@ -111,6 +114,7 @@ impl Applier<'_> {
         let mut plan = self
             .decide(|facts| {
                 let mut plan = planned.clone();
+                conditional::resolve(facts, &mut plan)?;
                 already_at_target::leave_out(facts, &mut plan)?;
                 decidable::classify(facts, &mut plan.steps)?;
                 Ok(plan)

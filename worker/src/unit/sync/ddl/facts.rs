@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 
 use dm_schema::{Dialect, TableModel, TableName};
+use dm_target::{DdlTracking, Profile};
 
+use super::zone_rules::ZoneRules;
 use crate::{
     downstream::Contents,
     failure::Failure,
@@ -20,8 +22,18 @@ pub struct Facts<'a> {
     pub catalog: &'a Catalog,
     /// The source's server.
     pub source: &'a SourceIdentity,
+    pub target: &'a Profile,
     pub dialect: &'a Dialect,
+    /// The `timezone` of the task.
+    pub task_time_zone: Option<&'a str>,
     pub answers: &'a Answers,
+}
+
+/// One of the task's two servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Side {
+    Source,
+    Target,
 }
 
 /// What a server has to be asked.
@@ -33,8 +45,12 @@ pub enum Question {
     SourceTableNames,
     /// The default character sets of the source's databases.
     SourceCharsets,
-    /// The offset of a time zone that the source knows by this name, at a time.
-    TimeZone { name: String, timestamp: u32 },
+    /// The source's present `SHOW CREATE TABLE`.
+    SourceText(TableName),
+    /// The value of a global variable of the source.
+    SourceGlobal(&'static str),
+    /// The rules of the time zone that a server knows by this name.
+    TimeZone(Side, String),
     /// The target's definition of a table.
     TargetTable(TableName),
     /// The same as text, as a session shows it whose time zone this statement sets.
@@ -43,6 +59,8 @@ pub enum Question {
     TargetDatabase(String),
     /// Whether a table of the target has rows, once all rows before the statement are applied.
     TargetRows(TableName),
+    /// The result of a query for pairs of numbers on the target, once all rows before the statement are applied.
+    TargetScan(String),
     /// What the task's other sources have.
     OtherSources,
 }
@@ -68,7 +86,10 @@ pub struct Answers {
     pub source_tables: BTreeMap<TableName, Option<TableModel>>,
     pub source_table_names: Option<Vec<TableName>>,
     pub source_charsets: Option<Vec<(String, String)>>,
-    pub time_zones: BTreeMap<(String, u32), String>,
+    pub source_texts: BTreeMap<TableName, Option<String>>,
+    pub source_globals: BTreeMap<&'static str, Option<String>>,
+    pub time_zones: BTreeMap<(Side, String), Option<ZoneRules>>,
+    pub target_scans: BTreeMap<String, Vec<(i64, i64)>>,
     pub target_tables: BTreeMap<TableName, Option<TableModel>>,
     pub target_texts: BTreeMap<(TableName, Option<String>), Option<String>>,
     pub target_databases: BTreeMap<String, Option<Contents>>,
@@ -90,10 +111,32 @@ impl<'a> Facts<'a> {
         self.answers.source_charsets.as_deref().ok_or(Stop::Ask(Question::SourceCharsets))
     }
 
-    pub fn time_zone(&self, name: &str, timestamp: u32) -> Result<&'a str, Stop> {
-        let key = (name.to_owned(), timestamp);
-        let known = self.answers.time_zones.get(&key);
-        known.map(String::as_str).ok_or(Stop::Ask(Question::TimeZone { name: key.0, timestamp }))
+    pub fn source_text(&self, name: &TableName) -> Result<Option<&'a str>, Stop> {
+        let known = self.answers.source_texts.get(name);
+        known.map(Option::as_deref).ok_or_else(|| Stop::Ask(Question::SourceText(name.clone())))
+    }
+
+    pub fn source_global(&self, variable: &'static str) -> Result<Option<&'a str>, Stop> {
+        let known = self.answers.source_globals.get(variable);
+        known.map(Option::as_deref).ok_or(Stop::Ask(Question::SourceGlobal(variable)))
+    }
+
+    pub fn time_zone(&self, side: Side, name: &str) -> Result<Option<&'a ZoneRules>, Stop> {
+        let known = self.answers.time_zones.get(&(side, name.to_owned()));
+        known.map(Option::as_ref).ok_or_else(|| Stop::Ask(Question::TimeZone(side, name.to_owned())))
+    }
+
+    pub fn target_scan(&self, query: String) -> Result<&'a [(i64, i64)], Stop> {
+        let known = self.answers.target_scans.get(&query);
+        known.map(Vec::as_slice).ok_or(Stop::Ask(Question::TargetScan(query)))
+    }
+
+    pub fn target_is_tidb(&self) -> bool {
+        self.target.ddl == DdlTracking::Jobs
+    }
+
+    pub fn target_is_mysql_57(&self) -> bool {
+        !self.target.mariadb && self.target.version.starts_with("5.")
     }
 
     pub fn target_table(&self, name: &TableName) -> Result<Option<&'a TableModel>, Stop> {

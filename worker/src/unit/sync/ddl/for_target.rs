@@ -1,9 +1,16 @@
 //! Statements that the target's table needs in other words than the source's.
 use dm_binlog::Flavor;
-use dm_schema::TableName;
-use dm_target::DdlStep;
+use dm_schema::{
+    SqlMode, TableName,
+    lex::{Cursor, tokenize},
+    quote_identifier,
+};
+use dm_target::{DdlClass, DdlObject, DdlStep};
 
-use super::facts::{Facts, Stop};
+use super::{
+    facts::{Facts, Stop},
+    steps::second_step,
+};
 
 /// Has each ALTER TABLE do at the target's table what it has done at the source's.
 pub fn for_target(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Vec<DdlStep>, Stop> {
@@ -22,5 +29,23 @@ pub fn for_target(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Vec<DdlS
             step.sql = here.into_bytes();
         }
     }
-    Ok(steps)
+    Ok(if facts.target.mariadb { steps } else { steps.into_iter().flat_map(drop_and_create).collect() })
+}
+
+/// Splits MariaDB's `CREATE OR REPLACE` of a table or database into the two statements that it stands for.
+fn drop_and_create(step: DdlStep) -> Vec<DdlStep> {
+    let sql = String::from_utf8_lossy(&step.sql).into_owned();
+    let tokens = tokenize(&sql, SqlMode::default()).unwrap_or_default();
+    let mut c = Cursor::new(&tokens);
+    let replaces =
+        c.eat_words(&["CREATE", "OR", "REPLACE"]) && c.is_any_word(&["TABLE", "DATABASE", "SCHEMA"]);
+    let drop = match step.objects.first().filter(|_| replaces) {
+        None => return vec![step],
+        Some(DdlObject { schema, table: Some(table) }) => {
+            format!("DROP TABLE IF EXISTS {}", TableName::new(schema, table).quoted())
+        }
+        Some(database) => format!("DROP DATABASE IF EXISTS {}", quote_identifier(&database.schema)),
+    };
+    let create = second_step(&step, format!("CREATE {}", &sql[c.offset()..]), DdlClass::Decidable);
+    vec![DdlStep { sql: drop.into_bytes(), ..step }, create]
 }

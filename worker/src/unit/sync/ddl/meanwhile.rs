@@ -24,6 +24,14 @@ use crate::{
 const WAIT: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
+const NO_ACTION: &str = "No action is needed: the task evaluates the statement again.";
+
+/// Ends the attempt because of another source's statement. Nothing is wrong with this event, and skipping it would lose a
+/// table, so the task keeps retrying as it does for an unreachable server, and no `binlog` command is advised.
+fn retried(message: impl Into<String>, advice: &str) -> Failure {
+    Failure::new(Code::DdlUnparseable, message).next(Next::Unreachable).workaround(advice)
+}
+
 impl Applier<'_> {
     /// Between storing what a statement leaves and executing it.
     pub(super) async fn look_at_other_sources(&mut self, pending: &PendingDdl) -> Result<(), Failure> {
@@ -36,7 +44,7 @@ impl Applier<'_> {
         });
         if let Some(other) = found.await? {
             let message = format!("{other} has come to a table that is about to be removed at the target");
-            return Err(Failure::new(Code::DdlUnparseable, message).next(Next::Retry));
+            return Err(retried(message, NO_ACTION));
         }
         let made = self.tables.catalog.made(pending)?;
         if made.is_empty() {
@@ -48,11 +56,10 @@ impl Applier<'_> {
                 let message = format!(
                     "source {source} is removing {target} at the target, which this source makes anew, and does not come to an end"
                 );
-                return Err(Failure::new(Code::DdlUnparseable, message).next(Next::Retry).workaround(
-                    format!(
-                        "Please see to it that the task runs on source {source}, then execute `resume-task`."
-                    ),
-                ));
+                let advice = format!(
+                    "This source continues by itself when source {source} has executed its statement. If that source is paused, resolve its error and resume it."
+                );
+                return Err(retried(message, &advice));
             }
             waited = true;
             tokio::time::sleep(LOOK_AGAIN).await;
@@ -60,7 +67,7 @@ impl Applier<'_> {
         if waited {
             // What is left to do of the statement was decided with the former table.
             let message = "another source has removed a table at the target that this one makes: the statement is looked at again";
-            return Err(Failure::new(Code::DdlUnparseable, message).next(Next::Retry));
+            return Err(retried(message, NO_ACTION));
         }
         Ok(())
     }

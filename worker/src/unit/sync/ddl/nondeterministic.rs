@@ -14,13 +14,15 @@ use crate::unit::sync::transaction::assembler::Statement;
 
 /// Functions that give other values at another server, with the statement's own session too. (Defaults from sequences are refused
 /// anyway.)
-const OWN: [&str; 15] = [
+const OWN: [&str; 18] = [
     "CONNECTION_ID",
     "CURRENT_ROLE",
     "CURRENT_USER",
+    "DATABASE",
     "LAST_INSERT_ID",
     "RAND",
     "RANDOM_BYTES",
+    "SCHEMA",
     "SESSION_USER",
     "SYSDATE",
     "SYSTEM_USER",
@@ -30,6 +32,7 @@ const OWN: [&str; 15] = [
     "UUID_SHORT",
     "UUID_V4",
     "UUID_V7",
+    "VERSION",
 ];
 
 /// Refuses statements that would make rows differ. Whoever gives them in place of an event knows it.

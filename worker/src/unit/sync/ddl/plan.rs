@@ -7,13 +7,10 @@ use tracing::{info, warn};
 use crate::{
     failure::Failure,
     unit::sync::{
-        tables::stored::{PendingDdl, StoredChange},
+        tables::stored::PendingDdl,
         transaction::assembler::{Statement, short},
     },
 };
-
-/// Stands for the time zone in the session of a statement that is remembered, until it is known.
-pub const OPEN_TIME_ZONE: &str = "";
 
 /// The statements to be executed, and what is left of the source's definitions.
 #[derive(Debug, Clone)]
@@ -23,7 +20,7 @@ pub struct Plan {
     pub pending: PendingDdl,
     /// What it leaves has to be stored before anything later.
     pub keeps: bool,
-    /// The steps were remembered, with all that their sessions need.
+    /// The steps are the remembered statements of an online schema change.
     pub remembered: bool,
     pub notes: Vec<Note>,
 }
@@ -35,6 +32,13 @@ pub struct Note {
     pub text: String,
     /// A person may want to look after it.
     pub warns: bool,
+}
+
+/// Why a statement would give another result on the target than on the source, and what the user can do.
+#[derive(Debug)]
+pub struct Mismatch {
+    pub reason: String,
+    pub advice: String,
 }
 
 impl Note {
@@ -67,26 +71,6 @@ impl Plan {
                 info!(ddl = %sql, "{text}");
             }
         }
-    }
-
-    /// The time zone of the statement's session, for all that runs in it, now or later.
-    pub fn set_time_zone(&mut self, zone: &str) {
-        let set = format!("SET time_zone = '{zone}'");
-        if !self.remembered {
-            self.steps.iter_mut().for_each(|step| step.session.push(set.clone()));
-        }
-        for statement in self.pending.online.iter_mut().flatten().flat_map(|c| &mut c.statements) {
-            for text in statement.session.iter_mut().filter(|s| *s == OPEN_TIME_ZONE) {
-                text.clone_from(&set);
-            }
-        }
-    }
-
-    /// The time zone is not known without asking the source.
-    pub fn needs_time_zone(&self) -> bool {
-        let open =
-            |c: &StoredChange| c.statements.iter().any(|s| s.session.iter().any(|t| t == OPEN_TIME_ZONE));
-        (!self.steps.is_empty() && !self.remembered) || self.pending.online.iter().flatten().any(open)
     }
 }
 

@@ -15,7 +15,7 @@ use super::{
     extracted_columns::{made_by_hand, moves_values},
     online::{Handling, handlings},
     online_swap::swap,
-    plan::{OPEN_TIME_ZONE, Plan, refused},
+    plan::{Plan, refused},
     session::session,
     steps::{objects, step},
     unrecognized::unrecognized,
@@ -109,7 +109,7 @@ pub fn plan(
                     Handling::Begin | Handling::Remember if statement.garbled => Handling::Forget,
                     handling => handling,
                 };
-                effects.online_part(part, &handling, kept(statement), statement.sql_mode, &included)?;
+                effects.online_part(part, &handling, session(statement), statement.sql_mode, &included)?;
                 continue;
             }
         }
@@ -208,15 +208,6 @@ pub fn left_behind(
 /// Its subject passes the block-allow-list.
 fn allowed(part: &DdlStatement, catalog: &Catalog) -> Result<bool, Failure> {
     part.subject().map_or(Ok(false), |s| catalog.rules.target_of(s).map(|t| t.is_some()))
-}
-
-/// The session of a statement that may be executed much later.
-fn kept(statement: &Statement) -> Vec<String> {
-    let mut session = session(statement);
-    if statement.time_zone.as_deref().is_some_and(|z| !z.starts_with(['+', '-'])) {
-        session.push(OPEN_TIME_ZONE.to_owned());
-    }
-    session
 }
 
 /// All of it is filtered out, or nothing; a mixture has no meaning at the target.

@@ -1,52 +1,141 @@
-//! The session in which a statement is executed at the target.
-use dm_schema::SqlMode;
+//! The source session of a statement, as SET statements. [`super::target_session`] adapts them to the target.
+//!
+//! | the event carries | how it reaches the target |
+//! |---|---|
+//! | time, `sql_mode`, `time_zone`, `auto_increment_*`, `lc_time_names`, `collation_connection`, `*_checks` | set here |
+//! | `character_set_client` | the text is decoded |
+//! | `collation_server`, `default_collation_for_utf8mb4`, `explicit_defaults_for_timestamp` | written into the text |
+//! | `unique_checks`, `sql_auto_is_null`, `collation_database`, `sql_require_primary_key` | no effect on an accepted DDL |
+use dm_schema::{
+    SqlMode,
+    ddl::DdlKind,
+    lex::{Token, TokenKind, tokenize},
+    quote_string,
+};
 
 use crate::unit::sync::transaction::assembler::Statement;
 
 /// What a table gets whose statement names no engine, or one that the source did not know either.
 pub const INNODB: &str = "SET default_storage_engine = InnoDB";
+/// MySQL rounds fractional seconds by default, and MariaDB truncates them. Each has a flag for the other behavior.
+pub const TRUNCATE_FRACTIONS: &str =
+    "SET sql_mode = CONCAT(@@sql_mode /*!80000 , ',TIME_TRUNCATE_FRACTIONAL' */)";
+pub const ROUND_FRACTIONS: &str =
+    "SET sql_mode = CONCAT(@@sql_mode /*M!100400 , ',TIME_ROUND_FRACTIONAL' */)";
 
-/// The session that the statement ran in, as far as it changes its outcome. Text is canonical, so that quoting modes
-/// do not matter.
+pub const TIME_ZONE: &str = "time_zone";
+pub const LC_TIME_NAMES: &str = "lc_time_names";
+pub const COLLATION_CONNECTION: &str = "collation_connection";
+
+const NO_ZERO_IN_DATE: u64 = 1 << 23;
+const NO_ZERO_DATE: u64 = 1 << 24;
+const ALLOW_INVALID_DATES: u64 = 1 << 25;
+/// MariaDB only.
+const IGNORE_BAD_TABLE_OPTIONS: u64 = 1 << 4;
+
+/// The flags that change what a definition means or what it does to existing rows, and that all servers have.
+///
+/// The other flags need no replay. The canonical text does not depend on `ANSI_QUOTES`, `NO_BACKSLASH_ESCAPES`, `MAXDB`
+/// and `EMPTY_STRING_IS_NULL`. Combination modes such as `ANSI` and `TRADITIONAL` are logged with their members.
+/// `ONLY_FULL_GROUP_BY`, `SIMULTANEOUS_ASSIGNMENT`, `NO_AUTO_CREATE_USER` and `NO_*_OPTIONS` concern other statements.
+const REPLAYED_MODES: [(u64, &str); 15] = [
+    (1, "REAL_AS_FLOAT"),
+    (1 << 1, "PIPES_AS_CONCAT"),
+    (1 << 3, "IGNORE_SPACE"),
+    (1 << 6, "NO_UNSIGNED_SUBTRACTION"),
+    (1 << 7, "NO_DIR_IN_CREATE"),
+    (1 << 19, "NO_AUTO_VALUE_ON_ZERO"),
+    (1 << 21, "STRICT_TRANS_TABLES"),
+    (1 << 22, "STRICT_ALL_TABLES"),
+    (NO_ZERO_IN_DATE, "NO_ZERO_IN_DATE"),
+    (NO_ZERO_DATE, "NO_ZERO_DATE"),
+    (ALLOW_INVALID_DATES, "ALLOW_INVALID_DATES"),
+    (1 << 26, "ERROR_FOR_DIVISION_BY_ZERO"),
+    (1 << 29, "HIGH_NOT_PRECEDENCE"),
+    // Without it an unknown engine becomes the default one, as at the source.
+    (1 << 30, "NO_ENGINE_SUBSTITUTION"),
+    (1 << 31, "PAD_CHAR_TO_FULL_LENGTH"),
+];
+
+/// Returns the statements that recreate the source's session, as far as it affects the result.
 pub fn session(statement: &Statement) -> Vec<String> {
+    let (mode, variables) = (statement.sql_mode, &statement.variables);
+    let part = statement.statements.first();
+    let text = part.map(|part| part.canonical()).unwrap_or_default();
+    let tokens = tokenize(text, SqlMode::default()).unwrap_or_default();
+    let alters = part.is_some_and(|part| part.kind == DdlKind::AlterTable);
+    let has = |words: &[&str]| tokens.windows(2).any(|t| is_any(&t[0], words) && t[1].is_punct('('));
+    let computes_values = has(&["AS", "DEFAULT"]);
+    let ignores = alters && tokens.iter().take(3).any(|t| t.is_word("IGNORE"));
+    // Where a date mode can only reject a statement, it is relaxed, because the source has accepted this one: it may not
+    // have rebuilt the table, and MySQL 5.7 logs zero defaults of its own for CREATE TABLE ... SELECT.
+    let bits = match (alters && computes_values, mode.is_strict() && !ignores) {
+        (true, _) => mode.bits(),
+        (false, true) => (mode.bits() & !(NO_ZERO_DATE | NO_ZERO_IN_DATE)) | ALLOW_INVALID_DATES,
+        (false, false) => mode.bits() & !NO_ZERO_DATE,
+    };
     let mut session = vec![
         "SET NAMES utf8mb4".to_owned(),
         format!("SET timestamp = {}.{:06}", statement.timestamp, statement.microseconds),
-        set_modes(statement.sql_mode),
+        set_modes(SqlMode::from_bits(bits)),
+        if mode.truncates_fractions() { TRUNCATE_FRACTIONS } else { ROUND_FRACTIONS }.to_owned(),
         INNODB.to_owned(),
     ];
-    if let Some(zone) = &statement.time_zone
-        && zone.starts_with(['+', '-'])
+    session.extend(statement.time_zone.as_deref().map(|zone| set_text(TIME_ZONE, zone)));
+    if let Some((increment, offset)) = variables.auto_increment {
+        session.push(format!("SET auto_increment_increment = {increment}, auto_increment_offset = {offset}"));
+    }
+    session.extend(variables.lc_time_names.map(|locale| format!("SET {LC_TIME_NAMES} = {locale}")));
+    let has_strings = tokens.iter().any(|t| matches!(t.kind, TokenKind::Str { .. }));
+    if let Some(collation) = &variables.collation_connection
+        && has_strings
+        && (computes_values || has(&["CHECK"]) || !text.is_ascii())
+        // A utf8mb3 session passes four-byte characters on unconverted; a conversion from utf8mb4 would lose them.
+        && text.chars().all(|c| c.len_utf8() < 4)
     {
-        session.push(format!("SET time_zone = '{}'", zone.replace('\'', "")));
+        session.push(set_text(COLLATION_CONNECTION, collation));
+    }
+    if variables.foreign_key_checks_off {
+        session.push("SET foreign_key_checks = 0".to_owned());
+    }
+    // ALTER IGNORE deletes the rows that violate a CHECK constraint, and the target's sessions do not evaluate those.
+    if ignores && mode.is_mariadb() && !variables.check_constraint_checks_off {
+        session.push("SET autocommit = 1 /*M!100201 , check_constraint_checks = 1 */".to_owned());
     }
     session
 }
 
-/// Modes that change what a definition means, what it does to the rows that are there, or whether it is refused. Quoting
-/// modes are not among them.
 fn set_modes(mode: SqlMode) -> String {
-    const KEPT: [(u64, &str); 13] = [
-        (1, "REAL_AS_FLOAT"),
-        (1 << 1, "PIPES_AS_CONCAT"),
-        (1 << 3, "IGNORE_SPACE"),
-        (1 << 6, "NO_UNSIGNED_SUBTRACTION"),
-        (1 << 19, "NO_AUTO_VALUE_ON_ZERO"),
-        (1 << 21, "STRICT_TRANS_TABLES"),
-        (1 << 22, "STRICT_ALL_TABLES"),
-        (1 << 23, "NO_ZERO_IN_DATE"),
-        (1 << 24, "NO_ZERO_DATE"),
-        (1 << 25, "ALLOW_INVALID_DATES"),
-        (1 << 26, "ERROR_FOR_DIVISION_BY_ZERO"),
-        (1 << 29, "HIGH_NOT_PRECEDENCE"),
-        // Without it an unknown engine becomes the default one, as at the source.
-        (1 << 30, "NO_ENGINE_SUBSTITUTION"),
-    ];
-    let names = KEPT.iter().filter(|(bit, _)| mode.bits() & bit != 0).map(|(_, name)| *name);
+    let names = REPLAYED_MODES.iter().filter(|(bit, _)| mode.bits() & bit != 0).map(|(_, name)| *name);
     let names = names.collect::<Vec<_>>().join(",");
-    if mode.is_mariadb() && mode.is_oracle() {
-        // For expressions, in which `||` takes NULL for an empty string: at MariaDB only, others read a comment.
-        return format!("SET sql_mode = CONCAT('{names}' /*M!100300 , ',ORACLE' */)");
+    // In ORACLE mode, `||` takes NULL for an empty string.
+    let own = [(SqlMode::ORACLE, ",ORACLE"), (IGNORE_BAD_TABLE_OPTIONS, ",IGNORE_BAD_TABLE_OPTIONS")];
+    let own = own.iter().filter(|(bit, _)| mode.is_mariadb() && mode.bits() & bit != 0);
+    match own.map(|(_, name)| *name).collect::<String>().as_str() {
+        "" => format!("SET sql_mode = '{names}'"),
+        // Other servers read a comment.
+        own => format!("SET sql_mode = CONCAT('{names}' /*M!100300 , '{own}' */)"),
     }
-    format!("SET sql_mode = '{names}'")
+}
+
+/// Returns the bits of flags that are newer than this program.
+pub fn unknown_modes(mode: SqlMode) -> u64 {
+    let known_flags = if mode.is_mariadb() { 35 } else { 33 };
+    mode.read_by(false).bits() >> known_flags << known_flags
+}
+
+/// Whether the token is one of these keywords.
+pub fn is_any(token: &Token<'_>, words: &[&str]) -> bool {
+    words.iter().any(|word| token.is_word(word))
+}
+
+pub fn set_text(variable: &str, value: &str) -> String {
+    format!("SET {variable} = {}", quote_string(value))
+}
+
+/// Removes the statement that sets a variable, and returns the value without quotes.
+pub fn take_setting(session: &mut Vec<String>, variable: &str) -> Option<String> {
+    let prefix = format!("SET {variable} = ");
+    let statement = session.remove(session.iter().position(|set| set.starts_with(&prefix))?);
+    Some(statement.strip_prefix(&prefix)?.trim_matches('\'').to_owned())
 }

@@ -1,8 +1,11 @@
 //! What the statements of one attempt are judged by, besides the definitions of tables.
+use std::collections::BTreeMap;
+
 use dm_binlog::BinlogPosition;
 use dm_schema::Dialect;
 use dm_target::{DdlRecord, TxnId};
 
+use super::{facts::Side, zone_rules::ZoneRules};
 use crate::unit::sync::transaction::statement_changes::WithoutSideEffects;
 
 /// See the head of the file.
@@ -11,6 +14,8 @@ pub struct DdlState {
     pub dialect: Dialect,
     /// Of the source's triggers, views and functions, as far as they were looked up.
     pub side_effects: WithoutSideEffects,
+    /// The time zones that have been read; `None` for a name that the server does not know.
+    pub(super) time_zones: BTreeMap<(Side, String), Option<ZoneRules>>,
     /// Statements that ran, of transactions that are not in the executed set yet.
     done: Vec<DdlRecord>,
     /// Up to here the stream may have rows of older definitions than those that were read at the source.
@@ -19,7 +24,13 @@ pub struct DdlState {
 
 impl DdlState {
     pub fn new(dialect: Dialect, done: Vec<DdlRecord>) -> Self {
-        Self { dialect, side_effects: WithoutSideEffects::default(), done, older_until: None }
+        Self {
+            dialect,
+            side_effects: WithoutSideEffects::default(),
+            time_zones: BTreeMap::new(),
+            done,
+            older_until: None,
+        }
     }
 
     /// Whether a statement of a transaction has run.

@@ -1,5 +1,8 @@
 //! One statement for the target.
-use dm_schema::ddl::{DdlClass, DdlKind, DdlStatement};
+use dm_schema::{
+    TableName,
+    ddl::{DdlClass, DdlKind, DdlStatement},
+};
 use dm_target::{DdlObject, DdlStep, TxnId};
 
 use crate::{failure::Failure, unit::sync::tables::catalog::Catalog};
@@ -26,6 +29,19 @@ pub fn step(
         session,
         beside: is_of_one_table(part),
     }
+}
+
+/// Returns the second of two steps that replace `first`. Its ordinal depends only on that of `first`, so that the record
+/// of an executed step matches after a restart.
+pub fn second_step(first: &DdlStep, sql: String, class: dm_target::DdlClass) -> DdlStep {
+    const SECOND: u32 = 1 << 20;
+    DdlStep { ordinal: first.ordinal | SECOND, sql: sql.into_bytes(), class, ..first.clone() }
+}
+
+/// Returns the target table that a step changes.
+pub fn table_of(step: &DdlStep) -> Option<TableName> {
+    let object = step.objects.first()?;
+    Some(TableName::new(&object.schema, object.table.as_ref()?))
 }
 
 /// What is another after the statement than before. A parent of a foreign key or a LIKE model stays as it is.

@@ -15,8 +15,11 @@ use crate::{
     failure::Failure,
     unit::sync::{
         applier::Applier,
-        ddl::{Plan, left_behind, no_effects, plan, with_time_zone, written_out},
-        transaction::assembler::{Statement, Transaction, short},
+        ddl::{Plan, left_behind, no_effects, plan, with_target_sessions, written_out},
+        transaction::{
+            assembler::{Statement, Transaction, short},
+            statement::SessionVariables,
+        },
     },
 };
 
@@ -110,7 +113,9 @@ impl Applier<'_> {
                     &"it names a shadow table of an online schema change, which the target does not have; skip the event here, and give the statement for the table itself in place of the rename that ends the change",
                 ));
             }
-            let plan = self.decide(|facts| with_time_zone(facts, plan.clone(), &statement)).await?;
+            // The user has accepted a result that differs from the source's.
+            let (plan, _) =
+                self.decide(|facts| with_target_sessions(facts, plan.clone(), &statement)).await?;
             steps.extend(plan.steps);
         }
         for (number, step) in steps.iter_mut().enumerate() {
@@ -149,8 +154,12 @@ impl Applier<'_> {
             sql_mode: event.map_or(mode, |event| event.sql_mode),
             timestamp: transaction.timestamp,
             microseconds: 0,
-            time_zone: None,
+            time_zone: event.and_then(|event| event.time_zone.clone()),
             explicit_timestamps: None,
+            variables: SessionVariables {
+                collation_connection: None,
+                ..event.map(|event| event.variables.clone()).unwrap_or_default()
+            },
             effective: false,
             garbled: false,
         })

@@ -5,12 +5,12 @@ use dm_binlog::{EventHeader, QueryEvent, StatusVars};
 use dm_proto::error::Code;
 use dm_schema::{
     SqlMode,
-    ddl::{DdlError, DdlStatement, parse},
+    ddl::{DdlError, DdlStatement, empty_strings_as_null, parse},
     lex::open_comments,
     plain_types,
 };
 
-use super::text::{Collations, short, unnamed};
+use super::text::{Collations, introduced_strings_as_hex, short, unnamed};
 use crate::failure::Failure;
 
 /// The server that wrote the binlog, as far as its statements mean something else at others.
@@ -22,6 +22,20 @@ pub struct Author {
     pub lower_case: bool,
     /// Which it may take where statements name none.
     pub collations: Arc<Collations>,
+}
+
+/// Session variables that an event carries and that the statement's text cannot express. The default is a session
+/// that has changed none of them.
+#[derive(Debug, Clone, Default)]
+pub struct SessionVariables {
+    /// `auto_increment_increment` and `auto_increment_offset`.
+    pub auto_increment: Option<(u16, u16)>,
+    /// The number of the locale.
+    pub lc_time_names: Option<u16>,
+    pub collation_connection: Option<String>,
+    pub collation_server: Option<String>,
+    pub foreign_key_checks_off: bool,
+    pub check_constraint_checks_off: bool,
 }
 
 /// A statement with the session state that matters for running it again.
@@ -37,6 +51,7 @@ pub struct Statement {
     pub time_zone: Option<String>,
     /// `explicit_defaults_for_timestamp`, as far as the event says it.
     pub explicit_timestamps: Option<bool>,
+    pub variables: SessionVariables,
     /// The source says that it was carried out; it does not always say so.
     pub effective: bool,
     /// It is in a character set that is not read here; what is not ASCII has been replaced.
@@ -58,6 +73,8 @@ pub fn statement(
     let unnamed = unnamed(vars, &author.collations);
     let whole = opened.map(|text| unnamed.write_into(&text, sql_mode).into_owned());
     let plain = whole.map(|text| plain_types(&text, sql_mode).into_owned());
+    let plain = plain.map(|text| empty_strings_as_null(&text, sql_mode).into_owned());
+    let plain = plain.map(|text| introduced_strings_as_hex(text, sql_mode, vars.charset_client));
     let statements = plain.and_then(|text| parse(&text, sql_mode, &schema)).map_err(|e| {
         Failure::new(
             Code::DdlUnparseable,
@@ -77,5 +94,15 @@ pub fn statement(
         garbled,
         time_zone: vars.time_zone.map(|z| String::from_utf8_lossy(z).into_owned()),
         explicit_timestamps: vars.explicit_timestamps(),
+        variables: SessionVariables {
+            auto_increment: vars.auto_increment,
+            lc_time_names: vars.lc_time_names,
+            collation_connection: vars
+                .collation_connection
+                .and_then(|id| author.collations.get(&id).cloned()),
+            collation_server: unnamed.database.map(str::to_owned),
+            foreign_key_checks_off: vars.foreign_key_checks_off(),
+            check_constraint_checks_off: vars.check_constraint_checks_off(),
+        },
     })
 }

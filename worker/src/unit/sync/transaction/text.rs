@@ -2,7 +2,11 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use dm_binlog::{QueryEvent, StatusVars};
-use dm_schema::{Unnamed, charset::default_collation};
+use dm_schema::{
+    SqlMode, Unnamed,
+    charset::default_collation,
+    lex::{TokenKind, tokenize},
+};
 use encoding_rs::Encoding;
 
 /// The statement's text, and whether it could not be read: what is not ASCII is replaced then.
@@ -28,6 +32,22 @@ fn decode(bytes: &[u8], collation: Option<u16>) -> (Cow<'_, str>, bool) {
             (Cow::Owned(ascii.collect()), true)
         }
     }
+}
+
+/// Restores the original bytes of strings such as `_latin1'é'` in a decoded statement. The server does not convert a
+/// string that has an introducer, so the target would take its UTF-8 bytes for other characters.
+pub fn introduced_strings_as_hex(sql: String, mode: SqlMode, client_collation: Option<u16>) -> String {
+    let encoding = client_collation.and_then(charset_of).and_then(encoding_of);
+    let Some(encoding) = encoding.filter(|e| *e != encoding_rs::UTF_8 && !sql.is_ascii()) else { return sql };
+    let mut out = sql.clone();
+    for pair in tokenize(&sql, mode).unwrap_or_default().windows(2).rev() {
+        let value = pair[1].string_value().filter(|v| pair[0].kind == TokenKind::Introducer && !v.is_ascii());
+        if let Some(value) = value {
+            let hex = encoding.encode(&value).0.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>();
+            out.replace_range(pair[1].start..pair[1].end, &format!(" X'{}'", hex.concat()));
+        }
+    }
+    out
 }
 
 /// How a client's character set is read. The others that servers have either can't be a client's, or are not known well enough.

@@ -1,0 +1,249 @@
+//! Specifications of ALTER TABLE whose meaning depends on the names that the table already has: MariaDB's
+//! `IF [NOT] EXISTS`, and `DROP CONSTRAINT`.
+
+use super::specifications::{Rewritten, rewrite_specifications};
+use crate::lex::{Cursor, tokenize};
+use crate::model::{TableDefaults, TableModel, same_name};
+use crate::quote::quote_identifier;
+use crate::sql_mode::SqlMode;
+
+/// The named objects of one table.
+#[derive(Debug, Clone)]
+pub struct TableObjects {
+    /// Columns, indexes and foreign keys.
+    pub model: TableModel,
+    checks: Vec<String>,
+    partitions: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Column,
+    Index,
+    ForeignKey,
+    /// A CHECK constraint, a foreign key or a unique key.
+    Constraint,
+    Partition,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Action {
+    Add,
+    Drop,
+    Change,
+}
+
+/// What one specification does, and to which object.
+type Subject = (Action, Kind, String);
+
+impl TableObjects {
+    /// Reads the output of `SHOW CREATE TABLE`.
+    pub fn of_definition(create: &str) -> Option<Self> {
+        let mode = SqlMode::default();
+        let model = TableModel::parse_create(create, mode, "", &TableDefaults::default()).ok()?;
+        let mut objects = Self::of_model(model);
+        for window in tokenize(create, mode).ok()?.windows(3) {
+            let Some(name) = window[1].identifier() else { continue };
+            if window[0].is_word("CONSTRAINT") && window[2].is_word("CHECK") {
+                objects.checks.push(name.into_owned());
+            } else if window[0].is_word("PARTITION") && !window[1].is_word("BY") {
+                objects.partitions.push(name.into_owned());
+            }
+        }
+        Some(objects)
+    }
+
+    /// A table without CHECK constraints and partitions, which a model does not hold.
+    pub fn of_model(model: TableModel) -> Self {
+        Self { model, checks: Vec::new(), partitions: Vec::new() }
+    }
+
+    /// Whether the table has an index of this name.
+    pub fn has_index(&self, name: &str) -> bool {
+        self.has(Kind::Index, name)
+    }
+
+    /// Whether the definition lists a partition (not a subpartition) of this name.
+    pub fn has_partition(&self, name: &str) -> bool {
+        self.has(Kind::Partition, name)
+    }
+
+    fn has(&self, kind: Kind, name: &str) -> bool {
+        let named = |own: &String| same_name(own, name);
+        match kind {
+            Kind::Column => self.model.column(name).is_some(),
+            Kind::Index => self.model.keys.iter().any(|key| named(&key.name)),
+            Kind::ForeignKey => self.model.foreign_keys.iter().filter_map(|key| key.name.as_ref()).any(named),
+            Kind::Constraint => {
+                self.checks.iter().any(named)
+                    || self.has(Kind::ForeignKey, name)
+                    || self.model.unique_keys().any(|key| named(&key.name))
+            }
+            Kind::Partition => self.partitions.iter().any(named),
+        }
+    }
+
+    /// Evaluates the `IF [NOT] EXISTS` clauses of an ALTER TABLE as MariaDB does: against the table as it was before the
+    /// statement. So `DROP a, ADD IF NOT EXISTS a INT` only drops the column.
+    pub fn resolve_conditions(&self, sql: &str) -> Rewritten {
+        let mut earlier = Vec::new();
+        rewrite_specifications(sql, |text| {
+            let Some(plain) = without_condition(text) else {
+                earlier.extend(subject(text));
+                return Some(text.to_owned());
+            };
+            if let Some(names) = dropped_partitions(&plain) {
+                let existing = names.iter().filter(|name| self.has_partition(name));
+                let existing: Vec<String> = existing.map(|name| quote_identifier(name)).collect();
+                return (!existing.is_empty()).then(|| format!("DROP PARTITION {}", existing.join(", ")));
+            }
+            let mut items = added_list(&plain).unwrap_or_else(|| vec![plain]);
+            items.retain(|item| self.applies(item, &mut earlier));
+            (!items.is_empty()).then(|| items.join(", "))
+        })
+    }
+
+    /// Whether the condition of a specification holds. `earlier` are the statement's previous specifications.
+    fn applies(&self, text: &str, earlier: &mut Vec<Subject>) -> bool {
+        let Some((action, kind, name)) = subject(text) else { return true };
+        let repeated = earlier.iter().any(|(a, k, n)| (*a, *k) == (action, kind) && same_name(n, &name));
+        let applies = match action {
+            Action::Add => !self.has(kind, &name) && !repeated,
+            Action::Drop => self.has(kind, &name) && !repeated,
+            Action::Change => self.has(kind, &name),
+        };
+        earlier.push((action, kind, name));
+        applies
+    }
+
+    /// Replaces `DROP CONSTRAINT` by the clause for the constraint's type. MySQL 5.7 lacks the general clause, and TiDB
+    /// ignores it for keys. Without `keeps_checks` the server has discarded CHECK constraints, so none is left to drop.
+    pub fn name_dropped_constraints(&self, sql: &str, keeps_checks: bool) -> Rewritten {
+        rewrite_specifications(sql, |text| {
+            let Some((only_check, name)) = dropped_constraint(text) else { return Some(text.to_owned()) };
+            let quoted = quote_identifier(&name);
+            if self.checks.iter().any(|check| same_name(check, &name)) {
+                Some(format!("DROP CHECK {quoted}"))
+            } else if only_check || !self.has(Kind::Constraint, &name) {
+                keeps_checks.then(|| text.to_owned())
+            } else if self.has(Kind::ForeignKey, &name) {
+                Some(format!("DROP FOREIGN KEY {quoted}"))
+            } else if same_name(&name, "PRIMARY") {
+                Some("DROP PRIMARY KEY".to_owned())
+            } else {
+                Some(format!("DROP INDEX {quoted}"))
+            }
+        })
+    }
+}
+
+/// Replaces MySQL's `DROP CHECK` by `DROP CONSTRAINT`, the only form that MariaDB has.
+pub fn drop_checks_as_constraints(sql: &str) -> Rewritten {
+    rewrite_specifications(sql, |text| match dropped_constraint(text) {
+        Some((true, name)) => Some(format!("DROP CONSTRAINT {}", quote_identifier(&name))),
+        _ => Some(text.to_owned()),
+    })
+}
+
+/// Returns the text without its first `IF [NOT] EXISTS`, or `None` if it has none.
+pub fn without_condition(text: &str) -> Option<String> {
+    let tokens = tokenize(text, SqlMode::default()).ok()?;
+    let mut c = Cursor::new(&tokens);
+    while !c.at_end() {
+        let start = c.offset();
+        if c.eat_words(&["IF", "EXISTS"]) || c.eat_words(&["IF", "NOT", "EXISTS"]) {
+            return Some(format!("{}{}", &text[..start], text[c.end_of_last()..].trim_start()));
+        }
+        c.take();
+    }
+    None
+}
+
+/// Reads `DROP CHECK name` (true) or `DROP CONSTRAINT name` (false).
+fn dropped_constraint(text: &str) -> Option<(bool, String)> {
+    let tokens = tokenize(text, SqlMode::default()).ok()?;
+    let [drop, what, name] = tokens.as_slice() else { return None };
+    let matches = drop.is_word("DROP") && (what.is_word("CHECK") || what.is_word("CONSTRAINT"));
+    Some((what.is_word("CHECK"), name.identifier().filter(|_| matches)?.into_owned()))
+}
+
+fn dropped_partitions(text: &str) -> Option<Vec<String>> {
+    let tokens = tokenize(text, SqlMode::default()).ok()?;
+    let names = tokens.iter().skip(2).filter_map(|token| Some(token.identifier()?.into_owned()));
+    Cursor::new(&tokens).is_words(&["DROP", "PARTITION"]).then(|| names.collect())
+}
+
+/// Splits `ADD [COLUMN] (a INT, b INT)` into one specification per item.
+fn added_list(text: &str) -> Option<Vec<String>> {
+    let tokens = tokenize(text, SqlMode::default()).ok()?;
+    let mut c = Cursor::new(&tokens);
+    let adds = c.eat_word("ADD");
+    c.eat_word("COLUMN");
+    if !adds || !c.eat_punct('(') {
+        return None;
+    }
+    let mut items = Vec::new();
+    loop {
+        let start = c.offset();
+        c.skip_item();
+        items.push(format!("ADD {}", text.get(start..c.end_of_last())?));
+        if !c.eat_punct(',') {
+            return Some(items);
+        }
+    }
+}
+
+fn subject(text: &str) -> Option<Subject> {
+    let tokens = tokenize(text, SqlMode::default()).ok()?;
+    let c = &mut Cursor::new(&tokens);
+    let verb = c.take()?;
+    if c.is_words(&["PERIOD", "FOR"]) {
+        return None;
+    }
+    if verb.is_word("ADD") {
+        let (kind, name) = added(c)?;
+        return Some((Action::Add, kind, name));
+    }
+    let kind = if c.eat_words(&["FOREIGN", "KEY"]) {
+        Kind::ForeignKey
+    } else if c.eat_any_word(&["INDEX", "KEY"]) {
+        Kind::Index
+    } else if c.eat_word("CONSTRAINT") {
+        Kind::Constraint
+    } else {
+        c.eat_word("COLUMN");
+        Kind::Column
+    };
+    let action = if verb.is_word("DROP") { Action::Drop } else { Action::Change };
+    Some((action, kind, c.eat_identifier()?.into_owned()))
+}
+
+/// Reads what follows `ADD`.
+fn added(c: &mut Cursor<'_, '_>) -> Option<(Kind, String)> {
+    let named = c.eat_word("CONSTRAINT") && !c.is_any_word(&["PRIMARY", "UNIQUE", "FOREIGN", "CHECK"]);
+    let constraint = if named { c.eat_identifier() } else { None };
+    let (kind, name) = if c.is_word("CHECK") {
+        (Kind::Constraint, constraint?)
+    } else if c.is_word("PRIMARY") {
+        (Kind::Index, "PRIMARY".into())
+    } else if c.eat_words(&["FOREIGN", "KEY"]) {
+        (Kind::ForeignKey, constraint.or_else(|| c.eat_identifier())?)
+    } else if c.eat_word("PARTITION") {
+        c.eat_punct('(');
+        c.eat_word("PARTITION");
+        (Kind::Partition, c.eat_identifier()?)
+    } else if c.is_any_word(&["UNIQUE", "FULLTEXT", "SPATIAL", "INDEX", "KEY"]) {
+        c.take();
+        c.eat_any_word(&["INDEX", "KEY"]);
+        let own = if c.is_word("USING") { None } else { c.eat_identifier() };
+        while !c.at_end() && !c.eat_punct('(') {
+            c.take();
+        }
+        // An unnamed index is named after its first column.
+        (Kind::Index, own.or(constraint).or_else(|| c.eat_identifier())?)
+    } else {
+        c.eat_word("COLUMN");
+        (Kind::Column, c.eat_identifier()?)
+    };
+    Some((kind, name.into_owned()))
+}

@@ -1,0 +1,88 @@
+//! Adapts the source's session to the target, which may know other time zones, collations and variables.
+use dm_schema::{
+    SqlMode,
+    collation::KnownCollations,
+    lex::{Token, tokenize},
+};
+use dm_target::DdlStep;
+
+use super::{
+    facts::{Facts, Stop},
+    fractional_seconds,
+    plan::{Mismatch, Note, Plan},
+    session::{COLLATION_CONNECTION, LC_TIME_NAMES, is_any, set_text, take_setting, unknown_modes},
+    time_zone,
+};
+use crate::unit::sync::transaction::assembler::Statement;
+
+/// Returns the plan with sessions that the target accepts, and the first reason why a step would still give another
+/// result than on the source.
+pub fn with_target_sessions(
+    facts: &Facts<'_>,
+    mut plan: Plan,
+    statement: &Statement,
+) -> Result<(Plan, Option<Mismatch>), Stop> {
+    let unknown = unknown_modes(statement.sql_mode);
+    if unknown != 0 && !plan.steps.is_empty() {
+        let text = format!(
+            "the source's sql_mode has unknown flags ({unknown:#x}), which are not set on the target"
+        );
+        plan.notes.push(Note::warning(&statement.sql, text));
+    }
+    let mut mismatch = None;
+    for step in &mut plan.steps {
+        let sql = String::from_utf8_lossy(&step.sql).into_owned();
+        let tokens = tokenize(&sql, SqlMode::default()).unwrap_or_default();
+        translate_collation(facts, step);
+        set_unlogged_variables(facts, step, &tokens)?;
+        mismatch = mismatch
+            .or(check_locale(facts, step, &tokens))
+            .or(fractional_seconds::adapt(facts, step)?)
+            .or(time_zone::adapt(facts, step, statement.timestamp, plan.remembered)?);
+    }
+    Ok((plan, mismatch))
+}
+
+fn translate_collation(facts: &Facts<'_>, step: &mut DdlStep) {
+    let Some(name) = take_setting(&mut step.session, COLLATION_CONNECTION) else { return };
+    if facts.target.converts_text {
+        let known = KnownCollations::new(facts.target.collations.iter().cloned());
+        let own = known.same(&name).or_else(|| known.closest(&name));
+        step.session.extend(own.map(|own| set_text(COLLATION_CONNECTION, own)));
+    }
+}
+
+/// Sets the variables that expressions depend on and that no event carries. The source's global value is the only
+/// evidence of the session's.
+fn set_unlogged_variables(facts: &Facts<'_>, step: &mut DdlStep, tokens: &[Token<'_>]) -> Result<(), Stop> {
+    let variables = [
+        ("div_precision_increment", 4, tokens.iter().any(|t| t.is_punct('/'))),
+        ("default_week_format", 0, calls(tokens, &["WEEK"])),
+    ];
+    for (variable, default, _) in variables.into_iter().filter(|(.., used)| *used) {
+        let value = facts.source_global(variable)?.and_then(|value| value.parse::<u32>().ok());
+        step.session.extend(value.filter(|v| *v != default).map(|v| format!("SET {variable} = {v}")));
+    }
+    Ok(())
+}
+
+/// TiDB has only English names of months and days.
+fn check_locale(facts: &Facts<'_>, step: &mut DdlStep, tokens: &[Token<'_>]) -> Option<Mismatch> {
+    if !facts.target_is_tidb() {
+        return None;
+    }
+    let locale = take_setting(&mut step.session, LC_TIME_NAMES)?;
+    let computes_rows = tokens.first().is_some_and(|t| t.is_word("ALTER"));
+    (locale != "0" && computes_rows && calls(tokens, &["DATE_FORMAT", "DAYNAME", "MONTHNAME"])).then(|| {
+        Mismatch {
+            reason: "the statement formats dates, and the target cannot set the source's lc_time_names"
+                .to_owned(),
+            advice: "If English names of months and days are acceptable, replace the statement with itself."
+                .to_owned(),
+        }
+    })
+}
+
+fn calls(tokens: &[Token<'_>], functions: &[&str]) -> bool {
+    tokens.windows(2).any(|t| is_any(&t[0], functions) && t[1].is_punct('('))
+}
