@@ -14,6 +14,7 @@ use super::{
 
 /// Has each ALTER TABLE do at the target's table what it has done at the source's.
 pub fn for_target(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Vec<DdlStep>, Stop> {
+    steps = super::translation::adapt(facts, steps)?;
     let before_key = facts.source.flavor == Flavor::MySql && !facts.dialect.is_same();
     for step in &mut steps {
         let sql = String::from_utf8_lossy(&step.sql).into_owned();

@@ -43,6 +43,7 @@ mod stored_objects;
 mod target_session;
 mod time_zone;
 mod timestamps;
+mod translation;
 mod truncated_text;
 mod unrecognized;
 mod utf8;
