@@ -1,1 +1,495 @@
-//! Definitions are translated between server versions, or rejected before the first row.
+//! Definitions that the target's version or family spells differently or rejects, in the pre-check, the load and the stream.
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use dm_proto::worker::{CheckItem, MetaStage, OperatorKind, Stage};
+use dm_tests::{Database, DatabaseOptions, Pair, Server, StandIn, Switch, TARGET_USER, pairs};
+
+use crate::{
+    leader::Leader,
+    operators::{operator, set, stopped},
+    scene::{CAUGHT_UP, Scene, checked, rows, same},
+};
+
+const ITEM: &str = "target_definitions";
+const COLUMNS: &str = "SELECT table_name, column_name, ordinal_position, data_type FROM information_schema.columns \
+                       WHERE table_schema = 'shop'";
+const KEYS: &str = "SELECT table_name, index_name, seq_in_index, column_name, non_unique FROM information_schema.statistics \
+                    WHERE table_schema = 'shop'";
+
+async fn run(database: &Database, statements: &[impl AsRef<str>]) -> Result<()> {
+    database.run(&statements.iter().map(AsRef::as_ref).collect::<Vec<_>>()).await
+}
+
+/// The statements with `{t}` replaced by a table of the database `shop`.
+fn on(table: &str, statements: &[&str]) -> Vec<String> {
+    statements.iter().map(|sql| sql.replace("{t}", &format!("shop.{table}"))).collect()
+}
+
+async fn items(scene: &Scene, state: &str) -> Result<Vec<CheckItem>> {
+    let items = checked(scene).await?.items;
+    Ok(items.into_iter().filter(|item| item.name == ITEM && item.state == state).collect())
+}
+
+/// Waits until the target has caught up, and fails at once if the task stops.
+async fn caught_up(scene: &Scene, leader: &Leader) -> Result<()> {
+    tokio::select! {
+        done = scene.caught_up() => done,
+        Ok(report) = leader.until("an error", 2 * CAUGHT_UP, |s| s.stage() == Stage::Paused && !s.errors.is_empty()) => {
+            anyhow::bail!("the task has stopped: {:?}", report.errors)
+        }
+    }
+}
+
+async fn assert_same(scene: &Scene, query: &str) -> Result<()> {
+    same(scene, query, query).await
+}
+
+async fn definition(database: &Database, table: &str) -> Result<String> {
+    let shown = rows(database, &format!("SHOW CREATE TABLE shop.{table}")).await?.concat();
+    Ok(shown.replace(table, "{t}"))
+}
+
+/// Runs `create` for the table `loaded` before the load and for `streamed` after it, and then `changes` for both. The
+/// pre-check has to pass, and both servers have to end with the same columns, indexes and rows.
+async fn migrate(mut scene: Scene, create: &[&str], changes: &[&str]) -> Result<(Scene, Leader)> {
+    scene.source.run(&["CREATE DATABASE IF NOT EXISTS shop"]).await?;
+    run(&scene.source, &on("loaded", create)).await?;
+    scene.load_first();
+    let failures: Vec<_> =
+        checked(&scene).await?.items.into_iter().filter(|item| item.state == "failure").collect();
+    assert!(failures.is_empty(), "{failures:?}");
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    run(&scene.source, &[on("streamed", create), on("loaded", changes), on("streamed", changes)].concat())
+        .await?;
+    caught_up(&scene, &leader).await?;
+    assert_same(&scene, KEYS).await?;
+    assert_same(&scene, COLUMNS).await?;
+    for table in ["loaded", "streamed"] {
+        let query = format!(
+            "SELECT GROUP_CONCAT(column_name) FROM information_schema.columns WHERE table_schema = 'shop' AND table_name = '{table}'"
+        );
+        // Named, because `*` leaves out invisible columns.
+        let columns = rows(&scene.source, &query).await?.concat().replace('\'', "");
+        assert_same(&scene, &format!("SELECT {columns} FROM shop.{table}")).await?;
+    }
+    Ok((scene, leader))
+}
+
+async fn between((source, target): Pair) -> Result<Scene> {
+    Scene::start(source, target, true).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn defaults_of_mariadb_work_on_mysql() -> Result<()> {
+    let create = [
+        "CREATE TABLE {t} (id INT PRIMARY KEY, a TEXT DEFAULT 'x''y', b BLOB DEFAULT 'b', e TEXT NOT NULL DEFAULT '', \
+         d DATE DEFAULT CURDATE(), n INT DEFAULT (id + 1), at DATETIME(3) DEFAULT NOW() ON UPDATE NOW())",
+        "INSERT INTO {t} (id) VALUES (1)",
+    ];
+    let changes = [
+        "ALTER TABLE {t} ADD f MEDIUMTEXT DEFAULT 'filled' NOT NULL, ADD g DATETIME(6) DEFAULT NOW(), ADD h INT DEFAULT ABS(-3)",
+        "ALTER TABLE {t} ALTER b SET DEFAULT 'c', ALTER COLUMN h SET DEFAULT ABS(-4)",
+        "INSERT INTO {t} (id) VALUES (2)",
+    ];
+    let (scene, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
+    for table in ["loaded", "streamed"] {
+        for server in [&scene.source, &scene.target] {
+            run(server, &on(table, &["SET sql_log_bin = 0", "INSERT INTO {t} (id) VALUES (3)"])).await?;
+        }
+        assert_same(&scene, &format!("SELECT a, b, e, n, f, h FROM shop.{table} WHERE id = 3")).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn options_of_mariadb_are_translated_for_mysql() -> Result<()> {
+    let create = [
+        "CREATE TABLE {t} (id INT PRIMARY KEY, a TEXT COMPRESSED, b INT AS (id + 1) PERSISTENT, h INT INVISIBLE, \
+         p POINT REF_SYSTEM_ID=4326, KEY k (h) IGNORED) PAGE_COMPRESSED=1 ENCRYPTED=NO",
+        "INSERT INTO {t} (id, a, h) VALUES (1, 'a', 2)",
+    ];
+    let changes = [
+        "ALTER TABLE {t} ALTER INDEX k NOT IGNORED",
+        "CREATE INDEX i ON {t} (b) ALGORITHM=NOCOPY",
+        "ALTER TABLE {t} PAGE_COMPRESSED=0",
+        "ALTER IGNORE TABLE {t} ADD UNIQUE KEY u (h)",
+        "ALTER TABLE {t} RENAME COLUMN a TO z",
+        "ALTER DATABASE shop COMMENT 'a shop'",
+        "INSERT INTO {t} (id, z) VALUES (2, 'z')",
+    ];
+    for target in [Server::MySql80, Server::MySql57] {
+        migrate(between((Server::MariaDb, target)).await?, &create, &changes).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn json_of_mariadb_keeps_its_text_in_load_and_stream() -> Result<()> {
+    let create = [
+        "CREATE TABLE {t} (id INT PRIMARY KEY, j JSON, k JSON NOT NULL DEFAULT '{ }')",
+        r#"INSERT INTO {t} (id, j) VALUES (1, '{"b":1.50,  "a":1e2, "b":"\\u00e9"}')"#,
+    ];
+    let changes = [
+        "SET STATEMENT foreign_key_checks = 0 FOR ALTER TABLE {t} ADD m JSON DEFAULT '[1,2]' AFTER id",
+        "ALTER TABLE {t} RENAME COLUMN j TO doc",
+        "SET STATEMENT foreign_key_checks = 0 FOR ALTER TABLE {t} MODIFY k LONGTEXT, CHANGE m n JSON",
+        "ALTER TABLE {t} CONVERT TO CHARACTER SET latin1",
+        "INSERT INTO {t} VALUES (2, '[ 1.0 ]', '{\"z\":\"\u{e9}\",\"a\":2}', 'not JSON')",
+    ];
+    let (scene, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
+    let loaded = definition(&scene.target, "loaded").await?;
+    assert_eq!(loaded, definition(&scene.target, "streamed").await?);
+    assert_eq!(loaded.matches("json_valid").count(), 2, "{loaded}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn checks_of_mariadb_follow_their_columns_on_mysql() -> Result<()> {
+    let create = [
+        "CREATE TABLE {t} (id INT PRIMARY KEY, a INT CHECK (a > id), b INT CHECK (b > 0), c INT, CHECK (c < 100), CHECK (c > 0))",
+        "INSERT INTO {t} VALUES (1, 2, 3, 4)",
+    ];
+    let changes = [
+        "ALTER TABLE {t} DROP CONSTRAINT CONSTRAINT_1",
+        "ALTER TABLE {t} MODIFY b BIGINT, ADD d INT CHECK (d <> id)",
+        "ALTER TABLE {t} CHANGE c e INT",
+        "INSERT INTO {t} VALUES (2, 3, -1, 200, 5)",
+    ];
+    let (scene, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
+    for table in ["loaded", "streamed"] {
+        for violation in ["a = 0", "e = 0", "d = id"] {
+            let update = scene.target.run(&[&format!("UPDATE shop.{table} SET {violation}")]).await;
+            assert!(format!("{update:?}").contains("3819"), "{violation}: {update:?}");
+        }
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_mysql_57_ignores_has_no_effect_on_mysql_8() -> Result<()> {
+    let create = [
+        "CREATE TABLE {t} (id INT PRIMARY KEY, v INT CHECK (v > 0), CONSTRAINT c CHECK (id > 5), KEY k (v DESC))",
+        "INSERT INTO {t} VALUES (1, -1)",
+    ];
+    let changes = [
+        "ALTER TABLE {t} ADD CHECK (v > 10)",
+        "ALTER TABLE {t} ADD w INT DEFAULT 0 CHECK (w > v + 9), ADD CONSTRAINT d CHECK (w > 0)",
+        "INSERT INTO {t} VALUES (2, -2, -2)",
+    ];
+    let (scene, _leader) = migrate(between(pairs::MYSQL_57_TO_84).await?, &create, &changes).await?;
+    let order = "SELECT collation FROM information_schema.statistics WHERE table_schema = 'shop' AND index_name = 'k'";
+    assert_eq!(rows(&scene.target, order).await?, ["'A'", "'A'"]);
+    Ok(())
+}
+
+/// One history of MySQL 8.0 for the targets that lack most of its syntax.
+async fn syntax_of_mysql_80(pair: Pair) -> Result<()> {
+    let create = [
+        "CREATE TABLE {t} (id INT PRIMARY KEY, a INT CHECK (a > 0) NOT NULL, b VARCHAR(9) DEFAULT ('b') COMMENT 'b', \
+         h INT NOT NULL INVISIBLE, v INT VISIBLE COLUMN_FORMAT FIXED, n INT DEFAULT (-5), g INT AS (id + 1) STORED NOT NULL, \
+         p POINT SRID 0, at DATETIME DEFAULT (NOW()), x TEXT, CHECK (id > 100) NOT ENFORCED, CHECK (x REGEXP '^x'), \
+         KEY k (a) INVISIBLE) AUTOEXTEND_SIZE=4M ENCRYPTION='N'",
+        "INSERT INTO {t} (id, a, h) VALUES (1, 1, 1)",
+    ];
+    let changes = [
+        "ALTER TABLE {t} ADD c INT DEFAULT 7, ALGORITHM=INSTANT",
+        "ALTER TABLE {t} RENAME COLUMN b TO z",
+        "ALTER TABLE {t} ALTER INDEX k VISIBLE, ALTER COLUMN h SET VISIBLE",
+        "ALTER TABLE {t} ADD d INT CONSTRAINT positive CHECK (d > 0) ENFORCED",
+        "ALTER TABLE {t} ALTER CHECK positive NOT ENFORCED",
+        "ALTER TABLE {t} DROP CHECK positive",
+        "ALTER TABLE {t} ALTER x DROP DEFAULT, ALTER n SET DEFAULT (6)",
+        "CREATE INDEX i ON {t} (c) INVISIBLE ALGORITHM=INPLACE",
+        "DROP INDEX k ON {t} ALGORITHM=INPLACE LOCK=NONE",
+        "ALTER DATABASE shop DEFAULT ENCRYPTION='N'",
+        "INSERT INTO {t} (id, a, h, d, x) VALUES (2, 2, 2, -2, 'x')",
+    ];
+    let (scene, _leader) = migrate(between(pair).await?, &create, &changes).await?;
+    // The name that the source has generated.
+    scene
+        .source
+        .run(&["ALTER TABLE shop.streamed DROP CHECK streamed_chk_1", "UPDATE shop.streamed SET a = -a"])
+        .await?;
+    scene.caught_up().await?;
+    scene.target.run(&["UPDATE shop.streamed SET a = 0"]).await?;
+    assert_same(
+        &scene,
+        "SELECT table_name, column_comment FROM information_schema.columns WHERE column_name = 'z'",
+    )
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn syntax_of_mysql_80_is_translated_for_mysql_57() -> Result<()> {
+    syntax_of_mysql_80(pairs::MYSQL_80_TO_57).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn syntax_of_mysql_80_is_translated_for_mariadb() -> Result<()> {
+    syntax_of_mysql_80(pairs::MYSQL_80_TO_MARIADB).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn literals_in_expressions_keep_their_characters_on_mariadb() -> Result<()> {
+    let create = [
+        "CREATE TABLE {t} (id INT PRIMARY KEY, g VARCHAR(20) AS (CONCAT(id, '\u{e9}\u{1F600}', 'it''s', 'a\\\\b')) STORED, \
+         w CHAR(3) CHARSET latin1 DEFAULT 'w', x VARCHAR(9) CHARSET latin1 AS (CONCAT(w, '\u{e9}')))",
+        "INSERT INTO {t} (id) VALUES (1)",
+    ];
+    let changes = [
+        "ALTER TABLE {t} ADD d TEXT DEFAULT (_utf8mb4'\u{fc}'), ADD l VARCHAR(9) AS (CONCAT(id, _latin1 X'E9'))",
+        "INSERT INTO {t} (id) VALUES (2)",
+    ];
+    migrate(between(pairs::MYSQL_80_TO_MARIADB).await?, &create, &changes).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn literals_in_generated_columns_stay_text_on_mysql_57() -> Result<()> {
+    let create = [
+        "CREATE TABLE {t} (id INT PRIMARY KEY, j JSON, u VARCHAR(9) AS (UPPER(CONCAT('a', id))) STORED, \
+         p VARCHAR(9) AS (j->>'$.a') STORED)",
+        r#"INSERT INTO {t} (id, j) VALUES (1, '{"a": "x"}')"#,
+    ];
+    let changes = [r#"INSERT INTO {t} (id, j) VALUES (2, '{"a": "y"}')"#];
+    migrate(between(pairs::MYSQL_80_TO_57).await?, &create, &changes).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn set_statement_does_not_hide_the_default_collation() -> Result<()> {
+    let create = ["CREATE TABLE {t} (id INT PRIMARY KEY) CHARSET latin1"];
+    let changes = ["SET STATEMENT foreign_key_checks = 0 FOR ALTER TABLE {t} DEFAULT CHARACTER SET utf8mb4"];
+    let (scene, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
+    assert_same(
+        &scene,
+        "SELECT table_name, table_collation FROM information_schema.tables WHERE table_schema = 'shop'",
+    )
+    .await
+}
+
+/// Outside strict mode, MariaDB would replace the emoji with a question mark.
+#[tokio::test(flavor = "multi_thread")]
+async fn json_of_mysql_is_not_converted_to_another_character_set_on_mariadb() -> Result<()> {
+    let create =
+        ["CREATE TABLE {t} (id INT PRIMARY KEY, j JSON)", "INSERT INTO {t} VALUES (1, '[\"\u{1F600}\"]')"];
+    let scene = between(pairs::MYSQL_80_TO_MARIADB).await?;
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene.source.run(&["CREATE DATABASE shop"]).await?;
+    let changes = [
+        "ALTER TABLE {t} CONVERT TO CHARSET utf8mb4",
+        "SET sql_mode = ''",
+        "ALTER TABLE {t} CONVERT TO CHARACTER SET latin1",
+    ];
+    run(&scene.source, &[on("t", &create), on("t", &changes)].concat()).await?;
+    stopped(&leader, 51106).await?;
+    assert_same(&scene, "SELECT * FROM shop.t").await
+}
+
+const TIMESTAMP_CREATE: [&str; 2] = [
+    "CREATE TABLE {t} (id INT PRIMARY KEY, ts TIMESTAMP NOT NULL, other TIMESTAMP(3) NOT NULL, v INT)",
+    "INSERT INTO {t} VALUES (1, '2020-01-01', '2020-01-02', 1)",
+];
+const TIMESTAMP_CHANGES: [&str; 4] = [
+    "ALTER TABLE {t} ADD added TIMESTAMP NOT NULL FIRST",
+    "ALTER TABLE {t} ADD w INT",
+    "ALTER TABLE {t} ALTER added DROP DEFAULT",
+    "INSERT INTO {t} VALUES ('2021-01-01', 2, '2021-01-02', '2021-01-03', 2, 2)",
+];
+
+/// On MySQL 5.7 the account may not set `explicit_defaults_for_timestamp`.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timestamp_gains_no_automatic_update_on_mysql_57() -> Result<()> {
+    let (scene, leader) =
+        migrate(between(pairs::MYSQL_80_TO_57).await?, &TIMESTAMP_CREATE, &TIMESTAMP_CHANGES).await?;
+    let automatic = "SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = 'shop' AND \
+                     (extra <> '' OR column_default LIKE 'CURRENT%')";
+    assert_eq!(rows(&scene.target, automatic).await?, Vec::<String>::new());
+    // The target would store the current time instead of NULL.
+    scene.source.run(&["CREATE TABLE shop.g (a TIMESTAMP NULL, g TIMESTAMP AS (a) STORED)"]).await?;
+    stopped(&leader, 51106).await?;
+    assert!(rows(&scene.target, "SHOW TABLES FROM shop LIKE 'g'").await?.is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_timestamp_keeps_its_definition_where_the_session_can_say_so() -> Result<()> {
+    let implicit = DatabaseOptions::default().line("explicit-defaults-for-timestamp=0");
+    let scene =
+        Scene::start_between((Server::MySql80, DatabaseOptions::default()), (Server::MySql84, implicit))
+            .await?;
+    let (scene, _leader) = migrate(scene, &TIMESTAMP_CREATE, &TIMESTAMP_CHANGES).await?;
+    let attributes = "SELECT table_name, column_name, column_default, extra FROM information_schema.columns WHERE table_schema = 'shop'";
+    assert_same(&scene, attributes).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tablespace_is_used_only_if_the_target_has_it() -> Result<()> {
+    let mut scene = between(pairs::MYSQL_57_TO_80).await?;
+    let shared = "CREATE TABLESPACE shared ADD DATAFILE 'shared.ibd'";
+    scene.target.run(&[shared]).await?;
+    scene
+        .source
+        .run(&[
+            shared,
+            "CREATE TABLESPACE own ADD DATAFILE 'own.ibd'",
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.kept (id INT PRIMARY KEY) TABLESPACE shared",
+            "CREATE TABLE shop.moved (id INT PRIMARY KEY) TABLESPACE own",
+            "CREATE TABLE shop.parts (id INT PRIMARY KEY) PARTITION BY HASH (id) (PARTITION p TABLESPACE shared)",
+        ])
+        .await?;
+    scene.load_first();
+    let warnings = format!("{:?}", items(&scene, "warning").await?);
+    assert!(
+        warnings.contains("tablespace `own` (`shop`.`moved`)") && !warnings.contains("kept"),
+        "{warnings}"
+    );
+    let create = ["CREATE TABLE {t} (id INT PRIMARY KEY) TABLESPACE own", "INSERT INTO {t} VALUES (1)"];
+    let changes = ["ALTER TABLE {t} TABLESPACE shared", "ALTER TABLE {t} TABLESPACE = own"];
+    let (scene, _leader) = migrate(scene, &create, &changes).await?;
+    assert!(definition(&scene.target, "kept").await?.contains("TABLESPACE `shared`"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fulltext_index_does_not_stop_a_task_into_tidb() -> Result<()> {
+    let mut scene = between((Server::MariaDb, Server::MySql80)).await?;
+    scene.target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
+    let tidb = StandIn::start(scene.target.port(), &Switch::tidb_8()).await?;
+    scene.target_port = Some(tidb.port());
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene
+        .source
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.t (id INT PRIMARY KEY, a TEXT)",
+            "CREATE FULLTEXT INDEX words ON shop.t (a) COMMENT 'words' ALGORITHM=INPLACE",
+            "INSERT INTO shop.t VALUES (1, 'a')",
+            "DROP INDEX words ON shop.t",
+        ])
+        .await?;
+    caught_up(&scene, &leader).await?;
+    assert_same(&scene, "SELECT * FROM shop.t").await
+}
+
+/// The account has privileges on `shop` and `dm_meta` only, and neither database exists yet.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pre_check_reports_every_rejected_definition_and_leaves_no_table() -> Result<()> {
+    let mut scene = between(pairs::MARIADB_TO_80).await?;
+    let mut account = vec![format!("CREATE USER narrow IDENTIFIED BY '{}'", scene.target.password())];
+    account.extend(
+        ["shop", "dm_meta"].map(|db| format!("GRANT {} ON {db}.* TO narrow", dm_tests::TARGET_PRIVILEGES)),
+    );
+    run(&scene.target, &account).await?;
+    scene.target_user = "narrow";
+    scene
+        .source
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.fine (id INT PRIMARY KEY, CONSTRAINT positive CHECK (id > 0))",
+            "CREATE TABLE shop.child (id INT PRIMARY KEY, FOREIGN KEY (id) REFERENCES fine (id))",
+            "CREATE TABLE shop.long_key (a TEXT, UNIQUE KEY (a))",
+            "CREATE TABLE shop.long_key_too (b TEXT, UNIQUE KEY (b))",
+            "CREATE TABLE shop.periods (a DATE, b DATE, PERIOD FOR p (a, b))",
+            "CREATE TABLE shop.same_name (v INT, CONSTRAINT positive CHECK (v > 0))",
+        ])
+        .await?;
+    scene.load_first();
+    let failures = items(&scene, "failure").await?;
+    let [failure] = failures.as_slice() else { anyhow::bail!("{:?}", checked(&scene).await?.items) };
+    assert_eq!(failure.error.as_ref().context("no error")?.code, 51106);
+    for part in [
+        "`shop`.`long_key`, `shop`.`long_key_too`: Error 1170",
+        "`shop`.`periods`: Error 1064",
+        "`shop`.`same_name`: ",
+    ] {
+        assert!(failure.message.contains(part), "{part}: {failure:?}");
+    }
+    assert!(!failure.message.contains("child"), "{failure:?}");
+    let left = "SELECT table_name FROM information_schema.tables WHERE table_schema IN ('shop', 'dm_meta')";
+    assert_eq!(rows(&scene.target, left).await?, Vec::<String>::new());
+    // As the item advises.
+    scene
+        .target
+        .run(&[
+            "CREATE DATABASE shop",
+            "CREATE TABLE shop.long_key (a TEXT)",
+            "CREATE TABLE shop.long_key_too (b TEXT)",
+            "CREATE TABLE shop.periods (a DATE NOT NULL, b DATE NOT NULL)",
+            "CREATE TABLE shop.same_name (v INT)",
+        ])
+        .await?;
+    let states: Vec<_> =
+        checked(&scene).await?.items.into_iter().filter(|i| i.name == ITEM).map(|i| i.state).collect();
+    assert_eq!(states, ["success"]);
+    scene.sync(1, 1, MetaStage::MetaNone).await.map(drop)
+}
+
+/// Every definition is different, and the rejected one is listed last.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_pre_check_finds_one_rejected_definition_among_many() -> Result<()> {
+    let count = 1000;
+    let mut scene = between(pairs::MARIADB_TO_80).await?;
+    let create = format!(
+        "FOR n IN 1..{count} DO EXECUTE IMMEDIATE CONCAT('CREATE TABLE shop.t', n, ' (id INT PRIMARY KEY, v VARCHAR(', n, '))'); END FOR"
+    );
+    scene
+        .source
+        .run(&["CREATE DATABASE shop", &create, "CREATE TABLE shop.z (a TEXT, UNIQUE KEY (a))"])
+        .await?;
+    scene.load_first();
+    let failures: Vec<_> =
+        checked(&scene).await?.items.into_iter().filter(|item| item.state == "failure").collect();
+    assert!(
+        matches!(failures.as_slice(), [only] if only.message.contains("`shop`.`z`: Error 1170")),
+        "{failures:?}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_created_by_hand_takes_uuid_and_inet_as_text() -> Result<()> {
+    let create = ["CREATE TABLE {t} (id UUID PRIMARY KEY, a INET6, b INET4)"];
+    let by_hand = ["CREATE TABLE {t} (id CHAR(36) PRIMARY KEY, a VARCHAR(39), b CHAR(15))"];
+    let insert = [
+        "INSERT INTO {t} VALUES ('123e4567-e89b-12d3-a456-426614174000', '2001:db8::1', '10.0.0.0'), \
+         ('00000000-0000-4000-8000-000000000000', '::1.2.3.4', '0.0.0.0'), \
+         ('ffffffff-ffff-ffff-ffff-ffffffffffff', '1:0:2:3:4:5:6:7', '255.255.255.255'), (UUID(), '::ffff:1.2.3.4', NULL)",
+    ];
+    let mut scene = between(pairs::MARIADB_TO_80).await?;
+    scene.source.run(&["CREATE DATABASE shop"]).await?;
+    run(
+        &scene.source,
+        &[on("before", &create), on("before", &insert), on("after", &create), on("after", &insert)].concat(),
+    )
+    .await?;
+    scene.target.run(&["CREATE DATABASE shop"]).await?;
+    run(&scene.target, &on("before", &by_hand)).await?;
+    scene.load_first();
+    // Without a pre-check, the load stops at the other table and says what to do.
+    let leader = scene.leader(1).await?;
+    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let report =
+        leader.until("a stop", CAUGHT_UP, |s| s.stage() == Stage::Paused && !s.errors.is_empty()).await?;
+    assert!(report.errors[0].workaround.contains("create `shop`.`after` on the target"), "{report:?}");
+    run(&scene.target, &on("after", &by_hand)).await?;
+    scene.resume(&leader).await?;
+    leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync" && s.stage() == Stage::Running).await?;
+    run(&scene.source, &[on("streamed", &create), on("streamed", &insert)].concat()).await?;
+    let at = stopped(&leader, 10006).await?;
+    run(&scene.target, &on("streamed", &by_hand)).await?;
+    set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
+    leader
+        .until("no error", Duration::from_secs(60), |s| s.stage() == Stage::Running && s.errors.is_empty())
+        .await?;
+    for table in ["before", "after", "streamed"] {
+        let changes = [
+            "UPDATE {t} SET b = '1.2.3.4' WHERE a <> '2001:db8::1'",
+            "DELETE FROM {t} WHERE a = '::ffff:1.2.3.4'",
+        ];
+        run(&scene.source, &on(table, &changes)).await?;
+        caught_up(&scene, &leader).await?;
+        assert_same(&scene, &format!("SELECT * FROM shop.{table}")).await?;
+    }
+    Ok(())
+}
