@@ -253,7 +253,8 @@ async fn a_row_without_a_key_is_found_although_mysql_57_prints_a_json_double_as_
     assert_same(&scene, "SELECT j, JSON_TYPE(JSON_EXTRACT(j, '$[0]')) FROM d.t").await
 }
 
-const NO_PAD_TABLE: &str = "CREATE TABLE d.t (k VARCHAR(9) PRIMARY KEY, u INT UNIQUE, v INT) CHARSET utf8mb4 COLLATE utf8mb4_0900_ai_ci";
+/// On MySQL 8.0 it inherits utf8mb4_0900_ai_ci.
+const NO_PAD_TABLE: &str = "CREATE TABLE d.t (k VARCHAR(9) PRIMARY KEY, u INT UNIQUE, v INT)";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn safe_mode_does_not_merge_keys_that_only_the_target_treats_as_equal() -> Result<()> {
@@ -288,7 +289,7 @@ async fn a_load_that_replaces_rows_does_not_merge_such_keys_either() -> Result<(
         .source
         .run(&["CREATE DATABASE d", NO_PAD_TABLE, "INSERT INTO d.t VALUES ('a', 1, 1), ('a ', 2, 2)"])
         .await?;
-    let padding = NO_PAD_TABLE.replace("0900_ai_ci", "unicode_520_ci");
+    let padding = format!("{NO_PAD_TABLE} CHARSET utf8mb4 COLLATE utf8mb4_unicode_520_ci");
     scene.target.run(&["CREATE DATABASE d", &padding, "INSERT INTO d.t VALUES ('a', 7, 0)"]).await?;
     scene.load_first();
     scene.with_more_rules("    loader: {on-duplicate-logical: replace}\n", "");
@@ -420,7 +421,8 @@ async fn a_statistics_timeout_on_tidb_is_not_taken_for_a_truncated_value() -> Re
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cutover_gtid_is_reached_after_a_validation_with_a_start_time() -> Result<()> {
     for source in [Server::MySql80, Server::MariaDb] {
-        let scene = Scene::start(source, Server::MariaDb, true).await?;
+        let mut scene = Scene::start(source, Server::MariaDb, true).await?;
+        validated(&mut scene, "none");
         let leader = scene.followed().await?;
         let mut conn = scene.source.conn().await?;
         let now: Option<String> =

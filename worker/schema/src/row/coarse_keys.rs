@@ -45,7 +45,10 @@ impl Comparison {
         let pads = |name: &str| !name.contains("_0900_") && !name.contains("_nopad_");
         let is_finer = to.ends_with("_bin") && (pads(from) || !pads(to));
         let is_same = from == to || same_rules(from, to);
-        (!is_same && !is_finer).then(|| Self { ignores_case: from.ends_with("_ci"), pads: pads(from) })
+        // A collation that the definition does not name may have been inherited, so nothing is assumed about it.
+        let is_named = source.collation.is_some();
+        (!is_same && !is_finer)
+            .then(|| Self { ignores_case: is_named && from.ends_with("_ci"), pads: is_named && pads(from) })
     }
 
     fn push_operand(self, out: &mut Vec<u8>, operand: &[u8]) {

@@ -141,9 +141,29 @@ impl RowDefinitions<'_> {
         ))
     }
 
+    /// Fills in the character sets that the definition leaves open, and the collations of utf8mb4 columns in unique keys.
+    /// Safe mode needs those to tell whether the target's keys are coarser.
+    pub async fn complete_charsets(&mut self, model: &mut TableModel) -> Result<(), Failure> {
+        self.add_charsets(model).await?;
+        let is_open = |name: &str| {
+            model
+                .column(name)
+                .is_some_and(|c| c.collation.is_none() && c.charset.as_deref() == Some("utf8mb4"))
+        };
+        let has_open_key = model
+            .unique_keys()
+            .flat_map(|key| &key.parts)
+            .filter_map(|part| part.column.as_deref())
+            .any(is_open);
+        if has_open_key {
+            *model = self.add_collations(model.clone()).await?;
+        }
+        Ok(())
+    }
+
     /// A definition from the binlog may leave the character set to the schema, whose default may be another one at the
     /// target: the bytes would be taken for other characters. What the event says counts, else what the source says.
-    pub async fn complete_charsets(&mut self, model: &mut TableModel) -> Result<(), Failure> {
+    async fn add_charsets(&mut self, model: &mut TableModel) -> Result<(), Failure> {
         let Self { map, name, .. } = *self;
         let logged = |at: usize| map.columns.get(at)?.charset.and_then(charset_of);
         for (at, column) in model.columns.iter_mut().enumerate().filter(|(_, c)| c.ty.kind.is_text()) {
@@ -176,10 +196,16 @@ impl RowDefinitions<'_> {
     /// Expression filters compare strings as the source does. A definition from the binlog may not name a collation; then
     /// what the source says now counts, where the character set is the same.
     pub async fn with_collations(&mut self, model: &TableModel) -> Result<TableModel, Failure> {
+        if self.catalog.rules.expressions.about(self.name).next().is_none() {
+            return Ok(model.clone());
+        }
+        self.add_collations(model.clone()).await
+    }
+
+    async fn add_collations(&mut self, mut model: TableModel) -> Result<TableModel, Failure> {
         let name = self.name;
-        let mut model = model.clone();
         let unknown = |c: &Column| c.ty.kind.has_charset() && c.collation.is_none();
-        if self.catalog.rules.expressions.about(name).next().is_none() || !model.columns.iter().any(unknown) {
+        if !model.columns.iter().any(unknown) {
             return Ok(model);
         }
         let Some(now) = self.servers.source_model(name).await? else { return Ok(model) };
