@@ -1,8 +1,9 @@
 //! The format of a source's meta rows, for those who read them without taking the target over.
+use dm_dial::Query as _;
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{TableName, quote_string};
 use dm_target::{MAIN_STREAM, check_format};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::target_error::classify;
 use crate::failure::{Failure, from_mysql};

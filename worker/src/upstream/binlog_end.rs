@@ -1,7 +1,8 @@
 //! Where a server's binlog ends, and what it leaves out of it.
 use dm_binlog::{BinlogLocation, BinlogPosition};
+use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{Conn, Row};
 
 use crate::failure::{Failure, from_mysql};
 

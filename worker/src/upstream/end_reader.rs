@@ -2,11 +2,12 @@
 use std::{sync::Arc, time::Instant};
 
 use dm_binlog::{BinlogPosition, Flavor, GtidSet};
+use dm_dial::Query as _;
 use dm_proto::{
     config::SourceConfig,
     error::{Code, Scope},
 };
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::{SourceIdentity, binlog_end, connect};
 use crate::failure::{Failure, from_mysql};

@@ -1,11 +1,11 @@
 //! The transactions before a position of the source's binlog.
 use dm_binlog::{BinlogPosition, Decoder, Event, Flavor, GtidSet};
+use dm_dial::Query as _;
 use dm_proto::{
     config::SourceConfig,
     error::{Code, Scope},
 };
 use dm_replication::StartAt;
-use mysql_async::prelude::Queryable;
 
 use super::{
     SourceIdentity,

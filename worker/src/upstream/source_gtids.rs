@@ -2,12 +2,12 @@
 use std::time::Duration;
 
 use dm_binlog::{Flavor, Gtid, GtidSet, MariaDbGtidPos};
+use dm_dial::Query as _;
 use dm_proto::{
     config::SourceConfig,
     error::{Code, Scope},
 };
 use dm_target::ExecutedSet;
-use mysql_async::prelude::Queryable;
 
 use super::{SourceIdentity, connect};
 use crate::failure::{Failure, Next, from_mysql};

@@ -2,13 +2,14 @@
 use std::time::Duration;
 
 use dm_binlog::{BinlogPosition, Decoder, Event};
+use dm_dial::Query as _;
 use dm_proto::{
     config::{SourceConfig, TaskMode},
     error::{Code, Scope},
 };
 use dm_replication::StartAt;
 use dm_schema::quote_string;
-use mysql_async::{Row, prelude::Queryable};
+use mysql_async::Row;
 use time::OffsetDateTime;
 use tracing::info;
 

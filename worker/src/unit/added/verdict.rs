@@ -1,13 +1,14 @@
 //! What becomes of rules that differ from those by which a task has run.
 use std::collections::BTreeSet;
 
+use dm_dial::Query as _;
 use dm_proto::{
     config::{SourceConfig, SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
 use dm_schema::{TableName, ddl::DdlKind, quote_string};
 use dm_target::ExecutedSet;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::{
     addition::Addition,

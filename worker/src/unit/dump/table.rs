@@ -1,8 +1,9 @@
 //! One table's rows, as INSERT statements in files.
 use dm_binlog::Flavor;
+use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_schema::{LoadWriter, TableName};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::folder::{DataFile, Folder};
 use crate::{

@@ -1,7 +1,8 @@
 //! How a table is cut into ranges that are read one after another.
 use dm_binlog::Flavor;
+use dm_dial::Query as _;
 use dm_schema::TableModel;
-use mysql_async::{Conn, Row, Value, prelude::Queryable};
+use mysql_async::{Conn, Row, Value};
 
 use dm_proto::error::Scope;
 

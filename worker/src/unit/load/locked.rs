@@ -6,12 +6,13 @@
 use std::{iter, time::Duration};
 
 use dm_binlog::BinlogLocation;
+use dm_dial::Query as _;
 use dm_proto::{
     config::Consistency,
     error::{Code, Scope},
 };
 use futures::future::try_join_all;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::{
     before::Before,

@@ -2,9 +2,10 @@
 use std::iter;
 
 use dm_binlog::{BinlogLocation, BinlogPosition, Flavor};
+use dm_dial::Query as _;
 use dm_schema::TableName;
 use futures::future::try_join_all;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::{
     before::Before,

@@ -5,12 +5,13 @@ use std::{
     time::Duration,
 };
 
+use dm_dial::Query as _;
 use dm_proto::{
     config::SourceConfig,
     error::{Code, Scope},
 };
 use dm_schema::{TableName, becomes_innodb};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 

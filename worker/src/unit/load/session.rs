@@ -1,7 +1,8 @@
 //! Sessions at the source that the load reads with.
 use dm_binlog::BinlogLocation;
+use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use crate::{
     failure::{Failure, Next, from_mysql},

@@ -8,11 +8,12 @@ use std::{
 };
 
 use dm_binlog::Flavor;
+use dm_dial::Query as _;
 use dm_proto::{
     error::{Code, Scope},
     worker::LoadLimit,
 };
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 use tokio::sync::watch;
 use tracing::{info, warn};
 

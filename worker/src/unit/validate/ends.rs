@@ -5,8 +5,9 @@ use std::{
 };
 
 use dm_binlog::BinlogPosition;
+use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
-use mysql_async::{Conn, Row, Value, prelude::Queryable};
+use mysql_async::{Conn, Row, Value};
 
 use crate::{
     context::SubtaskContext,

@@ -5,13 +5,14 @@ use std::{
     time::Duration,
 };
 
+use dm_dial::Query as _;
 use dm_proto::{
     config::SubtaskConfig,
     error::{Code, Scope},
 };
 use dm_schema::{TableName, quote_string};
 use dm_target::{ALL_DEFINITIONS, TABLES_ROW};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
 use super::stored::PendingDdl;
