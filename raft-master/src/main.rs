@@ -55,6 +55,9 @@ fn main() -> ExitCode {
     if !config.without_effect.is_empty() {
         warn!(settings = ?config.without_effect, "these settings of DM change nothing here");
     }
+    if config.data_dir_is_empty {
+        dm_process::warn_of_empty_data_dir(&config.data_dir);
+    }
     let settings = match Settings::from_config(&config) {
         Ok(settings) => settings,
         Err(error) => {

@@ -49,6 +49,9 @@ fn start(args: &Args) -> anyhow::Result<()> {
         let text = "these settings of DM change nothing here: `lease-ttl` of the masters decides";
         tracing::warn!(settings = ?settings.without_effect, "{text}");
     }
+    if settings.data_dir_is_empty {
+        dm_process::warn_of_empty_data_dir(&settings.data_dir);
+    }
     if let Err(error) = bounded {
         tracing::warn!(%error, "this program can't be started again with MYSQL_ASYNC_BUFFER_SIZE_CAP set: it may take more memory");
     }

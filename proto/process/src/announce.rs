@@ -72,6 +72,13 @@ pub fn announce_data(dir: &Path) {
     info!(path = %dir.display(), "data directory");
 }
 
+/// Warns that an empty `data-dir` has selected the default directory, which depends on the working directory. Refusing to
+/// start would break installations that already keep their data there.
+pub fn warn_of_empty_data_dir(dir: &Path) {
+    let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+    warn!(path = %dir.display(), "`data-dir` is empty, so the default directory is used; set `data-dir` to this path or remove the setting");
+}
+
 /// A name that can't be resolved counts as reachable.
 async fn is_loopback(address: &str) -> bool {
     let Ok(Ok(mut found)) = timeout(LOOKUP, lookup_host(address)).await else { return false };

@@ -9,7 +9,7 @@ mod process_metrics;
 mod rotating_file;
 mod signals;
 
-pub use announce::{Port, Protection, announce_data};
+pub use announce::{Port, Protection, announce_data, warn_of_empty_data_dir};
 pub use log::start_log;
 pub use manual::Manual;
 pub use open_files::raise_open_files_limit;

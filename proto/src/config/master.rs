@@ -196,6 +196,8 @@ pub struct MasterConfig {
     pub tls: Option<TlsConfig>,
     /// Settings of DM that were given and change nothing here.
     pub without_effect: Vec<&'static str>,
+    /// `data-dir` is an empty string, often from an unset variable of a template, so the default directory is used.
+    pub data_dir_is_empty: bool,
 }
 
 impl MasterConfig {
@@ -311,6 +313,7 @@ impl MasterFile {
         }
         let openapi = self.openapi.or(self.experimental.and_then(|e| e.openapi));
         Ok(MasterConfig {
+            data_dir_is_empty: self.data_dir.as_deref() == Some(""),
             data_dir: filled(self.data_dir).unwrap_or_else(|| format!("default.{name}")).into(),
             log: log_config(self.log_level, self.log_file, self.log_format, Code::MasterConfigToml)?,
             rpc_timeout: duration("rpc-timeout", self.rpc_timeout, Duration::from_secs(30))?,

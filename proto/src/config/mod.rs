@@ -59,6 +59,7 @@ pub use two_dashes::two_dashes;
 pub use units::{LoaderConfig, MydumperConfig, OnDuplicate, SyncerConfig};
 pub use validator::{ValidationMode, ValidatorConfig};
 pub use worker::{WorkerConfig, WorkerFile};
+pub use yaml::{check_yaml_limits, yaml_options};
 
 use crate::error::{Code, Error};
 

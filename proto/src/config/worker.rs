@@ -116,6 +116,8 @@ pub struct WorkerConfig {
     pub tls: Option<TlsConfig>,
     /// Settings of DM that were given and change nothing here.
     pub without_effect: Vec<&'static str>,
+    /// `data-dir` is an empty string, often from an unset variable of a template, so the default directory is used.
+    pub data_dir_is_empty: bool,
 }
 
 impl WorkerConfig {
@@ -189,6 +191,7 @@ impl WorkerFile {
         }
         let name = filled(self.name).unwrap_or_else(|| advertise_addr.clone());
         Ok(WorkerConfig {
+            data_dir_is_empty: self.data_dir.as_deref() == Some(""),
             data_dir: filled(self.data_dir).unwrap_or_else(|| format!("default.{name}")).into(),
             relay_dir: filled(self.relay_dir).map(PathBuf::from),
             spool_limit_bytes: self.spool_limit_mb.unwrap_or(SPOOL_LIMIT_MB).saturating_mul(1 << 20),

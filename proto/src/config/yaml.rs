@@ -1,16 +1,38 @@
 //! Strict YAML decoding whose errors name the key and the line, and never show a value.
 
 use crate::error::{Code, Error};
-use serde::de::DeserializeOwned;
-use serde_saphyr::Error as Yaml;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_saphyr::{Error as Yaml, Options, budget::BudgetBreach};
+
+/// Decoding is recursive, and an unoptimised build uses tens of kilobytes of stack for each level. A valid file has at
+/// most six levels.
+const MAX_DEPTH: usize = 16;
+const MAX_NODES: usize = 250_000;
+
+/// The options with which all YAML input is read.
+pub fn yaml_options() -> Options {
+    serde_saphyr::options! {
+        with_snippet: false,
+        budget: serde_saphyr::budget! { max_depth: MAX_DEPTH, max_nodes: MAX_NODES },
+    }
+}
+
+/// Fails if `text` is too deep or has too many values. Other errors are left to the decoder of the file.
+pub fn check_yaml_limits(text: &str) -> Result<(), Error> {
+    match serde_saphyr::from_str_with_options::<IgnoredAny>(text, yaml_options()) {
+        Err(error) if matches!(cause(&error), Yaml::Budget { .. }) => {
+            Err(explain(text, "the configuration", &error))
+        }
+        _ => Ok(()),
+    }
+}
 
 /// Named blocks, each of which may be left empty.
 pub(crate) type Section<T> = Option<std::collections::BTreeMap<String, Option<T>>>;
 
 /// Decodes `text` as a `T` that denies unknown fields.
 pub(crate) fn decode<T: DeserializeOwned + Default>(text: &str, what: &str) -> Result<T, Error> {
-    let options = serde_saphyr::options! { with_snippet: false };
-    let decoded: Result<Option<T>, Yaml> = serde_saphyr::from_str_with_options(text, options);
+    let decoded: Result<Option<T>, Yaml> = serde_saphyr::from_str_with_options(text, yaml_options());
     decoded.map(Option::unwrap_or_default).map_err(|e| {
         let mut error = explain(text, what, &e);
         if let Some(blank) = false_blank(text) {
@@ -30,11 +52,16 @@ fn false_blank(text: &str) -> Option<String> {
     })
 }
 
-fn explain(text: &str, what: &str, error: &Yaml) -> Error {
-    let error = match error.without_snippet() {
-        Yaml::AliasError { error, .. } => error.without_snippet(),
+/// Returns the error inside the wrappers that only add its location.
+fn cause(error: &Yaml) -> &Yaml {
+    match error.without_snippet() {
+        Yaml::AliasError { error, .. } => cause(error),
         other => other,
-    };
+    }
+}
+
+fn explain(text: &str, what: &str, error: &Yaml) -> Error {
+    let error = cause(error);
     let line = error.location().map(|l| l.line()).filter(|line| *line > 0 && *line < u64::from(u32::MAX));
     let key = line.and_then(|line| key_on_line(text, line));
     let at = line.map_or(String::new(), |line| format!("line {line}: "));
@@ -49,6 +76,12 @@ fn explain(text: &str, what: &str, error: &Yaml) -> Error {
         Yaml::InvalidScalar { ty, .. } => of(format!("the value is not of type {ty}")),
         Yaml::SerdeInvalidType { expected, .. } | Yaml::SerdeInvalidValue { expected, .. } => {
             of(format!("the value should be {expected}"))
+        }
+        Yaml::Budget { breach: BudgetBreach::Depth { .. }, .. } => {
+            format!("{what}: {at}more than {MAX_DEPTH} levels of lists and maps")
+        }
+        Yaml::Budget { .. } => {
+            format!("{what}: {at}more than {MAX_NODES} keys and values, or too many aliases")
         }
         Yaml::MultipleDocuments { .. } => format!("{what}: {at}more than one YAML document"),
         Yaml::Unexpected { expected, .. } => of(format!("the value should be {expected}")),
@@ -114,6 +147,25 @@ mod tests {
         assert_eq!((b.password.as_deref(), b.n), (Some("00x"), None));
         assert!(decode::<Sample>("", "empty").is_ok());
         assert!(decode::<Sample>("# only a comment\n", "empty").is_ok());
+    }
+
+    #[test]
+    fn deep_input_is_refused_in_every_form() {
+        let aliases: String = (1..80).map(|n| format!("k{n}: &a{n} [*a{}]\n", n - 1)).collect();
+        let indented: String = (0..200).map(|n| format!("{}k:\n", " ".repeat(n))).collect();
+        for text in [
+            "- ".repeat(10_000),
+            "[".repeat(100) + &"]".repeat(100),
+            indented,
+            format!("k0: &a0 x\n{aliases}"),
+        ] {
+            let parsed = crate::config::tree(&text).map(drop);
+            for error in [parsed.unwrap_err(), check_yaml_limits(&text).unwrap_err()] {
+                assert!(error.message.contains("more than 16 levels"), "{}", error.message);
+            }
+        }
+        assert!(crate::config::tree(&("- ".repeat(MAX_DEPTH) + "x")).is_ok());
+        assert!(check_yaml_limits("a: [").is_ok());
     }
 
     #[test]

@@ -3,26 +3,26 @@ use std::sync::Arc;
 
 use axum::{
     Extension, Json, Router,
-    extract::{DefaultBodyLimit, Request, State},
-    http::header,
+    extract::{FromRequest, Request, State},
+    http::{StatusCode, header},
     middleware::{Next, from_fn_with_state},
     response::{IntoResponse, Response},
     routing::post,
 };
 use dm_net::Caller;
 use dm_proto::{
-    config::{shown, tree, with_values},
+    config::{Role, check_yaml_limits, shown, tree, with_values},
     error::{Code, Error},
     pb::master_server::Master,
 };
-use serde::Deserialize;
+use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tonic::Status;
 
 use super::{
-    json_rpc::{Form, JsonRpc, refusal},
+    json_rpc::{Form, JsonRpc, invalid_request, refusal},
     origin::{self, is_cross_origin},
-    v1::MAX_BODY_BYTES,
+    request_body,
 };
 use crate::{api::MasterService, node::Node};
 
@@ -60,7 +60,6 @@ pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
         .route("/session", post(session).with_state(Arc::clone(&node)))
         .route("/file", post(file).with_state(Arc::clone(service)))
         .route("/edit", post(edit))
-        .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
         .layer(from_fn_with_state(node, own_page_only))
 }
 
@@ -93,6 +92,19 @@ async fn session(State(node): State<Arc<Node>>, Extension(caller): Extension<Cal
     }))
 }
 
+/// A JSON request body within the limits of [`request_body`].
+struct Body<T>(T);
+
+impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Body<T> {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Response> {
+        let body = request_body::read(request.into_body()).await;
+        let body = body.map_err(|error| invalid_request(error.status(), &error))?;
+        Json::from_bytes(&body).map(|Json(value)| Self(value)).map_err(IntoResponse::into_response)
+    }
+}
+
 #[derive(Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum FileOf {
@@ -101,7 +113,7 @@ enum FileOf {
 }
 
 /// The file of a task or a source without its secrets, and without the defaults that `dmctl config` adds.
-async fn file(State(service): State<Arc<MasterService>>, Json(of): Json<FileOf>) -> Response {
+async fn file(State(service): State<Arc<MasterService>>, Body(of): Body<FileOf>) -> Response {
     // In the name of this program, since the secrets are hidden below.
     let mut request = tonic::Request::new(());
     request.extensions_mut().insert(Caller::default());
@@ -138,7 +150,18 @@ struct Change {
 }
 
 /// Changes settings of a file that the page sends, so that a form needs no YAML parser. Nothing is stored.
-async fn edit(Json(Edit { file, changes }): Json<Edit>) -> Response {
+async fn edit(Extension(caller): Extension<Caller>, request: Request) -> Response {
+    // Check the role first, so that a caller without a token reaches no parser.
+    if let Err(error) = caller.must_be(Role::Operator, "editing a file") {
+        return refusal(&dm_net::refusal(&caller.name, &error));
+    }
+    let Body(Edit { file, changes }) = match Body::from_request(request, &()).await {
+        Ok(body) => body,
+        Err(response) => return response,
+    };
+    if let Err(error) = check_yaml_limits(&file) {
+        return invalid_request(StatusCode::PAYLOAD_TOO_LARGE, &error);
+    }
     answer(with_values(&file, changes.into_iter().map(|c| (c.path, c.value.map(|value| value.to_string())))))
 }
 

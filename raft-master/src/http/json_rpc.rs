@@ -3,7 +3,6 @@ use std::sync::{Arc, LazyLock};
 
 use axum::{
     RequestPartsExt,
-    body::to_bytes,
     extract::{Path, Query, Request},
     http::{HeaderName, StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
@@ -17,7 +16,7 @@ use prost_reflect::{
 use serde_json::{Map, Serializer, Value, json};
 use tonic::{Code, Status, metadata::MetadataMap};
 
-use super::v1::MAX_BODY_BYTES;
+use super::request_body;
 use crate::api::MasterService;
 
 type Called<'a, A> = BoxFuture<'a, Result<tonic::Response<A>, Status>>;
@@ -54,11 +53,13 @@ impl JsonRpc {
         move |request| {
             let (Self { service, form }, call) = (calls.clone(), call.clone());
             Box::pin(async move {
+                let (mut parts, body) = request.into_parts();
+                let body = match request_body::read(body).await {
+                    Ok(body) => body,
+                    Err(error) => return invalid_request(error.status(), &error),
+                };
                 let answer = async {
                     let (input, output) = types(name)?;
-                    let (mut parts, body) = request.into_parts();
-                    let body = to_bytes(body, MAX_BODY_BYTES).await;
-                    let body = body.map_err(|error| Status::invalid_argument(error.to_string()))?;
                     let message = message(input, &mut parts, &body).await?;
                     let forget = parts
                         .headers
@@ -140,6 +141,11 @@ fn text(kind: MessageDescriptor, answer: &impl Message, form: Form) -> Result<Ve
     };
     written.map_err(internal)?;
     Ok(text)
+}
+
+/// The response to an invalid request, for an HTTP status that no gRPC code stands for.
+pub fn invalid_request(http: StatusCode, error: &impl ToString) -> Response {
+    (http, refusal(&Status::invalid_argument(error.to_string()))).into_response()
 }
 
 /// `google.rpc.Status`, with the status that gRPC gateways give it.

@@ -6,6 +6,7 @@ mod json_rpc;
 mod login;
 mod origin;
 mod progress;
+mod request_body;
 mod routes;
 mod v1;
 mod web_files;

@@ -126,6 +126,14 @@ async fn people(cluster: &Cluster, token: &str) -> Result<()> {
         for path in ["/metrics", "/health", "/status", "/api/v1/sources"] {
             ensure!(send_http(&address, "GET", path, "Host: it", &Json::Null).await?.0 == 200, "{path}");
         }
+        let file = json!({ "file": "name: t", "changes": [] });
+        for (header, status) in
+            [("Accept: */*".to_owned(), 401), (format!("Authorization: Bearer {OLD}"), 200)]
+        {
+            let headers = format!("Host: {address}\r\n{header}");
+            let answer = send_http(&address, "POST", "/dashboard/api/edit", &headers, &file).await?;
+            ensure!(answer.0 == status, "{header}: {answer:?}");
+        }
         let pause = json!({ "op": "Pause" });
         for (header, status, says) in [
             ("Accept: */*".to_owned(), 401, "shows no join token"),

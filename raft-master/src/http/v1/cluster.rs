@@ -55,7 +55,7 @@ async fn shown(
 ) -> Result<Found<GetClusterInfoResponse>, ApiError> {
     let (kind, name) = TOPOLOGY;
     let kept = client.documents(op, kind, name, text).await?;
-    let read = |text: &String| serde_saphyr::from_str(text);
+    let read = |text: &String| serde_saphyr::from_str_with_options(text, dm_proto::config::yaml_options());
     let topology: Option<ClusterTopology> = kept
         .get(name)
         .map(read)

@@ -21,7 +21,6 @@ use axum::{Json, Router, response::Html, routing::get};
 
 use crate::{api::MasterService, node::Node};
 use client::Client;
-pub(super) use operations::MAX_BODY_BYTES;
 use operations::Operations;
 
 /// The operations, the OpenAPI document, and the same as a page for people. Paths are below `/api/v1`.

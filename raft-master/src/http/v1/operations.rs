@@ -3,7 +3,7 @@ use std::{cell::RefCell, future::Future, sync::Arc};
 
 use axum::{
     Router,
-    body::{Body, to_bytes},
+    body::Body,
     extract::{Request, State},
     http::{HeaderValue, Method, header},
     response::{IntoResponse, Response},
@@ -19,10 +19,10 @@ use super::{
     parameters::{Parameters, Query},
     schema::ErrorWithMessage,
 };
-use crate::http::origin::{is_cross_origin, refusal};
-
-/// Largest body: task files grow with their rules.
-pub const MAX_BODY_BYTES: usize = 16 << 20;
+use crate::http::{
+    origin::{is_cross_origin, refusal},
+    request_body,
+};
 
 /// What the OpenAPI document says of an operation beside its types.
 #[derive(Clone, Copy, Debug, Default)]
@@ -177,9 +177,8 @@ fn warning(unknown: &[String]) -> Option<HeaderValue> {
 }
 
 async fn read(body: Body) -> Result<axum::body::Bytes, ApiError> {
-    let too_large =
-        |_| ApiError::bad(format!("the body ended early, or is longer than {MAX_BODY_BYTES} bytes"));
-    to_bytes(body, MAX_BODY_BYTES).await.map_err(too_large)
+    let body = request_body::read(body).await;
+    body.map_err(|error| ApiError { status: error.status(), code: 0, message: error.to_string() })
 }
 
 /// The answer to a request for an unknown path.

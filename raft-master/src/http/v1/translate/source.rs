@@ -45,7 +45,8 @@ fn unreadable<E>(_: E) -> Error {
 
 /// The source of a file in JSON, without its secrets.
 pub fn source_json(file: &str) -> Result<Source, Error> {
-    let file: File = serde_saphyr::from_str(file).map_err(unreadable)?;
+    let file: File =
+        serde_saphyr::from_str_with_options(file, dm_proto::config::yaml_options()).map_err(unreadable)?;
     let filled = |text: Option<String>| text.filter(|t| !t.is_empty());
     let relay = RelayConfig {
         enable_relay: Some(file.enable_relay.unwrap_or(false)),
