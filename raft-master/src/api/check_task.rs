@@ -1,4 +1,4 @@
-//! `check-task`: runs the pre-checks of `start-task` and changes nothing.
+//! `check-task`: runs the pre-checks of `start-task` without starting the task.
 use std::collections::BTreeSet;
 
 use dm_proto::{

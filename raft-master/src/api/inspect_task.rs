@@ -1,4 +1,4 @@
-//! The pre-check for an editor: each result with the setting that it speaks of, and where each table goes. Nothing is changed.
+//! The pre-check for an editor: each result with the setting that it speaks of, and where each table goes.
 use std::collections::BTreeSet;
 
 use dm_proto::{

@@ -77,13 +77,13 @@ switches! {
     NumbersAsLabels,
     /// `DROP CONSTRAINT` means `DROP CHECK`: a unique key or foreign key of that name stays (ddl/executor.go).
     KeptConstraints,
-    /// LINEAR HASH and KEY partitioning put rows into other partitions than MySQL does (page "Partitioning").
+    /// LINEAR HASH and KEY partitioning put rows into other partitions than MySQL does (inferred).
     OtherPartitions,
     /// A referential action is an ordinary UPDATE, so it sets `ON UPDATE CURRENT_TIMESTAMP` columns (executor/foreign_key.go).
     CascadeTimestamps,
-    /// There is no `@@datadir`, as in TiDB Cloud Starter (page "Limited SQL Features on TiDB Cloud").
+    /// There is no `@@datadir`, as in TiDB Cloud Starter (inferred).
     NoDatadir,
-    /// `CREATE FULLTEXT INDEX` fails with 8200 (ddl/executor.go).
+    /// `CREATE FULLTEXT INDEX` fails with 8200 (ddl).
     NoFulltextIndex,
     /// An UPDATE or DELETE warns that loading statistics timed out, unless the session does not wait for them
     /// (planner/core/rule_collect_plan_stats.go).

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use dm_dial::Query as _;
 use dm_dial::ServerIdentity;
 use dm_proto::{
     config::{Endpoint, SourceConfig, SubtaskConfig, TaskConfig},
@@ -13,7 +14,7 @@ use dm_proto::{
 };
 use dm_schema::TableName;
 use futures::{StreamExt as _, stream};
-use mysql_async::{Conn, Row, prelude::Queryable};
+use mysql_async::{Conn, Row};
 use tracing::warn;
 
 use super::{Items, tables::SOURCE_TABLES};

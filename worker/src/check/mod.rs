@@ -1,4 +1,4 @@
-//! Pre-checks: what would stop a subtask later is said now, one clear item each. Nothing is changed anywhere.
+//! Pre-checks report what would stop a subtask later. Only [`definitions`] writes: to a scratch table in the meta schema.
 mod added;
 mod binlog_db;
 mod checkpoint;

@@ -1,11 +1,11 @@
 //! Pre-check of the session variables on the target: those of the task file's `session`, and those that raft-dm pins.
+use dm_dial::Query as _;
 use dm_dial::Unpinned;
 use dm_proto::{
     config::SubtaskConfig,
     error::{Code, Scope},
 };
 use dm_target::session_statements;
-use mysql_async::prelude::Queryable;
 
 use super::Items;
 use crate::{

@@ -5,8 +5,9 @@ mod reading;
 
 use std::time::Duration;
 
+use dm_dial::Query as _;
 use dm_proto::config::{DatabaseTls, Endpoint};
-use mysql_async::{Conn, OptsBuilder, prelude::Queryable};
+use mysql_async::{Conn, OptsBuilder};
 
 pub use self::{
     foreign_keys::{FOREIGN_KEYS, foreign_key, foreign_keys},

@@ -2,9 +2,10 @@
 use std::collections::BTreeMap;
 
 use dm_binlog::Flavor;
+use dm_dial::Query as _;
 use dm_dial::ServerIdentity;
 use dm_proto::{config::SourceConfig, error::Scope};
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use crate::failure::{Failure, from_mysql};
 

@@ -1,11 +1,12 @@
 //! Sessions that read whole tables of a source.
 use std::time::Duration;
 
+use dm_dial::Query as _;
 use dm_proto::{
     config::SourceConfig,
     error::{Code, Scope},
 };
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::connect;
 use crate::failure::{Failure, Next, from_mysql};

@@ -33,7 +33,7 @@ impl Shared {
             return Ok(None);
         }
         let row: Option<mysql_async::Row> = link.first(&show, deadline).await?;
-        let text = row.and_then(|mut row| row.take::<Vec<u8>, usize>(1));
+        let text = row.and_then(|mut row| row.take_opt::<Vec<u8>, usize>(1)?.ok());
         match text {
             Some(text) => Ok(Some(without_counter(&String::from_utf8_lossy(&text)))),
             None => {

@@ -1,7 +1,8 @@
 //! What the target has under a table's name before the load begins.
+use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_schema::TableName;
-use mysql_async::{Conn, prelude::Queryable};
+use mysql_async::Conn;
 
 use super::deadline::{ANSWER, SCAN, within};
 use crate::{
