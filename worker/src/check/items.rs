@@ -5,6 +5,9 @@ use dm_proto::worker::CheckItem;
 
 use crate::failure::Failure;
 
+/// Limits the pre-check of one subtask, so that a hung database cannot block the response.
+pub const DEADLINE: Duration = Duration::from_secs(20);
+
 /// Results in the order of checking; names are those of `ignore-checking-items`.
 #[derive(Debug)]
 pub struct Items {

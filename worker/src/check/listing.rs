@@ -7,7 +7,7 @@ use dm_proto::{
 };
 use dm_schema::TableName;
 
-use super::{DEADLINE, subtask};
+use super::{items::DEADLINE, subtask};
 use crate::{
     failure::{Failure, from_mysql},
     guards::SOURCE_TABLES,

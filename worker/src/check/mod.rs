@@ -30,8 +30,8 @@ use dm_proto::{
     error::{Code, Scope},
     worker::{CheckRequest, CheckResponse},
 };
-use std::time::Duration;
 
+use items::DEADLINE;
 pub use items::Items;
 
 use crate::{
@@ -39,9 +39,6 @@ use crate::{
     failure::Failure,
     unit::{added::ADDED_TABLES, check_stored_format},
 };
-
-/// The whole check of one subtask; a hung database must not hang the answer.
-const DEADLINE: Duration = Duration::from_secs(20);
 
 /// Checks a source, and the task on it when one is given.
 pub async fn run(request: &CheckRequest, found: &CheckedTarget) -> CheckResponse {

@@ -12,7 +12,7 @@ use crate::literal::{self, text_string};
 use crate::names::CONTROL_LANE;
 use crate::packet::Packet;
 use crate::profile::DdlTracking;
-use crate::rows::{definitions_text, session_text};
+use crate::rows::{definitions_text, session_text, store_origins};
 use crate::session;
 use crate::shared::{ControlLane, Shared};
 use crate::spec::MAIN_STREAM;
@@ -95,10 +95,12 @@ impl Shared {
             return Ok(());
         }
         self.with_control_lane(async |shared, control| {
-            let seq = control.seq;
+            let marker = store_origins(&shared.spec, &shared.names, (CONTROL_LANE, control.seq), origins);
             let fill = |packet: &mut Packet| {
                 packet.record(intent);
-                packet.origins(&shared.spec, &shared.names, (CONTROL_LANE, seq), origins);
+                if let Some(marker) = &marker {
+                    packet.record(marker);
+                }
             };
             shared.control_packet(control, &[], fill).await
         })

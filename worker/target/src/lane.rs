@@ -13,6 +13,7 @@ use crate::literal;
 use crate::marks::Done;
 use crate::packet::{Packet, Swap};
 use crate::resume::CheckpointUpdate;
+use crate::rows::store_origins;
 use crate::shared::Shared;
 
 /// One batch on its way. The queue needs no bound of its own: every batch holds permits of the byte bound.
@@ -91,7 +92,11 @@ impl Lane {
             swap.seq = self.seq;
         }
         let mut packet = Packet::begin(&shared.spec, &shared.names, swap);
-        packet.origins(&shared.spec, &shared.names, (swap.lane, swap.seq), &work.batch.origins);
+        if let Some(marker) =
+            store_origins(&shared.spec, &shared.names, (swap.lane, swap.seq), &work.batch.origins)
+        {
+            packet.record(&marker);
+        }
         packet.rows(&work.batch, &shared.spec);
         if let Some(mark) = &work.batch.chunk {
             let mut sql = format!(

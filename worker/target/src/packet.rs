@@ -8,14 +8,10 @@ use crate::link::PacketError;
 use crate::literal;
 use crate::names::{Names, stream_of};
 use crate::profile::Guard;
-use crate::rows::store_beside;
 use crate::session;
 use crate::spec::TargetSpec;
 
 const UTC: &[u8] = b"SET time_zone = '+00:00'";
-
-/// The rows of the checkpoint table from this `stream` number on hold markers of origins.
-const FIRST_ORIGINS_ROW: u32 = 2000;
 
 /// What a statement of a packet is for, to read its answer or its error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -137,24 +133,6 @@ impl Packet {
         if batch.changes_time_zone {
             self.add(Role::Frame, UTC);
         }
-    }
-
-    /// Writes the marker of this transaction's origins into the target's binlog. Nothing reads the stored row.
-    pub(crate) fn origins(
-        &mut self,
-        spec: &TargetSpec,
-        names: &Names,
-        (lane, seq): (i32, u64),
-        origins: &[u8],
-    ) {
-        if origins.is_empty() || !spec.profile.has_binlog {
-            return;
-        }
-        // A row for each lane, so that lanes do not wait for each other.
-        let row = (FIRST_ORIGINS_ROW + stream_of(spec, lane) * 1000).saturating_add_signed(lane + 1);
-        // A row that does not change is not logged, so the text ends with the lane's sequence number.
-        let text = [origins, format!("\n{seq}").as_bytes()].concat();
-        self.add(Role::Frame, &store_beside(spec, names, row, &text));
     }
 
     /// Adds a statement on a meta table.

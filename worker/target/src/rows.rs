@@ -9,7 +9,7 @@ use crate::link::Link;
 use crate::literal::{self, text_string};
 use crate::load::{ChunkState, LoadChunk, LoadState};
 use crate::marks::{Done, parse_set};
-use crate::names::{CONTROL_LANE, Names};
+use crate::names::{CONTROL_LANE, Names, stream_of};
 use crate::results::Results;
 use crate::resume::CheckpointRow;
 use crate::spec::{ANEW_ROW, MAIN_STREAM, RULES_ROW, TargetSpec};
@@ -226,6 +226,24 @@ pub(crate) fn store_beside(spec: &TargetSpec, names: &Names, number: u32, text: 
     literal::blob(&mut sql, text);
     sql.extend_from_slice(b", '')");
     sql
+}
+
+/// Returns the statement that writes the marker of a transaction's origins into the target's binlog, if one is needed.
+/// Nothing reads the stored row.
+pub(crate) fn store_origins(
+    spec: &TargetSpec,
+    names: &Names,
+    (lane, seq): (i32, u64),
+    origins: &[u8],
+) -> Option<Vec<u8>> {
+    const FIRST_ROW: u32 = 2000;
+    if origins.is_empty() || !spec.profile.has_binlog {
+        return None;
+    }
+    // Each lane has its own row, so that lanes do not wait for each other.
+    let row = (FIRST_ROW + stream_of(spec, lane) * 1000).saturating_add_signed(lane + 1);
+    // A row that does not change is not logged, so the text ends with the lane's sequence number.
+    Some(store_beside(spec, names, row, &[origins, format!("\n{seq}").as_bytes()].concat()))
 }
 
 fn ddl_record(mut row: Row, mode: Mode) -> Result<DdlRecord, TargetError> {

@@ -27,7 +27,7 @@ use self::{
     shapes::{Group, Groups, Route},
     trial::Candidate,
 };
-use super::{DEADLINE, Items, tables::SOURCE_TABLES};
+use super::{Items, items::DEADLINE, tables::SOURCE_TABLES};
 use crate::{
     database::Ask as _,
     downstream::{created, show_create},

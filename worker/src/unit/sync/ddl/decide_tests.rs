@@ -105,6 +105,9 @@ fn new_columns_with_values_of_each_server_are_for_empty_tables() {
 fn a_foreign_key_that_only_newer_servers_make_is_written_out() {
     let sql = "CREATE TABLE c (p INT REFERENCES t)";
     let mut answers = Answers::default();
+    answers
+        .source_tables
+        .insert(TableName::new("d", "c"), Some(table("CREATE TABLE c (p INT) ENGINE=InnoDB")));
     let text = |plan: Plan| plan.text();
     assert!(!text(decided(sql, "8.0.36", &answers).unwrap()).contains("REFERENCES"));
     assert_eq!(question(decided(sql, "9.1.0", &answers)), Question::TargetTable(t()));
