@@ -144,7 +144,8 @@ impl<'a> Generator<'a> {
             }
             "table" | "other_table" => self.table(source, name == "table"),
             "new" => self.rule("column_name", source)?.map(|name| {
-                let column = Column { name, class: classes.to_owned(), generated: false };
+                let column =
+                    Column { name, class: classes.to_owned(), generated: false, read_as_utf8: false };
                 self.scope.table.columns.push(column.clone());
                 self.select(column)
             }),

@@ -94,15 +94,16 @@ impl Oracle {
             let (object, property) = key;
             let [left, right] =
                 [source, target].map(|side| side.properties.get(key).map_or("", String::as_str));
-            let is_json =
-                source.properties.get(&(object.clone(), Property::Type)).is_some_and(|t| t == "json");
-            (left != right && !self.is_translation(*property, left, right, is_json))
+            let column_type =
+                source.properties.get(&(object.clone(), Property::Type)).map_or("", String::as_str);
+            (left != right && !self.is_translation(*property, left, right, column_type))
                 .then(|| format!("definition: {property:?} of '{object}': source '{left}', target '{right}'"))
         });
         differences.collect()
     }
 
-    fn is_translation(&self, property: Property, source: &str, target: &str, is_json: bool) -> bool {
+    fn is_translation(&self, property: Property, source: &str, target: &str, column_type: &str) -> bool {
+        let is_json = column_type == "json";
         let flavors = (self.pair.0.flavor(), self.pair.1.flavor());
         let to_mariadb = flavors == (Flavor::MySql, Flavor::MariaDb);
         let to_57 = self.pair.1 == Server::MySql57;
@@ -111,6 +112,12 @@ impl Oracle {
             Property::Collation if is_json => to_mariadb && target == "utf8mb4_bin",
             Property::Collation => self.same_collation(source, target),
             Property::Invisible => (to_mariadb || to_57) && target.is_empty(),
+            Property::Default => {
+                to_57
+                    && column_type.starts_with("timestamp")
+                    && source.is_empty()
+                    && target.contains("='0000-00-00")
+            }
             // MySQL 5.7 has neither.
             Property::Descending | Property::EnforcedChecks => to_57,
             _ => false,
@@ -121,7 +128,9 @@ impl Oracle {
     fn same_collation(&self, source: &str, target: &str) -> bool {
         let traits = |name: &str| (name.split('_').next().map(str::to_owned), name.ends_with("_ci"));
         let missing = self.pair.0 != self.pair.1 && !self.target_collations.contains(source);
-        source == target || missing && traits(source) == traits(target)
+        // MariaDB lacks this character set altogether.
+        let replaced = source.starts_with("gb18030") && target == "utf8mb4_bin";
+        source == target || missing && (replaced || traits(source) == traits(target))
     }
 }
 

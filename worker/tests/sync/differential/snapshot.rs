@@ -38,6 +38,8 @@ pub struct Column {
     /// Selects the grammar's rule for values, such as `int_value`.
     pub class: String,
     pub generated: bool,
+    /// Its character set is gb18030, which becomes utf8mb4 on MariaDB, so its values are compared as UTF-8.
+    pub read_as_utf8: bool,
 }
 
 #[derive(Clone, Default)]
@@ -163,12 +165,17 @@ impl Observer {
     }
 
     async fn rows(&mut self, table: &str, columns: &[Column]) -> Result<Vec<String>> {
-        let expression = |column: &Column| match column.class.as_str() {
-            // A FLOAT is printed with only six digits.
-            "float" => format!("{} + 0e0", quote(&column.name)),
-            // The label alone does not distinguish the error value from an empty member.
-            "enum" | "set" => format!("CONCAT({0} + 0, ':', HEX({0}))", quote(&column.name)),
-            _ => quote(&column.name),
+        let expression = |column: &Column| {
+            let name = quote(&column.name);
+            let value =
+                if column.read_as_utf8 { format!("CONVERT({name} USING utf8mb4)") } else { name.clone() };
+            match column.class.as_str() {
+                // A FLOAT is printed with only six digits.
+                "float" => format!("{name} + 0e0"),
+                // The label alone does not distinguish the error value from an empty member.
+                "enum" | "set" => format!("CONCAT({name} + 0, ':', HEX({value}))"),
+                _ => value,
+            }
         };
         let sql =
             format!("SELECT {} FROM {table}", columns.iter().map(expression).collect::<Vec<_>>().join(", "));
@@ -271,7 +278,9 @@ impl Definition {
         for record in records {
             let (name, extra) = (record.get("column_name"), record.get("extra").to_lowercase());
             let generated = extra.contains("virtual generated") || extra.contains("stored generated");
-            let column = Column { name: name.to_owned(), class: class(record).to_owned(), generated };
+            let read_as_utf8 = record.get("character_set_name") == "gb18030";
+            let column =
+                Column { name: name.to_owned(), class: class(record).to_owned(), generated, read_as_utf8 };
             self.set("", Property::ColumnOrder, &format!("{name}, "));
             self.set(name, Property::Type, &column_type(record));
             self.set(name, Property::Nullable, record.get("is_nullable"));
@@ -358,7 +367,7 @@ impl Definition {
                 .join("/")
                 .to_lowercase()
                 .replace(" mod ", "%")
-                .replace(['`', ' ', '(', ')'], "");
+                .replace(['`', '"', ' ', '(', ')'], "");
             self.set(record.get("partition_name"), Property::Partitions, &text);
             self.partitions.push(record.get("partition_name").to_owned());
         }
