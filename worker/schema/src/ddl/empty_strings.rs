@@ -23,15 +23,14 @@ pub fn empty_strings_as_null(sql: &str, mode: SqlMode) -> Cow<'_, str> {
         match token.kind {
             TokenKind::Punct('(') if in_expression => depth += 1,
             TokenKind::Punct(')') => depth = depth.saturating_sub(1),
-            TokenKind::Str { .. } if in_expression && token.text.len() == 2 => {
-                // Adjacent strings are one literal.
-                if !is_string(at - 1) && !is_string(at + 1) {
-                    let previous = &tokens[at - 1];
-                    let start =
-                        if previous.kind == TokenKind::Introducer { previous.start } else { token.start };
-                    out.extend([&sql[copied..start], " NULL "]);
-                    copied = token.end;
-                }
+            // Adjacent strings are one literal.
+            TokenKind::Str { .. }
+                if in_expression && token.text.len() == 2 && !is_string(at - 1) && !is_string(at + 1) =>
+            {
+                let previous = &tokens[at - 1];
+                let start = if previous.kind == TokenKind::Introducer { previous.start } else { token.start };
+                out.extend([&sql[copied..start], " NULL "]);
+                copied = token.end;
             }
             _ => {}
         }
