@@ -33,6 +33,13 @@ async fn mysql_57_to_80() -> Result<()> {
              INSERT INTO t () VALUES () ;; INSERT INTO t () VALUES (), ()",
         ),
         (
+            "TIME to DATE just after local midnight",
+            "equal",
+            "CREATE TABLE t (c TIME) ;; INSERT INTO t VALUES ('12:00:00')
+             start
+             SET timestamp = 1751322600 ;; ALTER TABLE t MODIFY c DATE",
+        ),
+        (
             "CHARACTER SET DEFAULT",
             "equal",
             "ALTER DATABASE d1 CHARSET latin1

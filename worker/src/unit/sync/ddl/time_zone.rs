@@ -4,7 +4,7 @@
 //! the times that the statement converts; a fixed offset, with the statement's literals shifted to that offset.
 use std::ops::Range;
 
-use dm_schema::{TableName, quote_identifier};
+use dm_schema::{TableName, TypeKind, quote_identifier};
 use dm_target::DdlStep;
 
 use super::{
@@ -12,7 +12,7 @@ use super::{
     plan::Mismatch,
     session::{TIME_ZONE, set_text, take_setting},
     steps::table_of,
-    zone_dependence::{Dependence, local_text, of_literals, of_rows},
+    zone_dependence::{Dependence, changed_to_dates, local_text, of_literals, of_rows},
     zone_rules::{ALL_TIME, Period, ZoneRules, offset_text},
 };
 
@@ -112,11 +112,17 @@ fn choose(
 fn dependences(facts: &Facts<'_>, step: &DdlStep, with_rows: bool) -> Result<Vec<Dependence>, Stop> {
     let sql = String::from_utf8_lossy(&step.sql);
     let alters = sql.get(..5).is_some_and(|verb| verb.eq_ignore_ascii_case("ALTER"));
-    let before = match table_of(step).filter(|_| alters && with_rows) {
+    // MySQL 5.7 does not log the zone in which it gave TIME values the current date.
+    let to_dates = if alters { changed_to_dates(&sql) } else { Vec::new() };
+    let before = match table_of(step).filter(|_| alters && (with_rows || !to_dates.is_empty())) {
         Some(table) => facts.target_table(&table)?,
         None => None,
     };
-    let mut found = of_literals(&sql, before);
+    let was_time =
+        |name: &String| before.and_then(|t| t.column(name)).is_some_and(|c| c.ty.kind == TypeKind::Time);
+    let mut found = Vec::from_iter(to_dates.iter().any(was_time).then_some(Dependence::Now));
+    let before = before.filter(|_| with_rows);
+    found.extend(of_literals(&sql, before));
     found.extend(before.map(|before| of_rows(&sql, before)).unwrap_or_default());
     Ok(found)
 }

@@ -111,16 +111,23 @@ pub fn local_text(local: i64) -> Option<String> {
     Some(format!("{} {:02}:{:02}:{:02}", at.date(), at.hour(), at.minute(), at.second()))
 }
 
+/// Returns the existing columns that an ALTER TABLE changes to a type with a date. A TIME value gets the current date then.
+pub fn changed_to_dates(sql: &str) -> Vec<String> {
+    let has_date =
+        |kind| matches!(kind, TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp | TypeKind::Year);
+    defined_columns(sql)
+        .into_iter()
+        .filter(|d| has_date(d.column.ty.kind))
+        .filter_map(|d| d.previous)
+        .collect()
+}
+
 /// Returns the dependences of the values that an ALTER TABLE gives to the existing rows of `before`.
 pub fn of_rows(sql: &str, before: &TableModel) -> Vec<Dependence> {
     let defined = defined_columns(sql);
     let mut found = Vec::new();
     for DefinedColumn { column, previous, .. } in &defined {
         let old = previous.as_ref().and_then(|name| before.column(name));
-        // A TIME value gets the current date.
-        if old.is_some_and(|old| old.ty.kind == TypeKind::Time) && column.ty.kind != TypeKind::Time {
-            found.push(Dependence::Now);
-        }
         match (column.generated, old) {
             (Generated::Stored, _) => {
                 of_expression(&column.expression.0, column, before, &defined, &mut found)
