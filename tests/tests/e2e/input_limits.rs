@@ -1,12 +1,18 @@
 //! Input beyond the documented limits is refused with a reason, and the master keeps running.
 
 use anyhow::{Result, ensure};
-use dm_tests::{Cluster, send_http};
+use dm_tests::{Cluster, ClusterOptions, send_http};
 use serde_json::{Value, json};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deep_and_large_requests_get_status_413() -> Result<()> {
-    let cluster = Cluster::start(1, 0).await?;
+    let options = ClusterOptions {
+        masters: 1,
+        workers: 0,
+        master_args: vec!["--openapi".into()],
+        ..ClusterOptions::default()
+    };
+    let cluster = Cluster::start_with(options).await?;
     let master = cluster.member("m1")?.addr();
     let post = async |path: &str, body: &Value| {
         send_http(&master, "POST", path, &format!("Host: {master}"), body).await

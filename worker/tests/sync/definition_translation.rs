@@ -406,7 +406,7 @@ async fn the_pre_check_reports_every_rejected_definition_and_leaves_no_table() -
         assert!(failure.message.contains(part), "{part}: {failure:?}");
     }
     assert!(!failure.message.contains("child"), "{failure:?}");
-    let left = "SELECT table_name FROM information_schema.tables WHERE table_schema IN ('shop', 'dm_meta')";
+    let left = "SELECT schema_name FROM information_schema.schemata WHERE schema_name IN ('shop', 'dm_meta')";
     assert_eq!(rows(&scene.target, left).await?, Vec::<String>::new());
     // As the item advises.
     scene
@@ -428,7 +428,7 @@ async fn the_pre_check_reports_every_rejected_definition_and_leaves_no_table() -
 /// Every definition is different, and the rejected one is listed last.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pre_check_finds_one_rejected_definition_among_many() -> Result<()> {
-    let count = 1000;
+    let count = std::env::var("RAFT_DM_TABLES").map_or(Ok(1000), |count| count.parse::<u32>())?;
     let mut scene = between(pairs::MARIADB_TO_80).await?;
     let create = format!(
         "FOR n IN 1..{count} DO EXECUTE IMMEDIATE CONCAT('CREATE TABLE shop.t', n, ' (id INT PRIMARY KEY, v VARCHAR(', n, '))'); END FOR"
@@ -438,8 +438,10 @@ async fn the_pre_check_finds_one_rejected_definition_among_many() -> Result<()> 
         .run(&["CREATE DATABASE shop", &create, "CREATE TABLE shop.z (a TEXT, UNIQUE KEY (a))"])
         .await?;
     scene.load_first();
+    let started = std::time::Instant::now();
     let failures: Vec<_> =
         checked(&scene).await?.items.into_iter().filter(|item| item.state == "failure").collect();
+    println!("the pre-check of {count} tables took {:.1?}", started.elapsed());
     assert!(
         matches!(failures.as_slice(), [only] if only.message.contains("`shop`.`z`: Error 1170")),
         "{failures:?}"

@@ -145,6 +145,10 @@ async fn run(
         }
         report.decided += group.tables.len();
     }
+    // The trial closes the channel after it has removed a meta schema that it created. The task must not start before.
+    if let Ok(Some(Err(failure))) = timeout_at(end + LAST_REQUEST, verdicts.recv()).await {
+        return Err(failure);
+    }
     Ok(())
 }
 

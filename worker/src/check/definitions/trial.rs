@@ -6,7 +6,7 @@ use dm_proto::{
     config::SubtaskConfig,
     error::{Code, Scope},
 };
-use dm_schema::{SqlMode, TableName, ddl, lex::tokenize, quote_identifier};
+use dm_schema::{SqlMode, TableName, ddl, lex::tokenize, quote_identifier, quote_string};
 use dm_target::{DdlTracking, Profile, session_statements};
 use mysql_async::{Conn, Error, ServerError};
 use tokio::{sync::mpsc, time::Instant};
@@ -26,6 +26,7 @@ const BATCH_BYTES: usize = 128 << 10;
 /// After this time a trial closes its connection to a target that hangs.
 const ABANDON_AFTER: Duration = Duration::from_secs(120);
 const UNKNOWN_DATABASE: u16 = 1049;
+const GUARD_FAILED: u16 = 1242;
 /// Errors that say nothing about a definition: no access to the meta schema, or a concurrent check of the same subtask.
 const UNRELATED_ERRORS: [u16; 4] = [1044, UNKNOWN_DATABASE, 1050, 1142];
 
@@ -58,7 +59,16 @@ pub fn start(
     ];
     // Each DDL job of TiDB takes about a second.
     let batch = if profile.ddl == DdlTracking::Jobs { 1 } else { BATCH };
-    let trial = Trial { scratch: scratch_table(subtask), session: session.concat(), batch, verdicts };
+    let other_tables = format!(
+        "(SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND (LEFT(TABLE_NAME, 6) <> 'trial_' OR CHAR_LENGTH(TABLE_NAME) <> 22))",
+        quote_string(&subtask.meta_schema)
+    );
+    let drop_schema = [
+        profile.guard.text(&[(&other_tables, 0)]),
+        format!("DROP DATABASE IF EXISTS {}", quote_identifier(&subtask.meta_schema)),
+    ];
+    let trial =
+        Trial { scratch: scratch_table(subtask), session: session.concat(), drop_schema, batch, verdicts };
     let subtask = subtask.clone();
     let work = async move {
         let failure = match tokio::time::timeout(ABANDON_AFTER, trial.run(&subtask, &candidates)).await {
@@ -77,6 +87,8 @@ pub fn start(
 struct Trial {
     scratch: TableName,
     session: Vec<String>,
+    /// Drops the meta schema, unless a task has begun to use it: then the first statement fails.
+    drop_schema: [String; 2],
     batch: usize,
     verdicts: mpsc::Sender<Verdict>,
 }
@@ -94,7 +106,7 @@ impl Trial {
 
     async fn try_all(&self, conn: &mut Conn, mut left: &[Candidate]) -> Result<(), Error> {
         let drop_table = format!("DROP TABLE IF EXISTS {}", self.scratch.quoted());
-        self.prepare(conn, &drop_table).await?;
+        let mut created_schema = self.prepare(conn, &drop_table).await?;
         while left.first().is_some_and(|next| Instant::now() < next.until) && !self.verdicts.is_closed() {
             let (mut statements, mut bytes) = (Vec::new(), 0);
             for candidate in left.iter().take(self.batch) {
@@ -107,6 +119,11 @@ impl Trial {
             for replies in until_refused(conn, &statements).await?.chunks(2) {
                 let verdict = match replies {
                     [Err(error)] if is_rejection(error) => Some(error.clone()),
+                    // The check of another source has ended, and has dropped the schema that it had created.
+                    [.., Err(error)] if error.code == UNKNOWN_DATABASE => {
+                        created_schema |= self.prepare(conn, &drop_table).await?;
+                        break;
+                    }
                     [.., Err(error)] => return Err(Error::Server(error.clone())),
                     _ => None,
                 };
@@ -115,21 +132,28 @@ impl Trial {
                 let _ = self.verdicts.send(Ok(verdict)).await;
             }
         }
+        // Once the check has ended, the task may be creating its tables in the schema.
+        if created_schema && !self.verdicts.is_closed() {
+            match until_refused(conn, &self.drop_schema).await?.pop() {
+                Some(Err(error)) if error.code != GUARD_FAILED => return Err(Error::Server(error)),
+                _ => {}
+            }
+        }
         Ok(())
     }
 
-    /// Sets up the load's session, and creates the meta schema if it is missing. The schema stays: another task may begin
-    /// to use it at any time.
-    async fn prepare(&self, conn: &mut Conn, drop_table: &str) -> Result<(), Error> {
+    /// Sets up the load's session. Returns whether the meta schema was missing, and had to be created.
+    async fn prepare(&self, conn: &mut Conn, drop_table: &str) -> Result<bool, Error> {
         let schema = quote_identifier(&self.scratch.schema);
         let statements =
             [self.session.as_slice(), &[format!("USE {schema}"), drop_table.to_owned()]].concat();
         let mut replies = until_refused(conn, &statements).await?;
         // Not unconditionally: even with IF NOT EXISTS, MySQL waits for the open transactions in the database.
-        if matches!(replies.last(), Some(Err(error)) if error.code == UNKNOWN_DATABASE) {
+        let is_missing = matches!(replies.last(), Some(Err(error)) if error.code == UNKNOWN_DATABASE);
+        if is_missing {
             replies = until_refused(conn, &[format!("CREATE DATABASE IF NOT EXISTS {schema}")]).await?;
         }
-        replies.pop().transpose().map(drop).map_err(Error::Server)
+        replies.pop().transpose().map(|_| is_missing).map_err(Error::Server)
     }
 }
 
