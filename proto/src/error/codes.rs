@@ -560,7 +560,7 @@ codes! {
         "Please route the tables to another database or server, or stop the task that replicates in the opposite direction.";
     DdlContext 51101 "sync-unit" Downstream High NeedsPerson,
         "A DDL statement would give another result on the target than it gave on the source. It was not executed.",
-        "Please give the target an equivalent statement with `binlog replace`.";
+        "Please replace the statement with one that gives the same result on the target.";
     TargetAutomation 51102 "task-check" Downstream High NeedsPerson,
         "A trigger or an enabled event on the target would change migrated rows.",
         "Please drop the trigger or disable the event on the target, and create or enable it after the migration.";
