@@ -206,7 +206,7 @@ fn selected_number(text: &[u8]) -> Option<u64> {
 fn inet6_text(bytes: [u8; 16]) -> String {
     let groups = Ipv6Addr::from(bytes).segments();
     let zeros = |start: usize| groups[start..].iter().take_while(|group| **group == 0).count();
-    // Of equal maxima the last is returned, which is the first run here.
+    // `max_by_key` returns the last of equal maxima, which is the first run here.
     let start = (0..groups.len()).rev().max_by_key(|start| zeros(*start)).unwrap_or(0);
     let hex = |groups: &[u16]| groups.iter().map(|group| format!("{group:x}")).collect::<Vec<_>>().join(":");
     let ipv4 = Ipv4Addr::new(bytes[12], bytes[13], bytes[14], bytes[15]);

@@ -115,7 +115,7 @@ impl RowWriter {
             out.text.extend_from_slice(statement);
             out.end();
         }
-        // Of several rows a CASE sets the value. Its warnings are others, and it may turn a JSON value into text.
+        // A multi-row UPDATE sets values with CASE, which warns differently and can turn a JSON value into text.
         let needs_plain_update = kind == RowKind::Update && (needs.has_zeros() || has_expression);
         // `CASE WHEN key THEN value` for each column.
         let repeated = if kind == RowKind::Update { values_written * (key_bytes + 12) } else { 0 };
@@ -248,7 +248,7 @@ impl RowWriter {
             and = true;
             out.extend_from_slice(condition.as_bytes());
         }
-        // Of several rows with equal JSON values, the one with the same text is meant. Such a change is never merged.
+        // Prefer the row with the same JSON text among rows with equal values. Such a change is never merged.
         out.extend_from_slice(&preferred);
         Ok(())
     }
