@@ -112,6 +112,10 @@ pub(super) fn write(
         "lock-wait-timeout=60".to_owned(),
         "max-allowed-packet=64M".to_owned(),
         "innodb-buffer-pool-size=96M".to_owned(),
+        // A server zeroes these buffers at its start, and MariaDB's defaults add up to 256 MiB.
+        "innodb-log-buffer-size=16M".to_owned(),
+        "key-buffer-size=8M".to_owned(),
+        "loose-aria-pagecache-buffer-size=8M".to_owned(),
         "performance-schema=OFF".to_owned(),
         "secure-file-priv=".to_owned(),
     ];
@@ -124,7 +128,8 @@ pub(super) fn write(
     lines.extend(storage_options(server));
     lines.extend(installation.path_options());
     if flavor == Flavor::MySql {
-        lines.extend(lines_of("loose-mysqlx=0 log-error-verbosity=3"));
+        // The redo log's own threads wait by spinning, which only takes time from the other servers on the machine.
+        lines.extend(lines_of("loose-mysqlx=0 log-error-verbosity=3 loose-innodb-log-writer-threads=OFF"));
     }
     if options.binlog {
         lines.extend(lines_of("log-bin=binlog binlog-format=ROW binlog-row-image=FULL"));
