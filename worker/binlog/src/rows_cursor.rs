@@ -14,6 +14,8 @@ pub struct ColumnHint {
     pub unsigned: bool,
     /// Fraction digits of a temporal column in the form before MySQL 5.6.
     pub old_temporal_decimals: u8,
+    /// The server has added the column for its own use. Rows end before the first such column.
+    pub hidden: bool,
 }
 
 /// One changed row: values by column, `None` for a column that is not in the image.
@@ -30,6 +32,8 @@ pub struct Row<'r> {
 pub struct RowCursor<'r> {
     reader: Reader<'r>,
     plan: Vec<ColumnPlan>,
+    /// The number of columns before the first hidden one.
+    visible: usize,
     before: Option<&'r ColumnSet>,
     after: Option<&'r ColumnSet>,
     /// After images may hold parts of values only.
@@ -68,7 +72,9 @@ impl<'r> RowCursor<'r> {
         // With minimal images MySQL logs `INSERT INTO t () VALUES ()` without any column. It rejects a statement that
         // would add a second row of this kind to the event.
         let empty_row = reader.is_empty() && before.is_none() && after.is_some_and(|set| set.present() == 0);
-        Self { reader, plan, before, after, partial, empty_row, row, error }
+        let visible =
+            hints.iter().position(|hint| hint.hidden).unwrap_or(usize::MAX).min(table.columns.len());
+        Self { reader, plan, visible, before, after, partial, empty_row, row, error }
     }
 
     /// The next row; `None` after the last. After an error the cursor is of no more use.
@@ -77,7 +83,7 @@ impl<'r> RowCursor<'r> {
             return Err(error.clone());
         }
         if std::mem::take(&mut self.empty_row) {
-            self.row.after = Some(vec![None; self.plan.len()]);
+            self.row.after = Some(vec![None; self.visible]);
             return Ok(Some(&self.row));
         }
         if self.reader.is_empty() {
@@ -98,6 +104,9 @@ impl<'r> RowCursor<'r> {
         if self.reader.offset() == at {
             // No column in any image: the row takes no bytes, so what is left cannot be rows.
             return Err(DecodeError::invalid(at, "row image: bytes behind rows without columns"));
+        }
+        for image in [&mut self.row.before, &mut self.row.after].into_iter().flatten() {
+            image.truncate(self.visible);
         }
         Ok(Some(&self.row))
     }

@@ -32,6 +32,10 @@ const ISOLATION: Suitable = OneOf(&["REPEATABLE-READ", "READ-COMMITTED"]);
 
 /// The session variables of MySQL, MariaDB and TiDB that can change a result. The callers of [`open`] set the time
 /// zone, `sql_mode` and the key checks, because reading and writing sessions need different values.
+///
+/// `default_week_format`, `div_precision_increment` and `lc_time_names` must not be pinned. A server binds them to the
+/// generated columns of a table when a session opens it, and then gives the open table to other sessions. A session with
+/// values of its own would change what the application writes to the source.
 const PINNED: &[(&str, Suitable)] = &[
     // Transactions.
     ("autocommit", ON),
@@ -50,10 +54,7 @@ const PINNED: &[(&str, Suitable)] = &[
     // The results of functions in filters, defaults and generated columns.
     ("block_encryption_mode", OneOf(&["aes-128-ecb"])),
     ("default_regex_flags", OneOf(&[""])),
-    ("default_week_format", OneOf(&["0"])),
-    ("div_precision_increment", OneOf(&["4"])),
     ("group_concat_max_len", AtLeast(1024)),
-    ("lc_time_names", OneOf(&["en_US"])),
     // A rounded value causes only a note, and the guards of the target protocol count notes.
     ("sql_notes", ON),
     ("note_verbosity", OneOf(&["basic,explain", "basic", "basic,unusable_keys,explain"])),

@@ -54,9 +54,10 @@ pub use quote::{quote_identifier, quote_string};
 #[cfg(feature = "broken")]
 pub use row::BrokenTokens;
 pub use row::{
-    Expect, Fit, Incomparable, LineWriter, LoadWriter, Misfit, Pieces, ROW_ITSELF, RowChange, RowComparer,
-    RowFinder, RowImage, RowKind, RowNeeds, RowPieces, RowWriter, RowWriterOptions, TableTokenReason, Terms,
-    TokenMode, WriteError, extract_misfits, misfits, narrower,
+    CheckStatement, CheckedRow, Expect, Fit, Incomparable, LineWriter, LoadWriter, Misfit, Pieces,
+    ROW_ITSELF, RowChange, RowComparer, RowFinder, RowImage, RowKind, RowNeeds, RowPieces, RowWriter,
+    RowWriterOptions, TableTokenReason, Terms, TokenMode, WriteError, extract_misfits,
+    has_unchecked_generated_columns, misfits, narrower,
 };
 pub use sql_mode::SqlMode;
 pub use transcode::Transcoder;

@@ -8,8 +8,8 @@ use dm_proto::{
     error::{Code, Scope},
 };
 use dm_schema::{
-    SqlMode, TableDefaults, TableModel, TableName, TypeKind, becomes_innodb, extract_misfits, misfits,
-    narrower, shown,
+    SqlMode, TableDefaults, TableModel, TableName, TypeKind, becomes_innodb, extract_misfits,
+    has_unchecked_generated_columns, misfits, narrower, shown,
 };
 use dm_target::Profile;
 use mysql_async::{Conn, Row};
@@ -70,6 +70,7 @@ async fn compare(
         version => Server::of(version),
     };
     let from = Server::look(source, Scope::Upstream).await?.flavor;
+    let mut unchecked = Vec::new();
     let (mut bad, mut lost, mut keyless) = (Vec::new(), Vec::new(), Vec::new());
     let mut narrow = Vec::new();
     let (mut plain, mut counted, mut joined) = (Vec::new(), Vec::new(), Vec::new());
@@ -93,6 +94,9 @@ async fn compare(
         }
         if model.identity_key().is_none() {
             keyless.push(name.to_string());
+        }
+        if has_unchecked_generated_columns(&model) {
+            unchecked.push(name.to_string());
         }
         if let Some(engine) = model.engine.as_deref().filter(|engine| becomes_innodb(engine)) {
             plain.push(format!("{name} ({engine})"));
@@ -134,6 +138,17 @@ async fn compare(
             "table_keys",
             format!("tables without a primary key, or a unique one of NOT NULL columns: {tables}"),
             "Nothing is lost or comes twice, but changes of such a table are applied one after another: please give large ones a key.",
+        );
+    }
+    if !unchecked.is_empty() {
+        items.warn(
+            "table_keys",
+            format!(
+                "the target computes the stored generated columns of these tables, and without a key of ordinary columns the \
+                 worker cannot compare the values with the source's: {}",
+                lines(&unchecked)
+            ),
+            "Please add a primary key on the source, or create the tables on the target with ordinary columns in their place.",
         );
     }
     if !plain.is_empty() {

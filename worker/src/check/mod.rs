@@ -70,7 +70,7 @@ async fn check(request: &CheckRequest, found: &CheckedTarget, items: &mut Items)
         }
     };
     let (subtask, others) = subtask.unzip();
-    let mut checked = source::check(&source, subtask.as_ref(), items).await;
+    let (mut checked, identity) = source::check(&source, subtask.as_ref(), items).await.unzip();
     let Some(subtask) = subtask else {
         if !source.relay.enable {
             items.only_warn(
@@ -102,8 +102,10 @@ async fn check(request: &CheckRequest, found: &CheckedTarget, items: &mut Items)
         let readable = check_stored_format(&mut conn, &subtask, &subtask.source_id).await;
         Some((conn, has_checkpoint, readable))
     };
-    let (session, profile) =
-        (session::check(&subtask, &mut of_session), profile::check(&subtask, &mut of_profile));
+    let (session, profile) = (
+        session::check(&subtask, identity.as_ref(), &mut of_session),
+        profile::check(&subtask, &mut of_profile),
+    );
     let reached = async { of_server.await.ok_or(()) };
     let beside = async { Ok(tokio::join!(session, Box::pin(profile)).1) };
     // A target that can't be reached is told once, and at once.

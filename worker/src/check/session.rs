@@ -5,6 +5,7 @@ use dm_proto::{
     config::SubtaskConfig,
     error::{Code, Scope},
 };
+use dm_schema::quote_string;
 use dm_target::session_statements;
 
 use super::Items;
@@ -12,20 +13,27 @@ use crate::{
     context::{foreign_key_checks, target_address},
     database,
     failure::{Failure, from_mysql},
+    upstream::SourceIdentity,
 };
 
 const ITEM: &str = "target_session";
+/// The variables that generated columns depend on and that no session can set for itself alone, see [`dm_dial::open`].
+const EXPRESSION_VARIABLES: [&str; 3] = ["default_week_format", "div_precision_increment", "lc_time_names"];
 
 /// Uses a connection of its own, so that the settings do not affect other checks.
-pub async fn check(subtask: &SubtaskConfig, items: &mut Items) {
-    match set(subtask, items).await {
+pub async fn check(subtask: &SubtaskConfig, source: Option<&SourceIdentity>, items: &mut Items) {
+    match set(subtask, source, items).await {
         Ok(refused) if refused.is_empty() => items.pass(ITEM),
         Ok(refused) => refused.iter().for_each(|failure| items.fail(ITEM, failure)),
         Err(failure) => items.fail(ITEM, &failure),
     }
 }
 
-async fn set(subtask: &SubtaskConfig, items: &mut Items) -> Result<Vec<Failure>, Failure> {
+async fn set(
+    subtask: &SubtaskConfig,
+    source: Option<&SourceIdentity>,
+    items: &mut Items,
+) -> Result<Vec<Failure>, Failure> {
     let failed = |error, doing: &str| from_mysql(&error, Scope::Downstream, format!("fail to {doing}"));
     // The deadline of the pre-check bounds these waits.
     let session = database::open_session(&subtask.target).await;
@@ -37,6 +45,12 @@ async fn set(subtask: &SubtaskConfig, items: &mut Items) -> Result<Vec<Failure>,
         for variable in &unpinned {
             warn_of(variable, &String::from_utf8_lossy(&account), items);
         }
+    }
+    let names = EXPRESSION_VARIABLES.map(quote_string).join(", ");
+    let globals =
+        conn.query::<(String, String), _>(format!("SHOW GLOBAL VARIABLES WHERE Variable_name IN ({names})"));
+    for (variable, value) in globals.await.map_err(|e| failed(e, "read the target's variables"))? {
+        warn_of_difference(&variable, source.map_or("", |source| source.variable(&variable)), &value, items);
     }
     let mut refused = Vec::new();
     for statement in session_statements(&target_address(subtask), foreign_key_checks(subtask)) {
@@ -57,13 +71,29 @@ async fn set(subtask: &SubtaskConfig, items: &mut Items) -> Result<Vec<Failure>,
     Ok(refused)
 }
 
+fn warn_of_difference(variable: &str, on_source: &str, on_target: &str, items: &mut Items) {
+    if on_source.is_empty() || on_source == on_target {
+        return;
+    }
+    let literal =
+        if on_source.parse::<u32>().is_ok() { on_source.to_owned() } else { quote_string(on_source) };
+    items.warn(
+        ITEM,
+        format!(
+            "{variable} is {on_source} on the source and {on_target} on the target, so generated columns and defaults that \
+             depend on the variable get different values"
+        ),
+        format!("Please execute `SET GLOBAL {variable} = {literal};` on the target."),
+    );
+}
+
 /// The variables that need a privilege only affect DDL, and a task whose tables they do not affect runs correctly.
 fn warn_of(unpinned: &Unpinned, account: &str, items: &mut Items) {
     let Unpinned { variable, value, wanted, error } = unpinned;
     let mut advice = format!("Please execute `SET GLOBAL {variable} = {wanted};` on the target");
     if error.message.contains("SESSION_VARIABLES_ADMIN") {
         let (user, host) = account.rsplit_once('@').unwrap_or((account, "%"));
-        let [user, host] = [user, host].map(dm_schema::quote_string);
+        let [user, host] = [user, host].map(quote_string);
         advice += &format!(", or `GRANT SESSION_VARIABLES_ADMIN ON *.* TO {user}@{host};`");
     }
     let message = format!(

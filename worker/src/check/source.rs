@@ -20,7 +20,7 @@ pub async fn check(
     source: &SourceConfig,
     subtask: Option<&SubtaskConfig>,
     items: &mut Items,
-) -> Option<Conn> {
+) -> Option<(Conn, SourceIdentity)> {
     let mut conn = match upstream::connect(source).await {
         Ok(conn) => conn,
         Err(failure) => {
@@ -65,7 +65,7 @@ pub async fn check(
             );
         }
     }
-    Some(conn)
+    Some((conn, identity))
 }
 
 /// As a GRANT names it.

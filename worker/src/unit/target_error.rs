@@ -43,6 +43,7 @@ pub fn classify(error: &TargetError) -> Failure {
         TargetError::Refused1242 { .. } => (Code::PacketRefused, "the target refused a packet"),
         TargetError::RowsMissed { .. } => (Code::RowMissed, "a change did not match exactly one row"),
         TargetError::Warned { .. } => (Code::ValueTruncated, "a change does not fit into its row or columns"),
+        TargetError::CheckFailed { .. } => (Code::ValueNotRepresentable, "a row cannot be written unchanged"),
         TargetError::FenceNotHeld { .. }
         | TargetError::NotOneServer { .. }
         | TargetError::Unsupported { .. } => (Code::FenceUnsupported, "the target can't be fenced"),
@@ -93,7 +94,7 @@ pub fn classify(error: &TargetError) -> Failure {
              again once both of its tables are changed.",
         ),
         TargetError::Sql { code: CHECK_VIOLATED, message, .. } => failure.workaround(unenforced(message)),
-        TargetError::Unsupported { remedy, .. } => failure.workaround(remedy.clone()),
+        TargetError::Unsupported { remedy, .. } | TargetError::CheckFailed { remedy, .. } => failure.workaround(remedy.clone()),
         TargetError::DdlJob { id, state } if state == "paused" => failure.workaround(format!(
             "Please execute `ADMIN RESUME DDL JOBS {id}` at the target: the task goes on when the job has ended."
         )),

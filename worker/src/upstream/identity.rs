@@ -12,7 +12,8 @@ use crate::failure::{Failure, from_mysql};
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'server_id', 'server_uuid', \
      'server_uid', 'gtid_mode', 'gtid_strict_mode', 'gtid_executed', 'gtid_binlog_pos', 'gtid_domain_id', 'log_bin', \
      'binlog_format', 'binlog_storage_engine', 'binlog_row_image', 'binlog_row_value_options', 'explicit_defaults_for_timestamp', \
-     'lower_case_table_names', 'innodb_native_foreign_keys', 'old_mode', 'hostname', 'port')";
+     'lower_case_table_names', 'innodb_native_foreign_keys', 'old_mode', 'hostname', 'port', 'default_week_format', \
+     'div_precision_increment', 'lc_time_names')";
 
 /// Variables of the server that decide how it is read.
 #[derive(Debug, Clone, PartialEq, Eq)]

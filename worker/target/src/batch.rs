@@ -1,5 +1,7 @@
 //! One unit of work: a contiguous run of whole source transactions.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::txn::TxnId;
@@ -28,6 +30,15 @@ pub(crate) struct Statement {
     pub(crate) expected: Expected,
     /// The transactions whose changes it carries: first and last, as indices into [`Batch::txns`].
     pub(crate) txns: (usize, usize),
+}
+
+/// What it means if a statement from [`Batch::push_check`] matches a row.
+#[derive(Debug, Clone)]
+pub(crate) struct Check {
+    /// The index of the statement.
+    pub(crate) statement: usize,
+    pub(crate) finding: Arc<str>,
+    pub(crate) remedy: Arc<str>,
 }
 
 /// Which piece of a load chunk a batch carries.
@@ -65,6 +76,7 @@ pub struct Batch {
     pub txns: Vec<TxnId>,
     pub(crate) sql: Vec<u8>,
     pub(crate) statements: Vec<Statement>,
+    pub(crate) checks: Vec<Check>,
     /// What its `LOAD DATA LOCAL` reads, if it has one.
     pub(crate) lines: Bytes,
     /// A statement changes the session (`foreign_key_checks`), which a ROLLBACK does not undo.
@@ -99,6 +111,18 @@ impl Batch {
     pub fn push_statement(&mut self, sql: &[u8], expected: Option<u64>, strict: bool) {
         self.sql.extend_from_slice(sql);
         self.end_statement(Expected { rows: expected, strict, ..Expected::default() });
+    }
+
+    /// Adds a statement that verifies the rows of the previous statement, and runs in the same `sql_mode`. If it matches a
+    /// row, nothing of the batch is committed, and the error is [`crate::TargetError::CheckFailed`].
+    pub fn push_check(&mut self, sql: &[u8], finding: Arc<str>, remedy: Arc<str>) {
+        let (txns, non_strict) =
+            self.statements.last().map_or(((0, 0), false), |s| (s.txns, s.expected.non_strict));
+        self.checks.push(Check { statement: self.statements.len(), finding, remedy });
+        self.write_statement(txns, |out| {
+            out.extend_from_slice(sql);
+            Expected { rows: Some(0), strict: true, warnings: None, non_strict }
+        });
     }
 
     /// Adds a `LOAD DATA LOCAL` and the rows that it reads; a batch has one at most. The server only warns of a row or a value

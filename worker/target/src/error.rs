@@ -76,6 +76,16 @@ pub enum TargetError {
         /// The transaction or chunk that it belongs to.
         at: String,
     },
+    /// A statement from [`crate::Batch::push_check`] matched a row; nothing of the batch was committed.
+    #[error("{finding}; {at}")]
+    CheckFailed {
+        /// What is wrong.
+        finding: String,
+        /// What the user can do.
+        remedy: String,
+        /// The transaction or chunk that has the row.
+        at: String,
+    },
     /// A connection was lost or could not be opened.
     #[error("connection {connection} to the target lost: {message}")]
     Lost {
@@ -206,6 +216,7 @@ impl TargetError {
             | Self::MetaMissing { .. }
             | Self::RowsMissed { .. }
             | Self::Warned { .. }
+            | Self::CheckFailed { .. }
             | Self::Sql { .. }
             | Self::FenceNotHeld { .. }
             | Self::Unsupported { .. }
@@ -251,6 +262,12 @@ impl TargetError {
 
     /// Names what a refused statement belongs to.
     pub(crate) fn of_batch(mut self, batch: &crate::batch::Batch) -> Self {
+        if let Self::RowsMissed { statement, .. } = self
+            && let Some(check) = batch.checks.iter().find(|check| check.statement == statement)
+        {
+            let (finding, remedy) = (check.finding.to_string(), check.remedy.to_string());
+            return Self::CheckFailed { finding, remedy, at: batch.owner_of(statement) };
+        }
         if let Self::RowsMissed { statement, at, .. } | Self::Warned { statement, at, .. } = &mut self {
             *at = batch.owner_of(*statement);
         }

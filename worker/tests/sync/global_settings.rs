@@ -78,7 +78,7 @@ async fn migrates_with_awkward_settings((source, target): Pair) -> Result<()> {
         .source
         .run(&[
             "CREATE DATABASE shop CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
-            "CREATE TABLE shop.large (id INT PRIMARY KEY, kind INT, third DECIMAL(20,4) AS (kind / 3) STORED, KEY (kind))",
+            "CREATE TABLE shop.large (id INT PRIMARY KEY, kind INT, KEY (kind))",
             &format!("INSERT INTO shop.large (id, kind) VALUES {numbers}"),
             "CREATE TABLE shop.child (id INT PRIMARY KEY, kind INT, FOREIGN KEY (kind) REFERENCES shop.large (kind))",
             "CREATE TABLE shop.keyless (v INT, `order` CHAR(4))",

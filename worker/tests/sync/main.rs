@@ -30,6 +30,7 @@ mod fidelity;
 mod first_version;
 mod first_version_files;
 mod follow;
+mod generated_columns;
 mod global_settings;
 mod history;
 mod history_ddl;

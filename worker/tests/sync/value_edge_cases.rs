@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Starts a source, and MySQL behind the stand-in for TiDB as the target.
-async fn into_tidb(source: Server, more: &[Switch]) -> Result<(Scene, StandIn)> {
+pub async fn into_tidb(source: Server, more: &[Switch]) -> Result<(Scene, StandIn)> {
     let mut scene = Scene::start(source, Server::MySql80, true).await?;
     scene.target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
     let tidb = StandIn::start(scene.target.port(), &[&Switch::tidb_8()[..], more].concat()).await?;
@@ -19,7 +19,7 @@ async fn into_tidb(source: Server, more: &[Switch]) -> Result<(Scene, StandIn)> 
     Ok((scene, tidb))
 }
 
-async fn assert_same(scene: &Scene, query: &str) -> Result<()> {
+pub async fn assert_same(scene: &Scene, query: &str) -> Result<()> {
     same(scene, query, query).await
 }
 
@@ -50,18 +50,18 @@ async fn a_task_waits_for_a_tiproxy_without_a_backend() -> Result<()> {
 }
 
 /// Runs statements in one session that can send supplementary characters.
-async fn run(database: &dm_tests::Database, statements: &[&str]) -> Result<()> {
+pub async fn run(database: &dm_tests::Database, statements: &[&str]) -> Result<()> {
     database.run(&[&["SET NAMES utf8mb4"], statements].concat()).await
 }
 
 /// Waits until the task has paused, and returns the code and the text of its error.
-async fn stopped(leader: &Leader) -> Result<(i32, String)> {
+pub async fn stopped(leader: &Leader) -> Result<(i32, String)> {
     let report =
         leader.until("an error", CAUGHT_UP, |s| s.stage() == Stage::Paused && !s.errors.is_empty()).await?;
     Ok((report.errors[0].code, format!("{:?}", report.errors[0])))
 }
 
-async fn started(scene: &Scene) -> Result<Leader> {
+pub async fn started(scene: &Scene) -> Result<Leader> {
     let leader = scene.leader(1).await?;
     leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
     Ok(leader)
@@ -440,81 +440,6 @@ async fn a_cutover_gtid_is_reached_after_a_validation_with_a_start_time() -> Res
         leader.change(|s| s.validation = Some(validation)).await?;
         compared(&scene, &leader).await?;
         leader.until("the cutover is reached", CAUGHT_UP, |s| seen(s).cutover_gtid.is_empty()).await?;
-    }
-    Ok(())
-}
-
-/// `simple` is evaluated by the worker, `mixed` by the servers.
-const GENERATED_TABLES: [&str; 3] = [
-    "CREATE DATABASE d",
-    "CREATE TABLE d.simple (id INT, ts TIMESTAMP NULL, n INT, d DATE AS (DATE(ts)) STORED, h INT AS (HOUR(ts)) STORED)",
-    "CREATE TABLE d.mixed (id INT PRIMARY KEY, ts TIMESTAMP(3) NULL, n INT, s VARCHAR(9) CHARSET latin1 DEFAULT 'é', \
-     hour INT AS (HOUR(ts)) VIRTUAL, label VARCHAR(40) AS (CONCAT(s, hour, ':', MINUTE(ts), '/', n)) STORED, \
-     day DATE AS (ts + INTERVAL 1 DAY) STORED) CHARSET utf8mb4",
-];
-
-/// Writes rows with ids from `first` in sessions with several time zones.
-async fn write_in_zones(scene: &Scene, first: usize) -> Result<()> {
-    for (id, zone) in (first..).step_by(3).zip(["+02:00", "+00:00", "-05:00", "+05:45"]) {
-        let values = format!(
-            "({id}, '2025-07-01 00:30:00', 0), ({id} + 1, '2025-12-31 23:50:01', 0), ({id} + 2, NULL, 0)"
-        );
-        let [simple, mixed] =
-            ["simple", "mixed"].map(|table| format!("INSERT INTO d.{table} (id, ts, n) VALUES {values}"));
-        run(&scene.source, &["SET sql_mode = ''", &format!("SET time_zone = '{zone}'"), &simple, &mixed])
-            .await?;
-    }
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn stored_generated_columns_keep_the_values_of_the_time_zone_that_wrote_them() -> Result<()> {
-    for (source, target) in [pairs::MYSQL_57_TO_80, pairs::MARIADB_TO_MARIADB, pairs::MYSQL_80_TO_57] {
-        let mut scene = Scene::start(source, target, true).await?;
-        run(&scene.source, &GENERATED_TABLES).await?;
-        write_in_zones(&scene, 0).await?;
-        scene.load_first();
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        write_in_zones(&scene, 100).await?;
-        for table in ["simple", "mixed"] {
-            let update = format!("UPDATE d.{table} SET n = n + 1, ts = ts + INTERVAL 0 DAY WHERE id % 2 = 0");
-            let delete = format!("DELETE FROM d.{table} WHERE id IN (1, 101)");
-            scene.source.run(&["SET sql_mode = '', time_zone = '+09:00'", &update, &delete]).await?;
-        }
-        scene.caught_up().await?;
-        assert_same(&scene, "SELECT id, UNIX_TIMESTAMP(ts), n, d, h FROM d.simple").await?;
-        assert_same(&scene, "SELECT id, UNIX_TIMESTAMP(ts), n, HEX(label), day FROM d.mixed").await?;
-    }
-    Ok(())
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_generated_value_that_no_time_zone_gives_stops_the_task_before_the_row() -> Result<()> {
-    let mut scene = Scene::start(Server::MariaDb, Server::MariaDb, true).await?;
-    let create = |table| {
-        format!(
-            "CREATE TABLE d.{table} (id INT PRIMARY KEY, ts TIMESTAMP NULL, m INT AS (MINUTE(ts)) STORED)"
-        )
-    };
-    let insert = |table| format!("INSERT INTO d.{table} (id, ts) VALUES (42, '2025-07-01 00:30:00')");
-    let zone = "SET time_zone = '+00:07'";
-    scene
-        .source
-        .run(&["CREATE DATABASE d", &create("loaded"), &create("streamed"), zone, &insert("loaded")])
-        .await?;
-    scene.load_first();
-    let leader = started(&scene).await?;
-    for (table, row) in [("loaded", "id = 42"), ("streamed", "`id`=42")] {
-        let (code, error) = stopped(&leader).await?;
-        assert!(code == 51107 && error.contains(&format!("`d`.`{table}`")) && error.contains(row), "{error}");
-        scene.target.run(&[&format!("ALTER TABLE d.{table} MODIFY m INT")]).await?;
-        scene.resume(&leader).await?;
-        leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync" && s.stage() == Stage::Running).await?;
-        scene.caught_up().await?;
-        assert_same(&scene, &format!("SELECT id, UNIX_TIMESTAMP(ts), m FROM d.{table}")).await?;
-        if table == "loaded" {
-            scene.source.run(&[zone, &insert("streamed")]).await?;
-        }
     }
     Ok(())
 }

@@ -186,7 +186,7 @@ async fn every_type(flavor: Flavor, metadata: &str) {
         let mut stream = Stream::open(&db, start).await.unwrap();
         stream.hints = std::iter::once(false)
             .chain(COLUMNS.iter().map(|c| c.1))
-            .map(|unsigned| ColumnHint { unsigned, old_temporal_decimals: 0 })
+            .map(|unsigned| ColumnHint { unsigned, ..ColumnHint::default() })
             .collect();
         let changes = stream.until("done_1").await.unwrap();
         let kinds = |k| changes.iter().filter(|c| c.kind == k).count();
@@ -320,7 +320,7 @@ async fn what_only_mariadb_has() {
     let mut stream = Stream::open(&db, start).await.unwrap();
     stream.hints = std::iter::once(0)
         .chain(decimals)
-        .map(|d| ColumnHint { unsigned: false, old_temporal_decimals: d })
+        .map(|d| ColumnHint { old_temporal_decimals: d, ..ColumnHint::default() })
         .collect();
     let changes = stream.until("done_1").await.unwrap();
     assert_eq!(changes.len(), 2);

@@ -138,8 +138,8 @@ fn alter_column(edits: &mut Edits<'_, '_>, servers: &Servers, table: &Table<'_, 
     let Some(column) = table.outline.column(&table.text, &edits.name(verb - 1)) else { return };
     let class = TypeClass::of(&table.text, column);
     let is_timestamp = table.text.is(column.name + 1, &["TIMESTAMP"]);
-    if servers.is_to_mysql() && column.is_generated(&table.text) {
-        // MariaDB ignores the clause.
+    if column.is_generated(&table.text) {
+        // MariaDB and MySQL 5.7 ignore the clause, and MySQL 8 rejects it.
         edits.remove(range);
     } else if edits.is(verb, &["SET", "DEFAULT"]) && verb + 2 < range.end {
         defaults::in_set_default(edits, servers, class, verb + 2..range.end);

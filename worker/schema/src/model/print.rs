@@ -39,6 +39,13 @@ impl TableModel {
     }
 }
 
+impl Column {
+    /// The column as in CREATE TABLE, without its comment.
+    pub(crate) fn definition(&self) -> String {
+        column(self)
+    }
+}
+
 fn column(column: &Column) -> String {
     let mut text = format!("{} {}", quote_identifier(&column.name), type_of(column));
     column.push_charset(&mut text);

@@ -4,17 +4,24 @@ use dm_binlog::{ColumnHint, ColumnMeta, ColumnType as BinlogType, TableMap};
 
 use super::column::Column;
 use super::error::ModelError;
+use super::key::KeyPart;
 use super::string_size::may_be_text;
 use super::table::TableModel;
 use super::types::TypeKind;
 use crate::charset::{char_bytes, is_wide};
+
+const MAX_INNODB_KEY_BYTES: u64 = 3072;
+const MAX_MYISAM_KEY_BYTES: u64 = 1000;
 
 impl TableModel {
     /// Compares the model with a TABLE_MAP: number of columns, their types and NULL bits, and, where the source logs
     /// them, signs and names. A difference means that rows would be read with a guessed definition.
     pub fn verify_against(&self, map: &TableMap) -> Result<(), ModelError> {
         let mismatch = |what: String| Err(ModelError::Mismatch { table: self.table_text(), what });
-        if map.columns.len() != self.columns.len() {
+        let hashes = map.columns.get(self.columns.len()..).unwrap_or_default();
+        let has_hashes =
+            hashes.len() == self.hash_columns() && hashes.iter().all(|c| c.kind == BinlogType::LongLong);
+        if map.columns.len() < self.columns.len() || !(hashes.is_empty() || has_hashes) {
             return mismatch(format!("{} columns, known are {}", map.columns.len(), self.columns.len()));
         }
         for (i, (column, meta)) in self.columns.iter().zip(&map.columns).enumerate() {
@@ -37,8 +44,37 @@ impl TableModel {
                     .and_then(|n| u8::try_from(n).ok())
                     .filter(|n| *n <= 6)
                     .unwrap_or(0),
+                hidden: false,
             })
+            .chain(std::iter::repeat_n(
+                ColumnHint { hidden: true, ..ColumnHint::default() },
+                self.hash_columns(),
+            ))
             .collect()
+    }
+
+    /// Counts the unique keys that are too long for a B-tree. MariaDB enforces each with a hidden BIGINT column after the
+    /// last visible one, which only the binlog shows. Other servers reject such keys.
+    fn hash_columns(&self) -> usize {
+        let limit = match &self.engine {
+            Some(engine) if engine.eq_ignore_ascii_case("MyISAM") => MAX_MYISAM_KEY_BYTES,
+            _ => MAX_INNODB_KEY_BYTES,
+        };
+        let part_bytes = |part: &KeyPart| {
+            let Some(column) = part.column.as_deref().and_then(|name| self.column(name)) else { return 0 };
+            let width = column.charset.as_deref().map_or(1, char_bytes);
+            match (part.prefix, column.ty.kind) {
+                (Some(prefix), _) => u64::from(prefix) * width,
+                (None, TypeKind::Char | TypeKind::VarChar | TypeKind::Binary | TypeKind::VarBinary) => {
+                    u64::from(column.ty.length.unwrap_or(1)) * width
+                }
+                (None, kind) if kind.is_text() || kind.is_binary() || kind == TypeKind::Json => limit + 1,
+                // The smallest size. A key that is judged too short stops the task; no value is lost.
+                (None, _) => 1,
+            }
+        };
+        let unique = self.keys.iter().filter(|key| key.unique && !key.primary);
+        unique.filter(|key| key.parts.iter().map(part_bytes).sum::<u64>() > limit).count()
     }
 }
 

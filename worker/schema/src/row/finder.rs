@@ -119,7 +119,9 @@ impl RowFinder {
 
     /// Bits of the columns that an UPDATE changes. Those of another definition count for all.
     pub fn touched(&self, before: RowImage<'_, '_>, after: RowImage<'_, '_>) -> u64 {
-        if before.len() != after.len() || before.len() != self.hints.len() {
+        if before.len() != after.len()
+            || before.len() != self.hints.iter().filter(|hint| !hint.hidden).count()
+        {
             return !ROW_ITSELF;
         }
         let changed = before.iter().zip(after).enumerate().filter(|(_, (b, a))| !same(**b, **a));

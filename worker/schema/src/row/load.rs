@@ -3,6 +3,7 @@
 use super::coarse_keys::CoarseKeys;
 use super::error::WriteError;
 use super::extracted::extend;
+use super::generated_check::{CheckStatement, CheckedRow, GeneratedCheck};
 use super::lines::{LineWriter, check_row};
 use super::literal::{push_selected, shift};
 use super::own_times::OwnTimes;
@@ -32,8 +33,28 @@ pub struct LoadWriter {
     own_times: OwnTimes,
     coarse_keys: Option<CoarseKeys>,
     zone_search: Option<ZoneSearch>,
+    generated_check: Option<LoadCheck>,
     /// The literals of the columns that only the target has.
     added: Vec<Vec<u8>>,
+}
+
+/// The check of stored generated columns, with the places of its values in a selected row.
+#[derive(Debug, Clone)]
+struct LoadCheck {
+    check: GeneratedCheck,
+    /// Each column of the key, and its position among the written columns.
+    key: Vec<(ColumnPlan, usize)>,
+    /// The verified columns, which are selected after the written ones.
+    stored: Vec<ColumnPlan>,
+}
+
+impl LoadCheck {
+    fn new(check: GeneratedCheck, plans: &[ColumnPlan]) -> Self {
+        let written_before = |i: usize| plans[..i].iter().filter(|plan| !plan.generated).count();
+        let key = check.key.iter().map(|&i| (plans[i].clone(), written_before(i))).collect();
+        let stored = check.stored.iter().map(|&i| plans[i].clone()).collect();
+        Self { check, key, stored }
+    }
 }
 
 impl LoadWriter {
@@ -87,10 +108,12 @@ impl LoadWriter {
 
     /// The same rows for `LOAD DATA`; `None` for a table that takes none.
     pub fn lines(&self) -> Option<LineWriter> {
+        // The check of a whole LOAD DATA would not fit into a request.
         LineWriter::new(&self.target, &self.columns, &self.assigned)
+            .filter(|_| self.generated_check.is_none())
     }
 
-    /// Generated columns are neither read nor written.
+    /// Generated columns are not written.
     pub fn new(source: &TableModel, target: &TableModel) -> Result<Self, WriteError> {
         Self::with_extracted(source, target, &[])
     }
@@ -115,6 +138,8 @@ impl LoadWriter {
         }
         let strict_mode = StrictMode::of(&extended, target, &columns);
         let zone_search = ZoneSearch::of(source, target, source, &columns);
+        let generated_check =
+            GeneratedCheck::of(&extended, target).map(|check| LoadCheck::new(check, &columns));
         columns.retain(|p| !p.generated);
         let read = columns.len() - added.len();
         let select = columns.iter().take(read).map(select_expression).collect::<Vec<_>>().join(",");
@@ -137,6 +162,7 @@ impl LoadWriter {
             own_times,
             coarse_keys,
             zone_search,
+            generated_check,
             added: literals,
         })
     }
@@ -146,13 +172,44 @@ impl LoadWriter {
         &self.select
     }
 
-    /// Returns one more item for the select list if a stored generated column depends on the time zone. Its value is for
-    /// [`Self::take_offset`].
-    pub fn offset_item(&self) -> Option<String> {
-        self.zone_search.as_ref().map(ZoneSearch::offset_expression)
+    /// Returns further items for the select list of a table with stored generated columns, each after a comma. Their values
+    /// are for [`Self::take_offset`] and then [`Self::take_checked_row`].
+    pub fn generated_items(&self) -> String {
+        let stored = self.generated_check.iter().flat_map(|check| &check.stored).map(select_expression);
+        let offset = self.zone_search.as_ref().map(ZoneSearch::offset_expression);
+        stored.chain(offset).flat_map(|item| [",".to_owned(), item]).collect()
     }
 
-    /// Removes the value of [`Self::offset_item`] from a row, and returns the offset from UTC in which the row is written.
+    /// Removes the values of the stored generated columns from a row, and returns what [`Self::generated_check`] needs.
+    pub fn take_checked_row<B: AsRef<[u8]>>(
+        &self,
+        values: &mut Vec<Option<B>>,
+        offset: i16,
+    ) -> Result<Option<CheckedRow>, WriteError> {
+        let Some(check) = &self.generated_check else { return Ok(None) };
+        let stored = values.split_off(values.len().saturating_sub(check.stored.len()));
+        let mut row = CheckedRow::default();
+        for (plan, position) in &check.key {
+            match values.get(*position) {
+                Some(Some(text)) => row.push_selected_key(plan, text.as_ref(), offset),
+                // The target rejects the row.
+                Some(None) => return Ok(None),
+                None => row.push_literal_key(plan, &self.added[position - values.len()]),
+            }
+        }
+        for (plan, text) in check.stored.iter().zip(&stored) {
+            row.push_selected_value(plan, text.as_ref().map(AsRef::as_ref), offset)?;
+        }
+        Ok(Some(row))
+    }
+
+    /// Returns the statement that has to follow the INSERT of these rows if the table has stored generated columns.
+    pub fn generated_check(&self, rows: &[CheckedRow]) -> Option<CheckStatement> {
+        let check = &self.generated_check.as_ref().filter(|_| !rows.is_empty())?.check;
+        Some(check.statement(rows.iter().map(|row| (row.key.as_slice(), row.values.as_slice()))))
+    }
+
+    /// Removes the last of the [`Self::generated_items`] from a row, and returns the offset from UTC in which the row is written.
     pub fn take_offset<B: AsRef<[u8]>>(&self, values: &mut Vec<Option<B>>) -> Result<i16, WriteError> {
         let Some(search) = &self.zone_search else { return Ok(0) };
         let minutes =

@@ -41,6 +41,8 @@ pub struct RowPieces {
     pub(super) changes: usize,
     /// The first of the statements that have to run before it, and their number.
     pub(super) preparations: (usize, usize),
+    /// The key of the written row, followed by the piece that compares its stored generated columns.
+    pub(super) check: Option<usize>,
     /// It has to be a statement of its own.
     pub(super) alone: bool,
     /// It may have been carried out before.
@@ -129,6 +131,7 @@ impl RowPieces {
         self.changed += by;
         self.values += by;
         self.preparations.0 += by;
+        self.check = self.check.map(|piece| piece + by);
         self
     }
 
@@ -173,7 +176,7 @@ impl RowPieces {
             // The row is looked for as it was before both.
             (RowKind::Insert | RowKind::Update, RowKind::Update) if self.same_columns(next, pieces) => {
                 let bytes = self.bytes.max(next.bytes);
-                let both = Self { values: next.values, needs: next.needs, bytes, ..*self };
+                let both = Self { values: next.values, needs: next.needs, check: next.check, bytes, ..*self };
                 if pieces.get(self.changed) == pieces.get(next.changed) {
                     return Some(both);
                 }

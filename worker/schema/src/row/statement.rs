@@ -1,6 +1,7 @@
 //! Pieces of row changes put together to statements.
 
 use super::by_number::ByNumber;
+use super::generated_check::CheckStatement;
 use super::pieces::{Pieces, RowKind, RowPieces, has};
 use super::strict_mode::RowNeeds;
 use super::writer::{Expect, RowWriter};
@@ -56,6 +57,16 @@ impl RowWriter {
             [first, ..] => self.updates(out, pieces, changes, first),
         }
         expect
+    }
+
+    /// Returns the statement that has to follow [`Self::statement`] if the table has stored generated columns.
+    pub fn generated_check(&self, pieces: &Pieces, changes: &[RowPieces]) -> Option<CheckStatement> {
+        let check = self.generated_check.as_ref()?;
+        let rows = changes
+            .iter()
+            .filter_map(|change| change.check)
+            .map(|key| (pieces.get(key), pieces.get(key + 1)));
+        rows.clone().any(|(_, values)| !values.is_empty()).then(|| check.statement(rows))
     }
 
     /// Returns the statements that have to run before a change, with foreign key checks off. They may match any number

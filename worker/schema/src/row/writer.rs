@@ -9,6 +9,7 @@ use super::change::{RowChange, RowImage};
 use super::coarse_keys::CoarseKeys;
 use super::error::WriteError;
 use super::extracted::{Fixed, extend};
+use super::generated_check::GeneratedCheck;
 use super::own_times::OwnTimes;
 use super::pieces::Pieces;
 use super::plan::{ColumnPlan, plans};
@@ -70,6 +71,7 @@ pub struct RowWriter {
     pub(super) coarse_keys: Option<CoarseKeys>,
     pub(super) cascades: Option<Cascades>,
     pub(super) zone_search: Option<Arc<ZoneSearch>>,
+    pub(super) generated_check: Option<GeneratedCheck>,
     /// The offset from UTC, in minutes, of the session that has to run its statements.
     pub(super) offset: i16,
 }
@@ -111,6 +113,7 @@ impl RowWriter {
             coarse_keys: CoarseKeys::of(source, target, &columns),
             cascades: None,
             zone_search: ZoneSearch::of(source, target, target, &columns).map(Arc::new),
+            generated_check: GeneratedCheck::of(source, target),
             offset: 0,
             safe: SafeKeys::of(source, target),
             name: target.name.clone(),

@@ -115,6 +115,15 @@ impl RowWriter {
             out.text.extend_from_slice(statement);
             out.end();
         }
+        let checked = match (&self.generated_check, after) {
+            (Some(check), Some(after)) => check.logged_row(&self.columns, before, after)?,
+            _ => None,
+        };
+        let check = checked.as_ref().map(|_| out.next());
+        for piece in checked.iter().flat_map(|row| [&row.key, &row.values]) {
+            out.text.extend_from_slice(piece);
+            out.end();
+        }
         // A multi-row UPDATE sets values with CASE, which warns differently and can turn a JSON value into text.
         let needs_plain_update = kind == RowKind::Update && (needs.has_zeros() || has_expression);
         // `CASE WHEN key THEN value` for each column.
@@ -128,10 +137,15 @@ impl RowWriter {
             changed,
             changes,
             preparations,
+            check,
             alone: self.stands_alone(kind, before, after) || needs_plain_update || !statements.is_empty(),
             again,
             needs,
-            bytes: out.text.len() - begin + repeated + self.own_times.bytes() + 32,
+            bytes: out.text.len() - begin
+                + repeated
+                + self.own_times.bytes()
+                + checked.map_or(0, |row| row.bytes())
+                + 32,
         })
     }
 

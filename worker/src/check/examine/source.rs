@@ -28,7 +28,7 @@ pub async fn examine(
     // What it must be like depends on each task's mode and rules.
     for task in tasks.iter().map(Some).chain(tasks.is_empty().then_some(None)) {
         let (mut items, subtask) = (Items::default(), task.map(|(_, subtask)| subtask));
-        conn = source::check(config, subtask, &mut items).await;
+        conn = source::check(config, subtask, &mut items).await.map(|(conn, _)| conn);
         // The snapshot is taken, or none will be.
         items.list_mut().retain(|item| item.name != "dump_lock");
         found.add_items(items, subtask);

@@ -111,7 +111,7 @@ impl ChunkReader {
             "SELECT {}{}{} FROM {}{}{}",
             unhindered(self.flavor),
             copy.writers.plain.select_list(),
-            copy.writers.plain.offset_item().map(|item| format!(",{item}")).unwrap_or_default(),
+            copy.writers.plain.generated_items(),
             source.quoted(),
             chunk.condition,
             copy.filter(chunk),

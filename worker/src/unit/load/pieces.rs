@@ -1,7 +1,7 @@
 //! Rows of one chunk, cut into statements and pieces for the target.
 use bytes::Bytes;
 use dm_proto::error::{Code, Scope};
-use dm_schema::{LineWriter, LoadWriter, RowNeeds, WriteError};
+use dm_schema::{CheckedRow, LineWriter, LoadWriter, RowNeeds, WriteError};
 use dm_target::{Batch, ChunkMark};
 use mysql_async::Row;
 
@@ -13,6 +13,8 @@ use crate::failure::{Failure, Next};
 
 /// Larger statements are slower at the server, smaller ones cost more round trips through its parser.
 const STATEMENT_ROWS: u64 = 500;
+/// The check of stored generated columns compares each row with the keys of all rows of its statement.
+const MAX_CHECKED_ROWS: usize = 100;
 const STATEMENT_BYTES: usize = 256 << 10;
 /// Text of one piece; below half of the smallest `max_allowed_packet` that is in use. Each lane holds several, in copies.
 const PIECE_BYTES: usize = 256 << 10;
@@ -53,6 +55,9 @@ pub struct Pieces<'a> {
     statement_rows: u64,
     /// The offset from UTC, in minutes, in which the statement's rows are written.
     offset: i16,
+    /// The rows of the statement whose stored generated columns are verified, and the bytes that this takes.
+    checked: Vec<CheckedRow>,
+    checked_bytes: usize,
     /// What the rows of the statement, or of the lines, ask of the session.
     needs: RowNeeds,
     rows: u64,
@@ -84,6 +89,8 @@ impl<'a> Pieces<'a> {
             statement: Vec::new(),
             statement_rows: 0,
             offset: 0,
+            checked: Vec::new(),
+            checked_bytes: 0,
             needs: RowNeeds::default(),
             rows: 0,
             bytes: 0,
@@ -99,6 +106,9 @@ impl<'a> Pieces<'a> {
     pub fn push(&mut self, row: &Row) -> Result<Option<(Batch, u64, u64)>, Failure> {
         let mut values = text_values(row, &self.table.source)?;
         let offset = self.writer.take_offset(&mut values).map_err(|e| self.unwritable(&values, &e))?;
+        let checked =
+            self.writer.take_checked_row(&mut values, offset).map_err(|e| self.unwritable(&values, &e))?;
+        let check_bytes = checked.as_ref().map_or(0, CheckedRow::bytes);
         let row_bytes = values.iter().flatten().map(|v| v.len() as u64).sum::<u64>();
         let mut full = None;
         if self.lines.is_some_and(|lines| offset != 0 || !lines.takes(&values)) {
@@ -116,7 +126,7 @@ impl<'a> Pieces<'a> {
         }
         let before = self.statement.len();
         self.write(&values)?;
-        if !self.fits() && (self.statement_rows > 0 || self.batch.statements() > 0) {
+        if !self.fits(check_bytes) && (self.statement_rows > 0 || self.batch.statements() > 0) {
             // Alone it may fit: what was there before leaves first.
             self.statement.truncate(before);
             let bytes = std::mem::take(&mut self.bytes);
@@ -125,7 +135,7 @@ impl<'a> Pieces<'a> {
             self.bytes = row_bytes;
             self.write(&values)?;
         }
-        if !self.fits() {
+        if !self.fits(check_bytes) {
             return Err(self.too_large(self.statement.len()));
         }
         if self.replace {
@@ -134,6 +144,8 @@ impl<'a> Pieces<'a> {
                 self.batch.push_statement(&deletion, None, false);
             }
         }
+        self.checked.extend(checked);
+        self.checked_bytes += check_bytes;
         self.statement_rows += 1;
         self.needs += self.writer.needs(&values);
         self.rows += 1;
@@ -141,7 +153,8 @@ impl<'a> Pieces<'a> {
             return Ok(full);
         }
         if self.statement_rows >= STATEMENT_ROWS
-            || self.statement.len() >= STATEMENT_BYTES.min(self.piece_bytes)
+            || self.checked.len() >= MAX_CHECKED_ROWS
+            || self.statement.len() + self.checked_bytes >= STATEMENT_BYTES.min(self.piece_bytes)
         {
             self.end_statement();
         }
@@ -194,9 +207,9 @@ impl<'a> Pieces<'a> {
     }
 
     /// One packet holds what there is so far, with what the fence, the guards and the chunk's record add.
-    fn fits(&self) -> bool {
+    fn fits(&self, check_bytes: usize) -> bool {
         let rest = self.batch.sql_bytes() + self.batch.statements() * GUARD_BYTES + REST_BYTES;
-        self.statement.len().saturating_add(rest) <= self.packet_bytes
+        self.statement.len().saturating_add(rest + self.checked_bytes + check_bytes) <= self.packet_bytes
     }
 
     /// Sent all the same, it would end the connection, and be copied again and again.
@@ -228,6 +241,11 @@ impl<'a> Pieces<'a> {
             self.batch.push_statement(&self.statement, expected, true);
             let terms = self.writer.terms(std::mem::take(&mut self.needs));
             self.batch.expect_warnings(terms.warnings, terms.non_strict);
+            if let Some(check) = self.writer.generated_check(&self.checked) {
+                self.batch.push_check(&check.sql, check.finding, check.remedy);
+            }
+            self.checked.clear();
+            self.checked_bytes = 0;
             if self.offset != 0 {
                 self.batch.set_time_zone(0);
             }

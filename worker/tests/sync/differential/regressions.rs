@@ -24,6 +24,17 @@ async fn assert_outcomes(pair: Pair, cases: &[Regression]) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_57_to_80() -> Result<()> {
     let cases = [
+("JSON with a whole DOUBLE becomes text", "stopped 51101", "CREATE TABLE t (j JSON)
+             start
+             INSERT INTO t VALUES ('[1.0]')
+             compare
+             ALTER TABLE t MODIFY j TEXT"),
+("other JSON becomes text", "equal", "CREATE TABLE t (j JSON)
+             start
+             INSERT INTO t VALUES ('[1, 1.05]'), (NULL) ;; ALTER TABLE t MODIFY j TEXT"),
+("default of a generated column", "equal", "CREATE TABLE t (a INT, g INT AS (a))
+             start
+             ALTER TABLE t ALTER g SET DEFAULT 1"),
         (
             "empty row image",
             "equal",
@@ -143,6 +154,44 @@ async fn mysql_57_to_84() -> Result<()> {
 async fn mariadb_to_80() -> Result<()> {
     let cases = [
         (
+            "TIME gets the zero date",
+            "stopped 51101",
+            "source-global old_mode = 'UTF8_IS_UTF8MB3,ZERO_DATE_TIME_CAST'
+             SET old_mode = DEFAULT
+             CREATE TABLE t (c TIME) ;; INSERT INTO t VALUES ('12:00:00')
+             start
+             ALTER TABLE t MODIFY c DATETIME",
+        ),
+        (
+            "locale of the target",
+            "equal",
+            "target-global lc_time_names = 'de_DE'
+             CREATE TABLE t (c DATE) ;; INSERT INTO t VALUES ('2025-07-01')
+             start
+             ALTER TABLE t ADD m VARCHAR(20) DEFAULT (MONTHNAME('2025-07-01'))",
+        ),
+        (
+            "bytes that are not characters become text",
+            "stopped 51101",
+            "CREATE TABLE t (c VARBINARY(3)) ;; INSERT INTO t VALUES (X'61FF62')
+             start
+             SET sql_mode = '' ;; ALTER TABLE t MODIFY c VARCHAR(3)",
+        ),
+        (
+            "bytes that are characters become text",
+            "equal",
+            "CREATE TABLE t (c VARBINARY(3)) ;; INSERT INTO t VALUES (X'C3A9'), (NULL)
+             start
+             SET sql_mode = '' ;; ALTER TABLE t MODIFY c VARCHAR(3)",
+        ),
+        (
+            "new default of a TEXT column",
+            "equal",
+            "CREATE TABLE t (c TEXT)
+             start
+             ALTER TABLE t ALTER c SET DEFAULT 'ss'",
+        ),
+        (
             "SET STATEMENT with a character set",
             "equal",
             "CREATE TABLE t (a INT)
@@ -231,6 +280,22 @@ async fn mariadb_to_80() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_80_to_57() -> Result<()> {
     let cases = [
+        (
+            "JSON with a whole number becomes text",
+            "stopped 51101",
+            "CREATE TABLE t (j JSON)
+             start
+             INSERT INTO t VALUES ('[1.0]')
+             compare
+             ALTER TABLE t MODIFY j TEXT",
+        ),
+        (
+            "JSON without a whole number becomes text",
+            "equal",
+            "CREATE TABLE t (j JSON)
+             start
+             INSERT INTO t VALUES ('[1.25, true]') ;; ALTER TABLE t MODIFY j TEXT",
+        ),
         (
             "literal in a generated column",
             "equal",
@@ -400,7 +465,22 @@ async fn mysql_80_to_mariadb() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_to_mariadb() -> Result<()> {
-    let cases = [(
+    let cases = [
+("old_mode of the target", "equal", "target-global old_mode = 'UTF8_IS_UTF8MB3,ZERO_DATE_TIME_CAST'
+             CREATE TABLE t (c TIME) ;; INSERT INTO t VALUES ('12:00:00')
+             start
+             ALTER TABLE t MODIFY c DATETIME"),
+("old_mode of the source", "equal", "source-global old_mode = 'UTF8_IS_UTF8MB3,ZERO_DATE_TIME_CAST'
+             SET old_mode = DEFAULT
+             CREATE TABLE t (c TIME) ;; INSERT INTO t VALUES ('12:00:00')
+             start
+             ALTER TABLE t MODIFY c DATETIME"),
+("unique keys with hidden hash columns", "equal", "CREATE TABLE t (id INT PRIMARY KEY, a TEXT UNIQUE, b VARCHAR(2000) UNIQUE, c BLOB, UNIQUE (c(9)))
+             INSERT INTO t (id, a) VALUES (1, 'a')
+             start
+             INSERT INTO t (id, a, b) VALUES (2, 'b', 'b') ;; UPDATE t SET a = 'c' WHERE id = 1 ;; UPDATE t SET a = 'a' WHERE id = 2
+             CREATE TABLE u (a TEXT UNIQUE) ;; INSERT INTO u VALUES ('a'), ('b') ;; DELETE FROM u WHERE a = 'a'
+             ALTER TABLE t DROP KEY a, ADD z BIGINT ;; UPDATE t SET z = 7"),(
         "checksum of a TIMESTAMP in a stored column",
         "equal",
         "CREATE TABLE t (c TIMESTAMP NULL, g CHAR(32) AS (MD5(c)) STORED)

@@ -295,6 +295,8 @@ impl Definition {
                 self.set(name, Property::Invisible, "yes");
             }
             match record.0.get("column_default").map(|text| text.to_lowercase()) {
+                // MySQL's catalog lacks the text of an expression that ALTER COLUMN has set.
+                None if extra.contains("default_generated") => with_default.push(column.clone()),
                 None => {}
                 Some(text) if flavor == Flavor::MariaDb && text == "null" => {}
                 Some(text) if ["uuid(", "rand(", "nextval("].iter().any(|call| text.contains(call)) => {

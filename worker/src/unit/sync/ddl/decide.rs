@@ -8,7 +8,7 @@ use dm_schema::{
 use dm_target::TxnId;
 
 use super::{
-    databases, default_charset,
+    conversions, databases, default_charset,
     event_filter::skipped,
     extracted_columns::check_made,
     facts::{Facts, Stop},
@@ -19,7 +19,7 @@ use super::{
     plan::{Mismatch, Note, Plan, refused, refused_as},
     planner, references, row_order, shorter_keys, source_engine,
     target_session::with_target_sessions,
-    timestamps, truncated_text, utf8,
+    timestamps, utf8,
 };
 use crate::unit::{
     rules::Online,
@@ -92,7 +92,7 @@ pub fn decide(
     databases::limit(facts, &mut plan, &statement, end)?;
     nondeterministic::check(facts, &plan.steps, &statement, end)?;
     row_order::check(facts, &plan.steps, &statement, end)?;
-    truncated_text::check(facts, &plan.steps, &statement, end)?;
+    conversions::check(facts, &plan.steps, &statement, end)?;
     partitions::check(facts, &plan.steps, &statement, end)?;
     match with_target_sessions(facts, plan, &statement)? {
         (plan, None) => Ok(plan),

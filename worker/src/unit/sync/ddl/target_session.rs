@@ -7,6 +7,7 @@ use dm_schema::{
 use dm_target::DdlStep;
 
 use super::{
+    conversions::{ZERO_DATE_TIME_CAST, casts_time_to_zero_date},
     facts::{Facts, Stop},
     fractional_seconds,
     plan::{Mismatch, Note, Plan},
@@ -14,6 +15,8 @@ use super::{
     time_zone,
 };
 use crate::unit::sync::transaction::assembler::Statement;
+
+const LOCALE_FUNCTIONS: &[&str] = &["DATE_FORMAT", "DAYNAME", "MONTHNAME"];
 
 /// Returns the plan with sessions that the target accepts, and the first reason why a step would still give another
 /// result than on the source.
@@ -61,7 +64,19 @@ fn set_unlogged_variables(facts: &Facts<'_>, step: &mut DdlStep, tokens: &[Token
     ];
     for (variable, default, _) in variables.into_iter().filter(|(.., used)| *used) {
         let value = facts.source_global(variable)?.and_then(|value| value.parse::<u32>().ok());
-        step.session.extend(value.filter(|v| *v != default).map(|v| format!("SET {variable} = {v}")));
+        // Earlier versions of TiDB reject the variables.
+        let value = value.filter(|value| *value != default || !facts.target_is_tidb());
+        step.session.extend(value.map(|value| format!("SET {variable} = {value}")));
+    }
+    // An event omits the locale if it is en_US.
+    if calls(tokens, LOCALE_FUNCTIONS) && !step.session.iter().any(|set| set.contains(LC_TIME_NAMES)) {
+        step.session.push(format!("SET {LC_TIME_NAMES} = 0"));
+    }
+    if facts.target.mariadb && tokens.iter().any(|token| is_any(token, &["MODIFY", "CHANGE"])) {
+        let flag = if casts_time_to_zero_date(facts) { ZERO_DATE_TIME_CAST } else { "" };
+        step.session.push(format!(
+            "SET old_mode = CONCAT(REPLACE(@@old_mode, '{ZERO_DATE_TIME_CAST}', ''), ',{flag}')"
+        ));
     }
     Ok(())
 }
@@ -73,13 +88,11 @@ fn check_locale(facts: &Facts<'_>, step: &mut DdlStep, tokens: &[Token<'_>]) -> 
     }
     let locale = take_setting(&mut step.session, LC_TIME_NAMES)?;
     let computes_rows = tokens.first().is_some_and(|t| t.is_word("ALTER"));
-    (locale != "0" && computes_rows && calls(tokens, &["DATE_FORMAT", "DAYNAME", "MONTHNAME"])).then(|| {
-        Mismatch {
-            reason: "the statement formats dates, and the target cannot set the source's lc_time_names"
-                .to_owned(),
-            advice: "If English names of months and days are acceptable, replace the statement with itself."
-                .to_owned(),
-        }
+    (locale != "0" && computes_rows && calls(tokens, LOCALE_FUNCTIONS)).then(|| Mismatch {
+        reason: "the statement formats dates, and the target cannot set the source's lc_time_names"
+            .to_owned(),
+        advice: "If English names of months and days are acceptable, replace the statement with itself."
+            .to_owned(),
     })
 }
 

@@ -212,6 +212,9 @@ impl Merger {
                 let Terms { non_strict, warnings } = expect.terms;
                 Expected { rows, strict, warnings, non_strict }
             });
+            if let Some(check) = group.table.writer.generated_check(&self.pieces, &changes) {
+                batch.push_check(&check.sql, check.finding, check.remedy);
+            }
         }
         if offset != 0 {
             batch.set_time_zone(0);
