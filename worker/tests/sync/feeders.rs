@@ -221,12 +221,18 @@ async fn table_moves_between_sources(wait_for_error: bool) -> Result<()> {
         let report = leaders[1].until("the end of its wait", DEADLINE, |s| !s.errors.is_empty()).await?;
         let advice = &report.errors[0].workaround;
         assert!(advice.contains("continues by itself") && !advice.contains("binlog skip"), "{advice}");
-        // The held worker has been idle for as long as the target keeps its connections.
-        return Ok(());
     }
     scene.release("before_intent")?;
+    if wait_for_error {
+        // The target has closed the idle connections of the held worker. Its next attempt finds the second source's table,
+        // so it refuses the DROP, and the rows of both sources stay.
+        let refused =
+            |s: &SubtaskReport| s.errors.iter().any(|e| e.message.contains("`shop`.`moved` of source s2"));
+        leaders[0].until("the refusal of the DROP", DEADLINE, refused).await?;
+    }
+    let expected: &[&str] = if wait_for_error { &["'1'", "'2'"] } else { &["'2'"] };
     wait_until(DEADLINE, "the row of the second source", async || {
-        Ok(rows(&scene.target, "SELECT id FROM shop.moved").await.unwrap_or_default() == ["'2'"])
+        Ok(rows(&scene.target, "SELECT id FROM shop.moved").await.unwrap_or_default() == expected)
     })
     .await
 }
