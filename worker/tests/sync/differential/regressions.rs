@@ -24,6 +24,13 @@ async fn assert_outcomes(pair: Pair, cases: &[Regression]) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_57_to_80() -> Result<()> {
     let cases = [
+("definitions that the server logs for a latin1 client", "equal", "start
+             SET NAMES latin1
+             CREATE TABLE `é` (`ü` ENUM('é') DEFAULT 'é') CHARSET utf8mb4 ;; INSERT INTO `é` () VALUES ()
+             CREATE TABLE `ö` AS SELECT * FROM `é`
+             CREATE TEMPORARY TABLE s (e ENUM('é')) ;; CREATE TABLE t LIKE s
+             compare
+             DROP TABLE IF EXISTS `é`"),
 ("JSON with a whole DOUBLE becomes text", "stopped 51101", "CREATE TABLE t (j JSON)
              start
              INSERT INTO t VALUES ('[1.0]')
@@ -153,6 +160,17 @@ async fn mysql_57_to_84() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_to_80() -> Result<()> {
     let cases = [
+        (
+            "definitions that the server logs for a latin1 client",
+            "equal",
+            "start
+             SET NAMES latin1
+             CREATE TABLE `é` (`ü` ENUM('é') DEFAULT 'é') CHARSET utf8mb4 ;; INSERT INTO `é` () VALUES ()
+             CREATE TABLE `ö` AS SELECT * FROM `é`
+             CREATE TEMPORARY TABLE s (e ENUM('é')) ;; CREATE TABLE t LIKE s
+             compare
+             DROP TABLE IF EXISTS `é`",
+        ),
         (
             "TIME gets the zero date",
             "stopped 51101",
@@ -375,6 +393,17 @@ async fn mysql_80_to_57() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_80_to_mariadb() -> Result<()> {
     let cases = [
+        (
+            "definitions that the server logs for a latin1 client",
+            "equal",
+            "start
+             SET NAMES latin1
+             CREATE TABLE `é` (`ü` ENUM('é') DEFAULT 'é') CHARSET utf8mb4 ;; INSERT INTO `é` () VALUES ()
+             CREATE TABLE `ö` AS SELECT * FROM `é`
+             CREATE TEMPORARY TABLE s (e ENUM('é')) ;; CREATE TABLE t LIKE s
+             compare
+             DROP TABLE IF EXISTS `é`",
+        ),
         (
             "rounded default",
             "equal",

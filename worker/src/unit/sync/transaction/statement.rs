@@ -10,7 +10,7 @@ use dm_schema::{
     plain_types,
 };
 
-use super::text::{Collations, introduced_strings_as_hex, short, unnamed};
+use super::text::{Collations, introduced_strings_as_hex, short, text_collation, unnamed};
 use crate::failure::Failure;
 
 /// The server that wrote the binlog, as far as its statements mean something else at others.
@@ -74,7 +74,7 @@ pub fn statement(
     let whole = opened.map(|text| unnamed.write_into(&text, sql_mode).into_owned());
     let plain = whole.map(|text| plain_types(&text, sql_mode).into_owned());
     let plain = plain.map(|text| empty_strings_as_null(&text, sql_mode).into_owned());
-    let plain = plain.map(|text| introduced_strings_as_hex(text, sql_mode, vars.charset_client));
+    let plain = plain.map(|text| introduced_strings_as_hex(text, sql_mode, text_collation(query)));
     let statements = plain.and_then(|text| parse(&text, sql_mode, &schema)).map_err(|e| {
         Failure::new(
             Code::DdlUnparseable,

@@ -11,9 +11,29 @@ use encoding_rs::Encoding;
 
 /// The statement's text, and whether it could not be read: what is not ASCII is replaced then.
 pub fn of_query<'a>(query: &'a QueryEvent<'_>) -> (Cow<'a, str>, bool) {
-    // Servers write these themselves, and always so.
-    let own = [&b"SAVEPOINT "[..], b"ROLLBACK TO "].iter().any(|start| query.query.starts_with(start));
-    decode(&query.query, query.vars.charset_client.filter(|_| !own))
+    decode(&query.query, text_collation(query))
+}
+
+/// Returns the collation of an event's text, or `None` for UTF-8. A server writes its own statements in UTF-8, but labels
+/// them with the client's character set.
+pub fn text_collation(query: &QueryEvent<'_>) -> Option<u16> {
+    let is_savepoint =
+        [&b"SAVEPOINT "[..], b"ROLLBACK TO "].iter().any(|start| query.query.starts_with(start));
+    let is_own = is_savepoint || std::str::from_utf8(&query.query).is_ok_and(is_printed_create);
+    query.vars.charset_client.filter(|_| !is_own)
+}
+
+/// Recognises the definition that a server logs for `CREATE TABLE ... SELECT` and for `LIKE` a temporary table.
+fn is_printed_create(sql: &str) -> bool {
+    let Some((head, columns)) = sql.split_once(" (\n  ").filter(|_| sql.starts_with("CREATE ")) else {
+        return false;
+    };
+    let Some((_, options)) = columns.rsplit_once("\n)") else { return false };
+    // A client can send the output of SHOW CREATE TABLE, which always has both options. The server logs only those that
+    // the statement had.
+    let may_be_dump = options.contains(" ENGINE=") && options.contains(" DEFAULT CHARSET=");
+    let is_quoted = head.ends_with(['`', '"']) && columns.starts_with(['`', '"']);
+    is_quoted && (!may_be_dump || options.ends_with(" START TRANSACTION"))
 }
 
 fn decode(bytes: &[u8], collation: Option<u16>) -> (Cow<'_, str>, bool) {
