@@ -182,7 +182,7 @@ if [ -n "$test" ]; then
         cargo build --locked "${simulation[@]}"
         end
         begin 'simulation'
-        run_tests default "${simulation[@]}"
+        run_tests simulation "${simulation[@]}"
         end
     fi
 fi

@@ -23,6 +23,7 @@ const SUMMARIES = {
   lag: (f) => t("Task {task} on source {source} is more than a minute behind", f),
   "rows-differ": (f) => t("Task {task} on source {source}: rows differ between source and target", f),
   "rows-missed": (f) => t("Task {task} on source {source}: changes have not found their row at the target", f),
+  "task-finding": (f) => t("Task {task} on source {source}: a check found a risk to the data", f),
   "validation-error": (f) => t("The validation of task {task} on source {source} does not get on", f),
   "no-worker": (f) => t("Source {source} has no worker", f),
   "relay-error": (f) => t("The relay log of source {source} is not written", f),

@@ -138,7 +138,7 @@ fn alter_column(edits: &mut Edits<'_, '_>, servers: &Servers, table: &Table<'_, 
     let Some(column) = table.outline.column(&table.text, &edits.name(verb - 1)) else { return };
     let class = TypeClass::of(&table.text, column);
     let is_timestamp = table.text.is(column.name + 1, &["TIMESTAMP"]);
-    if column.is_generated(&table.text) {
+    if column.is_generated(&table.text) && !matches!(servers.target, ServerVersion::MariaDb(..)) {
         // MariaDB and MySQL 5.7 ignore the clause, and MySQL 8 rejects it.
         edits.remove(range);
     } else if edits.is(verb, &["SET", "DEFAULT"]) && verb + 2 < range.end {
