@@ -2,7 +2,7 @@
 use std::{sync::Arc, time::Duration};
 
 use dm_proto::{config::SourceConfig, worker::Stage};
-use dm_relay::{Flow, Writer};
+use dm_relay::Flow;
 use tokio::{sync::watch, time::Instant};
 use tracing::warn;
 
@@ -113,14 +113,16 @@ impl RelayActor {
 
     /// Nothing writes any more when this returns.
     async fn rest(&mut self, stage: Stage, resume_serial: u64, failure: Option<&Failure>) {
-        if let Some(log) = self.status.log() {
-            log.set_flow(Flow::Off);
-        }
+        let stop_readers = || self.status.log().inspect(|log| log.set_flow(Flow::Off));
+        // Readers need not wait for a slow disk.
+        stop_readers();
         if let Some(writer) = self.writer.take()
-            && let Ok(Err(error)) = writer.with(Writer::write_meta).await
+            && let Err(ending) = writer.close().await
         {
-            warn!(%error, "relay.meta is not up to date");
+            warn!(error = %ending.failure, "relay.meta is not up to date");
         }
+        // A write that was in progress has switched the flow on again, and readers would wait for more events forever.
+        stop_readers();
         self.status.set_stage(stage, resume_serial, failure);
     }
 

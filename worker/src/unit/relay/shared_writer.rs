@@ -14,7 +14,8 @@ use crate::{failure::Failure, metrics::SourceRelayMetrics};
 /// What was begun with it is done to its end, also when nobody waits for it any more; whoever comes next waits.
 #[derive(Clone)]
 pub struct SharedWriter {
-    writer: Arc<Mutex<Writer>>,
+    /// `None` after [`Self::close`].
+    writer: Arc<Mutex<Option<Writer>>>,
     metrics: Arc<SourceRelayMetrics>,
 }
 
@@ -28,7 +29,7 @@ impl SharedWriter {
     ) -> Result<Self, Ending> {
         let opened = blocking(move || Writer::open(log, &server, &uuid)).await?;
         let writer = opened.map_err(|e| Ending::of_log(&e, &metrics))?;
-        Ok(Self { writer: Arc::new(Mutex::new(writer)), metrics })
+        Ok(Self { writer: Arc::new(Mutex::new(Some(writer))), metrics })
     }
 
     pub async fn with<T: Send + 'static>(
@@ -36,7 +37,18 @@ impl SharedWriter {
         work: impl FnOnce(&mut Writer) -> T + Send + 'static,
     ) -> Result<T, Ending> {
         let writer = Arc::clone(&self.writer);
-        blocking(move || work(&mut writer.lock().unwrap_or_else(PoisonError::into_inner))).await
+        let done = blocking(move || writer.lock().unwrap_or_else(PoisonError::into_inner).as_mut().map(work))
+            .await?;
+        done.ok_or_else(|| Failure::internal("the writer of the relay log is closed").into())
+    }
+
+    /// Waits for a write in progress, updates `relay.meta`, and rejects all later work. That includes a write that was
+    /// cancelled before its thread started, which would otherwise tell readers that the log still grows.
+    pub async fn close(self) -> Result<(), Ending> {
+        let writer = Arc::clone(&self.writer);
+        let take = move || writer.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let written = blocking(move || take().map_or(Ok(()), |mut writer| writer.write_meta())).await?;
+        written.map_err(|e| Ending::of_log(&e, &self.metrics))
     }
 
     /// Writes events and makes them durable. Gives whether the source has shown by now that it goes on from what was kept.
@@ -60,4 +72,27 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     let span = Span::current();
     let done = tokio::task::spawn_blocking(move || span.in_scope(work)).await;
     done.map_err(|e| Failure::internal(format!("writing the relay log broke: {e}")).into())
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+mod tests {
+    use dm_binlog::Flavor;
+
+    use super::*;
+    use crate::metrics::Metrics;
+
+    /// The thread of a cancelled write can start after the relay log has stopped.
+    #[tokio::test]
+    async fn no_work_runs_after_the_writer_is_closed() {
+        let directory = tempfile::tempdir().unwrap();
+        let log = RelayLog::open(directory.path(), Flavor::MySql).unwrap();
+        let metrics = Metrics::new("w", Default::default()).unwrap().relay.of("s");
+        let writer =
+            SharedWriter::open(log, "mysql:u".to_owned(), "u".to_owned(), metrics).await.ok().unwrap();
+        let late = writer.clone();
+        assert!(late.with(|_| ()).await.is_ok());
+        assert!(writer.close().await.is_ok());
+        assert!(late.with(|_| ()).await.is_err());
+    }
 }
