@@ -149,10 +149,16 @@ fn row_image(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: 
     if is("FULL") {
         items.pass(ITEM);
     } else if partial && subtask.is_none_or(|s| s.routes.is_empty()) {
+        let lost = match identity.flavor {
+            Flavor::MariaDb => {
+                "; MariaDB does not log that a REPLACE has reset a column to its default, so the target can keep the old value"
+            }
+            Flavor::MySql => "",
+        };
         items.warn(
             ITEM,
             format!(
-                "binlog_row_image is {image}: changes of tables with several unique keys are applied one after the other, and a table that several sources feed, or one with a default that is no plain literal, stops the task"
+                "binlog_row_image is {image}: changes of tables with several unique keys are applied one after the other, and a table that several sources feed, or one with a default that is no plain literal, stops the task{lost}"
             ),
             REMEDY,
         );

@@ -33,7 +33,7 @@ pub(crate) fn for_writing(spec: &TargetSpec) -> Vec<String> {
 }
 
 /// Variables that a DDL statement can set to the values of its session on the source.
-const SET_BY_DDL: [&str; 9] = [
+const SET_BY_DDL: [&str; 10] = [
     "auto_increment_increment",
     "auto_increment_offset",
     "collation_server",
@@ -42,6 +42,7 @@ const SET_BY_DDL: [&str; 9] = [
     "div_precision_increment",
     "explicit_defaults_for_timestamp",
     "lc_time_names",
+    "old_alter_table",
     "old_mode",
 ];
 

@@ -108,9 +108,12 @@ impl LoadWriter {
 
     /// The same rows for `LOAD DATA`; `None` for a table that takes none.
     pub fn lines(&self) -> Option<LineWriter> {
-        // The check of a whole LOAD DATA would not fit into a request.
         LineWriter::new(&self.target, &self.columns, &self.assigned)
-            .filter(|_| self.generated_check.is_none())
+    }
+
+    /// Whether each statement has to be followed by [`Self::generated_check`].
+    pub fn checks_generated_columns(&self) -> bool {
+        self.generated_check.is_some()
     }
 
     /// Generated columns are not written.

@@ -79,7 +79,8 @@ impl<'a> Pieces<'a> {
             index,
             writer: if replace { &writers.replacing } else { &writers.plain },
             replace,
-            lines: writers.lines.as_ref().filter(|_| !replace),
+            // The check of a whole LOAD DATA would not fit into a request.
+            lines: writers.lines.as_ref().filter(|_| !replace && !writers.plain.checks_generated_columns()),
             piece_bytes: (PIECE_BYTES * growth).min(packet_bytes / 4),
             lines_bytes: LINES_BYTES * growth,
             small: false,

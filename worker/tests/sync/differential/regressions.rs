@@ -147,7 +147,12 @@ async fn mysql_57_to_80() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_57_to_84() -> Result<()> {
-    let cases = [(
+    let cases = [
+("DROP PARTITION into a target with old_alter_table", "equal", "target-global old_alter_table = 1
+             CREATE TABLE t (id INT PRIMARY KEY) PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN (3), PARTITION p1 VALUES LESS THAN (6))
+             INSERT INTO t VALUES (1), (4)
+             start
+             ALTER TABLE t DROP PARTITION p0"),(
         "zero date in a table that only the target rebuilds",
         "equal",
         "CREATE TABLE t (d DATETIME) ;; INSERT IGNORE INTO t VALUES (0)
@@ -160,6 +165,10 @@ async fn mysql_57_to_84() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_to_80() -> Result<()> {
     let cases = [
+("copy of a temporary table with another collation", "equal", "start
+             CREATE TEMPORARY TABLE s (c TEXT) COLLATE utf8mb4_unicode_ci ;; CREATE TABLE t LIKE s ;; INSERT INTO t VALUES ('é')"),
+("copy of a temporary table with another character set", "stopped 51101", "start
+             CREATE TEMPORARY TABLE s (c TEXT) CHARSET latin1 ;; CREATE TABLE t LIKE s ;; INSERT INTO t VALUES ('é')"),
         (
             "definitions that the server logs for a latin1 client",
             "equal",
@@ -298,6 +307,10 @@ async fn mariadb_to_80() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_80_to_57() -> Result<()> {
     let cases = [
+("copy of a temporary table with another collation", "equal", "start
+             CREATE TEMPORARY TABLE s (c TEXT) COLLATE utf8mb4_unicode_ci ;; CREATE TABLE t LIKE s ;; INSERT INTO t VALUES ('é')"),
+("copy of a temporary table with another character set", "stopped 51101", "start
+             CREATE TEMPORARY TABLE s (c TEXT) CHARSET latin1 ;; CREATE TABLE t LIKE s ;; INSERT INTO t VALUES ('é')"),
         (
             "JSON with a whole number becomes text",
             "stopped 51101",
@@ -393,6 +406,10 @@ async fn mysql_80_to_57() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_80_to_mariadb() -> Result<()> {
     let cases = [
+("DROP PARTITION that keeps its rows", "stopped 51101", "CREATE TABLE t (id INT PRIMARY KEY) PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN (3), PARTITION p1 VALUES LESS THAN (6))
+             INSERT INTO t VALUES (1), (4)
+             start
+             ALTER TABLE t ALGORITHM = COPY, DROP PARTITION p0"),
         (
             "definitions that the server logs for a latin1 client",
             "equal",
@@ -517,4 +534,16 @@ async fn mariadb_to_mariadb() -> Result<()> {
              start",
     )];
     assert_outcomes(pairs::MARIADB_TO_MARIADB, &cases).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mysql_84_to_80() -> Result<()> {
+    let cases = [
+("DROP PARTITION from a source with old_alter_table", "equal", "source-global old_alter_table = 1
+             SET old_alter_table = DEFAULT
+             CREATE TABLE t (id INT PRIMARY KEY) PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN (3), PARTITION p1 VALUES LESS THAN (6))
+             INSERT INTO t VALUES (1), (4)
+             start
+             ALTER TABLE t DROP PARTITION p0"),];
+    assert_outcomes(pairs::MYSQL_84_TO_80, &cases).await
 }

@@ -295,6 +295,8 @@ impl Definition {
                 self.set(name, Property::Invisible, "yes");
             }
             match record.0.get("column_default").map(|text| text.to_lowercase()) {
+                // MariaDB lists a default that ALTER COLUMN has set on a generated column, and ignores it.
+                _ if generated => {}
                 // MySQL's catalog lacks the text of an expression that ALTER COLUMN has set.
                 None if extra.contains("default_generated") => with_default.push(column.clone()),
                 None => {}

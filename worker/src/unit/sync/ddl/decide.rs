@@ -42,6 +42,7 @@ pub fn decide(
     let (catalog, end) = (facts.catalog, &transaction.end);
     let mut named = statement.clone();
     utf8::write_out(facts, &mut named)?;
+    default_charset::complete_copy(facts, &mut named, end)?;
     let mut statement = written_out(facts, &named)?;
     if_not_exists::settle(facts, &mut statement)?;
     let mut notes = Vec::from_iter(databases::remove_read_only(&mut statement));

@@ -2,21 +2,21 @@
 //!
 //! TiDB has its own hash function for KEY and treats LINEAR HASH as HASH. MySQL and MariaDB hash some column types
 //! differently, and the hash of a string depends on its collation.
-use dm_binlog::BinlogPosition;
+use dm_binlog::{BinlogPosition, Flavor};
 use dm_proto::error::Code;
 use dm_schema::{
     Column, SqlMode, TableName, TypeKind,
     charset::default_collation,
     collation::same_rules,
     ddl::{DdlKind, TableObjects},
-    lex::{Cursor, tokenize},
+    lex::{Cursor, Token, tokenize},
     quote_identifier,
 };
 use dm_target::DdlStep;
 
 use super::{
     facts::{Facts, Stop},
-    plan::refused_as,
+    plan::{Mismatch, refused_as},
     session::is_any,
     steps::table_of,
 };
@@ -57,6 +57,35 @@ pub fn check(
          For DROP PARTITION, replace it with a REORGANIZE PARTITION that merges the partition into the next one."
     );
     Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into())
+}
+
+/// With the COPY algorithm, MySQL 8 moves the rows of a dropped partition to the next partition instead of deleting them.
+/// `old_alter_table` selects that algorithm. The binlog does not record the variable, so the source's global value counts.
+pub fn adapt_drop(
+    facts: &Facts<'_>,
+    step: &mut DdlStep,
+    tokens: &[Token<'_>],
+) -> Result<Option<Mismatch>, Stop> {
+    if !tokens.windows(2).any(|t| t[0].is_word("DROP") && t[1].is_word("PARTITION")) {
+        return Ok(None);
+    }
+    let mut algorithm =
+        tokens.iter().skip_while(|t| !t.is_word("ALGORITHM")).skip(1).filter(|t| !t.is_punct('='));
+    let is_mysql_8 = facts.source.flavor == Flavor::MySql && !facts.source.version.starts_with("5.");
+    let keeps_rows = is_mysql_8
+        && match algorithm.next().filter(|name| !name.is_word("DEFAULT")) {
+            Some(name) => name.is_word("COPY"),
+            None => facts.source_global("old_alter_table")?.is_some_and(|value| ["ON", "1"].contains(&value)),
+        };
+    if !facts.target.mariadb && !facts.target_is_tidb() && !facts.target_is_mysql_57() {
+        step.session.push(format!("SET old_alter_table = {}", u8::from(keeps_rows)));
+        return Ok(None);
+    }
+    Ok(keeps_rows.then(|| Mismatch {
+        reason: "the source has moved the rows of the dropped partition to another partition, and the target would delete them"
+            .to_owned(),
+        advice: "Replace the statement with a REORGANIZE PARTITION that merges the partition into the next one.".to_owned(),
+    }))
 }
 
 /// Returns the partitions that a statement truncates, exchanges or drops; `None` for other statements and for ALL.

@@ -9,7 +9,7 @@ use dm_target::DdlStep;
 use super::{
     conversions::{ZERO_DATE_TIME_CAST, casts_time_to_zero_date},
     facts::{Facts, Stop},
-    fractional_seconds,
+    fractional_seconds, partitions,
     plan::{Mismatch, Note, Plan},
     session::{COLLATION_CONNECTION, LC_TIME_NAMES, is_any, set_text, take_setting, unknown_modes},
     time_zone,
@@ -40,6 +40,7 @@ pub fn with_target_sessions(
         set_unlogged_variables(facts, step, &tokens)?;
         mismatch = mismatch
             .or(check_locale(facts, step, &tokens))
+            .or(partitions::adapt_drop(facts, step, &tokens)?)
             .or(fractional_seconds::adapt(facts, step)?)
             .or(time_zone::adapt(facts, step, statement.timestamp, plan.remembered)?);
     }

@@ -162,6 +162,7 @@ impl Applier<'_> {
             },
             effective: false,
             garbled: false,
+            copies_temporary_table: false,
         })
     }
 

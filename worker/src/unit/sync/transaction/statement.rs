@@ -10,8 +10,11 @@ use dm_schema::{
     plain_types,
 };
 
-use super::text::{Collations, introduced_strings_as_hex, short, text_collation, unnamed};
+use super::text::{Collations, introduced_strings_as_hex, printed_options, short, text_collation, unnamed};
 use crate::failure::Failure;
+
+/// `LOG_EVENT_THREAD_SPECIFIC_F`, a flag of the event header.
+const USES_TEMPORARY_TABLE: u16 = 0x4;
 
 /// The server that wrote the binlog, as far as its statements mean something else at others.
 #[derive(Debug, Clone, Default)]
@@ -56,6 +59,8 @@ pub struct Statement {
     pub effective: bool,
     /// It is in a character set that is not read here; what is not ASCII has been replaced.
     pub garbled: bool,
+    /// It is the definition that the server has logged for a copy of a temporary table, which lacks the character set.
+    pub copies_temporary_table: bool,
 }
 
 pub fn statement(
@@ -92,6 +97,9 @@ pub fn statement(
         effective: vars.ddl_xid.is_some(),
         microseconds: vars.microseconds.unwrap_or(0).min(999_999),
         garbled,
+        copies_temporary_table: header.flags & USES_TEMPORARY_TABLE != 0
+            && printed_options(sql)
+                .is_some_and(|options| options.starts_with(" ENGINE=") && !options.contains("CHARSET=")),
         time_zone: vars.time_zone.map(|z| String::from_utf8_lossy(z).into_owned()),
         explicit_timestamps: vars.explicit_timestamps(),
         variables: SessionVariables {

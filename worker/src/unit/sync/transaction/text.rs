@@ -19,21 +19,21 @@ pub fn of_query<'a>(query: &'a QueryEvent<'_>) -> (Cow<'a, str>, bool) {
 pub fn text_collation(query: &QueryEvent<'_>) -> Option<u16> {
     let is_savepoint =
         [&b"SAVEPOINT "[..], b"ROLLBACK TO "].iter().any(|start| query.query.starts_with(start));
-    let is_own = is_savepoint || std::str::from_utf8(&query.query).is_ok_and(is_printed_create);
+    let is_own =
+        is_savepoint || std::str::from_utf8(&query.query).is_ok_and(|sql| printed_options(sql).is_some());
     query.vars.charset_client.filter(|_| !is_own)
 }
 
-/// Recognises the definition that a server logs for `CREATE TABLE ... SELECT` and for `LIKE` a temporary table.
-fn is_printed_create(sql: &str) -> bool {
-    let Some((head, columns)) = sql.split_once(" (\n  ").filter(|_| sql.starts_with("CREATE ")) else {
-        return false;
-    };
-    let Some((_, options)) = columns.rsplit_once("\n)") else { return false };
+/// Returns the table options if this is the definition that a server logs for `CREATE TABLE ... SELECT`, or for `LIKE` a
+/// temporary table.
+pub fn printed_options(sql: &str) -> Option<&str> {
+    let (head, columns) = sql.split_once(" (\n  ").filter(|_| sql.starts_with("CREATE "))?;
+    let (_, options) = columns.rsplit_once("\n)")?;
     // A client can send the output of SHOW CREATE TABLE, which always has both options. The server logs only those that
     // the statement had.
     let may_be_dump = options.contains(" ENGINE=") && options.contains(" DEFAULT CHARSET=");
     let is_quoted = head.ends_with(['`', '"']) && columns.starts_with(['`', '"']);
-    is_quoted && (!may_be_dump || options.ends_with(" START TRANSACTION"))
+    (is_quoted && (!may_be_dump || options.ends_with(" START TRANSACTION"))).then_some(options)
 }
 
 fn decode(bytes: &[u8], collation: Option<u16>) -> (Cow<'_, str>, bool) {
