@@ -248,3 +248,22 @@ async fn the_pre_check_names_tables_whose_values_cannot_be_compared() -> Result<
     assert!(warning.state == "warning" && warning.message.ends_with(": `d`.`simple`"), "{warning:?}");
     Ok(())
 }
+
+/// A filter may skip changes on purpose, so the target's rows need not equal the before images.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_update_of_rows_that_differ_on_the_target_passes_the_check() -> Result<()> {
+    let mut scene = Scene::start(Server::MariaDb, Server::MariaDb, true).await?;
+    let create = "CREATE TABLE d.t (id INT PRIMARY KEY, a INT, b INT, g INT AS (a + b) STORED)";
+    run(
+        &scene.source,
+        &["CREATE DATABASE d", create, "INSERT INTO d.t (id, a, b) VALUES (1, 1, 1), (2, 2, 2)"],
+    )
+    .await?;
+    scene.load_first();
+    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene.caught_up().await?;
+    scene.target.run(&["UPDATE d.t SET a = 0"]).await?;
+    scene.source.run(&["UPDATE d.t SET b = b + 10"]).await?;
+    scene.caught_up().await?;
+    assert_same(&scene, "SELECT * FROM d.t").await
+}

@@ -80,9 +80,12 @@ impl RowWriter {
         let values_written = push_bits(&mut out.text, self.columns.len(), written);
         out.end();
         let changed = out.next();
-        let differs = |i: usize| {
-            written(i) && (self.columns[i].loose || !same(value_of(before, i), value_of(after, i)))
+        // A verified generated column has to be computed from the source's values, also where a filter has skipped an
+        // earlier change of the row.
+        let always = |i: usize| {
+            self.columns[i].loose || (self.generated_check.is_some() && !self.key_columns.contains(&i))
         };
+        let differs = |i: usize| written(i) && (always(i) || !same(value_of(before, i), value_of(after, i)));
         let changes = push_bits(&mut out.text, self.columns.len(), differs);
         out.end();
         let values = out.next();
