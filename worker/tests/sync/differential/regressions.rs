@@ -8,7 +8,7 @@ use super::script::Servers;
 type Regression = (&'static str, &'static str, &'static str);
 
 /// Runs each script with `d1` as the default database.
-async fn assert_outcomes(pair: Pair, cases: &[Regression]) -> Result<()> {
+pub async fn assert_outcomes(pair: Pair, cases: &[Regression]) -> Result<()> {
     let mut servers = Servers::start(pair, true).await?;
     let mut failures = Vec::new();
     for (name, expected, script) in cases {
@@ -148,6 +148,11 @@ async fn mysql_57_to_80() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_57_to_84() -> Result<()> {
     let cases = [
+("foreign key in an executable comment", "equal", "CREATE TABLE p (id INT PRIMARY KEY) ;; CREATE TABLE t (id INT PRIMARY KEY, p INT)
+             INSERT INTO p VALUES (1) ;; INSERT INTO t VALUES (1, 1)
+             start
+             ALTER TABLE t /*!50100 ADD FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE */
+             DELETE FROM p"),
 ("DROP PARTITION into a target with old_alter_table", "equal", "target-global old_alter_table = 1
              CREATE TABLE t (id INT PRIMARY KEY) PARTITION BY RANGE (id) (PARTITION p0 VALUES LESS THAN (3), PARTITION p1 VALUES LESS THAN (6))
              INSERT INTO t VALUES (1), (4)

@@ -31,6 +31,9 @@ pub fn is_non_transactional(
 /// would otherwise cascade deletions to rows that the source keeps.
 pub fn remove_ignored_foreign_keys(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {
     let mode = SqlMode::default();
+    // InnoDB in MySQL 5.7 reads foreign keys from the statement's text, and skips executable comments.
+    let in_comments =
+        facts.source.version.starts_with("5.") && has_foreign_keys_only_in_comments(&statement.sql);
     for part in &mut statement.statements {
         let sql = part.canonical().to_owned();
         let items = foreign_key_items(&sql);
@@ -51,7 +54,7 @@ pub fn remove_ignored_foreign_keys(facts: &Facts<'_>, statement: &mut Statement)
             }
         };
         let Some(after) = after else { continue };
-        if !is_non_transactional(facts, part, after.engine.as_deref())? {
+        if !in_comments && !is_non_transactional(facts, part, after.engine.as_deref())? {
             continue;
         }
         let mut indexes = after.keys.iter().filter(|key| key.generated && !old_keys.contains(key));
@@ -66,6 +69,14 @@ pub fn remove_ignored_foreign_keys(facts: &Facts<'_>, statement: &mut Statement)
         }
     }
     Ok(())
+}
+
+fn has_foreign_keys_only_in_comments(sql: &str) -> bool {
+    let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return false };
+    let is_in_comment =
+        |at: usize| sql[..at].rfind("/*!").is_some_and(|start| !sql[start..at].contains("*/"));
+    let mut keys = tokens.iter().filter(|token| token.is_word("FOREIGN")).peekable();
+    keys.peek().is_some() && keys.all(|token| is_in_comment(token.start))
 }
 
 /// The bytes of one `[CONSTRAINT name] FOREIGN KEY ...`.
