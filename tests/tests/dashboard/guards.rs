@@ -3,7 +3,7 @@
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
     Authority, Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Scratch, SourceFile, TaskFile,
-    replace, send_http, wait_until,
+    replace, send_http, wait_until, wait_until_value,
 };
 use mysql_async::prelude::Queryable as _;
 use serde_json::json;
@@ -31,8 +31,15 @@ async fn a_browser_may_do_what_its_certificate_allows() -> Result<()> {
     };
     let database = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
     let (source, target, cluster) = tokio::try_join!(database(), database(), Cluster::start_with(options))?;
-    let before: String =
-        source.conn().await?.query_first("SELECT CAST(NOW() AS CHAR)").await?.context("no time")?;
+    // The worker rejects a start time in the second in which the first binlog file was created.
+    let now = async || -> Result<String> {
+        source.conn().await?.query_first("SELECT CAST(NOW() AS CHAR)").await?.context("no time")
+    };
+    let started = now().await?;
+    let before = wait_until_value(LONG, "the next second", async || {
+        Ok(Some(now().await?).filter(|now| *now > started))
+    })
+    .await?;
     source
         .run(&[
             "CREATE DATABASE shop",

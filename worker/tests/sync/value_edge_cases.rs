@@ -2,11 +2,11 @@
 use anyhow::Result;
 use dm_proto::worker::{MetaStage, Stage, Validation};
 use dm_tests::{Server, StandIn, Switch, TARGET_USER, pairs, wait_until};
-use mysql_async::prelude::Queryable;
 
 use crate::{
     leader::Leader,
     scene::{CAUGHT_UP, Scene, rows, same},
+    start_time::next_second,
     validation::{compared, errors, seen, validated},
 };
 
@@ -424,15 +424,14 @@ async fn a_cutover_gtid_is_reached_after_a_validation_with_a_start_time() -> Res
         let mut scene = Scene::start(source, Server::MariaDb, true).await?;
         validated(&mut scene, "none");
         let leader = scene.followed().await?;
-        let mut conn = scene.source.conn().await?;
-        let now: Option<String> =
-            conn.query_first("SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%d %H:%i:%sZ')").await?;
-        conn.disconnect().await?;
+        // The worker rejects a start time in the second in which the first binlog file was created.
+        let start_time =
+            next_second(&scene, "SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%d %H:%i:%sZ')").await?;
         scene.caught_up().await?;
         let validation = Validation {
             stage: Stage::Running.into(),
             mode: "full".to_owned(),
-            start_time: now.unwrap_or_default(),
+            start_time,
             revision: 1,
             cutover_gtid: scene.gtids().await?,
             ..Validation::default()
