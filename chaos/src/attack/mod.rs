@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context, Result, bail, ensure};
 use dm_proto::pb::QueryStatusListRequest;
-use dm_tests::{Workload, WorkloadOptions, wait_until, within};
+use dm_tests::{Workload, WorkloadOptions, compare, wait_until, within};
 use mysql_async::{Conn, prelude::Queryable};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
@@ -258,5 +258,9 @@ async fn settle(plan: &Plan, ledger: Ledger<'_>, patience: Duration, summary: &m
     summary.transactions += ledger.workload.stop().await?.transactions;
     let source = ledger.source;
     let ends = (source.opts()?, plan.target()?);
-    checks::ledger(&source.id, ends, &[&source.schema], patience, summary).await
+    let schemas = [source.schema.as_str()];
+    let is_equal = || async { Ok(compare(ends.0.clone(), ends.1.clone(), &schemas).await?.is_equal()) };
+    // After a timeout, the comparison below reports the differences.
+    let _ = wait_until(patience, "the ledger to be equal", is_equal).await;
+    checks::ledger(&source.id, ends, &schemas, summary).await
 }

@@ -1,7 +1,7 @@
 //! What has to hold once everything is healed.
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use dm_tests::{check_workload, compare, wait_until, within};
 use mysql_async::Opts;
 use serde::Serialize;
@@ -95,11 +95,9 @@ impl Checks<'_> {
 
     /// Every table equal, every writer's serials whole, every sum kept, every shard's rows in the merged table.
     async fn equal(&self, summary: &mut Summary) -> Result<()> {
-        let end = Instant::now() + self.patience;
-        let left = || end.saturating_duration_since(Instant::now());
         let sources = || self.system.origins.iter().map(|origin| origin.database.opts()).collect();
         let differences = || shards::differences(sources(), self.system.target.opts());
-        let merged = wait_until(left(), "the merged table to be equal", || async {
+        let merged = wait_until(self.patience, "the merged table to be equal", || async {
             Ok(differences().await?.is_empty())
         })
         .await;
@@ -107,14 +105,30 @@ impl Checks<'_> {
             summary.findings.extend(differences().await?);
         }
         for origin in &self.system.origins {
-            let schemas: &[&str] = match origin.id == self.system.origins[0].id {
-                true => &[&origin.schema, ASIDE],
-                false => &[&origin.schema],
+            let (tasks, schemas): (&[&str], &[&str]) = match origin.id == self.system.origins[0].id {
+                true => (&[TASK, ASIDE], &[&origin.schema, ASIDE]),
+                false => (&[TASK], &[&origin.schema]),
             };
+            // A difference that remains when a task reports `synced` is a finding, so one comparison is enough.
+            for task in tasks {
+                if let Err(error) = self.wait_synced(task, &origin.id).await {
+                    summary.findings.push(format!("stuck: {error:#}"));
+                }
+            }
             let ends = (origin.database.opts(), self.system.target.opts());
-            ledger(&origin.id, ends, schemas, left(), summary).await?;
+            ledger(&origin.id, ends, schemas, summary).await?;
         }
         Ok(())
+    }
+
+    async fn wait_synced(&self, task: &str, source: &str) -> Result<()> {
+        wait_until(self.patience, &format!("task {task} to be synced with {source}"), || async {
+            let status =
+                self.system.cluster.subtask(task, source).await?.context("no worker runs the task")?;
+            ensure!(status["sync"]["synced"] == true, "its status is {status}");
+            Ok(true)
+        })
+        .await
     }
 
     /// After stop-task nothing is left that only a task needs.
@@ -127,19 +141,9 @@ impl Checks<'_> {
     }
 }
 
-/// Waits until these schemas are equal at a source and at the target, and looks whether the ledger, which is the first, is whole.
-pub async fn ledger(
-    source: &str,
-    ends: (Opts, Opts),
-    schemas: &[&str],
-    patience: Duration,
-    summary: &mut Summary,
-) -> Result<()> {
-    let compare = || compare(ends.0.clone(), ends.1.clone(), schemas);
-    let what = format!("every table of {source} to be equal");
-    // What they differ in is found below.
-    let _ = wait_until(patience, &what, || async { Ok(compare().await?.is_equal()) }).await;
-    let diff = within(CALM, "the last comparison", compare()).await?;
+/// Compares these schemas of a source with the target, and checks that the ledger in the first schema is complete.
+pub async fn ledger(source: &str, ends: (Opts, Opts), schemas: &[&str], summary: &mut Summary) -> Result<()> {
+    let diff = within(CALM, "the last comparison", compare(ends.0.clone(), ends.1.clone(), schemas)).await?;
     summary.rows += diff.rows_compared;
     if !diff.is_equal() {
         summary.findings.push(format!("{source}: {diff}"));
