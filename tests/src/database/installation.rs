@@ -62,6 +62,15 @@ impl Installation {
         Ok(unshare.iter().map(|s| (*s).to_owned()).chain(chroot).collect())
     }
 
+    /// Returns the executable file of `mysqld` or `mariadbd`.
+    pub(super) fn server_file(&self, daemon: &str) -> Result<PathBuf> {
+        Ok(match self {
+            Self::System => find_program(daemon)?.into(),
+            Self::Conda(prefix) => prefix.join("bin").join(daemon),
+            Self::Chroot(root) => root.join("usr/sbin").join(daemon),
+        })
+    }
+
     /// Server options that locate the installation's own files. MySQL 5.7 does not find them by itself.
     pub(super) fn path_options(&self) -> Vec<String> {
         let Self::Conda(prefix) = self else { return Vec::new() };

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
@@ -61,7 +62,7 @@ pub(super) fn forget_identity(data: &Path) -> Result<()> {
 
 /// Copies a directory with `cp`, sharing blocks where the file system can.
 pub(super) fn copy_tree(from: &Path, to: &Path) -> Result<()> {
-    run(Command::new("cp").args(["-a", "--reflink=auto", "--sparse=auto", "--"]).arg(from).arg(to)).map(drop)
+    run(Command::new("cp").args(["-a", "--reflink=auto", "--sparse=auto", "--"]).arg(from).arg(to))
 }
 
 /// Returns the template's directory. It is created under a lock, so that concurrent tests create it once.
@@ -69,15 +70,10 @@ fn template(server: Server) -> Result<PathBuf> {
     let installation = Installation::of(server)?;
     let base = installation.templates_dir();
     fs::create_dir_all(&base).with_context(|| format!("cannot create {}", base.display()))?;
-    let command = |program: &str| {
-        let words = installation.command(program)?;
-        let mut command = Command::new(&words[0]);
-        command.args(&words[1..]).arg("--no-defaults");
-        anyhow::Ok(command)
-    };
     let options = config::storage_options(server);
     // A template is valid for one build of the server and one set of options.
-    let key = run(command(daemon(server))?.arg("--version"))? + &options.join(" ");
+    let build = fs::metadata(installation.server_file(daemon(server))?)?;
+    let key = format!("{} {} {}", build.len(), build.mtime(), options.join(" "));
     let done = base.join(format!("{server}-{:016x}", xxhash_rust::xxh3::xxh3_64(key.as_bytes())));
     let lock = File::create(base.join(format!("{server}.lock")))?;
     lock.lock()?;
@@ -97,8 +93,10 @@ fn template(server: Server) -> Result<PathBuf> {
         }
         Flavor::MySql => (daemon(server), "--initialize-insecure"),
     };
-    run(command(program)?
-        .arg("--user=root")
+    let words = installation.command(program)?;
+    run(Command::new(&words[0])
+        .args(&words[1..])
+        .args(["--no-defaults", "--user=root"])
         .args(initialize.split(' '))
         .args(options.iter().chain(&installation.path_options()).map(|option| format!("--{option}")))
         .arg(format!("--datadir={}", installation.inner_path(&data)?.display()))
@@ -111,12 +109,12 @@ fn template(server: Server) -> Result<PathBuf> {
     Ok(done)
 }
 
-/// Runs a short command to its end and returns its standard output. All output becomes part of an error.
-fn run(command: &mut Command) -> Result<String> {
+/// Runs a short command to its end. Its output becomes part of an error.
+fn run(command: &mut Command) -> Result<()> {
     let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot run {command:?}"))?;
     if !output.status.success() {
         let text = [output.stdout, output.stderr].concat();
         bail!("{command:?}: {}\n{}", output.status, String::from_utf8_lossy(&text));
     }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(())
 }

@@ -1,5 +1,9 @@
 //! What must hold after every step, and at the end.
-use std::{collections::BTreeMap, path::Path, sync::PoisonError};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+    sync::PoisonError,
+};
 
 use dm_consensus::MemoryLog;
 use dm_target::ExecutedSet;
@@ -96,19 +100,19 @@ impl Oracle {
 
     /// No transaction of a source has more than one row in the table without a key, and no set claims one that has none.
     fn rows_and_positions(&self) -> Result<(), String> {
-        let mut counts: BTreeMap<(Vec<u8>, i128), u32> = BTreeMap::new();
         let database = database();
+        let mut applied: BTreeSet<(i128, &[u8])> = BTreeSet::new();
         for row in database.tables.committed("db.ledger") {
             let Some(Value::Text(source)) = row.get("source") else { continue };
-            let count = counts.entry((source.clone(), number(row, "n"))).or_default();
-            *count += 1;
-            if *count > 1 {
+            if !applied.insert((number(row, "n"), source)) {
                 let source = String::from_utf8_lossy(source).into_owned();
                 return Err(format!("transaction {} of {source} was applied twice", number(row, "n")));
             }
         }
         for (source, txns) in &sources().names {
             let name = source.clone().into_bytes();
+            let without_row: Vec<_> =
+                (1..).zip(txns).filter(|(n, _)| !applied.contains(&(*n, name.as_slice()))).collect();
             let of_source = |row: &&Row| row.get("source_id") == Some(&Value::Text(name.clone()));
             let tables = &database.tables;
             let sets =
@@ -122,10 +126,8 @@ impl Oracle {
                     continue;
                 }
                 let set = ExecutedSet::parse(text).map_err(|e| format!("an unreadable set: {e}"))?;
-                for (n, txn) in (1..).zip(txns) {
-                    if set.contains(txn) && !counts.contains_key(&(name.clone(), n)) {
-                        return Err(format!("transaction {n} of {source} counts as applied and has no row"));
-                    }
+                if let Some((n, _)) = without_row.iter().find(|(_, txn)| set.contains(txn)) {
+                    return Err(format!("transaction {n} of {source} counts as applied and has no row"));
                 }
             }
         }
