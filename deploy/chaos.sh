@@ -9,19 +9,14 @@ case ${1:-} in
     bench*) profile=dist directory=dist ;;
     *) profile=release directory=release ;;
 esac
-options=()
 if [ "$profile" = dev ]; then
     ./deploy/install-deps.sh --demo
-    # Optimising these crates takes minutes, which only pays over a whole test run.
-    for crate in dm-master dm-proto dm-state openraft prost-reflect serde-saphyr sled; do
-        options+=(--config "profile.dev.package.$crate.opt-level=0")
-    done
 else
     ./deploy/install-deps.sh
     ./deploy/conda-install.sh
 fi
 
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}/target}"
-cargo build --profile "$profile" --locked "${options[@]}" -p dm-master -p dm-worker -p dmctl -p dm-chaos
+cargo build --profile "$profile" --locked -p dm-master -p dm-worker -p dmctl -p dm-chaos
 export DM_BIN_DIR="$CARGO_TARGET_DIR/$directory"
 exec "$DM_BIN_DIR/dm-chaos" "$@"

@@ -8,7 +8,7 @@
 #   tests/run.sh -p PACKAGE ...  lints and tests of these packages only (repeatable)
 #   tests/run.sh --test NAME     builds and runs one test program only, such as the worker's `sync`; no lints
 #   tests/run.sh FILTER ...      the tests whose name contains FILTER, including those of the full run
-#   tests/run.sh -j N            runs N tests concurrently (default: three for each core; two with --full)
+#   tests/run.sh -j N            runs N tests concurrently (default: three for each core)
 #   tests/run.sh --no-install    installs nothing; a test fails if it lacks a program
 #   RAFT_DM_TARGET='mysql://USER:PASSWORD@HOST:4000' tests/run.sh target
 #                                migrations into a server of your own, such as a TiDB
@@ -36,10 +36,8 @@ while [ $# -gt 0 ]; do
     esac
     shift
 done
-# Most tests wait more than they compute. The long tests of the full run need a larger share of the machine.
-per_core=3
-[ -z "$full" ] || per_core=2
-jobs=${jobs:-$((per_core * $(nproc)))}
+# Most tests wait more than they compute.
+jobs=${jobs:-$((3 * $(nproc)))}
 if [ -n "${RAFT_DM_TARGET:-}" ] && [ "${filters[*]-}" = target ]; then
     echo "At ${RAFT_DM_TARGET##*@} each test creates two databases, raft_dm_test_XXXXXXXX and raft_dm_test_XXXXXXXX_meta, writes some"
     echo 'thousand rows there, and drops both. It changes no setting, and kills no connection but its own.'
@@ -61,6 +59,8 @@ done
 # steps name the same ones as far as they can. The simulation needs seams that nothing else is tested with.
 whole=''
 [ ${#packages[@]} -gt 0 ] || whole=1 packages=(--workspace --exclude dm-sim)
+# Optimising the two servers takes minutes, which pays only in a run of many tests.
+optimised=(--config profile.test.package.dm-master.opt-level=1 --config profile.test.package.dm-worker.opt-level=1)
 simulation=(--workspace --test sim)
 
 export RAFT_DM_CACHE=${RAFT_DM_CACHE:-$HOME/.cache/raft-dm}
@@ -134,16 +134,18 @@ fi
 if [ -n "$test" ]; then
     begin 'build'
     # End-to-end tests start the programs of every crate, whichever packages are tested.
-    # Together with the tests, whose dependencies turn on more features: apart, every crate would be built twice.
-    targets=(--bins)
+    build=(cargo build --locked --profile test --bins "${switches[@]}")
     if [ -n "$program" ]; then
-        targets+=(--test "$program")
+        build+=(--test "$program")
         packages+=(--test "$program")
     elif [ -n "$whole" ]; then
-        targets+=(--tests)
+        # Naming any test program turns on the features of the tests' dependencies. Without one, every dependency would be
+        # built again for the tests.
+        build+=(--test fuzz)
+        [ ${#filters[@]} -gt 0 ] || build+=("${optimised[@]}")
     fi
-    cargo build --locked "${targets[@]}" "${switches[@]}"
-    # Links: building the tests of some packages may put a plain worker in the place of this one.
+    "${build[@]}"
+    # These are links, because building the tests replaces the programs with unoptimised ones.
     export DM_BIN_DIR=$CARGO_TARGET_DIR/test-bins
     rm -rf "$DM_BIN_DIR"
     mkdir "$DM_BIN_DIR"
@@ -152,10 +154,11 @@ if [ -n "$test" ]; then
         *' --workspace '* | *' dm-tests '*)
             if [ -n "$full" ] && [ -z "${RAFT_DM_DIST:-}${RAFT_DM_TARGET:-}" ]; then
                 export RAFT_DM_DIST=$CARGO_TARGET_DIR/test-dist
-                ./deploy/release.sh --out "$RAFT_DM_DIST" --from-build cargo build --locked "${targets[@]}" "${switches[@]}"
+                ./deploy/release.sh --out "$RAFT_DM_DIST" --from-build "${build[@]}"
             fi
             ;;
     esac
+    cargo nextest run --locked --no-run "${packages[@]}" "${features[@]+"${features[@]}"}"
     end
 
     # Servers sync their files for every DDL statement. In memory that costs nothing, and no test cuts the power.
@@ -179,7 +182,7 @@ if [ -n "$test" ]; then
         RAFT_DM_STAND_IN=1 run_tests stand-in "${packages[@]}" --test sync "${features[@]}"
         end
         begin 'build of the simulation'
-        cargo build --locked "${simulation[@]}"
+        cargo build --locked --profile test "${simulation[@]}"
         end
         begin 'simulation'
         run_tests simulation "${simulation[@]}"

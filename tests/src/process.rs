@@ -13,6 +13,18 @@ use rustix::process::{Pid, Signal, kill_process};
 /// How long the kernel may take to end a process after SIGKILL, and to start one.
 const KILLED: Duration = Duration::from_secs(30);
 
+/// Returns the path of a program of the calling test's crate: the copy in `DM_BIN_DIR`, which `tests/run.sh` may have
+/// optimised, or else the one that cargo built with the test.
+#[macro_export]
+macro_rules! program_path {
+    ($name:literal) => {
+        match std::env::var_os("DM_BIN_DIR") {
+            Some(dir) => std::path::PathBuf::from(dir).join($name),
+            None => env!(concat!("CARGO_BIN_EXE_", $name)).into(),
+        }
+    };
+}
+
 /// What to run: a program with arguments, environment and a file for its output.
 #[derive(Debug, Clone)]
 pub struct Program {

@@ -27,12 +27,8 @@ const BURST: u64 = 100;
 /// Newest serial of each writer.
 const SERIALS: &str = "SELECT writer, MAX(serial) FROM work.ledger GROUP BY writer ORDER BY writer";
 
-/// The program, as the other ones are found.
 pub fn dm_chaos() -> PathBuf {
-    match std::env::var_os("DM_BIN_DIR") {
-        Some(dir) => PathBuf::from(dir).join("dm-chaos"),
-        None => env!("CARGO_BIN_EXE_dm-chaos").into(),
-    }
+    dm_tests::program_path!("dm-chaos")
 }
 
 /// What a scene consists of.

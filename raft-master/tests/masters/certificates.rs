@@ -15,7 +15,7 @@ fn unusable_certificates_are_named_before_a_port_is_opened() {
     let file = |name: &str| dir.path().join(name).display().to_string();
     let start = |words: &[&str]| {
         let address = format!("127.0.0.1:{}", free_port());
-        let mut master = Command::new(env!("CARGO_BIN_EXE_dm-master"));
+        let mut master = Command::new(dm_tests::program_path!("dm-master"));
         master.args(["--name", "m1", "--master-addr", &address, "--data-dir", &file("data")]).args(words);
         let ended = master.output().unwrap();
         assert_eq!(ended.status.code(), Some(2), "{ended:?}");

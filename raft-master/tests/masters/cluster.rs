@@ -59,7 +59,7 @@ impl Master {
 
     fn start(&mut self) {
         let log = File::options().create(true).append(true).open(&self.log).unwrap();
-        let mut command = Command::new(env!("CARGO_BIN_EXE_dm-master"));
+        let mut command = Command::new(dm_tests::program_path!("dm-master"));
         command
             .args(&self.args)
             .envs(self.env.iter().copied())
@@ -105,7 +105,7 @@ impl Master {
 
     /// `dm-master recover` with its flags: whether it did, and all that it said.
     pub fn recover(&self, from: &Path, force: bool) -> (bool, String) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_dm-master"));
+        let mut command = Command::new(dm_tests::program_path!("dm-master"));
         command.args(["recover", "--from"]).arg(from);
         if force {
             command.arg("--force-new-cluster").args(&self.args);

@@ -45,7 +45,7 @@ async fn a_log_that_hangs_does_not_keep_a_process_that_has_to_stop() {
     let (fifo, client) = (folder.path().join("log"), format!("127.0.0.1:{}", free_port()));
     assert!(Command::new("mkfifo").arg(&fifo).status().unwrap().success());
     let _reader = File::options().read(true).custom_flags(O_NONBLOCK).open(&fifo).unwrap();
-    let mut child = tokio::process::Command::new(env!("CARGO_BIN_EXE_dm-master"))
+    let mut child = tokio::process::Command::new(dm_tests::program_path!("dm-master"))
         .args(["--name", "m1", "--master-addr", &client])
         .args(["--peer-urls", &format!("http://127.0.0.1:{}", free_port())])
         .arg("--data-dir")

@@ -21,7 +21,7 @@ const STORED: [&str; 2] = [
 ];
 
 fn today() -> PathBuf {
-    env!("CARGO_BIN_EXE_dm-worker").into()
+    dm_tests::program_path!("dm-worker")
 }
 
 fn said(error: &ProcessError) -> String {

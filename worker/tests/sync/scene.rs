@@ -100,7 +100,7 @@ impl Scene {
             broken: "",
             holds: false,
             arguments: &[],
-            program: env!("CARGO_BIN_EXE_dm-worker").into(),
+            program: dm_tests::program_path!("dm-worker"),
         };
         scene.mark_start().await?;
         scene.start_worker()?;
