@@ -40,7 +40,11 @@ pub fn open(dir: &DataDir) -> Result<(Trees, Sentinel, File, Found), StartError>
         return Err(refused("member.json and the sentinel file belong to different clusters".into()));
     }
     let trees = open_trees(&path)?.map_err(|error| unreadable(&path, error))?;
-    let scanned = catch_panic("reading the log", || trees.scan(sentinel.tail()));
+    let scanned = catch_panic("reading the log", || {
+        let found = trees.scan(sentinel.tail())?;
+        trees.check_purged_pages(found.purged)?;
+        Ok(found)
+    });
     let mut found = scanned.and_then(|found| found).map_err(|error| unreadable(&path, error))?;
     let file =
         File::open(path.join("db")).map_err(|error| StartError::io("opening the log's file", error))?;

@@ -95,6 +95,12 @@ impl Trees {
         Ok(Found { vote, purged, last })
     }
 
+    /// Reads the pages before the first entry, which [`Self::scan`] skips. Every purge reads them, and would report damage
+    /// there as an I/O error.
+    pub fn check_purged_pages(&self, purged: Option<LogId>) -> io::Result<()> {
+        self.log.range(..keys::key(after(purged), 0)).try_for_each(|pair| pair.map(drop).map_err(invalid))
+    }
+
     /// Calls `take` with the consecutive entries from index `next` on, until it returns false. If they end at a gap, gives the indexes
     /// that are missing, or whose first part is.
     fn walk(

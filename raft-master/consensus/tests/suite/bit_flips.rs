@@ -15,7 +15,9 @@ use crate::{nodes::copy_dir, storage::entry};
 const ENTRIES: u64 = 1500;
 const PURGED: u64 = 99;
 
-async fn fill(path: &Path) {
+/// Fills a new store, and returns the offsets of the bytes in its file that the purge has changed.
+async fn fill(path: &Path) -> Vec<u64> {
+    let mut changed = Vec::new();
     let dir = DataDir::open(path, "m1").unwrap();
     let mut store = LogStore::open(&dir, FatalFlag::new()).unwrap();
     store.save_vote(&Vote::new(1, 1)).await.unwrap();
@@ -25,11 +27,21 @@ async fn fill(path: &Path) {
             .await
             .unwrap();
         if start == 700 {
-            store.save_vote(&Vote::new_committed(2, 9)).await.unwrap();
+            let before = fs::read(path.join("log/db")).unwrap();
             store.purge(log_id(1, PURGED)).await.unwrap();
+            // Saving the vote flushes the purge.
+            store.save_vote(&Vote::new_committed(2, 9)).await.unwrap();
+            let after = fs::read(path.join("log/db")).unwrap();
+            let differs = |at: &usize| after[*at] != before.get(*at).copied().unwrap_or(0);
+            changed.extend((0..after.len()).filter(differs).map(|at| at as u64));
         }
     }
     store.close();
+    changed
+}
+
+fn unpurged_entries() -> Vec<Entry> {
+    (PURGED + 1..ENTRIES).map(|index| entry(1, index, 40 + index as usize % 300)).collect()
 }
 
 /// Whether the store still has everything; panics when it opened without.
@@ -47,13 +59,53 @@ async fn check(path: &Path, expected: &[Entry]) -> Result<(), String> {
     Ok(())
 }
 
+/// Flips one bit in a copy of the store, and returns "fine" or "refused".
+async fn check_flipped(
+    original: &Path,
+    copy: &Path,
+    (offset, bit): (u64, i32),
+    expected: &[Entry],
+) -> &'static str {
+    copy_dir(original, copy);
+    let file = fs::OpenOptions::new().read(true).write(true).open(copy.join("log/db")).unwrap();
+    let mut byte = [0];
+    file.read_exact_at(&mut byte, offset).unwrap();
+    file.write_all_at(&[byte[0] ^ (1 << bit)], offset).unwrap();
+    drop(file);
+    println!("offset {offset} bit {bit}");
+    let outcome = match check(copy, expected).await {
+        Ok(()) => "fine",
+        Err(why) => {
+            assert!(why.contains("wipe its data directory"), "not instructive: {why}");
+            "refused"
+        }
+    };
+    fs::remove_dir_all(copy).ok();
+    outcome
+}
+
+/// The pages that a purge has emptied hold no entry, but the store reads them when it opens.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn damage_in_the_pages_of_purged_entries_is_refused_with_advice() {
+    let temp = tempfile::tempdir().unwrap();
+    let original = temp.path().join("original");
+    let written_by_purge = fill(&original).await;
+    let expected = unpurged_entries();
+    check(&original, &expected).await.unwrap();
+    let mut refusals = 0;
+    for offset in written_by_purge.into_iter().step_by(32) {
+        let copy = temp.path().join(format!("copy{offset}"));
+        refusals += u32::from(check_flipped(&original, &copy, (offset, 0), &expected).await == "refused");
+    }
+    assert!(refusals > 0, "no flip was noticed");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn flipped_bits_never_lose_anything_silently() {
     let temp = tempfile::tempdir().unwrap();
     let original = temp.path().join("original");
     fill(&original).await;
-    let expected: Vec<Entry> =
-        (PURGED + 1..ENTRIES).map(|index| entry(1, index, 40 + index as usize % 300)).collect();
+    let expected = unpurged_entries();
     check(&original, &expected).await.unwrap();
 
     let seed: u64 = std::env::var("RAFT_DM_RANDOM_SEED").map_or(1, |seed| seed.parse().unwrap());
@@ -70,22 +122,7 @@ async fn flipped_bits_never_lose_anything_silently() {
         };
         let bit = random.random_range(0..8);
         let copy = temp.path().join(format!("copy{round}"));
-        copy_dir(&original, &copy);
-        let file = fs::OpenOptions::new().read(true).write(true).open(copy.join("log/db")).unwrap();
-        let mut byte = [0];
-        file.read_exact_at(&mut byte, offset).unwrap();
-        file.write_all_at(&[byte[0] ^ (1 << bit)], offset).unwrap();
-        drop(file);
-        println!("round {round}: offset {offset} bit {bit}");
-        let outcome = match check(&copy, &expected).await {
-            Ok(()) => "fine",
-            Err(why) => {
-                assert!(why.contains("wipe its data directory"), "not instructive: {why}");
-                "refused"
-            }
-        };
-        *outcomes.entry(outcome).or_default() += 1;
-        fs::remove_dir_all(&copy).ok();
+        *outcomes.entry(check_flipped(&original, &copy, (offset, bit), &expected).await).or_default() += 1;
     }
     println!("{outcomes:?}");
     assert!(outcomes.contains_key("refused"), "no flip was ever noticed: the test is blind");
