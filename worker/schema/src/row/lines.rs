@@ -53,11 +53,15 @@ impl LineWriter {
         &self.statement
     }
 
-    /// Whether a line can carry this row exactly. A JSON document with long numbers needs an INSERT.
+    /// Whether a line can carry this row exactly. Other rows need an INSERT.
     pub fn takes<B: AsRef<[u8]>>(&self, values: &[Option<B>]) -> bool {
-        let documents =
-            self.columns.iter().zip(values).filter(|(plan, _)| plan.target_kind == TypeKind::Json);
-        !documents.filter_map(|(_, value)| value.as_ref()).any(|text| needs_expression(text.as_ref()))
+        let needs_insert = |plan: &ColumnPlan, text: &[u8]| match plan.target_kind {
+            TypeKind::Json => needs_expression(text),
+            // MariaDB ignores NO_AUTO_VALUE_ON_ZERO in a LOAD DATA with a SET clause, and would renumber the row.
+            _ => plan.auto_increment && !text.iter().any(|digit| matches!(digit, b'1'..=b'9')),
+        };
+        let mut fields = self.columns.iter().zip(values);
+        !fields.any(|(plan, value)| value.as_ref().is_some_and(|text| needs_insert(plan, text.as_ref())))
     }
 
     /// Appends one line.

@@ -62,6 +62,8 @@ pub(super) struct ColumnPlan {
     pub quoted_value: bool,
     /// The target computes the value: never written.
     pub generated: bool,
+    /// The column is AUTO_INCREMENT on the target.
+    pub auto_increment: bool,
     /// For an INSERT whose image leaves the column out.
     pub absent: Absent,
     /// `ON UPDATE CURRENT_TIMESTAMP` at the target.
@@ -202,6 +204,7 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         offset: 0,
         quoted_value: !column.ty.kind.is_text() && becomes_text(column.ty.kind) && other.ty.kind.is_text(),
         generated: other.is_generated(),
+        auto_increment: other.auto_increment,
         absent: Absent::of(column, other).for_target(target),
         on_update_now: other.on_update_now,
         loose: false,
