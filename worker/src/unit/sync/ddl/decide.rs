@@ -91,6 +91,9 @@ pub fn decide(
     plan.pending.removes = removes;
     plan.steps.retain(|step| !left_out.contains(&step.ordinal));
     databases::limit(facts, &mut plan, &statement, end)?;
+    if !plan.steps.is_empty() {
+        refuse_if_failed(&statement, end)?;
+    }
     nondeterministic::check(facts, &plan.steps, &statement, end)?;
     row_order::check(facts, &plan.steps, &statement, end)?;
     conversions::check(facts, &plan.steps, &statement, end)?;
@@ -112,6 +115,22 @@ pub fn written_out(facts: &Facts<'_>, statement: &Statement) -> Result<Statement
     source_engine::remove_ignored_foreign_keys(facts, &mut statement)?;
     shorter_keys::write_out(facts, &mut statement)?;
     Ok(statement)
+}
+
+/// A server without atomic DDL also logs a statement that has failed in part. For example, MySQL 5.7 logs all tables of a
+/// DROP TABLE, including one that a foreign key has kept. The event does not record which part took effect.
+fn refuse_if_failed(statement: &Statement, end: &BinlogPosition) -> Result<(), Stop> {
+    /// A DROP TABLE with this error has dropped all of its tables that existed.
+    const UNKNOWN_TABLE: u16 = 1051;
+    if matches!(statement.error_code, 0 | UNKNOWN_TABLE) {
+        return Ok(());
+    }
+    let reason = format!(
+        "the statement failed on the source with error {}, and may have taken effect only in part",
+        statement.error_code
+    );
+    let advice = "Check its tables on the source. Replace the statement with the part that took effect, or skip it if no part did.";
+    Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into())
 }
 
 /// A tool makes a shadow of a table that exists; another table only has a name like that, and would be left out.

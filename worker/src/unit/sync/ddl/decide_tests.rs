@@ -50,6 +50,7 @@ fn decided(sql: &str, version: &str, answers: &Answers) -> Result<Plan, Stop> {
         variables: SessionVariables::default(),
         effective: false,
         garbled: false,
+        error_code: 0,
         copies_temporary_table: false,
     };
     let end = BinlogPosition { file: "bin.000001".to_owned(), pos: 400 };

@@ -162,6 +162,7 @@ impl Applier<'_> {
             },
             effective: false,
             garbled: false,
+            error_code: 0,
             copies_temporary_table: false,
         })
     }

@@ -57,6 +57,8 @@ pub struct Statement {
     pub variables: SessionVariables,
     /// The source says that it was carried out; it does not always say so.
     pub effective: bool,
+    /// The error with which the statement ended on the source, or 0.
+    pub error_code: u16,
     /// It is in a character set that is not read here; what is not ASCII has been replaced.
     pub garbled: bool,
     /// It is the definition that the server has logged for a copy of a temporary table, which lacks the character set.
@@ -94,6 +96,7 @@ pub fn statement(
         statements: statements.into_iter().map(in_its_case).collect(),
         sql_mode,
         timestamp: header.timestamp,
+        error_code: query.error_code,
         effective: vars.ddl_xid.is_some(),
         microseconds: vars.microseconds.unwrap_or(0).min(999_999),
         garbled,
