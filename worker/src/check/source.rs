@@ -151,7 +151,7 @@ fn row_image(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: 
     } else if partial && subtask.is_none_or(|s| s.routes.is_empty()) {
         let lost = match identity.flavor {
             Flavor::MariaDb => {
-                "; MariaDB does not log that a REPLACE has reset a column to its default, so the target can keep the old value"
+                "; a column that a REPLACE resets to its default keeps its old value on the target if the REPLACE runs in a trigger or through a view, or without binlog_annotate_row_events"
             }
             Flavor::MySql => "",
         };

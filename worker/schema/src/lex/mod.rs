@@ -9,5 +9,5 @@ pub(crate) use append::append;
 pub use cursor::Cursor;
 pub(crate) use lexer::{ExecutableComment, tokens_and_comments};
 pub use lexer::{LexError, open_comments, tokenize};
-pub(crate) use token::without_set_statement;
+pub use token::without_set_statement;
 pub use token::{Token, TokenKind};

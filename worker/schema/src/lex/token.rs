@@ -107,7 +107,7 @@ impl<'a> Token<'a> {
 }
 
 /// Skips MariaDB's prefix `SET STATEMENT ... FOR` of a CREATE or ALTER. The binlog has the prefix as it was written.
-pub(crate) fn without_set_statement<'t, 'a>(tokens: &'t [Token<'a>]) -> &'t [Token<'a>] {
+pub fn without_set_statement<'t, 'a>(tokens: &'t [Token<'a>]) -> &'t [Token<'a>] {
     match tokens {
         [set, statement, rest @ ..] if set.is_word("SET") && statement.is_word("STATEMENT") => {
             let begins = |pair: &[Token<'_>]| {

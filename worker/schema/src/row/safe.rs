@@ -4,6 +4,7 @@ use super::change::{RowChange, RowImage};
 use super::error::WriteError;
 use super::pieces::{Pieces, RowPieces};
 use super::writer::RowWriter;
+use super::writer_pieces::WriteMode;
 
 impl RowWriter {
     /// Appends the pieces of a change that may have been carried out before: a REPLACE, which removes whatever has an equal
@@ -18,7 +19,7 @@ impl RowWriter {
                 return Err(self.not_full(i));
             }
         }
-        self.append_pieces(out, change, true)
+        self.append_pieces(out, change, WriteMode::Replay)
     }
 
     /// Breaks a promise, for a test: an image that leaves columns out is written again as if it were whole.

@@ -15,26 +15,44 @@ use super::tokens::TokenMode;
 use super::writer::RowWriter;
 use crate::quote::quote_identifier;
 
+/// How a change is written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum WriteMode {
+    Plain,
+    /// The change may have been applied before.
+    Replay,
+    /// The columns that the after image omits get the source's defaults, as in an INSERT.
+    ResetOmitted,
+}
+
 impl RowWriter {
     /// Appends the pieces of a change.
     pub fn pieces(&self, out: &mut Pieces, change: RowChange<'_, '_>) -> Result<RowPieces, WriteError> {
-        self.append_pieces(out, change, false)
+        self.append_pieces(out, change, WriteMode::Plain)
     }
 
-    /// `again` says that the change may have been applied before.
+    /// Appends the pieces of an UPDATE that also resets the columns which its after image omits to their defaults.
+    pub fn resetting_pieces(
+        &self,
+        out: &mut Pieces,
+        change: RowChange<'_, '_>,
+    ) -> Result<RowPieces, WriteError> {
+        self.append_pieces(out, change, WriteMode::ResetOmitted)
+    }
+
     pub(super) fn append_pieces(
         &self,
         out: &mut Pieces,
         change: RowChange<'_, '_>,
-        again: bool,
+        mode: WriteMode,
     ) -> Result<RowPieces, WriteError> {
         let (text, pieces) = (out.text.len(), out.ends.len());
         let written = match change {
-            RowChange::Insert { after } => self.pieces_of(out, RowKind::Insert, None, Some(after), again),
+            RowChange::Insert { after } => self.pieces_of(out, RowKind::Insert, None, Some(after), mode),
             RowChange::Update { before, after } => {
-                self.pieces_of(out, RowKind::Update, Some(before), Some(after), again)
+                self.pieces_of(out, RowKind::Update, Some(before), Some(after), mode)
             }
-            RowChange::Delete { before } => self.pieces_of(out, RowKind::Delete, Some(before), None, again),
+            RowChange::Delete { before } => self.pieces_of(out, RowKind::Delete, Some(before), None, mode),
         };
         // A change that failed half way leaves nothing behind.
         if written.is_err() {
@@ -49,11 +67,12 @@ impl RowWriter {
         kind: RowKind,
         before: Option<RowImage<'_, '_>>,
         after: Option<RowImage<'_, '_>>,
-        again: bool,
+        mode: WriteMode,
     ) -> Result<RowPieces, WriteError> {
         for image in [before, after].into_iter().flatten() {
             self.check(image)?;
         }
+        let (again, resets) = (mode == WriteMode::Replay, mode == WriteMode::ResetOmitted);
         let begin = out.text.len();
         let key = out.next();
         self.key_condition(&mut out.text, before, after)?;
@@ -71,7 +90,8 @@ impl RowWriter {
         }
         out.end();
         // An INSERT writes the source's defaults for what its image leaves out.
-        let filled = |i: usize| kind == RowKind::Insert && self.columns[i].absent != Absent::LeaveOut;
+        let filled =
+            |i: usize| (kind == RowKind::Insert || resets) && self.columns[i].absent != Absent::LeaveOut;
         let written = |i: usize| {
             let there = value_of(after, i).is_some() || filled(i);
             after.is_some() && there && !self.columns[i].generated
@@ -128,7 +148,7 @@ impl RowWriter {
             out.end();
         }
         // A multi-row UPDATE sets values with CASE, which warns differently and can turn a JSON value into text.
-        let needs_plain_update = kind == RowKind::Update && (needs.has_zeros() || has_expression);
+        let needs_plain_update = kind == RowKind::Update && (resets || needs.has_zeros() || has_expression);
         // `CASE WHEN key THEN value` for each column.
         let repeated = if kind == RowKind::Update { values_written * (key_bytes + 12) } else { 0 };
         Ok(RowPieces {

@@ -73,6 +73,7 @@ impl Applier<'_> {
             return Ok(0);
         };
         changes.replay = replay;
+        changes.resets_omitted = held.resets_omitted;
         if self.tables.waits(&rows.table)? && !overtakes() {
             info!(table = %rows.table.table_lossy(), "rows wait for a DDL of their table");
             self.ddl_ended().await?;

@@ -46,6 +46,8 @@ pub struct Changes {
     bytes: usize,
     /// Whether they may have been applied before.
     pub(super) replay: Replay,
+    /// The next event resets the columns that its after images omit to their defaults.
+    pub(super) resets_omitted: bool,
     /// Row changes seen, before filters, and a checksum over what they were: they name a part.
     pub ordinal: u64,
     pub checksum: u64,
@@ -163,7 +165,10 @@ impl Changes {
         if self.replay.rewrites(table) {
             return self.again(change, table, cascades);
         }
-        let pieces = table.writer.pieces(&mut self.pieces, change)?;
+        let pieces = match self.resets_omitted {
+            true => table.writer.resetting_pieces(&mut self.pieces, change)?,
+            false => table.writer.pieces(&mut self.pieces, change)?,
+        };
         self.push(table, pieces, cascades);
         Ok(())
     }

@@ -17,6 +17,7 @@ pub use super::{
 };
 use super::{
     excluded::Excluded,
+    replace::Annotation,
     spool::{Held, HeldRows, Passed},
     spool_space::SpoolSpace,
 };
@@ -59,6 +60,7 @@ pub struct Assembler {
     fragments: Fragments,
     /// Of the events that come now.
     checksum: Option<ChecksumAlgorithm>,
+    annotation: Annotation,
 }
 
 impl Assembler {
@@ -257,6 +259,10 @@ impl Assembler {
                 }
                 Ok(None)
             }
+            Event::Annotate(statement) => {
+                self.annotation.set(statement);
+                Ok(None)
+            }
             Event::Rows(rows) => self.rows(rows, raw),
             Event::Payload(payload) => {
                 self.current(header, before);
@@ -323,6 +329,7 @@ impl Assembler {
 
     fn rows(&mut self, rows: &RowsEvent<'_>, raw: &Bytes) -> Result<Option<Transaction>, Failure> {
         let ends_statement = rows.ends_statement();
+        let resets_omitted = self.annotation.resets_omitted(rows);
         if let Some(open) = &mut self.open {
             open.marker.read(rows);
         }
@@ -331,7 +338,7 @@ impl Assembler {
             Held::Passed(Passed { kind, rows: rows.count(), table })
         } else {
             let end = raw.len().saturating_sub(self.checksum.map_or(0, ChecksumAlgorithm::size));
-            Held::Rows(HeldRows { table: Arc::clone(&rows.table), event: raw.slice(..end) })
+            Held::Rows(HeldRows { table: Arc::clone(&rows.table), event: raw.slice(..end), resets_omitted })
         };
         self.hold(held)?;
         let ends = self.open.as_ref().is_some_and(|open| open.standalone && !open.begun && ends_statement);

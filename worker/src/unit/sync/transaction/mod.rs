@@ -8,6 +8,7 @@ pub(super) mod gtid_order;
 pub(super) mod location;
 pub(super) mod prepared_xa;
 pub(super) mod recent;
+mod replace;
 pub(super) mod savepoint;
 pub(super) mod skipped;
 pub(super) mod spool;

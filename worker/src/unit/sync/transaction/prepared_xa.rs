@@ -155,7 +155,11 @@ mod tests {
         let xid = Xid { format_id: 1, gtrid, bqual: Vec::new() };
         let mut transaction = Transaction::default();
         transaction.events.push(
-            Held::Rows(HeldRows { table: table(0), event: Bytes::from(vec![0; bytes]) }),
+            Held::Rows(HeldRows {
+                resets_omitted: false,
+                table: table(0),
+                event: Bytes::from(vec![0; bytes]),
+            }),
             &prepared.space,
         )?;
         let txn = TxnId::Position { generation: 1, end: BinlogPosition::new("b.000001", number as u64) };

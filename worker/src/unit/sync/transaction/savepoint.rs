@@ -119,7 +119,8 @@ mod tests {
         let room = Arc::new(SpoolSpace::new(std::env::temp_dir(), 1 << 30, 1 << 20, none(), none()));
         let mut t = Transaction::default();
         let push = |t: &mut Transaction, n: u8| {
-            let held = Held::Rows(HeldRows { table: table(0), event: Bytes::from(vec![n]) });
+            let held =
+                Held::Rows(HeldRows { resets_omitted: false, table: table(0), event: Bytes::from(vec![n]) });
             t.events.push(held, &room).unwrap();
         };
         push(&mut t, 0);

@@ -19,6 +19,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 const OVERHEAD_BYTES: u64 = 64;
 const EVENT: u8 = 0;
 const PASSED: u8 = 1;
+const RESETTING_EVENT: u8 = 2;
 
 /// What is kept of one row event.
 #[derive(Debug, Clone)]
@@ -33,6 +34,8 @@ pub enum Held {
 pub struct HeldRows {
     pub table: Arc<TableMap>,
     pub event: Bytes,
+    /// The event is an UPDATE that also resets the columns which its after images omit to their defaults.
+    pub resets_omitted: bool,
 }
 
 impl HeldRows {
@@ -219,8 +222,8 @@ impl SpoolFile {
     fn append(&mut self, held: &mut Held, tables: &mut SpoolTables) -> Result<(), Failure> {
         let table = tables.keep(held.table()).to_le_bytes();
         match held {
-            Held::Rows(HeldRows { event, .. }) => {
-                self.buffer.push(EVENT);
+            Held::Rows(HeldRows { event, resets_omitted, .. }) => {
+                self.buffer.push(if *resets_omitted { RESETTING_EVENT } else { EVENT });
                 self.buffer.extend_from_slice(&table);
                 self.buffer.extend_from_slice(&length(event).to_le_bytes());
                 if event.len() > BUFFER_BYTES {
@@ -304,11 +307,11 @@ fn frame(stream: &mut impl Read, tables: &[Arc<TableMap>]) -> io::Result<Held> {
     let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the file is not what was written");
     let table = |number| tables.get(u32::from_le_bytes(number) as usize).map(Arc::clone).ok_or_else(damaged);
     match number::<1>(stream)? {
-        [EVENT] => {
+        [kind @ (EVENT | RESETTING_EVENT)] => {
             let table = table(number(stream)?)?;
             let mut event = vec![0; u32::from_le_bytes(number(stream)?) as usize];
             stream.read_exact(&mut event)?;
-            Ok(Held::Rows(HeldRows { table, event: event.into() }))
+            Ok(Held::Rows(HeldRows { table, event: event.into(), resets_omitted: kind == RESETTING_EVENT }))
         }
         [PASSED] => {
             let [kind] = number(stream)?;

@@ -41,7 +41,7 @@ fn text(held: &Held) -> String {
 }
 
 fn event(bytes: Vec<u8>) -> Held {
-    Held::Rows(HeldRows { table: table(0), event: bytes.into() })
+    Held::Rows(HeldRows { resets_omitted: false, table: table(0), event: bytes.into() })
 }
 
 /// Whatever happens, it is what a list would be, in memory and on disk.
@@ -73,7 +73,11 @@ fn a_spool_is_a_list_that_can_go_back() {
                     } else {
                         let len = random.random_range(1..if n == 19 { 700_000 } else { 3_000 });
                         let table = Arc::clone(&tables[n as usize % 2]);
-                        Held::Rows(HeldRows { table, event: vec![step as u8; len].into() })
+                        Held::Rows(HeldRows {
+                            resets_omitted: false,
+                            table,
+                            event: vec![step as u8; len].into(),
+                        })
                     };
                     list.push(text(&held));
                     spool.push(held, &space).unwrap();
@@ -134,7 +138,9 @@ fn a_table_is_kept_once_whatever_number_it_has() {
     let mut spool = Spool::default();
     for id in 0..100 {
         let table = Arc::new(TableMap { table_id: id, ..TableMap::clone(&table(id as u8 % 2)) });
-        spool.push(Held::Rows(HeldRows { table, event: vec![0].into() }), &space).unwrap();
+        spool
+            .push(Held::Rows(HeldRows { resets_omitted: false, table, event: vec![0].into() }), &space)
+            .unwrap();
     }
     assert_eq!(spool.tables.all.len(), 2);
 }
