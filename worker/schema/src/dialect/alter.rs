@@ -56,7 +56,7 @@ pub(super) fn adapt(edits: &mut Edits<'_, '_>, servers: &Servers, outline: &Outl
         if edits.is_any(at, &["DROP", "ALTER"]) && edits.is_any(at + 1, &["CHECK", "CONSTRAINT"]) {
             dropped.extend(constraint(edits, servers, table, range));
         } else if edits.is(at, &["ALTER"]) && !edits.is_any(at + 1, &["INDEX", "KEY"]) {
-            alter_column(edits, servers, table, range);
+            alter_column(edits, servers, outline, table, range);
         } else if edits.is(at, &["RENAME", "COLUMN"]) {
             renames.push((edits.name(range.end - 3), edits.name(range.end - 1)));
             if !servers.target.has(Syntax::RenameColumn) {
@@ -127,7 +127,13 @@ fn constraint<'n>(
 }
 
 /// Translates `ALTER [COLUMN] name {SET DEFAULT | DROP DEFAULT | SET VISIBLE | SET INVISIBLE}`.
-fn alter_column(edits: &mut Edits<'_, '_>, servers: &Servers, table: &Table<'_, '_>, range: Range<usize>) {
+fn alter_column(
+    edits: &mut Edits<'_, '_>,
+    servers: &Servers,
+    outline: &Outline,
+    table: &Table<'_, '_>,
+    range: Range<usize>,
+) {
     let Some(verb) = range.clone().find(|at| edits.is_any(*at, &["SET", "DROP"])) else { return };
     if edits.is_any(verb + 1, &["VISIBLE", "INVISIBLE"]) {
         if servers.is_to_mariadb() || !servers.target.has(Syntax::InvisibleColumns) {
@@ -138,9 +144,17 @@ fn alter_column(edits: &mut Edits<'_, '_>, servers: &Servers, table: &Table<'_, 
     let Some(column) = table.outline.column(&table.text, &edits.name(verb - 1)) else { return };
     let class = TypeClass::of(&table.text, column);
     let is_timestamp = table.text.is(column.name + 1, &["TIMESTAMP"]);
-    if column.is_generated(&table.text) && !matches!(servers.target, ServerVersion::MariaDb(..)) {
+    let redefined = outline.column(edits, &edits.name(verb - 1));
+    let is_generated =
+        redefined.map_or_else(|| column.is_generated(&table.text), |new| new.is_generated(edits));
+    if is_generated && !matches!(servers.target, ServerVersion::MariaDb(..)) {
         // MariaDB and MySQL 5.7 ignore the clause, and MySQL 8 rejects it.
         edits.remove(range);
+    } else if redefined.is_none()
+        && let Some(definition) =
+            defaults::redefine_automatic(edits, servers, (&table.text, column), verb + 2..range.end)
+    {
+        edits.replace(range, format!("MODIFY COLUMN {definition}"));
     } else if edits.is(verb, &["SET", "DEFAULT"]) && verb + 2 < range.end {
         defaults::in_set_default(edits, servers, class, verb + 2..range.end);
     } else if servers.implicit_timestamps && is_timestamp && column.is_not_null(&table.text) {

@@ -118,6 +118,42 @@ pub(super) fn in_set_default(
     }
 }
 
+/// When ALTER COLUMN changes the default of a `DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP` column, MariaDB
+/// also removes ON UPDATE, and MySQL keeps it. Between the families, this returns the definition that gives the target's
+/// `column` the source's result. `new_default` is empty for DROP DEFAULT.
+pub(super) fn redefine_automatic(
+    edits: &Edits<'_, '_>,
+    servers: &Servers,
+    (table, column): (&Edits<'_, '_>, &ColumnClause),
+    new_default: Range<usize>,
+) -> Option<String> {
+    let is_constant =
+        new_default.is_empty() || is_literal(edits, &new_default) || is_null(edits, &new_default);
+    if servers.source.flavor() == servers.target.flavor() || !is_constant {
+        return None;
+    }
+    let default = default_of(table, column).filter(|value| now_digits(table, value).is_some())?;
+    let update = column.find(table, &["UPDATE"])?;
+    let mut definition = Edits::new(table.sql, table.tokens);
+    if !new_default.is_empty() {
+        definition.replace(default, edits.text(new_default));
+    } else if servers.implicit_timestamps
+        && table.is(column.name + 1, &["TIMESTAMP"])
+        && column.is_not_null(table)
+    {
+        definition.replace(default, ZERO_TIMESTAMP);
+    } else {
+        definition.remove(default.start - 1..default.end);
+    }
+    if servers.is_to_mysql() {
+        definition.remove(update - 1..value_from(table, column, update + 1).end);
+    }
+    // The text includes the end of an executable comment, such as the one around INVISIBLE.
+    let end = column.clause.range.end;
+    definition.remove(end..end + 1);
+    Some(definition.text(column.name..end + 1))
+}
+
 fn adapt_value(edits: &mut Edits<'_, '_>, servers: &Servers, class: TypeClass, value: Range<usize>) {
     let is_plain = is_null(edits, &value) || (is_literal(edits, &value) && class != TypeClass::LargeObject);
     if !servers.target.has(Syntax::ExpressionDefaults) {

@@ -201,8 +201,10 @@ impl Dialect {
         let mut changes: Vec<(usize, usize, String)> = Vec::new();
         for (index, token) in tokens.iter().enumerate() {
             if let Some(name) = charset_name(tokens[..index].iter(), token)
-                // Older servers know utf8mb3 as utf8 only.
-                && let Some(own) = self.collations.charset(&name).filter(|own| *own != name)
+                && let Some(own) = self.collations.charset(&name)
+                // Older servers know utf8mb3 only as utf8, and MariaDB's old_mode can make utf8 mean utf8mb4.
+                && (own != name
+                    || (self.servers.target.flavor() == Flavor::MariaDb && !token.text.to_ascii_lowercase().contains(own)))
             {
                 changes.push((token.start, token.end, own.to_owned()));
                 continue;

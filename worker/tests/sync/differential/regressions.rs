@@ -51,11 +51,11 @@ async fn mysql_57_to_80() -> Result<()> {
              INSERT INTO t () VALUES () ;; INSERT INTO t () VALUES (), ()",
         ),
         (
-            "TIME to DATE just after local midnight",
-            "equal",
+            "TIME to DATE in a time zone that the binlog lacks",
+            "stopped 51101",
             "CREATE TABLE t (c TIME) ;; INSERT INTO t VALUES ('12:00:00')
              start
-             SET timestamp = 1751322600 ;; ALTER TABLE t MODIFY c DATE",
+             SET time_zone = '+00:00', timestamp = 1751322600 ;; ALTER TABLE t MODIFY c DATE",
         ),
         (
             "CHARACTER SET DEFAULT",
@@ -148,6 +148,20 @@ async fn mysql_57_to_80() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_57_to_84() -> Result<()> {
     let cases = [
+        (
+            "DROP TABLE that a foreign key has prevented",
+            "stopped 51101",
+            "CREATE TABLE p (id INT PRIMARY KEY) ;; CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES p (id))
+             start
+             DROP TABLE IF EXISTS missing, p",
+        ),
+        (
+            "DROP TABLE with an unknown table",
+            "equal",
+            "CREATE TABLE t (a INT)
+             start
+             DROP TABLE missing, t",
+        ),
 ("foreign key in an executable comment", "equal", "CREATE TABLE p (id INT PRIMARY KEY) ;; CREATE TABLE t (id INT PRIMARY KEY, p INT)
              INSERT INTO p VALUES (1) ;; INSERT INTO t VALUES (1, 1)
              start

@@ -1,7 +1,7 @@
-//! Changes of a column's type whose result depends on the server's version.
-use dm_binlog::BinlogPosition;
+//! Changes of a column's type whose result depends on the server's version, or on a setting that the binlog lacks.
+use dm_binlog::{BinlogPosition, Flavor};
 use dm_proto::error::Code;
-use dm_schema::{Column, TypeKind, ddl::defined_columns, quote_identifier};
+use dm_schema::{Column, TableName, TypeKind, ddl::defined_columns, quote_identifier};
 use dm_target::DdlStep;
 
 use super::{
@@ -29,29 +29,13 @@ pub fn check(
     statement: &Statement,
     end: &BinlogPosition,
 ) -> Result<(), Stop> {
-    let versions = [&facts.source.version, &facts.target.version].map(|version| version.split('.').next());
-    if versions[0] == versions[1] && !facts.target_is_tidb() {
-        return Ok(());
-    }
-    let is_strict = statement.sql_mode.is_strict();
     for step in steps {
         let Some(table) = table_of(step) else { continue };
         for defined in defined_columns(&String::from_utf8_lossy(&step.sql)) {
-            let (Some(previous), new) = (&defined.previous, &defined.column) else { continue };
-            let gets_zero_date = casts_time_to_zero_date(facts)
-                && !facts.target.mariadb
-                && matches!(new.ty.kind, TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp);
-            if !new.ty.kind.is_text() && !new.ty.kind.is_binary() && !gets_zero_date {
-                continue;
-            }
-            let Some(model) = facts.target_table(&table)? else { continue };
-            let Some(old) = model.column(previous).filter(|old| !old.is_generated()) else { continue };
-            let charset = new.charset.as_deref().or(model.charset.as_deref());
-            // In strict mode the source would have rejected the statement instead of changing a value.
-            let lossy = [truncation(old, new), invalid_characters(old, new, charset)]
-                .map(|h| h.filter(|_| !is_strict));
-            let others = if gets_zero_date { zero_date(old) } else { json_numbers(facts, old) };
-            for Hazard { condition, difference } in lossy.into_iter().chain([others]).flatten() {
+            let Some(previous) = &defined.previous else { continue };
+            for Hazard { condition, difference } in
+                hazards(facts, statement, &table, previous, &defined.column)?
+            {
                 let query = format!("SELECT 1, 1 FROM {} WHERE {condition} LIMIT 1", table.quoted());
                 if facts.target_scan(query)?.is_empty() {
                     continue;
@@ -60,10 +44,17 @@ pub fn check(
                     "the statement converts column {} of {table}, and {difference}",
                     quote_identifier(previous)
                 );
-                let advice = format!(
-                    "On the target, give the rows of {table} that match [{condition}] the values that the source has, then \
-                     execute `resume-task`. If the values may differ, replace the statement with itself."
-                );
+                let advice = if has_date(&defined.column) {
+                    // The column's present type may be unable to hold the source's values.
+                    format!(
+                        "Replace the statement with itself, then compare the column's values in {table} with the source's."
+                    )
+                } else {
+                    format!(
+                        "On the target, give the rows of {table} that match [{condition}] the values that the source has, then \
+                         execute `resume-task`. If the values may differ, replace the statement with itself."
+                    )
+                };
                 return Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into());
             }
         }
@@ -76,10 +67,67 @@ pub fn casts_time_to_zero_date(facts: &Facts<'_>) -> bool {
     facts.source.variable("old_mode").contains(ZERO_DATE_TIME_CAST)
 }
 
-fn zero_date(old: &Column) -> Option<Hazard> {
-    (old.ty.kind == TypeKind::Time).then(|| Hazard {
-        condition: format!("{} IS NOT NULL", quote_identifier(&old.name)),
-        difference: "the source's old_mode gives a TIME value the zero date, which the target cannot do",
+/// Returns the hazards of converting the column `previous` of the target's `table` to `new`.
+fn hazards(
+    facts: &Facts<'_>,
+    statement: &Statement,
+    table: &TableName,
+    previous: &str,
+    new: &Column,
+) -> Result<Vec<Hazard>, Stop> {
+    let versions = [&facts.source.version, &facts.target.version].map(|version| version.split('.').next());
+    let versions_differ = versions[0] != versions[1] || facts.target_is_tidb();
+    let is_string = new.ty.kind.is_text() || new.ty.kind.is_binary();
+    // In strict mode the source would have rejected the statement instead of changing a value.
+    let is_lossy = versions_differ && !statement.sql_mode.is_strict();
+    if !(has_date(new) || is_lossy || (versions_differ && is_string)) {
+        return Ok(Vec::new());
+    }
+    let Some(model) = facts.target_table(table)? else { return Ok(Vec::new()) };
+    let Some(old) = model.column(previous).filter(|old| !old.is_generated()) else { return Ok(Vec::new()) };
+    let mut found = Vec::new();
+    if has_date(new) {
+        found.extend(current_date(facts, statement, old));
+    }
+    if is_lossy {
+        let charset = new.charset.as_deref().or(model.charset.as_deref());
+        found.extend(
+            [truncation(old, new), invalid_characters(old, new, charset), nulls(facts, old, new)]
+                .into_iter()
+                .flatten(),
+        );
+    }
+    if is_string {
+        found.extend(json_numbers(facts, old));
+    }
+    Ok(found)
+}
+
+fn has_date(column: &Column) -> bool {
+    matches!(column.ty.kind, TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp)
+}
+
+/// A TIME value that becomes a date type gets the session's current date.
+fn current_date(facts: &Facts<'_>, statement: &Statement, old: &Column) -> Option<Hazard> {
+    let difference = if casts_time_to_zero_date(facts) && !facts.target.mariadb {
+        "the source's old_mode gives a TIME value the zero date, which the target cannot do"
+    } else if facts.source.flavor == Flavor::MySql && statement.time_zone.is_none() {
+        "the binlog lacks the time zone whose current date the TIME values got"
+    } else {
+        return None;
+    };
+    let condition = format!("{} IS NOT NULL", quote_identifier(&old.name));
+    (old.ty.kind == TypeKind::Time).then_some(Hazard { condition, difference })
+}
+
+/// MySQL replaces NULL with the type's zero value. MariaDB can use the column's previous default.
+fn nulls(facts: &Facts<'_>, old: &Column, new: &Column) -> Option<Hazard> {
+    let has_default =
+        |column: &Column| column.default.as_deref().is_some_and(|text| !text.eq_ignore_ascii_case("NULL"));
+    let may_differ = !facts.dialect.is_same() && (has_default(old) || has_default(new));
+    (may_differ && old.nullable && !new.nullable).then(|| Hazard {
+        condition: format!("{} IS NULL", quote_identifier(&old.name)),
+        difference: "MySQL and MariaDB replace NULL with different values",
     })
 }
 

@@ -9,6 +9,7 @@ use dm_target::{DdlClass, DdlObject, DdlStep};
 
 use super::{
     facts::{Facts, Stop},
+    json_columns::fill_with_json_null,
     steps::second_step,
 };
 
@@ -29,6 +30,9 @@ pub fn for_target(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Vec<DdlS
         if let Some(here) = model.alter_here(&sql, before_key) {
             step.sql = here.into_bytes();
         }
+    }
+    if facts.dialect.is_to_mariadb() {
+        steps = steps.into_iter().flat_map(fill_with_json_null).collect();
     }
     Ok(if facts.target.mariadb { steps } else { steps.into_iter().flat_map(drop_and_create).collect() })
 }

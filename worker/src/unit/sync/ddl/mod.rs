@@ -22,6 +22,7 @@ mod facts;
 mod for_target;
 mod fractional_seconds;
 mod if_not_exists;
+mod json_columns;
 mod meanwhile;
 mod nondeterministic;
 mod online;

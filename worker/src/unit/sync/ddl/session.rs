@@ -82,7 +82,9 @@ pub fn session(statement: &Statement) -> Vec<String> {
         INNODB.to_owned(),
     ];
     session.extend(statement.time_zone.as_deref().map(|zone| set_text(TIME_ZONE, zone)));
-    if let Some((increment, offset)) = variables.auto_increment {
+    // An event omits the default values, and the target's global values can be others.
+    let numbers_rows = alters && tokens.iter().any(|t| is_any(t, &["AUTO_INCREMENT", "SERIAL"]));
+    if let Some((increment, offset)) = variables.auto_increment.or(numbers_rows.then_some((1, 1))) {
         session.push(format!("SET auto_increment_increment = {increment}, auto_increment_offset = {offset}"));
     }
     session.extend(variables.lc_time_names.map(|locale| format!("SET {LC_TIME_NAMES} = {locale}")));

@@ -63,7 +63,9 @@ fn compared(
         before.and_then(|b| b.column(column)).is_some_and(|c| c.charset.as_deref() == Some(NARROW))
     };
     let given = after.columns.iter().filter(|c| c.charset.as_deref() == Some(NARROW) && !had(&c.name));
-    let mut shown = given.filter_map(|c| is_wide(now.column(&c.name)?.charset.as_deref()?));
+    // A column with another type has been converted since, so its present character set is no evidence.
+    let unchanged = given.filter_map(|c| now.column(&c.name).filter(|present| present.ty.kind == c.ty.kind));
+    let mut shown = unchanged.filter_map(|c| is_wide(c.charset.as_deref()?));
     let first = shown.next()?;
     shown.all(|other| other == first).then_some(first)
 }
