@@ -13,6 +13,7 @@
 //! RAFT_DM_DIFFERENTIAL_SEEDS=1000..2000 cargo test -p dm-worker --test sync -- --nocapture random_migrations
 //! ```
 mod grammar;
+mod implicit_values;
 mod known_differences;
 mod oracle;
 mod regressions;

@@ -297,8 +297,10 @@ impl Definition {
             match record.0.get("column_default").map(|text| text.to_lowercase()) {
                 // MariaDB lists a default that ALTER COLUMN has set on a generated column, and ignores it.
                 _ if generated => {}
-                // MySQL's catalog lacks the text of an expression that ALTER COLUMN has set.
-                None if extra.contains("default_generated") => with_default.push(column.clone()),
+                // MySQL's catalog lacks the text of an expression that ALTER COLUMN has set, and keeps the flag after DROP DEFAULT.
+                None if extra.contains("default_generated") && self.prints_default(name) => {
+                    with_default.push(column.clone())
+                }
                 None => {}
                 Some(text) if flavor == Flavor::MariaDb && text == "null" => {}
                 Some(text) if ["uuid(", "rand(", "nextval("].iter().any(|call| text.contains(call)) => {
@@ -309,6 +311,11 @@ impl Definition {
             self.columns.push(column);
         }
         with_default
+    }
+
+    fn prints_default(&self, column: &str) -> bool {
+        let start = format!("  {} ", quote(column));
+        self.create.lines().any(|line| line.starts_with(&start) && line.contains(" DEFAULT ("))
     }
 
     fn add_indexes(&mut self, records: &[Record]) {
