@@ -106,12 +106,14 @@ impl<'a> Token<'a> {
     }
 }
 
-/// Skips MariaDB's prefix `SET STATEMENT ... FOR` of a CREATE or ALTER. The binlog has the prefix as it was written.
+/// Skips MariaDB's prefix `SET STATEMENT ... FOR` of a CREATE, ALTER, REPLACE or LOAD. The binlog has the prefix as it was
+/// written.
 pub fn without_set_statement<'t, 'a>(tokens: &'t [Token<'a>]) -> &'t [Token<'a>] {
     match tokens {
         [set, statement, rest @ ..] if set.is_word("SET") && statement.is_word("STATEMENT") => {
             let begins = |pair: &[Token<'_>]| {
-                pair[0].is_word("FOR") && (pair[1].is_word("CREATE") || pair[1].is_word("ALTER"))
+                pair[0].is_word("FOR")
+                    && ["CREATE", "ALTER", "REPLACE", "LOAD"].iter().any(|verb| pair[1].is_word(verb))
             };
             rest.windows(2).position(begins).map_or(tokens, |at| &rest[at + 1..])
         }
