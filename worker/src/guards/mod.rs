@@ -3,6 +3,7 @@
 //! The pre-check, `doctor` and the running task ([`Watch`]) share the code that detects these conditions.
 pub mod automation;
 pub mod cascades;
+pub mod damage;
 mod deadline;
 mod hazard;
 mod migrated;

@@ -12,6 +12,7 @@ use tracing::debug;
 use super::{
     automation::{Automation, Offenders, StatementCounts},
     cascades::{self, TargetKeys},
+    damage,
     deadline::{within, within_limit},
     hazard::{Hazard, is_ignored},
     migrated::MigratedTables,
@@ -46,7 +47,6 @@ const SURVEY_FAILED: &str = "survey";
 const REPLICA_FAILED: &str = "replica_state";
 const FILTERED_CASCADES: &str = "filtered_cascades";
 const UNSEEN_TRIGGER: &str = "unseen_trigger";
-const DAMAGED_ROWS: &str = "damaged_rows";
 
 /// Why a step of the watch did not find everything in order.
 enum Interruption {
@@ -239,8 +239,9 @@ impl<'a> Watch<'a> {
             automation.on_tables(&MigratedTables::read(&mut source, &self.rules).await?)
         };
         // Both are judged first, so that the findings of each are current when the task stops.
-        let triggers = self.judge(Hazard::Triggers, &offenders.triggers, self.wrote_rows());
-        let events = self.judge(Hazard::Events, &offenders.events, offenders.event_has_run && self.started);
+        let triggers = self.judge(Hazard::Triggers, &offenders.triggers, self.wrote_rows()).await;
+        let events =
+            self.judge(Hazard::Events, &offenders.events, offenders.event_has_run && self.started).await;
         triggers.and(events)?;
         self.scan = Some(Scan { at: Instant::now(), ddl, found_objects: !automation.is_empty() });
         Ok(())
@@ -252,7 +253,7 @@ impl<'a> Watch<'a> {
         if state == ReplicaState::LogsUpdates {
             self.replica_source = None;
         }
-        self.judge(Hazard::UnloggedReplica, &state.offenders(), true)
+        self.judge(Hazard::UnloggedReplica, &state.offenders(), true).await
     }
 
     /// Returns whether the survey is up to date.
@@ -323,7 +324,7 @@ impl<'a> Watch<'a> {
                 return Ok(None);
             }
         }
-        self.judge(Hazard::Cascades, &missing, self.wrote_rows())?;
+        self.judge(Hazard::Cascades, &missing, self.wrote_rows()).await?;
         Ok(Some(!keys.is_empty()))
     }
 
@@ -350,7 +351,12 @@ impl<'a> Watch<'a> {
     }
 
     /// Reports the objects that a legacy task already had as a finding, and stops the task for all others.
-    fn judge(&self, hazard: Hazard, objects: &[String], may_have_harmed: bool) -> Result<(), Interruption> {
+    async fn judge(
+        &self,
+        hazard: Hazard,
+        objects: &[String],
+        may_have_harmed: bool,
+    ) -> Result<(), Interruption> {
         if is_ignored(&self.context.subtask, hazard.item()) {
             return Ok(());
         }
@@ -361,12 +367,6 @@ impl<'a> Watch<'a> {
         if !may_have_harmed {
             return Err(Interruption::Hazard(failure));
         }
-        let repair = "Rows on the target may already be wrong: compare the affected tables with the source, and repair \
-             or reload them. Then execute `stop-task` and `start-task`.";
-        let finding = failure.clone().context("rows on the target may be wrong, so `synced` stays false");
-        status.set_findings(DAMAGED_ROWS, &[finding.workaround(repair)]);
-        status.sync.withhold_synced();
-        let remedy = format!("{} {repair}", failure.error.workaround);
-        Err(Interruption::Hazard(failure.workaround(remedy)))
+        Err(Interruption::Hazard(Box::pin(damage::record(self.context, failure)).await))
     }
 }

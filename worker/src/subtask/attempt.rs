@@ -20,7 +20,7 @@ use crate::{
     database::Reading,
     desired::Desired,
     failure::{Failure, Next},
-    guards::Watch,
+    guards::{Watch, damage},
     status::{NeededBinlog, SubtaskStatus},
     unit::{
         Unit, UnitEnd,
@@ -334,6 +334,9 @@ impl Attempt {
         allowed.former_clusters.extend(self.may_take_from());
         let taken = Attachment::take_over(allowed).await.map_err(|e| self.target_error(&e))?;
         self.take_overs.add(spec, &taken.0);
+        if let Some(record) = &taken.1.damage {
+            damage::restore(&self.status, record);
+        }
         Ok(taken)
     }
 

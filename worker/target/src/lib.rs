@@ -13,6 +13,7 @@ mod attachment;
 mod batch;
 mod broken;
 mod control;
+mod damage;
 mod ddl;
 mod ddl_jobs;
 mod ddl_judge;
@@ -53,6 +54,7 @@ pub use attachment::Attachment;
 pub use batch::{Batch, ChunkMark, Expected, PartMark};
 #[cfg(feature = "broken")]
 pub use broken::Broken;
+pub use damage::record_damage;
 pub use ddl::{DdlBeside, DdlClass, DdlDecision, DdlJobs, DdlObject, DdlRecord, DdlStep};
 pub use ddl_judge::without_counter;
 pub use definitions::{ALL as ALL_DEFINITIONS, has_moved};

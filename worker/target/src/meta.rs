@@ -2,6 +2,7 @@
 
 use dm_failpoints::{Failpoint, hold};
 
+use crate::damage::clear_damage;
 use crate::error::TargetError;
 use crate::link::Link;
 use crate::literal::{ident, text_string};
@@ -86,6 +87,10 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
     hold(Failpoint::AfterMeta);
     let control = rows::control_of(&found)?;
     spec.check_owner(&control.cluster_id)?;
+    if control.epoch > 0 {
+        // The user has started an existing task again, which is how a repair is confirmed.
+        clear_damage(spec).await?;
+    }
     Ok(control.generation > 0)
 }
 

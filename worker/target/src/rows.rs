@@ -12,7 +12,7 @@ use crate::marks::{Done, parse_set};
 use crate::names::{CONTROL_LANE, Names, stream_of};
 use crate::results::Results;
 use crate::resume::CheckpointRow;
-use crate::spec::{ANEW_ROW, MAIN_STREAM, RULES_ROW, TargetSpec};
+use crate::spec::{ANEW_ROW, DAMAGE_ROW, MAIN_STREAM, RULES_ROW, TargetSpec};
 use crate::txn::{Mode, TxnId};
 
 /// One row of `<task>_lane`.
@@ -53,6 +53,7 @@ pub(crate) struct Stored {
     pub(crate) rules: Vec<u8>,
     /// The progress of a former life was removed.
     pub(crate) begun_anew: bool,
+    pub(crate) damage: Option<Vec<u8>>,
     pub(crate) ddl: Vec<DdlRecord>,
     pub(crate) load: Option<LoadState>,
 }
@@ -77,6 +78,7 @@ impl Stored {
             definitions::query(spec, names),
             beside(RULES_ROW),
             beside(ANEW_ROW),
+            beside(DAMAGE_ROW),
             format!(
                 "SELECT `txn`, `ordinal`, `last`, `hash`, `class`, `state`, `sql_text`, `session`, `definitions` FROM {} \
                  WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} ORDER BY `txn`, `ordinal`",
@@ -102,6 +104,7 @@ impl Stored {
             checkpoint,
             rules: results.first()?.unwrap_or_default(),
             begun_anew: results.first::<Row>()?.is_some(),
+            damage: results.first()?,
             ddl: results
                 .rows()?
                 .into_iter()

@@ -18,6 +18,8 @@ pub const RULES_ROW: u32 = 1000;
 pub const TABLES_ROW: u32 = 1001;
 /// The same: the checkpoint has a row of this number where the source's former progress was removed.
 pub const ANEW_ROW: u32 = 1002;
+/// The checkpoint row that describes why rows on the target may be wrong.
+pub(crate) const DAMAGE_ROW: u32 = 1003;
 
 /// Where the target is and how to log in.
 #[derive(Clone)]

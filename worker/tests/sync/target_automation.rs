@@ -214,6 +214,50 @@ async fn a_new_trigger_stops_the_task_which_is_never_synced_with_its_rows() -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn rows_that_an_event_changed_withhold_synced_after_a_worker_restart() -> Result<()> {
+    let mut scene = scene_with(MARIADB_TO_MARIADB, &TABLE).await?;
+    scene.source.run(&["INSERT INTO shop.t VALUES (1, 1)"]).await?;
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    // The guard does not see through the view, so it finds the event only after that has run.
+    let job = [
+        "CREATE DATABASE jobs",
+        "CREATE VIEW jobs.v AS SELECT * FROM shop.t",
+        "SET GLOBAL event_scheduler = ON",
+        "CREATE EVENT jobs.sweep ON SCHEDULE EVERY 1 DAY DO DELETE FROM v",
+    ];
+    scene.target.run(&job).await?;
+    wait_until(CAUGHT_UP, "the event", async || {
+        Ok(rows(&scene.target, "SELECT * FROM shop.t").await?.is_empty())
+    })
+    .await?;
+    scene.target.run(&["ALTER EVENT jobs.sweep DO DELETE FROM shop.t"]).await?;
+    stop_error(&leader, 51102).await?;
+
+    scene.worker().kill9()?;
+    scene.target.run(&["DROP DATABASE jobs"]).await?;
+    scene.start_worker()?;
+    let leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
+    scene.caught_up().await?;
+    runs_with_finding(&leader, "may be wrong").await?;
+    assert!(!is_synced(&scene).await?);
+
+    scene.target.run(&["INSERT INTO shop.t VALUES (1, 1)"]).await?;
+    scene.start_anew(&leader, 3, |_| {}).await?;
+    until_synced(&scene).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_table_with_unverified_generated_columns_is_a_finding() -> Result<()> {
+    let scene = scene_with(MARIADB_TO_MARIADB, &TABLE).await?;
+    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    scene
+        .source
+        .run(&["CREATE TABLE shop.g (a INT, b INT AS (a) STORED)", "INSERT INTO shop.g (a) VALUES (1)"])
+        .await?;
+    runs_with_finding(&leader, "cannot compare the values with the source's: `shop`.`g`").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_event_that_is_enabled_later_stops_the_task() -> Result<()> {
     let scene = scene_with(MARIADB_TO_80, &TABLE).await?;
     scene

@@ -79,7 +79,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         own if own.epoch == spec.epoch && own.attempt == attempt => Ok(()),
         other => Err(overtaken(&spec, other)),
     };
-    let Stored { lanes: found, checkpoint, rules, begun_anew, ddl, load } =
+    let Stored { lanes: found, checkpoint, rules, begun_anew, damage, ddl, load } =
         Stored::read(&mut control, &spec, &names, is_ours).await?;
     let own = rows::control_of(&found)?;
     let control_done = own.parse_done(spec.mode)?;
@@ -178,6 +178,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         checkpoint,
         rules,
         begun_anew,
+        damage,
         unfinished_ddl: unfinished,
         done_ddl,
         parts,

@@ -1,0 +1,46 @@
+//! Withholds `synced` from a task whose rows a hazard may have changed, on this worker and on its successors.
+use dm_proto::error::Code;
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use crate::{
+    context::{SubtaskContext, target_spec},
+    failure::Failure,
+    status::SubtaskStatus,
+};
+
+const FINDING: &str = "damaged_rows";
+const REPAIR: &str = "Rows on the target may already be wrong: compare the affected tables with the source, and repair \
+     or reload them. Then execute `stop-task` and `start-task`.";
+
+/// The hazard's error, as the target stores it in JSON.
+#[derive(Serialize, Deserialize)]
+struct Record {
+    code: i32,
+    message: String,
+}
+
+/// Marks the task, and returns the hazard's error with the advice to repair the rows.
+pub async fn record(context: &SubtaskContext, hazard: Failure) -> Failure {
+    let record = Record { code: hazard.error.code, message: hazard.error.message.clone() };
+    let json = serde_json::json!(record).to_string();
+    report(&context.status, record);
+    if let Err(error) = dm_target::record_damage(&target_spec(context), json.as_bytes()).await {
+        warn!(%error, "failed to record on the target that rows may be wrong; the finding ends with this worker");
+    }
+    let remedy = format!("{} {REPAIR}", hazard.error.workaround);
+    hazard.workaround(remedy)
+}
+
+/// Reports the record that a take-over has found. An unreadable record counts too.
+pub fn restore(status: &SubtaskStatus, json: &[u8]) {
+    let as_text = |_| Record { code: 0, message: String::from_utf8_lossy(json).into_owned() };
+    report(status, serde_json::from_slice(json).unwrap_or_else(as_text));
+}
+
+fn report(status: &SubtaskStatus, Record { code, message }: Record) {
+    let finding = Failure::new(Code::from_number(code).unwrap_or(Code::TargetAutomation), message)
+        .context("rows on the target may be wrong, so `synced` stays false");
+    status.set_findings(FINDING, &[finding.workaround(REPAIR)]);
+    status.sync.withhold_synced();
+}
