@@ -132,12 +132,17 @@ impl<'o> Printer<'o> {
         Ok(())
     }
 
-    /// Always with a point or an exponent, so that it is read back as a double.
+    /// Prints as MySQL 8 does: always with a point or an exponent, so that the number is read back as a double.
     fn double(&mut self, value: f64, base: usize) -> Result<(), DecodeError> {
         if !value.is_finite() {
             return Err(DecodeError::invalid(base, "JSON number"));
         }
-        self.display(format_args!("{value:?}"))
+        let (magnitude, is_whole) = (value.abs(), value.fract() == 0.0);
+        match is_whole {
+            true if magnitude < 1e15 => self.display(format_args!("{value}.0")),
+            false if magnitude >= 1e-15 => self.display(value),
+            _ => self.display(format_args!("{value:e}")),
+        }
     }
 }
 
@@ -160,10 +165,13 @@ mod tests {
     }
 
     #[test]
-    fn doubles_stay_doubles() {
-        let mut doc = vec![0x0B];
-        doc.extend_from_slice(&1f64.to_le_bytes());
-        assert_eq!(jsonb_to_string(&doc).unwrap(), "1.0");
+    fn doubles_are_printed_as_mysql_prints_them() {
+        for text in
+            ["1.0", "-0.0", "100000000000000.0", "1e15", "1234567890123456.8", "0.000000000000001", "1e-16"]
+        {
+            let doc = [[0x0B].as_slice(), &text.parse::<f64>().unwrap().to_le_bytes()].concat();
+            assert_eq!(jsonb_to_string(&doc).unwrap(), text);
+        }
     }
 
     #[test]

@@ -42,8 +42,8 @@ pub use filter::{
     NamePart, OnlineNames, OnlineRole, RouteRule, Router, TablePattern, Verdict, databases, is_system_schema,
 };
 pub use merge::{
-    Differs, Left, Merge, MergeNotes, MergeTurn, Other as OtherShard, SourceOf, left_of, renames_of,
-    same_table, split_alter,
+    AlterClauses, Differs, Left, Merge, MergeNotes, MergeTurn, Other as OtherShard, SourceOf, left_of,
+    renames_of, same_table, split_alter,
 };
 pub use model::{
     Column, ColumnType, ForeignKey, Generated, Key, KeyPart, ModelError, TableDefaults, TableModel, TypeKind,
@@ -61,4 +61,4 @@ pub use row::{
 };
 pub use sql_mode::SqlMode;
 pub use transcode::Transcoder;
-pub use unnamed::Unnamed;
+pub use unnamed::{Unnamed, reset_early_collation};

@@ -12,6 +12,8 @@ pub enum Transcoder {
     Utf8,
     /// By a table of the Encoding Standard.
     Table(&'static Encoding),
+    /// By the Encoding Standard, except for the characters that MySQL's edition of GB 18030 maps differently.
+    Gb18030,
     /// Four bytes a character.
     Utf32,
     /// The servers' table is not the standard's: only ASCII is certain.
@@ -26,6 +28,7 @@ impl Transcoder {
         Self::Table(match normalise_charset(charset).as_str() {
             "utf8mb4" | "utf8mb3" => return Self::Utf8,
             "utf32" => return Self::Utf32,
+            "gb18030" => return Self::Gb18030,
             "swe7" => return Self::Unknown,
             "ucs2" | "utf16" => encoding_rs::UTF_16BE,
             "utf16le" => encoding_rs::UTF_16LE,
@@ -54,6 +57,15 @@ impl Transcoder {
                     Cow::Borrowed(text) => text.as_bytes().into(),
                     Cow::Owned(text) => text.into_bytes().into(),
                 })
+            }
+            Self::Gb18030 => {
+                let text =
+                    encoding_rs::GB18030.decode_without_bom_handling_and_without_replacement(stored)?;
+                // The 2022 edition has moved these out of the Private Use Area.
+                let has_moved =
+                    text.contains(|c| matches!(c, '\u{9FB4}'..='\u{9FBB}' | '\u{FE10}'..='\u{FE19}'));
+                let is_reversible = encoding_rs::GB18030.encode(&text).0 == stored;
+                (is_reversible && !has_moved).then(|| text.into_owned().into_bytes().into())
             }
             Self::Utf32 => {
                 let characters =

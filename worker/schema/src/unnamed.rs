@@ -1,7 +1,7 @@
 //! Collations that a definition leaves to its server: another one has other defaults, under which other values are equal.
 use std::borrow::Cow;
 
-use crate::charset::normalise_charset;
+use crate::charset::{default_collation, normalise_charset};
 use crate::lex::{Cursor, Token, TokenKind, tokenize, without_set_statement};
 use crate::sql_mode::SqlMode;
 
@@ -19,27 +19,43 @@ pub struct Unnamed<'c> {
 impl Unnamed<'_> {
     /// The statement with these collations written out. One that can't be read stays as it is.
     pub fn write_into<'s>(self, sql: &'s str, mode: SqlMode) -> Cow<'s, str> {
-        self.write_by(sql, mode, |charset| self.utf8mb4.filter(|_| charset == CHARSET).map(str::to_owned))
+        with_insertions(sql, self.insertions(sql, mode))
     }
 
-    /// The same with a collation for each character set.
+    /// Returns the COLLATE clauses that [`Self::write_into`] adds, with their byte offsets in ascending order.
+    pub fn insertions(self, sql: &str, mode: SqlMode) -> Vec<(usize, String)> {
+        self.insertions_by(sql, mode, |charset| {
+            self.utf8mb4.filter(|_| charset == CHARSET).map(str::to_owned)
+        })
+    }
+
+    /// Writes out the collation that `default` gives for each character set.
     pub(crate) fn write_by<'s>(
         self,
         sql: &'s str,
         mode: SqlMode,
         default: impl Fn(&str) -> Option<String>,
     ) -> Cow<'s, str> {
-        let Ok(tokens) = tokenize(sql, mode) else { return Cow::Borrowed(sql) };
+        with_insertions(sql, self.insertions_by(sql, mode, default))
+    }
+
+    fn insertions_by(
+        self,
+        sql: &str,
+        mode: SqlMode,
+        default: impl Fn(&str) -> Option<String>,
+    ) -> Vec<(usize, String)> {
+        let Ok(tokens) = tokenize(sql, mode) else { return Vec::new() };
         let tokens = without_set_statement(&tokens);
         let mut c = Cursor::new(tokens);
         let creates = c.eat_word("CREATE");
         if !creates && !c.eat_word("ALTER") {
-            return Cow::Borrowed(sql);
+            return Vec::new();
         }
         c.eat_words(&["OR", "REPLACE"]);
         let database = c.is_any_word(&["DATABASE", "SCHEMA"]);
         if !database && !tokens.iter().take(5).any(|t| t.is_word("TABLE")) {
-            return Cow::Borrowed(sql);
+            return Vec::new();
         }
         let parts = parts(tokens, creates);
         let mut places = Vec::new();
@@ -61,12 +77,31 @@ impl Unnamed<'_> {
             }
         }
         places.sort_unstable();
-        let mut out = sql.to_owned();
-        for (at, collation) in places.into_iter().rev() {
-            out.insert_str(at, &format!(" COLLATE {collation}"));
-        }
-        Cow::Owned(out)
+        places.into_iter().map(|(at, collation)| (at, format!(" COLLATE {collation}"))).collect()
     }
+}
+
+fn with_insertions(sql: &str, insertions: Vec<(usize, String)>) -> Cow<'_, str> {
+    let mut out = Cow::Borrowed(sql);
+    for (at, text) in insertions.into_iter().rev() {
+        out.to_mut().insert_str(at, &text);
+    }
+    out
+}
+
+/// In MySQL 5.7, the CHARACTER SET option of a table or database resets an earlier COLLATE option. Returns the statement
+/// with the collation that results, or `None` if it has no such options.
+pub fn reset_early_collation(sql: &str, mode: SqlMode) -> Option<String> {
+    let tokens = tokenize(sql, mode).ok()?;
+    let creates = tokens.first()?.is_word("CREATE");
+    let options = parts(&tokens, creates).swap_remove(0);
+    let collate = options.iter().rposition(|token| token.is_word("COLLATE"))?;
+    let name = options[collate + 1..].iter().find(|token| !token.is_punct('='))?;
+    let charset =
+        (collate..options.len()).find_map(|i| charset_name(options[..i].iter().copied(), options[i]))?;
+    let converts = options.iter().any(|token| token.is_word("CONVERT"));
+    let default = default_collation(&charset).filter(|_| !converts)?;
+    Some(format!("{}{default}{}", &sql[..name.start], &sql[name.end..]))
 }
 
 /// The tokens by what a COLLATE among them is about: first the options of the table or database, then each column's definition.

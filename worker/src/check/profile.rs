@@ -125,7 +125,7 @@ pub fn lacking(profile: &Profile, model: &TableModel, create: &str) -> (Vec<Stri
             (Transcoder::AsciiOnly | Transcoder::Unknown, _) => {
                 "can't be converted exactly, and a value beyond ASCII"
             }
-            (Transcoder::Table(_), TypeKind::TinyText | TypeKind::Text) => {
+            (Transcoder::Table(_) | Transcoder::Gb18030, TypeKind::TinyText | TypeKind::Text) => {
                 "has more bytes as UTF-8, and a value that outgrows its TEXT type"
             }
             _ => continue,

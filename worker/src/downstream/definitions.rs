@@ -45,6 +45,7 @@ impl TargetDefinitions {
     /// Adds to a definition what its text leaves to the server.
     pub fn on_server(&self, mut model: TableModel) -> TableModel {
         model.utf8_only = !self.profile.converts_text;
+        model.lacks_gb18030 = self.profile.mariadb;
         model.validates_ascii =
             !self.profile.mariadb && !model.utf8_only && !self.profile.version.starts_with("5.");
         for column in &mut model.columns {

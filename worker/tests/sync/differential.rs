@@ -16,9 +16,12 @@ mod grammar;
 mod implicit_values;
 mod known_differences;
 mod oracle;
+mod printed_definitions;
 mod regressions;
 mod script;
+mod side_effects;
 mod snapshot;
+mod whole_rows;
 
 use std::{collections::BTreeMap, time::Instant};
 

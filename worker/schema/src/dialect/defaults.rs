@@ -83,6 +83,7 @@ pub(super) fn in_definition(edits: &mut Edits<'_, '_>, servers: &Servers, column
                     edits.replace(value, current_timestamp(own));
                 }
             }
+            _ if servers.is_to_mariadb() && is_blob(edits, column) => string_as_bytes(edits, value),
             _ => adapt_value(edits, servers, class, value),
         }
     }
@@ -152,6 +153,25 @@ pub(super) fn redefine_automatic(
     let end = column.clause.range.end;
     definition.remove(end..end + 1);
     Some(definition.text(column.name..end + 1))
+}
+
+fn is_blob(edits: &Edits<'_, '_>, column: &ColumnClause) -> bool {
+    edits.is_any(column.name + 1, &["TINYBLOB", "BLOB", "MEDIUMBLOB", "LONGBLOB"])
+}
+
+/// MariaDB would convert a string in the default of a BLOB to the table's character set.
+fn string_as_bytes(edits: &mut Edits<'_, '_>, value: Range<usize>) {
+    let text = match without_parens(edits, &value).as_slice() {
+        [string] => string.string_value(),
+        [introducer, string] if introducer.text.starts_with("_utf8") => string.string_value(),
+        _ => None,
+    };
+    if let Some(text) = text.filter(|text| !text.is_empty()) {
+        edits.replace(
+            value,
+            format!("(X'{}')", text.bytes().map(|byte| format!("{byte:02X}")).collect::<String>()),
+        );
+    }
 }
 
 fn adapt_value(edits: &mut Edits<'_, '_>, servers: &Servers, class: TypeClass, value: Range<usize>) {

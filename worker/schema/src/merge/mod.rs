@@ -4,6 +4,7 @@
 //! others can live with is executed at once, what only the last one may bring waits for it, and what can't be joined holds the
 //! shard up until the others have come as far. See `docs/decisions/019-shard-merge.md`.
 
+mod clauses;
 mod holds;
 mod keys;
 mod notes;
@@ -17,6 +18,7 @@ mod start;
 mod tests;
 mod verdict;
 
+pub use clauses::AlterClauses;
 pub use notes::{MergeNotes, MergeTurn};
 pub use present::{Differs, Left, left_of, same_table};
 pub use renames::renames_of;

@@ -111,6 +111,11 @@ impl Alter {
         Some(Self { head, parts })
     }
 
+    /// False for CREATE INDEX and DROP INDEX.
+    pub fn is_alter_table(&self) -> bool {
+        !self.head.is_empty()
+    }
+
     /// The statement with these parts alone.
     pub fn statement(&self, parts: &[String]) -> String {
         if self.head.is_empty() { parts.join("; ") } else { format!("{} {}", self.head, parts.join(", ")) }

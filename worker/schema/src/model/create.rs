@@ -50,6 +50,7 @@ impl TableModel {
             system_versioned: false,
             utf8_only: false,
             validates_ascii: false,
+            lacks_gb18030: false,
         };
         // Options stand after the columns, but columns inherit from them.
         let body = c.index();

@@ -46,6 +46,8 @@ pub struct TableModel {
     pub utf8_only: bool,
     /// Its server rejects bytes above 0x7F in ascii columns.
     pub validates_ascii: bool,
+    /// Its server does not know the character set gb18030.
+    pub lacks_gb18030: bool,
 }
 
 impl TableModel {

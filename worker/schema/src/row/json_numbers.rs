@@ -49,6 +49,31 @@ pub(super) fn has_integral_double(document: &[u8]) -> bool {
     tokens(document).any(|token| as_number(&document[token]).is_some_and(|number| number.ends_with(".0")))
 }
 
+/// Returns the other texts that a text column can hold for this document of the binlog. A load from MySQL 5.7 has stored
+/// `1` for `1.0`, and earlier releases have written `1e-5` for `0.00001`.
+pub(super) fn other_spellings(document: &[u8]) -> Vec<Vec<u8>> {
+    let as_mysql_57 = |number: &str| number.strip_suffix(".0").map(str::to_owned);
+    let as_earlier_releases = |number: &str| {
+        let value = number.parse::<f64>().ok().filter(|_| !is_integer(number))?;
+        let has_changed = (1e-15..1e-4).contains(&value.abs()) || (1e15..1e16).contains(&value.abs());
+        has_changed.then(|| format!("{value:?}"))
+    };
+    [respell(document, as_mysql_57), respell(document, as_earlier_releases)].into_iter().flatten().collect()
+}
+
+/// Returns `None` if `spell` replaces no number.
+fn respell(document: &[u8], spell: impl Fn(&str) -> Option<String>) -> Option<Vec<u8>> {
+    let (mut text, mut copied) = (Vec::new(), 0);
+    for token in tokens(document) {
+        if let Some(number) = as_number(&document[token.clone()]).and_then(&spell) {
+            text.extend_from_slice(&document[copied..token.start]);
+            text.extend_from_slice(number.as_bytes());
+            copied = token.end;
+        }
+    }
+    (copied > 0).then(|| [&text, &document[copied..]].concat())
+}
+
 /// Whether a written value is the result of [`expression`].
 pub(super) fn is_expression(value: &[u8]) -> bool {
     value.starts_with(b"JSON_")

@@ -171,8 +171,9 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         let why = "the value has a byte above 0x7F, which is not ASCII and which the target rejects";
         Arc::new(Misfit { remedy: Some(remedy), ..misfit(why.to_owned()) })
     });
+    let needs_utf8 = |charset| target.utf8_only || (target.lacks_gb18030 && charset == "gb18030");
     let bytes = match column.charset.as_deref().unwrap_or("utf8mb4") {
-        charset if target.utf8_only && column.ty.kind.is_text() && !other.ty.kind.is_binary() => {
+        charset if needs_utf8(charset) && column.ty.kind.is_text() && !other.ty.kind.is_binary() => {
             let why = format!(
                 "the target takes text as UTF-8, and a value in {charset} can't be converted exactly: the source's column has to become utf8mb4"
             );

@@ -2,10 +2,11 @@
 
 use dm_binlog::{DecodeError, Value};
 
-use super::json_numbers::has_integral_double;
+use super::json_numbers::{has_integral_double, other_spellings};
 use super::literal::{label, push_member_number, push_value};
 use super::plan::{Bytes, ColumnPlan};
 use crate::model::TypeKind;
+use crate::quote::push_quoted_bytes;
 
 /// `column = value` as the column's type and collation compare, for the columns of a unique key.
 pub(super) fn push_key_condition(
@@ -73,25 +74,44 @@ pub(super) fn push_exact_condition(
     }
 }
 
-/// Appends a comparison by JSON value if the target may hold this document with `1` for `1.0`, which
-/// [`push_exact_condition`] would miss. Returns whether it has done so.
+/// Appends a more tolerant comparison if the target may hold this document with a number in another spelling, such as `1`
+/// for `1.0`, which [`push_exact_condition`] would miss. Returns whether it has done so.
 pub(super) fn push_json_value_condition(
     out: &mut Vec<u8>,
     plan: &ColumnPlan,
     value: &Value<'_>,
 ) -> Result<bool, DecodeError> {
-    if plan.target_kind != TypeKind::Json || !matches!(value, Value::Json(_)) {
+    if !matches!(value, Value::Json(_)) {
         return Ok(false);
     }
     let mut document = Vec::new();
     value.write_text(&mut document)?;
-    if !has_integral_double(&document) {
+    if plan.target_kind.is_text() {
+        return Ok(push_spellings_condition(out, plan, &document));
+    }
+    if plan.target_kind != TypeKind::Json || !has_integral_double(&document) {
         return Ok(false);
     }
     wrapped(out, b"", plan, b"=CAST(");
     push_value(out, plan, value)?;
     out.extend_from_slice(b" AS JSON)");
     Ok(true)
+}
+
+/// Returns false, and appends nothing, if the document has only one spelling.
+fn push_spellings_condition(out: &mut Vec<u8>, plan: &ColumnPlan, document: &[u8]) -> bool {
+    let others = other_spellings(document);
+    if others.is_empty() {
+        return false;
+    }
+    wrapped(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY) IN (_binary");
+    push_quoted_bytes(out, document);
+    for other in others {
+        out.extend_from_slice(b",_binary");
+        push_quoted_bytes(out, &other);
+    }
+    out.push(b')');
+    true
 }
 
 /// `-0` and `0` compare equal, so the sign is asked for apart: MySQL prints it, and MariaDB, which never shows it,

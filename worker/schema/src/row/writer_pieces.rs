@@ -254,7 +254,10 @@ impl RowWriter {
         for (i, (plan, value)) in self.columns.iter().zip(before).enumerate() {
             // A text key is equal under its collation only; other key columns are said already.
             let said = key.contains(&i) && !plan.target_kind.is_text();
-            if plan.generated || plan.loose || said {
+            // Servers print a document in different ways, and with a key a change that finds no row does not stop the task.
+            let is_printed_json =
+                !key.is_empty() && plan.target_kind.is_text() && matches!(value, Some(Value::Json(_)));
+            if plan.generated || plan.loose || said || is_printed_json {
                 continue;
             }
             let value: &Value<'_> = match value {

@@ -16,6 +16,10 @@ async fn every_character_is_converted_as_the_servers_do() -> Result<()> {
             let codes = match transcoder {
                 Transcoder::Unknown | Transcoder::Utf8 => continue,
                 Transcoder::AsciiOnly => "SELECT CHAR(n) c FROM bytes WHERE n < 128",
+                Transcoder::Gb18030 => {
+                    "SELECT CAST(CONVERT(CHAR(a.n, b.n USING ucs2) USING gb18030) AS BINARY) c FROM bytes a, bytes b \
+                     WHERE a.n NOT BETWEEN 0xD8 AND 0xDF"
+                }
                 _ if longest == 1 => "SELECT CHAR(n) c FROM bytes",
                 _ => "SELECT CHAR(a.n, b.n) c FROM bytes a, bytes b",
             };
@@ -29,6 +33,12 @@ async fn every_character_is_converted_as_the_servers_do() -> Result<()> {
                 .into_iter()
                 .filter_map(|(stored, text)| Some((stored?, String::from_utf8(text?).ok()?)));
             let known: Vec<_> = known.filter(|(_, text)| !text.contains('?')).collect();
+            let is_refused =
+                |stored: &[u8]| transcoder == Transcoder::Gb18030 && transcoder.to_utf8(stored).is_none();
+            let (refused, known): (Vec<_>, Vec<_>) =
+                known.into_iter().partition(|(stored, _)| is_refused(stored));
+            // The old and new codes of the 18 characters that have moved, and 0xA3A0.
+            assert!(refused.len() <= 37, "{refused:x?}");
             assert!(known.len() > 100, "{charset}");
             let differs = |(stored, text): &(Vec<u8>, String)| {
                 transcoder.to_utf8(stored).as_deref() != Some(text.as_bytes())

@@ -5,10 +5,10 @@ use dm_tests::{Pair, pairs};
 use super::script::Servers;
 
 /// What a case shows, the label of its expected outcome, and its script.
-type Regression = (&'static str, &'static str, &'static str);
+type Regression<'a> = (&'a str, &'a str, &'a str);
 
 /// Runs each script with `d1` as the default database.
-pub async fn assert_outcomes(pair: Pair, cases: &[Regression]) -> Result<()> {
+pub async fn assert_outcomes(pair: Pair, cases: &[Regression<'_>]) -> Result<()> {
     let mut servers = Servers::start(pair, true).await?;
     let mut failures = Vec::new();
     for (name, expected, script) in cases {

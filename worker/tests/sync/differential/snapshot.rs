@@ -8,6 +8,8 @@ use dm_tests::{Database, Flavor, within};
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
+/// A table can have a default that its server would not accept again.
+const INVALID_DEFAULT: u16 = 1067;
 const INTEGER_TYPES: [&str; 5] = ["tinyint", "smallint", "mediumint", "int", "bigint"];
 
 /// One aspect of a definition. The documented translations are stated per aspect.
@@ -95,7 +97,7 @@ impl Observer {
             binary_json: source == Flavor::MySql,
             definitions: BTreeMap::new(),
         };
-        let settings = "SET NAMES utf8mb4; SET character_set_results = NULL, time_zone = '+00:00', sql_mode = '', \
+        let settings = "SET NAMES utf8mb4; SET character_set_results = NULL, time_zone = '+00:00', sql_mode = 'ALLOW_INVALID_DATES', \
                         sql_log_bin = 0, foreign_key_checks = 0, explicit_defaults_for_timestamp = 1";
         observer.run(settings).await?;
         Ok(observer)
@@ -251,12 +253,20 @@ impl Observer {
         let needed = |c: &&Column| c.name == "id" || with_default.iter().any(|other| other.name == c.name);
         let names: Vec<String> = definition.columns.iter().filter(needed).map(|c| quote(&c.name)).collect();
         let probe = format!("{database}.default_probe");
-        self.run(&format!(
+        let probed = self.run(&format!(
             "CREATE TEMPORARY TABLE {probe} ENGINE = MyISAM SELECT {} FROM {table} LIMIT 0; \
              SET timestamp = 1000000000.123456; INSERT IGNORE INTO {probe} () VALUES (); SET timestamp = DEFAULT",
             names.join(", ")
         ))
-        .await?;
+        .await;
+        if let Err(error) = &probed
+            && let Some(mysql_async::Error::Server(rejection)) = error.downcast_ref()
+            && rejection.code == INVALID_DEFAULT
+        {
+            definition.set("", Property::Default, &rejection.message);
+            return Ok(());
+        }
+        probed?;
         let row = self.rows(&probe, with_default).await?.concat();
         for (column, value) in with_default.iter().zip(row.split('\t')) {
             definition.set(&column.name, Property::Default, value);

@@ -81,14 +81,19 @@ impl Applier<'_> {
                 }
                 answers.time_zones.clone_from(&self.ddl.time_zones);
             }
-            Question::TargetScan(sql) => {
+            Question::TargetScan(scan) => {
+                let sql = &scan.query;
                 self.batches.flush().await?;
                 self.target.drain().await?;
                 let doing = format!("fail to examine the rows that a DDL statement converts: [{sql}]");
                 let mut conn = connect(self.context, Side::Target).await?;
+                if let Some(setup) = &scan.setup {
+                    within(QUERY_TIMEOUT, Side::Target, doing.clone(), conn.query_drop(setup.as_str()))
+                        .await?;
+                }
                 let rows = within(SCAN_TIMEOUT, Side::Target, doing, conn.query(sql.as_str())).await?;
                 close(conn).await;
-                answers.target_scans.insert(sql, rows);
+                answers.target_scans.insert(scan, rows);
             }
             Question::TargetTable(name) => {
                 let model = servers.target.model(&name).await?;

@@ -17,7 +17,7 @@ use super::{
     other_writers::{keeps_rows, other_writer, taken, would_remove},
     partitions,
     plan::{Mismatch, Note, Plan, refused, refused_as},
-    planner, references, row_order, shorter_keys, source_engine,
+    planner, printed_definitions, recomputed_columns, references, row_order, shorter_keys, source_engine,
     target_session::with_target_sessions,
     timestamps, utf8,
 };
@@ -42,7 +42,7 @@ pub fn decide(
     let (catalog, end) = (facts.catalog, &transaction.end);
     let mut named = statement.clone();
     utf8::write_out(facts, &mut named)?;
-    default_charset::complete_copy(facts, &mut named, end)?;
+    printed_definitions::complete(facts, &mut named, end)?;
     let mut statement = written_out(facts, &named)?;
     if_not_exists::settle(facts, &mut statement)?;
     let mut notes = Vec::from_iter(databases::remove_read_only(&mut statement));
@@ -98,9 +98,13 @@ pub fn decide(
     row_order::check(facts, &plan.steps, &statement, end)?;
     conversions::check(facts, &plan.steps, &statement, end)?;
     partitions::check(facts, &plan.steps, &statement, end)?;
-    match with_target_sessions(facts, plan, &statement)? {
-        (plan, None) => Ok(plan),
-        (_, Some(Mismatch { reason, advice })) => {
+    let (mut plan, mut mismatch) = with_target_sessions(facts, plan, &statement)?;
+    if let ([step], None, false) = (plan.steps.as_mut_slice(), &mismatch, plan.remembered) {
+        mismatch = recomputed_columns::adapt(facts, step, &statement)?;
+    }
+    match mismatch {
+        None => Ok(plan),
+        Some(Mismatch { reason, advice }) => {
             Err(refused_as(Code::DdlContext, &statement, end, &reason).workaround(advice).into())
         }
     }

@@ -51,7 +51,7 @@ fn decided(sql: &str, version: &str, answers: &Answers) -> Result<Plan, Stop> {
         effective: false,
         garbled: false,
         error_code: 0,
-        copies_temporary_table: false,
+        printed: None,
     };
     let end = BinlogPosition { file: "bin.000001".to_owned(), pos: 400 };
     let mut transaction = Transaction::default();

@@ -1,18 +1,14 @@
 //! Character sets that a statement does not name. Each server resolves `CHARACTER SET DEFAULT` differently, and MySQL 8
 //! accepts it only after `CONVERT TO`.
-use dm_binlog::{BinlogPosition, Flavor};
-use dm_proto::error::Code;
+use dm_binlog::Flavor;
 use dm_schema::{
-    SqlMode, TableModel, TableName,
+    SqlMode, TableName,
     charset::{charset_of_collation, default_collation},
     ddl::{DdlKind, DdlStatement},
     lex::{Cursor, tokenize},
 };
 
-use super::{
-    facts::{Facts, Stop},
-    plan::refused_as,
-};
+use super::facts::{Facts, Stop};
 use crate::unit::sync::transaction::assembler::Statement;
 
 /// Replaces `DEFAULT` by the character set and collation that the source has used.
@@ -45,40 +41,6 @@ pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Sto
             part.cut(word.start..word.end);
             part.insert(&[(word.start, text)]);
         }
-    }
-    Ok(())
-}
-
-/// Adds the collation that a server omits when it logs `CREATE TABLE ... LIKE` a temporary table. The source's present
-/// table is the only evidence, and a later statement may have converted it. So a character set other than the database's
-/// stops the task: with the wrong one, the target would store other characters.
-pub fn complete_copy(facts: &Facts<'_>, statement: &mut Statement, end: &BinlogPosition) -> Result<(), Stop> {
-    let [part] = statement.statements.as_mut_slice() else { return Ok(()) };
-    let Some(table) = part.subject().filter(|_| statement.copies_temporary_table).cloned() else {
-        return Ok(());
-    };
-    if facts.catalog.rules.target_of(&table)?.is_none() {
-        return Ok(());
-    }
-    let Some(TableModel { charset: Some(charset), collation, .. }) = facts.source_table(&table)? else {
-        return Ok(());
-    };
-    let collation = collation.as_deref().or(default_collation(charset));
-    let options = format!(
-        " DEFAULT CHARSET={charset}{}",
-        collation.map(|name| format!(" COLLATE={name}")).unwrap_or_default()
-    );
-    if facts.catalog.charset(&table.schema).is_some_and(|of_database| of_database != charset) {
-        let reason =
-            format!("the binlog lacks the character set of {table}, which was copied from a temporary table");
-        let advice = format!(
-            "The table now has{options} on the source. Unless a later statement has changed that, replace the statement \
-             with itself and these options."
-        );
-        return Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into());
-    }
-    if let Some(at) = part.canonical().rfind(" ENGINE=") {
-        part.insert(&[(at, options)]);
     }
     Ok(())
 }

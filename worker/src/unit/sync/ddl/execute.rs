@@ -69,7 +69,7 @@ impl Applier<'_> {
             // but the definitions of what was read before and what comes after differ.
             return self.execute(plan, txn, transaction, rows_follow).await;
         }
-        let steps = self.decide(|facts| for_target(facts, plan.steps.clone())).await?;
+        let steps = self.decide(|facts| for_target(facts, plan.steps.clone(), statement)).await?;
         plan.steps = injected.into_iter().chain(steps).collect();
         self.execute(plan, txn, transaction, rows_follow).await
     }

@@ -36,6 +36,14 @@ pub enum Side {
     Target,
 }
 
+/// A query that reads a table of the target.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Scan {
+    pub query: String,
+    /// A SET statement that runs first.
+    pub setup: Option<String>,
+}
+
 /// What a server has to be asked.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Question {
@@ -60,7 +68,7 @@ pub enum Question {
     /// Whether a table of the target has rows, once all rows before the statement are applied.
     TargetRows(TableName),
     /// The result of a query for pairs of numbers on the target, once all rows before the statement are applied.
-    TargetScan(String),
+    TargetScan(Scan),
     /// What the task's other sources have.
     OtherSources,
 }
@@ -89,7 +97,7 @@ pub struct Answers {
     pub source_texts: BTreeMap<TableName, Option<String>>,
     pub source_globals: BTreeMap<&'static str, Option<String>>,
     pub time_zones: BTreeMap<(Side, String), Option<ZoneRules>>,
-    pub target_scans: BTreeMap<String, Vec<(i64, i64)>>,
+    pub target_scans: BTreeMap<Scan, Vec<(i64, i64)>>,
     pub target_tables: BTreeMap<TableName, Option<TableModel>>,
     pub target_texts: BTreeMap<(TableName, Option<String>), Option<String>>,
     pub target_databases: BTreeMap<String, Option<Contents>>,
@@ -127,8 +135,17 @@ impl<'a> Facts<'a> {
     }
 
     pub fn target_scan(&self, query: String) -> Result<&'a [(i64, i64)], Stop> {
-        let known = self.answers.target_scans.get(&query);
-        known.map(Vec::as_slice).ok_or(Stop::Ask(Question::TargetScan(query)))
+        self.target_scan_after(Scan { query, setup: None })
+    }
+
+    pub fn target_scan_after(&self, scan: Scan) -> Result<&'a [(i64, i64)], Stop> {
+        let known = self.answers.target_scans.get(&scan);
+        known.map(Vec::as_slice).ok_or(Stop::Ask(Question::TargetScan(scan)))
+    }
+
+    /// The binlog does not record the variable, so the global value is the only evidence of the session's.
+    pub fn source_has_old_alter_table(&self) -> Result<bool, Stop> {
+        Ok(self.source_global("old_alter_table")?.is_some_and(|value| ["ON", "1", "COPY"].contains(&value)))
     }
 
     pub fn target_is_tidb(&self) -> bool {

@@ -9,12 +9,17 @@ use dm_target::{DdlClass, DdlObject, DdlStep};
 
 use super::{
     facts::{Facts, Stop},
-    json_columns::fill_with_json_null,
+    json_columns, side_effects,
     steps::second_step,
 };
+use crate::unit::sync::transaction::assembler::Statement;
 
 /// Has each ALTER TABLE do at the target's table what it has done at the source's.
-pub fn for_target(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Vec<DdlStep>, Stop> {
+pub fn for_target(
+    facts: &Facts<'_>,
+    mut steps: Vec<DdlStep>,
+    statement: &Statement,
+) -> Result<Vec<DdlStep>, Stop> {
     steps = super::translation::adapt(facts, steps)?;
     let before_key = facts.source.flavor == Flavor::MySql && !facts.dialect.is_same();
     for step in &mut steps {
@@ -31,8 +36,12 @@ pub fn for_target(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Vec<DdlS
             step.sql = here.into_bytes();
         }
     }
+    if let [step] = steps.as_mut_slice() {
+        side_effects::write_out(facts, step, statement)?;
+    }
     if facts.dialect.is_to_mariadb() {
-        steps = steps.into_iter().flat_map(fill_with_json_null).collect();
+        let adapted = steps.into_iter().map(|step| json_columns::adapt(facts, step));
+        steps = adapted.collect::<Result<Vec<_>, _>>()?.concat();
     }
     Ok(if facts.target.mariadb { steps } else { steps.into_iter().flat_map(drop_and_create).collect() })
 }

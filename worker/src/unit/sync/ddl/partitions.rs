@@ -75,7 +75,7 @@ pub fn adapt_drop(
     let keeps_rows = is_mysql_8
         && match algorithm.next().filter(|name| !name.is_word("DEFAULT")) {
             Some(name) => name.is_word("COPY"),
-            None => facts.source_global("old_alter_table")?.is_some_and(|value| ["ON", "1"].contains(&value)),
+            None => facts.source_has_old_alter_table()?,
         };
     if !facts.target.mariadb && !facts.target_is_tidb() && !facts.target_is_mysql_57() {
         step.session.push(format!("SET old_alter_table = {}", u8::from(keeps_rows)));

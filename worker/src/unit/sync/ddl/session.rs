@@ -66,10 +66,11 @@ pub fn session(statement: &Statement) -> Vec<String> {
     let alters = part.is_some_and(|part| part.kind == DdlKind::AlterTable);
     let has = |words: &[&str]| tokens.windows(2).any(|t| is_any(&t[0], words) && t[1].is_punct('('));
     let computes_values = has(&["AS", "DEFAULT"]);
+    let stores_values = has(&["DEFAULT"]) || tokens.iter().any(|t| is_any(t, &["STORED", "PERSISTENT"]));
     let ignores = alters && tokens.iter().take(3).any(|t| t.is_word("IGNORE"));
     // Where a date mode can only reject a statement, it is relaxed, because the source has accepted this one: it may not
     // have rebuilt the table, and MySQL 5.7 logs zero defaults of its own for CREATE TABLE ... SELECT.
-    let bits = match (alters && computes_values, mode.is_strict() && !ignores) {
+    let bits = match (alters && stores_values, mode.is_strict() && !ignores) {
         (true, _) => mode.bits(),
         (false, true) => (mode.bits() & !(NO_ZERO_DATE | NO_ZERO_IN_DATE)) | ALLOW_INVALID_DATES,
         (false, false) => mode.bits() & !NO_ZERO_DATE,

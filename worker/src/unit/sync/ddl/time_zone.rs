@@ -60,6 +60,31 @@ pub fn adapt(
     Ok(mismatch)
 }
 
+/// Returns a zone of the target with the same rules as the source's global `time_zone`, if it has one.
+pub fn like_source_default(facts: &Facts<'_>) -> Result<Option<String>, Stop> {
+    let name = facts.source_global(TIME_ZONE)?.unwrap_or("SYSTEM");
+    if name.starts_with(['+', '-']) {
+        return Ok(Some(name.to_owned()));
+    }
+    facts.time_zone(Side::Source, name)?.map_or(Ok(None), |source| with_same_rules(facts, name, source))
+}
+
+fn with_same_rules(facts: &Facts<'_>, name: &str, source: &ZoneRules) -> Result<Option<String>, Stop> {
+    if source.transitions.is_empty() {
+        return Ok(Some(offset_text(source.initial_offset)));
+    }
+    for candidate in candidate_names(facts, name) {
+        if facts.time_zone(Side::Target, candidate)? == Some(source) {
+            return Ok(Some(candidate.to_owned()));
+        }
+    }
+    Ok(None)
+}
+
+fn candidate_names<'n>(facts: &Facts<'n>, name: &'n str) -> impl Iterator<Item = &'n str> + use<'n> {
+    [Some(name), facts.task_time_zone, Some("SYSTEM")].into_iter().flatten()
+}
+
 fn choose(
     facts: &Facts<'_>,
     step: &mut DdlStep,
@@ -67,16 +92,12 @@ fn choose(
     now: i64,
     with_rows: bool,
 ) -> Result<Option<String>, Stop> {
-    if source.transitions.is_empty() {
-        return Ok(Some(offset_text(source.initial_offset)));
+    if let Some(zone) = with_same_rules(facts, name, source)? {
+        return Ok(Some(zone));
     }
     let mut candidates = Vec::new();
-    for candidate in [Some(name), facts.task_time_zone, Some("SYSTEM")].into_iter().flatten() {
-        match facts.time_zone(Side::Target, candidate)? {
-            Some(rules) if rules == source => return Ok(Some(candidate.to_owned())),
-            Some(rules) => candidates.push((candidate, rules)),
-            None => {}
-        }
+    for candidate in candidate_names(facts, name) {
+        candidates.extend(facts.time_zone(Side::Target, candidate)?.map(|rules| (candidate, rules)));
     }
     let Conversions { periods, literals } = conversions(facts, step, source, now, with_rows)?;
     let instants = |local: i64| source.instants_of(&(local..=local));

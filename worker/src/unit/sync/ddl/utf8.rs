@@ -1,7 +1,8 @@
 //! What a MariaDB source has meant by the character set `utf8`. The session's `old_mode` decides, which is not logged, and the target's
 //! decides for itself: the statement says it instead.
 use dm_schema::{
-    SqlMode, TableDefaults, TableModel, TableName,
+    SqlMode, TableDefaults, TableModel, TableName, Unnamed,
+    charset::default_collation,
     ddl::{DdlKind, DdlStatement},
     normalise_charset, utf8_names,
 };
@@ -22,6 +23,8 @@ pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Sto
         }
         let whole: Vec<_> = places.into_iter().map(|at| (at, "mb4".to_owned())).collect();
         part.insert(&whole);
+        let defaults = Unnamed { utf8mb4: default_collation(WIDE), database: None };
+        part.insert(&defaults.insertions(part.canonical(), SqlMode::default()));
     }
     Ok(())
 }

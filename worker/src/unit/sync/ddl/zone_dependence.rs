@@ -149,6 +149,13 @@ pub fn of_rows(sql: &str, before: &TableModel) -> Vec<Dependence> {
     found
 }
 
+/// Whether the value of a generated column of `table` depends on the session's time zone.
+pub fn depends_on_zone(column: &Column, table: &TableModel) -> bool {
+    let mut found = Vec::new();
+    of_expression(&column.expression.0, column, table, &[], &mut found);
+    !found.is_empty()
+}
+
 /// Adds the dependences of an expression whose result is stored in `result`.
 fn of_expression(
     expression: &str,

@@ -163,7 +163,7 @@ impl Applier<'_> {
             effective: false,
             garbled: false,
             error_code: 0,
-            copies_temporary_table: false,
+            printed: None,
         })
     }
 

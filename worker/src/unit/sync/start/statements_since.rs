@@ -78,7 +78,7 @@ pub async fn statements_since(
                 if name.is_some_and(|name| executed.contains(&name)) {
                     continue;
                 }
-                if let Ok(mut statement) = statement(query, &sql, garbled, &author, &header) {
+                if let Ok(mut statement) = statement(query, &sql, garbled, &author, &header, false) {
                     let doubt = query.vars.ddl_xid.is_none().then_some(header.timestamp);
                     // With `IF NOT EXISTS`, silence of a server that tells effects means that there was none.
                     let idle = |part: &DdlStatement| {

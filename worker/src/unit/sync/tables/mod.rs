@@ -20,6 +20,7 @@ pub(in crate::unit::sync) mod servers;
 pub(in crate::unit::sync) mod stored;
 pub(in crate::unit::sync) mod table;
 mod token_modes;
+mod unverified;
 mod writers;
 
 pub use compatibility::{unwritable, unwritable_value, usable};

@@ -16,6 +16,7 @@ use super::{
     servers::Servers,
     stored::{PendingDdl, StoredTables},
     table::Table,
+    unverified::UnverifiedTables,
     writers::{ToDrain, Writers},
 };
 use crate::{
@@ -38,6 +39,7 @@ pub struct Tables {
     time_zone: (Option<String>, Option<String>),
     foreign_keys: ForeignKeys,
     writers: Writers,
+    unverified: UnverifiedTables,
     running: Option<RunningDdl>,
 }
 
@@ -57,6 +59,7 @@ impl Tables {
             time_zone: (context.subtask.timezone.clone(), None),
             foreign_keys: ForeignKeys::new(context.identity.logs_cascades(), checked),
             writers: Writers::default(),
+            unverified: UnverifiedTables::new(Arc::clone(&context.status)),
             running: None,
         })
     }
@@ -162,6 +165,7 @@ impl Tables {
             model = model.with_names(&stored.merge.renamed);
         }
         let mut writer = self.writer(map, &name, &model, &target_model)?;
+        self.unverified.examine(&target, &target_model);
         if writer.has_own_times() {
             let (wanted, found) = &mut self.time_zone;
             let zone = match found.take() {

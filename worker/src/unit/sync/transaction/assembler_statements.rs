@@ -36,7 +36,7 @@ impl Assembler {
         }
         let author = self.author.clone();
         let current = self.current(header, start);
-        let statement = statement(query, &text, garbled, &author, header)?;
+        let statement = statement(query, &text, garbled, &author, header, current.begun)?;
         let kind = statement.statements.first().map(|s| s.kind);
         match kind {
             Some(DdlKind::Savepoint) => {

@@ -78,7 +78,7 @@ impl Assembler {
                     if open.ddl.is_none() {
                         open.passed = text.clone().into_owned();
                         open.schema = String::from_utf8_lossy(query.schema).into_owned();
-                        open.ddl = statement(query, &text, garbled, &author, header).ok();
+                        open.ddl = statement(query, &text, garbled, &author, header, open.begun).ok();
                     }
                     !open.begun
                 }

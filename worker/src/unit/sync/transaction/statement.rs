@@ -7,7 +7,7 @@ use dm_schema::{
     SqlMode,
     ddl::{DdlError, DdlStatement, empty_strings_as_null, parse},
     lex::open_comments,
-    plain_types,
+    plain_types, reset_early_collation,
 };
 
 use super::text::{Collations, introduced_strings_as_hex, printed_options, short, text_collation, unnamed};
@@ -61,23 +61,66 @@ pub struct Statement {
     pub error_code: u16,
     /// It is in a character set that is not read here; what is not ASCII has been replaced.
     pub garbled: bool,
-    /// It is the definition that the server has logged for a copy of a temporary table, which lacks the character set.
-    pub copies_temporary_table: bool,
+    /// The server has printed the statement instead of logging the client's.
+    pub printed: Option<Printed>,
 }
 
+/// How complete the definition is that a server logs for `CREATE TABLE ... SELECT`, or for `LIKE` a temporary table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Printed {
+    Complete,
+    WithoutTableCharset,
+    /// The columns lack their character sets and ON UPDATE.
+    WithoutColumnAttributes,
+}
+
+impl Printed {
+    fn of(options: &str, mode: SqlMode, uses_temporary_table: bool) -> Self {
+        /// `POSTGRESQL`, `ORACLE`, `MSSQL`, `DB2`, `MAXDB`, `NO_TABLE_OPTIONS` and `ANSI`.
+        const OMIT_TABLE_OPTIONS: u64 = (0b1_1111 << 8) | (1 << 14) | (1 << 18);
+        /// `MYSQL323` and `MYSQL40`.
+        const OMIT_COLUMN_ATTRIBUTES: u64 = 0b11 << 16;
+        let copies_temporary_table = uses_temporary_table && options.starts_with(" ENGINE=");
+        if mode.bits() & OMIT_COLUMN_ATTRIBUTES != 0 {
+            Self::WithoutColumnAttributes
+        } else if !options.contains("CHARSET=")
+            && (copies_temporary_table || mode.bits() & OMIT_TABLE_OPTIONS != 0)
+        {
+            Self::WithoutTableCharset
+        } else {
+            Self::Complete
+        }
+    }
+}
+
+/// Parses the text of a query event. `in_transaction` is true if a BEGIN precedes the event.
 pub fn statement(
     query: &QueryEvent<'_>,
     sql: &str,
     garbled: bool,
     author: &Author,
     header: &EventHeader,
+    in_transaction: bool,
 ) -> Result<Statement, Failure> {
     let vars: &StatusVars<'_> = &query.vars;
     let sql_mode = SqlMode::from_bits(vars.sql_mode.unwrap_or(0)).read_by(author.mariadb);
+    let uses_temporary_table = header.flags & USES_TEMPORARY_TABLE != 0;
+    let printed = printed_options(sql).map(|options| Printed::of(options, sql_mode, uses_temporary_table));
+    // A client can send a statement that looks printed, and MySQL 5.7 logs CREATE TABLE ... SELECT without a BEGIN.
+    let is_certainly_printed = printed.is_some() && (in_transaction || uses_temporary_table);
+    // A server prints with backslash escapes and explicit TIMESTAMP attributes, whatever the session says.
+    let (sql_mode, explicit_timestamps) = match is_certainly_printed {
+        true => (SqlMode::from_bits(sql_mode.bits() & !SqlMode::NO_BACKSLASH_ESCAPES), Some(true)),
+        false => (sql_mode, vars.explicit_timestamps()),
+    };
     let schema = String::from_utf8_lossy(query.schema);
     let opened = open_comments(sql, sql_mode, author.mariadb).map_err(DdlError::from);
     // Others have other defaults, under which other values are equal.
     let unnamed = unnamed(vars, &author.collations);
+    let is_mysql_57 = !author.mariadb && vars.default_collation_for_utf8mb4.is_none();
+    let opened = opened.map(|text| {
+        if is_mysql_57 { reset_early_collation(&text, sql_mode).map_or(text, Into::into) } else { text }
+    });
     let whole = opened.map(|text| unnamed.write_into(&text, sql_mode).into_owned());
     let plain = whole.map(|text| plain_types(&text, sql_mode).into_owned());
     let plain = plain.map(|text| empty_strings_as_null(&text, sql_mode).into_owned());
@@ -100,11 +143,9 @@ pub fn statement(
         effective: vars.ddl_xid.is_some(),
         microseconds: vars.microseconds.unwrap_or(0).min(999_999),
         garbled,
-        copies_temporary_table: header.flags & USES_TEMPORARY_TABLE != 0
-            && printed_options(sql)
-                .is_some_and(|options| options.starts_with(" ENGINE=") && !options.contains("CHARSET=")),
+        printed,
         time_zone: vars.time_zone.map(|z| String::from_utf8_lossy(z).into_owned()),
-        explicit_timestamps: vars.explicit_timestamps(),
+        explicit_timestamps,
         variables: SessionVariables {
             auto_increment: vars.auto_increment,
             lc_time_names: vars.lc_time_names,

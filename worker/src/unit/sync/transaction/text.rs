@@ -54,18 +54,21 @@ fn decode(bytes: &[u8], collation: Option<u16>) -> (Cow<'_, str>, bool) {
     }
 }
 
-/// Restores the original bytes of strings such as `_latin1'é'` in a decoded statement. The server does not convert a
-/// string that has an introducer, so the target would take its UTF-8 bytes for other characters.
+/// Restores the original bytes of strings such as `_latin1'é'` and `N'é'` in a decoded statement. The server does not
+/// convert them, so the target would take their UTF-8 bytes for other characters.
 pub fn introduced_strings_as_hex(sql: String, mode: SqlMode, client_collation: Option<u16>) -> String {
     let encoding = client_collation.and_then(charset_of).and_then(encoding_of);
     let Some(encoding) = encoding.filter(|e| *e != encoding_rs::UTF_8 && !sql.is_ascii()) else { return sql };
     let mut out = sql.clone();
     for pair in tokenize(&sql, mode).unwrap_or_default().windows(2).rev() {
-        let value = pair[1].string_value().filter(|v| pair[0].kind == TokenKind::Introducer && !v.is_ascii());
-        if let Some(value) = value {
-            let hex = encoding.encode(&value).0.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>();
-            out.replace_range(pair[1].start..pair[1].end, &format!(" X'{}'", hex.concat()));
-        }
+        let Some(value) = pair[1].string_value().filter(|value| !value.is_ascii()) else { continue };
+        let introducer = match pair[0].kind {
+            TokenKind::Introducer => "",
+            _ if pair[1].text.starts_with(['N', 'n']) => " _utf8",
+            _ => continue,
+        };
+        let hex = encoding.encode(&value).0.iter().map(|byte| format!("{byte:02X}")).collect::<Vec<_>>();
+        out.replace_range(pair[1].start..pair[1].end, &format!("{introducer} X'{}'", hex.concat()));
     }
     out
 }

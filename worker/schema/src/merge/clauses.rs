@@ -1,0 +1,114 @@
+//! Adds clauses to a statement that alters one table, or removes some.
+
+use std::fmt;
+
+use super::parts::{Alter, Change, Part};
+use crate::lex::{Cursor, tokenize};
+use crate::model::same_name;
+use crate::sql_mode::SqlMode;
+
+/// The clauses of an ALTER TABLE. `Display` prints the statement.
+#[derive(Debug, Clone)]
+pub struct AlterClauses(Alter);
+
+impl AlterClauses {
+    /// Parses a canonical ALTER TABLE, CREATE INDEX or DROP INDEX. Returns `None` for other statements, and for partition
+    /// operations, which accept no further clauses.
+    pub fn parse(sql: &str) -> Option<Self> {
+        let alter = match index_statement_as_alter(sql) {
+            Some(alter) => Alter::parse(&alter)?,
+            None => Alter::parse(sql).filter(Alter::is_alter_table)?,
+        };
+        alter.parts.iter().all(|part| part.change != Change::Partitions).then_some(Self(alter))
+    }
+
+    /// Adds a clause before the others.
+    pub fn prepend(&mut self, clause: String) {
+        self.0.parts.insert(0, Part { text: clause, change: Change::Other });
+    }
+
+    /// Removes the ALTER COLUMN clauses of a column.
+    pub fn remove_alter_column(&mut self, column: &str) {
+        self.0.parts.retain(|part| !matches!(&part.change, Change::Default(name) if same_name(name, column)));
+    }
+
+    /// Replaces the ALGORITHM and LOCK clauses.
+    pub fn set_algorithm(&mut self, algorithm: &str) {
+        self.0.parts.retain(|part| part.change != Change::How);
+        self.prepend(format!("ALGORITHM={algorithm}"));
+    }
+
+    /// Returns the name that an existing column has after the statement, or `None` if it is dropped.
+    pub fn new_name_of<'n>(&'n self, column: &'n str) -> Option<&'n str> {
+        let changed = self.0.parts.iter().find_map(|part| match &part.change {
+            Change::DropColumn(name) if same_name(name, column) => Some(None),
+            Change::Column(old, new) if same_name(old, column) => Some(Some(new.as_str())),
+            _ => None,
+        });
+        changed.unwrap_or(Some(column))
+    }
+}
+
+impl fmt::Display for AlterClauses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let clauses: Vec<String> = self.0.parts.iter().map(|part| part.text.clone()).collect();
+        f.write_str(&self.0.statement(&clauses))
+    }
+}
+
+/// Rewrites CREATE INDEX or DROP INDEX, without the options that only say how it is executed.
+fn index_statement_as_alter(sql: &str) -> Option<String> {
+    let tokens = tokenize(sql, SqlMode::default()).ok()?;
+    let mut c = Cursor::new(&tokens);
+    let verb = if c.eat_word("CREATE") { "ADD" } else { c.eat_word("DROP").then_some("DROP")? };
+    let index_start = c.offset();
+    c.eat_any_word(&["UNIQUE", "FULLTEXT", "SPATIAL"]);
+    if !c.eat_word("INDEX") {
+        return None;
+    }
+    c.go_to(tokens.iter().position(|token| token.is_word("ON"))?);
+    let index = &sql[index_start..c.end_of_last()];
+    c.take();
+    let table_start = c.offset();
+    while c.eat_identifier().is_some() && c.eat_punct('.') {}
+    let table_end = c.end_of_last();
+    c.skip_parens();
+    if c.is_any_word(&["WAIT", "NOWAIT"]) {
+        return None;
+    }
+    while !c.at_end() && !c.is_any_word(&["ALGORITHM", "LOCK"]) {
+        c.take();
+    }
+    let (table, rest) = (sql.get(table_start..table_end)?, sql.get(table_end..c.end_of_last())?);
+    Some(format!("ALTER TABLE {table} {verb} {index}{rest}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn index_statements_become_alter_table() {
+        let with_force = |sql: &str| {
+            let mut clauses = AlterClauses::parse(sql)?;
+            clauses.prepend("FORCE".to_owned());
+            Some(clauses.to_string())
+        };
+        assert_eq!(
+            with_force("CREATE UNIQUE INDEX `k` USING BTREE ON `d`.`t` (`a`) COMMENT 'on' LOCK=NONE")
+                .unwrap(),
+            "ALTER TABLE `d`.`t` FORCE, ADD UNIQUE INDEX `k` USING BTREE (`a`) COMMENT 'on'"
+        );
+        assert_eq!(
+            with_force("DROP INDEX `k` ON `d`.`t`").unwrap(),
+            "ALTER TABLE `d`.`t` FORCE, DROP INDEX `k`"
+        );
+        for other in [
+            "CREATE OR REPLACE INDEX `k` ON `t` (`a`)",
+            "ALTER TABLE `t` DROP PARTITION `p`",
+            "DROP TABLE `t`",
+        ] {
+            assert_eq!(with_force(other), None, "{other}");
+        }
+    }
+}

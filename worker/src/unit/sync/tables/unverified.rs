@@ -1,0 +1,36 @@
+//! Reports the tables whose stored generated columns the stream writes without comparing them.
+use std::{collections::BTreeSet, sync::Arc};
+
+use dm_proto::error::Code;
+use dm_schema::{TableModel, TableName, has_unchecked_generated_columns};
+
+use crate::{failure::Failure, guards::name_list, status::SubtaskStatus};
+
+const FINDING: &str = "unverified_generated_columns";
+
+/// The tables of the finding. The pre-check cannot name those that are created or altered later.
+pub struct UnverifiedTables {
+    status: Arc<SubtaskStatus>,
+    names: BTreeSet<String>,
+}
+
+impl UnverifiedTables {
+    pub fn new(status: Arc<SubtaskStatus>) -> Self {
+        Self { status, names: BTreeSet::new() }
+    }
+
+    /// Examines a target table before its first row.
+    pub fn examine(&mut self, name: &TableName, table: &TableModel) {
+        if !has_unchecked_generated_columns(table) || !self.names.insert(name.to_string()) {
+            return;
+        }
+        let message = format!(
+            "the target computes the stored generated columns of these tables, and without a key of ordinary columns the \
+             worker cannot compare the values with the source's: {}",
+            name_list(&Vec::from_iter(self.names.iter().cloned()))
+        );
+        let finding = Failure::new(Code::ValueNotRepresentable, message)
+            .workaround("Please compare these columns on both servers before you switch the application.");
+        self.status.set_findings(FINDING, &[finding]);
+    }
+}
