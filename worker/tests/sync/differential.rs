@@ -12,12 +12,14 @@
 //! ```text
 //! RAFT_DM_DIFFERENTIAL_SEEDS=1000..2000 cargo test -p dm-worker --test sync -- --nocapture random_migrations
 //! ```
+mod casts;
 mod grammar;
 mod implicit_values;
 mod known_differences;
 mod oracle;
 mod printed_definitions;
 mod regressions;
+mod row_order;
 mod script;
 mod side_effects;
 mod snapshot;

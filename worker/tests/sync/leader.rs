@@ -200,6 +200,11 @@ impl Leader {
         self.until(stage.as_str_name(), Duration::from_secs(60), |s| s.stage() == stage).await
     }
 
+    /// Returns why the session has ended, or `None` while it lasts.
+    pub fn end_reason(&self) -> Option<String> {
+        self.ended.borrow().clone()
+    }
+
     /// Why the worker ended the session.
     pub async fn refusal(mut self) -> Result<String> {
         let ended =

@@ -32,6 +32,27 @@ impl AlterClauses {
         self.0.parts.retain(|part| !matches!(&part.change, Change::Default(name) if same_name(name, column)));
     }
 
+    /// Returns the ALTER COLUMN clauses of a column.
+    pub fn alter_column(&self, column: &str) -> impl Iterator<Item = &str> {
+        let alters =
+            move |part: &&Part| matches!(&part.change, Change::Default(name) if same_name(name, column));
+        self.0.parts.iter().filter(alters).map(|part| part.text.as_str())
+    }
+
+    /// Removes the clauses that rename the table. Returns `None` if there is none, or if no other change would be left.
+    pub fn without_rename(mut self) -> Option<Self> {
+        let renames = |part: &Part| {
+            let tokens = tokenize(&part.text, SqlMode::default()).unwrap_or_default();
+            // A partitioning clause follows the last clause without a comma.
+            let repartitions = tokens.iter().any(|t| t.is_word("PARTITION") || t.is_word("PARTITIONING"));
+            part.change == Change::Other && Cursor::new(&tokens).is_word("RENAME") && !repartitions
+        };
+        let count = self.0.parts.len();
+        self.0.parts.retain(|part| !renames(part));
+        (self.0.parts.len() < count && self.0.parts.iter().any(|part| part.change != Change::How))
+            .then_some(self)
+    }
+
     /// Replaces the ALGORITHM and LOCK clauses.
     pub fn set_algorithm(&mut self, algorithm: &str) {
         self.0.parts.retain(|part| part.change != Change::How);

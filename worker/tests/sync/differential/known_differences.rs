@@ -26,6 +26,61 @@ async fn mysql_57_to_80() -> Result<()> {
              start
              INSERT INTO t (j) VALUES ('[1.0]')",
         ),
+        (
+            "negative zero in loaded JSON",
+            "CREATE TABLE t (j JSON) ;; INSERT INTO t VALUES ('[-0.0]')
+             start",
+        ),
+        (
+            "members that the conversion to a wide character set corrupts",
+            "CREATE TABLE t (c SET('1', '0', 'a')) CHARSET latin1 ;; INSERT INTO t VALUES (1), (5)
+             start
+             SET sql_mode = '' ;; ALTER TABLE t CONVERT TO CHARACTER SET ucs2",
+        ),
+        (
+            "members in a table with a wide character set",
+            "CREATE TABLE t (c INT) CHARSET utf16
+             start
+             ALTER TABLE t ADD e ENUM('a', 'b') ;; ALTER TABLE t CONVERT TO CHARACTER SET utf8mb4",
+        ),
+        (
+            "CONVERT TO with another change of a column",
+            "CREATE TABLE t (c VARCHAR(3)) CHARSET latin1
+             start
+             ALTER TABLE t MODIFY c MEDIUMTEXT, CONVERT TO CHARACTER SET utf8mb4",
+        ),
+        (
+            "CONVERT TO twice",
+            "CREATE TABLE t (c INT)
+             start
+             ALTER TABLE t CONVERT TO CHARSET utf8mb4 COLLATE utf8mb4_bin, CONVERT TO CHARSET utf8mb4",
+        ),
+        (
+            "foreign key that the source loses",
+            "CREATE TABLE p (id INT PRIMARY KEY) ;; CREATE TABLE t (p INT, v INT, FOREIGN KEY (p) REFERENCES p (id))
+             start
+             ALTER TABLE t MODIFY v BIGINT, RENAME TO u",
+        ),
+        (
+            "implicit index of a dropped foreign key",
+            "CREATE TABLE p (id INT PRIMARY KEY) ;; CREATE TABLE t (p INT, CONSTRAINT f FOREIGN KEY (p) REFERENCES p (id))
+             start
+             ALTER TABLE t DROP FOREIGN KEY f ;; ALTER TABLE t ADD KEY k (p)",
+        ),
+        (
+            "copied backslash",
+            "SET sql_mode = 'NO_BACKSLASH_ESCAPES' ;; CREATE TABLE t (c CHAR(9) DEFAULT 'a\\b')
+             start
+             CREATE TABLE u AS SELECT * FROM t",
+        ),
+        (
+            "DROP DATABASE that fails",
+            "CREATE DATABASE d2 CHARSET gbk ;; CREATE TABLE d2.p (id INT PRIMARY KEY)
+             CREATE TABLE t (p INT, FOREIGN KEY (p) REFERENCES d2.p (id))
+             start
+             DROP DATABASE d2
+             -- rejected",
+        ),
     ];
     assert_different(pairs::MYSQL_57_TO_80, &cases).await
 }
@@ -49,6 +104,18 @@ async fn mysql_80_to_57() -> Result<()> {
              start
              SET default_week_format = 3 ;; ALTER TABLE t ADD g INT AS (WEEK(c)) STORED",
         ),
+        (
+            "column before a generated invisible primary key",
+            "SET sql_generate_invisible_primary_key = 1 ;; CREATE TABLE t (a INT)
+             start
+             ALTER TABLE t ADD b INT FIRST",
+        ),
+        (
+            "rows that are numbered with old_alter_table of the session",
+            "CREATE TABLE t (c INT PRIMARY KEY) ;; INSERT INTO t VALUES (1)
+             start
+             SET old_alter_table = 1, auto_increment_increment = 3 ;; ALTER TABLE t ADD id SERIAL",
+        ),
     ];
     assert_different(pairs::MYSQL_80_TO_57, &cases).await
 }
@@ -57,16 +124,33 @@ async fn mysql_80_to_57() -> Result<()> {
 async fn mysql_80_to_mariadb() -> Result<()> {
     let cases = [
         (
-            "table that MariaDB leaves behind",
-            "CREATE TABLE `a-b` (c INT)
-             start
-             ALTER TABLE `a-b` RENAME TO t, MODIFY c BIGINT",
-        ),
-        (
             "implicit index and a descending index",
             "start
              CREATE TABLE p (id INT PRIMARY KEY) ;; CREATE TABLE t (p INT, FOREIGN KEY (p) REFERENCES p (id))
              CREATE INDEX k ON t (p DESC)",
+        ),
+        (
+            "TIMESTAMP column with ON UPDATE and no default",
+            "CREATE TABLE t (c TIMESTAMP NOT NULL)
+             start
+             SET explicit_defaults_for_timestamp = 0 ;; ALTER TABLE t ADD d INT",
+        ),
+        (
+            "default that collation_connection converts",
+            "start
+             SET sql_mode = '', collation_connection = 'latin1_bin' ;; CREATE TABLE t (c CHAR(1) DEFAULT '😀')",
+        ),
+        (
+            "JSON default in a table with a wide character set",
+            "start
+             CREATE TABLE t (c JSON DEFAULT (JSON_ARRAY(1, 'é'))) CHARSET utf16",
+        ),
+        (
+            "LIKE a temporary table of another database",
+            "CREATE DATABASE d2 ;; ALTER DATABASE d1 CHARSET gbk
+             start
+             pause
+             CREATE TEMPORARY TABLE s (c INT) ;; CREATE TABLE d2.t LIKE s ;; RENAME TABLE d2.t TO d2.u",
         ),
     ];
     assert_different(pairs::MYSQL_80_TO_MARIADB, &cases).await
@@ -80,6 +164,41 @@ async fn mariadb_to_80() -> Result<()> {
             "CREATE TABLE t (id INT PRIMARY KEY, a INT, c TEXT) ;; INSERT INTO t VALUES (1, 1, 'old')
              start
              SET binlog_row_image = 'NOBLOB', binlog_annotate_row_events = 0 ;; REPLACE INTO t (id, a) VALUES (1, 2)",
+        ),
+        (
+            "wrong before image",
+            "syncer safe-mode: true
+             CREATE TABLE t (c DATETIME(3) NOT NULL UNIQUE, v INT) ;; INSERT INTO t VALUES (0, 1)
+             start
+             SET sql_mode = 'ORACLE'
+             INSERT IGNORE INTO t VALUES (NULL, 2) ON DUPLICATE KEY UPDATE c = '2025-01-01', c = '2025-01-02'",
+        ),
+        (
+            "old_mode of the session",
+            "start
+             SET old_mode = '' ;; CREATE TABLE t (c INT) CHARSET utf8",
+        ),
+        (
+            "copied column in ORACLE mode",
+            "CREATE TABLE t (c DATETIME ON UPDATE NOW())
+             start
+             SET sql_mode = 'ORACLE' ;; CREATE TABLE u AS SELECT * FROM t",
+        ),
+        (
+            "copied binary default",
+            "CREATE TABLE t (c VARBINARY(9) DEFAULT 0xFF)
+             start
+             CREATE TABLE u AS SELECT * FROM t",
+        ),
+        (
+            "default that the source corrupts",
+            "start
+             CREATE TABLE t (c TEXT DEFAULT (_latin1 X'E9'))",
+        ),
+        (
+            "descending part of a hash index",
+            "start
+             CREATE TABLE t (c INT, UNIQUE KEY (c DESC)) ENGINE = MEMORY",
         ),
     ];
     assert_different(pairs::MARIADB_TO_80, &cases).await

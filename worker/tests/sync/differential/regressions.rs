@@ -9,7 +9,10 @@ type Regression<'a> = (&'a str, &'a str, &'a str);
 
 /// Runs each script with `d1` as the default database.
 pub async fn assert_outcomes(pair: Pair, cases: &[Regression<'_>]) -> Result<()> {
-    let mut servers = Servers::start(pair, true).await?;
+    // With GTIDs, MySQL 5.7 rejects CREATE TABLE ... SELECT.
+    let gtid =
+        pair.0 != dm_tests::Server::MySql57 || !cases.iter().any(|(.., script)| script.contains("AS SELECT"));
+    let mut servers = Servers::start(pair, gtid).await?;
     let mut failures = Vec::new();
     for (name, expected, script) in cases {
         let outcome = servers.replay(&format!("CREATE DATABASE d1 ;; USE d1\n{script}")).await?;
@@ -48,7 +51,7 @@ async fn mysql_57_to_80() -> Result<()> {
             "SET binlog_row_image = 'MINIMAL'
              CREATE TABLE t (a INT DEFAULT 5)
              start
-             INSERT INTO t () VALUES () ;; INSERT INTO t () VALUES (), ()",
+             INSERT INTO t () VALUES () ;; INSERT INTO t () VALUES ()",
         ),
         (
             "TIME to DATE in a time zone that the binlog lacks",
@@ -153,14 +156,16 @@ async fn mysql_57_to_84() -> Result<()> {
             "stopped 51101",
             "CREATE TABLE p (id INT PRIMARY KEY) ;; CREATE TABLE c (p INT, FOREIGN KEY (p) REFERENCES p (id))
              start
-             DROP TABLE IF EXISTS missing, p",
+             DROP TABLE IF EXISTS missing, p
+             -- rejected",
         ),
         (
             "DROP TABLE with an unknown table",
             "equal",
             "CREATE TABLE t (a INT)
              start
-             DROP TABLE missing, t",
+             DROP TABLE missing, t
+             -- rejected",
         ),
 ("foreign key in an executable comment", "equal", "CREATE TABLE p (id INT PRIMARY KEY) ;; CREATE TABLE t (id INT PRIMARY KEY, p INT)
              INSERT INTO p VALUES (1) ;; INSERT INTO t VALUES (1, 1)

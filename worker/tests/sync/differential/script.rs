@@ -13,6 +13,7 @@
 //! | `pause` | pauses the task, so that the following statements become a backlog |
 //! | `compare` | resumes the task if necessary, waits until it has caught up, and compares |
 //! | `on-target SQL` | changes the target behind the task's back |
+//! | `-- rejected` | in the script of a test, expects that the source rejects a statement |
 use std::{fmt, time::Duration};
 
 use anyhow::{Context, Result};
@@ -106,6 +107,13 @@ impl Servers {
     pub async fn replay(&mut self, script: &str) -> Result<Outcome> {
         let mut case = Case::new(self);
         case.steps(script).await?;
+        // A case whose statement the source has rejected would end equal without testing anything.
+        let rejections = case.script.iter().filter(|line| line.starts_with("-- rejected:")).count();
+        anyhow::ensure!(
+            rejections == script.matches("-- rejected").count(),
+            "unexpected number of rejected statements:\n{}",
+            case.script.join("\n")
+        );
         case.finish().await
     }
 
@@ -363,7 +371,10 @@ impl<'a> Case<'a> {
                 if let Some(error) = servers.stop_error() {
                     return Ok(Some(error));
                 }
-                reports.changed().await?;
+                reports
+                    .changed()
+                    .await
+                    .with_context(|| format!("session ended: {:?}", servers.leader.end_reason()))?;
             }
             anyhow::Ok(None)
         };

@@ -42,19 +42,20 @@ async fn indexes_and_timestamps_end_as_on_the_source() -> Result<()> {
             "start
              CREATE TABLE t (c CHAR(1)) COLLATE utf8mb4_unicode_ci CHARACTER SET utf8mb4
              ALTER DATABASE d1 COLLATE utf8_bin CHARSET utf8"),
-        ("utf8 that means utf8mb4", "equal",
-            "source-global old_mode = ''
-             SET old_mode = ''
-             start
-             ALTER DATABASE d1 CHARSET utf8 ;; CREATE TABLE t (c CHAR(1) CHARSET utf8)"),
         ("national literal of a latin1 client", "equal",
             "start
              SET NAMES latin1 ;; CREATE TABLE t (c CHAR(3) DEFAULT N'ñ') CHARSET utf8mb4"),
     ];
-    for pair in [pairs::MYSQL_57_TO_80, pairs::MARIADB_TO_80] {
-        assert_outcomes(pair, &cases).await?;
-    }
-    Ok(())
+    assert_outcomes(pairs::MYSQL_57_TO_80, &cases).await?;
+    let utf8 = (
+        "utf8 that means utf8mb4",
+        "equal",
+        "source-global old_mode = ''
+             SET old_mode = ''
+             start
+             ALTER DATABASE d1 CHARSET utf8 ;; CREATE TABLE t (c CHAR(1) CHARSET utf8)",
+    );
+    assert_outcomes(pairs::MARIADB_TO_80, &[&cases[..], &[utf8]].concat()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -119,4 +120,44 @@ async fn mariadb_converts_only_what_mysql_has_converted() -> Result<()> {
              ALTER TABLE t ADD g INT AS (1), RENAME TO u"),
     ];
     assert_outcomes(pairs::MYSQL_80_TO_MARIADB, &cases).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_that_is_copied_and_renamed_keeps_its_foreign_keys() -> Result<()> {
+    let cases = [
+        ("parent and child", "equal",
+            "CREATE TABLE p (id INT PRIMARY KEY, v INT) ;; INSERT INTO p VALUES (1, 1), (2, 2)
+             CREATE TABLE c (id INT PRIMARY KEY, p INT, v INT, FOREIGN KEY (p) REFERENCES p (id) ON DELETE CASCADE)
+             INSERT INTO c VALUES (1, 1, 1), (2, 2, 2)
+             start
+             ALTER TABLE p MODIFY v BIGINT, RENAME TO parent ;; ALTER TABLE c RENAME child, MODIFY v BIGINT
+             DELETE FROM parent WHERE id = 1"),
+        ("name that is encoded in the file system", "equal",
+            "CREATE TABLE `a-b` (c INT)
+             start
+             ALTER TABLE `a-b` RENAME TO t, MODIFY c BIGINT"),
+    ];
+    assert_outcomes(pairs::MYSQL_80_TO_57, &cases).await?;
+    let json = (
+        "with a new default and character set for JSON",
+        "equal",
+        "CREATE TABLE t (j JSON DEFAULT (JSON_ARRAY()))
+             start
+             ALTER TABLE t ALTER j DROP DEFAULT, CONVERT TO CHARACTER SET utf8mb4, RENAME u",
+    );
+    assert_outcomes(pairs::MYSQL_80_TO_MARIADB, &[&cases[..], &[json]].concat()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mysql_57_adds_a_foreign_key_from_a_comment_only_in_place() -> Result<()> {
+    let script = |algorithm| {
+        format!(
+            "CREATE TABLE p (id INT PRIMARY KEY) ;; CREATE TABLE t (p INT)
+             start
+             SET foreign_key_checks = 0
+             ALTER TABLE t ALGORITHM = {algorithm}, /*!50100 ADD FOREIGN KEY (p) REFERENCES p (id) */"
+        )
+    };
+    let cases = [("in place", "equal", &*script("INPLACE")), ("by a copy", "equal", &*script("COPY"))];
+    assert_outcomes(pairs::MYSQL_57_TO_80, &cases).await
 }

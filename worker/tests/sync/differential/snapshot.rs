@@ -8,8 +8,9 @@ use dm_tests::{Database, Flavor, within};
 use mysql_async::{Conn, Row, Value, prelude::Queryable};
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(120);
-/// A table can have a default that its server would not accept again.
-const INVALID_DEFAULT: u16 = 1067;
+/// A table can have a default that its server would not accept again, or that MariaDB cannot convert to the column's
+/// character set.
+const INVALID_DEFAULT: [u16; 2] = [1067, 1918];
 const INTEGER_TYPES: [&str; 5] = ["tinyint", "smallint", "mediumint", "int", "bigint"];
 
 /// One aspect of a definition. The documented translations are stated per aspect.
@@ -261,7 +262,7 @@ impl Observer {
         .await;
         if let Err(error) = &probed
             && let Some(mysql_async::Error::Server(rejection)) = error.downcast_ref()
-            && rejection.code == INVALID_DEFAULT
+            && INVALID_DEFAULT.contains(&rejection.code)
         {
             definition.set("", Property::Default, &rejection.message);
             return Ok(());
@@ -384,7 +385,7 @@ impl Definition {
             let fields =
                 ["partition_method", "partition_expression", "partition_description", "subpartition_name"];
             let text = fields
-                .map(|field| record.get(field))
+                .map(|field| as_quoted_string(record.get(field)))
                 .join("/")
                 .to_lowercase()
                 .replace(" mod ", "%")
@@ -393,6 +394,17 @@ impl Definition {
             self.partitions.push(record.get("partition_name").to_owned());
         }
     }
+}
+
+/// MySQL 8 prints the partition bound of a binary column in hexadecimal, and other servers as a string.
+fn as_quoted_string(text: &str) -> String {
+    let decode = |digits: &str| -> Option<String> {
+        let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok().map(char::from);
+        (0..digits.len()).step_by(2).map(byte).collect()
+    };
+    text.strip_prefix("_binary 0x")
+        .and_then(decode)
+        .map_or_else(|| text.to_owned(), |bound| format!("'{bound}'"))
 }
 
 pub fn quote(name: &str) -> String {

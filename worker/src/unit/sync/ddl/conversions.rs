@@ -5,6 +5,7 @@ use dm_schema::{Column, TableName, TypeKind, ddl::defined_columns, quote_identif
 use dm_target::DdlStep;
 
 use super::{
+    casts::{Cast, Hazard, Servers, has_date},
     facts::{Facts, Stop},
     plan::refused_as,
     steps::table_of,
@@ -13,14 +14,6 @@ use crate::unit::sync::transaction::assembler::Statement;
 
 /// The flag of MariaDB's `old_mode` that gives a TIME value the zero date instead of the current date.
 pub const ZERO_DATE_TIME_CAST: &str = "ZERO_DATE_TIME_CAST";
-
-/// A conversion that gives different values on the two servers for some rows.
-struct Hazard {
-    /// Matches those rows on the target.
-    condition: String,
-    /// How the results differ.
-    difference: &'static str,
-}
 
 /// Refuses a statement that would convert a row of the target differently than the source has.
 pub fn check(
@@ -33,7 +26,7 @@ pub fn check(
         let Some(table) = table_of(step) else { continue };
         for defined in defined_columns(&String::from_utf8_lossy(&step.sql)) {
             let Some(previous) = &defined.previous else { continue };
-            for Hazard { condition, difference } in
+            for Hazard { condition, difference, can_update } in
                 hazards(facts, statement, &table, previous, &defined.column)?
             {
                 let query = format!("SELECT 1, 1 FROM {} WHERE {condition} LIMIT 1", table.quoted());
@@ -44,8 +37,7 @@ pub fn check(
                     "the statement converts column {} of {table}, and {difference}",
                     quote_identifier(previous)
                 );
-                let advice = if has_date(&defined.column) {
-                    // The column's present type may be unable to hold the source's values.
+                let advice = if !can_update {
                     format!(
                         "Replace the statement with itself, then compare the column's values in {table} with the source's."
                     )
@@ -80,13 +72,13 @@ fn hazards(
     let is_string = new.ty.kind.is_text() || new.ty.kind.is_binary();
     // In strict mode the source would have rejected the statement instead of changing a value.
     let is_lossy = versions_differ && !statement.sql_mode.is_strict();
-    if !(has_date(new) || is_lossy || (versions_differ && is_string)) {
+    if !has_date(new.ty.kind) && !versions_differ {
         return Ok(Vec::new());
     }
     let Some(model) = facts.target_table(table)? else { return Ok(Vec::new()) };
     let Some(old) = model.column(previous).filter(|old| !old.is_generated()) else { return Ok(Vec::new()) };
     let mut found = Vec::new();
-    if has_date(new) {
+    if has_date(new.ty.kind) {
         found.extend(current_date(facts, statement, old));
     }
     if is_lossy {
@@ -100,11 +92,29 @@ fn hazards(
     if is_string {
         found.extend(json_numbers(facts, old));
     }
+    found.extend(cast(facts, statement, old, new)?);
     Ok(found)
 }
 
-fn has_date(column: &Column) -> bool {
-    matches!(column.ty.kind, TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp)
+fn cast(
+    facts: &Facts<'_>,
+    statement: &Statement,
+    old: &Column,
+    new: &Column,
+) -> Result<Option<Hazard>, Stop> {
+    let servers = Servers {
+        one_is_mariadb: (facts.source.flavor == Flavor::MariaDb) != facts.target.mariadb,
+        one_is_mysql_8: facts.source_is_mysql_8() != facts.target_is_mysql_8(),
+    };
+    // MariaDB shows a JSON column as LONGTEXT.
+    let subject = statement.statements.last().and_then(|part| part.subject());
+    let source = subject.map(|table| facts.table_before(table)).transpose()?.flatten();
+    let json = source
+        .as_ref()
+        .and_then(|table| table.column(&old.name))
+        .filter(|column| column.ty.kind == TypeKind::Json && facts.target.mariadb);
+    let (column, from) = (&quote_identifier(&old.name), &json.unwrap_or(old).ty);
+    Ok(Cast { column, from, to: &new.ty, strict: statement.sql_mode.is_strict(), servers }.hazard())
 }
 
 /// A TIME value that becomes a date type gets the session's current date.
@@ -117,7 +127,7 @@ fn current_date(facts: &Facts<'_>, statement: &Statement, old: &Column) -> Optio
         return None;
     };
     let condition = format!("{} IS NOT NULL", quote_identifier(&old.name));
-    (old.ty.kind == TypeKind::Time).then_some(Hazard { condition, difference })
+    (old.ty.kind == TypeKind::Time).then_some(Hazard::without_update(condition, difference))
 }
 
 /// MySQL replaces NULL with the type's zero value. MariaDB can use the column's previous default.
@@ -125,18 +135,22 @@ fn nulls(facts: &Facts<'_>, old: &Column, new: &Column) -> Option<Hazard> {
     let has_default =
         |column: &Column| column.default.as_deref().is_some_and(|text| !text.eq_ignore_ascii_case("NULL"));
     let may_differ = !facts.dialect.is_same() && (has_default(old) || has_default(new));
-    (may_differ && old.nullable && !new.nullable).then(|| Hazard {
-        condition: format!("{} IS NULL", quote_identifier(&old.name)),
-        difference: "MySQL and MariaDB replace NULL with different values",
+    (may_differ && old.nullable && !new.nullable).then(|| {
+        Hazard::new(
+            format!("{} IS NULL", quote_identifier(&old.name)),
+            "MySQL and MariaDB replace NULL with different values",
+        )
     })
 }
 
 /// Of 400 bytes, MySQL 5.7 leaves 144 in a TINYTEXT, and MariaDB 255.
 fn truncation(old: &Column, new: &Column) -> Option<Hazard> {
     let (old_limit, limit) = (capacity(old.ty.kind)?, capacity(new.ty.kind)?);
-    (old_limit > limit).then(|| Hazard {
-        condition: format!("LENGTH({}) > {limit}", quote_identifier(&old.name)),
-        difference: "the target may truncate long values to another length than the source",
+    (old_limit > limit).then(|| {
+        Hazard::new(
+            format!("LENGTH({}) > {limit}", quote_identifier(&old.name)),
+            "the target may truncate long values to another length than the source",
+        )
     })
 }
 
@@ -145,10 +159,10 @@ fn invalid_characters(old: &Column, new: &Column, charset: Option<&str>) -> Opti
     let has_bytes = old.ty.kind.is_binary() || matches!(old.ty.kind, TypeKind::Geometry | TypeKind::Bit);
     let bytes = format!("CAST({} AS BINARY)", quote_identifier(&old.name));
     let charset = charset.filter(|_| has_bytes && new.ty.kind.is_text())?;
-    Some(Hazard {
-        condition: format!("NOT (CAST(CONVERT({bytes} USING {charset}) AS BINARY) <=> {bytes})"),
-        difference: "the target may treat bytes that are not characters differently than the source",
-    })
+    Some(Hazard::new(
+        format!("NOT (CAST(CONVERT({bytes} USING {charset}) AS BINARY) <=> {bytes})"),
+        "the target may treat bytes that are not characters differently than the source",
+    ))
 }
 
 /// MySQL 5.7 prints the DOUBLE `1.0` in a JSON document as `1`, and other servers as `1.0`.
@@ -159,10 +173,10 @@ fn json_numbers(facts: &Facts<'_>, old: &Column) -> Option<Hazard> {
     }
     // MySQL 5.7 does not show which of its whole numbers are DOUBLE values.
     let number = if source_is_57 { "[0-9][.]0" } else { r"(^|\\[| )-?[0-9]+" };
-    Some(Hazard {
-        condition: format!("CAST({} AS CHAR) REGEXP '{number}(,|[}}]|\\\\]|$)'", quote_identifier(&old.name)),
-        difference: "MySQL 5.7 prints a whole DOUBLE in JSON as `1` where other servers print `1.0`",
-    })
+    Some(Hazard::new(
+        format!("CAST({} AS CHAR) REGEXP '{number}(,|[}}]|\\\\]|$)'", quote_identifier(&old.name)),
+        "MySQL 5.7 prints a whole DOUBLE in JSON as `1` where other servers print `1.0`",
+    ))
 }
 
 /// Returns the bytes that a TEXT or BLOB type holds.

@@ -148,6 +148,14 @@ impl<'a> Facts<'a> {
         Ok(self.source_global("old_alter_table")?.is_some_and(|value| ["ON", "1", "COPY"].contains(&value)))
     }
 
+    pub fn source_is_mysql_8(&self) -> bool {
+        self.source.flavor == dm_binlog::Flavor::MySql && !self.source.version.starts_with("5.")
+    }
+
+    pub fn target_is_mysql_8(&self) -> bool {
+        !self.target.mariadb && !self.target_is_tidb() && !self.target_is_mysql_57()
+    }
+
     pub fn target_is_tidb(&self) -> bool {
         self.target.ddl == DdlTracking::Jobs
     }

@@ -9,7 +9,7 @@ use dm_target::{DdlClass, DdlObject, DdlStep};
 
 use super::{
     facts::{Facts, Stop},
-    json_columns, side_effects,
+    json_columns, rename_clause, side_effects,
     steps::second_step,
 };
 use crate::unit::sync::transaction::assembler::Statement;
@@ -39,6 +39,7 @@ pub fn for_target(
     if let [step] = steps.as_mut_slice() {
         side_effects::write_out(facts, step, statement)?;
     }
+    steps = steps.into_iter().flat_map(|step| rename_clause::split(facts, step)).collect();
     if facts.dialect.is_to_mariadb() {
         let adapted = steps.into_iter().map(|step| json_columns::adapt(facts, step));
         steps = adapted.collect::<Result<Vec<_>, _>>()?.concat();

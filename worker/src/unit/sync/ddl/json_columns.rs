@@ -13,7 +13,10 @@ use super::{
     steps::{second_step, table_of},
 };
 
-/// Returns the step, followed by a second one if an ALTER TABLE alone would not have MySQL's result:
+/// Keeps the ordinal of the third step apart from that of the second.
+const DEFAULTS_ORDINAL: u32 = 1 << 19;
+
+/// Returns the step, followed by corrections if an ALTER TABLE alone would not have MySQL's result:
 ///
 /// - Existing rows get the JSON `null` in a new NOT NULL column, where MariaDB would store the empty string. The column
 ///   is added with a default, which the second step drops.
@@ -49,12 +52,14 @@ pub fn adapt(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<DdlStep>, Stop>
             corrections.push(format!("ALTER COLUMN {} DROP DEFAULT", quote_identifier(&column.name)));
         }
     }
+    let mut new_defaults = Vec::new();
     if converts {
         for (name, attributes) in existing_columns(facts, &step, &new_name)? {
             let kept =
                 clauses.new_name_of(&name).filter(|name| !defined.iter().any(|d| d.column.is_named(name)));
-            corrections
-                .extend(kept.map(|name| format!("MODIFY {} JSON{attributes}", quote_identifier(name))));
+            let Some(kept) = kept else { continue };
+            corrections.push(format!("MODIFY {} JSON{attributes}", quote_identifier(kept)));
+            new_defaults.extend(clauses.alter_column(&name));
         }
     }
     if corrections.is_empty() {
@@ -63,7 +68,13 @@ pub fn adapt(facts: &Facts<'_>, mut step: DdlStep) -> Result<Vec<DdlStep>, Stop>
     let correction = format!("ALTER TABLE {} {}", new_name.quoted(), corrections.join(", "));
     let second = second_step(&step, correction, DdlClass::Repeatable);
     step.sql = with_defaults.into_bytes();
-    Ok(vec![step, second])
+    // The second step has restored the defaults that the columns had before the statement.
+    let third = (!new_defaults.is_empty()).then(|| DdlStep {
+        ordinal: second.ordinal | DEFAULTS_ORDINAL,
+        sql: format!("ALTER TABLE {} {}", new_name.quoted(), new_defaults.join(", ")).into_bytes(),
+        ..second.clone()
+    });
+    Ok([step, second].into_iter().chain(third).collect())
 }
 
 /// Returns the name of each JSON column of the step's table, and its attributes after the character set and collation.

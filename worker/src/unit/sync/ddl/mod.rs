@@ -6,6 +6,7 @@
 mod already_at_target;
 mod ask;
 mod beside_rows;
+mod casts;
 mod conditional;
 mod conversions;
 mod databases;
@@ -34,6 +35,7 @@ mod planner;
 mod printed_definitions;
 mod recomputed_columns;
 mod references;
+mod rename_clause;
 mod row_order;
 mod session;
 mod shard_decide;

@@ -2,7 +2,7 @@
 //!
 //! TiDB has its own hash function for KEY and treats LINEAR HASH as HASH. MySQL and MariaDB hash some column types
 //! differently, and the hash of a string depends on its collation.
-use dm_binlog::{BinlogPosition, Flavor};
+use dm_binlog::BinlogPosition;
 use dm_proto::error::Code;
 use dm_schema::{
     Column, SqlMode, TableName, TypeKind,
@@ -71,13 +71,12 @@ pub fn adapt_drop(
     }
     let mut algorithm =
         tokens.iter().skip_while(|t| !t.is_word("ALGORITHM")).skip(1).filter(|t| !t.is_punct('='));
-    let is_mysql_8 = facts.source.flavor == Flavor::MySql && !facts.source.version.starts_with("5.");
-    let keeps_rows = is_mysql_8
+    let keeps_rows = facts.source_is_mysql_8()
         && match algorithm.next().filter(|name| !name.is_word("DEFAULT")) {
             Some(name) => name.is_word("COPY"),
             None => facts.source_has_old_alter_table()?,
         };
-    if !facts.target.mariadb && !facts.target_is_tidb() && !facts.target_is_mysql_57() {
+    if facts.target_is_mysql_8() {
         step.session.push(format!("SET old_alter_table = {}", u8::from(keeps_rows)));
         return Ok(None);
     }
@@ -170,7 +169,7 @@ fn hashes_alike(facts: &Facts<'_>, source: &TableName, column: &Column) -> Resul
 }
 
 /// Whether the values of a string column have the same order on both servers.
-fn sorts_alike(
+pub fn sorts_alike(
     facts: &Facts<'_>,
     source: &TableName,
     target: &TableName,

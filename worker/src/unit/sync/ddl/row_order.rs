@@ -1,5 +1,5 @@
-//! Statements whose result depends on the physical order of existing rows. Only InnoDB tables with a key have the
-//! same order on the source and the target.
+//! Statements whose result depends on the physical order of existing rows. Only InnoDB tables with a key that sorts
+//! alike have the same order on the source and the target.
 use dm_binlog::BinlogPosition;
 use dm_proto::error::Code;
 use dm_schema::{
@@ -12,6 +12,7 @@ use dm_target::DdlStep;
 
 use super::{
     facts::{Facts, Stop},
+    partitions::sorts_alike,
     plan::refused_as,
     source_engine::is_non_transactional,
     steps::table_of,
@@ -28,10 +29,18 @@ pub fn check(
     for step in steps {
         let Some(table) = table_of(step) else { continue };
         let sql = String::from_utf8_lossy(&step.sql);
-        let Some(effect) = order_dependent_effect(facts, &table, &sql, statement)? else { continue };
-        let reason = format!(
-            "{table} has no key or is not InnoDB on the source, so the order of its rows on each server decides {effect}"
-        );
+        let reason = if let Some(effect) = order_dependent_effect(facts, &table, &sql, statement)? {
+            format!(
+                "{table} has no key that sorts alike on both servers or is not InnoDB on the source, so the order of its \
+                 rows on each server decides {effect}"
+            )
+        } else if continues_counter(facts, &table, &sql)? {
+            format!(
+                "each server numbers the rows of {table} from the AUTO_INCREMENT counter of its own table"
+            )
+        } else {
+            continue;
+        };
         let advice = format!(
             "Please exclude the table from this task with `block-allow-list`, drop {table} on the target, and load it again \
              with a task of its own. If the rows may differ, replace the statement with itself."
@@ -60,10 +69,7 @@ fn order_dependent_effect(
         return Ok(None);
     }
     let Some(before) = facts.target_table(table)? else { return Ok(None) };
-    let has_key = before.identity_key().is_some();
-    if has_key
-        && !statement.statements.last().map_or(Ok(false), |part| is_non_transactional(facts, part, None))?
-    {
+    if has_same_order(facts, statement, table, before)? {
         return Ok(None);
     }
     let has_rows = |clauses: String| -> Result<bool, Stop> {
@@ -95,6 +101,52 @@ fn order_dependent_effect(
         }
     }
     Ok(None)
+}
+
+fn has_same_order(
+    facts: &Facts<'_>,
+    statement: &Statement,
+    name: &TableName,
+    target: &TableModel,
+) -> Result<bool, Stop> {
+    let (Some((key, columns)), Some(part)) = (target.identity_key(), statement.statements.last()) else {
+        return Ok(false);
+    };
+    if is_non_transactional(facts, part, None)? {
+        return Ok(false);
+    }
+    let Some(source) = part.subject() else { return Ok(true) };
+    // MySQL 5.7 ignores DESC, and so does a task that reads from it.
+    let descends = |key: &Key| key.parts.iter().any(|part| part.descending);
+    let on_source = facts.table_before(source)?;
+    let source_descends =
+        on_source.as_ref().and_then(TableModel::identity_key).is_some_and(|(key, _)| descends(key));
+    if source_descends && !descends(key) && !facts.source.version.starts_with("5.") {
+        return Ok(false);
+    }
+    for column in columns.iter().filter_map(|index| target.columns.get(*index)) {
+        if column.ty.kind.is_text() && !sorts_alike(facts, source, name, column)? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Whether a new column takes over the counter of a column that stays. Rolled back and ignored rows advance the source's
+/// counter, and never reach the target.
+fn continues_counter(facts: &Facts<'_>, table: &TableName, sql: &str) -> Result<bool, Stop> {
+    let defined = defined_columns(sql);
+    let Some(new) = defined.iter().find(|d| d.column.auto_increment && d.previous.is_none()) else {
+        return Ok(false);
+    };
+    let mut modified = defined.iter().filter_map(|d| d.previous.as_deref()).peekable();
+    if modified.peek().is_none() {
+        return Ok(false);
+    }
+    let before = facts.target_table(table)?.filter(|before| before.column(&new.column.name).is_none());
+    let had_counter =
+        |name| before.and_then(|before| before.column(name)).is_some_and(|old| old.auto_increment);
+    Ok(modified.any(had_counter) && facts.target_has_rows(table)?)
 }
 
 /// Returns the clauses that find duplicates of a new key. Any row counts if the key has a column that is not there yet.

@@ -92,6 +92,8 @@ pub fn session(statement: &Statement) -> Vec<String> {
     let has_strings = tokens.iter().any(|t| matches!(t.kind, TokenKind::Str { .. }));
     if let Some(collation) = &variables.collation_connection
         && has_strings
+        // The literals of a definition that the server has printed are already converted.
+        && statement.printed.is_none()
         && (computes_values || has(&["CHECK"]) || !text.is_ascii())
         // A utf8mb3 session passes four-byte characters on unconverted; a conversion from utf8mb4 would lose them.
         && text.chars().all(|c| c.len_utf8() < 4)

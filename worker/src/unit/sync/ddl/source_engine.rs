@@ -54,7 +54,14 @@ pub fn remove_ignored_foreign_keys(facts: &Facts<'_>, statement: &mut Statement)
             }
         };
         let Some(after) = after else { continue };
-        if !in_comments && !is_non_transactional(facts, part, after.engine.as_deref())? {
+        // Without foreign key checks, ALTER TABLE can run in place, and then uses the parsed statement.
+        let added_in_place = in_comments
+            && part.kind == DdlKind::AlterTable
+            && statement.variables.foreign_key_checks_off
+            && facts
+                .source_table(subject)?
+                .is_none_or(|now| now.foreign_keys.len() >= after.foreign_keys.len());
+        if (!in_comments || added_in_place) && !is_non_transactional(facts, part, after.engine.as_deref())? {
             continue;
         }
         let mut indexes = after.keys.iter().filter(|key| key.generated && !old_keys.contains(key));

@@ -20,14 +20,18 @@ pub fn step(
         ordinal: u32::try_from(ordinal).unwrap_or(u32::MAX),
         last: false,
         sql: sql.into_bytes(),
-        class: match part.class {
-            DdlClass::Decidable => dm_target::DdlClass::Decidable,
-            DdlClass::Repeatable => dm_target::DdlClass::Repeatable,
-            DdlClass::Neither => dm_target::DdlClass::Neither,
-        },
+        class: class_of(part),
         objects,
         session,
         beside: is_of_one_table(part),
+    }
+}
+
+pub fn class_of(part: &DdlStatement) -> dm_target::DdlClass {
+    match part.class {
+        DdlClass::Decidable => dm_target::DdlClass::Decidable,
+        DdlClass::Repeatable => dm_target::DdlClass::Repeatable,
+        DdlClass::Neither => dm_target::DdlClass::Neither,
     }
 }
 

@@ -69,6 +69,13 @@ fn set_unlogged_variables(facts: &Facts<'_>, step: &mut DdlStep, tokens: &[Token
         let value = value.filter(|value| *value != default || !facts.target_is_tidb());
         step.session.extend(value.map(|value| format!("SET {variable} = {value}")));
     }
+    // With an increment of 3, the COPY algorithm numbers existing rows from 1, and INPLACE from 4.
+    if tokens.first().is_some_and(|token| token.is_word("ALTER"))
+        && tokens.iter().any(|token| is_any(token, &["AUTO_INCREMENT", "SERIAL"]))
+        && !facts.target_is_tidb()
+    {
+        step.session.push(format!("SET old_alter_table = {}", u8::from(facts.source_has_old_alter_table()?)));
+    }
     // An event omits the locale if it is en_US.
     if calls(tokens, LOCALE_FUNCTIONS) && !step.session.iter().any(|set| set.contains(LC_TIME_NAMES)) {
         step.session.push(format!("SET {LC_TIME_NAMES} = 0"));

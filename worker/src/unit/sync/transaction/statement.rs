@@ -111,6 +111,10 @@ pub fn statement(
     // A server prints with backslash escapes and explicit TIMESTAMP attributes, whatever the session says.
     let (sql_mode, explicit_timestamps) = match is_certainly_printed {
         true => (SqlMode::from_bits(sql_mode.bits() & !SqlMode::NO_BACKSLASH_ESCAPES), Some(true)),
+        // MySQL logs the variable with every TIMESTAMP column that a client has defined.
+        false if printed.is_some() && !author.mariadb => {
+            (sql_mode, vars.explicit_timestamps().or(Some(true)))
+        }
         false => (sql_mode, vars.explicit_timestamps()),
     };
     let schema = String::from_utf8_lossy(query.schema);

@@ -1,0 +1,177 @@
+//! Values that the servers convert differently when ALTER TABLE changes a column between strings, numbers, temporal types,
+//! ENUM and SET.
+use dm_schema::{ColumnType, TypeKind};
+
+/// The ways in which the source and the target differ.
+#[derive(Debug, Clone, Copy)]
+pub struct Servers {
+    /// Exactly one of them is MariaDB.
+    pub one_is_mariadb: bool,
+    /// Exactly one of them is MySQL 8.0 or later.
+    pub one_is_mysql_8: bool,
+}
+
+/// A conversion that gives different values on the two servers for some rows.
+pub struct Hazard {
+    /// Matches those rows on the target.
+    pub condition: String,
+    /// How the results differ.
+    pub difference: &'static str,
+    /// The column's present type can hold the source's results, so an UPDATE on the target resolves the difference.
+    pub can_update: bool,
+}
+
+impl Hazard {
+    pub fn new(condition: String, difference: &'static str) -> Self {
+        Self { condition, difference, can_update: true }
+    }
+
+    pub fn without_update(condition: String, difference: &'static str) -> Self {
+        Self { condition, difference, can_update: false }
+    }
+}
+
+/// The change of one column's type.
+pub struct Cast<'a> {
+    /// The quoted name of the column before the statement.
+    pub column: &'a str,
+    pub from: &'a ColumnType,
+    pub to: &'a ColumnType,
+    /// In strict mode a server rejects most of the values that it would otherwise adjust in its own way.
+    pub strict: bool,
+    pub servers: Servers,
+}
+
+impl Cast<'_> {
+    pub fn hazard(&self) -> Option<Hazard> {
+        match self.from.kind {
+            kind if kind.is_text() || kind.is_binary() => self.of_string(),
+            TypeKind::Json => self.of_json(),
+            TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp => self.of_date(),
+            TypeKind::Float => self.of_float().or_else(|| self.of_number()),
+            kind if is_number(kind) || kind == TypeKind::Year => self.of_number(),
+            _ => None,
+        }
+    }
+
+    fn matches(&self, pattern: &str) -> String {
+        format!("CONVERT({} USING utf8mb4) REGEXP '{pattern}'", self.column)
+    }
+
+    fn of_string(&self) -> Option<Hazard> {
+        let Servers { one_is_mariadb, one_is_mysql_8 } = self.servers;
+        let (condition, difference) = match self.to.kind {
+            _ if self.strict => return None,
+            kind if kind.is_integer() && one_is_mariadb => (
+                self.matches("^[[:space:]]*[-+]?[0-9]*([.][5-9]|[.]?[0-9]*[eE][-+]?[0-9])"),
+                "MySQL rounds a number with a fraction or an exponent, where MariaDB reads only its leading digits",
+            ),
+            TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp if one_is_mysql_8 => (
+                self.matches(":[0-9.]+[-+][0-9]+:[0-9]+"),
+                "only MySQL 8 applies the time zone offset of a value",
+            ),
+            TypeKind::Time if one_is_mariadb => {
+                (self.matches("[0-9]T[0-9]"), "only MariaDB reads the time after a `T`")
+            }
+            TypeKind::Set if one_is_mariadb => {
+                let condition = format!("{} AND {}", self.matches("^ *[0-9]+$"), self.exceeds_members());
+                return Some(Hazard::without_update(condition, EXCESS_BITS));
+            }
+            _ => return None,
+        };
+        Some(Hazard::new(condition, difference))
+    }
+
+    fn of_json(&self) -> Option<Hazard> {
+        let to_number = is_number(self.to.kind) || self.to.kind == TypeKind::Bit;
+        let same = if self.to.kind.is_integer() { "^-?[0-9]+$" } else { "^-?[0-9][-+.0-9e]*$" };
+        (to_number && self.servers.one_is_mariadb && !self.strict).then(|| {
+            Hazard::new(format!("NOT ({})", self.matches(same)), "MariaDB converts the text of a JSON value")
+        })
+    }
+
+    fn of_date(&self) -> Option<Hazard> {
+        let column = self.column;
+        let has_fraction = self.from.length.is_some_and(|digits| digits > 0);
+        let condition = match self.to.kind {
+            _ if !self.servers.one_is_mariadb => return None,
+            TypeKind::Time => format!("MONTH({column}) = 0 AND DAY({column}) > 0"),
+            _ if self.strict => return None,
+            TypeKind::Year => {
+                let difference = "only MariaDB takes the year of a date";
+                return Some(Hazard::without_update(format!("YEAR({column}) > 0"), difference));
+            }
+            _ if !has_fraction || self.from.kind != TypeKind::DateTime => return None,
+            TypeKind::Timestamp => {
+                format!("MICROSECOND({column}) > 0 AND {column} NOT BETWEEN '1970-01-02' AND '2038-01-18'")
+            }
+            TypeKind::DateTime if self.to.length < self.from.length => {
+                format!("{column} >= '9999-12-31 23:59:59.5'")
+            }
+            _ => return None,
+        };
+        Some(Hazard::new(condition, OUT_OF_RANGE))
+    }
+
+    fn of_float(&self) -> Option<Hazard> {
+        let (column, to) = (self.column, self.to.kind);
+        if to.is_integer() && self.servers.one_is_mariadb {
+            return Some(Hazard::without_update(format!("{column} > 9.2e18"), OUT_OF_RANGE));
+        }
+        // A temporal type is parsed from the printed number.
+        let is_printed = to.is_text() || to.is_binary() || has_date(to);
+        (is_printed && self.from.decimals.is_none() && self.servers.one_is_mysql_8).then(|| {
+            Hazard::without_update(
+                format!(
+                    "ABS({column}) BETWEEN 1e-16 AND 9.9999e-5 OR ABS({column}) BETWEEN 9.9999e10 AND 1e15"
+                ),
+                "only MySQL 8 prints a FLOAT of more than 12 characters with an exponent",
+            )
+        })
+    }
+
+    fn of_number(&self) -> Option<Hazard> {
+        let column = self.column;
+        let has_numeric_label = self.to.labels.iter().any(|label| label.parse::<f64>().is_ok());
+        let condition = match self.to.kind {
+            _ if !self.servers.one_is_mariadb => return None,
+            TypeKind::Enum | TypeKind::Set if has_numeric_label || !self.from.kind.is_integer() => {
+                return Some(Hazard::without_update(
+                    format!("{column} IS NOT NULL"),
+                    "MySQL looks for a member with the text of a number, where MariaDB takes the number as an index",
+                ));
+            }
+            TypeKind::Year if self.from.kind.is_float() => {
+                let difference = "MySQL rounds a year, and MariaDB truncates it";
+                return Some(Hazard::new(format!("{column} <> FLOOR({column})"), difference));
+            }
+            _ if self.strict => return None,
+            TypeKind::Set => {
+                return Some(Hazard::new(format!("{column} < 0 OR {}", self.exceeds_members()), EXCESS_BITS));
+            }
+            TypeKind::Time => format!("ABS({column}) > 8385959"),
+            TypeKind::Bit if self.from.kind == TypeKind::Decimal => format!("{column} < 0"),
+            to if has_date(to) && !self.from.kind.is_integer() => {
+                format!("{column} > 0 AND {column} NOT BETWEEN 1 AND 99991231235960")
+            }
+            _ => return None,
+        };
+        Some(Hazard::new(condition, OUT_OF_RANGE))
+    }
+
+    fn exceeds_members(&self) -> String {
+        format!("{} >= POW(2, {})", self.column, self.to.labels.len())
+    }
+}
+
+const OUT_OF_RANGE: &str = "MySQL and MariaDB store different values for one that is out of range";
+const EXCESS_BITS: &str =
+    "MySQL stores the empty set for a number with excess bits, where MariaDB ignores those bits";
+
+pub fn has_date(kind: TypeKind) -> bool {
+    matches!(kind, TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp)
+}
+
+fn is_number(kind: TypeKind) -> bool {
+    kind.is_integer() || kind.is_float() || kind == TypeKind::Decimal
+}
