@@ -82,8 +82,19 @@ fn refusal(decided: Result<Plan, Stop>) -> String {
 }
 
 #[test]
-fn a_plain_statement_asks_nobody() {
-    for sql in ["ALTER TABLE t ADD v INT", "DROP TABLE t", "CREATE TABLE t (id INT PRIMARY KEY)"] {
+fn a_plain_alter_table_needs_only_the_definition_on_the_target() {
+    // The table may have stored generated columns, which a copy would compute again.
+    let sql = "ALTER TABLE t ADD v INT";
+    let mut answers = Answers::default();
+    assert_eq!(question(decided(sql, "8.0.36", &answers)), Question::TargetTable(t()));
+    answers.target_tables.insert(t(), Some(table("CREATE TABLE t (id INT PRIMARY KEY)")));
+    let plan = decided(sql, "8.0.36", &answers).unwrap();
+    assert_eq!((plan.steps.len(), plan.notes.len()), (1, 0));
+}
+
+#[test]
+fn a_plain_create_or_drop_needs_no_query() {
+    for sql in ["DROP TABLE t", "CREATE TABLE t (id INT PRIMARY KEY)"] {
         let plan = decided(sql, "8.0.36", &Answers::default()).unwrap();
         assert_eq!((plan.steps.len(), plan.notes.len()), (1, 0), "{sql}");
     }
