@@ -12,7 +12,7 @@ pub enum Transcoder {
     Utf8,
     /// By a table of the Encoding Standard.
     Table(&'static Encoding),
-    /// By the Encoding Standard, except for the characters that MySQL's edition of GB 18030 maps differently.
+    /// Decodes by the Encoding Standard, except for the characters that MySQL maps differently.
     Gb18030,
     /// Four bytes a character.
     Utf32,

@@ -50,7 +50,7 @@ pub struct Resume {
     pub rules: Vec<u8>,
     /// The progress of a former life was removed: its rows may still be in the target's tables.
     pub begun_anew: bool,
-    /// What [`crate::record_damage`] has stored since the task was last started.
+    /// The description that [`crate::record_damage`] has stored since the task was last started.
     pub damage: Option<Vec<u8>>,
     /// The DDL whose outcome is unknown: settle it with [`crate::Attachment::resolve_ddl`] before anything else.
     pub unfinished_ddl: Option<DdlRecord>,

@@ -94,7 +94,7 @@ fn restore_literals(facts: &Facts<'_>, part: &mut DdlStatement, table: &TableNam
     let [logged_tokens, exact_tokens] =
         [&sql, exact].map(|text| tokenize(text, SqlMode::default()).unwrap_or_default());
     let exact_columns = defined_columns(exact);
-    // From the end, so that the positions of the other literals stay valid.
+    // Replace the last literal first, so that the positions of the others stay valid.
     for logged in suspects.iter().rev() {
         let Some(present) = exact_columns.iter().find(|d| d.column.is_named(&logged.column.name)) else {
             continue;
