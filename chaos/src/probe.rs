@@ -1,12 +1,13 @@
 //! Measures failover from outside: when does a row that was committed at the source after a fault show at the target?
 use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use anyhow::{Result, bail};
 use dm_tests::within;
 use mysql_async::{Conn, Opts, prelude::Queryable};
+use parking_lot::{Mutex, MutexGuard};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 /// Pause between two probe rows, and between two looks at the target: the resolution of every figure.
@@ -238,7 +239,7 @@ async fn close(conn: Option<Conn>) -> Result<()> {
 }
 
 fn lock(observed: &Mutex<Observed>) -> MutexGuard<'_, Observed> {
-    observed.lock().unwrap_or_else(PoisonError::into_inner)
+    observed.lock()
 }
 
 #[cfg(test)]

@@ -1,14 +1,11 @@
 //! What `/metrics` shows. Every series exists with 0 before its first event.
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, PoisonError},
-    time::Instant,
-};
+use std::{collections::BTreeSet, time::Instant};
 
 use dm_net::Security;
 use dm_process::metrics::Description;
 use dm_proto::worker::Stage;
 use dm_state::{Condition, State, waiting_tables};
+use parking_lot::Mutex;
 use prometheus::{GaugeVec, IntCounter, IntGauge, Opts};
 
 use crate::leader::LeaderState;
@@ -133,7 +130,7 @@ impl Metrics {
         leader: Option<&LeaderState>,
         state: &State,
     ) -> Result<Vec<u8>, MetricsError> {
-        let _alone = self.answering.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = self.answering.lock();
         self.is_leader.set(leads.into());
         self.observe(leader, state);
         if let Some(health) = self.security.health() {

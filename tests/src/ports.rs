@@ -4,8 +4,8 @@ use std::net::TcpListener;
 use std::ops::Range;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rand::RngExt as _;
 
 /// Ports below the kernel's ephemeral range (32768 and up): a server that is killed and started again on the same port
@@ -24,7 +24,7 @@ pub fn free_port() -> u16 {
         if let Ok(reservation) = name.and_then(|name| UnixDatagram::bind_addr(&name))
             && TcpListener::bind(("127.0.0.1", port)).is_ok()
         {
-            RESERVATIONS.lock().unwrap_or_else(PoisonError::into_inner).push(reservation);
+            RESERVATIONS.lock().push(reservation);
             return port;
         }
     }

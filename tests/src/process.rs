@@ -4,10 +4,11 @@ use std::ffi::{OsStr, OsString};
 use std::fs::{self, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::{Mutex, OnceLock, mpsc};
+use std::sync::{OnceLock, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, bail};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// How long the kernel may take to end a process after SIGKILL, and to start one.
@@ -131,7 +132,7 @@ fn spawn(command: Command) -> Result<Child> {
         Mutex::new(requests)
     });
     let (answer, answered) = mpsc::channel();
-    let requests = spawner.lock().map_err(|_| anyhow!("a thread panicked while it asked for a process"))?;
+    let requests = spawner.lock();
     requests.send((command, answer)).map_err(|_| anyhow!("the spawner thread is gone"))?;
     drop(requests);
     Ok(answered.recv_timeout(KILLED).context("the process has not been started")??)

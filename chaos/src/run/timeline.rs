@@ -1,9 +1,7 @@
 //! What happened when, from the run's beginning.
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Instant,
-};
+use std::{sync::Arc, time::Instant};
 
+use parking_lot::Mutex;
 use serde::Serialize;
 
 /// What an event means for the fault before it.
@@ -54,11 +52,11 @@ impl Timeline {
     pub fn note_as(&self, kind: Kind, what: String) {
         let at = self.seconds(Instant::now());
         println!("{at:>8.3} s  {what}");
-        self.events.lock().unwrap_or_else(PoisonError::into_inner).push(Event { at, kind, what });
+        self.events.lock().push(Event { at, kind, what });
     }
 
     /// Everything so far.
     pub fn events(&self) -> Vec<Event> {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.events.lock().clone()
     }
 }

@@ -27,7 +27,7 @@ async fn configurations_are_exported_and_imported() {
     assert_eq!(std::fs::read_to_string(folder.join("tasks/t1.yaml")).unwrap(), "name: t1\n");
     // The name is no folder's.
     assert!(folder.join("tasks/shop%2Feu.yaml").exists());
-    *master.without_key.lock().unwrap() = true;
+    *master.without_key.lock() = true;
     let run = dmctl_with(&["config", "export", "-p", path], Some(&address), "").await;
     assert!(
         run.code == 0
@@ -38,7 +38,7 @@ async fn configurations_are_exported_and_imported() {
     );
     let run = dmctl_with(&["config", "export", "-p", path, "--with-passwords"], Some(&address), "").await;
     assert_eq!((run.code, run.out), (0, format!("export configs to directory `{path}` succeed\n")));
-    *master.without_key.lock().unwrap() = false;
+    *master.without_key.lock() = false;
     let file = folder.join("sources/s1.yaml");
     let mode = |path: &std::path::Path| std::fs::metadata(path).unwrap().permissions().mode() & 0o777;
     assert_eq!((mode(&file), mode(&folder.join("sources"))), (0o600, 0o700));
@@ -48,7 +48,7 @@ async fn configurations_are_exported_and_imported() {
     let run = dmctl_with(&["config", "export", "-p", path], Some(&address), "").await;
     assert!(run.code == 0 && run.out.contains("t0.yaml.old"), "{} {}", run.out, run.err);
     assert!(!stopped.exists() && folder.join("tasks/t0.yaml.old").exists());
-    master.calls.lock().unwrap().clear();
+    master.calls.lock().clear();
     let run = dmctl_with(&["config", "import", "-p", path], Some(&address), "").await;
     assert!(run.code == 0 && run.out.ends_with("succeed\n"), "{} {}", run.out, run.err);
     let start = "start [] remove=false adopt=false ";
@@ -72,7 +72,7 @@ async fn an_export_of_a_later_version_is_neither_imported_nor_overwritten() {
     let (format, task) = (dir.path().join("format.json"), dir.path().join("tasks/t1.yaml"));
     assert_eq!(std::fs::read_to_string(&format).unwrap(), "{\"format\": 1}\n");
     std::fs::write(&task, "later").unwrap();
-    master.calls.lock().unwrap().clear();
+    master.calls.lock().clear();
     for (text, words) in [
         (r#"{"format": 2, "more": []}"#, "written by a later version: run that one"),
         ("{", "does not name a format"),

@@ -3,7 +3,9 @@
 use dm_proto::pb::master_server::{Master, MasterServer};
 use dm_proto::pb::{self, Stage, UnitType};
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 use tonic::{Request, Response, Status};
 
 /// One scripted master; it serves until the test's runtime ends.
@@ -34,21 +36,21 @@ impl FakeMaster {
     }
 
     pub fn calls(&self) -> Vec<String> {
-        self.calls.lock().unwrap().clone()
+        self.calls.lock().clone()
     }
 
     async fn note(&self, call: String) -> Result<(), Status> {
-        self.calls.lock().unwrap().push(call);
-        let hang = self.never.lock().unwrap().as_ref().map(|freeze| freeze.send_replace(true)).is_some();
+        self.calls.lock().push(call);
+        let hang = self.never.lock().as_ref().map(|freeze| freeze.send_replace(true)).is_some();
         if hang {
             std::future::pending::<()>().await;
         }
-        let mut left = self.unavailable.lock().unwrap();
+        let mut left = self.unavailable.lock();
         if *left > 0 {
             *left -= 1;
             return Err(Status::unavailable("going away"));
         }
-        if *self.leaderless.lock().unwrap() {
+        if *self.leaderless.lock() {
             return Err(Status::unknown("[code=38043] no leader"));
         }
         Ok(())
@@ -99,7 +101,7 @@ master! {
             request: Request<pb::OperateTaskRequest>,
         ) -> Result<Response<pb::OperateTaskResponse>, Status> {
             let name = request.metadata().get("raftdm-request").unwrap().to_str().unwrap().to_owned();
-            let before = std::mem::replace(&mut *self.request.lock().unwrap(), name.clone());
+            let before = std::mem::replace(&mut *self.request.lock(), name.clone());
             let repeated = match request.metadata().contains_key("raftdm-repeated") {
                 true if before == name => " again",
                 true => " again, as another one",
@@ -213,7 +215,7 @@ master! {
             request: Request<()>,
         ) -> Result<Response<pb::ListSourceConfigsResponse>, Status> {
             self.note("sources".to_owned()).await?;
-            let hides = *self.without_key.lock().unwrap() && !request.metadata().contains_key("raftdm-with-passwords");
+            let hides = *self.without_key.lock() && !request.metadata().contains_key("raftdm-with-passwords");
             let password = if hides { "from: {password: '******'}\n" } else { "" };
             let source_configs = [("s1".to_owned(), format!("source-id: s1\n{password}"))].into();
             Ok(Response::new(pb::ListSourceConfigsResponse { result: true, msg: String::new(), source_configs }))

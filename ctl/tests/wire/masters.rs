@@ -37,7 +37,7 @@ async fn dead_and_silent_masters_are_passed_over_in_a_quarter_of_a_second_each()
 async fn a_master_that_freezes_under_a_call_is_left_for_the_next() {
     let (frozen, good) = (FakeMaster::default(), FakeMaster::default());
     let (freeze, mut is_frozen) = tokio::sync::watch::channel(false);
-    *frozen.never.lock().unwrap() = Some(freeze);
+    *frozen.never.lock() = Some(freeze);
     let (behind, proxy) = (frozen.serve().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
     let front = proxy.local_addr().unwrap();
     tokio::spawn(async move {
@@ -64,10 +64,10 @@ async fn a_master_that_freezes_under_a_call_is_left_for_the_next() {
 async fn unavailable_is_tried_once_more_and_nothing_else_is() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
-    *master.unavailable.lock().unwrap() = 1;
+    *master.unavailable.lock() = 1;
     let run = dmctl(&["--master-addr", &address, "list-member"]).await;
     assert_eq!((run.code, run.out.as_str(), master.calls().len()), (0, MEMBERS, 2));
-    *master.unavailable.lock().unwrap() = 2;
+    *master.unavailable.lock() = 2;
     let run = dmctl(&["--master-addr", &address, "list-member"]).await;
     assert_eq!((run.code, master.calls().len()), (1, 4));
     assert_eq!(run.err, "Error: rpc error: code = Unavailable desc = going away\n");
@@ -88,14 +88,14 @@ async fn when_a_master_hears_no_leader_the_others_are_asked() {
         list.push(master.serve().await.to_string());
     }
     let list = list.join(",");
-    *masters[0].leaderless.lock().unwrap() = true;
-    *masters[1].leaderless.lock().unwrap() = true;
+    *masters[0].leaderless.lock() = true;
+    *masters[1].leaderless.lock() = true;
     let run = dmctl(&["--master-addr", &list, "stop-task", "task1"]).await;
     assert_eq!(run.code, 0, "{}", run.err);
     // It may have been carried out where its answer came from.
     let calls = masters.each_ref().map(|m| m.calls().join(";"));
     assert_eq!(calls, ["Delete task1 []", "Delete task1 [] again", "Delete task1 [] again"]);
-    *masters[2].leaderless.lock().unwrap() = true;
+    *masters[2].leaderless.lock() = true;
     let run = dmctl(&["--master-addr", &list, "list-member"]).await;
     assert_eq!((run.code, run.out.as_str()), (1, ""));
     assert_eq!(run.err, "Error: rpc error: code = Unknown desc = [code=38043] no leader\n");
@@ -107,7 +107,7 @@ async fn when_a_master_hears_no_leader_the_others_are_asked() {
 async fn a_request_that_is_sent_again_says_so() {
     let master = FakeMaster::default();
     let address = master.serve().await.to_string();
-    *master.unavailable.lock().unwrap() = 1;
+    *master.unavailable.lock() = 1;
     let run = dmctl(&["--master-addr", &address, "stop-task", "task1"]).await;
     assert_eq!(run.code, 0, "{}", run.err);
     assert_eq!(master.calls(), ["Delete task1 []", "Delete task1 [] again"]);

@@ -68,9 +68,9 @@ async fn a_status_is_watched_until_it_is_interrupted() {
         }
     };
     until("task1  mysql-replica-01  Running  Sync").await;
-    *master.leaderless.lock().unwrap() = true;
+    *master.leaderless.lock() = true;
     until("no leader").await;
-    *master.leaderless.lock().unwrap() = false;
+    *master.leaderless.lock() = false;
     until("task1  mysql-replica-01  Running  Sync").await;
     assert!(master.calls().iter().all(|call| call.starts_with("query \"t1\" []")), "{:?}", master.calls());
 }

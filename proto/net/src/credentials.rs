@@ -1,13 +1,14 @@
 //! A program's certificates in use, renewed when their files change.
 use std::{
     sync::{
-        Arc, PoisonError, RwLock,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
 
 use dm_proto::{config::TlsConfig, error::Error};
+use parking_lot::RwLock;
 use tracing::{info, warn};
 
 use crate::material::{Files, Material};
@@ -37,7 +38,7 @@ impl Credentials {
 
     /// The TLS settings for the next connection.
     pub fn material(&self) -> Arc<Material> {
-        self.material.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.material.read().clone()
     }
 
     /// Whether the files have changed and can't be used.
@@ -68,7 +69,7 @@ impl Credentials {
             self.stale.store(made.is_err(), Ordering::Relaxed);
             match made {
                 Ok(material) => {
-                    *self.material.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(material);
+                    *self.material.write() = Arc::new(material);
                     info!("the certificate files have changed: new connections use the new ones");
                 }
                 Err(error) if changed => {

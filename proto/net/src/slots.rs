@@ -1,10 +1,7 @@
 //! The bound on a port's connections, and which of them makes room for a new one.
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Resource, getrlimit};
 use tokio::{sync::Notify, time::timeout};
 use tracing::warn;
@@ -43,7 +40,7 @@ impl Slots {
     }
 
     fn open(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Activity>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     /// A place for a new connection. Where all are needed it waits until one is not. Cancel-safe.

@@ -1,9 +1,10 @@
 //! Keeps what happens at every attempt to connect from filling the log.
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, PoisonError},
     time::{Duration, Instant},
 };
+
+use parking_lot::Mutex;
 
 /// The same thing is logged at most this often.
 const EVERY: Duration = Duration::from_secs(60);
@@ -14,7 +15,7 @@ static LOGGED: Mutex<BTreeMap<(String, &str), Instant>> = Mutex::new(BTreeMap::n
 
 /// Whether it is time to log `what` about `whom` again.
 pub fn is_due(whom: &str, what: &'static str) -> bool {
-    let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut logged = LOGGED.lock();
     logged.retain(|_, at| at.elapsed() < EVERY);
     let key = (whom.to_owned(), what);
     let due = logged.len() < MAX_LINES && !logged.contains_key(&key);

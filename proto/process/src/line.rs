@@ -5,10 +5,10 @@
 use std::{
     fmt::{self, Write as _},
     io::Write,
-    sync::{Mutex, PoisonError},
 };
 
 use chrono::Local;
+use parking_lot::Mutex;
 use tracing::{
     Event, Level, Metadata, Subscriber,
     field::{Field, Visit},
@@ -58,7 +58,7 @@ where
         fields.add_missing(context.event_scope(event));
         let line = if self.json { fields.json(event.metadata()) } else { fields.text(event.metadata()) };
         // There is nowhere to tell that a line could not be written.
-        let _ = self.out.lock().unwrap_or_else(PoisonError::into_inner).write_all(line.as_bytes());
+        let _ = self.out.lock().write_all(line.as_bytes());
     }
 }
 
@@ -148,7 +148,7 @@ mod tests {
 
     impl Write for Shared {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            self.0.lock().unwrap().write(bytes)
+            self.0.lock().write(bytes)
         }
 
         fn flush(&mut self) -> io::Result<()> {
@@ -159,7 +159,7 @@ mod tests {
     fn written(json: bool, work: impl FnOnce()) -> String {
         let out = Shared::default();
         with_default(tracing_subscriber::registry().with(LogLines::new(json, out.clone())), work);
-        let bytes = out.0.lock().unwrap().clone();
+        let bytes = out.0.lock().clone();
         String::from_utf8(bytes).unwrap()
     }
 

@@ -1,11 +1,8 @@
 //! Who this member is, and to which cluster it belongs.
-use std::{
-    path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use dm_proto::peer as pb;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{sync::watch, time::Instant};
 use tonic::Status;
 
@@ -54,7 +51,7 @@ impl Identity {
     }
 
     fn dir(&self) -> MutexGuard<'_, DataDir> {
-        self.dir.lock().unwrap_or_else(PoisonError::into_inner)
+        self.dir.lock()
     }
 
     /// Absolute path of the data directory.
@@ -65,12 +62,12 @@ impl Identity {
 
     /// A leader of this cluster has called.
     pub fn leader_called(&self) {
-        *self.last_leader_call.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *self.last_leader_call.lock() = Some(Instant::now());
     }
 
     /// Whether a leader of this cluster has called within this time.
     pub fn hears_leader(&self, within: Duration) -> bool {
-        let heard = *self.last_leader_call.lock().unwrap_or_else(PoisonError::into_inner);
+        let heard = *self.last_leader_call.lock();
         heard.is_some_and(|at| at.elapsed() < within)
     }
 

@@ -1,8 +1,5 @@
 //! openraft's state machine over a [`Machine`]: the applied state in memory, snapshots in files.
-use std::{
-    io,
-    sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard},
-};
+use std::{io, sync::Arc};
 
 use dm_failpoints::{Failpoint, hold};
 use futures::{Stream, StreamExt};
@@ -10,6 +7,7 @@ use openraft::{
     EntryPayload, OptionalSend, RaftSnapshotBuilder,
     storage::{EntryResponder, RaftStateMachine},
 };
+use parking_lot::{Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::watch;
 
 use crate::{
@@ -98,11 +96,11 @@ impl<M: Machine> AppliedState<M> {
     }
 
     fn read(&self) -> RwLockReadGuard<'_, Inner<M>> {
-        self.shared.inner.read().unwrap_or_else(PoisonError::into_inner)
+        self.shared.inner.read()
     }
 
     fn write(&self) -> RwLockWriteGuard<'_, Inner<M>> {
-        self.shared.inner.write().unwrap_or_else(PoisonError::into_inner)
+        self.shared.inner.write()
     }
 
     /// Calls `f` with the state and the index of the last entry in it.
@@ -153,7 +151,7 @@ impl<M: Machine> AppliedState<M> {
     ) -> io::Result<R> {
         let shared = self.shared.clone();
         let work = move || {
-            let _one_at_a_time = shared.files.lock().unwrap_or_else(PoisonError::into_inner);
+            let _one_at_a_time = shared.files.lock();
             work(&shared.folder)
         };
         disk::blocking(work).await?

@@ -1,11 +1,5 @@
 //! Serves calls at the leader: here, or by forwarding them to another master.
-use std::{
-    collections::BTreeMap,
-    future::Future,
-    pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use dm_consensus::Member;
 use dm_net::Caller;
@@ -13,6 +7,7 @@ use dm_proto::{
     error::{Code, Error},
     pb::master_client::MasterClient,
 };
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tonic::{
     Request, Response, Status,
@@ -126,7 +121,7 @@ impl Forwarder {
                     return Err(Status::unknown(Error::new(Code::StageNotReached, message).to_string()));
                 }
                 Ok(Attempt::Answered(answer)) => {
-                    *self.leader_answered.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+                    *self.leader_answered.lock() = Instant::now();
                     return answer;
                 }
                 Ok(Attempt::GaveUp) => return Err(no_leader()),
@@ -153,7 +148,7 @@ impl Forwarder {
     /// How long a call waits for a leader. When a leader answered recently, an election is probably running. Otherwise the majority is more
     /// likely gone, and the client learns that within a second.
     fn patience(&self, since: Instant) -> Duration {
-        let answered = *self.leader_answered.lock().unwrap_or_else(PoisonError::into_inner);
+        let answered = *self.leader_answered.lock();
         let patience = self.node.settings.timing.election_patience;
         match since.saturating_duration_since(answered) < patience * 5 {
             true => patience,
@@ -211,7 +206,7 @@ impl Forwarder {
 
     /// The connection to a master; made when first used, and again whenever it broke.
     fn channel(&self, leader: &Member) -> Result<Channel, tonic::transport::Error> {
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(&leader.client_addr) {
             return Ok(channel.clone());
         }

@@ -1,10 +1,8 @@
 //! The history that one master holds.
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::pb::{ClusterEvent, EventCause, GetHistoryRequest, GetHistoryResponse, Series, SubtaskView};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::samples::{Sample, Samples};
 
@@ -41,7 +39,7 @@ struct Kept {
 
 impl History {
     fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// One sample of each subtask; those of subtasks that are gone are forgotten.

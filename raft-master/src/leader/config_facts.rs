@@ -1,8 +1,5 @@
 //! The few settings of sources and tasks that the overview shows. A file is parsed once, not at every look.
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::{
     config::{Endpoint, SourceConfig, TaskConfig},
@@ -10,6 +7,7 @@ use dm_proto::{
     worker::LoadLimit,
 };
 use dm_state::State;
+use parking_lot::Mutex;
 
 use crate::vault::Vault;
 
@@ -98,7 +96,7 @@ fn current<T: Clone>(
     files: Vec<(String, Arc<str>)>,
     parse: impl Fn(&str) -> Result<T, Error>,
 ) -> BTreeMap<String, T> {
-    let mut parsed = parsed.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut parsed = parsed.lock();
     let mut before = std::mem::take(&mut *parsed);
     for (name, file) in files {
         let known = before.remove(&name).filter(|(of, _)| Arc::ptr_eq(of, &file)).map(|(_, facts)| facts);

@@ -1,9 +1,10 @@
 //! Limits how often a source moves, so that workers which crash again and again don't pass sources around all the time.
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Counts the bindings of each source within the last minute. Beyond the limit there is a pause between two moves. It is short, because a
 /// source without a worker is worse than one more move.
@@ -59,7 +60,7 @@ impl MoveLimit {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, VecDeque<Instant>>> {
-        self.moves.lock().unwrap_or_else(PoisonError::into_inner)
+        self.moves.lock()
     }
 }
 

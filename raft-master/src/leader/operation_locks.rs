@@ -1,10 +1,11 @@
 //! Locks so that there is one operation at a time on a task or source.
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 /// Locks by name, made when they are needed.
@@ -27,7 +28,7 @@ impl OperationLocks {
     }
 
     fn get(&self, name: &str) -> Arc<AsyncMutex<()>> {
-        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut locks = self.locks.lock();
         locks.retain(|_, lock| lock.strong_count() > 0);
         if let Some(lock) = locks.get(name).and_then(Weak::upgrade) {
             return lock;

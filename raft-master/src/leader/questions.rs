@@ -1,10 +1,8 @@
 //! Questions where the binlogs of sources end, until a worker's session has sent them.
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeSet;
 
 use dm_proto::worker::Question;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// The questions of one session. Those that wait together are sent as one message.
@@ -45,7 +43,7 @@ impl Questions {
     }
 
     fn lock(&self) -> MutexGuard<'_, (u64, BTreeSet<String>)> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 }
 

@@ -1,8 +1,7 @@
 //! Sources whose binding an operation is changing.
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::BTreeSet;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// The scheduler does not bind these sources: the operation does.
 #[derive(Default)]
@@ -29,7 +28,7 @@ impl Reserved {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.sources.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sources.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! Sources that their workers do not reach.
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Between two searches for a worker that reaches a source.
 const AGAIN: Duration = Duration::from_secs(30);
@@ -76,7 +77,7 @@ impl UnreachableSources {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Case>> {
-        self.cases.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cases.lock()
     }
 }
 

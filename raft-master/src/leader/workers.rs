@@ -2,7 +2,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Instant,
@@ -10,6 +10,7 @@ use std::{
 
 use dm_proto::worker::Report;
 use dm_state::{Condition, Liveness, State, WorkerLiveness};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
@@ -35,7 +36,7 @@ impl ObservedWorkers {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Observation>> {
-        self.workers.lock().unwrap_or_else(PoisonError::into_inner)
+        self.workers.lock()
     }
 
     /// Changes with every observation.

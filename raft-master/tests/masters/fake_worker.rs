@@ -2,7 +2,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -16,6 +16,7 @@ use dm_proto::{
         worker_session_server::{WorkerSession, WorkerSessionServer},
     },
 };
+use parking_lot::Mutex;
 use tokio::{runtime::Runtime, sync::mpsc};
 use tokio_stream::{Stream, StreamExt, wrappers::ReceiverStream, wrappers::TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming};
@@ -140,7 +141,7 @@ impl FakeWorker {
     }
 
     pub fn with<R>(&self, f: impl FnOnce(&mut Script) -> R) -> R {
-        f(&mut self.script.lock().unwrap())
+        f(&mut self.script.lock())
     }
 
     /// Epoch under which it owns a source now.
@@ -282,7 +283,7 @@ impl WorkerSession for Service {
         tokio::spawn(async move {
             let say = |body| Ok(Up { incarnation: this.incarnation, body: Some(body) });
             let (seen, earlier, checkpoint_format) = {
-                let script = this.script.lock().unwrap();
+                let script = this.script.lock();
                 (script.seen.clone(), script.earlier_version, script.checkpoint_format)
             };
             let hello = Hello {
@@ -305,12 +306,12 @@ impl WorkerSession for Service {
                         _ => return,
                     },
                 };
-                while this.script.lock().unwrap().silent {
+                while this.script.lock().silent {
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
                 let mut answers = Vec::new();
                 {
-                    let mut script = this.script.lock().unwrap();
+                    let mut script = this.script.lock();
                     match message.map(|m| (m.authority.unwrap_or_default(), m.body)) {
                         Some((authority, Some(down::Body::Assignment(a)))) => {
                             script.take(authority, a, this.incarnation);
@@ -335,10 +336,9 @@ impl WorkerSession for Service {
     }
 
     async fn check(&self, request: Request<CheckRequest>) -> Result<Response<CheckResponse>, Status> {
-        self.script.lock().unwrap().checks.push(request.into_inner());
-        until("a check to be let go", || async { (!self.script.lock().unwrap().holds_checks).then_some(()) })
-            .await;
-        Ok(Response::new(CheckResponse { items: self.script.lock().unwrap().check.clone() }))
+        self.script.lock().checks.push(request.into_inner());
+        until("a check to be let go", || async { (!self.script.lock().holds_checks).then_some(()) }).await;
+        Ok(Response::new(CheckResponse { items: self.script.lock().check.clone() }))
     }
 
     async fn definition(

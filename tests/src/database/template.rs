@@ -5,9 +5,9 @@ use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context as _, Result, bail};
+use parking_lot::Mutex;
 
 use super::installation::Installation;
 use super::{Flavor, Flush, Server, config};
@@ -23,7 +23,7 @@ pub(super) fn instances_dir(server: Server, flush: Flush) -> Result<PathBuf> {
     static SWEPT: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     // In /dev/shm MariaDB maps its redo log into memory, and then loses no commit when it is killed.
     let dir = Installation::of(server)?.instances_dir(flush == Flush::Lossy);
-    let mut swept = SWEPT.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut swept = SWEPT.lock();
     if swept.insert(dir.clone()) {
         sweep(&dir);
     }

@@ -1,9 +1,10 @@
 //! A switch in user space.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use anyhow::{Context as _, Result, anyhow};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -64,7 +65,7 @@ impl Switch {
 
     /// Changes links.
     pub fn links(&self, change: impl FnOnce(&mut Links)) {
-        change(&mut self.links.lock().unwrap_or_else(PoisonError::into_inner));
+        change(&mut self.links.lock());
     }
 }
 
@@ -112,7 +113,7 @@ async fn accept(
     let mut buffer = vec![0; FRAME];
     loop {
         let n = tap.recv(&mut buffer).await.context("cannot read from a TAP interface")?;
-        let fate = links.lock().unwrap_or_else(PoisonError::into_inner).fate(from, &buffer[..n]);
+        let fate = links.lock().fate(from, &buffer[..n]);
         if let Fate::Arrives { port, after } = fate
             && let Some(way) = ways.get(port)
         {

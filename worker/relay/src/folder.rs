@@ -3,11 +3,11 @@ use std::{
     fs::{self, DirBuilder, File, TryLockError},
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
     time::SystemTime,
 };
 
 use dm_binlog::file_number;
+use parking_lot::Mutex;
 
 use crate::{durable::replace, error::RelayError, meta::check_format, name};
 
@@ -69,7 +69,7 @@ impl Folder {
 
     /// Makes the next folder, for a binlog of this server.
     pub fn begin(&self, server: &str) -> Result<String, RelayError> {
-        let _guard = self.index.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.index.lock();
         let mut histories = self.histories()?;
         let number = histories.last().map_or(0, |last| file_number(last)) + 1;
         let name = name::folder(server, number);
@@ -86,7 +86,7 @@ impl Folder {
 
     /// Removes a folder with everything in it.
     pub fn remove(&self, history: &str) -> Result<(), RelayError> {
-        let _guard = self.index.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.index.lock();
         let mut histories = self.histories()?;
         histories.retain(|h| h != history);
         self.write_index(&histories)?;

@@ -4,11 +4,11 @@ use std::{
     io::{self, Write},
     os::unix::fs::{DirBuilderExt, PermissionsExt},
     path::{Path, PathBuf},
-    sync::Mutex,
 };
 
 use dm_failpoints::{Failpoint, hold};
 use dm_proto::worker::Authority;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
 
@@ -138,9 +138,9 @@ impl AuthorityStore {
         Ok(())
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Stored> {
+    fn lock(&self) -> parking_lot::MutexGuard<'_, Stored> {
         // A panic while holding the lock can't leave a half-written value: it is assigned whole.
-        self.state.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

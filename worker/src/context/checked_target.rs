@@ -1,11 +1,9 @@
 //! What a pre-check has just found out about a target: the start that follows need not try it all again.
-use std::{
-    sync::{Mutex, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use dm_proto::config::{Endpoint, SubtaskConfig};
 use dm_target::Profile;
+use parking_lot::Mutex;
 
 /// A server that is replaced takes longer.
 const FRESH: Duration = Duration::from_secs(5);
@@ -25,12 +23,12 @@ impl CheckedTarget {
     /// `None`: the pre-check has found none.
     pub fn set(&self, subtask: &SubtaskConfig, profile: Option<Profile>) {
         let found = profile.map(|profile| (key(subtask), Instant::now(), profile));
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = found;
+        *self.0.lock() = found;
     }
 
     /// Once: a second attempt has a reason to look again.
     pub fn take(&self, subtask: &SubtaskConfig) -> Option<Profile> {
-        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.0.lock();
         let (_, at, profile) = last.take_if(|(of, ..)| *of == key(subtask))?;
         (at.elapsed() < FRESH).then_some(profile)
     }

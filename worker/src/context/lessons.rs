@@ -1,8 +1,7 @@
 //! What an attempt has learnt that the next ones of its subtask need.
-use std::sync::{
-    Mutex, PoisonError,
-    atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
-};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+
+use parking_lot::Mutex;
 
 /// The subtask's actor has it and gives it to each attempt: it outlives them, and no report shows it.
 #[derive(Default)]
@@ -85,6 +84,6 @@ impl Lessons {
     /// The load gives up its snapshot, for the source's sake, in an attempt that began with so many rows. True when the one
     /// before had begun with as many, and so has brought nothing that stays.
     pub fn gives_up_snapshot(&self, rows: u64) -> bool {
-        self.gave_up_with.lock().unwrap_or_else(PoisonError::into_inner).replace(rows) == Some(rows)
+        self.gave_up_with.lock().replace(rows) == Some(rows)
     }
 }

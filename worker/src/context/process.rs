@@ -1,6 +1,6 @@
 //! What every part of the process shares.
 use std::{
-    sync::{Arc, Mutex, PoisonError, atomic::AtomicU64},
+    sync::{Arc, atomic::AtomicU64},
     time::Instant,
 };
 
@@ -10,6 +10,7 @@ use dm_proto::{
     worker::{Assignment, Authority, Disk},
 };
 use dm_relay::Space;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -125,7 +126,7 @@ impl Process {
         }
         // Sessions of a former and a present leader may be open at once: what one brings must not be admitted first and take
         // the place of what the other one has brought since.
-        let _one = self.taking.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.taking.lock();
         self.admit(Some(&authority))?;
         self.contact.set_grace(assignment.master_loss_grace_ms);
         self.assignment.send_if_modified(|current| {

@@ -1,8 +1,9 @@
 //! A reading connection that the steps of an attempt hand on to each other: opening one takes three round trips.
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use dm_proto::config::Endpoint;
 use mysql_async::{Conn, Result};
+use parking_lot::Mutex;
 
 use super::{Ask, Found, open};
 
@@ -31,7 +32,7 @@ impl Reading {
     }
 
     fn swap(&self, conn: Option<Conn>) -> Option<Conn> {
-        std::mem::replace(&mut self.idle.lock().unwrap_or_else(PoisonError::into_inner), conn)
+        std::mem::replace(&mut self.idle.lock(), conn)
     }
 
     /// A connection that has failed is not kept.

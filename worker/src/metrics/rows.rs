@@ -1,12 +1,10 @@
 //! Row changes by table of the target: counted when they are read, and again when they are applied.
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::HashMap;
 
 use dm_binlog::RowsKind;
 use dm_schema::TableName;
 use dm_target::{ExecutedSet, TxnId};
+use parking_lot::{Mutex, MutexGuard};
 use prometheus::{IntCounter, IntCounterVec};
 
 /// The counts of one attempt. What it has read and not applied ends with it: the next attempt reads that again.
@@ -87,7 +85,7 @@ impl RowMetrics {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

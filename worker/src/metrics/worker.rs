@@ -1,9 +1,9 @@
 //! All metrics of the process.
-use std::sync::{Mutex, PoisonError};
 
 use dm_net::Security;
 use dm_process::metrics::Description;
 use dm_proto::worker::{Report, Stage};
+use parking_lot::Mutex;
 use prometheus::{GaugeVec, IntCounterVec, IntGauge, IntGaugeVec, Opts};
 
 use super::{RelayMetrics, ReportedMetrics, SyncMetrics, ValidationMetrics};
@@ -98,7 +98,7 @@ impl Metrics {
 
     /// The text form for Prometheus; the report is that of now.
     pub fn render(&self, report: &Report) -> prometheus::Result<Vec<u8>> {
-        let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported.lock();
         reported.set(report);
         if report.sources.iter().all(|source| source.relay.is_none()) {
             self.relay.forget_space();

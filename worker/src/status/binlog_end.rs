@@ -1,10 +1,8 @@
 //! Questions where a source's binlog ends, and the answers.
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use dm_proto::worker::SourceEnd;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 #[derive(Default)]
@@ -81,7 +79,7 @@ impl BinlogEndQuestions {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

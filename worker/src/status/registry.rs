@@ -1,11 +1,12 @@
 //! All statuses of this process. Reports to the leader and metrics are made from them.
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use dm_proto::worker::{Authority, Report, RowError, SourceReport, ValidatedTable};
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 use tokio::sync::{mpsc, watch};
 
@@ -202,7 +203,7 @@ impl Statuses {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

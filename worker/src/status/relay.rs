@@ -1,12 +1,13 @@
 //! What is observed of a source's relay log.
 use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
+    Arc,
     atomic::{AtomicU64, Ordering},
 };
 
 use dm_binlog::BinlogPosition;
 use dm_proto::worker::{ProcessError, RelayReport, Stage};
 use dm_relay::{Flow, RelayLog};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::ChangeSignal;
 use crate::failure::Failure;
@@ -112,6 +113,6 @@ impl RelayStatus {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

@@ -1,14 +1,12 @@
 //! What is observed of one subtask.
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::error::{Error, Scope, with_task};
 use dm_proto::worker::{
     LoadProgress, MetaStage, ProcessError, ShardDdl, ShardReport, Stage, StopPoint, SubtaskReport,
     ValidationReport,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
 use super::{ChangeSignal, GuardState, NeededBinlog, SyncStats};
@@ -301,7 +299,7 @@ impl SubtaskStatus {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

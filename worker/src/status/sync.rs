@@ -2,7 +2,7 @@
 use std::{
     collections::VecDeque,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Instant, SystemTime, UNIX_EPOCH},
@@ -11,6 +11,7 @@ use std::{
 use dm_binlog::{BinlogPosition, GtidSet};
 use dm_proto::worker::SyncProgress;
 use dm_target::{ExecutedSet, TxnId};
+use parking_lot::{Mutex, MutexGuard};
 
 use super::rate::Rate;
 use crate::upstream::SourceEnd;
@@ -339,7 +340,7 @@ impl SyncStats {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

@@ -1,10 +1,11 @@
 //! What a subtask's attempts have done to the ownership of its target.
 use std::sync::{
-    Arc, Mutex, MutexGuard, PoisonError,
+    Arc,
     atomic::{AtomicBool, Ordering},
 };
 
 use dm_target::{Attachment, TargetSpec};
+use parking_lot::{Mutex, MutexGuard};
 
 #[derive(Default)]
 struct State {
@@ -70,7 +71,7 @@ impl TakeOvers {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

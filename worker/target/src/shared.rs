@@ -1,10 +1,11 @@
 //! What all connections of an attachment share.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rand::RngExt as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -153,12 +154,12 @@ impl Shared {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// The attachment dies as a whole; the first reason stays.
     pub(crate) fn fail(&self, error: TargetError) {
-        let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failure = self.failure.lock();
         if failure.is_none() {
             if error.is_refusal() {
                 tracing::warn!(
@@ -179,7 +180,7 @@ impl Shared {
     }
 
     pub(crate) fn failure(&self) -> Option<TargetError> {
-        self.failure.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.failure.lock().clone()
     }
 
     /// The reason of death, for those who found the attachment dead.

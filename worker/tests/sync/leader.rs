@@ -1,8 +1,5 @@
 //! A leader as a worker sees one: a session, an authority, an assignment.
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use anyhow::{Context, Result};
 use dm_proto::worker::{
@@ -11,6 +8,7 @@ use dm_proto::worker::{
     Subtask, SubtaskReport, Up, down, up, worker_session_client::WorkerSessionClient,
 };
 use dm_tests::wait_until_value;
+use parking_lot::Mutex;
 use tokio::{
     sync::{mpsc, watch},
     task::JoinHandle,
@@ -87,7 +85,7 @@ impl Leader {
                         },
                         _ = pings.tick() => {
                             id += 1;
-                            let authority = state.lock().unwrap().authority.clone();
+                            let authority = state.lock().authority.clone();
                             let ping = Down { authority: Some(authority), body: Some(down::Body::Ping(Ping { id })) };
                             if down.send(ping).await.is_err() { return }
                         }
@@ -101,7 +99,7 @@ impl Leader {
     /// Sends what is wanted now, under the next revision.
     pub async fn assign(&self, sources: Vec<BoundSource>) -> Result<()> {
         let message = {
-            let mut state = self.state.lock().unwrap();
+            let mut state = self.state.lock();
             state.assignment.sources = sources;
             state.message()
         };
@@ -111,7 +109,7 @@ impl Leader {
     /// Changes the only subtask's desired state.
     pub async fn change(&self, with: impl FnOnce(&mut Subtask)) -> Result<()> {
         let message = {
-            let mut state = self.state.lock().unwrap();
+            let mut state = self.state.lock();
             with(&mut state.assignment.sources[0].subtasks[0]);
             state.message()
         };
@@ -155,7 +153,7 @@ impl Leader {
         address: &str,
         mut request: DefinitionRequest,
     ) -> Result<DefinitionResponse> {
-        request.authority = Some(self.state.lock().unwrap().authority.clone());
+        request.authority = Some(self.state.lock().authority.clone());
         let mut client = WorkerSessionClient::new(channel(address).await?);
         let answer = tokio::time::timeout(Duration::from_secs(60), client.definition(request)).await;
         Ok(answer.context("no answer about the definition")??.into_inner())
@@ -163,7 +161,7 @@ impl Leader {
 
     /// `purge-relay` under the present authority.
     pub async fn purge_relay(&self, address: &str, file: &str) -> Result<PurgeRelayAnswer> {
-        let authority = Some(self.state.lock().unwrap().authority.clone());
+        let authority = Some(self.state.lock().authority.clone());
         let order =
             PurgeRelayOrder { authority, source_id: "s1".into(), file: file.into(), ..Default::default() };
         let mut client = WorkerSessionClient::new(channel(address).await?);
@@ -173,7 +171,7 @@ impl Leader {
     /// Changes what is wanted of the only source's relay log.
     pub async fn change_relay(&self, stage: Stage) -> Result<()> {
         let message = {
-            let mut state = self.state.lock().unwrap();
+            let mut state = self.state.lock();
             let source = &mut state.assignment.sources[0];
             let resume_serial = source.relay.unwrap_or_default().resume_serial + 1;
             source.relay = Some(DesiredRelay { desired: stage.into(), resume_serial });
@@ -232,7 +230,7 @@ impl State {
 /// Commits the meta stage that a subtask asks for, and resends.
 async fn commit_meta(state: &Mutex<State>, report: &Report, down: &mpsc::Sender<Down>) {
     let message = {
-        let mut state = state.lock().unwrap();
+        let mut state = state.lock();
         let mut changed = false;
         for source in &report.sources {
             for subtask in &source.subtasks {

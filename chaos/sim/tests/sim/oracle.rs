@@ -2,7 +2,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    sync::PoisonError,
 };
 
 use dm_consensus::MemoryLog;
@@ -56,7 +55,7 @@ impl Oracle {
     pub fn look(&mut self, now: u64, masters: &[String], windows: &[Window]) -> Result<(), String> {
         self.looks += 1;
         for (at, (name, window)) in masters.iter().zip(windows).enumerate() {
-            if let Some(ended) = window.ended.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            if let Some(ended) = window.ended.lock().take() {
                 return Err(ended);
             }
             let Some(node) = window.node() else { continue };

@@ -1,9 +1,5 @@
 //! The processes: the product's own masters and workers, on simulated ports.
-use std::{
-    path::PathBuf,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use dm_consensus::{Consensus, ConsensusConfig, MemoryLog};
 use dm_master::{
@@ -19,6 +15,7 @@ use dm_proto::{
     worker::Stage,
 };
 use dm_worker::{context::AuthorityStore, runtime::run_on};
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 use crate::net::Listener;
@@ -36,11 +33,11 @@ pub struct Window {
 
 impl Window {
     pub fn node(&self) -> Option<Arc<Node>> {
-        self.node.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.node.lock().clone()
     }
 
     fn set(&self, node: Option<Arc<Node>>) {
-        *self.node.lock().unwrap_or_else(PoisonError::into_inner) = node;
+        *self.node.lock() = node;
     }
 
     /// The process is gone.
@@ -49,7 +46,7 @@ impl Window {
     }
 
     fn end(&self, why: String) {
-        *self.ended.lock().unwrap_or_else(PoisonError::into_inner) = Some(why);
+        *self.ended.lock() = Some(why);
     }
 }
 
@@ -139,7 +136,7 @@ fn task_config() -> String {
 
 /// People and tools: they create, pause and resume through whichever master leads.
 async fn operate(node: Arc<Node>, told: Arc<Mutex<Told>>) {
-    let lock = || told.lock().unwrap_or_else(PoisonError::into_inner);
+    let lock = || told.lock();
     loop {
         tokio::time::sleep(Duration::from_millis(300)).await;
         if node.leader().is_none() {

@@ -2,12 +2,11 @@
 use std::{
     ops::Range,
     process::{Command, Stdio},
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     thread,
 };
+
+use parking_lot::Mutex;
 
 use crate::{switch::Switch, world};
 
@@ -110,12 +109,12 @@ pub fn run_all(seeds: Range<u64>, switch: Switch, enough: impl Fn(&Outcome) -> b
                     if enough(&outcome) {
                         stop.store(true, Ordering::Relaxed);
                     }
-                    outcomes.lock().unwrap().push(outcome);
+                    outcomes.lock().push(outcome);
                 }
             });
         }
     });
-    let mut outcomes = outcomes.into_inner().unwrap();
+    let mut outcomes = outcomes.into_inner();
     outcomes.sort_by_key(|outcome: &Outcome| outcome.seed);
     outcomes
 }

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, LazyLock},
     time::Duration,
 };
 
@@ -16,6 +16,7 @@ use dm_worker::{
     unit::{Unit, UnitEnd, target_failure},
     upstream::SourceIdentity,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     sync::Notify,
@@ -45,7 +46,7 @@ pub struct Sources {
 static SOURCES: LazyLock<Mutex<Sources>> = LazyLock::new(Mutex::default);
 
 pub fn sources() -> MutexGuard<'static, Sources> {
-    SOURCES.lock().unwrap_or_else(PoisonError::into_inner)
+    SOURCES.lock()
 }
 
 impl Sources {

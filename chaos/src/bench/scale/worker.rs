@@ -2,7 +2,7 @@
 use std::{
     pin::Pin,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -19,6 +19,7 @@ use dm_proto::{
     },
 };
 use futures::Stream;
+use parking_lot::Mutex;
 use tokio::{net::TcpListener, runtime::Runtime, sync::mpsc, time::MissedTickBehavior};
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::{Request, Response, Status, Streaming, transport::Channel};
@@ -119,8 +120,8 @@ impl Drop for Worker {
 }
 
 impl Service {
-    fn taken(&self) -> std::sync::MutexGuard<'_, Taken> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    fn taken(&self) -> parking_lot::MutexGuard<'_, Taken> {
+        self.taken.lock()
     }
 
     fn report(&self) -> Report {

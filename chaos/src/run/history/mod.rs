@@ -8,7 +8,7 @@ mod transfers;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Instant,
@@ -17,6 +17,7 @@ use std::{
 use anyhow::Result;
 use dm_tests::{SourceFile, within};
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
@@ -84,8 +85,7 @@ impl Operators {
                 within(CALM, "remove an operator's source", client.finish(number)).await?;
             }
         }
-        let operations =
-            std::mem::take(&mut *self.shared.operations.lock().unwrap_or_else(PoisonError::into_inner));
+        let operations = std::mem::take(&mut *self.shared.operations.lock());
         Ok(History { operations })
     }
 }

@@ -1,12 +1,11 @@
 //! What the clients share.
 use std::{
     collections::BTreeMap,
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::Instant,
 };
+
+use parking_lot::Mutex;
 
 use super::check::Operation;
 
@@ -28,11 +27,6 @@ impl Shared {
         if operation.ended.is_none() {
             self.current.fetch_max(number + 1, Ordering::AcqRel);
         }
-        self.operations
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .entry(number)
-            .or_default()
-            .push(operation);
+        self.operations.lock().entry(number).or_default().push(operation);
     }
 }

@@ -4,7 +4,7 @@ mod start;
 use std::{
     future::Future,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -16,6 +16,7 @@ use openraft::{
     errors::{ClientWriteError, LinearizableReadError, RaftError},
     raft::ClientWriteResponse,
 };
+use parking_lot::Mutex;
 use tokio::{
     sync::{Semaphore, watch},
     task::JoinHandle,
@@ -264,7 +265,7 @@ impl<M: Machine> Consensus<M> {
             Ok(Err(error)) => tracing::warn!(%error, "the consensus engine had panicked"),
             Err(_) => tracing::warn!("the consensus engine did not stop in time"),
         }
-        let tasks = std::mem::take(&mut *inner.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        let tasks = std::mem::take(&mut *inner.tasks.lock());
         for mut task in tasks {
             if tokio::time::timeout_at(until, &mut task).await.is_err() {
                 tracing::warn!("a task did not stop in time");
@@ -274,7 +275,7 @@ impl<M: Machine> Consensus<M> {
         let this = inner.clone();
         let closing = disk::blocking(move || {
             this.store.close();
-            drop(this.watchdog.lock().unwrap_or_else(PoisonError::into_inner).take());
+            drop(this.watchdog.lock().take());
             this.identity.release();
         });
         if tokio::time::timeout_at(until, closing).await.is_err() {

@@ -1,13 +1,14 @@
 //! Starting a member: its data directory, the engine, and the tasks beside it.
 use std::{
     io,
-    sync::{Arc, Mutex, atomic::AtomicBool},
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
 use dm_net::Listener;
 use futures::{FutureExt as _, Stream};
 use openraft::{Config, Raft, SnapshotPolicy};
+use parking_lot::Mutex;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpListener,

@@ -1,12 +1,9 @@
 //! Connections to other members, one per address and purpose.
-use std::{
-    collections::HashMap,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
 use dm_net::Security;
 use dm_proto::peer::peer_client::PeerClient;
+use parking_lot::Mutex;
 use tonic::transport::{Channel, Endpoint};
 
 use super::MAX_MESSAGE;
@@ -55,30 +52,30 @@ impl Channels {
 
     /// Takes the addresses of a new membership.
     pub fn set_members(&self, members: &[Member]) {
-        let mut addresses = self.addresses.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut addresses = self.addresses.lock();
         *addresses = members.iter().map(|member| (member.id, member.peer_addr.clone())).collect();
         // A member that has another address in the membership is found there.
-        let mut moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut moved = self.moved.lock();
         moved.retain(|id, (from, _)| addresses.get(id) == Some(&*from));
     }
 
     /// A member was found at another address than the membership has.
     pub fn moved(&self, id: u64, from: &str, to: &str) {
-        let mut moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut moved = self.moved.lock();
         moved.insert(id, (from.to_owned(), to.to_owned()));
     }
 
     /// The address of a member, if it is in the newest membership.
     pub fn address(&self, id: u64) -> Option<String> {
-        let known = self.addresses.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned()?;
-        let moved = self.moved.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.addresses.lock().get(&id).cloned()?;
+        let moved = self.moved.lock();
         let found = moved.get(&id).filter(|(from, _)| *from == known);
         Some(found.map_or(known, |(_, to)| to.clone()))
     }
 
     /// The connection to `addr`; made when first used, and again whenever it broke.
     pub fn get(&self, addr: &str, purpose: Purpose) -> Result<Channel, tonic::transport::Error> {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         let key = (addr.to_owned(), purpose);
         if let Some(channel) = open.get(&key) {
             return Ok(channel.clone());

@@ -3,12 +3,13 @@ use std::{
     fs::File,
     io,
     panic::{AssertUnwindSafe, catch_unwind},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc},
+    sync::{Arc, mpsc},
     thread::JoinHandle,
 };
 
 use dm_failpoints::{Failpoint, hold};
 use openraft::storage::IOFlushed;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use super::{Sentinel, WriteTimer};
@@ -56,7 +57,7 @@ impl Durable {
 
     /// The sentinel, for as long as the guard lives.
     pub fn sentinel(&self) -> MutexGuard<'_, Sentinel> {
-        self.sentinel.lock().unwrap_or_else(PoisonError::into_inner)
+        self.sentinel.lock()
     }
 
     fn commit(&self, tail: Option<LogId>) -> io::Result<()> {
@@ -140,7 +141,7 @@ impl Flusher {
 
     /// Ends the thread after the jobs in its queue. Blocks for as long as the disk does.
     pub fn stop(&self) {
-        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let thread = self.thread.lock().take();
         if let Some(thread) = thread {
             // It waits while the queue is full. An error means that the thread has ended.
             self.jobs.send(Job::Stop).ok();

@@ -3,7 +3,7 @@ use std::{
     fmt::Debug,
     io,
     ops::{Bound, RangeBounds},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 
 use dm_failpoints::{Failpoint, hold};
@@ -12,6 +12,7 @@ use openraft::{
     OptionalSend,
     storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage},
 };
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 
 use super::{
@@ -114,11 +115,11 @@ impl LogStore {
     }
 
     fn state(&self) -> MutexGuard<'_, Found> {
-        self.shared.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.state.lock()
     }
 
     fn sentinel(&self) -> MutexGuard<'_, Sentinel> {
-        self.shared.sentinel.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.sentinel.lock()
     }
 
     fn timed<R>(&self, write: impl FnOnce() -> io::Result<R>) -> io::Result<R> {

@@ -2,15 +2,13 @@
 //!
 //! Their definitions can only be kept from when they are read in it. What changes between is not in the snapshot's rows as the
 //! definitions say, and comes once more from the binlog.
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, PoisonError},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use dm_schema::TableName;
 use dm_target::without_counter;
 use futures::future::try_join_all;
 use mysql_async::Conn;
+use parking_lot::Mutex;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::source_tables::{Listed, changed, list, show_create};
@@ -88,7 +86,7 @@ async fn hashes(conns: &mut [Conn], names: BTreeSet<TableName>) -> Result<Vec<(T
     let reading = conns.iter_mut().map(async |conn| {
         let mut read = Vec::new();
         loop {
-            let next = left.lock().unwrap_or_else(PoisonError::into_inner).next();
+            let next = left.lock().next();
             let Some(name) = next else { return Ok::<_, Failure>(read) };
             match show_create(conn, "TABLE", &name.quoted()).await {
                 Ok(create) => read.push((name, hash(&create))),

@@ -1,10 +1,10 @@
 //! Which tables are loaded, where to, and in which chunks; stored in the target before the first row is read.
-use std::sync::{Mutex, PoisonError};
 
 use dm_binlog::Flavor;
 use dm_schema::{TableName, quote_identifier};
 use futures::future::try_join_all;
 use mysql_async::Conn;
+use parking_lot::Mutex;
 
 use super::{
     chunks::ChunkPlan,
@@ -76,7 +76,7 @@ impl Plan {
         let cutting = snapshot.conns().enumerate().map(async |(reader, conn)| {
             let mut cut = Vec::new();
             loop {
-                let next = left.lock().unwrap_or_else(PoisonError::into_inner).take(reader);
+                let next = left.lock().take(reader);
                 let Some(index) = next else { return Ok::<_, Failure>(cut) };
                 let LoadTable { source, model, row_bytes, .. } = &tables[index];
                 cut.push((index, ChunkPlan::make(conn, flavor, &source.quoted(), model, *row_bytes).await?));

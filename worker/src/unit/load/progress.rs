@@ -1,10 +1,8 @@
 //! What the load has done so far: rows and bytes per table, rate and time left.
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use dm_proto::worker::{LoadLimit, LoadProgress, TableProgress};
+use parking_lot::{Mutex, MutexGuard};
 
 #[derive(Debug, Default, Clone)]
 struct Table {
@@ -150,7 +148,7 @@ impl Progress {
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inner.lock()
     }
 }
 

@@ -1,9 +1,5 @@
 //! A lock that keeps tables as they are while their rows are read: their engines have no transactions, and no snapshot does it.
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use dm_dial::Query as _;
 use dm_proto::{
@@ -12,6 +8,7 @@ use dm_proto::{
 };
 use dm_schema::{TableName, becomes_innodb};
 use mysql_async::Conn;
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
@@ -78,7 +75,7 @@ impl ReadLock {
 
     /// The rows of a table are read.
     pub fn is_read(&self, table: &TableName) {
-        let mut left = self.left.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut left = self.left.lock();
         left.remove(table);
         if left.is_empty() {
             self.read.cancel();

@@ -1,9 +1,6 @@
 //! How fast a load may go: bounds that a person sets, also while it runs, and what the databases can take.
 use std::{
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::{Duration, Instant},
 };
 
@@ -14,6 +11,7 @@ use dm_proto::{
     worker::LoadLimit,
 };
 use mysql_async::Conn;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -114,7 +112,7 @@ impl<'a> Throttle<'a> {
     }
 
     fn lock(&self) -> MutexGuard<'_, Owed> {
-        self.owed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.owed.lock()
     }
 
     /// Lets go of the load while the target answers slowly. Ends with a failure where the source keeps too much for the load's

@@ -1,11 +1,9 @@
 //! The log's only writer, used from tasks that must not wait for a disk.
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Instant,
-};
+use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
 use dm_relay::{RelayError, RelayLog, Writer};
+use parking_lot::Mutex;
 use tracing::Span;
 
 use super::ending::Ending;
@@ -37,8 +35,7 @@ impl SharedWriter {
         work: impl FnOnce(&mut Writer) -> T + Send + 'static,
     ) -> Result<T, Ending> {
         let writer = Arc::clone(&self.writer);
-        let done = blocking(move || writer.lock().unwrap_or_else(PoisonError::into_inner).as_mut().map(work))
-            .await?;
+        let done = blocking(move || writer.lock().as_mut().map(work)).await?;
         done.ok_or_else(|| Failure::internal("the writer of the relay log is closed").into())
     }
 
@@ -46,7 +43,7 @@ impl SharedWriter {
     /// cancelled before its thread started, which would otherwise tell readers that the log still grows.
     pub async fn close(self) -> Result<(), Ending> {
         let writer = Arc::clone(&self.writer);
-        let take = move || writer.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let take = move || writer.lock().take();
         let written = blocking(move || take().map_or(Ok(()), |mut writer| writer.write_meta())).await?;
         written.map_err(|e| Ending::of_log(&e, &self.metrics))
     }

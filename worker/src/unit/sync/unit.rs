@@ -1,7 +1,7 @@
 //! The unit itself: starts, watches, drains.
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -9,6 +9,7 @@ use std::{
 
 use dm_replication::StartAt;
 use dm_target::{Attachment, ExecutedSet, Resume, ResumePoint, TargetError, TxnId};
+use parking_lot::Mutex;
 use tracing::{info, warn};
 
 use super::{
@@ -74,7 +75,7 @@ impl Unit for SyncUnit {
             end = Box::pin(async {
                 let end =
                     Box::pin(follow(context, &attachment, &resume, &checkpoint, &metrics, &recent, &told)).await;
-                *told.lock().unwrap_or_else(PoisonError::into_inner) = end.as_ref().err().cloned();
+                *told.lock() = end.as_ref().err().cloned();
                 drop(checkpoint.pause().await);
                 end
             }) => end,
@@ -103,7 +104,7 @@ impl Unit for SyncUnit {
                 {
                     return Err(failure.next(Next::Retry));
                 }
-                let told = told.into_inner().unwrap_or_else(PoisonError::into_inner);
+                let told = told.into_inner();
                 let mut failure = blame(told.unwrap_or(failure), context, &attachment, &recent);
                 if matches!(attachment.failure(), Some(TargetError::Sql { code: DUPLICATE_KEY, .. })) {
                     failure = Box::pin(explained(context, failure)).await;
@@ -263,7 +264,7 @@ async fn follow(
         Err(failure) => Err(failure),
     };
     // The dead attachment may be seen before the reader has ended; what was being done is known only here.
-    *told.lock().unwrap_or_else(PoisonError::into_inner) = result.as_ref().err().cloned();
+    *told.lock() = result.as_ref().err().cloned();
     reader.stop().await;
     result
 }

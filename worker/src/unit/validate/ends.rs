@@ -1,13 +1,11 @@
 //! Connections that read rows, at the source and at the target.
-use std::{
-    sync::{Mutex, PoisonError},
-    time::Duration,
-};
+use std::time::Duration;
 
 use dm_binlog::BinlogPosition;
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use mysql_async::{Conn, Row, Value};
+use parking_lot::Mutex;
 
 use crate::{
     context::SubtaskContext,
@@ -54,7 +52,7 @@ impl Ends {
     }
 
     async fn conn(&self, end: End) -> Result<Conn, Failure> {
-        let idle = self.idle(end).lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let idle = self.idle(end).lock().pop();
         if let Some(conn) = idle {
             return Ok(conn);
         }
@@ -74,7 +72,7 @@ impl Ends {
     }
 
     fn give_back(&self, end: End, conn: Conn) {
-        self.idle(end).lock().unwrap_or_else(PoisonError::into_inner).push(conn);
+        self.idle(end).lock().push(conn);
     }
 
     /// Asks `questions` questions in one text, separated by `;`, each about one row. A connection that had an error is not used

@@ -1,8 +1,8 @@
 //! What the sync unit and its validation tell each other.
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dm_binlog::GtidSet;
 use dm_replication::StartAt;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 /// Text that travels with one checkpoint, in bytes.
@@ -103,7 +103,7 @@ impl SyncLink {
     }
 
     fn lock(&self) -> MutexGuard<'_, Outbox> {
-        self.outbox.lock().unwrap_or_else(PoisonError::into_inner)
+        self.outbox.lock()
     }
 }
 

@@ -1,14 +1,12 @@
 //! One run of the validation: what its two halves, reading the binlog and looking at rows, share.
-use std::{
-    sync::{Mutex, MutexGuard, PoisonError},
-    time::Instant,
-};
+use std::time::Instant;
 
 use dm_binlog::BinlogPosition;
 use dm_proto::{
     config::{ValidationMode, ValidatorConfig},
     worker::{RowCounts, ValidationReport},
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::{
@@ -55,7 +53,7 @@ impl<'a> Validator<'a> {
     }
 
     pub fn pending(&self) -> MutexGuard<'_, Pending> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending.lock()
     }
 
     /// No more rows may wait.

@@ -10,10 +10,11 @@ mod tasks;
 
 use std::fmt;
 use std::ops::Range;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use dm_binlog::BinlogPosition;
+use parking_lot::Mutex;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -112,7 +113,7 @@ impl Attachment {
         let in_flight = state.in_flight + 1;
         shared.set_in_flight(&mut state, in_flight);
         let work = Work { number, batch, waits: placement.waits, bytes };
-        let lanes = self.lanes.lock().unwrap_or_else(PoisonError::into_inner);
+        let lanes = self.lanes.lock();
         // Sent under the lock: a lane's queue is in source order.
         let sent =
             lanes.as_ref().and_then(|l| l.get(placement.lane as usize)).is_some_and(|l| l.send(work).is_ok());
@@ -406,7 +407,7 @@ impl Attachment {
             Err(_) => Err(late("draining before the end")),
         };
         // Without senders the lanes end by themselves and close politely.
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.lanes.lock().take();
         self.shared.fail(outcome.clone().err().unwrap_or(TargetError::Closed));
         let mut tasks = self.tasks.lock().await;
         let joined = timeout(deadline, async { while tasks.join_next().await.is_some() {} }).await;

@@ -9,10 +9,12 @@ mod stream;
 use std::{
     collections::{BTreeMap, VecDeque},
     io,
-    sync::{LazyLock, Mutex, MutexGuard, PoisonError},
+    sync::LazyLock,
     task::Waker,
     time::Duration,
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub use listener::Listener;
 pub use stream::Stream;
@@ -84,7 +86,7 @@ static NET: LazyLock<Mutex<Net>> = LazyLock::new(|| {
 });
 
 fn net() -> MutexGuard<'static, Net> {
-    NET.lock().unwrap_or_else(PoisonError::into_inner)
+    NET.lock()
 }
 
 impl Net {

@@ -1,13 +1,10 @@
 //! One simulated world: hosts, what breaks, and what is looked at after every step.
 mod faults;
 
-use std::{
-    path::Path,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use dm_consensus::MemoryLog;
+use parking_lot::Mutex;
 
 use crate::{
     hosts::{Host, STEP},
@@ -152,7 +149,7 @@ impl World {
             self.step()?;
             self.write();
         }
-        let acknowledged = self.told.lock().unwrap_or_else(PoisonError::into_inner).acknowledged.clone();
+        let acknowledged = self.told.lock().acknowledged.clone();
         loop {
             match self.oracle.finish(&acknowledged, &self.windows) {
                 Err(violation) if self.now >= until => return Err(violation),
@@ -235,7 +232,7 @@ impl World {
         }
         self.undo.clear();
         database().twice = 0;
-        self.told.lock().unwrap_or_else(PoisonError::into_inner).quiet = true;
+        self.told.lock().quiet = true;
         for at in 0..self.hosts.len() {
             self.hosts[at].frozen = false;
             self.hosts[at].rate = 100;

@@ -9,9 +9,11 @@ use std::{
     fmt::Debug,
     io,
     ops::Bound,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
+
+use parking_lot::{Mutex, MutexGuard};
 
 pub use log::Log;
 use openraft::storage::IOFlushed;
@@ -65,7 +67,7 @@ impl Debug for MemoryLog {
 
 impl MemoryLog {
     fn disk(&self) -> MutexGuard<'_, Disk> {
-        self.disk.lock().unwrap_or_else(PoisonError::into_inner)
+        self.disk.lock()
     }
 
     /// How long a flush takes at most.

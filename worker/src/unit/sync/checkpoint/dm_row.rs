@@ -1,13 +1,11 @@
 //! Places in the source's binlog up to which everything is applied; and DM's form of the checkpoint, kept up to date beside
 //! ours, so that a user can go back to DM.
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::collections::VecDeque;
 
 use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_schema::{TableName, quote_string};
 use dm_target::{ExecutedSet, TxnId};
+use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
 use crate::{context::SubtaskContext, upstream::SourceProof};
@@ -227,7 +225,7 @@ impl DmRow {
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

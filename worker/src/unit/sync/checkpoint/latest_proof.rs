@@ -1,8 +1,8 @@
 //! Which transaction is the proof of the next checkpoint: the newest one that is applied.
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use dm_binlog::Gtid;
 use dm_target::{ExecutedSet, TxnId};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::upstream::{AppliedEvent, ReachedFile, SourceProof};
 
@@ -97,7 +97,7 @@ impl LatestProof {
     }
 
     fn lock(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
+        self.slots.lock()
     }
 }
 

@@ -1,11 +1,9 @@
 //! Where the last transactions began: the target may refuse one after later ones were read.
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, PoisonError},
-};
+use std::collections::VecDeque;
 
 use dm_binlog::{BinlogPosition, Gtid};
 use dm_target::TxnId;
+use parking_lot::Mutex;
 
 /// Places of the last transactions are kept for this many, which is more than are sent one by one.
 const RECENT: usize = 16 << 10;
@@ -29,7 +27,7 @@ pub struct RecentTransactions(Mutex<VecDeque<(TxnId, BinlogPosition, u64)>>, Mut
 
 impl RecentTransactions {
     pub fn note(&self, txn: &TxnId, start: &BinlogPosition, end: u64) {
-        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.0.lock();
         if recent.len() >= RECENT {
             recent.pop_front();
         }
@@ -37,40 +35,36 @@ impl RecentTransactions {
     }
 
     pub fn begin_ddl(&self, ddl: OpenDdl) {
-        *self.1.lock().unwrap_or_else(PoisonError::into_inner) = Some(ddl);
+        *self.1.lock() = Some(ddl);
     }
 
     /// The last DDL that was begun while the stream went on, if it is of this transaction.
     pub fn ddl_of(&self, txn: &TxnId) -> Option<OpenDdl> {
-        self.1.lock().unwrap_or_else(PoisonError::into_inner).clone().filter(|ddl| ddl.txn == *txn)
+        self.1.lock().clone().filter(|ddl| ddl.txn == *txn)
     }
 
     /// Whether some of these transactions, which follow each other, may have been noted and forgotten since.
     pub fn may_lack(&self, txns: &[TxnId]) -> bool {
-        let recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = self.0.lock();
         recent.len() >= RECENT && recent.front().is_some_and(|(oldest, ..)| txns.contains(oldest))
     }
 
     pub fn start_of(&self, txn: &TxnId) -> Option<BinlogPosition> {
-        let recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = self.0.lock();
         let noted = recent.iter().rev().find(|(known, ..)| known == txn).map(|(_, place, _)| place.clone());
         noted.or_else(|| self.ddl_of(txn).map(|ddl| ddl.start))
     }
 
     /// Where it begins and ends, in DM's form.
     pub fn location_of(&self, txn: &TxnId, gtid: Option<&Gtid>) -> Option<String> {
-        let recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let recent = self.0.lock();
         let (_, start, end) = recent.iter().rev().find(|(known, ..)| known == txn)?;
         Some(super::location_text(start, &BinlogPosition::new(&start.file, *end), gtid))
     }
 
     /// Where the last DDL that was begun while the stream went on begins.
     pub fn ddl_start(&self) -> Option<[BinlogPosition; 2]> {
-        self.1
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .as_ref()
-            .map(|ddl| [ddl.start.clone(), ddl.head.clone()])
+        self.1.lock().as_ref().map(|ddl| [ddl.start.clone(), ddl.head.clone()])
     }
 }
 

@@ -4,10 +4,11 @@ mod words;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, LazyLock},
     time::Duration,
 };
 
+use parking_lot::{Mutex, MutexGuard};
 use session::Session;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -63,7 +64,7 @@ static DATABASE: LazyLock<Mutex<Database>> = LazyLock::new(|| {
 });
 
 pub fn database() -> MutexGuard<'static, Database> {
-    DATABASE.lock().unwrap_or_else(PoisonError::into_inner)
+    DATABASE.lock()
 }
 
 impl Database {
