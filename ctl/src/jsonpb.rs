@@ -199,5 +199,4 @@ fn base64(bytes: &[u8]) -> String {
 }
 
 #[cfg(test)]
-#[path = "jsonpb_tests.rs"]
 mod tests;

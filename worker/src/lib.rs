@@ -1,22 +1,30 @@
 //! Worker of the migration cluster: runs the subtasks of the sources that a leader binds to it.
 
+pub mod binding;
+pub mod catalog;
 pub mod check;
+pub mod checkpoint;
 pub mod context;
-pub mod database;
 pub mod desired;
-pub mod downstream;
+pub mod dump_files;
 pub mod failure;
 pub mod guards;
 pub mod metrics;
 pub mod privileges;
+pub mod rules;
 pub mod runtime;
+pub mod scan;
 pub mod server;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 pub mod source;
 pub mod status;
+pub mod stream;
 pub mod subtask;
+pub mod tables;
+pub mod target;
 #[cfg(feature = "test-switches")]
 pub mod test_switches;
+pub mod transaction;
+pub mod translation;
 pub mod unit;
-pub mod upstream;

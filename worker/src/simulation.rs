@@ -2,7 +2,7 @@
 //! its binlog. Everything around them (sessions, assignments, subtasks, the target protocol) is the product's own.
 use std::sync::{OnceLock, atomic::Ordering};
 
-use crate::{context::OBEY_STALE_LEADERS, unit::Unit, upstream::SourceIdentity};
+use crate::{context::OBEY_STALE_LEADERS, source::SourceIdentity, unit::Unit};
 
 /// What a simulation provides.
 #[derive(Clone, Copy)]

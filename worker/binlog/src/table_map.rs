@@ -103,5 +103,4 @@ fn name(r: &mut Reader<'_>) -> Result<Box<[u8]>, DecodeError> {
 }
 
 #[cfg(test)]
-#[path = "table_map_tests.rs"]
 mod tests;

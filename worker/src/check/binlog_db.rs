@@ -7,7 +7,7 @@ use mysql_async::Conn;
 use super::Items;
 use crate::{
     failure::Failure,
-    upstream::{BinlogEnd, binlog_end},
+    source::{BinlogEnd, binlog_end},
 };
 
 const ITEM: &str = "binlog_db";

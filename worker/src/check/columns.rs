@@ -17,13 +17,11 @@ use tokio::time::Instant;
 
 use super::Items;
 use crate::{
-    database::Ask as _,
-    downstream::{created, show_create},
+    catalog::Ask as _,
     failure::{Failure, from_mysql},
-    unit::{
-        load::{no_extract_target, unfit},
-        rules::Rules,
-    },
+    rules::Rules,
+    target::{created, show_create},
+    unit::load::{no_extract_target, unfit},
 };
 
 const ITEM: &str = "target_columns";

@@ -4,7 +4,7 @@ use dm_schema::TableName;
 use mysql_async::Conn;
 
 use super::{Items, columns::definition};
-use crate::{failure::Failure, unit::rules::Rules};
+use crate::{failure::Failure, rules::Rules};
 
 const RULES: &str = "rules";
 

@@ -15,8 +15,8 @@ use crate::{
         replica::ReplicaState,
         visibility,
     },
-    unit::rules::Rules,
-    upstream::SourceIdentity,
+    rules::Rules,
+    source::SourceIdentity,
 };
 
 /// Records the results of the checks.

@@ -11,8 +11,8 @@ use super::{items::DEADLINE, subtask};
 use crate::{
     failure::{Failure, from_mysql},
     guards::SOURCE_TABLES,
-    unit::rules::Rules,
-    upstream,
+    rules::Rules,
+    source,
 };
 
 const SCHEMAS: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME NOT IN ('mysql', \
@@ -38,7 +38,7 @@ async fn list(request: &TablesRequest) -> Result<TablesResponse, Failure> {
         "" => None,
         task => Some(Rules::new(&subtask(task, &request.source_id)?.0.with_source(&source))?),
     };
-    let mut conn = upstream::connect(&source).await?;
+    let mut conn = source::connect(&source).await?;
     let unlisted = |e| from_mysql(&e, Scope::Upstream, "fail to list the source's tables");
     let schemas: Vec<String> = conn.query(SCHEMAS).await.map_err(unlisted)?;
     let mut names: Vec<(String, String)> = conn.query(SOURCE_TABLES).await.map_err(unlisted)?;

@@ -9,12 +9,12 @@ use mysql_async::Conn;
 
 use super::Items;
 use crate::{
-    database::Ask as _,
+    catalog::Ask as _,
     failure::{Failure, from_mysql},
     guards::name_list,
     privileges::Grants,
-    unit::rules::Rules,
-    upstream::SourceIdentity,
+    rules::Rules,
+    source::SourceIdentity,
 };
 
 const ITEM: &str = "dump_privilege";

@@ -19,12 +19,10 @@ use tracing::warn;
 
 use super::{Items, tables::SOURCE_TABLES};
 use crate::{
-    database::{self, typed},
+    catalog::{self, typed},
     failure::{Failure, from_mysql},
-    unit::{
-        origins::{Origin, maps_to_itself},
-        rules::Rules,
-    },
+    guards::loops::{Origin, maps_to_itself},
+    rules::Rules,
 };
 
 const ITEM: &str = "replication_loop";
@@ -194,7 +192,7 @@ async fn identify<'a>(servers: impl Iterator<Item = &'a Endpoint>) -> HashMap<St
     let distinct: HashMap<String, Endpoint> =
         servers.map(|server| (address(server), server.clone())).collect();
     let identified = stream::iter(distinct).map(|(address, server)| async move {
-        let reading = async { Variables::read(&mut database::open(&server).await?).await };
+        let reading = async { Variables::read(&mut catalog::open(&server).await?).await };
         let reason = match tokio::time::timeout(OTHER_SERVER_TIMEOUT, Box::pin(reading)).await {
             Ok(Ok(variables)) => return Some((address, variables.identity())),
             Ok(Err(error)) => error.to_string(),

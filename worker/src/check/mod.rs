@@ -6,8 +6,8 @@ mod collations;
 mod columns;
 mod connections;
 mod definitions;
+pub mod doctor;
 mod dump_lock;
-pub mod examine;
 mod expressions;
 mod hazards;
 mod ignored;
@@ -59,7 +59,7 @@ async fn check(request: &CheckRequest, found: &CheckedTarget, items: &mut Items)
     };
     let subtask = if request.task_config.is_empty() {
         // No task would start with such a source.
-        if let Err(failure) = crate::unit::rules::events(&source.filters, source.case_sensitive) {
+        if let Err(failure) = crate::rules::events(&source.filters, source.case_sensitive) {
             items.fail("source_config", &failure);
         }
         None

@@ -5,11 +5,11 @@ use mysql_async::Conn;
 
 use super::Items;
 use crate::{
-    database::Ask as _,
+    catalog::Ask as _,
     failure::{Failure, from_mysql},
     guards::{MigratedTables, name_list, visibility::cannot_see},
     privileges::Grants,
-    unit::rules::Rules,
+    rules::Rules,
 };
 
 pub const ITEM: &str = "other_objects";

@@ -11,11 +11,11 @@ use mysql_async::Conn;
 
 use super::Items;
 use crate::{
+    catalog,
     context::target_address,
-    database,
     failure::{Failure, Next, from_mysql},
+    source::SourceIdentity,
     unit::classify,
-    upstream::SourceIdentity,
 };
 
 const ITEM: &str = "target_profile";
@@ -64,7 +64,7 @@ pub async fn cascades(
     if !profile.lacks.contains(&Feature::ForeignKeys) || SourceIdentity::read(source).await?.logs_cascades() {
         return Ok(());
     }
-    let keys = database::foreign_keys(source).await;
+    let keys = catalog::foreign_keys(source).await;
     let keys =
         keys.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to read the foreign keys of the source"))?;
     let migrated = |child: &TableName| pairs.iter().any(|(name, _)| name == child);

@@ -8,7 +8,8 @@ use mysql_async::Conn;
 use super::Items;
 use crate::{
     failure::{Failure, from_mysql},
-    unit::{load::SEQUENCES, rules::Rules},
+    rules::Rules,
+    unit::load::SEQUENCES,
 };
 
 const NAME: &str = "sequences";

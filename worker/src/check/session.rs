@@ -10,10 +10,10 @@ use dm_target::session_statements;
 
 use super::Items;
 use crate::{
+    catalog,
     context::{foreign_key_checks, target_address},
-    database,
     failure::{Failure, from_mysql},
-    upstream::SourceIdentity,
+    source::SourceIdentity,
 };
 
 const ITEM: &str = "target_session";
@@ -36,7 +36,7 @@ async fn set(
 ) -> Result<Vec<Failure>, Failure> {
     let failed = |error, doing: &str| from_mysql(&error, Scope::Downstream, format!("fail to {doing}"));
     // The deadline of the pre-check bounds these waits.
-    let session = database::open_session(&subtask.target).await;
+    let session = catalog::open_session(&subtask.target).await;
     let dm_dial::Session { mut conn, unpinned, .. } =
         session.map_err(|e| failed(e, "connect to the target"))?;
     if !unpinned.is_empty() {

@@ -12,7 +12,7 @@ use super::{Items, dump_lock};
 use crate::{
     failure::{Failure, from_mysql},
     privileges::Grants,
-    upstream::{self, SourceIdentity, can_log_in},
+    source::{self, SourceIdentity, can_log_in},
 };
 
 /// Gives the connection for further checks when the source could be reached.
@@ -21,7 +21,7 @@ pub async fn check(
     subtask: Option<&SubtaskConfig>,
     items: &mut Items,
 ) -> Option<(Conn, SourceIdentity)> {
-    let mut conn = match upstream::connect(source).await {
+    let mut conn = match source::connect(source).await {
         Ok(conn) => conn,
         Err(failure) => {
             items.fail("source_connection", &failure);

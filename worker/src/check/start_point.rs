@@ -6,8 +6,10 @@ use dm_proto::{
 use mysql_async::Conn;
 
 use super::Items;
-use crate::failure::Failure;
-use crate::upstream::{SourceIdentity, has_binlog_from, in_range, takes_start_time};
+use crate::{
+    failure::Failure,
+    source::{SourceIdentity, has_binlog_from, in_range, takes_start_time},
+};
 
 const ITEM: &str = "meta_position";
 /// Not left out by `ignore-checking-items`: a start time that leads nowhere would be met again by every later start.

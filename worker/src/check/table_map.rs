@@ -8,7 +8,7 @@ use dm_proto::{
 use dm_schema::{AllowReason, IdleEntry, NEVER_EVENTS, TableName};
 
 use super::Items;
-use crate::{failure::Failure, unit::rules::Rules};
+use crate::{failure::Failure, rules::Rules};
 
 const MAP: &str = "table_map";
 const RULES: &str = "rules";

@@ -11,7 +11,7 @@ use mysql_async::Conn;
 use super::{Items, binlog_db, collations, columns, expressions, sequences, table_map};
 use crate::{
     failure::{Failure, from_mysql},
-    unit::rules::{Online, Rules},
+    rules::{Online, Rules},
 };
 
 pub(super) use crate::guards::SOURCE_TABLES;

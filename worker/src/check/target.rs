@@ -8,14 +8,14 @@ use mysql_async::Conn;
 
 use super::Items;
 use crate::{
-    downstream,
     failure::{Failure, from_mysql},
     privileges::Grants,
+    target,
 };
 
 /// Gives the connection for further checks when the target could be reached.
 pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Conn> {
-    let mut conn = match downstream::connect(subtask).await {
+    let mut conn = match target::connect(subtask).await {
         Ok(conn) => conn,
         Err(failure) => {
             items.fail("target_connection", &failure);

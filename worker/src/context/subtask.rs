@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{Lessons, Process};
-use crate::{database::Reading, desired::Desired, status::SubtaskStatus, upstream::SourceIdentity};
+use crate::{catalog::Reading, desired::Desired, source::SourceIdentity, status::SubtaskStatus};
 
 /// One attempt's surroundings; everything in it stays the same while the attempt lives.
 #[derive(Clone)]

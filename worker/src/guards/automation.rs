@@ -8,9 +8,9 @@ use mysql_async::{Error, prelude::FromRow};
 
 use super::migrated::MigratedTables;
 use crate::{
-    database::{Ask, Found, typed},
+    catalog::{Ask, Found, typed},
     failure::{Failure, from_mysql},
-    unit::rules::Rules,
+    rules::Rules,
 };
 
 /// Needs no privilege, and takes the same time for any number of tables.

@@ -12,12 +12,12 @@ use dm_schema::{TableName, Verdict};
 use mysql_async::Conn;
 
 use crate::{
-    database::{
+    catalog::{
         Ask,
         foreign_keys::{ForeignKeyRules, ReferentialAction, key_rules, listed_key_rules},
     },
     failure::{Failure, from_mysql},
-    unit::rules::Rules,
+    rules::Rules,
 };
 
 const TARGET_TABLES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES";

@@ -5,9 +5,9 @@ use dm_proto::error::Scope;
 use dm_schema::TableName;
 
 use crate::{
-    database::Ask,
+    catalog::Ask,
     failure::{Failure, from_mysql},
-    unit::rules::Rules,
+    rules::Rules,
 };
 
 /// Lists the base tables of a source, without those of the server itself.

@@ -6,6 +6,7 @@ pub mod cascades;
 pub mod damage;
 mod deadline;
 mod hazard;
+pub mod loops;
 mod migrated;
 pub mod replica;
 pub mod visibility;

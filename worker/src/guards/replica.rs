@@ -4,9 +4,9 @@ use dm_proto::error::Scope;
 use mysql_async::Row;
 
 use crate::{
-    database::Ask,
+    catalog::Ask,
     failure::{Failure, from_mysql},
-    upstream::SourceIdentity,
+    source::SourceIdentity,
 };
 
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN \

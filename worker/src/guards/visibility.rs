@@ -9,10 +9,10 @@ use dm_schema::{TableName, quote_identifier};
 
 use super::{hazard::name_list, migrated::MigratedTables};
 use crate::{
-    database::Ask,
+    catalog::Ask,
     failure::{Failure, from_mysql},
     privileges::Grants,
-    unit::rules::Rules,
+    rules::Rules,
 };
 
 /// The name in `ignore-checking-items`.

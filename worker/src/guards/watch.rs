@@ -20,12 +20,12 @@ use super::{
     visibility,
 };
 use crate::{
+    catalog::Reading,
     context::SubtaskContext,
-    database::Reading,
     failure::{Failure, Next},
+    rules::Rules,
+    source::{self, binlog_end},
     status::DdlCounts,
-    unit::rules::Rules,
-    upstream::{self, binlog_end},
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -287,7 +287,7 @@ impl<'a> Watch<'a> {
     /// Returns whether migrated tables have cascading keys, or `None` if the stream is too far behind for a comparison.
     async fn run_survey(&mut self) -> Result<Option<bool>, Interruption> {
         let SubtaskContext { subtask, status, profile, identity, .. } = self.context;
-        let mut source = upstream::connect(&self.context.source).await?;
+        let mut source = source::connect(&self.context.source).await?;
         self.report_visibility(&mut source).await?;
         if identity.logs_cascades() || is_ignored(subtask, Hazard::Cascades.item()) {
             return Ok(Some(false));

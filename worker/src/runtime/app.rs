@@ -12,10 +12,10 @@ use dm_proto::config::WorkerConfig;
 
 use super::registration::stay_registered;
 use crate::{
+    binding::SourceManager,
     context::{AuthorityStore, Process},
     metrics::Metrics,
     server,
-    source::SourceManager,
 };
 
 /// Everything is drained within this at a planned stop; the port is free at most this much later.

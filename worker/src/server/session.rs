@@ -78,7 +78,7 @@ impl WorkerSession for SessionService {
     }
 
     async fn examine(&self, request: Request<ExamineRequest>) -> Result<Response<ExamineResponse>, Status> {
-        Ok(Response::new(check::examine::run(&self.process, request.get_ref()).await))
+        Ok(Response::new(check::doctor::run(&self.process, request.get_ref()).await))
     }
 
     async fn tables(&self, request: Request<TablesRequest>) -> Result<Response<TablesResponse>, Status> {

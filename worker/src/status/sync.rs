@@ -14,7 +14,7 @@ use dm_target::{ExecutedSet, TxnId};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::rate::Rate;
-use crate::upstream::SourceEnd;
+use crate::source::SourceEnd;
 
 /// More marks than this are merged: lag gets coarser, memory stays bounded.
 const MAX_MARKS: usize = 4096;

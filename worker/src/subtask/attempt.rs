@@ -16,22 +16,22 @@ use tracing::{info, warn};
 
 use super::take_overs::TakeOvers;
 use crate::{
+    catalog::Reading,
     context::{Lessons, Process, SubtaskContext, lanes, target_address, target_spec},
-    database::Reading,
     desired::Desired,
     failure::{Failure, Next},
     guards::{Watch, damage},
+    source::{self, SourceIdentity, takes_start_time},
     status::{NeededBinlog, SubtaskStatus},
     unit::{
         Unit, UnitEnd,
         added::to_load,
-        anew::with_tables,
         dump::dump,
         load::LoadUnit,
+        reload_advice::with_tables,
         sync::{DmTables, SyncUnit, edit_definition},
         target_failure,
     },
-    upstream::{self, SourceIdentity, takes_start_time},
 };
 
 /// A pause waits at most this long for the last check of the guards.
@@ -181,7 +181,7 @@ impl Attempt {
         if let Some(simulated) = crate::simulation::upstream() {
             return Ok((simulated.identity)(&self.source_id));
         }
-        let mut conn = upstream::connect(source).await?;
+        let mut conn = source::connect(source).await?;
         let identity = SourceIdentity::read(&mut conn).await?;
         // Read-only connection: how it is closed changes nothing.
         let _ = conn.disconnect().await;

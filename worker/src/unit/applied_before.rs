@@ -2,7 +2,7 @@
 use dm_proto::error::Code;
 use serde::{Deserialize, Serialize};
 
-use crate::{failure::Failure, upstream::ServerLocation};
+use crate::{failure::Failure, source::ServerLocation};
 
 /// Everything from the start to `end` may have been applied before.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

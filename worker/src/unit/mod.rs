@@ -4,28 +4,22 @@
 //! is asked to drain, or fails; it owns every task that it starts and leaves none behind. After an error it is never
 //! continued: the next attempt takes over anew and goes on from the target's own rows.
 pub mod added;
-pub mod anew;
 mod applied_before;
 pub mod dump;
-pub mod expression_rules;
 pub mod load;
-pub mod origins;
 mod packed;
 pub mod relay;
-pub mod rules;
-mod rules_text;
+pub mod reload_advice;
 mod start;
 mod stored_format;
-mod stream;
 pub mod sync;
-mod target_error;
 pub mod validate;
 mod verify_source;
 
-pub use rules_text::{copy_rules_text, rules_of, rules_text};
+pub use crate::rules::stored::{copy_rules_text, rules_of, rules_text};
+pub use crate::target::errors::{classify, target_failure};
 pub use start::start_point;
 pub use stored_format::check_stored_format;
-pub use target_error::{classify, target_failure};
 
 use dm_target::{Attachment, Resume};
 

@@ -6,7 +6,7 @@ use dm_target::{Attachment, ExecutedSet, StartPoint};
 use tracing::info;
 
 use super::{added::Followed, packed::pack, sync::StoredTables};
-use crate::{context::SubtaskContext, failure::Failure, upstream::SourceProof};
+use crate::{context::SubtaskContext, failure::Failure, source::SourceProof};
 
 /// What proves later that the source still has this file. A task that ends with its copy needs no proof, and its account may not be
 /// allowed to read the binlog.

@@ -5,8 +5,10 @@ use dm_schema::{TableName, quote_string};
 use dm_target::{MAIN_STREAM, check_format};
 use mysql_async::Conn;
 
-use super::target_error::classify;
-use crate::failure::{Failure, from_mysql};
+use crate::{
+    failure::{Failure, from_mysql},
+    target::errors::classify,
+};
 
 /// Refuses the rows that one source of the task has at the target, if a later version has written them.
 pub async fn check_stored_format(

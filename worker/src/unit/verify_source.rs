@@ -11,14 +11,14 @@ use dm_replication::{ReplicationError, ReplicationErrorKind, StartAt};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
-use super::anew::follow_again;
 use crate::{
     context::SubtaskContext,
     failure::{Failure, Next},
-    upstream::{
+    source::{
         AppliedEvent, BinlogStart, ServerLocation, SourceGtids, SourceProof, binlog_failure, connect_binlog,
         damaged, domain_of, fingerprint, next_event, open_binlog, read_start,
     },
+    unit::reload_advice::follow_again,
 };
 
 /// The server may have to skip a whole file until it finds a transaction.

@@ -13,8 +13,8 @@ use dm_target::{Attachment, Batch, CheckpointUpdate, ExecutedSet, Mode, Resume, 
 use dm_worker::{
     context::SubtaskContext,
     failure::{Failure, Next},
+    source::SourceIdentity,
     unit::{Unit, UnitEnd, target_failure},
-    upstream::SourceIdentity,
 };
 use parking_lot::{Mutex, MutexGuard};
 use tokio::{

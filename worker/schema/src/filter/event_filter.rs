@@ -196,5 +196,4 @@ impl Compiled {
 }
 
 #[cfg(test)]
-#[path = "event_filter_tests.rs"]
 mod tests;

@@ -257,5 +257,4 @@ pub(super) fn describe(column: &Column) -> String {
 }
 
 #[cfg(test)]
-#[path = "fit_tests.rs"]
 mod tests;

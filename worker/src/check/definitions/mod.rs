@@ -29,14 +29,12 @@ use self::{
 };
 use super::{Items, items::DEADLINE, tables::SOURCE_TABLES};
 use crate::{
-    database::Ask as _,
-    downstream::{created, show_create},
+    catalog::Ask as _,
     failure::{Failure, from_mysql},
-    unit::{
-        load::{dialect, unfit},
-        rules::Rules,
-    },
-    upstream::SourceIdentity,
+    rules::Rules,
+    source::SourceIdentity,
+    target::{created, show_create},
+    unit::load::{dialect, unfit},
 };
 
 const ITEM: &str = "target_definitions";

@@ -15,8 +15,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     context::target_address,
-    downstream,
     failure::{Failure, from_mysql},
+    target,
     unit::load::dialect::SESSION,
 };
 
@@ -95,7 +95,7 @@ struct Trial {
 
 impl Trial {
     async fn run(&self, subtask: &SubtaskConfig, candidates: &[Candidate]) -> Result<(), Failure> {
-        let mut conn = downstream::connect(subtask).await?;
+        let mut conn = target::connect(subtask).await?;
         let tried = self.try_all(&mut conn, candidates).await;
         // Every request has ended with its DROP TABLE, so it does not matter how the connection closes.
         let _ = conn.disconnect().await;

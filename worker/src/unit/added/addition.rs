@@ -4,10 +4,7 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement},
 };
 
-use crate::{
-    failure::Failure,
-    unit::{rules::Rules, rules_of},
-};
+use crate::{failure::Failure, rules::Rules, unit::rules_of};
 
 /// Two sets of rules, one after the other.
 pub struct Addition {

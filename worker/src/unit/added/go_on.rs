@@ -11,14 +11,13 @@ use super::{
 };
 use crate::{
     context::SubtaskContext,
-    downstream,
     failure::Failure,
+    source, target,
     unit::{
         rules_text,
         sync::{DmTables, same_source, short},
         target_failure,
     },
-    upstream,
 };
 
 /// Another text once anything has been applied, also a part of a transaction.
@@ -51,8 +50,8 @@ pub async fn to_load(context: &SubtaskContext, resume: &Resume) -> Result<Option
     former.met.extend(changed.map(|row| TableName::new(&row.schema, &row.table)));
     let task = GoesOn { subtask, others: &context.others, source, former: &former, executed };
     info!("the task's rules are others than before: looking for tables that they add");
-    let mut source = upstream::connect(source).await?;
-    let mut target = downstream::connect(subtask).await?;
+    let mut source = source::connect(source).await?;
+    let mut target = target::connect(subtask).await?;
     let verdict = task.verdict(&mut source, &mut target).await?;
     for conn in [source, target] {
         // It was only read from.

@@ -8,16 +8,16 @@ use mysql_async::Conn;
 
 use super::addition::{Addition, Changed, changed_by};
 use crate::{
+    catalog,
     context::foreign_key_checks,
-    database,
     failure::{Failure, from_mysql},
+    rules::Rules,
+    source::SourceIdentity,
     unit::{
-        anew::load_anew,
         load::{Found, look},
-        rules::Rules,
+        reload_advice::load_anew,
         sync::short,
     },
-    upstream::SourceIdentity,
 };
 
 /// The remedy where the obstacle is in the part of the binlog that the task has still to read.
@@ -88,7 +88,7 @@ impl<'a> Candidates<'a> {
         if identity.logs_cascades() && !checked {
             return Ok(None);
         }
-        let keys = database::foreign_keys(source).await;
+        let keys = catalog::foreign_keys(source).await;
         let keys =
             keys.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to read the foreign keys of the source"))?;
         let joins = |added, other| self.targets.contains_key(added) && self.rules.former.migrates(other);

@@ -18,14 +18,14 @@ use super::{
 };
 use crate::{
     failure::{Failure, from_mysql},
+    rules::Rules,
+    source::{SourceIdentity, binlog_end},
     unit::{
         copy_rules_text,
         load::{Found, look},
-        rules::Rules,
         rules_of,
         sync::statements_since,
     },
-    upstream::{SourceIdentity, binlog_end},
 };
 
 /// Name of the pre-check; in `ignore-checking-items` it says that the target has the rows.

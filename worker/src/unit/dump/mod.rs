@@ -22,11 +22,11 @@ use self::{folder::Folder, table::TableDump};
 use super::{
     UnitEnd,
     load::{LoadTable, Plan, Progress, Snapshot, list, lock_of_all},
-    rules::Rules,
 };
 use crate::{
     context::SubtaskContext,
     failure::{Failure, Next},
+    rules::Rules,
 };
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);

@@ -5,15 +5,15 @@ use dm_target::{AddedTables, CheckpointRow, LoadState, Resume, ResumePoint};
 use super::{job::Load, note::Note};
 use crate::{
     failure::Failure,
+    rules::Rules,
+    source::{ServerLocation, SourceProof},
     unit::{
         added::{AddedTo, Addition, Followed},
         copy_rules_text,
         packed::pack,
-        rules::Rules,
         rules_of, rules_text,
         sync::AtTarget,
     },
-    upstream::{ServerLocation, SourceProof},
 };
 
 impl Load<'_> {

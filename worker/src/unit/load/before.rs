@@ -15,7 +15,7 @@ use super::source_tables::{Listed, changed, list, show_create};
 use crate::{
     context::SubtaskContext,
     failure::{Failure, Next},
-    upstream::reader,
+    source::reader,
 };
 
 /// Definitions from before the snapshot, each as a hash.
@@ -110,7 +110,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        database::source_of,
+        catalog::source_of,
         unit::load::{session::begin, table::LoadTable},
     };
 

@@ -16,10 +16,11 @@ use super::{
     source_tables::changed,
 };
 use crate::{
-    downstream::TargetDefinitions,
     failure::Failure,
-    unit::{copy_rules_text, rules::Rules, start::proof_of},
-    upstream::ServerLocation,
+    rules::Rules,
+    source::ServerLocation,
+    target::TargetDefinitions,
+    unit::{copy_rules_text, start::proof_of},
 };
 
 impl Load<'_> {

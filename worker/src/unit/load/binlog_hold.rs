@@ -10,8 +10,8 @@ use super::deadline::{ANSWER, within};
 use crate::{
     context::SubtaskContext,
     failure::Failure,
+    source::{self, ServerLocation, hold_binlog},
     status::NeededBinlog,
-    upstream::{self, ServerLocation, hold_binlog},
 };
 
 /// The source runs ahead of a reader by what the sockets hold; so much of the binlog before the snapshot is asked for too.
@@ -40,7 +40,7 @@ impl BinlogHold {
 
     async fn begin(&mut self, context: &SubtaskContext, since: &ServerLocation) -> Result<(), Failure> {
         let asking = async {
-            let mut conn = upstream::connect(&context.source).await?;
+            let mut conn = source::connect(&context.source).await?;
             let found = first_file(&mut conn, &since.at.position.file).await;
             // It was only read from.
             drop(conn.disconnect().await);

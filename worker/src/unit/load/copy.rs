@@ -27,11 +27,9 @@ use super::{
 use crate::{
     context::SubtaskContext,
     failure::Failure,
-    unit::{
-        origins::{LoopGuard, Marker},
-        rules::Rules,
-        target_failure,
-    },
+    guards::loops::{LoopGuard, Marker},
+    rules::Rules,
+    unit::target_failure,
 };
 
 /// What was read.

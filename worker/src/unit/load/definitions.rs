@@ -17,9 +17,10 @@ use super::{
 };
 use crate::{
     context::SubtaskContext,
-    downstream::TargetDefinitions,
     failure::{Failure, from_mysql},
-    unit::{rules::Rules, target_failure},
+    rules::Rules,
+    target::TargetDefinitions,
+    unit::target_failure,
 };
 
 /// Statements that share one record, and so its round trips and commits; and their bytes, about.

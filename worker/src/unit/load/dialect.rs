@@ -11,12 +11,7 @@ use tracing::warn;
 
 pub use super::rename::SESSION;
 use super::rename::rename;
-use crate::{
-    context::SubtaskContext,
-    database::Ask,
-    failure::Failure,
-    unit::{rules::Rules, sync::short},
-};
+use crate::{catalog::Ask, context::SubtaskContext, failure::Failure, rules::Rules, unit::sync::short};
 
 /// What servers leave out of the definitions that they print. Those with another default print it.
 const UNNAMED: Unnamed<'_> = Unnamed { utf8mb4: Some("utf8mb4_general_ci"), database: None };

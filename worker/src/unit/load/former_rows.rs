@@ -10,7 +10,7 @@ use super::{
     source_tables::parse,
     table::LoadTable,
 };
-use crate::{downstream::TargetDefinitions, failure::Failure, unit::rules::Rules};
+use crate::{failure::Failure, rules::Rules, target::TargetDefinitions};
 
 /// What is asked for many tables.
 pub struct FormerRows<'a> {

@@ -6,8 +6,8 @@ use mysql_async::Conn;
 
 use super::deadline::{ANSWER, SCAN, within};
 use crate::{
+    catalog::Ask as _,
     context::SubtaskContext,
-    database::Ask as _,
     failure::{Failure, from_mysql},
 };
 

@@ -15,10 +15,7 @@ use super::{
     turns::Turns,
 };
 use crate::{
-    context::SubtaskContext,
-    downstream::TargetDefinitions,
-    failure::Failure,
-    unit::{rules::Rules, sync::usable},
+    context::SubtaskContext, failure::Failure, rules::Rules, target::TargetDefinitions, unit::sync::usable,
 };
 
 /// Tables whose definitions at the target are read in one round trip.

@@ -20,7 +20,7 @@ use super::{
     rename::{SESSION, rename},
     source_tables::parse,
 };
-use crate::{context::SubtaskContext, downstream::TargetDefinitions, failure::Failure, unit::rules::Rules};
+use crate::{context::SubtaskContext, failure::Failure, rules::Rules, target::TargetDefinitions};
 
 /// For fewer rows the ALTER TABLE costs more than it saves.
 const LEAST_ROWS: u64 = 2000;

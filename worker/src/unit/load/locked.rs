@@ -26,7 +26,7 @@ use super::{
 use crate::{
     context::SubtaskContext,
     failure::{Failure, Next},
-    upstream::connect,
+    source::connect,
 };
 
 /// How long a lock may wait for running statements before it is given up and tried again.
@@ -213,13 +213,13 @@ mod tests {
     use dm_tests::{Database, DatabaseOptions};
 
     use super::*;
-    use crate::database;
+    use crate::catalog;
 
     /// A worker that freezes, or is cut off, while it holds the global read lock: the source takes it back by itself.
     #[tokio::test]
     async fn the_source_ends_a_read_lock_that_nobody_releases() {
         let source = Database::start(dm_tests::Flavor::MySql, DatabaseOptions::default()).await.unwrap();
-        let mut frozen = connect(&database::source_of(&source)).await.unwrap();
+        let mut frozen = connect(&catalog::source_of(&source)).await.unwrap();
         Lock::Everything.take(&mut frozen, &Before::default()).await.unwrap();
         let mut writer = source.conn().await.unwrap();
         writer.query_drop("SET SESSION lock_wait_timeout = 60").await.unwrap();

@@ -164,7 +164,7 @@ impl Load<'_> {
         };
         let throttle = &self.throttle;
         throttle.purged().await?;
-        let loops = super::origins::LoopGuard::new(self.context);
+        let loops = crate::guards::loops::LoopGuard::new(self.context);
         let wanted = |name: &TableName| loops.copies(&rules, name);
         let readers = self.context.subtask.mydumper.threads;
         let plain = self.nontransactional(&rules, cut.as_ref().map(|(state, note)| (*state, note))).await?;

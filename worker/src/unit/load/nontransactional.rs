@@ -20,10 +20,10 @@ use super::{
     source_tables::{changed, list, parse, show_create},
 };
 use crate::{
-    downstream::{self, TargetDefinitions},
     failure::Failure,
-    unit::rules::Rules,
-    upstream::reader,
+    rules::Rules,
+    source::reader,
+    target::{self, TargetDefinitions},
 };
 
 /// They hold no keys, or show a row before it is in the binlog.
@@ -81,7 +81,7 @@ impl Load<'_> {
         let own = rules.feeders(list(&mut conn).await?.iter().map(|listed| &listed.source))?;
         let writers = OtherWriters::new(self.context, own)?;
         let mut definitions = TargetDefinitions::new(self.context);
-        let mut target = downstream::connect(&self.context.subtask).await?;
+        let mut target = target::connect(&self.context.subtask).await?;
         let (mut moving, mut locked) = (BTreeSet::new(), BTreeSet::new());
         for (name, engine) in found {
             let Some(to) = rules.copied_as(&name)? else { continue };

@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     failure::Failure,
+    source::ServerLocation,
     unit::{
         added::AddedTo,
-        anew::load_anew,
         applied_before::{AddedRules, AppliedBefore, Loaded, LoadedTable},
         packed::{pack, unpack},
+        reload_advice::load_anew,
     },
-    upstream::ServerLocation,
 };
 
 /// Its field names are stored in targets.
@@ -26,7 +26,7 @@ pub struct Note {
     /// By which rules the tables were chosen and named, see [`crate::unit::copy_rules_text`]; an older build did not say.
     #[serde(default)]
     pub rules: Option<String>,
-    /// That the source still has its binlog since the first snapshot, see [`SourceProof`](crate::upstream::SourceProof).
+    /// That the source still has its binlog since the first snapshot, see [`SourceProof`](crate::source::SourceProof).
     #[serde(default)]
     pub proof: String,
     /// Former sources of the task when the load began, see [`super::other_writers::former_sources`].

@@ -18,7 +18,7 @@ use super::{
 use crate::{
     context::SubtaskContext,
     failure::Failure,
-    upstream::{binlog_end, connect, reader},
+    source::{binlog_end, connect, reader},
 };
 
 /// MariaDB: so often all connections are opened anew, until none of the source's commits has come between two of them.

@@ -7,10 +7,10 @@ use dm_schema::{Key, KeyPart, TableModel, TableName};
 
 use super::deadline::{ANSWER, within};
 use crate::{
+    catalog::Ask as _,
     context::SubtaskContext,
-    database::Ask as _,
     failure::{Failure, from_mysql},
-    unit::rules::Rules,
+    rules::Rules,
 };
 
 /// Who may write to the target's tables, as far as rules tell.

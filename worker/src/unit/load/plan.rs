@@ -13,7 +13,7 @@ use super::{
     table::LoadTable,
     turns::Turns,
 };
-use crate::{failure::Failure, unit::rules::Rules};
+use crate::{failure::Failure, rules::Rules};
 
 /// So many open tables slow no connection down.
 const FEW: usize = 100;

@@ -16,7 +16,7 @@ use super::deadline::{ANSWER, SCAN, within};
 use crate::{
     context::SubtaskContext,
     failure::{Failure, Next, from_mysql},
-    upstream::reader,
+    source::reader,
 };
 
 /// Whoever holds up the lock is waited for so long; others wait behind it.

@@ -2,7 +2,7 @@
 use dm_proto::error::Code;
 use dm_schema::{SqlMode, TableName, ddl};
 
-use crate::{failure::Failure, unit::rules::Rules};
+use crate::{failure::Failure, rules::Rules};
 
 /// How definitions are executed that a server has printed.
 pub const SESSION: [&str; 3] = [

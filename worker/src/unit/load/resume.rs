@@ -24,9 +24,10 @@ use super::{
     table::{Chunk, LoadTable},
 };
 use crate::{
-    downstream::TargetDefinitions,
     failure::{Failure, Next},
-    unit::{anew::load_anew, copy_rules_text, rules::Rules, verify_source::still_has},
+    rules::Rules,
+    target::TargetDefinitions,
+    unit::{copy_rules_text, reload_advice::load_anew, verify_source::still_has},
 };
 
 /// A table that is not whole, as it is now at both ends.

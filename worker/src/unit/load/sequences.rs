@@ -16,8 +16,8 @@ use super::{
 use crate::{
     context::SubtaskContext,
     failure::{Failure, from_mysql},
-    unit::rules::Rules,
-    upstream::connect,
+    rules::Rules,
+    source::connect,
 };
 
 /// The sequences of a source, without those of the server.

@@ -6,7 +6,7 @@ use mysql_async::Conn;
 
 use crate::{
     failure::{Failure, Next, from_mysql},
-    upstream::binlog_end,
+    source::binlog_end,
 };
 
 pub async fn begin(conn: &mut Conn) -> Result<(), Failure> {

@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    unit::rules::Rules,
-    upstream::{ExactDefinition, exact_definition},
+    rules::Rules,
+    source::{ExactDefinition, exact_definition},
 };
 
 const LONG_ROW: u64 = 1024;

@@ -18,9 +18,8 @@ use tracing::{info, warn};
 use super::deadline::{ANSWER, within};
 use crate::{
     context::SubtaskContext,
-    downstream,
     failure::{Failure, Next, from_mysql},
-    upstream,
+    source, target,
 };
 
 /// How often a wait looks whether the bound is another one.
@@ -160,7 +159,7 @@ impl<'a> Throttle<'a> {
 
     /// On a connection of its own, as another client of the target would see it. An error where it would never answer.
     async fn answers_within(&self, most: Duration) -> Result<bool, Failure> {
-        let mut conn = match downstream::connect(&self.context.subtask).await {
+        let mut conn = match target::connect(&self.context.subtask).await {
             Err(failure) if failure.next == Next::Unreachable => return Ok(false),
             conn => conn?,
         };
@@ -200,7 +199,7 @@ impl<'a> Throttle<'a> {
             }
         };
         let asking = async {
-            let mut conn: Conn = upstream::connect(&self.context.source).await?;
+            let mut conn: Conn = source::connect(&self.context.source).await?;
             let found: Result<Option<(String, u64)>, _> = conn.query_first(sql).await;
             // It was only read from.
             drop(conn.disconnect().await);

@@ -23,8 +23,8 @@ use super::{
 use crate::{
     context::{SubtaskContext, foreign_key_checks},
     failure::{Failure, Next},
-    unit::rules::Rules,
-    upstream::{self, logged},
+    rules::Rules,
+    source::{self, logged},
 };
 
 /// So often the snapshot is opened, until nothing lies in between.
@@ -33,7 +33,7 @@ const GRANT: &str = "Please grant LOCK TABLES, or RELOAD, on the source to the a
 
 /// Opens it on `conn`.
 pub async fn open(context: &SubtaskContext, mut conn: Conn) -> Result<Snapshot, Failure> {
-    let mut asker = upstream::connect(&context.source).await?;
+    let mut asker = source::connect(&context.source).await?;
     let mut between = 0;
     for attempt in 1..=ATTEMPTS {
         let opening = async {

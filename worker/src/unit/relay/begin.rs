@@ -13,8 +13,8 @@ use super::ending::Ending;
 use crate::{
     context::Process,
     failure::Failure,
+    source::{Definitions, SourceIdentity, connect_binlog, effective_start, next_event},
     status::NeededBinlog,
-    upstream::{Definitions, SourceIdentity, connect_binlog, effective_start, next_event},
 };
 
 /// Subtasks that start together with the relay log say within moments where they stand.

@@ -17,8 +17,8 @@ use super::{
 };
 use crate::{
     metrics::SourceRelayMetrics,
-    unit::stream::{Feed, Reader},
-    upstream::{self, SourceIdentity, binlog_failure, connect_binlog},
+    source::{self, SourceIdentity, binlog_failure, connect_binlog},
+    stream::{Feed, Reader},
 };
 
 /// Bytes of events that are written and flushed together.
@@ -39,7 +39,7 @@ impl RelayActor {
         serial: u64,
     ) -> Result<std::convert::Infallible, Ending> {
         let metrics = self.process.metrics.relay.of(&self.source_id);
-        let mut conn = upstream::connect(source).await?;
+        let mut conn = source::connect(source).await?;
         let identity = SourceIdentity::read(&mut conn).await?;
         // It was only read from.
         let _ = conn.disconnect().await;

@@ -7,8 +7,8 @@ use dm_proto::{config::SourceConfig, error::Code};
 use crate::{
     failure::{Failure, Next},
     metrics::SourceRelayMetrics,
+    source::Definitions,
     status::RelayStatus,
-    upstream::Definitions,
 };
 
 const EVERY: Duration = Duration::from_secs(3);

@@ -8,12 +8,10 @@ use super::{
     rows::{batcher::Batcher, safe_mode::SafeMode},
     tables::registry::Tables,
     target::Target,
-    transaction::recent::RecentTransactions,
 };
 use crate::{
-    context::SubtaskContext,
-    metrics::SubtaskSyncMetrics,
-    unit::{load::dialect, origins::LoopGuard},
+    context::SubtaskContext, guards::loops::LoopGuard, metrics::SubtaskSyncMetrics,
+    transaction::recent::RecentTransactions, unit::load::dialect,
 };
 
 /// The applying half of one attempt.

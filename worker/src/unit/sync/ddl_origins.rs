@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use dm_schema::{TableName, ddl::DdlKind};
 use dm_target::TxnId;
 
-use super::{applier::Applier, transaction::Transaction};
+use super::applier::Applier;
 use crate::{
     failure::Failure,
-    unit::origins::{Marker, Origin},
+    guards::loops::{Marker, Origin},
+    transaction::Transaction,
 };
 
 /// The origins of the last DDL statement that a marker in the binlog announced.

@@ -25,6 +25,14 @@ use super::{
     },
     start::Start,
     target::Target,
+};
+use crate::{
+    context::SubtaskContext,
+    failure::{Failure, Next},
+    metrics::SubtaskSyncMetrics,
+    rules::Rules,
+    source::{damaged, fingerprint},
+    stream::{LastEvent, Reader},
     transaction::{
         assembler::{Assembler, Transaction},
         excluded::Excluded,
@@ -35,16 +43,6 @@ use super::{
         spool_space::SpoolSpace,
         xid::{Xa, Xid},
     },
-};
-use crate::{
-    context::SubtaskContext,
-    failure::{Failure, Next},
-    metrics::SubtaskSyncMetrics,
-    unit::{
-        rules::Rules,
-        stream::{LastEvent, Reader},
-    },
-    upstream::{damaged, fingerprint},
 };
 
 /// Heartbeats come once a second while there is nothing else: how many until the end of the binlog is asked for.

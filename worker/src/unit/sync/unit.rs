@@ -19,21 +19,20 @@ use super::{
     rows::batcher::usual_rows,
     start::{Start, resume::prepare},
     target::Target,
-    transaction::recent::RecentTransactions,
 };
 use crate::{
     context::SubtaskContext,
     failure::{Failure, Next},
     metrics::SubtaskSyncMetrics,
+    source::binlog_failure,
     status::NeededBinlog,
+    stream::{Feed, Reader},
+    transaction::recent::RecentTransactions,
     unit::{
-        Unit, UnitEnd,
-        stream::{Feed, Reader},
-        target_failure,
+        Unit, UnitEnd, target_failure,
         validate::{Origin, ValidationTask, explained},
         verify_source::{Verified, verify_source},
     },
-    upstream::binlog_failure,
 };
 
 /// Bound on closing the attachment after an error: the take-over that follows does not need it.

@@ -9,9 +9,9 @@ use parking_lot::Mutex;
 
 use crate::{
     context::SubtaskContext,
-    downstream,
     failure::{Failure, Next, from_mysql, mysql_text},
-    upstream::{self, SourceIdentity, binlog_end},
+    source::{self, SourceIdentity, binlog_end},
+    target,
 };
 
 /// Longest wait for an answer.
@@ -57,8 +57,8 @@ impl Ends {
             return Ok(conn);
         }
         let (mut conn, scope) = match end {
-            End::Source => (upstream::connect(&self.context.source).await?, Scope::Upstream),
-            End::Target => (downstream::connect(&self.context.subtask).await?, Scope::Downstream),
+            End::Source => (source::connect(&self.context.source).await?, Scope::Upstream),
+            End::Target => (target::connect(&self.context.subtask).await?, Scope::Downstream),
         };
         patient(&mut conn, scope).await?;
         if end == End::Source {

@@ -323,5 +323,4 @@ fn of(counts: &mut RowCounts, kind: ChangeKind) -> &mut u64 {
 pub const MISSING: u64 = ROW_ITSELF;
 
 #[cfg(test)]
-#[path = "pending_tests.rs"]
 mod tests;

@@ -15,8 +15,8 @@ use super::{
 use crate::{
     context::SubtaskContext,
     failure::Failure,
+    source::{connect_binlog, damaged, next_event},
     unit::sync::{Held, Transaction},
-    upstream::{connect_binlog, damaged, next_event},
 };
 
 /// Longest time that this may take: the task waits for a person anyway, but not for us.

@@ -18,11 +18,9 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    unit::{
-        stream::{Feed, Reader},
-        sync::{Assembler, Held, Transaction, Xa, Xid, is_of_one_event},
-    },
-    upstream::{connect_binlog, damaged},
+    source::{connect_binlog, damaged},
+    stream::{Feed, Reader},
+    unit::sync::{Assembler, Held, Transaction, Xa, Xid, is_of_one_event},
 };
 
 /// Between two marks.

@@ -12,11 +12,8 @@ use dm_schema::{
 };
 
 use crate::{
-    context::SubtaskContext,
-    downstream::TargetDefinitions,
-    failure::Failure,
-    unit::{rules::Rules, sync::charset_of},
-    upstream::Definitions,
+    context::SubtaskContext, failure::Failure, rules::Rules, source::Definitions, target::TargetDefinitions,
+    unit::sync::charset_of,
 };
 
 /// Definitions that do not fit are read again after this time: the target's follows with the sync unit.

@@ -24,9 +24,9 @@ use super::{
 };
 use crate::{
     context::SubtaskContext,
-    downstream,
     failure::Failure,
-    upstream::{find_start_time, gtids_at},
+    source::{find_start_time, gtids_at},
+    target,
 };
 
 /// Between two reports.
@@ -150,7 +150,7 @@ async fn try_run(
     origin: &Origin,
 ) -> Result<(), Failure> {
     let store = Store::new(context);
-    let mut conn = downstream::connect(&context.subtask).await?;
+    let mut conn = target::connect(&context.subtask).await?;
     patient(&mut conn, Scope::Downstream).await?;
     store.create(&mut conn).await?;
     let stored = store.progress(&mut conn).await?;

@@ -6,10 +6,8 @@ use dm_binlog::BinlogPosition;
 use crate::{
     context::SubtaskContext,
     failure::Failure,
-    unit::{
-        rules::Rules,
-        sync::{Assembler, Excluded, MEMORY_BYTES, SpoolSpace},
-    },
+    rules::Rules,
+    unit::sync::{Assembler, Excluded, MEMORY_BYTES, SpoolSpace},
 };
 
 /// Puts transactions together from there on. Its space for large ones is not the sync unit's, which is not for us to fill.

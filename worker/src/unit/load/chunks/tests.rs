@@ -3,7 +3,7 @@ use dm_schema::{SqlMode, TableDefaults, TableName};
 use dm_tests::{Database, DatabaseOptions};
 
 use super::*;
-use crate::{database::source_of, unit::load::source_tables::show_create, upstream::reader};
+use crate::{catalog::source_of, source::reader, unit::load::source_tables::show_create};
 
 /// Columns with a key, and the values of row `i` of 300. Rows that come after the table is cut: `i` is 0 and 301.
 const TABLES: &[(&str, &str)] = &[

@@ -16,8 +16,8 @@ use crate::{
     context::SubtaskContext,
     failure::{Failure, Next},
     unit::{
-        anew::load_anew,
         dump::{METADATA, check_format, folder_of, former_folder_of},
+        reload_advice::load_anew,
     },
 };
 

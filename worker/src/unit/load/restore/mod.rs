@@ -38,10 +38,11 @@ use super::{
     throttle::Throttle,
 };
 use crate::{
-    downstream::TargetDefinitions,
     failure::{Failure, Next},
-    unit::{UnitEnd, rules::Rules, rules_text, start_point, sync::usable, verify_source::still_has},
-    upstream::{ServerLocation, SourceProof, gtids_at},
+    rules::Rules,
+    source::{ServerLocation, SourceProof, gtids_at},
+    target::TargetDefinitions,
+    unit::{UnitEnd, rules_text, start_point, sync::usable, verify_source::still_has},
 };
 
 /// Text of one piece, unless one statement is longer.

@@ -11,8 +11,8 @@ use dm_target::{ExecutedSet, TxnId};
 use mysql_async::Row;
 
 use crate::{
+    catalog::{Ask as _, typed},
     context::SubtaskContext,
-    database::{Ask as _, typed},
     failure::{Failure, Next, from_mysql},
 };
 

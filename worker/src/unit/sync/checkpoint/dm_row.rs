@@ -8,7 +8,7 @@ use dm_target::{ExecutedSet, TxnId};
 use parking_lot::{Mutex, MutexGuard};
 use tracing::warn;
 
-use crate::{context::SubtaskContext, upstream::SourceProof};
+use crate::{context::SubtaskContext, source::SourceProof};
 
 /// More ends than this are merged: the place that is written lags a little, memory stays bounded.
 const MOST_ENDS: usize = 8192;
@@ -247,7 +247,7 @@ fn dm_gtids(set: &ExecutedSet) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::upstream::AppliedEvent;
+    use crate::source::AppliedEvent;
 
     fn at(pos: u64) -> BinlogPosition {
         BinlogPosition::new("b.000001", pos)

@@ -4,7 +4,7 @@ use dm_binlog::Gtid;
 use dm_target::{ExecutedSet, TxnId};
 use parking_lot::{Mutex, MutexGuard};
 
-use crate::upstream::{AppliedEvent, ReachedFile, SourceProof};
+use crate::source::{AppliedEvent, ReachedFile, SourceProof};
 
 /// A transaction that has been read whole.
 #[derive(Debug, Clone)]

@@ -8,11 +8,11 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    unit::sync::transaction::{
+    source::{Definitions, SourceIdentity},
+    transaction::{
         assembler::{Assembler, Transaction},
         xid::Xa,
     },
-    upstream::{Definitions, SourceIdentity},
 };
 
 /// Makes a candidate of each transaction that the source can be asked for later.

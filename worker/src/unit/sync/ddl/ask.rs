@@ -12,13 +12,12 @@ use super::{
 };
 use crate::{
     context::SubtaskContext,
-    downstream,
     failure::{Failure, Next, from_mysql},
+    source, target,
     unit::{
         load::{Found, look},
         sync::applier::Applier,
     },
-    upstream,
 };
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
@@ -111,7 +110,7 @@ impl Applier<'_> {
                 // Rows from before the statement may be on their way.
                 self.batches.flush().await?;
                 self.target.drain().await?;
-                let mut conn = downstream::connect(&self.context.subtask).await?;
+                let mut conn = target::connect(&self.context.subtask).await?;
                 let found = look(&mut conn, &name.quoted()).await?;
                 close(conn).await;
                 answers.target_rows.insert(name, found == Found::Rows);
@@ -124,8 +123,8 @@ impl Applier<'_> {
 
 async fn connect(context: &SubtaskContext, side: Side) -> Result<Conn, Failure> {
     match side {
-        Side::Source => upstream::connect(&context.source).await,
-        Side::Target => downstream::connect(&context.subtask).await,
+        Side::Source => source::connect(&context.source).await,
+        Side::Target => target::connect(&context.subtask).await,
     }
 }
 

@@ -5,18 +5,16 @@ use dm_target::{DdlBeside, TxnId};
 use super::plan::Plan;
 use crate::{
     failure::Failure,
-    unit::{
-        rules::{Online, Rules},
-        sync::{
-            applier::Applier,
-            tables::{
-                names::{lower, table_number},
-                stored::{PendingDdl, StoredTable},
-            },
-            transaction::{
-                assembler::{Statement, Transaction},
-                recent::OpenDdl,
-            },
+    rules::{Online, Rules},
+    transaction::{
+        assembler::{Statement, Transaction},
+        recent::OpenDdl,
+    },
+    unit::sync::{
+        applier::Applier,
+        tables::{
+            names::{lower, table_number},
+            stored::{PendingDdl, StoredTable},
         },
     },
 };

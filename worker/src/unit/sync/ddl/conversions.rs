@@ -10,7 +10,7 @@ use super::{
     plan::refused_as,
     steps::table_of,
 };
-use crate::unit::sync::transaction::assembler::Statement;
+use crate::transaction::assembler::Statement;
 
 /// The flag of MariaDB's `old_mode` that gives a TIME value the zero date instead of the current date.
 pub const ZERO_DATE_TIME_CAST: &str = "ZERO_DATE_TIME_CAST";

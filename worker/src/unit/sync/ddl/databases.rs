@@ -19,15 +19,10 @@ use super::{
     steps::{second_step, step},
 };
 use crate::{
-    downstream::Contents,
     failure::Failure,
-    unit::{
-        load::translate,
-        sync::{
-            tables::catalog::Catalog,
-            transaction::assembler::{Statement, short},
-        },
-    },
+    target::Contents,
+    transaction::assembler::{Statement, short},
+    unit::{load::translate, sync::tables::catalog::Catalog},
 };
 
 /// The statement for each database of the target that it is about.

@@ -21,14 +21,12 @@ use super::{
     target_session::with_target_sessions,
     timestamps, utf8,
 };
-use crate::unit::{
+use crate::{
     rules::Online,
-    sync::{
-        tables::{
-            comparison::{same_columns, same_keys},
-            stored::StoredTable,
-        },
-        transaction::assembler::{Statement, Transaction},
+    transaction::assembler::{Statement, Transaction},
+    unit::sync::tables::{
+        comparison::{same_columns, same_keys},
+        stored::StoredTable,
     },
 };
 

@@ -11,18 +11,14 @@ use super::{
     plan::Plan,
 };
 use crate::{
-    downstream::Contents,
-    unit::{
-        rules::Rules,
-        sync::{
-            tables::{catalog::Catalog, stored::StoredTables},
-            transaction::{
-                assembler::{Statement, Transaction},
-                statement::SessionVariables,
-            },
-        },
+    rules::Rules,
+    source::SourceIdentity,
+    target::Contents,
+    transaction::{
+        assembler::{Statement, Transaction},
+        statement::SessionVariables,
     },
-    upstream::SourceIdentity,
+    unit::sync::tables::{catalog::Catalog, stored::StoredTables},
 };
 
 /// Decides about one statement with these answers of the servers.

@@ -9,7 +9,7 @@ use dm_schema::{
 };
 
 use super::facts::{Facts, Stop};
-use crate::unit::sync::transaction::assembler::Statement;
+use crate::transaction::assembler::Statement;
 
 /// Replaces `DEFAULT` by the character set and collation that the source has used.
 pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {

@@ -11,15 +11,11 @@ use dm_target::TxnId;
 use super::online::Handling;
 use crate::{
     failure::Failure,
-    unit::{
-        rules::Online,
-        sync::{
-            tables::{
-                catalog::Catalog,
-                stored::{PendingDdl, StoredChange, StoredDdl, StoredStatement, StoredTable},
-            },
-            transaction::assembler::short,
-        },
+    rules::Online,
+    transaction::assembler::short,
+    unit::sync::tables::{
+        catalog::Catalog,
+        stored::{PendingDdl, StoredChange, StoredDdl, StoredStatement, StoredTable},
     },
 };
 

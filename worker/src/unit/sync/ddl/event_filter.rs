@@ -6,11 +6,7 @@ use dm_schema::{
 };
 
 use crate::{
-    failure::Failure,
-    unit::{
-        rules::Rules,
-        sync::{tables::stored::StoredTable, transaction::assembler::short},
-    },
+    failure::Failure, rules::Rules, transaction::assembler::short, unit::sync::tables::stored::StoredTable,
 };
 
 /// Whether event filters skip a statement. The target is not changed then; the source's definition is another one all the

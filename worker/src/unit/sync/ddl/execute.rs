@@ -12,14 +12,11 @@ use super::{
 };
 use crate::{
     failure::Failure,
-    unit::sync::{
-        applier::Applier,
-        tables::stored::PendingDdl,
-        transaction::{
-            assembler::{Statement, Transaction, short},
-            statement_changes::WithoutSideEffects,
-        },
+    transaction::{
+        assembler::{Statement, Transaction, short},
+        statement_changes::WithoutSideEffects,
     },
+    unit::sync::{applier::Applier, tables::stored::PendingDdl},
 };
 
 impl Applier<'_> {

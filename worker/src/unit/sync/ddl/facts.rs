@@ -10,10 +10,10 @@ use dm_target::{DdlTracking, Profile};
 
 use super::zone_rules::ZoneRules;
 use crate::{
-    downstream::Contents,
     failure::Failure,
+    source::SourceIdentity,
+    target::Contents,
     unit::sync::tables::{catalog::Catalog, other_sources::OtherSourcesNow},
-    upstream::SourceIdentity,
 };
 
 /// Everything that a rule may look at beside the statement.

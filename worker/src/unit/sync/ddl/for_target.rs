@@ -12,7 +12,7 @@ use super::{
     json_columns, rename_clause, side_effects,
     steps::second_step,
 };
-use crate::unit::sync::transaction::assembler::Statement;
+use crate::transaction::assembler::Statement;
 
 /// Has each ALTER TABLE do at the target's table what it has done at the source's.
 pub fn for_target(

@@ -5,7 +5,7 @@ use dm_schema::{
 };
 
 use super::facts::{Facts, Stop};
-use crate::unit::sync::{tables::comparison::same_columns, transaction::assembler::Statement};
+use crate::{transaction::assembler::Statement, unit::sync::tables::comparison::same_columns};
 
 /// Marks the statements that have made something. Newer servers say it; else the target has what the source had at this position: what it
 /// lacks is made now, and what is made twice, since the worker died in between, is the same.

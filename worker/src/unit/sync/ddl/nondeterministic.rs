@@ -10,7 +10,7 @@ use super::{
     facts::{Facts, Stop},
     plan::refused,
 };
-use crate::unit::sync::transaction::assembler::Statement;
+use crate::transaction::assembler::Statement;
 
 /// Functions that give other values at another server, with the statement's own session too. (Defaults from sequences are refused
 /// anyway.)

@@ -11,10 +11,8 @@ use dm_schema::{
 
 use crate::{
     failure::Failure,
-    unit::{
-        rules::{Online, Rules},
-        sync::tables::stored::StoredChange,
-    },
+    rules::{Online, Rules},
+    unit::sync::tables::stored::StoredChange,
 };
 
 /// What is done with one statement.
@@ -155,5 +153,4 @@ pub fn on_real(change: &StoredChange) -> Result<Vec<(DdlStatement, u64)>, Failur
 }
 
 #[cfg(test)]
-#[path = "online_tests.rs"]
 mod tests;

@@ -11,13 +11,9 @@ use super::{
 };
 use crate::{
     failure::{Failure, Next},
-    unit::{
-        rules::Rules,
-        sync::{
-            tables::catalog::Catalog,
-            transaction::assembler::{Statement, short},
-        },
-    },
+    rules::Rules,
+    transaction::assembler::{Statement, short},
+    unit::sync::tables::catalog::Catalog,
 };
 
 /// Who else has rows in a table of the target, or may have.

@@ -20,7 +20,7 @@ use super::{
     session::is_any,
     steps::table_of,
 };
-use crate::unit::sync::transaction::assembler::Statement;
+use crate::transaction::assembler::Statement;
 
 #[derive(Debug, PartialEq, Eq)]
 enum Method {

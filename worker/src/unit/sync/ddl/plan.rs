@@ -6,10 +6,8 @@ use tracing::{info, warn};
 
 use crate::{
     failure::Failure,
-    unit::sync::{
-        tables::stored::PendingDdl,
-        transaction::assembler::{Statement, short},
-    },
+    transaction::assembler::{Statement, short},
+    unit::sync::tables::stored::PendingDdl,
 };
 
 /// The statements to be executed, and what is left of the source's definitions.

@@ -22,14 +22,12 @@ use super::{
 };
 use crate::{
     failure::Failure,
+    transaction::assembler::{Statement, Transaction, short},
     unit::{
         load::translate,
-        sync::{
-            tables::{
-                catalog::Catalog,
-                stored::{PendingDdl, StoredTable},
-            },
-            transaction::assembler::{Statement, Transaction, short},
+        sync::tables::{
+            catalog::Catalog,
+            stored::{PendingDdl, StoredTable},
         },
     },
 };

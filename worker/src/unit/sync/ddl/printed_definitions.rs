@@ -15,7 +15,7 @@ use super::{
     facts::{Facts, Stop},
     plan::{Mismatch, refused_as},
 };
-use crate::unit::sync::transaction::{assembler::Statement, statement::Printed};
+use crate::transaction::{assembler::Statement, statement::Printed};
 
 /// Restores what the server has lost in printing, or refuses the statement if the table could store other values.
 pub fn complete(facts: &Facts<'_>, statement: &mut Statement, end: &BinlogPosition) -> Result<(), Stop> {

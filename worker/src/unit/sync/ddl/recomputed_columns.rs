@@ -16,7 +16,7 @@ use super::{
     time_zone,
     zone_dependence::depends_on_zone,
 };
-use crate::unit::sync::transaction::assembler::Statement;
+use crate::transaction::assembler::Statement;
 
 /// Makes the target compute the columns again only if the source has. Returns a mismatch if that is unknown and affects
 /// a row. The step must already have its session for the target.

@@ -8,7 +8,7 @@ use dm_schema::{
 };
 
 use super::facts::{Facts, Stop};
-use crate::unit::sync::transaction::assembler::Statement;
+use crate::transaction::assembler::Statement;
 
 /// Writes out foreign keys, so that every server makes the same of them.
 pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {

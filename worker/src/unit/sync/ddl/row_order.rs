@@ -17,7 +17,7 @@ use super::{
     source_engine::is_non_transactional,
     steps::table_of,
 };
-use crate::unit::sync::transaction::assembler::Statement;
+use crate::transaction::assembler::Statement;
 
 /// Refuses an ALTER TABLE that numbers existing rows or deletes duplicates, if the order is not certain and matters.
 pub fn check(

@@ -13,7 +13,7 @@ use dm_schema::{
     quote_string,
 };
 
-use crate::unit::sync::transaction::assembler::Statement;
+use crate::transaction::assembler::Statement;
 
 /// What a table gets whose statement names no engine, or one that the source did not know either.
 pub const INNODB: &str = "SET default_storage_engine = InnoDB";

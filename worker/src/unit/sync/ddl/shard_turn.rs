@@ -20,11 +20,11 @@ use super::{
 };
 use crate::{
     failure::{Failure, Next},
+    transaction::assembler::{Statement, Transaction},
     unit::sync::{
         applier::Applier,
         operators::pending::find,
         tables::names::{lower, table_number},
-        transaction::assembler::{Statement, Transaction},
     },
 };
 

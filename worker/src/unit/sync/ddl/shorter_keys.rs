@@ -7,7 +7,7 @@ use dm_schema::{
 };
 
 use super::facts::{Facts, Stop};
-use crate::unit::sync::transaction::assembler::Statement;
+use crate::transaction::assembler::Statement;
 
 /// Writes out the keys that a statement makes shorter, where the target does not do that by itself.
 pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {

@@ -13,7 +13,7 @@ use super::{
     session::is_any,
     steps::table_of,
 };
-use crate::unit::sync::transaction::assembler::Statement;
+use crate::transaction::assembler::Statement;
 
 /// The target's table before and after a step.
 struct Alteration<'a> {

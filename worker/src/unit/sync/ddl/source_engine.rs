@@ -7,7 +7,7 @@ use dm_schema::{
 };
 
 use super::facts::{Facts, Stop};
-use crate::unit::sync::{tables::stored::StoredTable, transaction::assembler::Statement};
+use crate::{transaction::assembler::Statement, unit::sync::tables::stored::StoredTable};
 
 /// Whether the subject of a CREATE TABLE or ALTER TABLE has such an engine on the source. `default_storage_engine` is not
 /// logged, so the present table decides where no statement has named one.

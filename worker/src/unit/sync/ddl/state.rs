@@ -6,7 +6,7 @@ use dm_schema::Dialect;
 use dm_target::{DdlRecord, TxnId};
 
 use super::{facts::Side, zone_rules::ZoneRules};
-use crate::unit::sync::transaction::statement_changes::WithoutSideEffects;
+use crate::transaction::statement_changes::WithoutSideEffects;
 
 /// See the head of the file.
 pub struct DdlState {

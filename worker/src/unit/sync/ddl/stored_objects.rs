@@ -6,10 +6,7 @@ use dm_schema::{
 use tracing::warn;
 
 use super::facts::{Facts, Stop};
-use crate::unit::{
-    rules::Online,
-    sync::{applier::Applier, transaction::assembler::Statement},
-};
+use crate::{rules::Online, transaction::assembler::Statement, unit::sync::applier::Applier};
 
 impl Applier<'_> {
     /// Logs and counts the statements on stored objects of migrated databases. The text is not logged, because the body

@@ -14,7 +14,7 @@ use super::{
     session::{COLLATION_CONNECTION, LC_TIME_NAMES, is_any, set_text, take_setting, unknown_modes},
     time_zone,
 };
-use crate::unit::sync::transaction::assembler::Statement;
+use crate::transaction::assembler::Statement;
 
 const LOCALE_FUNCTIONS: &[&str] = &["DATE_FORMAT", "DAYNAME", "MONTHNAME"];
 

@@ -3,7 +3,7 @@
 use dm_schema::{ddl::DdlKind, open_timestamps};
 
 use super::facts::{Facts, Stop};
-use crate::unit::sync::{tables::stored::StoredTable, transaction::assembler::Statement};
+use crate::{transaction::assembler::Statement, unit::sync::tables::stored::StoredTable};
 
 /// Writes out what the columns have by default.
 pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {

@@ -6,10 +6,7 @@ use dm_schema::{SqlMode, TableName, lex::tokenize};
 use dm_target::DdlStep;
 
 use super::facts::{Facts, Stop};
-use crate::{
-    failure::Failure,
-    unit::{load::dialect::log_omission, sync::transaction::assembler::short},
-};
+use crate::{failure::Failure, transaction::assembler::short, unit::load::dialect::log_omission};
 
 /// Completes the translation of the statements of one event.
 pub fn adapt(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Vec<DdlStep>, Stop> {

@@ -4,10 +4,7 @@ use dm_schema::{
     ddl::{DdlStatement, UnknownDecision},
 };
 
-use crate::{
-    failure::Failure,
-    unit::sync::{tables::catalog::Catalog, transaction::assembler::Statement},
-};
+use crate::{failure::Failure, transaction::assembler::Statement, unit::sync::tables::catalog::Catalog};
 
 /// Why a statement without a name can't be passed on; None where it can.
 pub fn unrecognized(

@@ -8,7 +8,7 @@ use dm_schema::{
 };
 
 use super::facts::{Facts, Stop};
-use crate::unit::sync::{tables::stored::StoredTable, transaction::assembler::Statement};
+use crate::{transaction::assembler::Statement, unit::sync::tables::stored::StoredTable};
 
 const NARROW: &str = "utf8mb3";
 const WIDE: &str = "utf8mb4";

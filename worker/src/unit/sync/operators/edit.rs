@@ -14,10 +14,11 @@ use dm_target::{Attachment, CheckpointUpdate, Resume};
 
 use crate::{
     context::SubtaskContext,
-    downstream::TargetDefinitions,
     failure::Failure,
+    rules::Rules,
+    source::Definitions,
+    target::TargetDefinitions,
     unit::{
-        rules::Rules,
         sync::{
             start::unfinished_ddl::settle_definitions,
             tables::{
@@ -28,7 +29,6 @@ use crate::{
         },
         target_failure,
     },
-    upstream::Definitions,
 };
 
 /// Does it on a fresh attachment of a subtask that does not run; gives the text that is stored then.

@@ -13,13 +13,13 @@ use tracing::warn;
 use super::pending::ordinal;
 use crate::{
     failure::Failure,
+    transaction::{
+        assembler::{Statement, Transaction, short},
+        statement::SessionVariables,
+    },
     unit::sync::{
         applier::Applier,
         ddl::{Plan, left_behind, no_effects, plan, with_target_sessions, written_out},
-        transaction::{
-            assembler::{Statement, Transaction, short},
-            statement::SessionVariables,
-        },
     },
 };
 

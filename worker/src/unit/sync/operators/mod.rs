@@ -1,5 +1,5 @@
 //! What a person says of single events.
 pub(super) mod edit;
 pub(super) mod execute;
-pub(super) mod pending;
+pub mod pending;
 pub(super) mod stop;

@@ -8,18 +8,14 @@ use super::{
     changes::{Changes, failed},
 };
 use crate::{
-    downstream::TargetDefinitions,
     failure::Failure,
-    unit::sync::{
-        applier::Applier,
-        ddl::overtakes,
-        tables::table::Table,
-        transaction::{
-            assembler::Transaction,
-            spool::{Held, HeldRows},
-        },
+    source::damaged,
+    target::TargetDefinitions,
+    transaction::{
+        assembler::Transaction,
+        spool::{Held, HeldRows},
     },
-    upstream::damaged,
+    unit::sync::{applier::Applier, ddl::overtakes, tables::table::Table},
 };
 
 impl Applier<'_> {

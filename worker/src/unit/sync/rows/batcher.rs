@@ -6,10 +6,8 @@ use dm_target::{Batch, Distance, PartMark, Resume, TxnId};
 
 use super::{changes::Changes, merge::Merger};
 use crate::{
-    context::SubtaskContext,
-    failure::Failure,
-    status::SyncStats,
-    unit::{origins::Marker, sync::target::Target},
+    context::SubtaskContext, failure::Failure, guards::loops::Marker, status::SyncStats,
+    unit::sync::target::Target,
 };
 
 /// Least row bound of a batch while behind, whatever the task file says. The fence, the commit and the wake-ups of both sides

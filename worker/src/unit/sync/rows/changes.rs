@@ -9,12 +9,10 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::replay::Replay;
 use crate::{
     failure::Failure,
-    unit::origins::Origin,
-    unit::sync::{
-        tables::{table::Table, unwritable_value},
-        transaction::spool::Passed,
-    },
-    upstream::damaged,
+    guards::loops::Origin,
+    source::damaged,
+    transaction::spool::Passed,
+    unit::sync::tables::{table::Table, unwritable_value},
 };
 
 /// One row change.

@@ -16,14 +16,14 @@ use super::replay::Replay;
 use crate::{
     context::SubtaskContext,
     failure::Failure,
+    rules::{Online, Rules},
+    source::ServerLocation,
+    transaction::assembler::{Statement, Transaction, short},
     unit::{
         added::{Addition, Changed, changed_by},
-        anew::load_anew,
         applied_before::{Loaded, LoadedTable},
-        rules::{Online, Rules},
-        sync::transaction::assembler::{Statement, Transaction, short},
+        reload_advice::load_anew,
     },
-    upstream::ServerLocation,
 };
 
 /// What a transaction is to a table.

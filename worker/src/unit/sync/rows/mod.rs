@@ -2,7 +2,6 @@
 pub(super) mod apply;
 pub(super) mod batcher;
 pub(super) mod changes;
-pub(super) mod filter;
 pub(super) mod load_snapshots;
 pub(super) mod merge;
 #[cfg(test)]

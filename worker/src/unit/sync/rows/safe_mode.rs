@@ -10,11 +10,9 @@ use super::{load_snapshots::LoadedTables, replay::Replay};
 use crate::{
     context::SubtaskContext,
     failure::Failure,
-    unit::{
-        applied_before::{AppliedBefore, Window},
-        rules::Rules,
-        sync::transaction::assembler::{Statement, Transaction},
-    },
+    rules::Rules,
+    transaction::assembler::{Statement, Transaction},
+    unit::applied_before::{AppliedBefore, Window},
 };
 
 /// Decides for each transaction.

@@ -7,11 +7,9 @@ use super::changes::NO_FOREIGN_KEY_CHECKS;
 use crate::{
     failure::Failure,
     guards::{Hazard, cascades::ParentChange, is_ignored, visibility, within},
-    unit::sync::{
-        applier::Applier,
-        transaction::{assembler::Transaction, spool::Held},
-    },
-    upstream::{self, damaged},
+    source::{self, damaged},
+    transaction::{assembler::Transaction, spool::Held},
+    unit::sync::applier::Applier,
 };
 
 const HIDDEN_SIDE_EFFECTS: &str = "hidden_side_effects";
@@ -60,8 +58,7 @@ impl Applier<'_> {
             return Ok(None);
         }
         let reading = async {
-            visibility::read_grants(&mut upstream::connect(&self.context.source).await?, Scope::Upstream)
-                .await
+            visibility::read_grants(&mut source::connect(&self.context.source).await?, Scope::Upstream).await
         };
         let grants = within(Scope::Upstream, "fail to read the grants", reading).await?;
         let hidden = changes.hidden_from(&grants);

@@ -15,6 +15,7 @@ use super::Start;
 use crate::{
     context::SubtaskContext,
     failure::Failure,
+    source::{Definitions, ServerLocation, SourceProof, effective_start, find_start_time, gtids_at},
     unit::{
         applied_before::{AppliedBefore, Window},
         start_point,
@@ -25,7 +26,6 @@ use crate::{
         },
         target_failure,
     },
-    upstream::{Definitions, ServerLocation, SourceProof, effective_start, find_start_time, gtids_at},
 };
 
 /// Begins where a person says, or DM's checkpoint, or the task file, or else, as in DM, at the present end of the source's binlog; in this order.

@@ -13,7 +13,7 @@ use super::{
     rows::safe_mode::SafeMode,
     tables::{at_target::AtTarget, registry::Tables},
 };
-use crate::upstream::SourceProof;
+use crate::source::SourceProof;
 
 /// Everything the pipeline starts from.
 pub struct Start {

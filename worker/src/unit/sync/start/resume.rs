@@ -14,6 +14,7 @@ use super::{
 use crate::{
     context::SubtaskContext,
     failure::Failure,
+    source::SourceProof,
     unit::{
         added::store_rules,
         applied_before::AppliedBefore,
@@ -25,7 +26,6 @@ use crate::{
         },
         target_failure,
     },
-    upstream::SourceProof,
 };
 
 /// Reads the target's rows and asks the source.

@@ -7,7 +7,7 @@ use tracing::warn;
 use crate::{
     context::SubtaskContext,
     failure::Failure,
-    upstream::{SourceGtids, SourceProof},
+    source::{SourceGtids, SourceProof},
 };
 
 /// Fails unless the source has all that is applied, under the same names. Gives its GTIDs, where these are the names.

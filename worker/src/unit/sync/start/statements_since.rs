@@ -7,11 +7,11 @@ use dm_target::{ExecutedSet, ResumePoint, TxnId};
 
 use crate::{
     failure::Failure,
-    unit::sync::transaction::{
+    source::{SourceIdentity, connect_binlog, damaged, next_event},
+    transaction::{
         statement::{Author, statement},
         text,
     },
-    upstream::{SourceIdentity, connect_binlog, damaged, next_event},
 };
 
 /// Gives each statement that is not in the set, up to this place or where the binlog ends; with its time, if its event does not say that

@@ -10,7 +10,7 @@ use super::{
     listed::Listed,
     stored::{PendingDdl, StoredChange, StoredMerge, StoredTable, StoredTables},
 };
-use crate::{failure::Failure, unit::rules::Rules};
+use crate::{failure::Failure, rules::Rules};
 
 /// Definitions of the source's tables, and where their rows go.
 pub struct Catalog {

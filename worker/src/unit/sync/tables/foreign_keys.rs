@@ -7,14 +7,14 @@ use dm_schema::{TableModel, TableName};
 use super::names::lower;
 use crate::{
     context::SubtaskContext,
-    downstream::TargetDefinitions,
     failure::Failure,
     guards::{
         cascades::{self, LostCascade, RiskyChanges},
         within,
     },
-    unit::rules::Rules,
-    upstream,
+    rules::Rules,
+    source,
+    target::TargetDefinitions,
 };
 
 /// Every foreign key of the target, as far as the order of changes depends on it.
@@ -139,7 +139,7 @@ async fn find_risky_changes(
     if suspects.is_empty() {
         return Ok(RiskyChanges::default());
     }
-    let source_keys = cascades::source_keys(&mut upstream::connect(&context.source).await?).await?;
+    let source_keys = cascades::source_keys(&mut source::connect(&context.source).await?).await?;
     let children: HashSet<TableName> = suspects.iter().map(|(child, _)| lower(child)).collect();
     let mut lost = cascades::lost_to_filters(&source_keys, subtask, rules);
     lost.retain(

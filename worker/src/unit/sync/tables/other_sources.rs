@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize, de::IgnoredAny};
 use super::stored::PendingDdl;
 use crate::{
     context::SubtaskContext,
-    downstream,
     failure::{Failure, Next, from_mysql},
+    target,
     unit::{
         packed::{pack, unpack},
         stored_format::check_stored_format,
@@ -99,7 +99,7 @@ impl OtherSources {
 
     pub async fn now(&mut self) -> Result<OtherSourcesNow, Failure> {
         let reading = async {
-            let mut conn = downstream::connect(&self.subtask).await?;
+            let mut conn = target::connect(&self.subtask).await?;
             let found = self.read(&mut conn).await;
             // It was only read from.
             drop(conn.disconnect().await);

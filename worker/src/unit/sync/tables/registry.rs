@@ -24,8 +24,8 @@ use crate::{
     failure::Failure,
     guards::cascades::RiskyChanges,
     privileges::Grants,
-    unit::{rules::Rules, sync::rows::filter::RowFilter},
-    upstream::{Definitions, damaged},
+    rules::{Rules, row_filter::RowFilter},
+    source::{Definitions, damaged},
 };
 
 /// All tables of one subtask.

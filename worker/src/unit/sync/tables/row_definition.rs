@@ -4,7 +4,7 @@ use dm_proto::error::Code;
 use dm_schema::{Column, TableModel, TableName, TypeKind, charset::default_collation, create_from_events};
 
 use super::{catalog::Catalog, compatibility::without_history, servers::Servers, stored::StoredTable};
-use crate::{failure::Failure, unit::sync::transaction::text::charset_of};
+use crate::{failure::Failure, transaction::text::charset_of};
 
 /// Looks for the definition by which rows of one table are read.
 pub struct RowDefinitions<'a> {

@@ -3,7 +3,7 @@ use dm_binlog::TableMap;
 use dm_schema::TableName;
 
 use super::{names::lower, stored::PendingDdl};
-use crate::{failure::Failure, unit::rules::Rules};
+use crate::{failure::Failure, rules::Rules};
 
 #[derive(Debug)]
 pub struct RunningDdl {

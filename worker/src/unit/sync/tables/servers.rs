@@ -2,9 +2,7 @@
 use dm_schema::{TableModel, TableName};
 
 use super::{other_sources::OtherSources, stored::StoredTable};
-use crate::{
-    context::SubtaskContext, downstream::TargetDefinitions, failure::Failure, upstream::Definitions,
-};
+use crate::{context::SubtaskContext, failure::Failure, source::Definitions, target::TargetDefinitions};
 
 /// Connections over which definitions are read.
 pub struct Servers {

@@ -4,7 +4,7 @@ use std::sync::{Arc, atomic::AtomicBool};
 use dm_binlog::ColumnHint;
 use dm_schema::{RowChange, RowWriter, TableName};
 
-use crate::unit::sync::rows::filter::RowFilter;
+use crate::rules::row_filter::RowFilter;
 
 /// A table that is replicated.
 #[derive(Clone)]

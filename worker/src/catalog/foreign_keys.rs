@@ -1,0 +1,193 @@
+//! The foreign keys of a server.
+use std::collections::{BTreeMap, HashSet};
+
+use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, lex::tokenize, shown};
+use mysql_async::Conn;
+
+use super::questions::Ask;
+
+/// The query whose rows [`foreign_key`] converts. On MariaDB it omits tables on which the account has only SELECT.
+pub const FOREIGN_KEYS: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
+     NOT (DELETE_RULE IN ('RESTRICT', 'NO ACTION') AND UPDATE_RULE IN ('RESTRICT', 'NO ACTION')) \
+     FROM information_schema.REFERENTIAL_CONSTRAINTS";
+
+const RULES: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
+     UPDATE_RULE, DELETE_RULE FROM information_schema.REFERENTIAL_CONSTRAINTS";
+
+/// Child and parent tables. SELECT is enough to see these rows, but they lack the referential actions.
+const REFERENCES: &str = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME \
+     FROM information_schema.KEY_COLUMN_USAGE WHERE REFERENCED_TABLE_NAME IS NOT NULL";
+
+/// Returns the child table, the parent table, and whether a referential action changes the child's rows.
+pub fn foreign_key(
+    (cs, ct, ps, pt, rule): (String, String, String, String, bool),
+) -> (TableName, TableName, bool) {
+    (TableName::new(cs, ct), TableName::new(ps, pt), rule)
+}
+
+/// What a foreign key does to child rows when the parent row changes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ReferentialAction {
+    /// RESTRICT or NO ACTION.
+    Restrict,
+    Cascade,
+    SetNull,
+    /// The definition cannot be read. This counts as a cascade, because a missed cascade leaves wrong rows.
+    Unknown,
+}
+
+impl ReferentialAction {
+    /// InnoDB treats SET DEFAULT as RESTRICT.
+    fn of(rule: &str) -> Self {
+        match rule {
+            "CASCADE" => Self::Cascade,
+            "SET NULL" => Self::SetNull,
+            _ => Self::Restrict,
+        }
+    }
+
+    /// Reads the action that follows `ON DELETE` or `ON UPDATE` in a key's definition.
+    fn in_definition(text: &str, change: &str) -> Self {
+        let Ok(tokens) = tokenize(text, SqlMode::default()) else { return Self::Unknown };
+        let clause = tokens.windows(2).position(|pair| pair[0].is_word("ON") && pair[1].is_word(change));
+        match clause.map(|at| &tokens[at + 2..]) {
+            Some([action, ..]) if action.is_word("CASCADE") => Self::Cascade,
+            Some([set, null, ..]) if set.is_word("SET") && null.is_word("NULL") => Self::SetNull,
+            _ => Self::Restrict,
+        }
+    }
+}
+
+/// A foreign key with its referential actions.
+#[derive(Debug, Clone)]
+pub struct ForeignKeyRules {
+    pub child: TableName,
+    pub parent: TableName,
+    pub on_update: ReferentialAction,
+    pub on_delete: ReferentialAction,
+}
+
+impl ForeignKeyRules {
+    /// Whether an action changes the child's rows.
+    pub fn cascades(&self) -> bool {
+        self.on_update != ReferentialAction::Restrict || self.on_delete != ReferentialAction::Restrict
+    }
+}
+
+/// Returns the foreign keys of every table that the account can read.
+pub async fn foreign_keys(conn: &mut Conn) -> mysql_async::Result<Vec<(TableName, TableName, bool)>> {
+    let keys = key_rules(conn).await?;
+    Ok(keys.iter().map(|key| (key.child.clone(), key.parent.clone(), key.cascades())).collect())
+}
+
+/// Returns the keys in `REFERENTIAL_CONSTRAINTS`. The list is complete for an account that may write to the tables.
+pub async fn listed_key_rules(conn: &mut impl Ask) -> mysql_async::Result<Vec<ForeignKeyRules>> {
+    let rows: Vec<(String, String, String, String, String, String)> = conn.rows(RULES.to_owned()).await?;
+    let keys = rows.into_iter().map(|(schema, table, parent_schema, parent_table, on_update, on_delete)| {
+        ForeignKeyRules {
+            child: TableName::new(schema, table),
+            parent: TableName::new(parent_schema, parent_table),
+            on_update: ReferentialAction::of(&on_update),
+            on_delete: ReferentialAction::of(&on_delete),
+        }
+    });
+    Ok(keys.collect())
+}
+
+/// Returns the foreign keys of every table that the account can read, with their actions.
+pub async fn key_rules(conn: &mut Conn) -> mysql_async::Result<Vec<ForeignKeyRules>> {
+    let references: Vec<(String, String, String, String)> = conn.rows(REFERENCES.to_owned()).await?;
+    // MariaDB and MySQL 5.7 open every table for each of the two lists.
+    if references.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut keys = listed_key_rules(conn).await?;
+    let listed: HashSet<TableName> = keys.iter().map(|key| key.child.clone()).collect();
+    let mut unlisted: BTreeMap<TableName, Vec<TableName>> = BTreeMap::new();
+    for (schema, table, parent_schema, parent_table) in references {
+        let child = TableName::new(schema, table);
+        if !listed.contains(&child) {
+            unlisted.entry(child).or_default().push(TableName::new(parent_schema, parent_table));
+        }
+    }
+    let definitions = read_definitions(conn, &unlisted.keys().collect::<Vec<_>>()).await?;
+    for ((child, parents), definition) in unlisted.into_iter().zip(definitions) {
+        let key = |parent, on_update, on_delete| ForeignKeyRules {
+            child: child.clone(),
+            parent,
+            on_update,
+            on_delete,
+        };
+        match definition {
+            Some(table) => keys.extend(table.foreign_keys.iter().map(|own| {
+                let parent =
+                    TableName::new(own.parent_schema.as_ref().unwrap_or(&child.schema), &own.parent_table);
+                let action = |change| ReferentialAction::in_definition(&own.rest.0, change);
+                key(parent, action("UPDATE"), action("DELETE"))
+            })),
+            None => keys.extend(
+                parents
+                    .into_iter()
+                    .map(|parent| key(parent, ReferentialAction::Unknown, ReferentialAction::Unknown)),
+            ),
+        }
+    }
+    Ok(keys)
+}
+
+/// Returns `None` for a table that was dropped, that the account may read only in part, or whose text does not parse.
+async fn read_definitions(
+    conn: &mut Conn,
+    names: &[&TableName],
+) -> mysql_async::Result<Vec<Option<TableModel>>> {
+    const TABLE_ACCESS_DENIED: u16 = 1142;
+    const NO_SUCH_TABLE: u16 = 1146;
+    const STATEMENTS_PER_REQUEST: usize = 200;
+    let mut models = Vec::with_capacity(names.len());
+    while let Some(batch) = names[models.len()..].chunks(STATEMENTS_PER_REQUEST).next() {
+        let statements: Vec<String> =
+            batch.iter().map(|name| format!("SHOW CREATE TABLE {}", name.quoted())).collect();
+        for (name, reply) in batch.iter().zip(dm_dial::until_refused(conn, &statements).await?) {
+            let rows = match reply {
+                Err(e) if matches!(e.code, TABLE_ACCESS_DENIED | NO_SUCH_TABLE) => Vec::new(),
+                reply => reply?,
+            };
+            let create = rows.first().and_then(|row| row.get_opt::<Vec<u8>, _>(1)?.ok());
+            models.push(create.and_then(|create| {
+                let create = shown(&create);
+                TableModel::parse_create(&create, SqlMode::default(), &name.schema, &TableDefaults::default())
+                    .ok()
+            }));
+        }
+    }
+    Ok(models)
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_tests::{Database, DatabaseOptions, Server};
+
+    use super::*;
+    use crate::catalog::{open, source_of};
+
+    #[tokio::test]
+    async fn an_account_with_only_select_sees_every_foreign_key() -> anyhow::Result<()> {
+        for server in [Server::MariaDb, Server::MySql57, Server::MySql80] {
+            let source = Database::start(server, DatabaseOptions::default()).await?;
+            source
+                .run(&[
+                    "CREATE DATABASE d",
+                    "CREATE TABLE d.p (id INT PRIMARY KEY)",
+                    "CREATE TABLE d.q (id INT PRIMARY KEY)",
+                    "CREATE TABLE d.c (p INT, q INT, FOREIGN KEY (p) REFERENCES d.p (id) ON DELETE SET NULL, \
+                     FOREIGN KEY (q) REFERENCES d.q (id))",
+                ])
+                .await?;
+            let mut keys = foreign_keys(&mut open(&source_of(&source).from).await?).await?;
+            keys.sort();
+            let table = |name| TableName::new("d", name);
+            assert_eq!(keys, [(table("c"), table("p"), true), (table("c"), table("q"), false)], "{server}");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,37 @@
+//! Repeats the pre-checks that need both servers of a task.
+use dm_proto::{
+    config::{SourceConfig, SubtaskConfig, TaskMode},
+    pb::{Finding, Severity},
+};
+
+use super::findings::Findings;
+use crate::{
+    check::{Items, hazards, other_objects},
+    failure::Failure,
+    source, target,
+};
+
+pub async fn examine(
+    config: &SourceConfig,
+    subtask: &SubtaskConfig,
+    found: &mut Findings,
+) -> Result<(), Failure> {
+    if matches!(subtask.task_mode, TaskMode::Dump | TaskMode::Load) {
+        return Ok(());
+    }
+    let (mut source, mut target) = tokio::try_join!(source::connect(config), target::connect(subtask))?;
+    let mut items = Items::default();
+    hazards::check(subtask, true, &mut source, Some(&mut target), &mut items).await;
+    found.add_items(items, Some(subtask));
+    for finding in &mut found.list {
+        let Finding { task, source, kind, .. } = finding;
+        task.clone_from(&subtask.task);
+        source.clone_from(&subtask.source_id);
+        if kind.replace('-', "_") == other_objects::ITEM {
+            finding.set_severity(Severity::Notice);
+        }
+    }
+    // Both connections were only read from, so a failure to close them changes nothing.
+    drop(tokio::join!(source.disconnect(), target.disconnect()));
+    Ok(())
+}

@@ -1,0 +1,1 @@
+//! The location and format of a dump directory.

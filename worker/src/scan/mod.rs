@@ -1,0 +1,1 @@
+//! Reads the rows of tables from a consistent snapshot.

@@ -1,0 +1,195 @@
+//! Where events come from: the source, or the relay log that this worker keeps of it.
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+use dm_binlog::{BinlogPosition, Decoder, Event, EventHeader, type_code};
+use dm_proto::error::{Code, Scope};
+use dm_relay::RelayError;
+use dm_replication::{BinlogClient, ReplicationError, StartAt};
+use tracing::{info, warn};
+
+use crate::{
+    context::SubtaskContext,
+    failure::{Failure, Next},
+    source::{next_event, open_binlog},
+    status::RelayStatus,
+};
+
+/// How often a reader of the source looks whether the relay log has come up to it.
+const LOOK: Duration = Duration::from_secs(1);
+
+enum From {
+    Source(BinlogClient),
+    Relay(Box<dm_relay::Reader>),
+}
+
+/// A stream of events that can change over from the source to its relay log, between any two events.
+pub struct Feed {
+    from: From,
+    change: Option<Change>,
+}
+
+/// What it takes to change over.
+struct Change {
+    relay: Arc<RelayStatus>,
+    /// Identity of the source's server.
+    server: String,
+    file: String,
+    /// The last event that the source has in its binlog, and where it ends.
+    last: Option<(u64, Bytes)>,
+    looked: Instant,
+}
+
+impl Feed {
+    /// The source and nothing else.
+    pub fn of(client: BinlogClient) -> Self {
+        Self { from: From::Source(client), change: None }
+    }
+
+    /// The relay log, if it has everything from there on and grows; else the source, at once.
+    pub async fn open(context: &SubtaskContext, at: StartAt) -> Result<Self, ReplicationError> {
+        let relay = context.process.statuses.relay(&context.source_id);
+        let server = context.identity.text();
+        if let Some(log) = relay.as_ref().and_then(|relay| relay.log()) {
+            match log.read(&server, &at).await {
+                Ok(Some(reader)) => {
+                    info!(?at, "the stream comes from the relay log");
+                    return Ok(Self { from: From::Relay(Box::new(reader)), change: None });
+                }
+                Ok(None) => {}
+                Err(error) => {
+                    warn!(%error, "the relay log can't be read");
+                }
+            }
+        }
+        let client = open_binlog(&context.source, &context.identity, at).await?;
+        let change = relay.map(|relay| Change {
+            relay,
+            server,
+            file: String::new(),
+            last: None,
+            looked: Instant::now(),
+        });
+        Ok(Self { from: From::Source(client), change })
+    }
+
+    /// The next event. Not to be called again once a call was cancelled.
+    pub async fn next(&mut self) -> Result<Bytes, Failure> {
+        if let Some(change) = &mut self.change
+            && change.looked.elapsed() >= LOOK
+            && let Some(reader) = change.look().await
+        {
+            info!(file = %change.file, "the stream goes on from the relay log");
+            self.change = None;
+            let former = std::mem::replace(&mut self.from, From::Relay(Box::new(reader)));
+            former.close().await;
+        }
+        match &mut self.from {
+            From::Relay(reader) => reader.next().await.map_err(relay_failure),
+            From::Source(client) => {
+                let event = next_event(client).await?;
+                if let Some(change) = &mut self.change {
+                    change.follow(&event);
+                }
+                Ok(event)
+            }
+        }
+    }
+
+    /// It comes from the relay log.
+    pub fn is_relayed(&self) -> bool {
+        matches!(self.from, From::Relay(_))
+    }
+
+    /// Ends the connection.
+    pub async fn close(self) {
+        self.from.close().await;
+    }
+}
+
+impl From {
+    async fn close(self) {
+        if let Self::Source(client) = self {
+            client.close().await;
+        }
+    }
+}
+
+impl Change {
+    /// Remembers the last event that a binlog file holds.
+    fn follow(&mut self, event: &Bytes) {
+        let Ok(header) = EventHeader::parse(event) else { return };
+        let kind = header.type_code;
+        if matches!(kind, type_code::HEARTBEAT | type_code::HEARTBEAT_V2) {
+            return;
+        }
+        match header.next_position() {
+            Some(end) => self.last = Some((u64::from(end), event.clone())),
+            None if kind == type_code::ROTATE => {
+                // The next file, or the one that the stream begins in.
+                let mut decoder =
+                    Decoder::new(self.relay.log().map_or(dm_binlog::Flavor::MySql, |l| l.flavor()));
+                if let Ok((_, Event::Rotate(rotate))) = decoder.decode(event) {
+                    self.file = String::from_utf8_lossy(rotate.file).into_owned();
+                    self.last = None;
+                }
+            }
+            // Inside a transaction of a source that tells no places there.
+            None if !header.is_artificial() && kind != type_code::FORMAT_DESCRIPTION => self.last = None,
+            None => {}
+        }
+    }
+
+    /// The relay log, behind the very event that was read last.
+    async fn look(&mut self) -> Option<dm_relay::Reader> {
+        let (end, event) = self.last.clone()?;
+        self.looked = Instant::now();
+        let found =
+            self.relay.log()?.take_over(&self.server, &BinlogPosition::new(&self.file, end), event).await;
+        found.unwrap_or_else(|error| {
+            warn!(%error, "the relay log can't be read");
+            None
+        })
+    }
+}
+
+/// The next attempt proves the source anew, and reads there if need be.
+fn relay_failure(error: RelayError) -> Failure {
+    Failure::new(Code::RelayWrite, "read the relay log")
+        .scope(Scope::Internal)
+        .cause(error)
+        .next(Next::Unreachable)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nothing_changes_over_inside_a_transaction_without_places() {
+        let mut change = Change {
+            relay: Arc::new(RelayStatus::new(Default::default())),
+            server: String::new(),
+            file: String::new(),
+            last: None,
+            looked: Instant::now(),
+        };
+        let mut end_after = |type_code, log_pos: u32, flags: u16| {
+            let mut event = vec![0; 19];
+            event[4] = type_code;
+            event[13..17].copy_from_slice(&log_pos.to_le_bytes());
+            event[17..].copy_from_slice(&flags.to_le_bytes());
+            change.follow(&event.into());
+            change.last.as_ref().map(|(end, _)| *end)
+        };
+        assert_eq!(end_after(type_code::MARIA_GTID, 400, 0), Some(400));
+        assert_eq!(end_after(type_code::MARIA_GTID_LIST, 400, 0x20), Some(400), "it is not in the file");
+        assert_eq!(end_after(type_code::TABLE_MAP, 0, 0), None);
+        assert_eq!(end_after(type_code::WRITE_ROWS_V1, 0, 0), None);
+        assert_eq!(end_after(type_code::XID, 700, 0), Some(700));
+        assert_eq!(end_after(type_code::HEARTBEAT_V2, 0, 0), Some(700));
+    }
+}

@@ -1,0 +1,1 @@
+//! Table definitions as the units use them.

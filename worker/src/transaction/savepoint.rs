@@ -1,0 +1,175 @@
+//! Savepoints of a transaction, named as the servers log them.
+use dm_schema::{
+    SqlMode,
+    collation::Fold,
+    lex::{Cursor, tokenize},
+};
+
+use super::spool::{Spool, SpoolMark};
+use crate::failure::Failure;
+
+/// A savepoint, with the events before it.
+#[derive(Debug)]
+struct Savepoint {
+    name: String,
+    mark: SpoolMark,
+}
+
+enum Verb {
+    Set,
+    RollBackTo,
+    Release,
+}
+
+/// The savepoints of one transaction.
+#[derive(Debug, Default)]
+pub struct Savepoints(Vec<Savepoint>);
+
+impl Savepoints {
+    /// Takes a statement about one, inside a transaction that has these events so far.
+    ///
+    /// Servers cut what was rolled back out of the transaction, but not where a temporary table was made in it: then the
+    /// rows are all there, and `ROLLBACK TO` after them. False for a savepoint that was never set, or that can't be told
+    /// from another.
+    pub fn statement(&mut self, text: &str, mode: SqlMode, events: &mut Spool) -> Result<bool, Failure> {
+        let Some((verb, name)) = read(text, mode) else { return Ok(false) };
+        match verb {
+            Verb::Set => {
+                self.0.retain(|s| lower(&s.name) != lower(&name));
+                self.0.push(Savepoint { name, mark: events.mark() });
+            }
+            Verb::RollBackTo => {
+                let Some(at) = self.meant(&name) else { return Ok(false) };
+                events.go_back(self.0[at].mark)?;
+                self.0.truncate(at + 1);
+            }
+            Verb::Release => {}
+        }
+        Ok(true)
+    }
+
+    /// MariaDB tells 'é' from 'e' in names since 11.5, other servers don't. The source has found the savepoint, so one that
+    /// differs only so is meant where there is no other.
+    fn meant(&self, name: &str) -> Option<usize> {
+        let same = self.0.iter().rposition(|s| lower(&s.name) == lower(name));
+        let alike = self.0.iter().rposition(|s| plain(&s.name) == plain(name));
+        alike.filter(|_| same.is_none() || same == alike)
+    }
+}
+
+fn read(text: &str, mode: SqlMode) -> Option<(Verb, String)> {
+    let tokens = tokenize(text, mode).ok()?;
+    let mut c = Cursor::new(&tokens);
+    let verb = if c.eat_word("SAVEPOINT") {
+        Verb::Set
+    } else if c.eat_words(&["RELEASE", "SAVEPOINT"]) {
+        Verb::Release
+    } else if c.eat_word("ROLLBACK") {
+        c.eat_word("WORK");
+        if !c.eat_word("TO") {
+            return None;
+        }
+        // It may be the name itself.
+        if c.peek_at(1).is_some() {
+            c.eat_word("SAVEPOINT");
+        }
+        Verb::RollBackTo
+    } else {
+        return None;
+    };
+    let name = c.eat_identifier()?.into_owned();
+    c.at_end().then_some((verb, name))
+}
+
+fn lower(name: &str) -> String {
+    name.to_lowercase()
+}
+
+/// Without case and accents.
+fn plain(name: &str) -> Vec<u8> {
+    let mut out = Vec::new();
+    for c in name.chars().flat_map(char::to_lowercase) {
+        let before = out.len();
+        if !c.is_ascii() {
+            Fold::General.of_char(c, &mut out);
+        }
+        if out.len() == before {
+            out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
+        }
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::transaction::{
+        Transaction,
+        spool::{Held, HeldRows, tests::table},
+        spool_space::SpoolSpace,
+    };
+
+    /// Events that are left of a transaction: one after each statement.
+    fn left(mode: u64, statements: &[&str]) -> Option<Vec<u8>> {
+        let none = Arc::default;
+        let room = Arc::new(SpoolSpace::new(std::env::temp_dir(), 1 << 30, 1 << 20, none(), none()));
+        let mut t = Transaction::default();
+        let push = |t: &mut Transaction, n: u8| {
+            let held =
+                Held::Rows(HeldRows { resets_omitted: false, table: table(0), event: Bytes::from(vec![n]) });
+            t.events.push(held, &room).unwrap();
+        };
+        push(&mut t, 0);
+        for (n, sql) in statements.iter().enumerate() {
+            if !t.savepoints.statement(sql, SqlMode::from_bits(mode), &mut t.events).unwrap() {
+                return None;
+            }
+            push(&mut t, n as u8 + 1);
+        }
+        let mut reader = t.events.read().unwrap();
+        let mut out = Vec::new();
+        while let Some(held) = reader.advance().unwrap() {
+            match held {
+                Held::Rows(rows) => out.push(rows.event[0]),
+                Held::Passed(passed) => panic!("{passed:?}"),
+            }
+        }
+        Some(out)
+    }
+
+    #[test]
+    fn what_was_rolled_back_to_a_savepoint_is_gone() {
+        let statements = ["SAVEPOINT `a`", "SAVEPOINT `b`", "RELEASE SAVEPOINT `b`", "ROLLBACK TO `A`"];
+        assert_eq!(left(0, &statements), Some(vec![0, 4]));
+        assert_eq!(left(0, &[&statements[..], &["ROLLBACK TO `b`"]].concat()), None);
+        assert_eq!(left(0, &[&statements[..], &["ROLLBACK TO SAVEPOINT a"]].concat()), Some(vec![0, 5]));
+        // Set again, it is where it was set last.
+        assert_eq!(left(0, &["SAVEPOINT a", "SAVEPOINT A", "ROLLBACK WORK TO a"]), Some(vec![0, 1, 3]));
+    }
+
+    #[test]
+    fn names_are_told_apart_as_a_whole() {
+        assert_eq!(left(0, &["SAVEPOINT `x b`", "SAVEPOINT `y b`", "ROLLBACK TO `x b`"]), Some(vec![0, 3]));
+        assert_eq!(left(0, &["SAVEPOINT `x`", "SAVEPOINT `x `", "ROLLBACK TO `x`"]), Some(vec![0, 3]));
+        assert_eq!(left(0, &["SAVEPOINT `a``b`", "SAVEPOINT `b`", "ROLLBACK TO `A``b`"]), Some(vec![0, 3]));
+        let quoted = ["SAVEPOINT \"q\"\"`z\"", "SAVEPOINT \"z\"", "ROLLBACK TO \"Q\"\"`Z\""];
+        assert_eq!(left(SqlMode::ANSI_QUOTES, &quoted), Some(vec![0, 3]));
+        assert_eq!(left(0, &["SAVEPOINT `savepoint`", "ROLLBACK TO `savepoint`"]), Some(vec![0, 2]));
+        assert_eq!(
+            left(0, &["SAVEPOINT `日本`", "SAVEPOINT `中国`", "ROLLBACK TO `日本`"]),
+            Some(vec![0, 3])
+        );
+    }
+
+    #[test]
+    fn accents_count_at_some_servers() {
+        assert_eq!(left(0, &["SAVEPOINT `é`", "ROLLBACK TO `É`"]), Some(vec![0, 2]));
+        assert_eq!(left(0, &["SAVEPOINT `é`", "ROLLBACK TO `e`"]), Some(vec![0, 2]));
+        assert_eq!(left(0, &["SAVEPOINT `é`", "SAVEPOINT `e`", "ROLLBACK TO `e`"]), Some(vec![0, 1, 3]));
+        assert_eq!(left(0, &["SAVEPOINT `é`", "SAVEPOINT `e`", "ROLLBACK TO `é`"]), None);
+    }
+}

@@ -1,0 +1,133 @@
+//! Changes that were logged as statements of tables that are not migrated. Amazon RDS and tools such as pt-table-checksum write them all day.
+//!
+//! They are passed over, unless a trigger, a view or a function of the source may have changed a migrated table with them.
+use std::collections::{BTreeSet, HashSet};
+
+use dm_proto::error::{Code, Scope};
+use dm_schema::{SqlMode, TableName, ddl::called, is_system_schema, lex::tokenize};
+
+use super::text::short;
+use crate::{
+    failure::Failure,
+    guards::visibility::{self, cannot_see},
+    privileges::Grants,
+    source::Definitions,
+};
+
+/// Names remembered; forgotten whole beyond this.
+const REMEMBERED: usize = 4096;
+
+/// What the statements of one transaction name.
+#[derive(Debug, Default)]
+pub struct StatementChanges {
+    tables: BTreeSet<TableName>,
+    functions: BTreeSet<String>,
+    /// The databases in which those names may be stored functions.
+    function_schemas: BTreeSet<String>,
+    /// The last of them.
+    sql: String,
+}
+
+impl StatementChanges {
+    pub fn is_empty(&self) -> bool {
+        self.tables.is_empty()
+    }
+
+    /// Adds a statement that changes these tables. `schema` is its default database.
+    pub fn add(&mut self, tables: &[TableName], schema: &str, sql: &str, mode: SqlMode) {
+        // Servers allow no triggers on their own tables.
+        if !tables.iter().all(|t| is_system_schema(&t.schema)) {
+            self.tables.extend(tables.iter().cloned());
+            self.functions.extend(called(sql, mode));
+            self.function_schemas.extend(function_schemas(tables, schema, sql, mode));
+            sql.clone_into(&mut self.sql);
+        }
+    }
+
+    /// Returns an error if the account could not see a trigger or a stored function that the statements ran.
+    pub fn hidden_from(&self, grants: &Grants) -> Option<Failure> {
+        let tables: Vec<TableName> =
+            self.tables.iter().filter(|table| !grants.sees_triggers(table)).cloned().collect();
+        let schemas = self.function_schemas.iter().filter(|schema| !grants.sees_routines(schema));
+        let schemas: Vec<TableName> = schemas.map(TableName::schema_only).collect();
+        let hidden = cannot_see(grants, Scope::Upstream, "the triggers", "TRIGGER", &tables)
+            .or_else(|| cannot_see(grants, Scope::Upstream, "the stored functions", "EXECUTE", &schemas))?;
+        let message = format!(
+            "a change was logged as a statement and may have changed migrated tables indirectly: {}, origin SQL: [{}]",
+            hidden.error.message,
+            short(&self.sql)
+        );
+        Some(Failure::new(Code::DmlStatement, message).workaround(format!(
+            "{} Then execute `resume-task`. If no such object writes to a migrated table, you can add `{}` to \
+             `ignore-checking-items` instead.",
+            hidden.error.workaround,
+            visibility::ITEM
+        )))
+    }
+}
+
+/// Returns the databases in which the server resolves the names that a statement follows with a parenthesis.
+fn function_schemas(tables: &[TableName], default: &str, sql: &str, mode: SqlMode) -> Vec<String> {
+    let tokens = tokenize(sql, mode).unwrap_or_default();
+    let mut schemas = Vec::new();
+    for at in (1..tokens.len()).filter(|at| tokens[*at].is_punct('(')) {
+        let Some(name) = tokens[at - 1].identifier().filter(|_| !tokens[at - 1].is_word("VALUES")) else {
+            continue;
+        };
+        let schema = match &tokens[..at - 1] {
+            [.., qualifier, dot] if dot.is_punct('.') => {
+                qualifier.identifier().unwrap_or_default().into_owned()
+            }
+            _ => default.to_owned(),
+        };
+        // The column list of an INSERT follows the name of its table.
+        let is_table = tables.iter().any(|table| table.schema == schema && table.table == name);
+        if !is_table && !schema.is_empty() && !is_system_schema(&schema) {
+            schemas.push(schema);
+        }
+    }
+    schemas
+}
+
+/// Tables and functions that were looked up at the source, and change nothing else.
+#[derive(Debug, Default)]
+pub struct WithoutSideEffects {
+    tables: HashSet<TableName>,
+    functions: HashSet<String>,
+}
+
+impl WithoutSideEffects {
+    /// Fails where the statements may have changed tables that they do not name.
+    pub async fn check(
+        &mut self,
+        changes: &StatementChanges,
+        source: &mut Definitions,
+    ) -> Result<(), Failure> {
+        let mut found = None;
+        for table in &changes.tables {
+            if found.is_none() && !self.tables.contains(table) {
+                found = source.trigger_or_view(table).await?;
+                self.tables.insert(table.clone());
+            }
+        }
+        for name in &changes.functions {
+            if found.is_none() && !self.functions.contains(name) {
+                found = source.stored_function(name).await?;
+                self.functions.insert(name.clone());
+            }
+        }
+        if found.is_some() || self.tables.len() + self.functions.len() > REMEMBERED {
+            *self = Self::default();
+        }
+        match found {
+            None => Ok(()),
+            Some(what) => Err(Failure::new(
+                Code::DmlStatement,
+                format!(
+                    "a change was logged as a statement, and the source's {what} may have changed migrated tables with it, origin SQL: [{}]",
+                    short(&changes.sql)
+                ),
+            )),
+        }
+    }
+}

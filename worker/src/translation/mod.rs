@@ -1,0 +1,1 @@
+//! Translates definitions into the target's dialect.
