@@ -1,15 +1,20 @@
 //! From single events to whole transactions. No socket, no clock; events of large transactions go to a [`spool`](super::spool).
+mod replace;
+mod skipped;
+mod statements;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use dm_binlog::{
     BinlogPosition, ChecksumAlgorithm, Decoder, Event, EventHeader, Flavor, Fragment, Fragments, Gtid,
-    RowsEvent, TableMap,
+    PayloadEvent, RowsEvent, TableMap,
     maria_flags::{EXTRA_ROLLBACK_ALTER, EXTRA_START_ALTER},
     position_after,
 };
 use dm_proto::{error::Code, worker::ErrorOperator};
 
+use self::replace::Annotation;
 pub use super::{
     Transaction,
     statement::{Author, Statement},
@@ -17,18 +22,17 @@ pub use super::{
 };
 use super::{
     excluded::Excluded,
-    replace::Annotation,
     spool::{Held, HeldRows, Passed},
     spool_space::SpoolSpace,
 };
 use crate::{
     failure::Failure,
     source::{SourceIdentity, damaged},
-    unit::sync::operators::pending::find,
+    transaction::operators::find,
 };
 
 /// What `max_allowed_packet` can be at most; no event is larger.
-pub(super) const MAX_EVENT_BYTES: u64 = 1 << 30;
+const MAX_EVENT_BYTES: u64 = 1 << 30;
 
 /// What the first event of a group says of its rest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -183,6 +187,35 @@ impl Assembler {
         }
     }
 
+    /// Takes the events inside as if they had come one by one; each of them ends where the payload ends. They are
+    /// expanded one after the other, so no more is held than of a transaction that was not compressed.
+    fn payload(
+        &mut self,
+        outer: &EventHeader,
+        payload: &PayloadEvent<'_>,
+    ) -> Result<Option<Transaction>, Failure> {
+        let inside = |e| damaged("in a compressed transaction", e);
+        let mut reader = payload.reader(outer, MAX_EVENT_BYTES).map_err(inside)?;
+        let mut finished = None;
+        loop {
+            let item = match reader.advance() {
+                Ok(Some(item)) => item,
+                Ok(None) => return Ok(finished),
+                Err(error) => return Err(inside(error)),
+            };
+            if finished.is_some() {
+                return Err(Failure::new(
+                    Code::BinlogCorrupt,
+                    format!(
+                        "a compressed transaction has events behind its commit (event type {})",
+                        item.header.type_code
+                    ),
+                ));
+            }
+            finished = self.take(&item.header, &item.event, &Bytes::copy_from_slice(item.raw))?;
+        }
+    }
+
     /// Puts in front where the open transaction begins and how far was read, in DM's form. Without one the next event is meant, which can't be
     /// read.
     pub fn located(&self, failure: Failure) -> Failure {
@@ -191,7 +224,7 @@ impl Assembler {
     }
 
     /// The same from a position on.
-    pub(super) fn located_from(&self, start: &BinlogPosition, failure: Failure) -> Failure {
+    fn located_from(&self, start: &BinlogPosition, failure: Failure) -> Failure {
         let gtid = self.open.as_ref().and_then(|t| t.gtid.as_ref());
         failure.context(super::location_text(start, &self.position, gtid))
     }
@@ -304,7 +337,7 @@ impl Assembler {
         Ok(None)
     }
 
-    pub(super) fn no_end(&self) -> Failure {
+    fn no_end(&self) -> Failure {
         let start = self.open.as_ref().map(|open| open.start.text()).unwrap_or_default();
         Failure::new(
             Code::BinlogCorrupt,
@@ -313,7 +346,7 @@ impl Assembler {
     }
 
     /// The open transaction; a stream may begin without a head only where there are no GTID events at all.
-    pub(super) fn current(&mut self, header: &EventHeader, start: BinlogPosition) -> &mut Transaction {
+    fn current(&mut self, header: &EventHeader, start: BinlogPosition) -> &mut Transaction {
         let operator = if self.open.is_none() { self.operator(&start, None) } else { None };
         self.open.get_or_insert_with(|| Transaction {
             timestamp: header.timestamp,
@@ -362,7 +395,7 @@ impl Assembler {
         )
     }
 
-    pub(super) fn finish(&mut self) -> Result<Transaction, Failure> {
+    fn finish(&mut self) -> Result<Transaction, Failure> {
         let Some(mut transaction) = self.open.take() else {
             return Err(Failure::new(
                 Code::BinlogCorrupt,
@@ -384,7 +417,7 @@ impl Assembler {
         Ok(transaction)
     }
 
-    pub(super) fn unsupported(&self, header: &EventHeader, what: &str) -> Failure {
+    fn unsupported(&self, header: &EventHeader, what: &str) -> Failure {
         Failure::new(
             Code::EventUnsupported,
             format!("the binlog has {what} (event type {})", header.type_code),

@@ -1,16 +1,12 @@
 //! From single events to whole transactions.
 pub mod assembler;
-pub mod assembler_payload;
-pub mod assembler_statements;
-pub mod assembler_xa;
 pub mod excluded;
 pub mod gtid_order;
 pub mod location;
+pub mod operators;
 pub mod prepared_xa;
 pub mod recent;
-mod replace;
 pub mod savepoint;
-pub mod skipped;
 pub mod spool;
 pub mod spool_space;
 pub mod statement;

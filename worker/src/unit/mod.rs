@@ -4,22 +4,20 @@
 //! is asked to drain, or fails; it owns every task that it starts and leaves none behind. After an error it is never
 //! continued: the next attempt takes over anew and goes on from the target's own rows.
 pub mod added;
-mod applied_before;
 pub mod dump;
 pub mod load;
-mod packed;
 pub mod relay;
-pub mod reload_advice;
-mod start;
-mod stored_format;
 pub mod sync;
 pub mod validate;
-mod verify_source;
 
-pub use crate::rules::stored::{copy_rules_text, rules_of, rules_text};
-pub use crate::target::errors::{classify, target_failure};
-pub use start::start_point;
-pub use stored_format::check_stored_format;
+// SHIM
+pub use crate::{
+    checkpoint::{
+        applied_before, check_stored_format, packed, reload_advice, start, start_point, verify_source,
+    },
+    rules::stored::{copy_rules_text, rules_of, rules_text},
+    target::errors::{classify, target_failure},
+};
 
 use dm_target::{Attachment, Resume};
 

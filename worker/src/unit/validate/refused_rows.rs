@@ -16,7 +16,7 @@ use crate::{
     context::SubtaskContext,
     failure::Failure,
     source::{connect_binlog, damaged, next_event},
-    unit::sync::{Held, Transaction},
+    transaction::{Transaction, spool::Held},
 };
 
 /// Longest time that this may take: the task waits for a person anyway, but not for us.

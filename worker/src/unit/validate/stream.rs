@@ -20,7 +20,13 @@ use crate::{
     failure::Failure,
     source::{connect_binlog, damaged},
     stream::{Feed, Reader},
-    unit::sync::{Assembler, Held, Transaction, Xa, Xid, is_of_one_event},
+    transaction::{
+        Transaction,
+        assembler::Assembler,
+        operators::is_of_one_event,
+        spool::Held,
+        xid::{Xa, Xid},
+    },
 };
 
 /// Between two marks.

@@ -13,7 +13,7 @@ use dm_schema::{
 
 use crate::{
     context::SubtaskContext, failure::Failure, rules::Rules, source::Definitions, target::TargetDefinitions,
-    unit::sync::charset_of,
+    transaction::text::charset_of,
 };
 
 /// Definitions that do not fit are read again after this time: the target's follows with the sync unit.

@@ -7,7 +7,11 @@ use crate::{
     context::SubtaskContext,
     failure::Failure,
     rules::Rules,
-    unit::sync::{Assembler, Excluded, MEMORY_BYTES, SpoolSpace},
+    transaction::{
+        assembler::Assembler,
+        excluded::Excluded,
+        spool_space::{MEMORY_BYTES, SpoolSpace},
+    },
 };
 
 /// Puts transactions together from there on. Its space for large ones is not the sync unit's, which is not for us to fill.

@@ -1,7 +1,10 @@
 //! What is stored at the target beside the rows.
-pub(super) mod dm_checkpoint;
 pub(super) mod dm_row;
 pub(super) mod domains;
 pub(super) mod latest_proof;
 pub(super) mod proof_candidates;
 pub(super) mod writer;
+
+// SHIM
+#[allow(unused_imports)]
+pub use crate::checkpoint::dm_checkpoint;

@@ -11,14 +11,10 @@ use tokio::{
 
 use super::{dm_row::DmRow, latest_proof::LatestProof};
 use crate::{
+    checkpoint::stored::StoredTables,
     failure::Failure,
-    unit::{
-        sync::{
-            tables::{at_target::AtTarget, other_sources::listed, stored::StoredTables},
-            target::Target,
-        },
-        validate::SyncLink,
-    },
+    tables::{at_target::AtTarget, other_sources::listed},
+    unit::{sync::target::Target, validate::SyncLink},
 };
 
 /// How often the executed set is merged into the checkpoint row.

@@ -13,19 +13,18 @@ use tracing::{info, warn};
 
 use super::Start;
 use crate::{
+    checkpoint::{
+        applied_before::{AppliedBefore, Window},
+        dm_checkpoint::{DmCheckpoint, DmTables},
+        start_point,
+        stored::StoredTables,
+    },
     context::SubtaskContext,
     failure::Failure,
     source::{Definitions, ServerLocation, SourceProof, effective_start, find_start_time, gtids_at},
-    unit::{
-        applied_before::{AppliedBefore, Window},
-        start_point,
-        sync::{
-            checkpoint::dm_checkpoint::{DmCheckpoint, DmTables},
-            rows::safe_mode::SafeMode,
-            tables::{at_target::AtTarget, registry::Tables, stored::StoredTables},
-        },
-        target_failure,
-    },
+    tables::{at_target::AtTarget, registry::Tables},
+    target::errors::target_failure,
+    unit::sync::rows::safe_mode::SafeMode,
 };
 
 /// Begins where a person says, or DM's checkpoint, or the task file, or else, as in DM, at the present end of the source's binlog; in this order.

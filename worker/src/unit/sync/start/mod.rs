@@ -1,19 +1,17 @@
 //! Where the stream begins, and whether the source is still the one that was followed.
 pub(super) mod begin;
 pub(super) mod resume;
-pub(super) mod same_source;
-pub(super) mod statements_since;
 pub(super) mod unfinished_ddl;
 
 use dm_binlog::BinlogPosition;
 use dm_replication::StartAt;
 use dm_target::{DdlRecord, ExecutedSet};
 
-use super::{
-    rows::safe_mode::SafeMode,
+use super::rows::safe_mode::SafeMode;
+use crate::{
+    source::SourceProof,
     tables::{at_target::AtTarget, registry::Tables},
 };
-use crate::source::SourceProof;
 
 /// Everything the pipeline starts from.
 pub struct Start {
@@ -39,3 +37,7 @@ pub struct Start {
     /// DM's form of the checkpoint is there to be kept up to date.
     pub dm_table: bool,
 }
+
+// SHIM
+#[allow(unused_imports)]
+pub use crate::checkpoint::{same_source, statements_since};

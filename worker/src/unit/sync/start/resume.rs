@@ -8,23 +8,18 @@ use tracing::warn;
 use super::{
     Start,
     begin::{begin, begin_from},
-    same_source::same_source,
     unfinished_ddl::{Settled, settle, settle_definitions},
 };
 use crate::{
+    checkpoint::{applied_before::AppliedBefore, dm_checkpoint::DmTables, same_source::same_source},
     context::SubtaskContext,
     failure::Failure,
     source::SourceProof,
+    tables::{at_target::AtTarget, registry::Tables},
+    target::errors::target_failure,
     unit::{
         added::store_rules,
-        applied_before::AppliedBefore,
-        sync::{
-            checkpoint::dm_checkpoint::DmTables,
-            operators::stop::stopped,
-            rows::safe_mode::SafeMode,
-            tables::{at_target::AtTarget, registry::Tables},
-        },
-        target_failure,
+        sync::{operators::stop::stopped, rows::safe_mode::SafeMode},
     },
 };
 

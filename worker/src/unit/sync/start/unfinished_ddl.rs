@@ -8,15 +8,13 @@ use dm_target::{Attachment, DdlClass, DdlDecision, DdlRecord, ExecutedSet, Targe
 use tracing::{info, warn};
 
 use crate::{
+    checkpoint::stored::StoredTables,
     context::SubtaskContext,
     failure::Failure,
-    unit::{
-        sync::{
-            operators::pending::{Operators, find, gave},
-            tables::{registry::Tables, stored::StoredTables},
-        },
-        target_failure,
-    },
+    tables::registry::Tables,
+    target::errors::target_failure,
+    transaction::operators::find,
+    unit::sync::operators::pending::{Operators, gave},
 };
 
 /// What became of an unfinished DDL.

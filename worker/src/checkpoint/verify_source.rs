@@ -12,13 +12,13 @@ use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::{
+    checkpoint::reload_advice::follow_again,
     context::SubtaskContext,
     failure::{Failure, Next},
     source::{
         AppliedEvent, BinlogStart, ServerLocation, SourceGtids, SourceProof, binlog_failure, connect_binlog,
         damaged, domain_of, fingerprint, next_event, open_binlog, read_start,
     },
-    unit::reload_advice::follow_again,
 };
 
 /// The server may have to skip a whole file until it finds a transaction.

@@ -10,8 +10,13 @@ use dm_schema::TableName;
 use dm_target::{CheckpointRow, CheckpointUpdate, Definition};
 use serde::{Deserialize, Serialize};
 
-use super::stored::{PendingDdl, StoredChange, StoredTable, StoredTables};
-use crate::{failure::Failure, unit::packed::pack};
+use crate::{
+    checkpoint::{
+        packed::pack,
+        stored::{PendingDdl, StoredChange, StoredTable, StoredTables},
+    },
+    failure::Failure,
+};
 
 /// Bytes of a row beside its names and its text.
 const ROW: usize = 64;

@@ -6,11 +6,12 @@ use std::{
 
 use dm_schema::{TableModel, TableName, normalise_charset};
 
-use super::{
-    listed::Listed,
-    stored::{PendingDdl, StoredChange, StoredMerge, StoredTable, StoredTables},
+use super::listed::Listed;
+use crate::{
+    checkpoint::stored::{PendingDdl, StoredChange, StoredMerge, StoredTable, StoredTables},
+    failure::Failure,
+    rules::Rules,
 };
-use crate::{failure::Failure, rules::Rules};
 
 /// Definitions of the source's tables, and where their rows go.
 pub struct Catalog {

@@ -6,7 +6,7 @@ use dm_proto::error::Code;
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName};
 use serde::{Deserialize, Serialize};
 
-use crate::{failure::Failure, unit::packed::unpack};
+use crate::{checkpoint::packed::unpack, failure::Failure};
 
 /// A DDL of the source in canonical form (read without ANSI_QUOTES and NO_BACKSLASH_ESCAPES).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -15,15 +15,15 @@ use dm_target::{ALL_DEFINITIONS, TABLES_ROW};
 use mysql_async::Conn;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 
-use super::stored::PendingDdl;
 use crate::{
+    checkpoint::{
+        packed::{pack, unpack},
+        stored::PendingDdl,
+        stored_format::check_stored_format,
+    },
     context::SubtaskContext,
     failure::{Failure, Next, from_mysql},
     target,
-    unit::{
-        packed::{pack, unpack},
-        stored_format::check_stored_format,
-    },
 };
 
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -213,7 +213,7 @@ fn known(
         }
     }
     if let Some(pending) = pending {
-        known.tables.extend(pending.after.iter().map(super::stored::StoredTable::name));
+        known.tables.extend(pending.after.iter().map(crate::checkpoint::stored::StoredTable::name));
         known.removes = pending.removes.iter().map(|(s, t)| TableName::new(s, t)).collect();
     }
     Some(known)

@@ -5,10 +5,8 @@ use dm_schema::TableName;
 use dm_target::{CheckpointRow, CheckpointUpdate, Definition, ExecutedSet};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
-use super::{
-    at_target::AtTarget,
-    stored::{PendingDdl, StoredChange, StoredDdl, StoredTable, StoredTables},
-};
+use super::at_target::AtTarget;
+use crate::checkpoint::stored::{PendingDdl, StoredChange, StoredDdl, StoredTable, StoredTables};
 
 const MAX_PACKET: usize = 16 << 20;
 

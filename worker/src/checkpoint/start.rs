@@ -5,8 +5,12 @@ use dm_schema::TableName;
 use dm_target::{Attachment, ExecutedSet, StartPoint};
 use tracing::info;
 
-use super::{added::Followed, packed::pack, sync::StoredTables};
-use crate::{context::SubtaskContext, failure::Failure, source::SourceProof};
+use crate::{
+    checkpoint::{StoredTables, followed::Followed, packed::pack},
+    context::SubtaskContext,
+    failure::Failure,
+    source::SourceProof,
+};
 
 /// What proves later that the source still has this file. A task that ends with its copy needs no proof, and its account may not be
 /// allowed to read the binlog.

@@ -6,10 +6,10 @@ use dm_schema::{RowWriter, TableName, TableTokenReason};
 
 use super::{
     names::{lower, table_number},
-    stored::PendingDdl,
     table::Table,
     token_modes::{TokenModes, Unify},
 };
+use crate::checkpoint::stored::PendingDdl;
 
 /// Table maps with a known answer; forgotten whole beyond this.
 const REMEMBERED: usize = 4096;

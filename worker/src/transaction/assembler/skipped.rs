@@ -1,13 +1,11 @@
 //! Transactions that an operator skips or replaces, or that may be applied already: only their ends are looked for.
 use dm_binlog::{Event, EventHeader};
 
-use super::{
-    assembler::{Assembler, Transaction},
-    statement::statement,
-    text,
-    xid::decision,
+use super::{Assembler, Transaction};
+use crate::{
+    failure::Failure,
+    transaction::{operators::replaces_event, statement::statement, text, xid::decision},
 };
-use crate::{failure::Failure, unit::sync::operators::pending::replaces_event};
 
 impl Assembler {
     /// True inside a transaction whose contents do not matter.
@@ -253,9 +251,7 @@ mod tests {
         let gtid = Gtid::parse(Flavor::MySql, name).unwrap();
         let assembler = with(&[skip(100, name)]);
         let position = assembler.start().0.clone();
-        assert!(crate::unit::sync::operators::pending::find(&[skip(100, name)], &position, None).is_none());
-        assert!(
-            crate::unit::sync::operators::pending::find(&[skip(900, name)], &position, Some(&gtid)).is_some()
-        );
+        assert!(crate::transaction::operators::find(&[skip(100, name)], &position, None).is_none());
+        assert!(crate::transaction::operators::find(&[skip(900, name)], &position, Some(&gtid)).is_some());
     }
 }

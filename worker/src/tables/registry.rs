@@ -14,12 +14,12 @@ use super::{
     row_definition::RowDefinitions,
     running_ddl::RunningDdl,
     servers::Servers,
-    stored::{PendingDdl, StoredTables},
     table::Table,
     unverified::UnverifiedTables,
     writers::{ToDrain, Writers},
 };
 use crate::{
+    checkpoint::stored::{PendingDdl, StoredTables},
     context::SubtaskContext,
     failure::Failure,
     guards::cascades::RiskyChanges,

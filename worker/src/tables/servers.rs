@@ -1,8 +1,11 @@
 //! Definitions as the source and the target have them now.
 use dm_schema::{TableModel, TableName};
 
-use super::{other_sources::OtherSources, stored::StoredTable};
-use crate::{context::SubtaskContext, failure::Failure, source::Definitions, target::TargetDefinitions};
+use super::other_sources::OtherSources;
+use crate::{
+    checkpoint::stored::StoredTable, context::SubtaskContext, failure::Failure, source::Definitions,
+    target::TargetDefinitions,
+};
 
 /// Connections over which definitions are read.
 pub struct Servers {

@@ -2,8 +2,8 @@
 use dm_binlog::TableMap;
 use dm_schema::TableName;
 
-use super::{names::lower, stored::PendingDdl};
-use crate::{failure::Failure, rules::Rules};
+use super::names::lower;
+use crate::{checkpoint::stored::PendingDdl, failure::Failure, rules::Rules};
 
 #[derive(Debug)]
 pub struct RunningDdl {

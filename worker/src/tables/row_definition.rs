@@ -3,8 +3,8 @@ use dm_binlog::{BinlogPosition, TableMap};
 use dm_proto::error::Code;
 use dm_schema::{Column, TableModel, TableName, TypeKind, charset::default_collation, create_from_events};
 
-use super::{catalog::Catalog, compatibility::without_history, servers::Servers, stored::StoredTable};
-use crate::{failure::Failure, transaction::text::charset_of};
+use super::{catalog::Catalog, compatibility::without_history, servers::Servers};
+use crate::{checkpoint::stored::StoredTable, failure::Failure, transaction::text::charset_of};
 
 /// Looks for the definition by which rows of one table are read.
 pub struct RowDefinitions<'a> {
