@@ -46,17 +46,18 @@ pub use merge::{
     renames_of, same_table, split_alter,
 };
 pub use model::{
-    Column, ColumnType, ForeignKey, Generated, Key, KeyPart, ModelError, TableDefaults, TableModel, TypeKind,
-    Wording, create_from_events, on_one_line, open_timestamps, plain_types, shown, utf8_names,
+    Column, ColumnAttribute, ColumnType, Difference, ForeignKey, Generated, Key, KeyPart, ModelError,
+    TableDefaults, TableModel, TableOption, TypeKind, Wording, create_from_events, on_one_line,
+    open_timestamps, plain_types, shown, utf8_names,
 };
 pub use name::TableName;
 pub use quote::{quote_identifier, quote_string};
 #[cfg(feature = "broken")]
 pub use row::BrokenTokens;
 pub use row::{
-    CheckStatement, CheckedRow, Expect, Fit, Incomparable, LineWriter, LoadWriter, Misfit, Pieces,
-    ROW_ITSELF, RowChange, RowComparer, RowFinder, RowImage, RowKind, RowNeeds, RowPieces, RowWriter,
-    RowWriterOptions, TableTokenReason, Terms, TokenMode, WriteError, extract_misfits,
+    CheckStatement, CheckedRow, Expect, Fit, Incomparable, LineWriter, LoadWriter, Misfit, MisfitKind,
+    MisfitReason, Pieces, ROW_ITSELF, RowChange, RowComparer, RowFinder, RowImage, RowKind, RowNeeds,
+    RowPieces, RowWriter, RowWriterOptions, TableTokenReason, Terms, TokenMode, WriteError, extract_misfits,
     has_unchecked_generated_columns, misfits, narrower,
 };
 pub use sql_mode::SqlMode;

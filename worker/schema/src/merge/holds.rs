@@ -1,32 +1,52 @@
 //! Whether a table at the target takes the rows of a shard, and whether whoever writes to it may go on while it changes.
 
 use std::collections::BTreeSet;
+use std::fmt;
 
-use crate::model::{Column, Key, KeyPart, TableModel, TypeKind};
+use crate::model::{Column, ColumnAttribute, Difference, Key, KeyPart, TableModel, TypeKind, same_name};
 use crate::row::Fit;
 
-/// What of a shard's rows the target's table has no place for.
-pub(super) fn lacks(target: &TableModel, shard: &TableModel) -> BTreeSet<String> {
-    let mut lacking = BTreeSet::new();
-    for column in &shard.columns {
-        match target.column(&column.name) {
-            None => _ = lacking.insert(format!("column {}", column.name.to_lowercase())),
-            Some(there) => {
-                if let Err(why) = Fit::of(column, there) {
-                    lacking.insert(format!("another type of column {} ({why})", column.name.to_lowercase()));
-                }
-            }
+/// A reason why the target table cannot accept the rows of a shard. Column names are in lower case.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Incompatibility {
+    /// The shard lacks this column, and the target has no default for it.
+    MissingDefault(String),
+    /// The target column cannot hold every value of the shard's column.
+    ColumnType { column: String, reason: String },
+    /// The target lacks this column.
+    MissingColumn(String),
+    /// The target has a unique key on these columns that the shard does not enforce.
+    UniqueKey(String),
+}
+
+impl fmt::Display for Incompatibility {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::MissingDefault(column) => write!(f, "a default for column {column}, which it lacks"),
+            Self::ColumnType { column, reason } => write!(f, "another type of column {column} ({reason})"),
+            Self::MissingColumn(column) => write!(f, "column {column}"),
+            Self::UniqueKey(columns) => write!(f, "no unique key ({columns})"),
         }
     }
-    for column in target.columns.iter().filter(|c| shard.column(&c.name).is_none()) {
-        if !takes_absence(column) {
-            lacking.insert(format!("a default for column {}, which it lacks", column.name.to_lowercase()));
+}
+
+/// Returns every reason why the target table cannot accept the rows of `shard`.
+pub(super) fn lacks(target: &TableModel, shard: &TableModel) -> BTreeSet<Incompatibility> {
+    let incompatibilities = shard.diff(target).into_iter().filter_map(|difference| match difference {
+        Difference::ColumnRemoved(column) => Some(Incompatibility::MissingColumn(column.name.to_lowercase())),
+        Difference::ColumnChanged { old, new, .. } => {
+            let reason = Fit::of(old, new).err()?.text;
+            Some(Incompatibility::ColumnType { column: old.name.to_lowercase(), reason })
         }
-    }
-    for key in target.unique_keys().filter(|key| !is_kept(shard, key)) {
-        lacking.insert(format!("no unique key ({})", columns(key)));
-    }
-    lacking
+        Difference::ColumnAdded(column) if !takes_absence(column) => {
+            Some(Incompatibility::MissingDefault(column.name.to_lowercase()))
+        }
+        Difference::KeyAdded(key) if key.unique && !is_kept(shard, key) => {
+            Some(Incompatibility::UniqueKey(columns(key)))
+        }
+        _ => None,
+    });
+    incompatibilities.collect()
 }
 
 /// Rows may leave the column out.
@@ -42,7 +62,7 @@ fn columns(key: &Key) -> String {
 pub(super) fn same_part(a: &KeyPart, b: &KeyPart) -> bool {
     let names = (a.column.as_deref(), b.column.as_deref());
     let same = match names {
-        (Some(a), Some(b)) => a.eq_ignore_ascii_case(b) || a.to_lowercase() == b.to_lowercase(),
+        (Some(a), Some(b)) => same_name(a, b),
         (None, None) => true,
         _ => false,
     };
@@ -67,28 +87,44 @@ fn is_kept(shard: &TableModel, key: &Key) -> bool {
 
 /// Why those who write to the table by its present definition would go wrong with the next one; `None` when they need not know.
 pub(super) fn disturbs(now: &TableModel, next: &TableModel) -> Option<String> {
-    for before in &now.columns {
-        let Some(after) = next.column(&before.name) else { continue };
-        let same = before.charset == after.charset
-            && before.collation == after.collation
-            && before.generated == after.generated
-            && before.on_update_now == after.on_update_now
-            && written_alike(before.ty.kind, after.ty.kind)
-            && after.ty.labels.starts_with(&before.ty.labels);
-        if !same {
-            return Some(format!("column {} would take other values", before.name.to_lowercase()));
+    let mut column_list_changes = false;
+    for difference in now.diff(next) {
+        match difference {
+            Difference::ColumnRemoved(_)
+            | Difference::ColumnAdded(_)
+            | Difference::ColumnMoved(_)
+            | Difference::ColumnChanged { attribute: ColumnAttribute::Name, .. } => {
+                column_list_changes = true
+            }
+            Difference::ColumnChanged { old, new, attribute } if affects_writers(old, new, attribute) => {
+                return Some(format!("column {} would take other values", old.name.to_lowercase()));
+            }
+            _ => {}
         }
     }
     match now.identity_key() {
         Some((key, _)) if !next.keys.iter().any(|k| k.name == key.name && alike(k, key)) => {
             return Some(format!("its rows are found by key {}", key.name));
         }
-        None if now.columns.iter().map(|c| &c.name).ne(next.columns.iter().map(|c| &c.name)) => {
+        None if column_list_changes => {
             return Some("its rows have no key, and are found by all columns".to_owned());
         }
         _ => {}
     }
     (next.foreign_keys.len() > now.foreign_keys.len()).then(|| "it would have another foreign key".to_owned())
+}
+
+/// Returns whether a change of `attribute` invalidates SQL that was generated for the `old` column.
+fn affects_writers(old: &Column, new: &Column, attribute: ColumnAttribute) -> bool {
+    match attribute {
+        ColumnAttribute::Charset
+        | ColumnAttribute::Collation
+        | ColumnAttribute::Generated
+        | ColumnAttribute::OnUpdateNow => true,
+        ColumnAttribute::Kind => !written_alike(old.ty.kind, new.ty.kind),
+        ColumnAttribute::Members => !new.ty.labels.starts_with(&old.ty.labels),
+        _ => false,
+    }
 }
 
 /// Literals and conditions are the same text for both types.

@@ -6,7 +6,7 @@ use super::holds::alike;
 use super::parts::{Alter, Change, Part, without_place};
 use super::start::Start;
 use crate::lex::tokenize;
-use crate::model::{Column, ForeignKey, Key, TableModel, TypeKind, same_name};
+use crate::model::{Column, Difference, ForeignKey, Key, TableModel, same_name};
 use crate::quote::quote_identifier;
 use crate::row::Fit;
 use crate::sql_mode::SqlMode;
@@ -67,54 +67,45 @@ pub fn left_of(
 
 /// Whether a table is what this `CREATE TABLE` makes; else what they differ in.
 pub fn same_table(asked: &TableModel, there: &TableModel) -> Option<String> {
-    for column in &asked.columns {
-        match there.column(&column.name) {
-            None => return Some(format!("the target's table has no column {}", column.name)),
-            Some(other) if !same_column(column, other) => {
-                return Some(format!("column {} is another one", column.name));
-            }
-            Some(_) => {}
+    // The server creates non-unique indexes for foreign keys by itself, so they only count without foreign keys.
+    let has_foreign_keys = !asked.foreign_keys.is_empty() || !there.foreign_keys.is_empty();
+    let lacks_key = |table: &TableModel, key: &Key| {
+        (key.unique || !has_foreign_keys) && !table.keys.iter().any(|other| alike(key, other))
+    };
+    let foreign_key_mismatch = |owner: &TableModel, key: &ForeignKey, table: &TableModel| {
+        let exists = table.foreign_keys.iter().any(|other| same_foreign(owner, key, other));
+        (!exists).then(|| "their foreign keys differ".to_owned())
+    };
+    asked.diff(there).into_iter().find_map(|difference| match difference {
+        Difference::ColumnRemoved(column) => {
+            Some(format!("the target's table has no column {}", column.name))
         }
-    }
-    if let Some(more) = there.columns.iter().find(|c| asked.column(&c.name).is_none()) {
-        return Some(format!("only the target's table has column {}", more.name));
-    }
-    let lacks = |a: &TableModel, b: &TableModel| {
-        let key = a.keys.iter().find(|key| !b.keys.iter().any(|other| alike(key, other)));
-        key.map(|key| key.name.clone())
-    };
-    // Of plain keys the server makes some itself, for foreign keys.
-    let plain = asked.foreign_keys.is_empty() && there.foreign_keys.is_empty();
-    let unique = |m: &TableModel| {
-        let mut m = m.clone();
-        m.keys.retain(|key| key.unique || plain);
-        m
-    };
-    if let Some(key) = lacks(&unique(asked), &unique(there)) {
-        return Some(format!("the target's table has no key like {key}"));
-    }
-    if let Some(key) = lacks(&unique(there), &unique(asked)) {
-        return Some(format!("only the target's table has a key like {key}"));
-    }
-    let foreign = |a: &TableModel, b: &TableModel| {
-        a.foreign_keys.iter().all(|key| b.foreign_keys.iter().any(|other| same_foreign(a, key, other)))
-    };
-    (!foreign(asked, there) || !foreign(there, asked)).then(|| "their foreign keys differ".to_owned())
+        Difference::ColumnChanged { old, new, .. } if !same_column(old, new) => {
+            Some(format!("column {} is another one", old.name))
+        }
+        Difference::ColumnAdded(column) => {
+            Some(format!("only the target's table has column {}", column.name))
+        }
+        Difference::KeyRemoved(key) if lacks_key(there, key) => {
+            Some(format!("the target's table has no key like {}", key.name))
+        }
+        Difference::KeyAdded(key) if lacks_key(asked, key) => {
+            Some(format!("only the target's table has a key like {}", key.name))
+        }
+        Difference::ForeignKeyRemoved(key) => foreign_key_mismatch(asked, key, there),
+        Difference::ForeignKeyAdded(key) => foreign_key_mismatch(there, key, asked),
+        _ => None,
+    })
 }
 
 fn same_column(asked: &Column, there: &Column) -> bool {
-    let kind = |column: &Column| match column.ty.kind {
-        // MariaDB shows it so.
-        TypeKind::Json => TypeKind::LongText,
-        kind => kind,
-    };
     let fits = |a, b| matches!(Fit::of(a, b), Ok(Fit::Same | Fit::Wider));
     let said = |a: &Option<String>, b: &Option<String>| a.is_none() || b.is_none() || a == b;
     let begins = match (Start::of(asked), Start::of(there)) {
         (Start::Unknown, Start::Unknown) => bare(asked.default.as_deref()) == bare(there.default.as_deref()),
         (a, b) => a == b,
     };
-    kind(asked) == kind(there)
+    asked.ty.kind.is_equivalent(there.ty.kind)
         && fits(asked, there)
         && fits(there, asked)
         && asked.generated == there.generated

@@ -64,7 +64,7 @@ impl Merge {
             *former = Column { name: from.to_owned(), ..column.clone() };
         }
         let asked = before.after(alter, &without_place(text))?.column(to).cloned();
-        Fit::of(&asked.ok_or("the column can't be found")?, &column).map(drop)
+        Fit::of(&asked.ok_or("the column can't be found")?, &column).map(drop).map_err(|reason| reason.text)
     }
 
     /// The new name now, and of the new type what all can live with.

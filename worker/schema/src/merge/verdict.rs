@@ -1,6 +1,6 @@
 //! What of a shard's statement is executed at the target, and when.
 
-use super::holds::{disturbs, lacks, takes_absence};
+use super::holds::{Incompatibility, disturbs, lacks, takes_absence};
 use super::notes::{MergeNotes, MergeTurn};
 use super::parts::{Alter, Change, Part, as_modify, with_default, without_place};
 use super::start::{Start, implicit, stand_in};
@@ -80,7 +80,8 @@ impl Merge {
     pub fn takes(&self, shard: &TableModel) -> Result<(), String> {
         let target = self.target.without_columns(self.filled.iter().map(String::as_str));
         // Keys of the target are its own: they have been there before.
-        let lacking = lacks(&target, shard).into_iter().find(|what| !what.starts_with("no unique key"));
+        let lacking =
+            lacks(&target, shard).into_iter().find(|what| !matches!(what, Incompatibility::UniqueKey(_)));
         lacking.map_or(Ok(()), |what| Err(format!("the target's table lacks {what}")))
     }
 

@@ -91,6 +91,41 @@ impl WriteError {
     }
 }
 
+/// The category of a [`Misfit`].
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum MisfitKind {
+    /// The data type, size, members or nullability of the target column exclude a value.
+    #[default]
+    DataType,
+    /// The character set of the target column lacks characters.
+    Charset,
+    /// The target server does not accept the bytes of a value as text.
+    Encoding,
+    /// The target column is generated and would not get the source's value.
+    Generated,
+}
+
+/// The reason why a source column, or one of its values, does not fit into a target column.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct MisfitReason {
+    /// The category of the mismatch.
+    pub kind: MisfitKind,
+    /// The explanation for the user.
+    pub text: String,
+}
+
+impl MisfitReason {
+    pub(super) fn new(kind: MisfitKind, text: impl Into<String>) -> Self {
+        Self { kind, text: text.into() }
+    }
+
+    /// Creates a reason of kind [`MisfitKind::DataType`].
+    pub(super) fn data_type(text: impl Into<String>) -> Self {
+        Self::new(MisfitKind::DataType, text)
+    }
+}
+
 /// Two columns, and what would get lost between them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, thiserror::Error)]
 #[error(
@@ -109,6 +144,8 @@ pub struct Misfit {
     pub target_column: String,
     /// Its type.
     pub target_type: String,
+    /// The category of the mismatch.
+    pub kind: MisfitKind,
     /// What would get lost.
     pub why: String,
     /// The advice, if a wider type on the target would not help.

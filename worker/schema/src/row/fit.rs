@@ -1,6 +1,7 @@
 //! Whether a target column can hold every value of a source column.
 
 use super::capacity::{charset_holds, text_fits};
+use super::error::{MisfitKind, MisfitReason};
 use super::members::positions;
 use crate::charset::char_bytes;
 use crate::model::{Column, ColumnType, TypeKind};
@@ -19,17 +20,20 @@ pub enum Fit {
 
 impl Fit {
     /// Compares two columns; the error says why the target's can't hold what the source's may.
-    pub fn of(source: &Column, target: &Column) -> Result<Fit, String> {
+    pub fn of(source: &Column, target: &Column) -> Result<Fit, MisfitReason> {
         if target.is_generated() {
             // Never written. Where the source does not compute it, its value would get lost.
             return if source.is_generated() {
                 Ok(Fit::Same)
             } else {
-                Err("the target computes its column, the source does not".to_owned())
+                Err(MisfitReason::new(
+                    MisfitKind::Generated,
+                    "the target computes its column, the source does not",
+                ))
             };
         }
         if source.nullable && !target.nullable {
-            return Err("the target's column is NOT NULL".to_owned());
+            return Err(MisfitReason::data_type("the target's column is NOT NULL"));
         }
         let (from, to) = (&source.ty, &target.ty);
         match (from.kind, to.kind) {
@@ -49,21 +53,27 @@ impl Fit {
             (TypeKind::Uuid, b) if b.is_text() && text_fits(to, 36, 36) => Ok(Fit::Wider),
             (TypeKind::Inet4, b) if b.is_text() && text_fits(to, 15, 15) => Ok(Fit::Wider),
             (TypeKind::Inet6, b) if b.is_text() && text_fits(to, 39, 39) => Ok(Fit::Wider),
-            (a, b) => Err(format!("{} does not turn into {} without loss", word(a), word(b))),
+            (a, b) => Err(MisfitReason::data_type(format!(
+                "{} does not turn into {} without loss",
+                word(a),
+                word(b)
+            ))),
         }
     }
 }
 
 /// A parameter of both types where more is wider.
-fn at_least(what: &str, from: u32, to: u32) -> Result<Fit, String> {
+fn at_least(what: &str, from: u32, to: u32) -> Result<Fit, MisfitReason> {
     match to.cmp(&from) {
         std::cmp::Ordering::Equal => Ok(Fit::Same),
         std::cmp::Ordering::Greater => Ok(Fit::Wider),
-        std::cmp::Ordering::Less => Err(format!("{what}: {from} at the source, {to} at the target")),
+        std::cmp::Ordering::Less => {
+            Err(MisfitReason::data_type(format!("{what}: {from} at the source, {to} at the target")))
+        }
     }
 }
 
-fn same_kind(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
+fn same_kind(from: &ColumnType, to: &ColumnType) -> Result<Fit, MisfitReason> {
     use TypeKind::*;
     match from.kind {
         TinyInt | SmallInt | MediumInt | Int | BigInt => range(from, to),
@@ -91,7 +101,7 @@ pub(super) fn bounds(ty: &ColumnType) -> (i128, i128) {
     if ty.unsigned { (0, (1 << bits) - 1) } else { (-(1 << (bits - 1)), (1 << (bits - 1)) - 1) }
 }
 
-fn range(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
+fn range(from: &ColumnType, to: &ColumnType) -> Result<Fit, MisfitReason> {
     let (a, b) = (bounds(from), bounds(to));
     if a == b {
         return Ok(Fit::Same);
@@ -99,7 +109,10 @@ fn range(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
     if b.0 <= a.0 && a.1 <= b.1 {
         return Ok(Fit::Wider);
     }
-    Err(format!("{} to {} at the source, {} to {} at the target", a.0, a.1, b.0, b.1))
+    Err(MisfitReason::data_type(format!(
+        "{} to {} at the source, {} to {} at the target",
+        a.0, a.1, b.0, b.1
+    )))
 }
 
 /// (digits before the point, digits after it)
@@ -108,9 +121,9 @@ pub(super) fn digits(ty: &ColumnType) -> (u32, u32) {
     (ty.length.filter(|n| *n > 0).unwrap_or(10).saturating_sub(scale), scale)
 }
 
-fn decimals(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
+fn decimals(from: &ColumnType, to: &ColumnType) -> Result<Fit, MisfitReason> {
     if to.unsigned && !from.unsigned {
-        return Err("the target's column is UNSIGNED".to_owned());
+        return Err(MisfitReason::data_type("the target's column is UNSIGNED"));
     }
     // A lost digit after the point is not even a warning at the servers.
     let before = at_least("digits before the point", digits(from).0, digits(to).0)?;
@@ -118,47 +131,47 @@ fn decimals(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
     Ok(if (before, after) == (Fit::Same, Fit::Same) { Fit::Same } else { Fit::Wider })
 }
 
-fn integer_as_decimal(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
+fn integer_as_decimal(from: &ColumnType, to: &ColumnType) -> Result<Fit, MisfitReason> {
     let (least, greatest) = bounds(from);
     if to.unsigned && least < 0 {
-        return Err("the target's column is UNSIGNED".to_owned());
+        return Err(MisfitReason::data_type("the target's column is UNSIGNED"));
     }
     let needed = u32::try_from(greatest.to_string().len()).unwrap_or(u32::MAX);
     at_least("digits before the point", needed, digits(to).0).map(|_| Fit::Wider)
 }
 
-fn integer_as_text(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
+fn integer_as_text(from: &ColumnType, to: &ColumnType) -> Result<Fit, MisfitReason> {
     let (least, greatest) = bounds(from);
     let longest = least.to_string().len().max(greatest.to_string().len()) as u64;
     if text_fits(to, longest, longest * 4) {
         Ok(Fit::Wider)
     } else {
-        Err("the target's column is shorter".to_owned())
+        Err(MisfitReason::data_type("the target's column is shorter"))
     }
 }
 
-fn integer_as_float(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
+fn integer_as_float(from: &ColumnType, to: &ColumnType) -> Result<Fit, MisfitReason> {
     let exact: i128 = if to.kind == TypeKind::Float { 1 << 24 } else { 1 << 53 };
     let (least, greatest) = bounds(from);
     if to.length.is_some() || to.unsigned && least < 0 || greatest > exact {
-        return Err("not every integer of the source is exact at the target".to_owned());
+        return Err(MisfitReason::data_type("not every integer of the source is exact at the target"));
     }
     Ok(Fit::Wider)
 }
 
-fn floats(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
+fn floats(from: &ColumnType, to: &ColumnType) -> Result<Fit, MisfitReason> {
     if to.unsigned && !from.unsigned {
-        return Err("the target's column is UNSIGNED".to_owned());
+        return Err(MisfitReason::data_type("the target's column is UNSIGNED"));
     }
     // FLOAT(M,D) rounds to D digits.
     if to.length.is_some() && (to.length, to.decimals) != (from.length, from.decimals) {
-        return Err("the target's column rounds to a number of digits".to_owned());
+        return Err(MisfitReason::data_type("the target's column rounds to a number of digits"));
     }
     let same = from.kind == to.kind && (to.length, to.decimals) == (from.length, from.decimals);
     Ok(if same { Fit::Same } else { Fit::Wider })
 }
 
-fn binary(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
+fn binary(from: &ColumnType, to: &ColumnType) -> Result<Fit, MisfitReason> {
     use TypeKind::*;
     let size = |ty: &ColumnType| match ty.kind {
         Binary | VarBinary => ty.length.unwrap_or(1),
@@ -168,16 +181,16 @@ fn binary(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
         _ => u32::MAX,
     };
     if to.kind == Binary && (from.kind != Binary || size(from) != size(to)) {
-        return Err("BINARY of another length fills values up with zero bytes".to_owned());
+        return Err(MisfitReason::data_type("BINARY of another length fills values up with zero bytes"));
     }
     let fit = at_least("bytes", size(from), size(to))?;
     Ok(if from.kind == to.kind { fit } else { Fit::Wider })
 }
 
-fn text(source: &Column, target: &Column) -> Result<Fit, String> {
+fn text(source: &Column, target: &Column) -> Result<Fit, MisfitReason> {
     let (from, to) = (&source.ty, &target.ty);
     if to.kind == TypeKind::Char && from.kind != TypeKind::Char {
-        return Err("CHAR loses blanks at the end of a value".to_owned());
+        return Err(MisfitReason::data_type("CHAR loses blanks at the end of a value"));
     }
     let converted = held_charset(source.charset.as_deref(), target)?;
     let same_charset = converted == Fit::Same;
@@ -191,7 +204,7 @@ fn text(source: &Column, target: &Column) -> Result<Fit, String> {
         _ => text_size(to.kind) >= text_size(from.kind),
     };
     if !fits {
-        return Err("the target's column is shorter".to_owned());
+        return Err(MisfitReason::data_type("the target's column is shorter"));
     }
     let same = same_charset && from.kind == to.kind && from.length == to.length;
     Ok(if same { Fit::Same } else { Fit::Wider })
@@ -208,21 +221,26 @@ fn text_size(kind: TypeKind) -> u8 {
     }
 }
 
-fn held_charset(from: Option<&str>, target: &Column) -> Result<Fit, String> {
+fn held_charset(from: Option<&str>, target: &Column) -> Result<Fit, MisfitReason> {
     // What a definition does not say was inherited; both sides got the same definition.
     let (Some(from), Some(to)) = (from, target.charset.as_deref()) else { return Ok(Fit::Same) };
     if charset_holds(from, to) {
         return Ok(if from == to { Fit::Same } else { Fit::Wider });
     }
-    Err(format!("character set {to} does not have all characters of {from}"))
+    Err(MisfitReason::new(
+        MisfitKind::Charset,
+        format!("character set {to} does not have all characters of {from}"),
+    ))
 }
 
 /// A member that the target lacks makes the column unfit, used or not: the next row may use it.
-fn members(from: &ColumnType, to: &ColumnType) -> Result<Fit, String> {
+fn members(from: &ColumnType, to: &ColumnType) -> Result<Fit, MisfitReason> {
     let mut map = Vec::with_capacity(from.labels.len());
     for (label, position) in from.labels.iter().zip(positions(from, to)) {
         let label = label.trim_end_matches(' ');
-        map.push(position.ok_or_else(|| format!("the target's list lacks the member '{label}'"))?);
+        map.push(position.ok_or_else(|| {
+            MisfitReason::data_type(format!("the target's list lacks the member '{label}'"))
+        })?);
     }
     if map.iter().enumerate().any(|(n, to)| usize::from(*to) != n) {
         return Ok(Fit::Members(map));

@@ -41,7 +41,7 @@ mod zone_search;
 
 pub use change::{RowChange, RowImage};
 pub use comparer::{Incomparable, RowComparer};
-pub use error::{Misfit, WriteError};
+pub use error::{Misfit, MisfitKind, MisfitReason, WriteError};
 pub use extracted::extract_misfits;
 pub use finder::{ROW_ITSELF, RowFinder};
 pub use fit::Fit;

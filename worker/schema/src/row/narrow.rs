@@ -7,7 +7,7 @@ use dm_binlog::Value;
 
 use super::capacity::{charset_holds, text_fits};
 use super::digits::{split, trimmed};
-use super::error::Misfit;
+use super::error::{Misfit, MisfitKind, MisfitReason};
 use super::fit::{Fit, bounds, digits};
 use super::members::positions;
 use crate::charset::{char_bytes, is_wide, normalise_charset};
@@ -112,10 +112,10 @@ impl Narrow {
     /// The same of a text as SELECT returned it.
     pub fn refuses_text(&self, text: Option<&[u8]>) -> Option<Misfit> {
         let why = match text {
-            None => self.not_null.then(|| "a row has NULL there".to_owned()),
+            None => self.not_null.then(|| MisfitReason::data_type("a row has NULL there")),
             Some(text) => self.rule.why_not(text),
         };
-        why.map(|why| Misfit { why, ..self.misfit.clone() })
+        why.map(|MisfitReason { kind, text }| Misfit { kind, why: text, ..self.misfit.clone() })
     }
 }
 
@@ -195,34 +195,40 @@ fn members(from: &ColumnType, to: &ColumnType) -> (Fit, Rule) {
     (Fit::Members(map), rule)
 }
 
-fn lacks() -> String {
-    "the target's list lacks a member that a row has".to_owned()
+fn lacks() -> MisfitReason {
+    MisfitReason::data_type("the target's list lacks a member that a row has")
 }
 
 impl Rule {
-    fn why_not(&self, text: &[u8]) -> Option<String> {
+    fn why_not(&self, text: &[u8]) -> Option<MisfitReason> {
         match self {
             Rule::Any => None,
             Rule::Integer { least, greatest } => match whole(text) {
                 Some(n) if n >= *least && n <= *greatest => None,
-                Some(_) => Some(format!("a value is not between {least} and {greatest}")),
-                None => Some("a value is no whole number".to_owned()),
+                Some(_) => {
+                    Some(MisfitReason::data_type(format!("a value is not between {least} and {greatest}")))
+                }
+                None => Some(MisfitReason::data_type("a value is no whole number")),
             },
             Rule::Decimal { whole, fraction, unsigned } => {
-                let Some(number) = Number::of(text) else { return Some("a value is no number".to_owned()) };
+                let Some(number) = Number::of(text) else {
+                    return Some(MisfitReason::data_type("a value is no number"));
+                };
                 match () {
-                    () if number.negative && *unsigned => Some("a value is negative".to_owned()),
-                    () if number.whole.len() > *whole => {
-                        Some(format!("a value has more than {whole} digits before the point"))
+                    () if number.negative && *unsigned => {
+                        Some(MisfitReason::data_type("a value is negative"))
                     }
-                    () if number.fraction.len() > *fraction => {
-                        Some(format!("a value has more than {fraction} digits after the point"))
-                    }
+                    () if number.whole.len() > *whole => Some(MisfitReason::data_type(format!(
+                        "a value has more than {whole} digits before the point"
+                    ))),
+                    () if number.fraction.len() > *fraction => Some(MisfitReason::data_type(format!(
+                        "a value has more than {fraction} digits after the point"
+                    ))),
                     () => None,
                 }
             }
             Rule::Float { single, unsigned } => {
-                let inexact = || Some("a value would be rounded".to_owned());
+                let inexact = || Some(MisfitReason::data_type("a value would be rounded"));
                 let Some(x) = std::str::from_utf8(text).ok().and_then(|t| t.parse::<f64>().ok()) else {
                     return inexact();
                 };
@@ -235,33 +241,40 @@ impl Rule {
                     None => true,
                 };
                 match () {
-                    () if x.is_sign_negative() && *unsigned => Some("a value is negative".to_owned()),
+                    () if x.is_sign_negative() && *unsigned => {
+                        Some(MisfitReason::data_type("a value is negative"))
+                    }
                     () if !kept || (*single && f64::from(x as f32) != x) => inexact(),
                     () => None,
                 }
             }
             Rule::Bits(bits) => {
                 let n: u64 = std::str::from_utf8(text).ok()?.parse().ok()?;
-                (*bits < 64 && n >> bits > 0).then(|| format!("a value has more than {bits} bits"))
+                (*bits < 64 && n >> bits > 0)
+                    .then(|| MisfitReason::data_type(format!("a value has more than {bits} bits")))
             }
             Rule::Time { fraction, date } => {
                 let (moment, part) = split(text, b'.');
                 let part = trimmed(part);
                 if *date && (!part.is_empty() || !moment.ends_with(b" 00:00:00")) {
-                    return Some("a value has a time".to_owned());
+                    return Some(MisfitReason::data_type("a value has a time"));
                 }
-                (part.len() > *fraction)
-                    .then(|| format!("a value has a fraction of more than {fraction} digits"))
+                (part.len() > *fraction).then(|| {
+                    MisfitReason::data_type(format!("a value has a fraction of more than {fraction} digits"))
+                })
             }
             Rule::Text { to, from_charset, charset, blanks, doubted } => {
                 if *blanks && text.ends_with(b" ") {
-                    return Some("a value ends with a blank, which CHAR loses".to_owned());
+                    return Some(MisfitReason::data_type("a value ends with a blank, which CHAR loses"));
                 }
                 let held = text.is_ascii()
                     || !*doubted
                         && (charset_holds(from_charset, charset) || in_charset(text, from_charset, charset));
                 if !held {
-                    return Some(format!("character set {charset} does not have all characters of a value"));
+                    return Some(MisfitReason::new(
+                        MisfitKind::Charset,
+                        format!("character set {charset} does not have all characters of a value"),
+                    ));
                 }
                 // What can't be counted here the target refuses where it is too long.
                 let characters = characters(text, from_charset)?;
@@ -270,12 +283,12 @@ impl Rule {
                     false if char_bytes(charset) == 1 => characters,
                     false => 0,
                 };
-                (!text_fits(to, characters, bytes)).then(|| "a value is too long".to_owned())
+                (!text_fits(to, characters, bytes)).then(|| MisfitReason::data_type("a value is too long"))
             }
             Rule::Bytes { most, exact } => {
                 let fits = if *exact { text.len() == *most as usize } else { text.len() <= *most as usize };
                 let than = if *exact { "not of" } else { "longer than" };
-                (!fits).then(|| format!("a value is {than} {most} bytes"))
+                (!fits).then(|| MisfitReason::data_type(format!("a value is {than} {most} bytes")))
             }
             Rule::NoMember(missing) => {
                 let n: u64 = std::str::from_utf8(text).ok()?.parse().ok()?;

@@ -7,7 +7,7 @@ use dm_binlog::{Value, inflate_column};
 use super::absent::Absent;
 use super::byte_literal::introducer;
 use super::digits::{split, trimmed, without_zeros};
-use super::error::{Misfit, WriteError};
+use super::error::{Misfit, MisfitKind, WriteError};
 use super::fit::{Fit, describe};
 use super::members::Labels;
 use super::narrow::{Narrow, becomes_text};
@@ -150,13 +150,14 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         table: target.name.quoted(),
         column: column.name.clone(),
     })?;
-    let misfit = |why| Misfit {
+    let misfit = |kind, why| Misfit {
         source_table: source.name.quoted(),
         column: column.name.clone(),
         source_type: describe(column),
         table: target.name.quoted(),
         target_column: other.name.clone(),
         target_type: describe(other),
+        kind,
         why,
         remedy: None,
     };
@@ -169,7 +170,7 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
             target.name.quoted()
         );
         let why = "the value has a byte above 0x7F, which is not ASCII and which the target rejects";
-        Arc::new(Misfit { remedy: Some(remedy), ..misfit(why.to_owned()) })
+        Arc::new(Misfit { remedy: Some(remedy), ..misfit(MisfitKind::Encoding, why.to_owned()) })
     });
     let needs_utf8 = |charset| target.utf8_only || (target.lacks_gb18030 && charset == "gb18030");
     let bytes = match column.charset.as_deref().unwrap_or("utf8mb4") {
@@ -177,7 +178,7 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
             let why = format!(
                 "the target takes text as UTF-8, and a value in {charset} can't be converted exactly: the source's column has to become utf8mb4"
             );
-            Bytes::Transcoded(Transcoder::of(charset), Arc::new(misfit(why)))
+            Bytes::Transcoded(Transcoder::of(charset), Arc::new(misfit(MisfitKind::Encoding, why)))
         }
         _ if target.utf8_only && other.ty.kind == TypeKind::Vector => Bytes::VectorText,
         _ => bytes_of(column, other),
@@ -185,7 +186,7 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
     let (fit, narrow) = match Fit::of(column, other) {
         Ok(fit) => (fit, None),
         Err(why) => {
-            let misfit = misfit(why);
+            let misfit = misfit(why.kind, why.text);
             let narrow = Narrow::of(column, other, misfit.clone());
             let (fit, narrow) = narrow.ok_or_else(|| WriteError::DoesNotFit(Box::new(misfit)))?;
             (fit, Some(Arc::new(narrow)))

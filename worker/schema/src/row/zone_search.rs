@@ -10,7 +10,7 @@ use dm_binlog::Value;
 
 use super::byte_literal::introducer;
 use super::change::RowImage;
-use super::error::{Misfit, WriteError};
+use super::error::{Misfit, MisfitKind, WriteError};
 use super::fit::describe;
 use super::literal::push_value;
 use super::plan::{Bytes, ColumnPlan};
@@ -235,6 +235,7 @@ impl ZoneSearch {
             table: target.name.quoted(),
             target_column: stored.name.clone(),
             target_type: describe(stored),
+            kind: MisfitKind::Generated,
             why: "in no time zone does the target compute the generated values that the source has stored"
                 .to_owned(),
             remedy: Some(remedy),

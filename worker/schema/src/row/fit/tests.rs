@@ -8,7 +8,7 @@ fn column(definition: &str) -> Column {
     table.columns[0].clone()
 }
 
-fn fit(from: &str, to: &str) -> Result<Fit, String> {
+fn fit(from: &str, to: &str) -> Result<Fit, MisfitReason> {
     Fit::of(&column(from), &column(to))
 }
 
@@ -98,4 +98,12 @@ fn only_a_column_that_holds_every_value_passes() {
         assert_eq!(fit(same, same), Ok(Fit::Same), "{same}");
     }
     assert_eq!(fit("ENUM('a','b ')", "ENUM('b','x','a')"), Ok(Fit::Members(vec![2, 0])));
+}
+
+#[test]
+fn a_mismatch_reports_its_kind() {
+    let kind = |from, to| fit(from, to).unwrap_err().kind;
+    assert_eq!(kind("TEXT CHARACTER SET utf8mb4", "TEXT CHARACTER SET latin1"), MisfitKind::Charset);
+    assert_eq!(kind("BIGINT", "INT"), MisfitKind::DataType);
+    assert_eq!(kind("INT", "INT AS (1) STORED"), MisfitKind::Generated);
 }

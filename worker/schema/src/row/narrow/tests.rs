@@ -89,5 +89,5 @@ fn bytes_of_a_doubted_character_set_are_sure_where_they_are_ascii() {
     assert_eq!(narrow.refuses_text(Some(e)), None);
     narrow.doubt();
     assert_eq!(narrow.refuses_text(Some(b"e")), None);
-    assert!(narrow.refuses_text(Some(e)).is_some_and(|m| m.why.starts_with("character set ")));
+    assert!(narrow.refuses_text(Some(e)).is_some_and(|m| m.kind == MisfitKind::Charset));
 }
