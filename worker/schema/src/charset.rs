@@ -1,12 +1,12 @@
-//! Charsets and collations, as far as equality and conversion depend on them.
+//! The properties of character sets and collations that comparison and conversion depend on.
 
-/// Charset names in one spelling: lower case, `utf8` as `utf8mb3`.
+/// Returns the canonical name of a character set: lower case, with `utf8` as `utf8mb3`.
 pub fn normalise_charset(name: &str) -> String {
     let lower = name.to_ascii_lowercase();
     if lower == "utf8" { "utf8mb3".to_owned() } else { lower }
 }
 
-/// Collation names in one spelling: lower case, `utf8_..` as `utf8mb3_..`.
+/// Returns the canonical name of a collation: lower case, with `utf8_..` as `utf8mb3_..`.
 pub fn normalise_collation(name: &str) -> String {
     let lower = name.to_ascii_lowercase();
     match lower.strip_prefix("utf8_") {
@@ -15,8 +15,8 @@ pub fn normalise_collation(name: &str) -> String {
     }
 }
 
-/// The charset of a collation, taken from its name. None for MariaDB's short names (`uca1400_ai_ci`) that go with any
-/// charset.
+/// Derives the character set from the name of a collation. Returns `None` for MariaDB's short names
+/// (`uca1400_ai_ci`), which apply to any character set.
 pub fn charset_of_collation(collation: &str) -> Option<&str> {
     if collation == "binary" {
         return Some("binary");
@@ -25,26 +25,27 @@ pub fn charset_of_collation(collation: &str) -> Option<&str> {
     (!charset.starts_with("uca")).then_some(charset)
 }
 
-/// Charsets in which a `_bin` collation compares the stored bytes but for trailing spaces (0x20).
+/// Character sets whose `_bin` collation compares the stored bytes, ignoring trailing spaces (0x20).
 const BYTE_ORDERED: [&str; 29] = [
     "utf8mb4", "utf8mb3", "ascii", "latin1", "latin2", "latin5", "latin7", "cp1250", "cp1251", "cp1256",
     "cp1257", "cp850", "cp852", "cp866", "koi8r", "koi8u", "greek", "hebrew", "macce", "macroman", "keybcs2",
     "armscii8", "geostd8", "gbk", "gb2312", "big5", "euckr", "dec8", "hp8",
 ];
 
-/// Whether MySQL or MariaDB has a character set of this name, in its normal spelling.
+/// Returns whether `name` is the canonical name of a MySQL or MariaDB character set.
 pub(crate) fn is_charset(name: &str) -> bool {
     BYTE_ORDERED.contains(&name) || char_bytes(name) > 1 || matches!(name, "swe7" | "tis620")
 }
 
-/// True for collations whose equality we implement exactly: equal values have equal bytes once trailing spaces are
-/// gone (under NO PAD the spaces count, but taking them off only makes unequal values look equal, which is safe).
+/// Returns whether values that are equal under the collation have equal bytes once trailing spaces are
+/// removed. Under NO PAD the spaces count, but removing them only makes unequal values look equal, which is
+/// safe.
 pub fn equality_is_bytes(charset: &str, collation: &str) -> bool {
     collation.ends_with("_bin") && BYTE_ORDERED.contains(&charset)
 }
 
-/// The collation that `SHOW CREATE TABLE` means when it names a charset only. (Servers that have another default for
-/// utf8mb4 always name it.)
+/// Returns the collation that `SHOW CREATE TABLE` implies when it prints only a character set. Servers with a
+/// different default for utf8mb4 always print the collation.
 pub fn default_collation(charset: &str) -> Option<&'static str> {
     Some(match charset {
         "utf8mb4" => "utf8mb4_general_ci",
@@ -56,12 +57,13 @@ pub fn default_collation(charset: &str) -> Option<&'static str> {
     })
 }
 
-/// Bytes of charsets that a session can't have as its own and whose space is not one byte.
+/// Returns whether the character set needs several bytes even for a space. A session cannot use such a
+/// character set.
 pub fn is_wide(charset: &str) -> bool {
     matches!(charset, "ucs2" | "utf16" | "utf16le" | "utf32")
 }
 
-/// Bytes of the longest character.
+/// Returns the maximum number of bytes per character.
 pub(crate) fn char_bytes(charset: &str) -> u64 {
     match charset {
         "utf8mb4" | "utf16" | "utf16le" | "utf32" | "gb18030" => 4,

@@ -1,4 +1,4 @@
-//! Storage engines: the target's tables take part in transactions, also where the source's do not.
+//! Converts storage engines, so that target tables are transactional even if the source tables are not.
 
 use std::borrow::Cow;
 
@@ -8,29 +8,30 @@ use crate::quote::quote_identifier;
 use crate::sql_mode::SqlMode;
 
 const TRANSACTIONAL: [&str; 5] = ["InnoDB", "RocksDB", "TokuDB", "ndbcluster", "NDB"];
-/// Their rows are in their own tables and in the binlog, as those of InnoDB.
+/// Non-transactional engines that store their own rows and write them to the binlog, as InnoDB does.
 const PLAIN: [&str; 6] = ["MyISAM", "MEMORY", "HEAP", "Aria", "ARCHIVE", "CSV"];
-/// Options of other engines that InnoDB, or another family, refuses.
+/// Table options of other engines that InnoDB, or another server family, rejects.
 const OPTIONS: [&str; 4] = ["PAGE_CHECKSUM", "TABLE_CHECKSUM", "TRANSACTIONAL", "INSERT_METHOD"];
 const INNODB: &str = "ENGINE=InnoDB";
 
-fn one_of(names: &[&str], engine: &str) -> bool {
-    names.iter().any(|name| name.eq_ignore_ascii_case(engine))
+fn one_of(names: &[&str], word: &str) -> bool {
+    names.iter().any(|name| name.eq_ignore_ascii_case(word))
 }
 
-/// Whether tables of an engine take part in transactions.
+/// Returns whether the storage engine supports transactions.
 pub fn is_transactional(engine: &str) -> bool {
     one_of(&TRANSACTIONAL, engine)
 }
 
-/// Whether tables of an engine have no transactions, and become InnoDB at the target.
+/// Returns whether the storage engine is non-transactional and is replaced with InnoDB on the target.
 pub fn becomes_innodb(engine: &str) -> bool {
     one_of(&PLAIN, engine)
 }
 
-/// A definition, or its change, for a target whose tables are InnoDB: other engines' names and options are replaced, each reported to
-/// `replaced`. Text with all names in quotes, as [`crate::ddl::quote_names`] gives it.
-pub fn with_innodb<'s>(sql: &'s str, mut replaced: impl FnMut(&str)) -> Cow<'s, str> {
+/// Rewrites a CREATE or ALTER TABLE to use InnoDB instead of a non-transactional engine, and replaces the
+/// options that InnoDB rejects. Calls `on_change` for each replaced engine and added index. All names in
+/// `sql` must be quoted, as by [`crate::ddl::quote_names`].
+pub fn with_innodb<'s>(sql: &'s str, mut on_change: impl FnMut(&str)) -> Cow<'s, str> {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Cow::Borrowed(sql) };
     let mut c = Cursor::new(&tokens);
     let creates = c.eat_word("CREATE");
@@ -39,36 +40,36 @@ pub fn with_innodb<'s>(sql: &'s str, mut replaced: impl FnMut(&str)) -> Cow<'s, 
     }
     let mut changes: Vec<(usize, usize, String)> = Vec::new();
     if let Some((at, column)) = creates.then(|| counted_in_groups(sql, &tokens)).flatten() {
-        replaced(&format!(
-            "AUTO_INCREMENT column {column} in the second place of a key gets a key of its own"
+        on_change(&format!(
+            "AUTO_INCREMENT column {column} is not the first column of any index, so it gets its own index"
         ));
         changes.push((at, at, format!("KEY ({}), ", quote_identifier(&column))));
     }
     let named = |i: usize| engine_of(&tokens[i..]).is_some_and(|(_, name)| becomes_innodb(&name));
     let converts = (0..tokens.len()).any(named);
     while let Some(token) = c.peek() {
-        let here = &tokens[c.index()..];
+        let rest = &tokens[c.index()..];
         c.take();
-        if let Some((value, name)) = engine_of(here) {
+        if let Some((value, name)) = engine_of(rest) {
             if becomes_innodb(&name) {
-                replaced(&format!("ENGINE={name}"));
+                on_change(&format!("ENGINE={name}"));
                 changes.push((value.start, value.end, "InnoDB".to_owned()));
             }
         } else if token.is_word("ROW_FORMAT") {
-            // FIXED of MyISAM, PAGE of Aria.
-            if let Some(value) = value_of(here).filter(|v| v.is_word("FIXED") || v.is_word("PAGE")) {
+            // FIXED is a MyISAM format, and PAGE is an Aria format.
+            if let Some(value) = value_of(rest).filter(|v| v.is_word("FIXED") || v.is_word("PAGE")) {
                 changes.push((value.start, value.end, "DEFAULT".to_owned()));
             }
         } else if token.is_word("KEY_BLOCK_SIZE") {
-            // In bytes there, in KiB here.
-            let value = value_of(here).filter(|v| v.text.parse::<u64>().is_ok_and(|n| n > 16));
+            // The other engines count in bytes, while InnoDB counts in KiB.
+            let value = value_of(rest).filter(|v| v.text.parse::<u64>().is_ok_and(|n| n > 16));
             changes.extend(value.map(|value| (value.start, value.end, "0".to_owned())));
         } else if one_of(&OPTIONS, token.text) && token.kind == TokenKind::Word {
-            changes.extend(value_of(here).map(|value| (token.start, value.end, INNODB.to_owned())));
+            changes.extend(value_of(rest).map(|value| (token.start, value.end, INNODB.to_owned())));
         } else if converts && (token.is_word("DATA") || token.is_word("INDEX")) {
-            // Of the source's disk.
-            let directory = here.get(1).is_some_and(|t| t.is_word("DIRECTORY"));
-            let value = value_of(&here[1..]).filter(|_| directory);
+            // The directory is a path on the source host.
+            let directory = rest.get(1).is_some_and(|t| t.is_word("DIRECTORY"));
+            let value = value_of(&rest[1..]).filter(|_| directory);
             changes.extend(value.map(|value| (token.start, value.end, INNODB.to_owned())));
         }
     }
@@ -88,17 +89,19 @@ pub fn with_innodb<'s>(sql: &'s str, mut replaced: impl FnMut(&str)) -> Cow<'s, 
     Cow::Owned(out)
 }
 
-/// The value of the option that begins these tokens.
+/// Returns the value of the table option that starts at the first token.
 fn value_of<'t, 'a>(tokens: &'t [Token<'a>]) -> Option<&'t Token<'a>> {
     tokens.iter().skip(1).find(|t| !t.is_punct('='))
 }
 
+/// Returns the value token and the engine name if `tokens` start with an ENGINE option.
 fn engine_of<'t, 'a>(tokens: &'t [Token<'a>]) -> Option<(&'t Token<'a>, Cow<'a, str>)> {
     let value = tokens.first().filter(|t| t.is_word("ENGINE")).and_then(|_| value_of(tokens))?;
     Some((value, value.identifier().or_else(|| value.string_value())?))
 }
 
-/// The AUTO_INCREMENT column that no key begins with, which InnoDB refuses, and where in the text a key can be added.
+/// Finds an AUTO_INCREMENT column that is not the first column of any index, which InnoDB rejects. Returns
+/// the byte offset at which an index can be inserted, and the column name.
 fn counted_in_groups(sql: &str, tokens: &[Token<'_>]) -> Option<(usize, String)> {
     let counts = tokens.iter().any(|t| t.is_word("AUTO_INCREMENT"));
     let model = counts
@@ -109,8 +112,8 @@ fn counted_in_groups(sql: &str, tokens: &[Token<'_>]) -> Option<(usize, String)>
 }
 
 impl TableModel {
-    /// Its AUTO_INCREMENT column where no key begins with it: each group of rows has numbers of its own, which only engines without
-    /// transactions know.
+    /// Returns the AUTO_INCREMENT column if it is indexed, but never as the first column. Each group of rows
+    /// then has its own sequence, which only non-transactional engines support.
     pub fn counted_in_groups(&self) -> Option<&str> {
         let column = self.columns.iter().find(|c| c.auto_increment)?;
         let begins = |key: &crate::model::Key| {

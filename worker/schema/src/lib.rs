@@ -1,17 +1,17 @@
-//! DDL handling, table models, filters, routes and the way from values to SQL text.
+//! DDL handling, table models, filters, routes and the conversion of values to SQL text.
 //!
-//! Everything here is pure: text and values in, text and values out; no socket, clock, task or file.
+//! The crate is pure: it uses no socket, clock, task or file.
 //!
-//! * [`ddl::parse`] classifies one statement of the binlog, finds every table name in it and can splice other
-//!   names in, without ever printing a syntax tree.
-//! * [`TableModel`] is what row events need to know of a table; it is read from `SHOW CREATE TABLE` or from DDL
-//!   and checked against every TABLE_MAP.
-//! * [`BlockAllowList`] and [`Router`] decide which tables are copied and under which name.
-//! * [`Merge`] decides what of a shard's DDL the table of all shards at the target needs, and when.
-//! * [`RowWriter`] turns row images into INSERT, UPDATE and DELETE text and into conflict tokens;
-//!   [`LoadWriter`] does the same for rows read with SELECT.
+//! - [`ddl::parse`] classifies a binlog statement and finds its table names, which can be replaced in the
+//!   original text.
+//! - [`TableModel`] is the table definition needed to decode row events. It is parsed from `SHOW CREATE
+//!   TABLE` or from DDL, and verified against every TABLE_MAP event.
+//! - [`BlockAllowList`] and [`Router`] decide which tables are copied and under which name.
+//! - [`ShardMerge`] decides which parts of a shard's DDL run on the merged target table, and when.
+//! - [`RowWriter`] turns row images into INSERT, UPDATE and DELETE statements and conflict tokens.
+//!   [`LoadWriter`] writes rows that were read with SELECT.
 
-// For the corpus, which the tests of both sides read.
+// The corpus module is shared by unit and integration tests, and refers to this crate by name.
 #[cfg(test)]
 extern crate self as dm_schema;
 

@@ -8,29 +8,29 @@ use crate::quote::quote_identifier;
 /// CREATE DATABASE.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct TableName {
-    /// Schema (database); empty when the statement gave none and had no default schema.
+    /// The database, or an empty string if the name is unqualified and there is no default database.
     pub schema: String,
-    /// Table; empty when the name is that of a schema.
+    /// The table, or an empty string if this names a database.
     pub table: String,
 }
 
 impl TableName {
-    /// A table name.
+    /// Creates a table name from unquoted parts.
     pub fn new(schema: impl Into<String>, table: impl Into<String>) -> Self {
         TableName { schema: schema.into(), table: table.into() }
     }
 
-    /// The name of a schema.
+    /// Creates a name that refers to a database.
     pub fn schema_only(schema: impl Into<String>) -> Self {
         TableName { schema: schema.into(), table: String::new() }
     }
 
-    /// True for the name of a schema.
+    /// Returns whether this names a database rather than a table.
     pub fn is_schema(&self) -> bool {
         self.table.is_empty()
     }
 
-    /// Back-quoted text for SQL: `` `schema`.`table` ``, or only one part where the other is empty.
+    /// Returns the name quoted with backticks, as in `` `schema`.`table` ``. An empty part is omitted.
     pub fn quoted(&self) -> String {
         match (self.schema.is_empty(), self.table.is_empty()) {
             (_, true) => quote_identifier(&self.schema),
@@ -40,7 +40,7 @@ impl TableName {
     }
 }
 
-/// The quoted form.
+/// Displays the quoted name.
 impl fmt::Display for TableName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.quoted())

@@ -1,6 +1,6 @@
 //! Quoting of identifiers and strings for our own sessions (no ANSI_QUOTES, no NO_BACKSLASH_ESCAPES).
 
-/// Back-quotes an identifier.
+/// Quotes an identifier with backticks.
 pub fn quote_identifier(name: &str) -> String {
     let mut out = String::with_capacity(name.len() + 2);
     out.push('`');
@@ -14,7 +14,7 @@ pub fn quote_identifier(name: &str) -> String {
     out
 }
 
-/// A single-quoted string literal.
+/// Returns `value` as an escaped, single-quoted string literal.
 pub fn quote_string(value: &str) -> String {
     let mut out = Vec::with_capacity(value.len() + 2);
     push_quoted_bytes(&mut out, value.as_bytes());
@@ -56,7 +56,7 @@ pub(crate) fn push_field(out: &mut Vec<u8>, value: &[u8]) {
     out.extend_from_slice(rest);
 }
 
-/// The letter after the backslash for bytes that must be escaped.
+/// Returns the character that follows the backslash if `byte` must be escaped.
 fn escape_of(byte: u8) -> Option<u8> {
     Some(match byte {
         0 => b'0',
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quotes() {
+    fn identifiers_and_strings_are_escaped() {
         assert_eq!(quote_identifier("a`b"), "`a``b`");
         assert_eq!(quote_string("it's\n\\ é"), "'it\\'s\\n\\\\ é'");
         let mut out = Vec::new();

@@ -1,29 +1,29 @@
-//! Stored text as UTF-8, for targets that convert nothing themselves.
+//! Converts stored text to UTF-8, for targets that do not convert character sets.
 use std::borrow::Cow;
 
 use encoding_rs::Encoding;
 
 use crate::charset::normalise_charset;
 
-/// Reads one character set exactly as the servers do; `tests/oracle` compares each character.
+/// Decodes one character set exactly as the servers do. `tests/oracle` compares every character.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Transcoder {
-    /// It is UTF-8 already.
+    /// The text is already UTF-8.
     Utf8,
-    /// By a table of the Encoding Standard.
+    /// Decodes with a table of the Encoding Standard.
     Table(&'static Encoding),
     /// Decodes by the Encoding Standard, except for the characters that MySQL maps differently.
     Gb18030,
-    /// Four bytes a character.
+    /// Decodes four bytes per character.
     Utf32,
-    /// The servers' table is not the standard's: only ASCII is certain.
+    /// Accepts only ASCII, because the servers' mapping differs from the standard's.
     AsciiOnly,
-    /// Not even that.
+    /// Accepts nothing, because even the ASCII range differs.
     Unknown,
 }
 
 impl Transcoder {
-    /// For a character set of the servers.
+    /// Returns the transcoder for a MySQL character set.
     pub fn of(charset: &str) -> Self {
         Self::Table(match normalise_charset(charset).as_str() {
             "utf8mb4" | "utf8mb3" => return Self::Utf8,
@@ -48,7 +48,7 @@ impl Transcoder {
         })
     }
 
-    /// `None` where the characters are not known.
+    /// Converts stored bytes to UTF-8. Returns `None` if they cannot be converted exactly.
     pub fn to_utf8(self, stored: &[u8]) -> Option<Cow<'_, [u8]>> {
         match self {
             Self::Utf8 => Some(stored.into()),
@@ -61,7 +61,7 @@ impl Transcoder {
             Self::Gb18030 => {
                 let text =
                     encoding_rs::GB18030.decode_without_bom_handling_and_without_replacement(stored)?;
-                // The 2022 edition has moved these out of the Private Use Area.
+                // The 2022 edition of GB 18030 moved these characters out of the Private Use Area.
                 let has_moved =
                     text.contains(|c| matches!(c, '\u{9FB4}'..='\u{9FBB}' | '\u{FE10}'..='\u{FE19}'));
                 let is_reversible = encoding_rs::GB18030.encode(&text).0 == stored;

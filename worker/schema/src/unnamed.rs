@@ -1,4 +1,5 @@
-//! Collations that a definition leaves to its server: another one has other defaults, under which other values are equal.
+//! Makes default collations explicit. The target may have different defaults, under which different values
+//! are equal.
 use std::borrow::Cow;
 
 use crate::charset::{default_collation, normalise_charset};
@@ -7,7 +8,8 @@ use crate::sql_mode::SqlMode;
 
 const CHARSET: &str = "utf8mb4";
 
-/// What a server takes where a statement does not say it; `None` where it is not known.
+/// The collations that a server uses if a statement specifies none. A field is `None` if the default is
+/// unknown.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Unnamed<'c> {
     /// Collation of `CHARACTER SET utf8mb4`. Other character sets have the same default everywhere.
@@ -17,19 +19,22 @@ pub struct Unnamed<'c> {
 }
 
 impl Unnamed<'_> {
-    /// The statement with these collations written out. One that can't be read stays as it is.
+    /// Returns the statement with COLLATE clauses for these defaults. A statement that cannot be tokenised is
+    /// returned unchanged.
     pub fn write_into<'s>(self, sql: &'s str, mode: SqlMode) -> Cow<'s, str> {
         with_insertions(sql, self.insertions(sql, mode))
     }
 
-    /// Returns the COLLATE clauses that [`Self::write_into`] adds, with their byte offsets in ascending order.
+    /// Returns the COLLATE clauses that [`Self::make_explicit`] adds, with their byte offsets in ascending
+    /// order.
     pub fn insertions(self, sql: &str, mode: SqlMode) -> Vec<(usize, String)> {
         self.insertions_by(sql, mode, |charset| {
             self.utf8mb4.filter(|_| charset == CHARSET).map(str::to_owned)
         })
     }
 
-    /// Writes out the collation that `default` gives for each character set.
+    /// Adds a COLLATE clause to each character set that has none, using the collation that `default` returns
+    /// for it.
     pub(crate) fn write_by<'s>(
         self,
         sql: &'s str,
@@ -39,6 +44,8 @@ impl Unnamed<'_> {
         with_insertions(sql, self.insertions_by(sql, mode, default))
     }
 
+    /// Returns the COLLATE clauses that [`Self::make_explicit_with`] adds, with their byte offsets in
+    /// ascending order.
     fn insertions_by(
         self,
         sql: &str,
@@ -58,29 +65,30 @@ impl Unnamed<'_> {
             return Vec::new();
         }
         let parts = parts(tokens, creates);
-        let mut places = Vec::new();
+        let mut offsets = Vec::new();
         for part in &parts {
-            let says = |words: &[&str]| part.iter().any(|t| words.iter().any(|w| t.is_word(w)));
-            if says(&["COLLATE", "BINARY"]) {
+            let has_keyword = |words: &[&str]| part.iter().any(|t| words.iter().any(|w| t.is_word(w)));
+            if has_keyword(&["COLLATE", "BINARY"]) {
                 continue;
             }
-            places.extend(part.iter().enumerate().filter_map(|(i, token)| {
+            offsets.extend(part.iter().enumerate().filter_map(|(i, token)| {
                 Some((token.end, default(&charset_name(part[..i].iter().copied(), token)?)?))
             }));
             if creates
                 && database
-                && !says(&["CHARSET", "CHARACTER", "CHAR"])
+                && !has_keyword(&["CHARSET", "CHARACTER", "CHAR"])
                 && let (Some(collation), Some(last)) =
                     (self.database, part.iter().rfind(|t| !t.is_punct(';')))
             {
-                places.push((last.end, collation.to_owned()));
+                offsets.push((last.end, collation.to_owned()));
             }
         }
-        places.sort_unstable();
-        places.into_iter().map(|(at, collation)| (at, format!(" COLLATE {collation}"))).collect()
+        offsets.sort_unstable();
+        offsets.into_iter().map(|(at, collation)| (at, format!(" COLLATE {collation}"))).collect()
     }
 }
 
+/// Inserts each text into `sql` at its byte offset. The offsets must be in ascending order.
 fn with_insertions(sql: &str, insertions: Vec<(usize, String)>) -> Cow<'_, str> {
     let mut out = Cow::Borrowed(sql);
     for (at, text) in insertions.into_iter().rev() {
@@ -89,8 +97,8 @@ fn with_insertions(sql: &str, insertions: Vec<(usize, String)>) -> Cow<'_, str> 
     out
 }
 
-/// In MySQL 5.7, the CHARACTER SET option of a table or database resets an earlier COLLATE option. Returns the statement
-/// with the collation that results, or `None` if it has no such options.
+/// Replaces a COLLATE option that precedes the CHARACTER SET option of a table or database with the default
+/// collation, as MySQL 5.7 does. Returns `None` if the statement has no such options.
 pub fn reset_early_collation(sql: &str, mode: SqlMode) -> Option<String> {
     let tokens = tokenize(sql, mode).ok()?;
     let creates = tokens.first()?.is_word("CREATE");
@@ -104,11 +112,11 @@ pub fn reset_early_collation(sql: &str, mode: SqlMode) -> Option<String> {
     Some(format!("{}{default}{}", &sql[..name.start], &sql[name.end..]))
 }
 
-/// The tokens by what a COLLATE among them is about: first the options of the table or database, then each column's definition.
-/// What stands in other parentheses, such as expressions, is left out.
+/// Groups the tokens by the object that a COLLATE clause applies to: first the table or database options,
+/// then each column definition. Tokens in other parentheses, such as expressions, are omitted.
 fn parts<'t, 'a>(tokens: &'t [Token<'a>], creates: bool) -> Vec<Vec<&'t Token<'a>>> {
     let mut parts = vec![Vec::new()];
-    // Of the tokens outside of parentheses.
+    // This is the group that receives the tokens outside parentheses.
     let mut outer = 0;
     let (mut depth, mut columns) = (0u32, false);
     for (i, token) in tokens.iter().enumerate() {
@@ -144,14 +152,15 @@ fn parts<'t, 'a>(tokens: &'t [Token<'a>], creates: bool) -> Vec<Vec<&'t Token<'a
     parts
 }
 
-/// `ADD (..)` of an ALTER TABLE.
+/// Returns whether the parenthesis after the tokens `before` opens the column list of `ALTER TABLE .. ADD
+/// (..)`.
 fn lists_columns(before: &[Token<'_>]) -> bool {
     let mut before = before.iter().rev();
     let optional = ["EXISTS", "NOT", "IF", "COLUMN"];
     before.find(|t| !optional.iter().any(|w| t.is_word(w))).is_some_and(|t| t.is_word("ADD"))
 }
 
-/// The character set that the token names, after `CHARACTER SET` or `CHARSET`.
+/// Returns the canonical character set name in `token` if it follows `CHARACTER SET` or `CHARSET`.
 pub(crate) fn charset_name<'t>(
     before: impl DoubleEndedIterator<Item = &'t Token<'t>>,
     token: &Token<'_>,
@@ -161,12 +170,12 @@ pub(crate) fn charset_name<'t>(
         _ => token.identifier(),
     };
     let mut before = before.rev().skip_while(|t| t.is_punct('='));
-    let said = before.next().is_some_and(|t| {
+    let follows_keyword = before.next().is_some_and(|t| {
         t.is_word("CHARSET")
             || (t.is_word("SET")
                 && before.next().is_some_and(|t| t.is_word("CHARACTER") || t.is_word("CHAR")))
     });
-    name.filter(|_| said).map(|name| normalise_charset(&name))
+    name.filter(|_| follows_keyword).map(|name| normalise_charset(&name))
 }
 
 #[cfg(test)]
@@ -174,9 +183,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn collations_are_written_where_a_character_set_stands_alone() {
+    fn a_charset_without_a_collation_gets_the_default() {
         let unnamed = Unnamed { utf8mb4: Some("x"), database: Some("y") };
-        // Where `~` stands, a collation is written.
+        // `~` marks where a collation is expected.
         for sql in [
             "CREATE TABLE t (a CHAR(9) CHARACTER SET utf8mb4~ NOT NULL, b TEXT CHARSET latin1) DEFAULT CHARSET=utf8mb4~ COMMENT 'charset utf8mb4'",
             "CREATE TABLE t (a CHAR(9) CHARACTER SET utf8mb4 NOT NULL COLLATE z, b TEXT CHARSET 'utf8mb4'~) COLLATE z, CHARSET=utf8mb4",

@@ -1,4 +1,4 @@
-//! Changes to a model: ALTER TABLE, CREATE INDEX, DROP INDEX.
+//! Applies ALTER TABLE, CREATE INDEX and DROP INDEX to a table model.
 
 use super::alter_columns::{Changes, Outcome};
 use super::column::Column;
@@ -12,7 +12,7 @@ use crate::lex::{Cursor, tokenize};
 use crate::name::TableName;
 use crate::sql_mode::SqlMode;
 
-/// First words of specifications that change nothing the model holds.
+/// The first keywords of clauses that do not affect the model.
 const SKIPPED: [&str; 54] = [
     "ALGORITHM",
     "LOCK",
@@ -70,18 +70,19 @@ const SKIPPED: [&str; 54] = [
     "UNION",
 ];
 
-/// An ALTER TABLE is one change, whatever the order of its specifications. The server takes them in this order.
+/// One pass over the clauses of an ALTER TABLE. The server applies clauses in this order, regardless of how
+/// they are ordered in the statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Pass {
-    /// Keys and constraints go, so that others can have their names.
+    /// Drops indexes and constraints, so that their names can be reused.
     Drops,
-    /// Options: new columns inherit from them. The table's own name.
+    /// Renames the table and sets its options, from which new columns inherit.
     Options,
-    /// Columns that are there: all of them are named as they were before the statement.
+    /// Changes existing columns, which are referred to by their names before the statement.
     Columns,
-    /// New columns, and those that move; `AFTER` names columns as they are now.
+    /// Inserts new and moved columns. `AFTER` refers to columns by their new names.
     Places,
-    /// Keys, and the foreign keys that they may serve.
+    /// Adds and changes indexes, before the foreign keys that may use them.
     Keys,
     ForeignKeys,
 }
@@ -90,7 +91,7 @@ impl Pass {
     const ALL: [Pass; 6] =
         [Pass::Drops, Pass::Options, Pass::Columns, Pass::Places, Pass::Keys, Pass::ForeignKeys];
 
-    /// The pass of the specification that starts here.
+    /// Returns the pass that handles the clause at the cursor.
     fn of(c: &Cursor<'_, '_>) -> Pass {
         let mut c = c.clone();
         if c.eat_word("DROP") {
@@ -111,8 +112,8 @@ impl Pass {
 }
 
 impl TableModel {
-    /// Applies ALTER TABLE, CREATE INDEX or DROP INDEX to the model. A clause that is not known is an error and leaves
-    /// the model as it was. RENAME TO changes the name.
+    /// Applies an ALTER TABLE, CREATE INDEX or DROP INDEX to the model, including `RENAME TO`. On an error,
+    /// such as an unknown clause, the model is unchanged.
     pub fn apply_alter(&mut self, sql: &str, mode: SqlMode) -> Result<(), ModelError> {
         let tokens = tokenize(sql, mode)?;
         let mut next = self.clone();
@@ -121,7 +122,7 @@ impl TableModel {
         Ok(())
     }
 
-    /// The columns that an ALTER TABLE adds to this table.
+    /// Returns the columns that an ALTER TABLE would add to this table.
     pub fn columns_added(&self, sql: &str, mode: SqlMode) -> Result<Vec<Column>, ModelError> {
         let tokens = tokenize(sql, mode)?;
         let mut next = self.clone();
@@ -129,22 +130,23 @@ impl TableModel {
         Ok(added.iter().filter_map(|name| next.column(name)).cloned().collect())
     }
 
-    /// Keys of this table whose names a statement gives to others, and which it does not drop. At the server where it was
-    /// executed they were made for foreign keys, and had given way to others.
+    /// Returns the indexes whose names the statement reuses without dropping them. On the source, these were
+    /// implicit foreign key indexes, which the server replaces silently.
     pub(super) fn keys_in_the_way(&self, sql: &str, mode: SqlMode) -> Result<Vec<String>, ModelError> {
         let tokens = tokenize(sql, mode)?;
         Ok(self.clone().apply(sql, &mut Cursor::new(&tokens), mode)?.gave_way)
     }
 
+    /// Applies the statement in place. On an error, the model may be partly changed.
     fn apply(&mut self, sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<Outcome, ModelError> {
         if c.eat_word("CREATE") {
-            let gave_way = self.create_index(c)?.into_iter().collect();
-            return Ok(Outcome { gave_way, ..Outcome::default() });
+            let replaced_keys = self.create_index(c)?.into_iter().collect();
+            return Ok(Outcome { gave_way: replaced_keys, ..Outcome::default() });
         }
         if c.eat_word("DROP") {
             c.eat_any_word(&["ONLINE", "OFFLINE"]);
             if !c.eat_word("INDEX") {
-                return Err(syntax(c, "DROP INDEX was expected"));
+                return Err(syntax(c, "expected DROP INDEX"));
             }
             let if_exists = c.eat_words(&["IF", "EXISTS"]);
             let key = name(c)?;
@@ -172,6 +174,7 @@ impl TableModel {
         Ok(changes.outcome)
     }
 
+    /// Applies the part of the clause at the cursor that belongs to `pass`.
     fn specification(
         &mut self,
         sql: &str,
@@ -180,9 +183,9 @@ impl TableModel {
         pass: Pass,
         changes: &mut Changes,
     ) -> Result<(), ModelError> {
-        let own = Pass::of(c);
+        let clause_pass = Pass::of(c);
         match pass {
-            Pass::Drops | Pass::Options if own != pass => Ok(()),
+            Pass::Drops | Pass::Options if clause_pass != pass => Ok(()),
             Pass::Drops => {
                 c.take();
                 self.drop_named(c)
@@ -191,10 +194,10 @@ impl TableModel {
                 changes.converts |= c.is_words(&["CONVERT", "TO"]);
                 self.options_changed(c)
             }
-            Pass::Columns if own == pass => changes.existing(self, sql, c, mode),
+            Pass::Columns if clause_pass == pass => changes.existing(self, sql, c, mode),
             Pass::Places if c.is_any_word(&["MODIFY", "CHANGE"]) => changes.place(self, c),
             Pass::Places if c.is_word("ADD") => changes.add(self, sql, c, mode),
-            Pass::Keys if own == pass && !c.is_word("ADD") => {
+            Pass::Keys if clause_pass == pass && !c.is_word("ADD") => {
                 if c.eat_word("RENAME") {
                     return self.rename_key(c);
                 }
@@ -206,7 +209,7 @@ impl TableModel {
         }
     }
 
-    /// Options may follow one another without commas.
+    /// Applies RENAME TO, CONVERT TO or table options. Several options may follow each other without commas.
     fn options_changed(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         if c.eat_word("RENAME") {
             return self.rename_to(c);
@@ -220,16 +223,17 @@ impl TableModel {
             if self.option(c)? {
                 continue;
             }
-            // `name = value` of an engine, as MariaDB has it, means nothing to rows either.
+            // MariaDB's engine-defined options (`name = value`) do not affect rows either.
             if c.is_any_word(&SKIPPED) || c.peek_at(1).is_some_and(|t| t.is_punct('=')) {
                 c.skip_item_options();
             } else {
-                return Err(syntax(c, "a change that is not known"));
+                return Err(syntax(c, "unknown ALTER TABLE clause"));
             }
         }
         Ok(())
     }
 
+    /// Parses the rest of a `RENAME [TO]` clause and renames the table.
     fn rename_to(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         if !c.eat_any_word(&["TO", "AS"]) {
             c.eat_punct('=');
@@ -242,11 +246,11 @@ impl TableModel {
         Ok(())
     }
 
-    /// `CONVERT TO CHARACTER SET x [COLLATE y]`: every string column follows.
+    /// Applies `CONVERT TO CHARACTER SET x [COLLATE y]` to the table and all its character columns.
     fn convert(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         c.go_to(c.index() + 2);
         if !c.eat_words(&["CHARACTER", "SET"]) && !c.eat_word("CHARSET") {
-            return Err(syntax(c, "CHARACTER SET was expected"));
+            return Err(syntax(c, "expected CHARACTER SET"));
         }
         let charset = normalise_charset(&charset_word(c)?);
         let mut collation = None;
@@ -254,7 +258,7 @@ impl TableModel {
             c.eat_punct('=');
             collation = Some(normalise_collation(&charset_word(c)?));
         }
-        // DEFAULT means the schema's, which the model does not know.
+        // DEFAULT means the character set of the database, which the model does not know.
         let charset = match (&collation, charset.as_str()) {
             (Some(collation), _) => charset_of_collation(collation).map(str::to_owned).or(Some(charset)),
             (None, "default") => None,
@@ -264,7 +268,7 @@ impl TableModel {
         for column in self.columns.iter_mut().filter(is_text) {
             if let (Some(old), Some(new)) = (&column.charset, &charset) {
                 column.ty.kind = converted(column.ty.kind, old, new);
-                // It told the size that the type had before.
+                // The length of `TEXT(n)` only described the previous type.
                 column.ty.length.take_if(|_| column.ty.kind.is_sized_text());
             }
             column.charset.clone_from(&charset);
@@ -280,15 +284,15 @@ impl TableModel {
     }
 }
 
-/// Everything before the first specification of an ALTER TABLE.
+/// Advances the cursor to the first clause of an ALTER TABLE. Fails for any other statement.
 pub(super) fn head(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
     if !c.eat_word("ALTER") {
-        return Err(syntax(c, "ALTER TABLE was expected"));
+        return Err(syntax(c, "expected ALTER TABLE"));
     }
     c.eat_any_word(&["ONLINE", "OFFLINE"]);
     c.eat_word("IGNORE");
     if !c.eat_word("TABLE") {
-        return Err(syntax(c, "ALTER TABLE was expected"));
+        return Err(syntax(c, "expected ALTER TABLE"));
     }
     c.eat_words(&["IF", "EXISTS"]);
     name(c)?;
@@ -303,7 +307,8 @@ pub(super) fn head(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
     Ok(())
 }
 
-/// Operations on partitions, and ORDER BY, go on to the end with lists of their own and change nothing here.
+/// Returns whether a partition operation or ORDER BY starts at the cursor. These clauses have their own
+/// comma-separated lists, extend to the end of the statement and do not affect the model.
 pub(super) fn names_list(c: &Cursor<'_, '_>) -> bool {
     const VERBS: [&str; 13] = [
         "ADD",

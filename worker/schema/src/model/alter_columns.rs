@@ -1,4 +1,5 @@
-//! Columns of one ALTER TABLE. It is one change: columns are named as they were before it, so that names may be swapped.
+//! Applies the column changes of an ALTER TABLE. All clauses refer to the column names from before the
+//! statement, so names can be swapped.
 
 use super::column::{Column, same_name};
 use super::column_parser::{ColumnDefinition, Place, column};
@@ -14,36 +15,37 @@ use super::types_parser::BINARY_COLLATION;
 use crate::lex::Cursor;
 use crate::sql_mode::SqlMode;
 
-/// What happens to a column that was there.
+/// The effect of the statement on an existing column.
 enum Fate {
     Stays,
     Renamed(String),
     Changed(Box<Column>),
-    /// Taken out; the specification puts it where it says, and is known by its first token.
+    /// The column is removed and inserted again at a new position. The number is the index of the clause's
+    /// first token.
     Moved(Box<Column>, Place, usize),
     Dropped,
 }
 
-/// The columns from before the statement and what becomes of them.
+/// The state that is carried between the passes over one ALTER TABLE.
 pub(super) struct Changes {
     fates: Vec<Fate>,
     keys: Vec<Key>,
     foreign: Vec<NewForeignKey>,
     names: ForeignNames,
     mariadb: bool,
-    /// The first column is MySQL's invisible primary key, and stays the first.
+    /// Whether the first column is MySQL's generated invisible primary key, which must remain first.
     invisible_key: bool,
-    /// CONVERT TO gives all its character set, whatever they say themselves.
+    /// Whether the statement has CONVERT TO, which overrides the character set in column definitions.
     pub converts: bool,
     pub outcome: Outcome,
 }
 
-/// What a statement has done besides.
+/// The effects of a statement that cannot be read from the resulting model.
 #[derive(Default)]
 pub(super) struct Outcome {
     /// Names of new columns.
     pub added: Vec<String>,
-    /// Names of keys that were there under the name of a new one.
+    /// Names of implicit indexes that were replaced by a new index with the same name.
     pub gave_way: Vec<String>,
 }
 
@@ -61,7 +63,7 @@ impl Changes {
         }
     }
 
-    /// DROP, MODIFY, CHANGE and RENAME of a column.
+    /// Records the DROP, MODIFY, CHANGE or RENAME of an existing column at the cursor.
     pub fn existing(
         &mut self,
         model: &mut TableModel,
@@ -69,7 +71,7 @@ impl Changes {
         c: &mut Cursor<'_, '_>,
         mode: SqlMode,
     ) -> Result<(), ModelError> {
-        let place = c.index();
+        let clause_start = c.index();
         let verb = c.take().map(|t| t.text.to_ascii_uppercase()).unwrap_or_default();
         if verb == "DROP" {
             if c.is_word("PARTITION") || c.eat_word("PERIOD") {
@@ -103,14 +105,15 @@ impl Changes {
                 self.keys_of(&mut definition);
                 match definition.place {
                     Place::Unsaid => Fate::Changed(Box::new(definition.column)),
-                    said => Fate::Moved(Box::new(definition.column), said, place),
+                    position => Fate::Moved(Box::new(definition.column), position, clause_start),
                 }
             }
         };
         Ok(())
     }
 
-    /// What the server makes of a definition.
+    /// Resolves the character set and type of a column definition as the server does. `before` is the index
+    /// of the column that it replaces.
     fn define(&self, model: &TableModel, column: &mut Column, before: Option<usize>) {
         if self.converts && column.ty.kind.has_charset() && column.charset.as_deref() != Some("binary") {
             column.charset = None;
@@ -122,13 +125,14 @@ impl Changes {
         }
     }
 
-    /// Puts the fates into the model; columns that move are out of it until [`Changes::place`].
+    /// Applies the recorded column changes to the model and its indexes. Moved columns are absent until
+    /// [`Self::insert_moved_column`] inserts them.
     pub fn settle(&mut self, model: &mut TableModel) -> Result<(), ModelError> {
         let renames: Vec<(String, Option<String>)> = model
             .columns
             .iter()
             .zip(&self.fates)
-            .filter_map(|(old, fate)| match fate {
+            .filter_map(|(old, change)| match change {
                 Fate::Stays => None,
                 Fate::Dropped => Some((old.name.clone(), None)),
                 Fate::Renamed(new) => Some((old.name.clone(), Some(new.clone()))),
@@ -136,8 +140,8 @@ impl Changes {
             })
             .collect();
         let mut columns = Vec::with_capacity(model.columns.len());
-        for (mut old, fate) in std::mem::take(&mut model.columns).into_iter().zip(&self.fates) {
-            match fate {
+        for (mut old, change) in std::mem::take(&mut model.columns).into_iter().zip(&self.fates) {
+            match change {
                 Fate::Stays => {}
                 Fate::Renamed(new) => old.name.clone_from(new),
                 Fate::Changed(new) => old = Column::clone(new),
@@ -146,20 +150,20 @@ impl Changes {
             columns.push(old);
         }
         model.columns = columns;
-        // It goes, or finds its own place.
+        // The invisible key is not kept first if the statement drops or moves it.
         self.invisible_key &= !matches!(self.fates.first(), Some(Fate::Moved(..) | Fate::Dropped));
-        let fate_of = |name: &str| renames.iter().find(|(old, _)| same_name(old, name)).map(|(_, new)| new);
+        let new_name = |name: &str| renames.iter().find(|(old, _)| same_name(old, name)).map(|(_, new)| new);
         for key in &mut model.keys {
-            key.parts.retain(|p| p.column.as_deref().is_none_or(|c| fate_of(c) != Some(&None)));
+            key.parts.retain(|p| p.column.as_deref().is_none_or(|c| new_name(c) != Some(&None)));
             for column in key.parts.iter_mut().filter_map(|p| p.column.as_mut()) {
-                if let Some(Some(new)) = fate_of(column) {
+                if let Some(Some(new)) = new_name(column) {
                     column.clone_from(new);
                 }
             }
         }
         model.keys.retain(|k| !k.parts.is_empty());
         for column in model.foreign_keys.iter_mut().flat_map(|f| &mut f.columns) {
-            if let Some(Some(new)) = fate_of(column) {
+            if let Some(Some(new)) = new_name(column) {
                 column.clone_from(new);
             }
         }
@@ -172,7 +176,7 @@ impl Changes {
         Ok(())
     }
 
-    /// The columns of the primary key stay NOT NULL whatever a change says.
+    /// Makes the primary key columns NOT NULL, regardless of their new definitions.
     fn not_null(&self, model: &mut TableModel) {
         let primary: Vec<String> = model
             .primary_key()
@@ -183,11 +187,11 @@ impl Changes {
         }
     }
 
-    /// MODIFY or CHANGE with FIRST or AFTER.
+    /// Inserts the column of the MODIFY or CHANGE clause at the cursor, if the clause has FIRST or AFTER.
     pub fn place(&mut self, model: &mut TableModel, c: &Cursor<'_, '_>) -> Result<(), ModelError> {
         let at = c.index();
-        for fate in &self.fates {
-            if let Fate::Moved(column, place, token) = fate
+        for change in &self.fates {
+            if let Fate::Moved(column, place, token) = change
                 && *token == at
             {
                 self.insert(model, Column::clone(column), place)?;
@@ -198,7 +202,8 @@ impl Changes {
         Ok(())
     }
 
-    /// ADD: the columns of it now, keys and constraints in their own passes.
+    /// Applies an ADD clause. Columns are added immediately, while indexes and foreign keys are queued for
+    /// their own passes.
     pub fn add(
         &mut self,
         model: &mut TableModel,
@@ -237,9 +242,10 @@ impl Changes {
         expect_punct(c, ')')
     }
 
+    /// Queues a new index or foreign key, unless IF NOT EXISTS applies.
     fn element(&mut self, model: &TableModel, element: Element, if_not_exists: bool) {
         let exists = |name: &str| model.keys.iter().any(|k| same_name(&k.name, name));
-        let joined = |name: Option<&String>| {
+        let foreign_key_exists = |name: Option<&String>| {
             name.is_some_and(|n| {
                 model.foreign_keys.iter().any(|f| f.name.as_deref().is_some_and(|f| same_name(f, n)))
             })
@@ -247,7 +253,8 @@ impl Changes {
         match element {
             Element::Key(key) if if_not_exists && exists(&key.name) => {}
             Element::Foreign(new)
-                if if_not_exists && joined(new.key.name.as_ref().or(new.index_name.as_ref())) => {}
+                if if_not_exists && foreign_key_exists(new.key.name.as_ref().or(new.index_name.as_ref())) => {
+            }
             Element::Key(key) => self.keys.push(key),
             Element::Foreign(key) => self.foreign.push(key),
             Element::Period(_) | Element::Other => {}
@@ -279,7 +286,7 @@ impl Changes {
         Ok(())
     }
 
-    /// What a column's definition says about keys.
+    /// Queues the indexes and the foreign key that are declared inside a column definition.
     fn keys_of(&mut self, definition: &mut ColumnDefinition) {
         if definition.primary {
             self.keys.push(primary_of(&definition.column.name));
@@ -288,20 +295,20 @@ impl Changes {
         self.foreign.extend(definition.foreign.take());
     }
 
-    /// Adds the keys, or the foreign keys, once.
+    /// Moves the queued indexes into the model, or the queued foreign keys if `foreign` is set.
     pub fn keys(&mut self, model: &mut TableModel, foreign: bool) -> Result<(), ModelError> {
         if let Some(at) = model.column_index(INVISIBLE_KEY).filter(|_| self.invisible_key) {
             model.columns[..=at].rotate_right(1);
         }
-        let gave_way = &mut self.outcome.gave_way;
+        let replaced_keys = &mut self.outcome.gave_way;
         if foreign {
             for key in self.foreign.drain(..) {
-                gave_way.extend(model.add_foreign(key, &mut self.names)?);
+                replaced_keys.extend(model.add_foreign(key, &mut self.names)?);
             }
             return Ok(());
         }
         for key in self.keys.drain(..) {
-            gave_way.extend(model.add_key(key)?);
+            replaced_keys.extend(model.add_key(key)?);
         }
         Ok(())
     }
@@ -311,6 +318,7 @@ fn duplicate(model: &TableModel, column: &str) -> ModelError {
     ModelError::Duplicate { table: model.table_text(), name: format!("column {column}") }
 }
 
+/// Returns whether IF NOT EXISTS occurs near the start of the clause at the cursor.
 fn contains_if_not_exists(c: &Cursor<'_, '_>) -> bool {
     (0..6).any(|ahead| {
         let word = |i: usize, w: &str| c.peek_at(ahead + i).is_some_and(|t| t.is_word(w));

@@ -1,4 +1,4 @@
-//! Keys of a model that change: CREATE INDEX, DROP INDEX, and the clauses of ALTER TABLE.
+//! Applies index changes: CREATE INDEX, DROP INDEX and the corresponding ALTER TABLE clauses.
 
 use super::column::same_name;
 use super::error::ModelError;
@@ -10,6 +10,8 @@ use super::wording::Wording;
 use crate::lex::Cursor;
 
 impl TableModel {
+    /// Applies a CREATE INDEX, with the cursor after CREATE. Returns the name of an implicit index that it
+    /// replaces.
     pub(super) fn create_index(&mut self, c: &mut Cursor<'_, '_>) -> Result<Option<String>, ModelError> {
         let replace = c.eat_words(&["OR", "REPLACE"]);
         c.eat_any_word(&["ONLINE", "OFFLINE"]);
@@ -17,7 +19,7 @@ impl TableModel {
         let word = Wording(c.peek().map(|t| t.text.to_owned()).unwrap_or_default());
         let special = !unique && c.eat_any_word(&["FULLTEXT", "SPATIAL", "VECTOR"]);
         if !c.eat_word("INDEX") {
-            return Err(syntax(c, "CREATE INDEX was expected"));
+            return Err(syntax(c, "expected CREATE INDEX"));
         }
         let if_not_exists = c.eat_words(&["IF", "NOT", "EXISTS"]);
         let key_name = name(c)?;
@@ -25,7 +27,7 @@ impl TableModel {
             c.take();
         }
         if !c.eat_word("ON") {
-            return Err(syntax(c, "ON was expected"));
+            return Err(syntax(c, "expected ON"));
         }
         name(c)?;
         if c.eat_punct('.') {
@@ -42,17 +44,18 @@ impl TableModel {
         self.add_key(Key { name: key_name, unique, primary: false, special, word, parts, generated: false })
     }
 
+    /// Drops an index. A missing index is an error, unless `if_exists` is set or the table has foreign keys.
     pub(super) fn drop_key(&mut self, key: &str, if_exists: bool) -> Result<(), ModelError> {
         let before = self.keys.len();
         self.keys.retain(|k| !same_name(&k.name, key));
-        // An index that the server made for a foreign key may bear a name of its own making.
+        // The server may have given an implicit foreign key index a name that the model does not know.
         if self.keys.len() == before && !if_exists && self.foreign_keys.is_empty() {
             return Err(ModelError::NoKey { table: self.table_text(), key: key.to_owned() });
         }
         Ok(())
     }
 
-    /// After DROP: a key or a constraint.
+    /// Drops an index or constraint, with the cursor after DROP.
     pub(super) fn drop_named(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         if c.eat_words(&["PRIMARY", "KEY"]) {
             return self.drop_key("PRIMARY", false);
@@ -64,7 +67,7 @@ impl TableModel {
         }
         let constraint = c.eat_any_word(&["CONSTRAINT", "CHECK"]);
         if !constraint && !c.eat_words(&["FOREIGN", "KEY"]) {
-            return Err(syntax(c, "a key or constraint was expected"));
+            return Err(syntax(c, "expected an index or constraint"));
         }
         c.eat_words(&["IF", "EXISTS"]);
         let key = name(c)?;
@@ -76,7 +79,7 @@ impl TableModel {
         Ok(())
     }
 
-    /// After RENAME: `INDEX old TO new`.
+    /// Applies `RENAME INDEX old TO new`, with the cursor after RENAME.
     pub(super) fn rename_key(&mut self, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         c.take();
         let if_exists = c.eat_words(&["IF", "EXISTS"]);
@@ -87,7 +90,7 @@ impl TableModel {
         match self.keys.iter_mut().find(|k| same_name(&k.name, &old)) {
             Some(key) => {
                 key.name = new;
-                // It is a person's from now on.
+                // The server treats a renamed index as user-defined.
                 key.generated = false;
                 Ok(())
             }
@@ -96,7 +99,8 @@ impl TableModel {
         }
     }
 
-    /// `ALTER [COLUMN] c SET DEFAULT|DROP DEFAULT|SET VISIBLE`, `ALTER INDEX ..`, `ALTER CHECK ..`.
+    /// Applies an `ALTER [COLUMN]` clause, which changes a default or the visibility. `ALTER INDEX` and
+    /// `ALTER CHECK` are ignored.
     pub(super) fn alter_part(&mut self, sql: &str, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         if c.is_any_word(&["INDEX", "KEY", "CHECK", "CONSTRAINT"]) {
             return Ok(());
@@ -120,7 +124,7 @@ impl TableModel {
             c.skip_item();
             column.default = sql.get(start..c.offset()).map(|t| t.trim_end().to_owned());
         } else {
-            return Err(syntax(c, "a change of a column that is not known"));
+            return Err(syntax(c, "unknown ALTER COLUMN clause"));
         }
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! Where an ALTER TABLE does something else at the target's table than at the source's, though both have the same definition.
+//! Adapts an ALTER TABLE that would have a different effect on the target, although both tables have the same
+//! definition.
 
 use super::alter::head;
 use super::column_parser::{Place, column};
@@ -9,20 +10,21 @@ use crate::quote::quote_identifier;
 use crate::sql_mode::SqlMode;
 
 impl TableModel {
-    /// The statement as this table of the target needs it, in canonical form; `None` where it stays as it is.
+    /// Rewrites a canonical ALTER TABLE for this target table. Returns `None` if no change is needed.
     ///
-    /// A load has written out the keys that the source's server had made for foreign keys: here they do not give way by
-    /// themselves. `before_key`: the source puts nothing before an invisible primary key, and this server does.
-    pub fn alter_here(&self, sql: &str, before_key: bool) -> Option<String> {
+    /// The load creates the source's implicit foreign key indexes explicitly, so the target does not replace
+    /// them by itself and they must be dropped. Set `keep_key_first` if `FIRST` would put a column before the
+    /// invisible primary key on the target, but not on the source.
+    pub fn alter_here(&self, sql: &str, keep_key_first: bool) -> Option<String> {
         let tokens = tokenize(sql, SqlMode::default()).ok()?;
         let mut c = Cursor::new(&tokens);
         head(&mut c).ok()?;
         let start = c.offset();
-        let in_the_way = self.keys_in_the_way(sql, SqlMode::default()).unwrap_or_default();
+        let replaced_keys = self.keys_in_the_way(sql, SqlMode::default()).unwrap_or_default();
         let drops: String =
-            in_the_way.iter().map(|key| format!("DROP KEY {}, ", quote_identifier(key))).collect();
+            replaced_keys.iter().map(|key| format!("DROP KEY {}, ", quote_identifier(key))).collect();
         let mut changes = vec![(start, start, drops)];
-        if let Some(key) = self.columns.first().filter(|_| before_key && self.has_invisible_key()) {
+        if let Some(key) = self.columns.first().filter(|_| keep_key_first && self.has_invisible_key()) {
             let after = format!("AFTER {}", quote_identifier(&key.name));
             changes.extend(firsts(sql, &tokens).map(|first| (first.start, first.end, after.clone())));
         }
@@ -38,7 +40,7 @@ impl TableModel {
     }
 }
 
-/// The words that put a column first.
+/// Returns the FIRST keywords of the column definitions in a statement.
 fn firsts<'t, 'a>(sql: &'a str, tokens: &'t [Token<'a>]) -> impl Iterator<Item = &'t Token<'a>> {
     definitions(tokens).into_iter().filter_map(move |at| {
         let mut c = Cursor::new(tokens);
@@ -58,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_gave_way_at_the_source_is_dropped() {
+    fn an_index_that_the_source_replaced_implicitly_is_dropped() {
         let table = table("CREATE TABLE t (a INT, b INT, KEY `f` (a), KEY own (b))");
         let again = "ADD CONSTRAINT f FOREIGN KEY (a, b) REFERENCES `d`.`p` (a, b)";
         assert_eq!(

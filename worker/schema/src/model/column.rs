@@ -1,14 +1,14 @@
-//! One column.
+//! The model of a column.
 
 use super::types::ColumnType;
 use super::wording::Wording;
 
-/// How a generated column is kept.
+/// Whether and how a column is generated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Generated {
     /// Not generated.
     No,
-    /// Computed when read; in the row image all the same.
+    /// Computed when read, but still present in the row image.
     Virtual,
     /// Computed when written.
     Stored,
@@ -16,32 +16,32 @@ pub enum Generated {
     RowPeriod,
 }
 
-/// A column as its table defines it.
+/// A column definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Column {
     /// Name as written.
     pub name: String,
-    /// Type.
+    /// The data type.
     pub ty: ColumnType,
-    /// May hold NULL.
+    /// Whether the column accepts NULL.
     pub nullable: bool,
-    /// Charset of strings, ENUM and SET, lower case (`utf8` is given as `utf8mb3`); None where the text does not say.
+    /// The canonical character set name of a string, ENUM or SET column, or `None` if it is unspecified.
     pub charset: Option<String>,
-    /// Collation, lower case; None where the text does not say.
+    /// The canonical collation name, or `None` if it is unspecified.
     pub collation: Option<String>,
-    /// Generated columns are not written.
+    /// Whether and how the column is generated. Generated columns are never written.
     pub generated: Generated,
     /// Hidden from `SELECT *`.
     pub invisible: bool,
-    /// AUTO_INCREMENT.
+    /// Whether the column has the AUTO_INCREMENT attribute.
     pub auto_increment: bool,
     /// `ON UPDATE CURRENT_TIMESTAMP`: an UPDATE that does not set the column changes it.
     pub on_update_now: bool,
-    /// Text of the default as written; None without one.
+    /// The DEFAULT value as written, if any.
     pub default: Option<String>,
-    /// How a generated one is computed.
+    /// The expression of a generated column.
     pub expression: Wording,
-    /// Name of a spatial type.
+    /// The type keyword as written, which distinguishes the spatial types.
     pub type_word: Wording,
 }
 
@@ -59,18 +59,18 @@ impl Column {
         }
     }
 
-    /// Column names compare without case on both servers.
+    /// Returns whether the column has this name, ignoring case as MySQL and MariaDB do.
     pub fn is_named(&self, name: &str) -> bool {
         same_name(&self.name, name)
     }
 
-    /// True when the server computes the value.
+    /// Returns whether the server computes the value.
     pub fn is_generated(&self) -> bool {
         self.generated != Generated::No
     }
 }
 
-/// Comparison of column and key names.
+/// Compares two column or index names, ignoring case.
 pub(crate) fn same_name(a: &str, b: &str) -> bool {
     a.eq_ignore_ascii_case(b) || a.to_lowercase() == b.to_lowercase()
 }

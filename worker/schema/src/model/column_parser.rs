@@ -1,4 +1,4 @@
-//! Column definitions of CREATE and ALTER TABLE.
+//! Parses the column definitions of CREATE TABLE and ALTER TABLE.
 
 use super::column::{Column, Generated};
 use super::error::ModelError;
@@ -11,12 +11,12 @@ use crate::charset::{normalise_charset, normalise_collation};
 use crate::lex::{Cursor, TokenKind};
 use crate::sql_mode::SqlMode;
 
-/// A column and what its definition says about keys and place.
+/// A parsed column, with the keys and the position that its definition declares.
 pub(super) struct ColumnDefinition {
     pub column: Column,
     pub key: Option<Key>,
     pub primary: bool,
-    /// `REFERENCES` of the column itself.
+    /// The inline `REFERENCES` clause.
     pub foreign: Option<NewForeignKey>,
     pub place: Place,
 }
@@ -29,7 +29,7 @@ pub(super) enum Place {
     After(String),
 }
 
-/// Reads `name type attributes ..` up to the comma or parenthesis after it.
+/// Parses a column definition, up to the comma or parenthesis that ends it.
 pub(super) fn column(
     sql: &str,
     c: &mut Cursor<'_, '_>,
@@ -58,7 +58,7 @@ pub(super) fn column(
         definition.column.auto_increment = true;
         definition.unique();
     }
-    // What is done to the partitions follows the last specification without a comma.
+    // Partition options follow the last clause without a comma.
     let partitions =
         |c: &Cursor<'_, '_>| c.is_words(&["PARTITION", "BY"]) || c.is_words(&["REMOVE", "PARTITIONING"]);
     while !c.at_end() && !c.is_punct(',') && !c.is_punct(')') && !partitions(c) {
@@ -73,6 +73,7 @@ impl ColumnDefinition {
         self.key = Some(Key { unique: true, ..key });
     }
 
+    /// Parses one column attribute, such as NOT NULL or DEFAULT, into this definition.
     fn attribute(&mut self, sql: &str, c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         let column = &mut self.column;
         if c.eat_words(&["NOT", "NULL"]) {
@@ -92,7 +93,7 @@ impl ColumnDefinition {
             column.on_update_now = true;
             expression(c)?;
         } else if c.eat_word("AUTO_INCREMENT") {
-            // A NULL that comes later counts.
+            // A later NULL attribute overrides this.
             column.nullable = false;
             column.auto_increment = true;
         } else if c.eat_words(&["PRIMARY", "KEY"]) || c.is_word("KEY") {
@@ -108,7 +109,7 @@ impl ColumnDefinition {
         } else if c.eat_words(&["CHARACTER", "SET"]) || c.eat_word("CHARSET") {
             column.charset = Some(normalise_charset(&charset_word(c)?));
         } else if c.eat_any_word(&["VISIBLE", "VIRTUAL"]) {
-            // the default
+            // Both are the default.
         } else if c.eat_word("INVISIBLE") {
             column.invisible = true;
         } else if c.eat_words(&["GENERATED", "ALWAYS"]) || c.is_word("AS") {
@@ -125,8 +126,8 @@ impl ColumnDefinition {
         } else if c.eat_any_word(&["STORED", "PERSISTENT"]) {
             column.generated = Generated::Stored;
         } else if c.is_word("REFERENCES") {
-            // A foreign key at MariaDB and, since version 9, at MySQL. Older ones ignore it: then the model has one too
-            // many, which costs parallelism and nothing else.
+            // MariaDB and MySQL 9 create a foreign key here. Older MySQL versions ignore the clause, and the
+            // extra foreign key in the model then only reduces concurrency.
             let mut key = super::key_parser::references(c)?;
             key.columns = vec![self.column.name.clone()];
             self.foreign = Some(NewForeignKey { key, index_name: None });
@@ -142,7 +143,7 @@ impl ColumnDefinition {
     }
 }
 
-/// Attributes that row events do not depend on.
+/// Skips a column attribute that does not affect row events. Fails if the attribute is unknown.
 fn irrelevant_attribute(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
     if c.eat_word("CONSTRAINT") {
         if !c.is_word("CHECK") {
@@ -178,7 +179,7 @@ fn irrelevant_attribute(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
         // Engine-defined options of MariaDB: name = value.
         c.go_to(c.index() + 3);
     } else {
-        return Err(syntax(c, "a column attribute that is not known"));
+        return Err(syntax(c, "unknown column attribute"));
     }
     Ok(())
 }
@@ -187,7 +188,7 @@ fn irrelevant_attribute(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
 const VALUE_WORDS: [&str; 5] = ["FIXED", "DYNAMIC", "DEFAULT", "DISK", "MEMORY"];
 
 fn parenthesised(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
-    if c.is_punct('(') && c.skip_parens() { Ok(()) } else { Err(syntax(c, "a parenthesis was expected")) }
+    if c.is_punct('(') && c.skip_parens() { Ok(()) } else { Err(syntax(c, "expected a parenthesis")) }
 }
 
 /// Skips a default: a literal, a function call, an expression in parentheses, or (MariaDB) a chain of those.
@@ -200,14 +201,14 @@ fn expression(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
             parenthesised(c)?;
         } else {
             let Some(token) = c.peek().filter(|t| !matches!(t.kind, TokenKind::Punct(_))) else {
-                return Err(syntax(c, "a default was expected"));
+                return Err(syntax(c, "expected a default value"));
             };
             let introducer = token.kind == TokenKind::Introducer;
             c.take();
             if introducer {
                 c.take();
             }
-            // Strings side by side are one.
+            // Adjacent string literals are concatenated.
             let string = matches!(token.kind, TokenKind::Str { .. });
             while string && c.peek().is_some_and(|t| matches!(t.kind, TokenKind::Str { .. })) {
                 c.take();
@@ -229,6 +230,7 @@ fn expression(c: &mut Cursor<'_, '_>) -> Result<(), ModelError> {
     }
 }
 
+/// Returns the byte offset at which the token before the cursor ends.
 fn end_of_previous(c: &Cursor<'_, '_>) -> usize {
     let mut before = c.clone();
     before.go_to(c.index().saturating_sub(1));

@@ -1,4 +1,4 @@
-//! CREATE TABLE to model.
+//! Parses CREATE TABLE into a table model.
 
 use super::column_parser::column;
 use super::error::ModelError;
@@ -13,10 +13,12 @@ use crate::name::TableName;
 use crate::sql_mode::SqlMode;
 
 impl TableModel {
-    /// Reads `SHOW CREATE TABLE` output of either server, or any CREATE TABLE with columns (not LIKE, not SELECT).
+    /// Parses a CREATE TABLE with a column list, such as the output of `SHOW CREATE TABLE`. The LIKE and
+    /// SELECT forms are errors.
     ///
-    /// `mode` is the sql_mode under which the text was written, `default_schema` holds for an unqualified name, and
-    /// `defaults` for what the text leaves to the schema (nothing, when it is SHOW CREATE output).
+    /// `mode` is the sql_mode under which the statement was written. `default_schema` qualifies an
+    /// unqualified table name. `defaults` applies if the statement has no character set, which `SHOW CREATE
+    /// TABLE` always prints.
     pub fn parse_create(
         sql: &str,
         mode: SqlMode,
@@ -26,12 +28,12 @@ impl TableModel {
         let tokens = tokenize(sql, mode)?;
         let c = &mut Cursor::new(&tokens);
         if !c.eat_word("CREATE") {
-            return Err(syntax(c, "CREATE TABLE was expected"));
+            return Err(syntax(c, "expected CREATE TABLE"));
         }
         c.eat_words(&["OR", "REPLACE"]);
         c.eat_word("TEMPORARY");
         if !c.eat_word("TABLE") {
-            return Err(syntax(c, "CREATE TABLE was expected"));
+            return Err(syntax(c, "expected CREATE TABLE"));
         }
         c.eat_words(&["IF", "NOT", "EXISTS"]);
         let mut table = TableName::new(default_schema, name(c)?);
@@ -52,28 +54,28 @@ impl TableModel {
             validates_ascii: false,
             lacks_gb18030: false,
         };
-        // Options stand after the columns, but columns inherit from them.
+        // Parse the table options first, because the columns inherit from them.
         let body = c.index();
         if !c.is_punct('(') || !c.skip_parens() {
-            return Err(syntax(c, "a list of columns was expected"));
+            return Err(syntax(c, "expected a column list"));
         }
         model.options(c, defaults)?;
         c.go_to(body);
         model.body(sql, c, mode)?;
         if model.columns.is_empty() {
-            return Err(syntax(c, "a table without columns"));
+            return Err(syntax(c, "the table has no columns"));
         }
         Ok(model)
     }
 
-    /// Table options; those not known are skipped.
+    /// Parses the table options, skipping unknown ones.
     fn options(&mut self, c: &mut Cursor<'_, '_>, defaults: &TableDefaults) -> Result<(), ModelError> {
         while !c.at_end() {
             if c.is_word("PARTITION") || c.is_words(&["PARTITION", "BY"]) {
                 break;
             }
             if c.is_word("SELECT") || c.is_word("AS") {
-                return Err(syntax(c, "CREATE TABLE .. SELECT has no known columns"));
+                return Err(syntax(c, "the columns of CREATE TABLE .. SELECT cannot be determined"));
             }
             if !self.option(c)? {
                 if c.is_punct('(') {
@@ -90,13 +92,14 @@ impl TableModel {
         Ok(())
     }
 
-    /// One option that the model holds; false when the next token is none.
+    /// Parses one table option. Returns `false` without advancing the cursor if the model does not track the
+    /// option.
     pub(super) fn option(&mut self, c: &mut Cursor<'_, '_>) -> Result<bool, ModelError> {
         let start = c.index();
         c.eat_word("DEFAULT");
         if c.eat_words(&["CHARACTER", "SET"]) || c.eat_word("CHARSET") {
             c.eat_punct('=');
-            // DEFAULT is the schema's.
+            // DEFAULT means the character set of the database.
             self.charset = Some(normalise_charset(&charset_word(c)?)).filter(|charset| charset != "default");
             self.collation = None;
         } else if c.eat_word("COLLATE") {
@@ -121,9 +124,10 @@ impl TableModel {
         Ok(true)
     }
 
+    /// Parses the parenthesised list of columns, indexes and constraints.
     fn body(&mut self, sql: &str, c: &mut Cursor<'_, '_>, mode: SqlMode) -> Result<(), ModelError> {
         expect_punct(c, '(')?;
-        // Keys may stand before the columns that they name.
+        // An index may be listed before its columns.
         let mut elements = Vec::new();
         loop {
             match element(c)? {
@@ -148,7 +152,8 @@ impl TableModel {
             }
         }
         expect_punct(c, ')')?;
-        // A foreign key makes an index only where no key serves it, wherever that stands.
+        // Add foreign keys last: they get an implicit index only if no index in the whole statement covers
+        // them.
         let (foreign, others): (Vec<_>, Vec<_>) =
             elements.into_iter().partition(|e| matches!(e, Element::Foreign(_)));
         let mut names = ForeignNames::after(self, mode);
@@ -171,7 +176,7 @@ impl TableModel {
     }
 }
 
-/// The primary key of a column that says so itself.
+/// Returns the primary key of a column that has the PRIMARY KEY attribute.
 pub(super) fn primary_of(column: &str) -> Key {
     let name = "PRIMARY".to_owned();
     Key { unique: true, primary: true, ..Key::of_columns(name, &[column.to_owned()]) }

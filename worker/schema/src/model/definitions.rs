@@ -1,10 +1,11 @@
-//! Where the columns are defined in a CREATE or ALTER TABLE.
+//! Locates the column definitions in a CREATE TABLE or ALTER TABLE.
 
 use super::alter::{head, names_list};
 use super::key_parser::element;
 use crate::lex::{Cursor, Token};
 
-/// Indices of the tokens that name the columns which the statement defines; empty for any other statement.
+/// Returns the token index of the name of each column that a CREATE or ALTER TABLE defines. The result is
+/// empty for other statements.
 pub(crate) fn definitions(tokens: &[Token<'_>]) -> Vec<usize> {
     let mut c = Cursor::new(tokens);
     let mut found = Vec::new();
@@ -51,7 +52,7 @@ pub(crate) fn definitions(tokens: &[Token<'_>]) -> Vec<usize> {
     found
 }
 
-/// `(definition, ..)`.
+/// Appends the token index of each column name in a parenthesised list of definitions.
 fn list(c: &mut Cursor<'_, '_>, found: &mut Vec<usize>) {
     if !c.eat_punct('(') {
         return;
@@ -68,7 +69,8 @@ fn list(c: &mut Cursor<'_, '_>, found: &mut Vec<usize>) {
     c.eat_punct(')');
 }
 
-/// The column's own name, behind the table's that MariaDB takes before it.
+/// Skips the table qualifier that MariaDB allows before a column name, and returns the token index of the
+/// name.
 fn name(c: &mut Cursor<'_, '_>) -> usize {
     c.eat_punct('.');
     while c.peek_at(1).is_some_and(|t| t.is_punct('.')) {
@@ -77,7 +79,7 @@ fn name(c: &mut Cursor<'_, '_>) -> usize {
     c.index()
 }
 
-/// A key or a constraint starts here.
+/// Returns whether an index or constraint starts at the cursor.
 fn is_element(c: &Cursor<'_, '_>) -> bool {
     !matches!(element(&mut c.clone()), Ok(None))
 }

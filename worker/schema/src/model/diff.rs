@@ -162,6 +162,7 @@ impl TableModel {
     }
 }
 
+/// Appends the column differences to `out`, in the order of the old table, followed by the added columns.
 fn diff_columns<'a>(old_table: &'a TableModel, new_table: &'a TableModel, out: &mut Vec<Difference<'a>>) {
     let mut is_matched = vec![false; new_table.columns.len()];
     for (position, old) in old_table.columns.iter().enumerate() {
@@ -186,6 +187,7 @@ fn diff_columns<'a>(old_table: &'a TableModel, new_table: &'a TableModel, out: &
     out.extend(added.map(|(new, _)| Difference::ColumnAdded(new)));
 }
 
+/// Appends the removed, renamed and added indexes to `out`.
 fn diff_keys<'a>(old_keys: &'a [Key], new_keys: &'a [Key], out: &mut Vec<Difference<'a>>) {
     let same_definition = |a: &Key, b: &Key| {
         a.primary == b.primary && a.unique == b.unique && a.special == b.special && a.parts == b.parts

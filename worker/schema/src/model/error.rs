@@ -1,51 +1,51 @@
-//! Why a model cannot be built or does not fit.
+//! Errors from building and verifying a table model.
 
 use crate::lex::LexError;
 
-/// A definition that is not understood or does not fit the events. Never answered with a guess: the task stops.
+/// A definition cannot be parsed or does not match the binlog. The task stops instead of guessing.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ModelError {
-    /// The text cannot be cut into tokens.
-    #[error("the definition cannot be read {0}")]
+    /// The statement cannot be tokenised.
+    #[error("cannot parse the table definition {0}")]
     Lex(#[from] LexError),
-    /// The text has a clause that we do not know.
-    #[error("the definition cannot be read at byte {offset} ({near:?}): {what}")]
+    /// The statement has an unknown or malformed clause.
+    #[error("cannot parse the table definition at byte {offset} (near {near:?}): {what}")]
     Syntax {
         /// Byte offset.
         offset: usize,
-        /// The text there.
+        /// The text at the offset.
         near: String,
-        /// What was expected or is not known.
+        /// The expected or unknown syntax.
         what: &'static str,
     },
     /// The change names a column that the model does not have.
     #[error("table {table} has no column {column}")]
     NoColumn {
-        /// Table.
+        /// The quoted table name.
         table: String,
-        /// Column.
+        /// The column name.
         column: String,
     },
     /// The change names a key that the model does not have.
-    #[error("table {table} has no key {key}")]
+    #[error("table {table} has no index {key}")]
     NoKey {
-        /// Table.
+        /// The quoted table name.
         table: String,
-        /// Key.
+        /// The index name.
         key: String,
     },
-    /// The change adds a column or key that is there.
+    /// The statement adds a column or index that already exists.
     #[error("table {table} already has {name}")]
     Duplicate {
-        /// Table.
+        /// The quoted table name.
         table: String,
-        /// Column or key.
+        /// The kind and name of the object, such as `column a`.
         name: String,
     },
     /// A TABLE_MAP of the binlog differs from the model.
-    #[error("the binlog's table map of {table} does not fit the known definition: {what}")]
+    #[error("the binlog rows of table {table} do not match its tracked definition: {what}")]
     Mismatch {
-        /// Table.
+        /// The quoted table name.
         table: String,
         /// The first difference.
         what: String,

@@ -1,4 +1,4 @@
-//! Foreign keys: the names that servers make up for them, and the keys that they need.
+//! The generated names and implicit indexes of foreign keys.
 
 use super::column::same_name;
 use super::error::ModelError;
@@ -10,14 +10,14 @@ use crate::sql_mode::SqlMode;
 
 const INFIX: &str = "_ibfk_";
 
-/// The names `table_ibfk_1` and so on, which are given out in the order of the statement.
+/// Generates the names `table_ibfk_1`, `table_ibfk_2` and so on, in statement order.
 pub(super) struct ForeignNames {
     last: u32,
     mariadb: bool,
 }
 
 impl ForeignNames {
-    /// Of a table as it is before the statement; a new one has none.
+    /// Starts after the highest generated name that `table` already uses.
     pub fn after(table: &TableModel, mode: SqlMode) -> Self {
         let prefix = format!("{}{INFIX}", table.name.table);
         let numbers = table.foreign_keys.iter().filter_map(|f| f.name.as_deref()?.strip_prefix(&prefix));
@@ -26,7 +26,8 @@ impl ForeignNames {
 }
 
 impl TableModel {
-    /// The server adds a key for a foreign key that no other key serves. Gives what [`TableModel::add_key`] does.
+    /// Adds a foreign key, with an implicit index unless an existing index covers it. Returns the name of a
+    /// replaced index, as [`TableModel::add_key`] does.
     pub(super) fn add_foreign(
         &mut self,
         foreign: NewForeignKey,
@@ -42,7 +43,7 @@ impl TableModel {
         }
         let key = Key { generated: true, ..Key::of_columns(key_name, &foreign.columns) };
         self.foreign_keys.push(foreign);
-        // Of two that servers have made for the same columns, the later stays.
+        // If two implicit indexes have the same columns, the server keeps the newer one.
         let equal = |old: &Key| old.generated && old.parts.len() == key.parts.len();
         if self.keys.iter().any(|old| old.serves_as(&key) && !equal(old)) {
             return Ok(None);
@@ -50,7 +51,7 @@ impl TableModel {
         self.add_key(key)
     }
 
-    /// Names that the server has made of the table's go with it.
+    /// Renames the table and the foreign keys whose names were generated from the table name.
     pub(super) fn rename(&mut self, name: TableName) {
         if name.table != self.name.table {
             for own in self.foreign_keys.iter_mut().filter_map(|f| f.name.as_mut()) {

@@ -6,18 +6,18 @@ use super::wording::Wording;
 /// One part of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyPart {
-    /// Column, or None for an expression (and anything else that is no plain column).
+    /// The column name, or `None` if the part is not a column, such as an expression.
     pub column: Option<String>,
     /// Prefix length as written, in characters or bytes.
     pub prefix: Option<u32>,
     /// Descending order.
     pub descending: bool,
-    /// What stands there where it is no column.
+    /// The text of a part that is not a column.
     pub expression: Wording,
 }
 
 impl KeyPart {
-    /// A whole column.
+    /// Creates an ascending key part on a full column.
     pub(super) fn column(name: &str) -> Self {
         KeyPart {
             column: Some(name.to_owned()),
@@ -33,30 +33,31 @@ impl KeyPart {
 pub struct Key {
     /// Name; `PRIMARY` for the primary key.
     pub name: String,
-    /// Refuses duplicates.
+    /// Whether the index rejects duplicates.
     pub unique: bool,
-    /// The primary key.
+    /// Whether this is the primary key.
     pub primary: bool,
-    /// FULLTEXT, SPATIAL or VECTOR: not an order of values.
+    /// Whether this is a FULLTEXT, SPATIAL or VECTOR index, which does not order values.
     pub special: bool,
-    /// Which of them.
+    /// The keyword of a special index.
     pub word: Wording,
     /// Parts in key order.
     pub parts: Vec<KeyPart>,
-    /// The server made it for a foreign key, and drops it when another key begins with its columns. False where only
-    /// `SHOW CREATE TABLE` was read, which does not tell.
+    /// Whether the server created the index for a foreign key, and drops it when another index starts with
+    /// the same columns. `SHOW CREATE TABLE` does not reveal this, so the field is `false` for the indexes
+    /// that it prints.
     pub generated: bool,
 }
 
 impl Key {
-    /// A key of whole columns.
+    /// Creates a non-unique index on full columns.
     pub(super) fn of_columns(name: String, columns: &[String]) -> Self {
         let parts = columns.iter().map(|column| KeyPart::column(column)).collect();
         let word = Wording::default();
         Key { name, unique: false, primary: false, special: false, word, parts, generated: false }
     }
 
-    /// Whatever a foreign key needs the other key for, this one does too: it begins with the same whole columns.
+    /// Returns whether this index starts with all parts of `other`, so that a foreign key can use it instead.
     pub(super) fn serves_as(&self, other: &Key) -> bool {
         !self.special
             && self.parts.len() >= other.parts.len()
@@ -68,26 +69,26 @@ impl Key {
             })
     }
 
-    /// A server may have made it for a foreign key, as far as its definition tells.
+    /// Returns whether the index has the form of an implicit foreign key index.
     pub(super) fn may_be_generated(&self) -> bool {
         let plain = |p: &KeyPart| p.column.is_some() && p.prefix.is_none() && !p.descending;
         !self.unique && !self.special && self.parts.iter().all(plain)
     }
 }
 
-/// A foreign key, as far as the order of writes depends on it.
+/// A foreign key, with the properties that affect the order of writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignKey {
-    /// Constraint name; the server makes one up where none is written.
+    /// The constraint name. The server generates one if the statement has none.
     pub name: Option<String>,
     /// Columns of this table.
     pub columns: Vec<String>,
-    /// Schema of the parent table; None for this table's own.
+    /// The database of the parent table, or `None` if it is that of this table.
     pub parent_schema: Option<String>,
     /// Parent table.
     pub parent_table: String,
-    /// A rule of ON DELETE or ON UPDATE that changes rows here (CASCADE, SET NULL, SET DEFAULT).
+    /// Whether an ON DELETE or ON UPDATE action changes rows of this table (CASCADE, SET NULL, SET DEFAULT).
     pub cascades: bool,
-    /// Columns of the parent table, and the rules.
+    /// The text after the parent table's name: the referenced columns and the referential actions.
     pub rest: Wording,
 }

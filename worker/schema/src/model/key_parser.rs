@@ -1,4 +1,4 @@
-//! Keys and constraints of CREATE and ALTER TABLE.
+//! Parses the indexes and constraints of CREATE TABLE and ALTER TABLE.
 
 use super::error::ModelError;
 use super::key::{ForeignKey, Key, KeyPart};
@@ -6,13 +6,13 @@ use super::pieces::{expect_punct, name, syntax};
 use super::wording::Wording;
 use crate::lex::{Cursor, TokenKind};
 
-/// A table element that is no column.
+/// An element of a table definition other than a column.
 pub(super) enum Element {
     Key(Key),
     Foreign(NewForeignKey),
     /// `PERIOD FOR`: its columns are NOT NULL.
     Period(Vec<String>),
-    /// CHECK: nothing that row events depend on.
+    /// A CHECK constraint, which does not affect row events.
     Other,
 }
 
@@ -22,7 +22,7 @@ pub(super) struct NewForeignKey {
     pub index_name: Option<String>,
 }
 
-/// Reads a key or constraint; None when a column starts here.
+/// Parses an index or constraint. Returns `None` if a column definition starts at the cursor.
 pub(super) fn element(c: &mut Cursor<'_, '_>) -> Result<Option<Element>, ModelError> {
     let mut constraint = None;
     if c.eat_word("CONSTRAINT") {
@@ -68,18 +68,20 @@ pub(super) fn element(c: &mut Cursor<'_, '_>) -> Result<Option<Element>, ModelEr
     Ok(Some(Element::Key(Key { name, unique, primary, special, word, parts, generated: false })))
 }
 
+/// Returns whether an index type, such as `USING BTREE`, starts at the cursor.
 fn is_using(c: &Cursor<'_, '_>) -> bool {
     c.is_any_word(&["USING", "TYPE"]) && c.peek_at(1).is_some_and(|t| t.kind == TokenKind::Word)
 }
 
-/// Words that start a key. All of them are reserved but VECTOR and PERIOD, which may be column names.
+/// Returns whether an index definition starts at the cursor. VECTOR is not reserved, so by itself it may be a
+/// column name.
 fn starts_key(c: &Cursor<'_, '_>) -> bool {
     c.is_any_word(&["PRIMARY", "UNIQUE", "KEY", "INDEX", "FULLTEXT", "SPATIAL", "FOREIGN"])
         || c.is_words(&["VECTOR", "INDEX"])
         || c.is_words(&["VECTOR", "KEY"])
 }
 
-/// `(part, part, ..)`.
+/// Parses a parenthesised list of key parts.
 pub(super) fn key_parts(c: &mut Cursor<'_, '_>) -> Result<Vec<KeyPart>, ModelError> {
     expect_punct(c, '(')?;
     let mut parts = Vec::new();
@@ -94,7 +96,7 @@ pub(super) fn key_parts(c: &mut Cursor<'_, '_>) -> Result<Vec<KeyPart>, ModelErr
             if c.eat_punct('(') {
                 part.prefix = c.eat_number().and_then(|n| u32::try_from(n).ok());
                 if part.prefix.is_none() {
-                    return Err(syntax(c, "a prefix length was expected"));
+                    return Err(syntax(c, "expected a prefix length"));
                 }
                 expect_punct(c, ')')?;
             }
@@ -116,12 +118,13 @@ pub(super) fn key_parts(c: &mut Cursor<'_, '_>) -> Result<Vec<KeyPart>, ModelErr
     Ok(parts)
 }
 
+/// Parses a foreign key, with the cursor after FOREIGN KEY.
 fn foreign(c: &mut Cursor<'_, '_>, constraint: Option<String>) -> Result<Element, ModelError> {
     c.eat_words(&["IF", "NOT", "EXISTS"]);
     let index_name = if c.is_punct('(') { None } else { Some(name(c)?) };
     let columns = key_parts(c)?.into_iter().filter_map(|p| p.column).collect();
     if !c.is_word("REFERENCES") {
-        return Err(syntax(c, "REFERENCES was expected"));
+        return Err(syntax(c, "expected REFERENCES"));
     }
     let mut key = references(c)?;
     key.columns = columns;
@@ -129,7 +132,8 @@ fn foreign(c: &mut Cursor<'_, '_>, constraint: Option<String>) -> Result<Element
     Ok(Element::Foreign(NewForeignKey { key, index_name }))
 }
 
-/// `REFERENCES parent (..) [MATCH ..] [ON DELETE ..] [ON UPDATE ..]`.
+/// Parses `REFERENCES parent (..) [MATCH ..] [ON DELETE ..] [ON UPDATE ..]` into a foreign key without a name
+/// or columns.
 pub(super) fn references(c: &mut Cursor<'_, '_>) -> Result<ForeignKey, ModelError> {
     c.take();
     let mut key = ForeignKey {
@@ -153,7 +157,7 @@ pub(super) fn references(c: &mut Cursor<'_, '_>) -> Result<ForeignKey, ModelErro
         if c.eat_word("CASCADE") || c.eat_words(&["SET", "NULL"]) || c.eat_words(&["SET", "DEFAULT"]) {
             key.cascades = true;
         } else if !c.eat_word("RESTRICT") && !c.eat_words(&["NO", "ACTION"]) {
-            return Err(syntax(c, "an action was expected"));
+            return Err(syntax(c, "expected a referential action"));
         }
     }
     key.rest = Wording(c.text(start, c.index()));

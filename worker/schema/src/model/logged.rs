@@ -1,14 +1,15 @@
-//! A definition from the events alone: with `binlog_row_metadata=FULL` they name everything that rows need.
+//! Derives a table definition from a TABLE_MAP event, which requires `binlog_row_metadata=FULL`.
 
 use dm_binlog::{ColumnMeta, ColumnType as B, TableMap};
 
 use crate::charset::char_bytes;
 use crate::quote::{quote_identifier, quote_string};
 
-/// The definition that a TABLE_MAP gives, as a `CREATE TABLE` with backslash escapes; `charset_of` gives the charset of a collation
-/// by its number. `None` where the events don't say all: metadata that are not FULL, times of old formats, unknown charsets.
+/// Builds a CREATE TABLE (with backslash escapes) from a TABLE_MAP event. `charset_of` maps a collation ID to
+/// its character set. Returns `None` if the metadata is not FULL, a temporal column has the old format, or a
+/// character set is unknown.
 ///
-/// What it does not say are defaults, secondary keys, and that a column is generated.
+/// The result has no defaults or secondary indexes, and does not mark generated columns.
 pub fn create_from_events(
     map: &TableMap,
     charset_of: impl Fn(u16) -> Option<&'static str>,
@@ -32,9 +33,10 @@ pub fn create_from_events(
     Some(format!("CREATE TABLE {table} (\n  {}\n)", lines.join(",\n  ")))
 }
 
+/// Returns the SQL data type of a TABLE_MAP column, or `None` if the metadata is insufficient.
 fn type_of(column: &ColumnMeta, charset_of: &impl Fn(u16) -> Option<&'static str>) -> Option<String> {
     let unsigned = |name: &str| Some(format!("{name}{}", if column.unsigned? { " UNSIGNED" } else { "" }));
-    // Strings without a collation are bytes.
+    // A string without a collation is binary.
     let charset = || column.charset.map_or(Some("binary"), charset_of);
     let text = |name: &str, bytes: &str, max: u16| {
         let charset = charset()?;
@@ -48,10 +50,11 @@ fn type_of(column: &ColumnMeta, charset_of: &impl Fn(u16) -> Option<&'static str
         let labels = column.labels.as_ref()?.iter().map(|l| std::str::from_utf8(l).ok().map(quote_string));
         let labels = labels.collect::<Option<Vec<_>>>()?.join(",");
         let charset = charset()?;
-        // Members are logged in the column's charset: those of others than Unicode are read only where it is all the same.
+        // Members are logged in the character set of the column, so they are only readable if they are UTF-8
+        // or ASCII.
         let ascii = labels.bytes().all(|b| matches!(b, b' '..=b'~'));
-        let plain = charset.starts_with("utf8") || ascii;
-        plain.then(|| format!("{name}({labels}) CHARACTER SET {charset}"))
+        let is_readable = charset.starts_with("utf8") || ascii;
+        is_readable.then(|| format!("{name}({labels}) CHARACTER SET {charset}"))
     };
     match column.kind {
         B::Tiny => unsigned("TINYINT"),

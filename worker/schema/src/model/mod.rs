@@ -1,4 +1,4 @@
-//! What row events need to know of a table.
+//! Table definitions, with the detail that is needed to decode and apply row events.
 
 mod alter;
 mod alter_columns;

@@ -1,22 +1,24 @@
-//! Small pieces of definitions, which the parsers of columns, types and keys read.
+//! Helpers shared by the column, type and index parsers.
 
 use super::error::ModelError;
 use crate::lex::Cursor;
 
+/// Creates a syntax error at the position of the cursor.
 pub(super) fn syntax(c: &Cursor<'_, '_>, what: &'static str) -> ModelError {
     let near = c.peek().map_or_else(String::new, |t| t.text.chars().take(40).collect());
     ModelError::Syntax { offset: c.offset(), near, what }
 }
 
 pub(super) fn name(c: &mut Cursor<'_, '_>) -> Result<String, ModelError> {
-    c.eat_identifier().map(|n| n.into_owned()).ok_or_else(|| syntax(c, "a name was expected"))
+    c.eat_identifier().map(|n| n.into_owned()).ok_or_else(|| syntax(c, "expected an identifier"))
 }
 
+/// Consumes the parenthesis `punct`, or returns a syntax error.
 pub(super) fn expect_punct(c: &mut Cursor<'_, '_>, punct: char) -> Result<(), ModelError> {
-    if c.eat_punct(punct) { Ok(()) } else { Err(syntax(c, "a parenthesis was expected")) }
+    if c.eat_punct(punct) { Ok(()) } else { Err(syntax(c, "expected a parenthesis")) }
 }
 
-/// Name of a charset or collation: a word, a quoted name or a string.
+/// Parses the name of a character set, collation or engine, which may be an identifier or a string.
 pub(super) fn charset_word(c: &mut Cursor<'_, '_>) -> Result<String, ModelError> {
     if let Some(value) = c.peek().and_then(|t| t.string_value()) {
         c.take();

@@ -1,4 +1,4 @@
-//! A model as one CREATE TABLE.
+//! Formats a table model as a CREATE TABLE statement.
 
 use super::column::{Column, Generated};
 use super::key::{ForeignKey, Key, KeyPart};
@@ -8,15 +8,15 @@ use crate::lex::{Cursor, LexError, tokenize};
 use crate::quote::quote_identifier;
 use crate::sql_mode::SqlMode;
 
-/// A statement on one line, without its comments; what a server executed of them stays.
+/// Formats a statement on one line and removes its comments. The content of executable comments is kept.
 pub fn on_one_line(sql: &str, mode: SqlMode) -> Result<String, LexError> {
     let tokens = tokenize(sql, mode)?;
     Ok(Cursor::new(&tokens).text(0, tokens.len()))
 }
 
 impl TableModel {
-    /// The definition as [`TableModel::parse_create`] reads it, on one line. What rows do not depend on (comments, checks,
-    /// partitions) is not in it.
+    /// Returns a one-line CREATE TABLE that [`TableModel::parse_create`] can parse. It omits comments, CHECK
+    /// constraints and partitioning, which do not affect rows.
     pub fn to_create(&self) -> String {
         let columns = self.columns.iter().map(column);
         let keys = self.keys.iter().map(key);
@@ -40,7 +40,7 @@ impl TableModel {
 }
 
 impl Column {
-    /// The column as in CREATE TABLE, without its comment.
+    /// Returns the column definition as in CREATE TABLE, without its comment.
     pub(crate) fn definition(&self) -> String {
         column(self)
     }
@@ -68,7 +68,7 @@ fn column(column: &Column) -> String {
         text.push_str(&format!(" ON UPDATE CURRENT_TIMESTAMP{precision}"));
     }
     if column.auto_increment {
-        // It makes the column NOT NULL, unless NULL stands behind it.
+        // AUTO_INCREMENT implies NOT NULL unless NULL follows it.
         text.push_str(if column.nullable { " AUTO_INCREMENT NULL" } else { " AUTO_INCREMENT" });
     }
     if column.invisible {
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_table_with_its_changes_is_one_statement() {
+    fn an_altered_table_round_trips_as_one_statement() {
         let mut model = read(
             "CREATE TABLE t (id INT UNSIGNED AUTO_INCREMENT PRIMARY KEY, a VARCHAR(10) DEFAULT 'it''s', p POINT NOT NULL, \
              c INT AS (id *\n 2) STORED, ts TIMESTAMP(3) NULL ON UPDATE NOW(3), SPATIAL KEY (p), KEY `x y` (a(3) DESC)) \
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_statement_on_one_line_says_the_same() {
+    fn one_line_format_keeps_strings_and_executable_comments() {
         let sql = "CREATE TABLE `t` (\n  `a` int -- first\n  DEFAULT 5,\n  `b` text COMMENT 'x  y'\n)\n/*!50100 PARTITION BY HASH (a) */";
         let line = on_one_line(sql, SqlMode::default()).unwrap();
         assert_eq!(

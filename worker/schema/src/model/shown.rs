@@ -1,4 +1,4 @@
-//! What `SHOW CREATE TABLE` does not say.
+//! Repairs `SHOW CREATE TABLE` output that would not recreate the same table.
 
 use std::borrow::Cow;
 
@@ -13,7 +13,8 @@ pub fn shown<T: AsRef<[u8]> + ?Sized>(create: &T) -> Cow<'_, str> {
     }
 }
 
-/// MySQL 5.7 and MariaDB print binary strings as raw bytes. This writes those that are not UTF-8 as `X'..'`.
+/// Rewrites string literals that are not UTF-8 as `X'..'`. MySQL 5.7 and MariaDB print binary strings as raw
+/// bytes.
 fn with_hex_literals(mut rest: &[u8]) -> String {
     let mut out = String::with_capacity(rest.len());
     while let Some(start) = rest.iter().position(|byte| matches!(byte, b'\'' | b'`')) {
@@ -23,7 +24,7 @@ fn with_hex_literals(mut rest: &[u8]) -> String {
         // A comment has to be a quoted string.
         let is_value = rest[start] == b'\'' && !out.trim_end_matches([' ', '=']).ends_with("COMMENT");
         if is_value && std::str::from_utf8(quoted).is_err() {
-            // The space separates it from an introducer.
+            // The space separates the literal from an introducer.
             out.push_str(if out.ends_with([' ', '(', ',']) { "X'" } else { " X'" });
             out.extend(value.iter().map(|byte| format!("{byte:02X}")));
             out.push('\'');
@@ -58,15 +59,15 @@ fn unquote(text: &[u8]) -> (Vec<u8>, usize) {
     }
 }
 
-/// Adds the NULL of an AUTO_INCREMENT column that may hold it: servers leave it out, and take the column of the same text
-/// for NOT NULL.
+/// Adds NULL to a nullable AUTO_INCREMENT column. Servers omit the keyword when printing, but treat the
+/// column as NOT NULL without it.
 fn with_nullable_counter(create: &str) -> Cow<'_, str> {
     const COUNTER: &str = "AUTO_INCREMENT";
-    let mut plain = create.match_indices(COUNTER);
-    let said = |(at, _): (usize, &str)| {
+    let mut occurrences = create.match_indices(COUNTER);
+    let is_unambiguous = |(at, _): (usize, &str)| {
         create[..at].ends_with("NOT NULL ") || create[at + COUNTER.len()..].starts_with('=')
     };
-    if plain.all(said) {
+    if occurrences.all(is_unambiguous) {
         return Cow::Borrowed(create);
     }
     let Ok(tokens) = tokenize(create, SqlMode::default()) else { return Cow::Borrowed(create) };
@@ -96,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_column_that_may_be_null_gets_a_word() {
+    fn only_a_nullable_auto_increment_column_gets_null() {
         for same in [
             "CREATE TABLE `t` (\n  `a` int NOT NULL AUTO_INCREMENT,\n  KEY `a` (`a`)\n) ENGINE=InnoDB AUTO_INCREMENT=5",
             "CREATE TABLE `t` (\n  `a` int DEFAULT NULL COMMENT 'AUTO_INCREMENT'\n)",

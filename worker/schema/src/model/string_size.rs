@@ -1,14 +1,15 @@
-//! The types that servers give to strings by their size.
+//! Reproduces how servers choose a string type by its size.
 
 use super::column::Column;
 use super::types::TypeKind;
 use crate::charset::char_bytes;
 
-/// Bytes of the longest VARCHAR that a row has room for. MariaDB makes TEXT of the few that are longer and would have a length
-/// of two bytes; MySQL refuses them.
+/// The size of the longest VARCHAR that fits into a row. MariaDB converts the few longer ones that still have
+/// a two-byte length to TEXT, and MySQL rejects them.
 const LONGEST_VARCHAR: u64 = 65_532;
 
-/// What `TEXT(n)` is, which holds n characters, and what becomes of a VARCHAR that is too long.
+/// Converts `TEXT(n)` and an oversized VARCHAR or VARBINARY to the smallest TEXT or BLOB type that holds the
+/// declared length.
 pub(super) fn by_length(column: &mut Column) {
     let Some(length) = column.ty.length.map(u64::from) else { return };
     let kind = column.ty.kind;
@@ -27,7 +28,8 @@ pub(super) fn by_length(column: &mut Column) {
     }
 }
 
-/// A VARCHAR that is TEXT in one character set and not in another, where it is not known which one it has.
+/// Returns whether the column is a VARCHAR with an unknown character set that is long enough to have been
+/// converted to TEXT.
 pub(super) fn may_be_text(column: &Column) -> bool {
     let longest = column.ty.length.map(|n| u64::from(n) * 4);
     column.ty.kind == TypeKind::VarChar
@@ -35,7 +37,8 @@ pub(super) fn may_be_text(column: &Column) -> bool {
         && longest.is_some_and(|bytes| bytes > LONGEST_VARCHAR)
 }
 
-/// The TEXT type that holds as many characters in a wider character set.
+/// Returns the TEXT type that holds as many characters in the character set `new` as `kind` does in `old`.
+/// The type never shrinks.
 pub(super) fn converted(kind: TypeKind, old: &str, new: &str) -> TypeKind {
     let (old, new) = (char_bytes(old), char_bytes(new));
     match text_bytes(kind) {
@@ -44,7 +47,8 @@ pub(super) fn converted(kind: TypeKind, old: &str, new: &str) -> TypeKind {
     }
 }
 
-/// Under CONVERT TO, MySQL takes the size of a TEXT or BLOB that a column is changed to from what the column was.
+/// Sizes a TEXT or BLOB column by its previous definition, as MySQL does if a statement has both CONVERT TO
+/// and a change of the column.
 pub(super) fn as_before(column: &mut Column, before: &Column) {
     use TypeKind::*;
     let is_text = column.ty.kind.is_text();
@@ -59,12 +63,13 @@ pub(super) fn as_before(column: &mut Column, before: &Column) {
         Blob => 0xffff,
         MediumBlob => 0xff_ffff,
         LongText | LongBlob | Json | Xml | Geometry => u64::from(u32::MAX),
-        // Everything else is shown in so many, or fewer.
+        // Other types are displayed in at most 20 characters.
         kind => text_bytes(kind).map_or(20, |bytes| bytes / longest(before)),
     };
     column.ty.kind = TypeKind::by_size(characters * longest(column), is_text);
 }
 
+/// Returns the capacity of TINYTEXT, TEXT or MEDIUMTEXT, and `None` for other types.
 fn text_bytes(kind: TypeKind) -> Option<u64> {
     match kind {
         TypeKind::TinyText => Some(0xff),

@@ -12,7 +12,7 @@ use crate::name::TableName;
 /// The column that MySQL adds with `sql_generate_invisible_primary_key`.
 pub(super) const INVISIBLE_KEY: &str = "my_row_id";
 
-/// Charset and collation of the schema, used where a CREATE TABLE says nothing.
+/// The character set and collation of a database, which apply if a CREATE TABLE specifies none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TableDefaults {
     /// `@@character_set_database` of the schema.
@@ -21,10 +21,10 @@ pub struct TableDefaults {
     pub collation: Option<String>,
 }
 
-/// What row events need to know of a table: columns, their types and charsets, and keys.
+/// A table definition with the detail that row events need: columns, data types, character sets and keys.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TableModel {
-    /// Name.
+    /// The qualified table name.
     pub name: TableName,
     /// Columns in order, generated and invisible ones included.
     pub columns: Vec<Column>,
@@ -32,26 +32,28 @@ pub struct TableModel {
     pub keys: Vec<Key>,
     /// Foreign keys.
     pub foreign_keys: Vec<ForeignKey>,
-    /// Default charset for new columns, None where not known.
+    /// The default character set of new columns, if known.
     pub charset: Option<String>,
-    /// Default collation for new columns, None where not known.
+    /// The default collation of new columns, if known.
     pub collation: Option<String>,
     /// Storage engine as written.
     pub engine: Option<String>,
-    /// MariaDB keeps a sequence in it, whose whole state is the last row that was written.
+    /// Whether the table is a MariaDB sequence, whose entire state is the last row written.
     pub sequence: bool,
-    /// MariaDB's system versioning: row events hold history rows too.
+    /// Whether the table uses MariaDB's system versioning, so that row events include history rows.
     pub system_versioned: bool,
-    /// Its server takes text only as UTF-8, whatever the character set of a column is, and vectors as text.
+    /// Whether the table's server accepts text only as UTF-8, regardless of the column's character set, and
+    /// vectors only as text.
     pub utf8_only: bool,
-    /// Its server rejects bytes above 0x7F in ascii columns.
+    /// Whether the table's server rejects bytes above 0x7F in ascii columns.
     pub validates_ascii: bool,
-    /// Its server does not know the character set gb18030.
+    /// Whether the table's server lacks the gb18030 character set.
     pub lacks_gb18030: bool,
 }
 
 impl TableModel {
-    /// MySQL has made its primary key, or would take it for such a one: it stays the first column.
+    /// Returns whether MySQL treats the primary key as a generated invisible primary key, which always
+    /// remains the first column.
     pub(super) fn has_invisible_key(&self) -> bool {
         let Some(first) = self.columns.first() else { return false };
         let alone = |key: &Key| matches!(key.parts.as_slice(), [part] if part.column.as_deref().is_some_and(|c| first.is_named(c)));
@@ -63,29 +65,29 @@ impl TableModel {
             && self.primary_key().is_some_and(alone)
     }
 
-    /// Index of a column by name.
+    /// Returns the position of the column with this name, ignoring case.
     pub fn column_index(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|c| c.is_named(name))
     }
 
-    /// A column by name.
+    /// Returns the column with this name, ignoring case.
     pub fn column(&self, name: &str) -> Option<&Column> {
         self.column_index(name).map(|i| &self.columns[i])
     }
 
-    /// The primary key.
+    /// Returns the primary key, if any.
     pub fn primary_key(&self) -> Option<&Key> {
         self.keys.iter().find(|k| k.primary)
     }
 
-    /// The unique keys, the primary key first.
+    /// Returns the unique keys, starting with the primary key.
     pub fn unique_keys(&self) -> impl Iterator<Item = &Key> {
         let (primary, rest): (Vec<_>, Vec<_>) =
             self.keys.iter().filter(|k| k.unique).partition(|k| k.primary);
         primary.into_iter().chain(rest)
     }
 
-    /// Indices of a key's columns when it names whole columns only (no prefix, no expression).
+    /// Returns the positions of the key's columns, or `None` if a key part is a prefix or an expression.
     pub fn whole_columns(&self, key: &Key) -> Option<Vec<usize>> {
         key.parts
             .iter()
@@ -96,8 +98,9 @@ impl TableModel {
             .collect()
     }
 
-    /// The key that identifies a row: the primary key, else the first unique key of whole NOT NULL columns.
-    /// None: rows can only be told apart by all their values.
+    /// Returns the key that identifies a row, with the positions of its columns: the first unique key on full
+    /// NOT NULL columns, preferring the primary key. Without such a key, rows can only be identified by all
+    /// their values.
     pub fn identity_key(&self) -> Option<(&Key, Vec<usize>)> {
         self.unique_keys().find_map(|key| {
             let columns = self.whole_columns(key)?;
@@ -105,20 +108,20 @@ impl TableModel {
         })
     }
 
-    /// The same table under another name.
+    /// Returns a copy of the table with a different name.
     pub fn renamed(&self, name: TableName) -> TableModel {
         let mut model = self.clone();
         model.rename(name);
         model
     }
 
-    /// The table without columns that only the target has, in its keys neither.
+    /// Returns a copy of the table without the named columns, which are also removed from its indexes.
     pub fn without_columns<'n>(&self, names: impl Iterator<Item = &'n str> + Clone) -> TableModel {
         let mut model = self.clone();
-        let gone = |name: &str| names.clone().any(|n| same_name(n, name));
-        model.columns.retain(|c| !gone(&c.name));
+        let is_removed = |name: &str| names.clone().any(|n| same_name(n, name));
+        model.columns.retain(|c| !is_removed(&c.name));
         for key in &mut model.keys {
-            key.parts.retain(|p| !p.column.as_deref().is_some_and(gone));
+            key.parts.retain(|p| !p.column.as_deref().is_some_and(is_removed));
         }
         model.keys.retain(|k| !k.parts.is_empty());
         model
@@ -128,13 +131,14 @@ impl TableModel {
         self.name.to_string()
     }
 
+    /// Returns the position of a column, or an error if it does not exist.
     pub(super) fn require_column(&self, name: &str) -> Result<usize, ModelError> {
         self.column_index(name)
             .ok_or_else(|| ModelError::NoColumn { table: self.table_text(), column: name.to_owned() })
     }
 
-    /// Adds a key, giving it a name where it has none, as the server does. Gives the name of a key that has it already, and must
-    /// have given way before.
+    /// Adds an index, generating a missing name as the server does. If an existing index has the name and may
+    /// be an implicit foreign key index, replaces it and returns the name.
     pub(super) fn add_key(&mut self, mut key: Key) -> Result<Option<String>, ModelError> {
         self.keys.retain(|old| !(old.generated && key.serves_as(old)));
         if key.primary {
@@ -142,18 +146,19 @@ impl TableModel {
         } else if key.name.is_empty() {
             key.name = self.free_key_name(&key);
         }
-        let mut former = None;
+        let mut replaced = None;
         if let Some(old) = self.keys.iter().position(|k| same_name(&k.name, &key.name)) {
-            // One that the server made for a foreign key gives way to another.
-            let own = &self.keys[old];
-            let of_foreign =
-                |f: &ForeignKey| f.columns.iter().map(Some).eq(own.parts.iter().map(|p| p.column.as_ref()));
-            let needed = self.foreign_keys.iter().any(of_foreign);
-            if !own.may_be_generated() || !(needed || key.serves_as(own)) {
+            // The server silently replaces an implicit foreign key index.
+            let existing = &self.keys[old];
+            let uses_existing = |f: &ForeignKey| {
+                f.columns.iter().map(Some).eq(existing.parts.iter().map(|p| p.column.as_ref()))
+            };
+            let needed = self.foreign_keys.iter().any(uses_existing);
+            if !existing.may_be_generated() || !(needed || key.serves_as(existing)) {
                 let name = format!("key {}", key.name);
                 return Err(ModelError::Duplicate { table: self.table_text(), name });
             }
-            former = Some(self.keys.remove(old).name);
+            replaced = Some(self.keys.remove(old).name);
         }
         for part in &key.parts {
             let Some(column) = &part.column else { continue };
@@ -163,10 +168,11 @@ impl TableModel {
             }
         }
         self.keys.push(key);
-        Ok(former)
+        Ok(replaced)
     }
 
-    /// First column's name, then with _2, _3 and so on.
+    /// Generates an unused index name: the name of the first column, followed by `_2`, `_3` and so on if
+    /// necessary.
     fn free_key_name(&self, key: &Key) -> String {
         let base = match key.parts.first() {
             Some(KeyPart { column: Some(column), .. }) => column.clone(),
@@ -180,7 +186,7 @@ impl TableModel {
         (2..).map(|n| format!("{base}_{n}")).find(|name| !taken(name)).unwrap_or(base)
     }
 
-    /// Gives the table and its columns the schema's charset where a change has left it to the schema.
+    /// Applies the database's character set and collation to the table and to the columns that have none.
     pub fn inherit(&mut self, defaults: &TableDefaults) {
         if self.charset.is_none() {
             self.charset.clone_from(&defaults.charset);
@@ -191,12 +197,14 @@ impl TableModel {
         self.columns = columns;
     }
 
-    /// Gives columns without a charset the table's, and the names and sizes that depend on it.
+    /// Gives a column without a character set the table's default, and resolves the collation and type that
+    /// depend on it.
     pub(super) fn settle(&self, column: &mut Column) {
         settle(column, self.charset.as_ref(), self.collation.as_ref());
     }
 
-    /// Gives columns whose definition leaves the character set open the one that is told, and all that depends on it.
+    /// Gives each column without a character set the one that `charset` returns, and resolves the collation
+    /// and type that depend on it.
     pub fn inherit_charsets(&mut self, charset: impl Fn(&Column) -> Option<String>) {
         for column in self.columns.iter_mut().filter(|c| c.ty.kind.has_charset() && c.charset.is_none()) {
             let charset = charset(column);
@@ -205,6 +213,8 @@ impl TableModel {
     }
 }
 
+/// Completes a column as the server does, using `charset` and `collation` as defaults. This may change the
+/// column's type.
 fn settle(column: &mut Column, charset: Option<&String>, collation: Option<&String>) {
     if column.ty.kind.has_charset() {
         if column.collation.as_deref() == Some(BINARY_COLLATION) {
@@ -223,7 +233,7 @@ fn settle(column: &mut Column, charset: Option<&String>, collation: Option<&Stri
                 }
             }
         }
-        // MariaDB's short names go with any charset and are shown with it.
+        // MariaDB's short collation names apply to any character set, which the server prints as a prefix.
         if let (Some(charset), Some(collation)) = (&column.charset, &column.collation)
             && collation.starts_with("uca")
         {

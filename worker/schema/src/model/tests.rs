@@ -1,4 +1,4 @@
-//! Models of both servers' SHOW CREATE TABLE, and changes to them.
+//! Tests of parsing MySQL and MariaDB table definitions and of applying DDL to them.
 
 use super::*;
 use crate::name::TableName;
@@ -35,7 +35,7 @@ fn keys(model: &TableModel) -> Vec<String> {
 }
 
 #[test]
-fn what_is_left_to_the_schema_is_the_schemas() {
+fn the_default_charset_comes_from_the_database() {
     let defaults = TableDefaults { charset: Some("latin1".to_owned()), collation: None };
     let sql = "CREATE TABLE t (a VARCHAR(5), b TEXT CHARACTER SET utf8mb4) DEFAULT CHARACTER SET DEFAULT";
     let mut model = TableModel::parse_create(sql, SqlMode::default(), "d", &defaults).unwrap();
@@ -157,7 +157,7 @@ fn ordinary_create() {
 }
 
 #[test]
-fn alters() {
+fn alter_statements_update_the_model() {
     let mut m =
         create("CREATE TABLE t (id INT PRIMARY KEY, a INT, b VARCHAR(10), KEY i (a, b)) CHARSET utf8mb4");
     alter(&mut m, "ALTER TABLE d.t ADD COLUMN c INT AFTER id, ADD (x INT, y INT UNIQUE), ADD z INT FIRST");
@@ -197,8 +197,8 @@ fn alters() {
 }
 
 #[test]
-fn a_foreign_key_is_made_again_with_more_columns() {
-    // As a load has read it: who made the key is not known.
+fn a_foreign_key_is_recreated_with_more_columns() {
+    // The load reads this definition, which does not reveal whether the index is implicit.
     let mut m =
         create("CREATE TABLE t (a INT, b INT, KEY f (a), CONSTRAINT f FOREIGN KEY (a) REFERENCES p (a))");
     alter(&mut m, "ALTER TABLE t DROP FOREIGN KEY f");
@@ -209,13 +209,13 @@ fn a_foreign_key_is_made_again_with_more_columns() {
     alter(&mut m, again);
     assert_eq!(keys(&m), ["f a,b"]);
     assert_eq!(m.foreign_keys.len(), 1);
-    // A unique key is nobody's but a person's.
+    // A unique key is never implicit.
     let unique = create("CREATE TABLE t (a INT, UNIQUE KEY f (a))");
     assert!(unique.keys_in_the_way("ALTER TABLE t ADD KEY f (a)", SqlMode::default()).is_err());
 }
 
 #[test]
-fn names_that_the_server_makes_up_follow_the_table() {
+fn generated_foreign_key_names_follow_a_table_rename() {
     let mut m = create("CREATE TABLE t (a INT, b INT, FOREIGN KEY (a) REFERENCES p (a))");
     alter(&mut m, "ALTER TABLE t RENAME TO u");
     alter(&mut m, "ALTER TABLE u ADD FOREIGN KEY (b) REFERENCES p (a)");
@@ -226,7 +226,7 @@ fn names_that_the_server_makes_up_follow_the_table() {
 }
 
 #[test]
-fn what_a_schema_gives_comes_later() {
+fn inheriting_a_charset_later_resolves_the_column_types() {
     let mut m = create(
         "CREATE TABLE t (a VARCHAR(20000), b CHAR(3), c TEXT, d ENUM('x'), e VARCHAR(9) CHARSET latin1)",
     );

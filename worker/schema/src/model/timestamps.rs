@@ -1,4 +1,4 @@
-//! What the servers make of TIMESTAMP columns whose definition leaves something open.
+//! Reproduces the attributes that servers add to TIMESTAMP columns implicitly.
 
 use super::column::{Column, Generated};
 use super::column_parser::column;
@@ -7,10 +7,11 @@ use super::types::TypeKind;
 use crate::lex::{Cursor, tokenize};
 use crate::sql_mode::SqlMode;
 
-/// What a CREATE or ALTER TABLE in canonical form leaves to the session's `explicit_defaults_for_timestamp`, as text and where it belongs.
-/// Without the setting (`explicit`) a TIMESTAMP column is NOT NULL, and the table's first one has the time of its row's last change.
+/// Returns the TIMESTAMP attributes that a canonical CREATE or ALTER TABLE implies, each with the byte offset
+/// at which to insert it. `explicit` is the session's `explicit_defaults_for_timestamp`. If it is off,
+/// TIMESTAMP columns are NOT NULL, and the first one is updated automatically.
 ///
-/// `before` is the table that is altered. `None`: the statement can't be applied to it.
+/// `before` is the table being altered. Returns `None` if the statement cannot be applied to it.
 pub fn open_timestamps(
     sql: &str,
     before: Option<&TableModel>,
@@ -27,15 +28,16 @@ pub fn open_timestamps(
     };
     let first = after.columns.iter().find(|c| c.ty.kind == TypeKind::Timestamp);
     let tokens = tokenize(sql, mode).ok()?;
-    let mut open = Vec::new();
+    let mut insertions = Vec::new();
     for at in (1..tokens.len()).filter(|at| tokens[*at].is_word("TIMESTAMP")) {
         let mut c = Cursor::new(&tokens);
         c.go_to(at - 1);
-        // The word may also be a name, or stand before a literal.
+        // TIMESTAMP may also be an identifier or the prefix of a literal.
         let Ok(definition) = column(sql, &mut c, mode) else { continue };
         let end = c.index();
         let definition = definition.column;
-        let Some(made) = after.column(&definition.name).filter(|c| c.ty.kind == TypeKind::Timestamp) else {
+        let Some(resulting) = after.column(&definition.name).filter(|c| c.ty.kind == TypeKind::Timestamp)
+        else {
             continue;
         };
         c.go_to(at + 1);
@@ -44,22 +46,22 @@ pub fn open_timestamps(
         if definition.generated != Generated::No || says_null(&mut c, end) {
             continue;
         }
-        let place = tokens[attributes - 1].end;
+        let offset = tokens[attributes - 1].end;
         let text = if explicit {
-            if made.nullable { " NULL".to_owned() } else { String::new() }
+            if resulting.nullable { " NULL".to_owned() } else { String::new() }
         } else {
             let is_first = first.is_some_and(|first| first.is_named(&definition.name));
-            let precision = sql.get(tokens[at].end..place).unwrap_or_default();
+            let precision = sql.get(tokens[at].end..offset).unwrap_or_default();
             not_null(&definition, is_first, precision)
         };
         if !text.is_empty() {
-            open.push((place, text));
+            insertions.push((offset, text));
         }
     }
-    Some(open)
+    Some(insertions)
 }
 
-/// NULL as an attribute of its own.
+/// Returns whether a NULL attribute occurs before token `end`. NOT NULL and DEFAULT NULL do not count.
 fn says_null(c: &mut Cursor<'_, '_>, end: usize) -> bool {
     while c.index() < end {
         if c.eat_word("NULL") {
@@ -76,6 +78,8 @@ fn says_null(c: &mut Cursor<'_, '_>, end: usize) -> bool {
     false
 }
 
+/// Returns the attributes that the server adds to a TIMESTAMP column if `explicit_defaults_for_timestamp` is
+/// off.
 fn not_null(definition: &Column, is_first: bool, precision: &str) -> String {
     let mut text = if definition.nullable { " NOT NULL".to_owned() } else { String::new() };
     if definition.default.is_none() {
@@ -101,14 +105,14 @@ mod tests {
         let mut statement = parse(sql, SqlMode::default(), "d").unwrap().remove(0);
         let open = open_timestamps(statement.canonical(), before.as_ref(), explicit).unwrap();
         statement.insert(&open);
-        // Names are still found.
+        // Table names can still be rewritten after the insertion.
         let renamed = statement.rewrite(|name| crate::TableName::new("e", &name.table));
         assert_eq!(renamed, statement.canonical().replace("`d`.", "`e`."));
         statement.canonical().to_owned()
     }
 
     #[test]
-    fn what_a_session_without_explicit_defaults_adds_is_written_out() {
+    fn implicit_attributes_are_made_explicit() {
         const NOW: &str = "NOT NULL DEFAULT CURRENT_TIMESTAMP ON UPDATE CURRENT_TIMESTAMP";
         const ZERO: &str = "NOT NULL DEFAULT '0000-00-00 00:00:00'";
         assert_eq!(

@@ -1,4 +1,4 @@
-//! Type names that mean something else in the session of a statement than in others.
+//! Replaces type names whose meaning depends on the session or the server.
 
 use std::borrow::Cow;
 
@@ -6,9 +6,11 @@ use super::definitions::definitions;
 use crate::lex::{Cursor, Token, TokenKind, tokenize, without_set_statement};
 use crate::sql_mode::SqlMode;
 
-/// The statement with the names that every session understands alike: `sql_mode=ORACLE` of MariaDB has types of its own and other
-/// meanings for DATE and BLOB, MAXDB for TIMESTAMP, and MariaDB's `oracle_schema.date` says so itself. MariaDB's JSON is an alias of
-/// LONGTEXT, and MySQL's JSON type would rewrite the text of each value.
+/// Rewrites a statement with type names that mean the same in every session.
+///
+/// MariaDB's `sql_mode=ORACLE` adds types and redefines DATE and BLOB, as does a qualifier such as
+/// `oracle_schema.date`. MAXDB redefines TIMESTAMP. MariaDB's JSON is an alias of LONGTEXT, whereas MySQL's
+/// JSON type would rewrite the text of each value.
 pub fn plain_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
     let oracle = mode.is_mariadb() && mode.is_oracle();
     let upper = sql.to_ascii_uppercase();
@@ -31,7 +33,8 @@ pub fn plain_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
             (ty, after) = (named, after + 2);
         }
         if oracle && !meaning.0 && ty.is_word("DATE") {
-            // `mariadb_schema.date`: without its schema the target's session would take it for DATETIME too.
+            // Keep the qualifier of `mariadb_schema.date`, or the target session would read the type as
+            // DATETIME.
             continue;
         }
         if mode.is_mariadb() && ty.is_word("JSON") {
@@ -41,12 +44,12 @@ pub fn plain_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
         }
         let sized = tokens.get(after).is_some_and(|t| t.is_punct('('));
         let of_oracle = |word: &str| oracle && ty.is_word(word);
-        let plain = if ty.kind != TokenKind::Word {
+        let portable = if ty.kind != TokenKind::Word {
             continue;
         } else if ty.is_word("DATE") && meaning.0 || ty.is_word("TIMESTAMP") && meaning.1 {
             "DATETIME"
         } else if ty.is_word("SERIAL") && tokens.get(after).is_some_and(|t| t.is_word("NULL")) {
-            // MariaDB takes no NULL after the short word.
+            // MariaDB does not accept NULL after SERIAL.
             "BIGINT UNSIGNED AUTO_INCREMENT UNIQUE"
         } else if of_oracle("VARCHAR2") {
             "VARCHAR"
@@ -62,7 +65,7 @@ pub fn plain_types(sql: &str, mode: SqlMode) -> Cow<'_, str> {
             ty.text
         };
         out.push_str(&sql[copied..start]);
-        out.push_str(plain);
+        out.push_str(portable);
         copied = ty.end;
     }
     if copied == 0 {
@@ -136,9 +139,9 @@ mod tests {
     }
 
     #[test]
-    fn types_of_oracle_are_written_as_every_session_has_them() {
+    fn oracle_types_become_portable_types() {
         let mode = SqlMode::from_bits(ORACLE).read_by(true);
-        for (own, plain) in [
+        for (original, portable) in [
             (
                 "CREATE TABLE t (date DATE, \"a b\" VARCHAR2(10) DEFAULT 'CLOB', c CLOB, d NUMBER, e NUMBER(10,2) NOT NULL, f RAW(16), g BLOB, \
                  h BLOB(9), KEY (date), i mariadb_schema.date, j DATE AS (CAST(c AS DATE)))",
@@ -152,10 +155,10 @@ mod tests {
             ),
             ("DROP TABLE date", "DROP TABLE date"),
         ] {
-            assert_eq!(plain_types(own, mode), plain);
-            // MySQL 5.7 has the mode too, and no other types in it.
-            if !own.contains("_schema") {
-                assert_eq!(plain_types(own, mode.read_by(false)), own);
+            assert_eq!(plain_types(original, mode), portable);
+            // MySQL 5.7 also has the ORACLE mode, but it does not affect types.
+            if !original.contains("_schema") {
+                assert_eq!(plain_types(original, mode.read_by(false)), original);
             }
         }
         let maxdb = SqlMode::from_bits(SqlMode::MAXDB);
@@ -163,7 +166,7 @@ mod tests {
         let serial = "CREATE TABLE t (a SERIAL NULL, serial SERIAL)";
         let long = "CREATE TABLE t (a BIGINT UNSIGNED AUTO_INCREMENT UNIQUE NULL, serial SERIAL)";
         assert_eq!(plain_types(serial, SqlMode::default()), long);
-        let said = "CREATE TABLE t (a oracle_schema.date, b DATE)";
-        assert_eq!(plain_types(said, SqlMode::default()), "CREATE TABLE t (a DATETIME, b DATE)");
+        let qualified = "CREATE TABLE t (a oracle_schema.date, b DATE)";
+        assert_eq!(plain_types(qualified, SqlMode::default()), "CREATE TABLE t (a DATETIME, b DATE)");
     }
 }

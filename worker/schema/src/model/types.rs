@@ -2,7 +2,7 @@
 
 use crate::quote::quote_string;
 
-/// Families of column types, as the binlog distinguishes them.
+/// A data type without its parameters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[allow(missing_docs)]
 pub enum TypeKind {
@@ -47,7 +47,7 @@ pub enum TypeKind {
 }
 
 impl TypeKind {
-    /// The word that definitions have for it.
+    /// Returns the SQL keyword of the type.
     pub fn name(self) -> &'static str {
         use TypeKind::*;
         match self {
@@ -89,47 +89,47 @@ impl TypeKind {
         }
     }
 
-    /// TINYINT to BIGINT.
+    /// Returns whether this is one of TINYINT to BIGINT.
     pub fn is_integer(self) -> bool {
         use TypeKind::*;
         matches!(self, TinyInt | SmallInt | MediumInt | Int | BigInt)
     }
 
-    /// Character strings: a charset applies to the stored bytes.
+    /// Returns whether this is a character string type, whose bytes are in a character set.
     pub fn is_text(self) -> bool {
         use TypeKind::*;
         matches!(self, Char | VarChar | TinyText | Text | MediumText | LongText | Xml)
     }
 
-    /// The TEXT family, whose sizes are families of their own.
+    /// Returns whether this is one of TINYTEXT to LONGTEXT.
     pub(super) fn is_sized_text(self) -> bool {
         use TypeKind::*;
         matches!(self, TinyText | Text | MediumText | LongText)
     }
 
-    /// TEXT and BLOB, whose sizes are families of their own.
+    /// Returns whether this is a TEXT or BLOB type, whose name determines its size.
     pub(super) fn is_sized(self) -> bool {
         use TypeKind::*;
         self.is_sized_text() || matches!(self, TinyBlob | Blob | MediumBlob | LongBlob)
     }
 
-    /// A charset is part of the definition (strings, ENUM, SET).
+    /// Returns whether columns of this type have a character set: character strings, ENUM and SET.
     pub fn has_charset(self) -> bool {
         self.is_text() || matches!(self, TypeKind::Enum | TypeKind::Set)
     }
 
-    /// Byte strings.
+    /// Returns whether this is a binary string type.
     pub fn is_binary(self) -> bool {
         use TypeKind::*;
         matches!(self, Binary | VarBinary | TinyBlob | Blob | MediumBlob | LongBlob)
     }
 
-    /// FLOAT and DOUBLE.
+    /// Returns whether this is FLOAT or DOUBLE.
     pub fn is_float(self) -> bool {
         matches!(self, TypeKind::Float | TypeKind::Double)
     }
 
-    /// Bytes the family can hold, for the TEXT and BLOB sizes.
+    /// Returns the smallest BLOB type that holds `length` bytes, or the smallest TEXT type if `text` is set.
     pub(super) fn by_size(length: u64, text: bool) -> TypeKind {
         use TypeKind::*;
         match (length, text) {
@@ -148,7 +148,7 @@ impl TypeKind {
 /// A column's type.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ColumnType {
-    /// Family.
+    /// The type without its parameters.
     pub kind: TypeKind,
     /// First number in parentheses: characters, bytes, digits, bits, or fractional digits of a time.
     pub length: Option<u32>,
@@ -161,14 +161,15 @@ pub struct ColumnType {
 }
 
 impl ColumnType {
-    /// What stands in parentheses behind the type's name, with them; empty where nothing does.
+    /// Formats the parenthesised parameters of the type, such as `(10,2)`. Returns an empty string if there
+    /// are none.
     pub(crate) fn parameters(&self) -> String {
         match self {
             Self { kind: TypeKind::Enum | TypeKind::Set, labels, .. } => {
                 let labels: Vec<String> = labels.iter().map(|l| quote_string(l)).collect();
                 format!("({})", labels.join(","))
             }
-            // The family tells the size.
+            // The type name already determines the size.
             Self { kind, .. } if kind.is_sized() => String::new(),
             Self { length: Some(n), decimals: Some(d), .. } => format!("({n},{d})"),
             Self { length: Some(n), .. } => format!("({n})"),
@@ -176,7 +177,7 @@ impl ColumnType {
         }
     }
 
-    /// A type without parameters.
+    /// Creates a type without parameters.
     pub fn plain(kind: TypeKind) -> Self {
         ColumnType { kind, length: None, decimals: None, unsigned: false, labels: Vec::new() }
     }

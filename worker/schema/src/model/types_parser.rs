@@ -1,4 +1,4 @@
-//! Data types as text, with all their old names.
+//! Parses data types, including their legacy synonyms.
 
 use super::column::Column;
 use super::error::ModelError;
@@ -8,10 +8,10 @@ use crate::charset::{normalise_charset, normalise_collation};
 use crate::lex::Cursor;
 use crate::sql_mode::SqlMode;
 
-/// Stands for the `_bin` collation of a charset that is not known yet.
+/// A placeholder for the `_bin` collation of a character set that is not known yet.
 pub(super) const BINARY_COLLATION: &str = "_bin";
 
-/// One-word names.
+/// The type names that consist of one keyword.
 const NAMES: [(&str, TypeKind); 63] = [
     ("TINYINT", TypeKind::TinyInt),
     ("INT1", TypeKind::TinyInt),
@@ -78,13 +78,13 @@ const NAMES: [(&str, TypeKind); 63] = [
     ("XMLTYPE", TypeKind::Xml),
 ];
 
-/// Reads a type into `column`; true for SERIAL.
+/// Parses a data type into `column`, and returns whether the type is SERIAL.
 pub(super) fn column_type(
     c: &mut Cursor<'_, '_>,
     mode: SqlMode,
     column: &mut Column,
 ) -> Result<bool, ModelError> {
-    // MariaDB's `mariadb_schema.date`.
+    // Skip a MariaDB qualifier, as in `mariadb_schema.date`.
     if c.peek_at(1).is_some_and(|t| t.is_punct('.')) {
         c.go_to(c.index() + 2);
     }
@@ -108,7 +108,7 @@ pub(super) fn column_type(
         return Ok(false);
     }
     let Some((word, mut kind)) = NAMES.iter().find(|(word, _)| c.is_word(word)).copied() else {
-        return Err(syntax(c, "a data type that is not known"));
+        return Err(syntax(c, "unknown data type"));
     };
     c.take();
     match word {
@@ -142,6 +142,7 @@ fn hex_label(token: &crate::lex::Token<'_>) -> Option<String> {
     Some(String::from_utf8(bytes).unwrap_or_else(|_| format!("{}{digits}", char::REPLACEMENT_CHARACTER)))
 }
 
+/// Parses the optional length, scale or member list of a data type into `column`.
 fn parameters(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelError> {
     if !c.is_punct('(') {
         return Ok(());
@@ -154,7 +155,7 @@ fn parameters(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelEr
                 c.take();
             }
             let label = c.peek().and_then(|t| t.string_value().or_else(|| hex_label(t).map(Into::into)));
-            let Some(label) = label else { return Err(syntax(c, "a member was expected")) };
+            let Some(label) = label else { return Err(syntax(c, "expected an ENUM or SET member")) };
             c.take();
             ty.labels.push(label.into_owned());
             if !c.eat_punct(',') {
@@ -165,7 +166,7 @@ fn parameters(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelEr
     }
     c.take();
     let number = |c: &mut Cursor<'_, '_>| -> Result<u64, ModelError> {
-        c.eat_number().ok_or_else(|| syntax(c, "a number was expected"))
+        c.eat_number().ok_or_else(|| syntax(c, "expected a number"))
     };
     let first = number(c)?;
     let second = if c.eat_punct(',') { Some(number(c)?) } else { None };
@@ -188,7 +189,8 @@ fn parameters(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelEr
     Ok(())
 }
 
-/// What may directly follow a type. The servers accept some of it later too; that is left to the attributes.
+/// Parses the modifiers that directly follow a data type, such as UNSIGNED or CHARACTER SET. The attribute
+/// parser handles those that appear later.
 fn modifiers(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelError> {
     loop {
         if c.eat_any_word(&["UNSIGNED", "ZEROFILL"]) {
@@ -209,7 +211,7 @@ fn modifiers(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelErr
         } else if c.eat_word("BYTE") {
             column.charset = Some("binary".to_owned());
         } else if column.ty.kind.has_charset() && c.eat_word("BINARY") {
-            // The charset's _bin collation; which charset is known only later.
+            // BINARY selects the `_bin` collation of a character set that is resolved later.
             column.collation = Some(BINARY_COLLATION.to_owned());
         } else {
             break;
@@ -221,7 +223,8 @@ fn modifiers(c: &mut Cursor<'_, '_>, column: &mut Column) -> Result<(), ModelErr
     Ok(())
 }
 
-/// `CHAR(5) CHARACTER SET binary` is BINARY(5), and so on.
+/// Converts a column with `CHARACTER SET binary` to the corresponding binary type, such as CHAR(5) to
+/// BINARY(5).
 pub(super) fn to_binary(column: &mut Column) {
     use TypeKind::*;
     column.ty.kind = match column.ty.kind {

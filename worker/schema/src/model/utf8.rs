@@ -1,10 +1,10 @@
-//! The character set that some servers call `utf8` and others do not.
+//! Finds the `utf8` alias, whose meaning depends on the server.
 
 use crate::lex::{Token, TokenKind, tokenize};
 use crate::sql_mode::SqlMode;
 
-/// Where a statement in canonical form names `utf8`, or one of its collations: the places right after it, at which `mb4` makes it
-/// utf8mb4.
+/// Returns the byte offset after each `utf8` in the character set and collation names of a canonical
+/// statement. Inserting `mb4` at these offsets selects utf8mb4.
 pub fn utf8_names(sql: &str) -> Vec<usize> {
     const NAME: &str = "utf8";
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return Vec::new() };
@@ -31,6 +31,8 @@ enum Named {
     Collation,
 }
 
+/// Returns whether a character set name or a collation name follows the tokens `before`, or `None` for
+/// neither.
 fn names_what(before: &[Token<'_>]) -> Option<Named> {
     let mut before = before.iter().rev().skip_while(|t| t.is_punct('='));
     let last = before.next()?;

@@ -1,4 +1,4 @@
-//! The model against the binlog's own words.
+//! Verifies a table model against the TABLE_MAP events of the binlog.
 
 use dm_binlog::{ColumnHint, ColumnMeta, ColumnType as BinlogType, TableMap};
 
@@ -14,15 +14,20 @@ const MAX_INNODB_KEY_BYTES: u64 = 3072;
 const MAX_MYISAM_KEY_BYTES: u64 = 1000;
 
 impl TableModel {
-    /// Compares the model with a TABLE_MAP: number of columns, their types and NULL bits, and, where the source logs
-    /// them, signs and names. A difference means that rows would be read with a guessed definition.
+    /// Verifies that the model matches a TABLE_MAP event in column count, types and nullability, and also in
+    /// signedness, names and members if the source logs them. After a mismatch, rows cannot be decoded
+    /// reliably.
     pub fn verify_against(&self, map: &TableMap) -> Result<(), ModelError> {
         let mismatch = |what: String| Err(ModelError::Mismatch { table: self.table_text(), what });
         let hashes = map.columns.get(self.columns.len()..).unwrap_or_default();
         let has_hashes =
             hashes.len() == self.hash_columns() && hashes.iter().all(|c| c.kind == BinlogType::LongLong);
         if map.columns.len() < self.columns.len() || !(hashes.is_empty() || has_hashes) {
-            return mismatch(format!("{} columns, known are {}", map.columns.len(), self.columns.len()));
+            return mismatch(format!(
+                "the binlog has {} columns, but the definition has {}",
+                map.columns.len(),
+                self.columns.len()
+            ));
         }
         for (i, (column, meta)) in self.columns.iter().zip(&map.columns).enumerate() {
             if let Some(what) = difference(column, meta) {
@@ -32,7 +37,7 @@ impl TableModel {
         Ok(())
     }
 
-    /// What the decoder needs to know where the events do not say it.
+    /// Returns the column properties that the row decoder needs and that events may omit, such as signedness.
     pub fn column_hints(&self) -> Vec<ColumnHint> {
         self.columns
             .iter()
@@ -69,7 +74,7 @@ impl TableModel {
                     u64::from(column.ty.length.unwrap_or(1)) * width
                 }
                 (None, kind) if kind.is_text() || kind.is_binary() || kind == TypeKind::Json => limit + 1,
-                // The smallest size. A key that is judged too short stops the task; no value is lost.
+                // Assume the smallest size. Underestimating a key stops the task, but loses no data.
                 (None, _) => 1,
             }
         };
@@ -78,38 +83,53 @@ impl TableModel {
     }
 }
 
+/// Describes the first difference between a column and its TABLE_MAP metadata, if any.
 fn difference(column: &Column, meta: &ColumnMeta) -> Option<String> {
     if !types_fit(column, meta.kind) {
-        return Some(format!("type {:?}, known is {:?}", meta.kind, column.ty.kind));
+        return Some(format!(
+            "the type is {:?} in the binlog, but {:?} in the definition",
+            meta.kind, column.ty.kind
+        ));
     }
     if let Some((logged, known)) = sizes(column, meta.kind) {
-        return Some(format!("at most {logged} bytes, known are {known}"));
+        return Some(format!(
+            "the maximum length is {logged} bytes in the binlog, but {known} in the definition"
+        ));
     }
     if meta.nullable != column.nullable {
         let word = |nullable| if nullable { "NULL" } else { "NOT NULL" };
-        return Some(format!("{}, known is {}", word(meta.nullable), word(column.nullable)));
+        return Some(format!(
+            "the column is {} in the binlog, but {} in the definition",
+            word(meta.nullable),
+            word(column.nullable)
+        ));
     }
     if let Some(unsigned) = meta.unsigned
         && column.ty.kind.is_integer()
         && unsigned != column.ty.unsigned
     {
-        return Some(format!("unsigned is {unsigned}"));
+        let side = if unsigned { "binlog" } else { "definition" };
+        return Some(format!("the column is UNSIGNED only in the {side}"));
     }
     if let Some(name) = &meta.name
         && !std::str::from_utf8(name).is_ok_and(|name| column.is_named(name))
     {
-        return Some(format!("named {:?}", String::from_utf8_lossy(name)));
+        return Some(format!("the column is named {:?} in the binlog", String::from_utf8_lossy(name)));
     }
     if let Some(labels) = &meta.labels
         && !same_labels(column, labels)
     {
         let labels: Vec<_> = labels.iter().map(|l| String::from_utf8_lossy(l)).collect();
-        return Some(format!("members {labels:?}, known are {:?}", column.ty.labels));
+        return Some(format!(
+            "the members are {labels:?} in the binlog, but {:?} in the definition",
+            column.ty.labels
+        ));
     }
     None
 }
 
-/// Members of ENUM and SET; of those that are logged in another charset than Unicode only the ASCII ones tell something.
+/// Returns whether the logged ENUM or SET members match the column's. Only ASCII members are compared,
+/// because the others may be logged in any character set.
 fn same_labels(column: &Column, logged: &[Box<[u8]>]) -> bool {
     let known = &column.ty.labels;
     let trimmed = |label: &[u8]| label.trim_ascii_end().to_vec();
@@ -120,8 +140,9 @@ fn same_labels(column: &Column, logged: &[Box<[u8]>]) -> bool {
         })
 }
 
-/// Bytes of a string as logged and as known, where they differ: the definition is of another time. It matters because
-/// a column of the target may be too narrow for this definition and not for the rows.
+/// Returns the maximum byte lengths of a string column in the binlog and in the model, if they differ. The
+/// model is then from a different point in time, and could make a target column look too narrow for rows that
+/// fit.
 fn sizes(column: &Column, logged: BinlogType) -> Option<(u64, u64)> {
     use TypeKind as T;
     let logged = match logged {
@@ -134,7 +155,7 @@ fn sizes(column: &Column, logged: BinlogType) -> Option<(u64, u64)> {
                 _ => return None,
             };
             let size = |n: u8| (1_u64 << (8 * n)) - 1;
-            // Less is known of TEXT(n), whose size goes by bytes.
+            // The model may underestimate `TEXT(n)`, whose size depends on the bytes per character.
             return (known > length_bytes).then(|| (size(length_bytes), size(known)));
         }
         _ => return None,
@@ -151,7 +172,7 @@ fn sizes(column: &Column, logged: BinlogType) -> Option<(u64, u64)> {
     (!fits).then_some((logged, characters * bytes))
 }
 
-/// The storage type and the parameters that both sides know.
+/// Returns whether the logged storage type and its parameters match the column's data type.
 fn types_fit(column: &Column, logged: BinlogType) -> bool {
     use BinlogType as B;
     use TypeKind as T;
@@ -196,7 +217,7 @@ fn types_fit(column: &Column, logged: BinlogType) -> bool {
         | T::Xml => matches!(logged, B::Blob { .. } | B::BlobCompressed { .. }),
         T::Enum => matches!(logged, B::Enum { .. }),
         T::Set => matches!(logged, B::Set { .. }),
-        // LONGTEXT on MariaDB.
+        // MariaDB stores JSON as LONGTEXT.
         T::Json => matches!(logged, B::Json { .. } | B::Blob { .. } | B::BlobCompressed { .. }),
         T::Geometry => matches!(logged, B::Geometry { .. }),
         // MariaDB keeps vectors as VARBINARY or BLOB.

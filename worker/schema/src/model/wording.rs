@@ -1,8 +1,8 @@
-//! Parts of a definition that are kept as text: rows do not depend on them, people want to see them.
+//! Parts of a definition that are kept as unparsed text.
 
 use std::fmt;
 
-/// Text as written. The same may be written in many ways, so it never makes two definitions differ.
+/// SQL text as written. All values compare as equal, because one expression can be spelled in many ways.
 #[derive(Clone, Default, Eq)]
 pub struct Wording(pub String);
 
