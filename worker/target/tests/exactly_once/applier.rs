@@ -2,7 +2,7 @@
 
 use dm_tests::TARGET_USER;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dm_target::{
     Attachment, Batch, Broken, CheckpointUpdate, DdlBeside, DdlDecision, ExecutedSet, Mode, StartPoint,
@@ -11,6 +11,10 @@ use dm_target::{
 use rustix::process::{Signal, getpid, kill_process};
 
 use crate::history::{Change, History};
+
+/// How long the applier retries after its first error. It outlasts the tests' own timeouts, because restarting a
+/// server on a busy machine can take minutes.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 
 fn var(name: &str) -> String {
     std::env::var(format!("APPLIER_{name}")).unwrap()
@@ -80,17 +84,19 @@ fn applier_process() {
     println!("START epoch={epoch}");
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(4).enable_all().build().unwrap();
     let result = runtime.block_on(async {
-        let mut failures = 0;
+        let mut deadline = None;
         loop {
             match apply(&spec, &schema, &history, u64::MAX).await {
                 Ok(()) => return format!("done epoch={epoch}"),
                 Err(e) => {
                     println!("ERROR epoch={epoch} {e:?}");
-                    failures += 1;
+                    let deadline = *deadline.get_or_insert_with(|| Instant::now() + RETRY_TIMEOUT);
                     match e.verdict() {
                         Verdict::Superseded => return format!("superseded epoch={epoch}"),
                         Verdict::NeedsPerson => return format!("stopped epoch={epoch}"),
-                        Verdict::Retryable if failures > 200 => return format!("gave up epoch={epoch}"),
+                        Verdict::Retryable if Instant::now() >= deadline => {
+                            return format!("gave up epoch={epoch}");
+                        }
                         Verdict::Retryable => tokio::time::sleep(Duration::from_millis(50)).await,
                     }
                 }
