@@ -1,6 +1,6 @@
 //! The record that rows on the target may be wrong. It outlives the worker, until the task is started again.
 
-use crate::error::TargetError;
+use crate::error::{ConnectionRole, TargetError};
 use crate::link::Link;
 use crate::literal::text_string;
 use crate::names::Names;
@@ -25,7 +25,7 @@ pub(crate) async fn clear_damage(spec: &TargetSpec) -> Result<(), TargetError> {
 }
 
 async fn run(spec: &TargetSpec, statement: &[u8]) -> Result<(), TargetError> {
-    let mut link = Link::open(spec, "meta").await?;
+    let mut link = Link::open(spec, ConnectionRole::Meta).await?;
     let outcome = link.run(statement, spec.limits.packet).await;
     link.close().await;
     outcome.map(drop)

@@ -1,11 +1,38 @@
 //! DDL at a server that executes it as jobs, which outlive their connection. Each statement carries a marker, so that the server's own
 //! list says what became of it.
 
+use std::fmt;
+
 use crate::ddl::DdlJobs;
-use crate::error::TargetError;
+use crate::error::{Operation, TargetError};
 use crate::link::Link;
 use crate::profile::Guard;
 use crate::spec::TargetSpec;
+
+/// The state of a DDL job that has not finished.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DdlJobState {
+    /// The job waits for `ADMIN RESUME DDL JOBS`.
+    Paused,
+    /// Any other state, as the server names it.
+    Active(String),
+}
+
+impl fmt::Display for DdlJobState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Paused => "paused",
+            Self::Active(state) => state,
+        })
+    }
+}
+
+// SHIM
+impl PartialEq<str> for DdlJobState {
+    fn eq(&self, other: &str) -> bool {
+        matches!(self, Self::Paused) && other == "paused"
+    }
+}
 
 /// What the server's list has of one DDL.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -13,7 +40,7 @@ pub(crate) struct Listed {
     /// So many of its parts are executed.
     pub(crate) executed: usize,
     /// Id and state of a job that has not ended.
-    pub(crate) running: Option<(u64, String)>,
+    pub(crate) running: Option<(u64, DdlJobState)>,
 }
 
 impl DdlJobs {
@@ -53,11 +80,7 @@ impl DdlJobs {
         if let TargetError::Sql { context, .. } = &mut error
             && let Some((done @ [_, ..], left)) = self.parts.split_at_checked(part)
         {
-            *context += &format!(
-                "; executed: [{}]; left, and lost by a skip: [{}]",
-                done.join("; "),
-                left.join("; ")
-            );
+            context.operation = Operation::DdlPart { executed: done.join("; "), remaining: left.join("; ") };
         }
         error
     }
@@ -75,7 +98,8 @@ impl DdlJobs {
                 // Parts before it have ended well, also those that needed no job.
                 "synced" => listed.executed = listed.executed.max(number.unwrap_or(0) + 1),
                 "cancelled" | "rollback done" => {}
-                _ => listed.running = Some((id, state)),
+                "paused" => listed.running = Some((id, DdlJobState::Paused)),
+                _ => listed.running = Some((id, DdlJobState::Active(state))),
             }
         }
         listed
@@ -84,10 +108,7 @@ impl DdlJobs {
 
 /// The session is not on the connection that it was on.
 pub(crate) fn moved(link: &Link) -> TargetError {
-    TargetError::Lost {
-        connection: link.name.clone(),
-        message: "its session was moved to another server".to_owned(),
-    }
+    TargetError::connection_unusable(link.role, "the session was moved to another server")
 }
 
 pub(crate) async fn listed(
@@ -139,7 +160,9 @@ mod tests {
             vec![row(9, "rollback done", 2), row(9, "none", 2), row(8, "synced", 1), row(8, "done", 1)];
         assert_eq!(jobs.read(ended), Listed { executed: 2, running: None });
         for state in ["queueing", "done", "rollingback", "paused", "of a later version"] {
-            assert_eq!(jobs.read(vec![row(1, state, 0)]).running, Some((1, state.to_owned())));
+            let (id, found) = jobs.read(vec![row(1, state, 0)]).running.unwrap();
+            assert_eq!((id, found.to_string().as_str()), (1, state));
+            assert_eq!(found == DdlJobState::Paused, state == "paused");
         }
     }
 }

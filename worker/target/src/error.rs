@@ -1,201 +1,344 @@
 //! What can go wrong at the target.
 
+use std::fmt;
 use std::time::Duration;
 
 use dm_dial::{Outcome, is_time_limit, is_too_large, outcome};
 
-/// Name of the connection on which DDL is executed.
-pub(crate) const DDL_LINK: &str = "ddl";
+use crate::ddl_jobs::DdlJobState;
 
-/// What has to happen after an error.
+/// The purpose of a connection to the target.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConnectionRole {
+    /// Writes the rows of the lane with this index.
+    Lane(u32),
+    /// Writes checkpoints and DDL records on the control lane (lane -1).
+    Control,
+    /// Executes DDL.
+    Ddl,
+    /// Creates, reads or removes the meta tables outside an attachment.
+    Meta,
+    /// Runs the fence's self-test during a takeover.
+    FenceTest,
+    /// Kills the connections of the previous owner.
+    Kill,
+    /// Reads the current owner after the fence has rejected a write.
+    OwnerCheck,
+    /// Detects the server's features.
+    Probe,
+}
+
+impl fmt::Display for ConnectionRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Lane(index) => return write!(f, "lane {index}"),
+            Self::Control => "lane -1",
+            Self::Ddl => "ddl",
+            Self::Meta => "meta",
+            Self::FenceTest => "fence test",
+            Self::Kill => "kill",
+            Self::OwnerCheck => "owner check",
+            Self::Probe => "probe",
+        })
+    }
+}
+
+/// What a connection was doing when it failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Operation {
+    Connect,
+    Ping,
+    Query,
+    Execute,
+    /// Writing rows to the table with this quoted name.
+    WriteRows(String),
+    /// Executing a later part of a DDL statement that was split.
+    DdlPart {
+        executed: String,
+        remaining: String,
+    },
+}
+
+/// The connection and the operation that failed. Displays as a message for users: "cannot write rows to table ...".
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ErrorContext {
+    pub(crate) connection: ConnectionRole,
+    pub(crate) operation: Operation,
+}
+
+impl ErrorContext {
+    pub(crate) fn new(connection: ConnectionRole, operation: Operation) -> Self {
+        Self { connection, operation }
+    }
+}
+
+impl fmt::Display for ErrorContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match (&self.operation, self.connection) {
+            (Operation::WriteRows(table), _) => {
+                return write!(f, "cannot write rows to table {table} on the target");
+            }
+            (Operation::DdlPart { executed, remaining }, _) => {
+                return write!(
+                    f,
+                    "cannot complete the DDL statement on the target; executed: [{executed}]; \
+                     not executed, and lost if the statement is skipped: [{remaining}]"
+                );
+            }
+            (Operation::Connect, _) => "cannot connect to the target",
+            (Operation::Ping, _) => "cannot ping the target",
+            (_, ConnectionRole::Lane(_)) => "cannot write rows to the target",
+            (Operation::Query, ConnectionRole::Ddl) => {
+                "cannot read definitions or DDL status from the target"
+            }
+            (_, ConnectionRole::Ddl) => "cannot execute the DDL statement on the target",
+            (_, ConnectionRole::Kill) => "cannot kill the task's previous connections on the target",
+            (_, ConnectionRole::Probe) => "cannot detect the features of the target",
+            (
+                _,
+                ConnectionRole::Control
+                | ConnectionRole::Meta
+                | ConnectionRole::FenceTest
+                | ConnectionRole::OwnerCheck,
+            ) => "cannot access the task's checkpoint tables on the target",
+        })
+    }
+}
+
+/// How the caller must react to an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
-    /// Take over anew, with backoff; nothing was lost.
+    /// Take over again after a backoff. No data was lost.
     Retryable,
-    /// A person has to change something first.
+    /// The operator must fix the cause first.
     NeedsPerson,
-    /// Somebody else owns the target: report the epoch and stop, without retrying.
+    /// Another worker owns the target. Report its epoch and stop without retrying.
     Superseded,
 }
 
-/// An error of the target protocol. No variant carries a secret or a row's values, except what the server itself put
-/// into its message.
+/// An error of the target protocol.
+///
+/// `Display` is for logs. Users get [`Self::user_message`] and [`Self::user_cause`]. No variant carries a secret or
+/// row values, except those that the server put into its own message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum TargetError {
-    /// Another owner with a higher epoch has taken over.
-    #[error("the target is owned by epoch {epoch_found}, ours is {epoch}")]
+    /// A worker with a higher epoch has taken over.
+    #[error("the target is owned by epoch {epoch_found}, but this worker has epoch {epoch}")]
     Fenced {
-        /// Our epoch.
+        /// This worker's epoch.
         epoch: u64,
-        /// The epoch found in the target's rows.
+        /// The epoch in the target's lane rows.
         epoch_found: u64,
     },
-    /// The rows belong to another cluster.
-    #[error("the target's meta rows belong to cluster {found:?}, ours is {ours:?}")]
+    /// The meta rows belong to another cluster.
+    #[error("the task's checkpoint belongs to cluster {found:?}, but this cluster is {ours:?}")]
     Foreign {
-        /// Cluster id found in the target.
+        /// The cluster id on the target.
         found: String,
-        /// Our cluster id.
+        /// This cluster's id.
         ours: String,
     },
-    /// A meta table or row that must exist is missing.
-    #[error("{what} is missing in the target although it was created earlier")]
+    /// A required meta table or row is missing.
+    #[error("{what} is missing on the target although it was created earlier")]
     MetaMissing {
-        /// Table or row.
+        /// The table or row.
         what: String,
     },
-    /// The target refused a packet before any row statement (error 1242): our lane row did not match.
-    #[error("the target refused a packet of {connection} (error 1242): its lane row no longer matches")]
+    /// The fence rejected a request before any row statement (error 1242), because the lane row did not match.
+    #[error("the target rejected a request of {connection} (error 1242): the lane row no longer matches")]
     Refused1242 {
-        /// Which connection: `lane 3`, `lane -1`.
-        connection: String,
+        /// The connection that sent the request.
+        connection: ConnectionRole,
     },
-    /// A change matched another number of rows than it must, in strict mode.
-    #[error(
-        "statement {statement} of a packet of {connection} did not match exactly {expected} row(s); {at}"
-    )]
+    /// In strict mode, a row change matched an unexpected number of rows.
+    #[error("{context}: a change did not match exactly {expected} row(s), in {at}")]
     RowsMissed {
-        /// Which connection.
-        connection: String,
-        /// Number of the row statement in its batch, from 0.
+        /// The operation that failed.
+        context: ErrorContext,
+        /// The index of the statement in its batch.
         statement: usize,
-        /// How many rows it had to match.
+        /// The number of rows that the statement had to match.
         expected: u64,
-        /// The transaction or chunk that it belongs to.
+        /// The transaction or chunk that contains the statement.
         at: String,
     },
-    /// The target would have changed a value to make it fit; nothing of the packet was committed.
-    #[error(
-        "statement {statement} of a packet of {connection} did not match its rows, or a value would have been cut; {at}"
-    )]
+    /// The target would have altered a value to make it fit. Nothing of the request was committed.
+    #[error("{context}: a value would be truncated, or a change did not match the expected rows, in {at}")]
     Warned {
-        /// Which connection.
-        connection: String,
-        /// Number of the row statement in its batch, from 0.
+        /// The operation that failed.
+        context: ErrorContext,
+        /// The index of the statement in its batch.
         statement: usize,
-        /// The transaction or chunk that it belongs to.
+        /// The transaction or chunk that contains the statement.
         at: String,
     },
-    /// A statement from [`crate::Batch::push_check`] matched a row; nothing of the batch was committed.
-    #[error("{finding}; {at}")]
+    /// A statement from [`crate::Batch::push_check`] matched a row. Nothing of the batch was committed.
+    #[error("{finding}; in {at}")]
     CheckFailed {
-        /// What is wrong.
+        /// What is wrong with the row.
         finding: String,
-        /// What the user can do.
+        /// What the operator can do.
         remedy: String,
-        /// The transaction or chunk that has the row.
+        /// The transaction or chunk that contains the row.
         at: String,
     },
     /// A connection was lost or could not be opened.
-    #[error("connection {connection} to the target lost: {message}")]
+    #[error("{context}: connection failed: {message}")]
     Lost {
-        /// Which connection.
-        connection: String,
-        /// What the driver said.
+        /// The operation that failed.
+        context: ErrorContext,
+        /// The error of the driver or the server.
         message: String,
     },
-    /// Something took longer than its deadline.
-    #[error("{what} took longer than {after:?}")]
+    /// An operation timed out.
+    #[error("{what} timed out after {after:?}")]
     Timeout {
-        /// What was waited for.
+        /// The operation.
         what: String,
-        /// The deadline.
+        /// The timeout.
         after: Duration,
     },
-    /// A statement of a packet was not answered in time.
-    #[error("statement {statement} of a packet of {connection} was not answered within {after:?}")]
+    /// The target did not respond in time to one statement of a request.
+    #[error("{context}: a statement timed out after {after:?}")]
     Unanswered {
-        /// Which connection.
-        connection: String,
-        /// Number of the statement in the packet, from 0.
-        statement: usize,
-        /// The deadline.
+        /// The operation that failed.
+        context: ErrorContext,
+        /// The timeout.
         after: Duration,
     },
-    /// TLS was asked for and can't be had with this server or these certificates.
-    #[error("{message}; {connection}")]
+    /// TLS is configured, but cannot be established with this server or these certificates.
+    #[error("{message}")]
     NoTls {
-        /// Which connection.
-        connection: String,
-        /// Why.
+        /// The reason.
         message: String,
     },
-    /// The server refused a statement.
-    #[error("target error {code} ({state}): {message}; {context}")]
+    /// The server rejected a statement.
+    #[error("{context}: Error {code} ({state}): {message}")]
     Sql {
-        /// Error number.
+        /// The error number.
         code: u16,
-        /// SQLSTATE.
+        /// The SQLSTATE value.
         state: String,
-        /// The server's text.
+        /// The server's message.
         message: String,
-        /// Which connection, doing what.
-        context: String,
+        /// The operation that failed.
+        context: ErrorContext,
     },
-    /// The connections ended at different servers (a load balancer), which the fence doesn't allow.
-    #[error("the connections of one take-over ended at different servers: {first:?} and {second:?}")]
+    /// The connections reached different servers, for example through a load balancer. The fence needs one server.
+    #[error("connections to the target's address reached different servers: {first:?} and {second:?}")]
     NotOneServer {
-        /// Identity behind the first connection.
+        /// The identity of the first connection's server.
         first: String,
-        /// Identity behind another one.
+        /// The identity of the other server.
         second: String,
     },
-    /// This server or the proxy before it doesn't stop a packet after a failed swap.
-    #[error("the fence does not hold at this target: {what}")]
+    /// The server, or a proxy in front of it, does not abort a request after a failed compare-and-swap.
+    #[error(
+        "the target, or a proxy in front of it, does not execute multi-statement requests as required: {what}"
+    )]
     FenceNotHeld {
-        /// What was seen instead of error 1242.
+        /// What happened instead of error 1242.
         what: String,
     },
-    /// The server lacks something without which a row or a DDL could come twice.
+    /// The server lacks a feature without which a row or a DDL statement could be applied twice.
     #[error("{what}")]
     Unsupported {
-        /// What it lacks.
+        /// The missing feature.
         what: String,
-        /// What a person can do.
+        /// What the operator can do.
         remedy: String,
     },
-    /// The server's job for a DDL of an earlier attempt has not ended.
+    /// The server's job for a DDL statement of an earlier attempt has not finished.
     #[error("DDL job {id} is in state `{state}`")]
     DdlJob {
-        /// Its id.
+        /// The job's id.
         id: u64,
-        /// In the server's words.
-        state: String,
+        /// The job's state.
+        state: DdlJobState,
     },
-    /// The former owner's DDL connection is still there.
-    #[error("connection {connection_id} of the former owner still runs a DDL after {waited:?}")]
+    /// The previous owner's DDL connection is still open.
+    #[error("connection {connection_id} is still executing a DDL statement after {waited:?}")]
     DdlStillRunning {
-        /// Its id at the target.
+        /// The connection's id on the target.
         connection_id: u64,
-        /// How long it was waited for.
+        /// How long the takeover has waited.
         waited: Duration,
     },
-    /// The meta rows have a later format than this version reads.
-    #[error("the meta rows have format {found}, and this dm-worker reads up to {}", crate::FORMAT)]
+    /// The meta rows have a newer format than this version supports.
+    #[error("the checkpoint has format {found}, and this dm-worker reads up to {}", crate::FORMAT)]
     Later {
-        /// Their format.
+        /// The stored format.
         found: u32,
     },
-    /// A meta row holds something that no version has written.
+    /// A meta row holds a value that no version writes.
     #[error("cannot read {what}: {message}")]
     Corrupt {
-        /// Which row and column.
+        /// The row and column.
         what: String,
-        /// Why.
+        /// The reason.
         message: String,
     },
-    /// The caller broke the protocol (a bug), for example a position id in GTID mode.
+    /// The caller violated the protocol, for example with a position id in GTID mode. This is a bug.
     #[error("{message}")]
     Misuse {
-        /// What was wrong.
+        /// The violation.
         message: String,
     },
     /// The attachment was closed.
-    #[error("the attachment is closed")]
+    #[error("the connections to the target are closed")]
     Closed,
 }
 
 impl TargetError {
+    /// Returns what failed and on which object, without the internals of the protocol.
+    pub fn user_message(&self) -> String {
+        match self {
+            Self::Sql { context, .. } => return context.to_string(),
+            Self::Lost { context, .. } if context.operation == Operation::Connect => {
+                return context.to_string();
+            }
+            Self::RowsMissed { .. } | Self::Warned { .. } | Self::Unanswered { .. } => {
+                return self.to_string();
+            }
+            Self::Fenced { .. } => "cannot write to the target: another worker has taken over this source",
+            Self::Foreign { .. } => "cannot write to the target: another cluster has taken over this task",
+            Self::MetaMissing { .. } => "the task's checkpoint tables on the target are incomplete",
+            Self::Refused1242 { .. } => {
+                "the target rejected a write because the task's checkpoint there has changed: another worker \
+                 may have taken over, or the target may have lost a commit"
+            }
+            Self::CheckFailed { .. } => "cannot write a row to the target without changing its values",
+            Self::Lost { .. } | Self::Closed => "the connections to the target were lost",
+            Self::Timeout { .. } => "the target does not respond",
+            Self::NoTls { .. } => "cannot connect to the target with TLS",
+            Self::NotOneServer { .. } | Self::FenceNotHeld { .. } | Self::Unsupported { .. } => {
+                "cannot guarantee that this target applies each change exactly once"
+            }
+            Self::DdlJob { .. } | Self::DdlStillRunning { .. } => {
+                "a DDL statement from the task's previous run has not finished on the target"
+            }
+            Self::Later { .. } => "cannot read the task's checkpoint: it was written by a later version: run that one",
+            Self::Corrupt { .. } => "cannot read the task's checkpoint tables on the target",
+            Self::Misuse { .. } => "internal error while writing to the target",
+        }
+        .to_owned()
+    }
+
+    /// Returns the server's own error in DM's form, or the details behind [`Self::user_message`]. The result is
+    /// empty if the message is complete.
+    pub fn user_cause(&self) -> String {
+        match self {
+            Self::Sql { code, state, message, .. } => format!("Error {code} ({state}): {message}"),
+            Self::Lost { message, .. } => message.clone(),
+            Self::Refused1242 { .. }
+            | Self::RowsMissed { .. }
+            | Self::Warned { .. }
+            | Self::Unanswered { .. }
+            | Self::Closed => String::new(),
+            other => other.to_string(),
+        }
+    }
+
     /// What has to happen now.
     pub fn verdict(&self) -> Verdict {
         match self {
@@ -242,7 +385,7 @@ impl TargetError {
 
     /// Whether the server refused a DDL, and not a row.
     pub fn refuses_ddl(&self) -> bool {
-        matches!(self, Self::Sql { context, .. } if context.starts_with(DDL_LINK))
+        matches!(self, Self::Sql { context, .. } if context.connection == ConnectionRole::Ddl)
     }
 
     /// The server says that nothing was carried out, and that it will do so by itself: it is read-only, full, not ready.
@@ -274,22 +417,29 @@ impl TargetError {
         self
     }
 
-    pub(crate) fn from_driver(error: &mysql_async::Error, connection: &str, doing: &str) -> Self {
+    /// Creates the error for a connection that cannot be used any more, for a reason that the driver did not report.
+    pub(crate) fn connection_unusable(connection: ConnectionRole, reason: &str) -> Self {
+        Self::Lost { context: ErrorContext::new(connection, Operation::Execute), message: reason.to_owned() }
+    }
+
+    /// Converts a driver error. A server error that leaves the outcome unknown counts as a lost connection.
+    pub(crate) fn from_driver(
+        error: &mysql_async::Error,
+        connection: ConnectionRole,
+        operation: Operation,
+    ) -> Self {
+        let context = ErrorContext::new(connection, operation);
         match error {
-            mysql_async::Error::Server(e) if outcome(e.code, &e.message) == Outcome::Unknown => Self::Lost {
-                connection: connection.to_owned(),
-                message: format!("{doing}: {} ({})", e.message, e.code),
-            },
-            mysql_async::Error::Server(e) => Self::Sql {
-                code: e.code,
-                state: e.state.clone(),
-                message: e.message.clone(),
-                context: format!("{connection}: {doing}"),
-            },
-            mysql_async::Error::Other(reason) if reason.is::<dm_dial::DialError>() => {
-                Self::NoTls { connection: connection.to_owned(), message: reason.to_string() }
+            mysql_async::Error::Server(e) if outcome(e.code, &e.message) == Outcome::Unknown => {
+                Self::Lost { context, message: format!("Error {} ({}): {}", e.code, e.state, e.message) }
             }
-            other => Self::Lost { connection: connection.to_owned(), message: format!("{doing}: {other}") },
+            mysql_async::Error::Server(e) => {
+                Self::Sql { code: e.code, state: e.state.clone(), message: e.message.clone(), context }
+            }
+            mysql_async::Error::Other(reason) if reason.is::<dm_dial::DialError>() => {
+                Self::NoTls { message: reason.to_string() }
+            }
+            other => Self::Lost { context, message: other.to_string() },
         }
     }
 }
@@ -307,7 +457,8 @@ mod tests {
             (1969, Verdict::Retryable),
             (1146, Verdict::NeedsPerson),
         ] {
-            let (state, message, context) = (String::new(), String::new(), String::new());
+            let (state, message) = (String::new(), String::new());
+            let context = ErrorContext::new(ConnectionRole::Control, Operation::Execute);
             assert_eq!(TargetError::Sql { code, state, message, context }.verdict(), verdict, "{code}");
         }
     }

@@ -36,10 +36,10 @@ impl Shared {
             taken = connection.lock() => taken,
         };
         if let (link, true) = taken.parts() {
-            self.fail(TargetError::Lost {
-                connection: link.name.clone(),
-                message: "an operation on it was cancelled half way".to_owned(),
-            });
+            self.fail(TargetError::connection_unusable(
+                link.role,
+                "an operation was cancelled while it was using the connection",
+            ));
         }
         self.check_alive()?;
         *taken.parts().1 = true;

@@ -9,7 +9,7 @@ use mysql_async::prelude::{FromRow, Queryable as _};
 use mysql_async::{Conn, OptsBuilder, Row};
 use tokio::time::{Instant, timeout};
 
-use crate::error::TargetError;
+use crate::error::{ConnectionRole, ErrorContext, Operation, TargetError};
 use crate::results::Results;
 use crate::session;
 use crate::spec::{TargetAddress, TargetSpec};
@@ -36,7 +36,7 @@ pub(crate) struct PacketError {
 /// further use, so that nothing half done is ever continued.
 pub(crate) struct Link {
     conn: Option<Wire>,
-    pub(crate) name: String,
+    pub(crate) role: ConnectionRole,
     /// It tries what a server can do, and outlives what that refuses.
     trying: bool,
     /// The shortest time that questions have taken: little more than a round trip.
@@ -52,14 +52,14 @@ enum Wire {
 
 impl Link {
     /// Connects and sets up the session.
-    pub(crate) async fn open(spec: &TargetSpec, name: &str) -> Result<Self, TargetError> {
-        Ok(Self::open_asking(spec, name, &[]).await?.0)
+    pub(crate) async fn open(spec: &TargetSpec, role: ConnectionRole) -> Result<Self, TargetError> {
+        Ok(Self::open_asking(spec, role, &[]).await?.0)
     }
 
     /// The same, with short questions in the packet of the settings.
     pub(crate) async fn open_asking(
         spec: &TargetSpec,
-        name: &str,
+        role: ConnectionRole,
         questions: &[String],
     ) -> Result<(Self, Results), TargetError> {
         let settings = session::for_writing(spec);
@@ -69,7 +69,7 @@ impl Link {
             (wire, answered) = dial(spec, &[&settings, questions].concat()).await?;
             Ok(wire)
         };
-        let link = Self::opened(Box::pin(opening), name, spec.limits.connect).await?;
+        let link = Self::opened(Box::pin(opening), role, spec.limits.connect).await?;
         Ok((link, Results::new(answered).after(settings.len())))
     }
 
@@ -82,20 +82,20 @@ impl Link {
     pub(crate) async fn for_trying(address: &TargetAddress, deadline: Duration) -> Result<Self, TargetError> {
         let opening =
             async { Ok(Wire::Server(connect(address, &[session::FOR_TRYING.to_owned()]).await?.conn)) };
-        Ok(Self::opened(Box::pin(opening), "probe", deadline).await?.trying())
+        Ok(Self::opened(Box::pin(opening), ConnectionRole::Probe, deadline).await?.trying())
     }
 
     async fn opened(
         opening: impl Future<Output = mysql_async::Result<Wire>>,
-        name: &str,
+        role: ConnectionRole,
         deadline: Duration,
     ) -> Result<Self, TargetError> {
         match timeout(deadline, opening).await {
-            Ok(Ok(conn)) => {
-                Ok(Self { conn: Some(conn), name: name.to_owned(), trying: false, quickest: Duration::MAX })
+            Ok(Ok(conn)) => Ok(Self { conn: Some(conn), role, trying: false, quickest: Duration::MAX }),
+            Ok(Err(e)) => Err(TargetError::from_driver(&e, role, Operation::Connect)),
+            Err(_) => {
+                Err(TargetError::Timeout { what: "connecting to the target".to_owned(), after: deadline })
             }
-            Ok(Err(e)) => Err(TargetError::from_driver(&e, name, "connecting")),
-            Err(_) => Err(TargetError::Timeout { what: format!("connecting {name}"), after: deadline }),
         }
     }
 
@@ -114,9 +114,8 @@ impl Link {
     }
 
     fn take(&mut self) -> Result<Wire, TargetError> {
-        self.conn.take().ok_or_else(|| TargetError::Lost {
-            connection: self.name.clone(),
-            message: "it failed earlier".to_owned(),
+        self.conn.take().ok_or_else(|| {
+            TargetError::connection_unusable(self.role, "the connection was closed after an earlier error")
         })
     }
 
@@ -148,15 +147,12 @@ impl Link {
                 }
                 Err(PacketError {
                     statement,
-                    error: TargetError::from_driver(&e, &self.name, "sending a packet"),
+                    error: TargetError::from_driver(&e, self.role, Operation::Execute),
                 })
             }
             Err(None) => {
-                let connection = self.name.clone();
-                Err(PacketError {
-                    statement,
-                    error: TargetError::Unanswered { connection, statement, after: deadline },
-                })
+                let context = ErrorContext::new(self.role, Operation::Execute);
+                Err(PacketError { statement, error: TargetError::Unanswered { context, after: deadline } })
             }
         }
     }
@@ -179,7 +175,7 @@ impl Link {
         let mut conn = self.take()?;
         let begun = Instant::now();
         let Ok(replies) = timeout(deadline, until_refused(&mut conn, statements)).await else {
-            return Err(TargetError::Timeout { what: format!("a query of {}", self.name), after: deadline });
+            return Err(TargetError::Timeout { what: "a query on the target".to_owned(), after: deadline });
         };
         self.quickest = self.quickest.min(begun.elapsed());
         let replies = match replies {
@@ -189,11 +185,11 @@ impl Link {
         match replies.last() {
             Some(Err(error)) if !self.outlives(error) => {
                 shut(conn).await;
-                return Err(TargetError::from_driver(error, &self.name, "reading"));
+                return Err(TargetError::from_driver(error, self.role, Operation::Query));
             }
             _ => self.conn = Some(conn),
         }
-        let failed = |error| TargetError::from_driver(&error, &self.name, "reading");
+        let failed = |error| TargetError::from_driver(&error, self.role, Operation::Query);
         Ok(replies.into_iter().map(|reply| reply.map_err(failed)).collect())
     }
 
@@ -245,8 +241,8 @@ impl Link {
                 self.conn = Some(conn);
                 Ok(())
             }
-            Ok(Err(e)) => Err(TargetError::from_driver(&e, &self.name, "pinging")),
-            Err(_) => Err(TargetError::Timeout { what: format!("a ping of {}", self.name), after: deadline }),
+            Ok(Err(e)) => Err(TargetError::from_driver(&e, self.role, Operation::Ping)),
+            Err(_) => Err(TargetError::Timeout { what: "a ping of the target".to_owned(), after: deadline }),
         }
     }
 

@@ -3,7 +3,7 @@
 use dm_failpoints::{Failpoint, hold};
 
 use crate::damage::clear_damage;
-use crate::error::TargetError;
+use crate::error::{ConnectionRole, TargetError};
 use crate::link::Link;
 use crate::literal::{ident, text_string};
 use crate::names::{CONTROL_LANE, Names};
@@ -34,7 +34,7 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
         "SELECT 1 FROM information_schema.schemata WHERE schema_name = {}",
         text_string(&spec.meta_schema)
     );
-    let (link, mut schemas) = Link::open_asking(spec, "meta", &[schema]).await?;
+    let (link, mut schemas) = Link::open_asking(spec, ConnectionRole::Meta, &[schema]).await?;
     let mut link = link.trying();
     let mut statements = Vec::new();
     // Asked first: the privilege to create it is not needed where it exists.
@@ -98,7 +98,7 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
 pub async fn foreign_owner(spec: &TargetSpec) -> Result<Option<String>, TargetError> {
     let names = Names::new(spec);
     let [lane, ..] = engine_queries(spec);
-    let (mut link, mut there) = Link::open_asking(spec, "meta", &[lane]).await?;
+    let (mut link, mut there) = Link::open_asking(spec, ConnectionRole::Meta, &[lane]).await?;
     let rows = match there.first::<Option<String>>()? {
         Some(_) => rows::lanes(&mut link, spec, &names, false).await?,
         None => Vec::new(),

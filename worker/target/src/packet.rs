@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use crate::batch::{Batch, CHECKS_OFF, CHECKS_ON, Expected};
-use crate::error::TargetError;
+use crate::error::{ConnectionRole, ErrorContext, Operation, TargetError};
 use crate::link::PacketError;
 use crate::literal;
 use crate::names::{Names, stream_of};
@@ -21,7 +21,7 @@ pub(crate) enum Role {
     /// The guard after the swap.
     Fence,
     /// Row statement `n` of the batch, counted when it has an expectation.
-    Row { expected: Option<u64> },
+    Row { expected: Option<u64>, start: usize, end: usize },
     /// The guard after a row statement.
     Guard { statement: usize, expected: u64 },
     /// The guard after a row statement whose warnings are known.
@@ -117,7 +117,8 @@ impl Packet {
                 self.add(Role::Frame, &mode(non_strict));
                 is_non_strict = non_strict;
             }
-            self.add(Role::Row { expected: rows }, sql);
+            let start = self.text.len();
+            self.add(Role::Row { expected: rows, start, end: start + sql.len() }, sql);
             if let Some(warnings) = warnings {
                 // A lost digit of a DECIMAL is a mere note, which no sql_mode turns into an error; notes count here too.
                 let rows = rows.filter(|_| strict).map(|rows| ("ROW_COUNT()", rows));
@@ -163,7 +164,7 @@ impl Packet {
         let mut missed = 0;
         let mut warnings = 0;
         for (role, answer) in self.roles.iter().zip(answers) {
-            if let Role::Row { expected } = role {
+            if let Role::Row { expected, .. } = role {
                 missed += expected.map_or(0, |n| n.abs_diff(answer.affected));
                 warnings += answer.warnings;
             }
@@ -171,24 +172,103 @@ impl Packet {
         (missed, warnings)
     }
 
-    /// What an error inside the packet means.
-    pub(crate) fn classify(&self, error: PacketError, connection: &str) -> TargetError {
-        let TargetError::Sql { code: 1242, .. } = error.error else { return error.error };
-        match self.roles.get(error.statement) {
-            Some(Role::Fence) => TargetError::Refused1242 { connection: connection.to_owned() },
-            Some(Role::Guard { statement, expected }) => TargetError::RowsMissed {
-                connection: connection.to_owned(),
-                statement: *statement,
-                expected: *expected,
-                at: String::new(),
-            },
-            Some(Role::WarningGuard { statement }) => TargetError::Warned {
-                connection: connection.to_owned(),
-                statement: *statement,
-                at: String::new(),
-            },
-            Some(Role::RecordGuard) => TargetError::MetaMissing { what: format!("a record of {connection}") },
-            _ => error.error,
+    /// Interprets an error by the role of the statement that failed, and adds the table of a row statement.
+    pub(crate) fn classify(&self, failed: PacketError, connection: ConnectionRole) -> TargetError {
+        let PacketError { statement: index, mut error } = failed;
+        let operation = self.table_written_by(index).map_or(Operation::Execute, Operation::WriteRows);
+        if let TargetError::Sql { context, .. } | TargetError::Unanswered { context, .. } = &mut error {
+            context.operation = operation.clone();
         }
+        let TargetError::Sql { code: 1242, .. } = error else { return error };
+        let context = ErrorContext::new(connection, operation);
+        match self.roles.get(index) {
+            Some(Role::Fence) => TargetError::Refused1242 { connection },
+            Some(&Role::Guard { statement, expected }) => {
+                TargetError::RowsMissed { context, statement, expected, at: String::new() }
+            }
+            Some(&Role::WarningGuard { statement }) => {
+                TargetError::Warned { context, statement, at: String::new() }
+            }
+            Some(Role::RecordGuard) => TargetError::MetaMissing { what: "a progress record".to_owned() },
+            _ => error,
+        }
+    }
+
+    /// Returns the quoted table name of the row statement at `index`, or of the one that the guard at `index` checks.
+    fn table_written_by(&self, index: usize) -> Option<String> {
+        let role = match self.roles.get(index)? {
+            Role::Guard { .. } | Role::WarningGuard { .. } => self.roles.get(index.checked_sub(1)?)?,
+            role => role,
+        };
+        let &Role::Row { start, end, .. } = role else { return None };
+        first_quoted_name(self.text.get(start..end)?)
+    }
+}
+
+/// Returns the first backtick-quoted name of a row statement, which is its table. Reading the name back after an
+/// error saves storing one with every statement.
+fn first_quoted_name(sql: &[u8]) -> Option<String> {
+    let (head, rest) = sql.split_at(sql.iter().position(|byte| *byte == b'`')?);
+    // Once values have begun, a backtick may be part of the user's data.
+    if head.iter().any(|byte| b"(=".contains(byte)) {
+        return None;
+    }
+    let mut quoted = false;
+    let end = rest.iter().position(|byte| {
+        quoted ^= *byte == b'`';
+        !quoted && !b"`.".contains(byte)
+    });
+    Some(String::from_utf8_lossy(&rest[..end.unwrap_or(rest.len())]).into_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::spec::TargetAddress;
+    use crate::txn::Mode;
+
+    #[test]
+    fn finds_the_table_of_a_row_statement() {
+        for (sql, table) in [
+            ("INSERT INTO `d`.`t`(`id`) VALUES (1)", Some("`d`.`t`")),
+            ("UPDATE `a b`.`c``d` SET `v`=1", Some("`a b`.`c``d`")),
+            ("LOAD DATA LOCAL INFILE 'rows' INTO TABLE `d`.`t`", Some("`d`.`t`")),
+            ("SET @v = '`secret`'", None),
+        ] {
+            assert_eq!(first_quoted_name(sql.as_bytes()).as_deref(), table, "{sql}");
+        }
+    }
+
+    #[test]
+    fn errors_name_the_table_of_the_failed_statement() {
+        let address = TargetAddress {
+            host: String::new(),
+            port: 0,
+            user: String::new(),
+            password: String::new(),
+            tls: None,
+            session: Vec::new(),
+        };
+        let spec = TargetSpec::new(address, "dm_meta", "task", "source", "cluster", 1, 1, Mode::Position);
+        let mut batch = Batch::new();
+        batch.push_statement(b"DELETE FROM `d`.`a`", Some(1), true);
+        batch.push_statement(b"DELETE FROM `d`.`b`", Some(1), true);
+        let swap = Swap { lane: 0, attempt: 1, seq: 0, low: "", done: "" };
+        let mut packet = Packet::begin(&spec, &Names::new(&spec), swap);
+        let first = packet.statements();
+        packet.rows(&batch, &spec);
+        let fail = |statement, code| {
+            let lane = ConnectionRole::Lane(0);
+            let context = ErrorContext::new(lane, Operation::Execute);
+            let error =
+                TargetError::Sql { code, state: "23000".to_owned(), message: "text".to_owned(), context };
+            packet.classify(PacketError { statement, error }, lane)
+        };
+
+        let rejected = fail(first + 2, 1451);
+        assert_eq!(rejected.user_message(), "cannot write rows to table `d`.`b` on the target");
+        assert_eq!(rejected.user_cause(), "Error 1451 (23000): text");
+        let missed = fail(first + 1, 1242).user_message();
+        assert!(missed.contains("`d`.`a` on the target: a change did not match exactly 1 row"), "{missed}");
     }
 }

@@ -2,7 +2,7 @@
 
 use dm_failpoints::{Failpoint, hold};
 
-use crate::error::TargetError;
+use crate::error::{ConnectionRole, TargetError};
 use crate::link::Link;
 use crate::literal::{ident, text_string};
 use crate::names::{CONTROL_LANE, Names};
@@ -36,7 +36,7 @@ pub async fn remove_meta(spec: &TargetSpec) -> Result<(), TargetError> {
         });
     }
     let names = Names::new(spec);
-    let mut link = Link::open(spec, "meta").await?;
+    let mut link = Link::open(spec, ConnectionRole::Meta).await?;
     let tables = format!(
         "SELECT table_name FROM information_schema.tables WHERE table_schema = {}",
         text_string(&spec.meta_schema)

@@ -309,6 +309,29 @@ fn parse_definitions(text: &str) -> Option<Vec<(DdlObject, Option<String>)>> {
     Some(list.into_iter().map(|(schema, table, text)| (DdlObject { schema, table }, text)).collect())
 }
 
+/// The `state` column of the load table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum LoadRowStatus {
+    Planned,
+    Loading,
+    /// All rows of the chunk are committed.
+    Done,
+    /// The whole load is complete. Only the manifest row has this state.
+    Finished,
+}
+
+impl LoadRowStatus {
+    fn parse(text: &str) -> Option<Self> {
+        match text {
+            "planned" => Some(Self::Planned),
+            "loading" => Some(Self::Loading),
+            "done" => Some(Self::Done),
+            "finished" => Some(Self::Finished),
+            _ => None,
+        }
+    }
+}
+
 type ChunkTuple = (i64, String, String, Vec<u8>, u32, u64, String);
 
 fn load_state(rows: Vec<ChunkTuple>) -> Result<Option<LoadState>, TargetError> {
@@ -317,22 +340,22 @@ fn load_state(rows: Vec<ChunkTuple>) -> Result<Option<LoadState>, TargetError> {
     }
     let mut load = LoadState::default();
     for (chunk, schema, table, bounds, pieces, rows, state) in rows {
-        if !["planned", "loading", "done", "finished"].contains(&state.as_str()) {
+        let Some(status) = LoadRowStatus::parse(&state) else {
             // Taken for one that is not done, its rows would be copied twice.
             let what = format!("the record of chunk {chunk}");
             return Err(TargetError::Corrupt { what, message: format!("unknown state {state:?}") });
-        }
+        };
         match u64::try_from(chunk) {
             Ok(id) => load.chunks.push(ChunkState {
                 chunk: LoadChunk { id, schema, table, bounds },
                 pieces,
                 rows,
-                done: state == "done",
+                done: status == LoadRowStatus::Done,
             }),
             Err(_) => {
                 load.note = bounds;
                 load.planned = true;
-                load.finished = state == "finished";
+                load.finished = status == LoadRowStatus::Finished;
             }
         }
     }

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::detector::Detector;
 use crate::distance::Distance;
-use crate::error::TargetError;
+use crate::error::{ConnectionRole, ErrorContext, Operation, TargetError};
 use crate::executed::ExecutedSet;
 use crate::link::{Answer, Link};
 use crate::marks::Done;
@@ -211,7 +211,7 @@ impl Shared {
     /// A lock of somebody else's holds the task up; nothing else shows why until the retries are over.
     pub(crate) fn warn_of_lock(&self, link: &Link, waiting: &str, error: &TargetError) {
         tracing::warn!(
-            source = %self.spec.source_id, task = %self.spec.task, connection = %link.name, waiting, %error,
+            source = %self.spec.source_id, task = %self.spec.task, connection = %link.role, waiting, %error,
             "waits for a lock at the target; SHOW PROCESSLIST there lists the sessions that may hold it"
         );
     }
@@ -228,7 +228,7 @@ impl Shared {
                     packet.text.len(),
                     self.max_packet
                 ),
-                context: link.name.clone(),
+                context: ErrorContext::new(link.role, Operation::Execute),
             });
         }
         let begun = Instant::now();
@@ -248,7 +248,7 @@ impl Shared {
                         && (begun.elapsed() < self.spec.limits.retry || *self.ddl_open.borrow()) =>
                 {
                     self.state().stats.retries += 1;
-                    tracing::debug!(connection = %link.name, error = %e.error, "sending the packet again");
+                    tracing::debug!(connection = %link.role, error = %e.error, "sending the packet again");
                     // Deadlocks come and go, and the task's own DDL is shown as such.
                     if !warned && begun.elapsed() >= LONG_WAIT && !*self.ddl_open.borrow() {
                         self.warn_of_lock(link, "a batch of rows", &e.error);
@@ -259,7 +259,7 @@ impl Shared {
                     pause = (pause * 2).min(Duration::from_millis(500));
                 }
                 Err(e) => {
-                    let error = packet.classify(e, &link.name);
+                    let error = packet.classify(e, link.role);
                     return Err(self.explain(error).await);
                 }
             }
@@ -275,7 +275,7 @@ impl Shared {
             source = %self.spec.source_id, task = %self.spec.task, epoch = self.spec.epoch, %error,
             "packet refused by the target's fence (error 1242)"
         );
-        let Ok(mut link) = Link::open(&self.spec, "check").await else { return error };
+        let Ok(mut link) = Link::open(&self.spec, ConnectionRole::OwnerCheck).await else { return error };
         let row = rows::control_row(&mut link, &self.spec, &self.names).await;
         link.close().await;
         match row {

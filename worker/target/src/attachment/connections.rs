@@ -5,7 +5,7 @@ use std::ops::Range;
 use futures::future::try_join_all;
 
 use super::former::{is_locked, lock_query};
-use crate::error::TargetError;
+use crate::error::{ConnectionRole, TargetError};
 use crate::link::Link;
 use crate::names::{lock_name, stream_of};
 use crate::profile::DdlTracking;
@@ -39,7 +39,7 @@ impl Opened {
 /// Opens one connection; that of a lane and attempt takes their lock. Gives the answers to `questions`, too.
 pub(super) async fn open(
     spec: &TargetSpec,
-    name: &str,
+    role: ConnectionRole,
     of: Option<(i32, u64)>,
     questions: &[String],
 ) -> Result<(Opened, Results), TargetError> {
@@ -49,15 +49,12 @@ pub(super) async fn open(
     asked
         .extend(of.map(|(lane, attempt)| lock_query(&lock_name(spec, stream_of(spec, lane), lane, attempt))));
     asked.extend_from_slice(questions);
-    let (link, mut results) = Link::open_asking(spec, name, &asked).await?;
+    let (link, mut results) = Link::open_asking(spec, role, &asked).await?;
     let (_, server, packet): (String, String, u64) = results.first()?.ok_or_else(|| {
         TargetError::Corrupt { what: "the server's identity".to_owned(), message: "no row".to_owned() }
     })?;
     if of.is_some() && !is_locked(&mut results)? {
-        return Err(TargetError::Lost {
-            connection: name.to_owned(),
-            message: "its lock could not be taken".to_owned(),
-        });
+        return Err(TargetError::connection_unusable(role, "GET_LOCK() failed on a new connection"));
     }
     Ok((Opened { link, server, max_packet: usize::try_from(packet).unwrap_or(usize::MAX) }, results))
 }
@@ -71,7 +68,7 @@ pub(super) async fn open_lanes(
     try_join_all(lanes.map(|index| async move {
         let lane = i32::try_from(index)
             .map_err(|_| TargetError::Misuse { message: format!("{index} is too high for a lane") })?;
-        Ok(open(spec, &format!("lane {index}"), Some((lane, attempt)), &[]).await?.0)
+        Ok(open(spec, ConnectionRole::Lane(index), Some((lane, attempt)), &[]).await?.0)
     }))
     .await
 }

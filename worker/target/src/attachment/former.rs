@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 use crate::ddl::DdlJobs;
 use crate::ddl_jobs::{Listed, is_connected, listed};
-use crate::error::TargetError;
+use crate::error::{ConnectionRole, TargetError};
 use crate::link::Link;
 use crate::literal::text_string;
 use crate::names::{Names, ddl_lock_name, lock_name};
@@ -118,7 +118,7 @@ pub(super) fn overtaken(spec: &TargetSpec, row: &LaneRow) -> TargetError {
     if row.epoch > spec.epoch {
         TargetError::Fenced { epoch: spec.epoch, epoch_found: row.epoch }
     } else {
-        TargetError::Refused1242 { connection: "lane -1".to_owned() }
+        TargetError::Refused1242 { connection: ConnectionRole::Control }
     }
 }
 
@@ -142,7 +142,7 @@ async fn kill(spec: &TargetSpec, ids: &[u64]) -> Result<(), TargetError> {
     if !spec.profile.kills || ids.is_empty() {
         return Ok(());
     }
-    let mut link = Link::open(spec, "kill").await?.trying();
+    let mut link = Link::open(spec, ConnectionRole::Kill).await?.trying();
     let statements: Vec<String> = ids.iter().map(|id| format!("KILL CONNECTION {id}")).collect();
     let outcomes = link.each(&statements, spec.limits.packet).await;
     link.close().await;

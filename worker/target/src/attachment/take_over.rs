@@ -11,7 +11,7 @@ use super::former::{kill_former, outlast_jobs, overtaken, succeed_ddl};
 use super::proof::prove_fence;
 use crate::detector::Detector;
 use crate::distance::Distance;
-use crate::error::{DDL_LINK, TargetError};
+use crate::error::{ConnectionRole, TargetError};
 use crate::executed::ExecutedSet;
 use crate::format::check_format;
 use crate::lane::Lane;
@@ -42,8 +42,8 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     let opening = async {
         tokio::try_join!(
             open_lanes(&spec, 0..spec.lanes, attempt),
-            open(&spec, DDL_LINK, None, &[]),
-            Link::open(&spec, "proof")
+            open(&spec, ConnectionRole::Ddl, None, &[]),
+            Link::open(&spec, ConnectionRole::FenceTest)
         )
     };
     let (looked, opened) = tokio::join!(Box::pin(look(&spec, &names, attempt)), Box::pin(opening));
@@ -196,7 +196,7 @@ async fn look(
     attempt: u64,
 ) -> Result<(Opened, Vec<LaneRow>, Mode), TargetError> {
     let (mut control, mut engines) =
-        open(spec, "lane -1", Some((CONTROL_LANE, attempt)), &engine_queries(spec)).await?;
+        open(spec, ConnectionRole::Control, Some((CONTROL_LANE, attempt)), &engine_queries(spec)).await?;
     let has_definitions = check_engines(spec, &mut engines)?;
     let queries = [rows::lanes_query(spec, names, false), rows::checkpoint_query(spec, names)];
     let mut results = control.link.ask(&queries, spec.limits.packet).await.map_err(rows::missing_table)?;
