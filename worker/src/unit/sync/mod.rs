@@ -1,15 +1,15 @@
-//! The sync unit: follows the source's binlog and applies it at the target, exactly once.
+//! The sync unit reads the source's binlog and applies each transaction to the target exactly once.
 //!
-//! [`transaction`] puts whole transactions together out of the events that come, and [`pipeline`] hands each to the job that it is for: [`rows`],
-//! [`ddl`] or [`operators`]. These change the target through one [`applier`]. [`start`] says where the stream begins, [`checkpoint`] what is
-//! stored beside the rows, [`tables`] by which definitions rows are read and written.
-mod applier;
+//! [`start`] finds the position at which the stream starts. [`pipeline`] assembles events into transactions and
+//! dispatches each to [`rows`], [`ddl`] or [`operators`]. These three share the open batch and the table
+//! definitions through [`apply_state`]. [`checkpoint`] stores the progress on the target.
+mod apply_state;
 mod checkpoint;
 mod ddl;
-mod ddl_origins;
 pub mod operators;
 mod pipeline;
 mod rows;
+mod shard_report;
 mod start;
 mod tables;
 mod target;
@@ -23,7 +23,7 @@ pub use crate::transaction::text::charset_of;
 pub use crate::transaction::xid::{Xa, Xid};
 pub use crate::transaction::{Transaction, text::short};
 pub use checkpoint::dm_checkpoint::DmTables;
-pub use operators::edit::edit_definition;
+pub use operators::binlog_schema::edit_definition;
 pub use operators::stop::is_of_one_event;
 pub use start::same_source::same_source;
 pub use start::statements_since::statements_since;

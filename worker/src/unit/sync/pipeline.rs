@@ -16,13 +16,15 @@ use dm_target::{ExecutedSet, Resume, TxnId};
 use tracing::warn;
 
 use super::{
-    applier::Applier,
+    apply_state::ApplyState,
     checkpoint::{proof_candidates::ProofCandidates, writer::CheckpointWriter},
-    ddl_origins::DdlOrigins,
+    ddl::{DdlEvent, DdlExecutor, DdlOrigins, register_shards},
     operators::{
-        pending::replaces_event,
+        executor::OperatorExecutor,
+        pending::{Operators, replaces_event},
         stop::{is_of_one_event, stopped},
     },
+    rows::{applier::RowApplier, batcher::Batcher, side_effects::SideEffectGuard},
     start::Start,
     target::Target,
 };
@@ -54,6 +56,10 @@ const LAST_DDL: Duration = Duration::from_secs(5);
 /// One attempt: reads whole transactions, and hands each to the job that it is for.
 pub struct Pipeline<'a> {
     context: &'a SubtaskContext,
+    metrics: &'a SubtaskSyncMetrics,
+    target: Target<'a>,
+    checkpoint: &'a CheckpointWriter<'a>,
+    recent: &'a RecentTransactions,
     decoder: Decoder,
     assembler: Assembler,
     /// What was applied when the stream began: members are passed over.
@@ -61,7 +67,11 @@ pub struct Pipeline<'a> {
     candidates: ProofCandidates,
     prepared_xa: PreparedXa,
     order: GtidOrder,
-    applier: Applier<'a>,
+    state: ApplyState<'a>,
+    rows: RowApplier<'a>,
+    ddl: DdlExecutor<'a>,
+    operators: Operators<'a>,
+    side_effects: SideEffectGuard<'a>,
     ddl_origins: DdlOrigins,
     /// Since the source was last asked for the end of its binlog.
     heartbeats: u32,
@@ -88,18 +98,26 @@ impl<'a> Pipeline<'a> {
         let mut assembler = Assembler::new(begin, Arc::clone(&space));
         assembler.set_source(&context.identity);
         assembler.exclude(Excluded::new(Rules::new(&context.subtask)?));
-        let known = (start.tables, start.safe_mode, start.done_ddl);
-        let applier = Applier::new(context, metrics, target, checkpoint, recent, known, resume);
-        assembler.set_operators(applier.operators.list().clone());
+        let batcher = Batcher::new(target, context, resume);
+        let operators = Operators::new(context);
+        assembler.set_operators(operators.list().clone());
         Ok(Self {
             context,
+            metrics,
+            target,
+            checkpoint,
+            recent,
             decoder: Decoder::new(context.identity.flavor),
             assembler,
             candidates: ProofCandidates::new(&context.identity, &start.executed),
             executed: start.executed,
             prepared_xa: PreparedXa::new(space),
             order,
-            applier,
+            state: ApplyState::new(context, target, checkpoint, start.tables, batcher),
+            rows: RowApplier::new(context, metrics, start.safe_mode),
+            ddl: DdlExecutor::new(context, metrics, checkpoint, recent, start.done_ddl),
+            operators,
+            side_effects: SideEffectGuard::new(context),
             ddl_origins: DdlOrigins::default(),
             heartbeats: 0,
             last_event: LastEvent::default(),
@@ -111,46 +129,42 @@ impl<'a> Pipeline<'a> {
         if reader.began_relayed {
             self.order.begins_with_its_file();
         }
-        let applier = &mut self.applier;
-        applier.operators.forget_executed(&applier.target.executed());
-        self.assembler.author.collations = Arc::new(applier.tables.source().collations().await?);
-        applier.tables.list_source_tables().await;
-        applier.tables.read_charsets().await?;
-        if applier.store_changed_definitions().await {
-            applier.checkpoint.write().await?;
+        self.operators.forget_executed(&self.target.executed());
+        self.assembler.author.collations = Arc::new(self.state.tables_mut().source().collations().await?);
+        self.state.tables_mut().list_source_tables().await;
+        self.state.tables_mut().read_charsets().await?;
+        if self.state.stage_changed_definitions().await {
+            self.checkpoint.write().await?;
         }
-        let mut result = match applier.register_shards().await {
+        let mut result = match register_shards(self.context, &mut self.state).await {
             Ok(()) => self.follow(reader).await,
             failed => failed,
         };
-        if result.is_ok() && self.applier.tables.catalog.merges_shards {
+        if result.is_ok() && self.state.catalog().merges_shards {
             // Others wait for the turn of a DDL that is still executed.
-            let ended = tokio::time::timeout(LAST_DDL, self.applier.ddl_ended()).await;
+            let ended = tokio::time::timeout(LAST_DDL, self.state.wait_for_concurrent_ddl()).await;
             result = ended.unwrap_or(Ok(()));
         }
         if let Err(failure) = &mut result
             && failure.error.is(Code::SourceLacksTransactions)
         {
-            let position = format!(
-                "after {}, read up to {}",
-                self.applier.target.low(),
-                self.assembler.position().text()
-            );
+            let position =
+                format!("after {}, read up to {}", self.target.low(), self.assembler.position().text());
             *failure = failure.clone().context(position);
         }
         if let Err(failure) = &result
-            && let Err(error) = self.applier.batches.flush().await
+            && let Err(error) = self.state.flush().await
         {
             // Whole transactions from before the failure; where the target itself is the reason, they are read again.
             tracing::debug!(%failure, %error, "transactions that were read before the failure can't be sent to the target: they are read again");
         }
         if let Err(failure) = &result
             && matches!(failure.next, Next::Retry | Next::Unreachable)
-            && self.applier.target.has_ddl()
+            && self.target.has_ddl()
         {
             warn!(%failure, "the next attempt waits for the end of the DDL at the target");
             // Whatever is wrong with the target, the unit hears it from there.
-            self.context.drain.run_until_cancelled(self.applier.target.ddl_ended()).await;
+            self.context.drain.run_until_cancelled(self.target.ddl_ended()).await;
         }
         result
     }
@@ -159,18 +173,17 @@ impl<'a> Pipeline<'a> {
         loop {
             // Checkpoints and progress reports run in this task too. While events are always ready, nothing else here yields.
             tokio::task::consume_budget().await;
-            let applier = &mut self.applier;
             let event = match reader.try_next() {
                 Some(event) => event,
-                None if applier.batches.is_empty() => {
+                None if !self.state.has_open_batch() => {
                     // Of a transaction that comes in pieces the rest is missing.
                     self.context.status.sync.set_drained(!self.assembler.is_open());
-                    let _waiting = applier.metrics.read_duration.start_timer();
+                    let _waiting = self.metrics.read_duration.start_timer();
                     tokio::select! {
                         event = reader.next() => event,
-                        ended = applier.target.ddl_ended(), if applier.tables.has_running_ddl() => {
+                        ended = self.target.ddl_ended(), if self.state.has_concurrent_ddl() => {
                             ended?;
-                            applier.look_at_ddl().await?;
+                            self.state.poll_concurrent_ddl().await?;
                             continue;
                         }
                         () = self.context.drain.cancelled() => return Ok(()),
@@ -179,12 +192,12 @@ impl<'a> Pipeline<'a> {
                 None => tokio::select! {
                     biased;
                     // Caught up: nothing waits for company. While every lane is busy it costs no time to wait for more.
-                    () = applier.target.idle_lane() => {
-                        applier.batches.flush().await?;
+                    () = self.target.idle_lane() => {
+                        self.state.flush().await?;
                         continue;
                     }
                     event = reader.next() => event,
-                    () = self.context.drain.cancelled() => return applier.batches.flush().await,
+                    () = self.context.drain.cancelled() => return self.state.flush().await,
                 },
             };
             let event = match event {
@@ -195,11 +208,11 @@ impl<'a> Pipeline<'a> {
                 }
             };
             if self.context.drain.is_cancelled() {
-                return applier.batches.flush().await;
+                return self.state.flush().await;
             }
             self.context.status.sync.set_relayed(reader.is_relayed());
             self.event(&event).await?;
-            match self.applier.tables.has_running_ddl() {
+            match self.state.has_concurrent_ddl() {
                 true => self.last_event.follow(&event),
                 false => self.last_event = LastEvent::default(),
             }
@@ -209,15 +222,15 @@ impl<'a> Pipeline<'a> {
     /// A new attempt would end the DDL that runs, perhaps for hours already, and begin it anew. So while one runs, a lost stream is
     /// continued here. The error is the stream's own: no DDL runs (any more), or the stream can't be continued.
     async fn reconnect(&mut self, reader: &mut Reader, lost: Failure) -> Result<(), Failure> {
-        if !self.applier.tables.has_running_ddl() || lost.next != Next::Unreachable {
+        if !self.state.has_concurrent_ddl() || lost.next != Next::Unreachable {
             return Err(lost);
         }
         warn!(failure = %lost, "the stream is lost; the DDL at the target goes on");
-        self.applier.batches.flush().await?;
+        self.state.flush().await?;
         self.context.status.sync.set_drained(false);
         let continued = tokio::select! {
             continued = self.last_event.continue_behind(self.context, &self.assembler.position().file) => continued,
-            ended = self.applier.target.ddl_ended() => ended.map(|()| None)?,
+            ended = self.target.ddl_ended() => ended.map(|()| None)?,
             () = self.context.drain.cancelled() => None,
         };
         std::mem::replace(reader, continued.ok_or(lost)?).stop().await;
@@ -231,7 +244,7 @@ impl<'a> Pipeline<'a> {
         let decoded = self.decoder.decode(raw);
         let (header, event) =
             decoded.map_err(|e| self.assembler.located(damaged(self.assembler.position().text(), e)))?;
-        self.applier.metrics.event_size.observe(raw.len() as f64);
+        self.metrics.event_size.observe(raw.len() as f64);
         self.candidates.event(&header, &event);
         if let Event::MariaGtidList(list) = &event {
             self.order.file_follows(&list.gtids);
@@ -245,12 +258,12 @@ impl<'a> Pipeline<'a> {
                 self.idle_at(&here);
             }
             self.context.status.sync.event(0, &here);
-            self.applier.look_at_shards()?;
+            self.state.refresh_shard_report()?;
             return self.heartbeat().await;
         }
-        if let Some(list) = self.applier.operators.refresh() {
+        if let Some(list) = self.operators.refresh() {
             self.assembler.set_operators(list.clone());
-            self.applier.operators.forget_executed(&self.applier.target.executed());
+            self.operators.forget_executed(&self.target.executed());
         }
         let read = match self.assembler.step(&mut self.decoder, &header, &event, raw) {
             Err(failure)
@@ -277,18 +290,17 @@ impl<'a> Pipeline<'a> {
             self.order.check(gtid, &transaction.start).map_err(|f| f.context(transaction.location()))?;
         }
         let end = (begin, fingerprint(&header, raw, self.decoder.checksum()));
-        let source = self.applier.tables.source();
+        let source = self.state.tables_mut().source();
         let candidate = self.candidates.of(&transaction, &txn, end, &mut self.assembler, source).await?;
         self.transaction(txn, transaction).await?;
         self.context.status.sync.closed();
-        self.applier.look_at_shards()?;
+        self.state.refresh_shard_report()?;
         // Offered only when it is handed over: it becomes the proof once it is applied.
         // Not a DDL beside rows: that may take hours, and would keep what comes after it from being the proof.
         if let Some(candidate) = candidate
-            && !(self.applier.tables.has_running_ddl()
-                && self.applier.recent.ddl_of(&candidate.txn).is_some())
+            && !(self.state.has_concurrent_ddl() && self.recent.ddl_of(&candidate.txn).is_some())
         {
-            self.applier.checkpoint.proof.offer(candidate);
+            self.checkpoint.proof.offer(candidate);
         }
         Ok(())
     }
@@ -296,10 +308,10 @@ impl<'a> Pipeline<'a> {
     /// The source has nothing more behind this place. What the task needs of the binlog moves on with it, also where no transaction comes:
     /// the files before it may be purged.
     fn idle_at(&self, position: &BinlogPosition) {
-        let checkpoint = self.applier.checkpoint;
+        let checkpoint = self.checkpoint;
         checkpoint.dm.passed(position, !matches!(self.executed, ExecutedSet::Position(_)));
         let read = BinlogPosition::new(&position.file, self.assembler.position().pos);
-        if self.applier.batches.is_empty() && self.applier.target.pass(&read) {
+        if !self.state.has_open_batch() && self.target.pass(&read) {
             checkpoint.dm.idle(position);
             checkpoint.proof.reached(&position.file, self.candidates.created());
         }
@@ -312,7 +324,7 @@ impl<'a> Pipeline<'a> {
             return Ok(());
         }
         self.heartbeats = 0;
-        let end = self.applier.tables.source().end().await?.position;
+        let end = self.state.tables_mut().source().end().await?.position;
         let here = self.assembler.position();
         if end >= *here {
             return Ok(());
@@ -330,13 +342,12 @@ impl<'a> Pipeline<'a> {
     }
 
     async fn transaction(&mut self, txn: TxnId, mut transaction: Transaction) -> Result<(), Failure> {
-        let applier = &mut self.applier;
         let operator = transaction.operator.take();
         let known = self.executed.contains(&txn);
-        applier.checkpoint.dm.ended(&txn, &transaction.end, known);
+        self.checkpoint.dm.ended(&txn, &transaction.end, known);
         if known {
             if let Some(operator) = operator {
-                applier.operators.consumed(&operator, "its event is in the executed set");
+                self.operators.consumed(&operator, "its event is in the executed set");
             }
             return Ok(());
         }
@@ -346,16 +357,15 @@ impl<'a> Pipeline<'a> {
         {
             return Err(stopped(*failure, self.context, transaction.position(), transaction.gtid.as_ref()));
         }
-        applier.look_at_ddl().await?;
+        self.state.poll_concurrent_ddl().await?;
         let location = Location::of(&transaction);
         let (start, gtid) = (transaction.position().clone(), transaction.gtid.clone());
         let stop = |failure: Failure| stopped(location.locate(failure), self.context, &start, gtid.as_ref());
-        self.ddl_origins.check(applier, &txn, &transaction).map_err(stop)?;
-        if !transaction.statement_changes.is_empty() {
-            let checked =
-                applier.ddl.side_effects.check(&transaction.statement_changes, applier.tables.source()).await;
-            checked.map_err(stop)?;
-        }
+        self.ddl_origins.check(&self.state, self.rows.loop_guard(), &txn, &transaction).map_err(stop)?;
+        self.side_effects
+            .check_statement_writes(self.state.tables_mut(), &transaction)
+            .await
+            .map_err(stop)?;
         let joins = match transaction.xa.take() {
             // An operator that replaces it has it join as it is.
             Some(Xa::Prepare(xid)) if !replaced => {
@@ -371,29 +381,39 @@ impl<'a> Pipeline<'a> {
                 decided.map_err(stop)?
             }
         };
-        applier.recent.note(&txn, &start, transaction.end.pos);
+        self.recent.note(&txn, &start, transaction.end.pos);
         if let Some(joins) = joins {
             if replaced {
                 // Should the worker die in between, the operator is still there.
-                applier.ddl_ended().await?;
-                applier.batches.flush().await?;
-                applier.target.skip(&joins).await?;
+                self.state.wait_for_concurrent_ddl().await?;
+                self.state.flush().await?;
+                self.target.skip(&joins).await?;
             } else {
-                applier.batches.join(joins);
+                self.state.batcher_mut().join(joins);
             }
         }
         if !replaced {
-            applier.check_side_effects(&transaction).await.map_err(stop)?;
+            self.side_effects
+                .check_side_effects(self.state.tables_mut(), &transaction)
+                .await
+                .map_err(stop)?;
         }
+        let Self { state, rows, ddl, operators, .. } = self;
         let result = match (&operator, &transaction.ddl) {
-            (Some(operator), _) => applier.operated(operator, &txn, &transaction).await,
-            (None, Some(statement)) => applier.definition(&txn, statement, &transaction, Vec::new()).await,
-            (None, None) => applier.rows(&txn, &transaction).await,
+            (Some(operator), _) => {
+                let mut executor = OperatorExecutor::new(self.context, state, rows, ddl, operators);
+                executor.apply_operator(operator, &txn, &transaction).await
+            }
+            (None, Some(statement)) => {
+                let event = DdlEvent { txn: &txn, transaction: &transaction, statement };
+                ddl.apply_ddl(state, rows, operators, event, Vec::new()).await
+            }
+            (None, None) => rows.apply_rows(state, &txn, &transaction).await,
         };
-        if !applier.operators.list().is_empty() {
-            let ddl = applier.recent.ddl_start().filter(|_| applier.target.has_ddl());
+        if !self.operators.list().is_empty() {
+            let ddl = self.recent.ddl_start().filter(|_| self.target.has_ddl());
             let open = ddl.iter().flatten().chain(self.prepared_xa.starts());
-            applier.operators.forget_passed(&transaction.end, operator.as_ref(), open);
+            self.operators.forget_passed(&transaction.end, operator.as_ref(), open);
         }
         result.map_err(stop)
     }
@@ -402,8 +422,8 @@ impl<'a> Pipeline<'a> {
     fn hold(&mut self, xid: Xid, txn: TxnId, transaction: Transaction) -> Result<(), Failure> {
         let start = transaction.start.clone();
         self.prepared_xa.hold(xid, txn.clone(), transaction)?;
-        self.applier.target.hold(&txn, &start)?;
-        self.applier.checkpoint.dm.hold(&txn);
+        self.target.hold(&txn, &start)?;
+        self.checkpoint.dm.hold(&txn);
         self.context.status.sync.set_prepared_xa(self.prepared_xa.text());
         Ok(())
     }

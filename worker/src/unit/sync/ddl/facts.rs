@@ -148,8 +148,12 @@ impl<'a> Facts<'a> {
         Ok(self.source_global("old_alter_table")?.is_some_and(|value| ["ON", "1", "COPY"].contains(&value)))
     }
 
+    pub fn source_is_mysql_57(&self) -> bool {
+        self.source.version.starts_with("5.")
+    }
+
     pub fn source_is_mysql_8(&self) -> bool {
-        self.source.flavor == dm_binlog::Flavor::MySql && !self.source.version.starts_with("5.")
+        self.source.flavor == dm_binlog::Flavor::MySql && !self.source_is_mysql_57()
     }
 
     pub fn target_is_mysql_8(&self) -> bool {

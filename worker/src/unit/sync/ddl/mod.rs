@@ -1,66 +1,37 @@
-//! Statements that change definitions.
+//! Replicates DDL statements. Start reading at [`DdlExecutor::apply_ddl`], which calls the phases in order.
 //!
-//! [`decide`](decide::decide) makes a [`Plan`] of a statement: what is executed at the target, and what the statement leaves of the source's
-//! definitions. It and all rules below it are pure. A rule that has to know something of a server stops with a question
-//! ([`facts`]); [`ask`] asks the server, and the rules decide again. [`execute`] runs the plan, between intent and done.
-mod already_at_target;
-mod ask;
-mod beside_rows;
-mod casts;
-mod conditional;
-mod conversions;
-mod databases;
-mod decidable;
-mod decide;
-#[cfg(test)]
-mod decide_tests;
-mod default_charset;
-mod effects;
-mod event_filter;
-mod execute;
-mod extracted_columns;
+//! | module | role |
+//! |---|---|
+//! | [`normalise`] | makes explicit what the source's server and session have implied |
+//! | [`planning`] | filters and routes an event, and builds its [`Plan`] |
+//! | [`checks`] | rejects statements that would change existing rows differently on the target |
+//! | [`session`] | recreates the source's session variables on the target |
+//! | [`shards`] | coordinates the DDL of source tables that are merged into one target table |
+//! | [`adapt`] | rewrites the planned steps for the target's server and tables |
+//!
+//! Except for the shard coordinator, these modules consist of *rules*: pure functions of a statement and of
+//! [`facts`]. [`rule_runner`] queries the servers on their behalf.
+//!
+//! The parser splits an event into *parts*, one statement for each table. A *step* is one statement for the target.
+mod adapt;
+mod checks;
+mod concurrency;
+mod cross_source_guard;
+mod executor;
 mod facts;
-mod for_target;
-mod fractional_seconds;
-mod if_not_exists;
-mod json_columns;
-mod meanwhile;
-mod nondeterministic;
-mod online;
-mod online_swap;
-mod other_writers;
-mod partitions;
+mod normalise;
+mod origins;
 mod plan;
-mod planner;
-mod printed_definitions;
-mod recomputed_columns;
-mod references;
-mod rename_clause;
-mod row_order;
+mod planning;
+mod rule_runner;
 mod session;
-mod shard_decide;
-mod shard_report;
-mod shard_turn;
-mod shorter_keys;
-mod side_effects;
-mod source_engine;
-mod state;
-mod steps;
-mod stored_objects;
-mod target_session;
-mod time_zone;
-mod timestamps;
-mod translation;
-mod unrecognized;
-mod utf8;
-mod zone_dependence;
-mod zone_reader;
+mod shards;
+mod tokens;
 mod zone_rules;
 
-pub use beside_rows::overtakes;
-pub use decide::written_out;
-pub use effects::no_effects;
-pub use plan::Plan;
-pub use planner::{left_behind, plan};
-pub use state::DdlState;
-pub use target_session::with_target_sessions;
+pub use executor::DdlExecutor;
+pub use origins::DdlOrigins;
+pub use plan::{DdlEvent, Plan, set_event_position};
+pub use planning::catalog_changes::no_effects;
+pub use planning::routing::left_behind;
+pub use shards::coordinator::register_shards;

@@ -1,5 +1,5 @@
-//! What a person says of single events.
-pub(super) mod edit;
-pub(super) mod execute;
+//! Manual interventions: the binlog operators (`dmctl binlog skip`, `replace`, `inject`) and `dmctl binlog-schema`.
+pub(super) mod binlog_schema;
+pub(super) mod executor;
 pub mod pending;
 pub(super) mod stop;

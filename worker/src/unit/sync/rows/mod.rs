@@ -1,5 +1,5 @@
-//! From row images to statements.
-pub(super) mod apply;
+//! Converts row events to SQL statements and collects them into batches for the target.
+pub(super) mod applier;
 pub(super) mod batcher;
 pub(super) mod changes;
 pub(super) mod load_snapshots;
@@ -12,4 +12,4 @@ mod merge_text_keys;
 mod merge_text_tests;
 pub(super) mod replay;
 pub(super) mod safe_mode;
-mod side_effects;
+pub(super) mod side_effects;

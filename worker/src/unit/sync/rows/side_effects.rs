@@ -5,31 +5,61 @@ use dm_schema::TableName;
 
 use super::changes::NO_FOREIGN_KEY_CHECKS;
 use crate::{
+    context::SubtaskContext,
     failure::Failure,
     guards::{Hazard, cascades::ParentChange, is_ignored, visibility, within},
     source::{self, damaged},
-    transaction::{assembler::Transaction, spool::Held},
-    unit::sync::applier::Applier,
+    transaction::{assembler::Transaction, spool::Held, statement_changes::WithoutSideEffects},
+    unit::sync::tables::registry::Tables,
 };
 
 const HIDDEN_SIDE_EFFECTS: &str = "hidden_side_effects";
 
-impl Applier<'_> {
+/// Detects triggers, functions and foreign key cascades that change migrated tables without a row event.
+pub struct SideEffectGuard<'a> {
+    context: &'a SubtaskContext,
+    /// The source objects that are known to have no side effects.
+    harmless_objects: WithoutSideEffects,
+}
+
+impl<'a> SideEffectGuard<'a> {
+    pub fn new(context: &'a SubtaskContext) -> Self {
+        Self { context, harmless_objects: WithoutSideEffects::default() }
+    }
+
+    /// Rejects a statement-format write that may reach a migrated table through a trigger, a view or a function.
+    pub async fn check_statement_writes(
+        &mut self,
+        tables: &mut Tables,
+        transaction: &Transaction,
+    ) -> Result<(), Failure> {
+        if transaction.statement_changes.is_empty() {
+            return Ok(());
+        }
+        self.harmless_objects.check(&transaction.statement_changes, tables.source()).await
+    }
+
     /// Runs before any part of the transaction is applied.
-    pub async fn check_side_effects(&mut self, transaction: &Transaction) -> Result<(), Failure> {
+    pub async fn check_side_effects(
+        &mut self,
+        tables: &mut Tables,
+        transaction: &Transaction,
+    ) -> Result<(), Failure> {
         if let Some(statement) = &transaction.ddl {
             self.context.status.guards.count_ddl(statement.sql.to_ascii_uppercase().contains("REFERENCES"));
             // The statement may be a REVOKE.
-            self.tables.source_grants = None;
+            tables.source_grants = None;
+            // It may also change a trigger, a view or a function.
+            self.harmless_objects = WithoutSideEffects::default();
             return Ok(());
         }
         let subtask = &self.context.subtask;
         if !transaction.statement_changes.is_empty() && !is_ignored(subtask, visibility::ITEM) {
-            let failure = Box::pin(self.hidden_side_effects(transaction)).await?;
+            let failure = Box::pin(self.hidden_side_effects(tables, transaction)).await?;
             self.stop_unless_legacy(HIDDEN_SIDE_EFFECTS, failure)?;
         }
         if !transaction.events.is_empty() && !is_ignored(subtask, Hazard::Cascades.item()) {
-            let failure = self.lost_cascade(transaction).await?;
+            let failure = self.lost_cascade(tables, transaction).await?;
             self.stop_unless_legacy("lost_cascade", failure)?;
         }
         Ok(())
@@ -49,9 +79,13 @@ impl Applier<'_> {
     }
 
     /// Finding no trigger or function behind a statement-format write proves nothing if the account cannot see them.
-    async fn hidden_side_effects(&mut self, transaction: &Transaction) -> Result<Option<Failure>, Failure> {
+    async fn hidden_side_effects(
+        &mut self,
+        tables: &mut Tables,
+        transaction: &Transaction,
+    ) -> Result<Option<Failure>, Failure> {
         let changes = &transaction.statement_changes;
-        if self.tables.source_grants.as_ref().is_some_and(|grants| changes.hidden_from(grants).is_none()) {
+        if tables.source_grants.as_ref().is_some_and(|grants| changes.hidden_from(grants).is_none()) {
             return Ok(None);
         }
         if self.context.status.has_findings(HIDDEN_SIDE_EFFECTS) {
@@ -62,12 +96,16 @@ impl Applier<'_> {
         };
         let grants = within(Scope::Upstream, "fail to read the grants", reading).await?;
         let hidden = changes.hidden_from(&grants);
-        self.tables.source_grants = Some(grants);
+        tables.source_grants = Some(grants);
         Ok(hidden)
     }
 
-    async fn lost_cascade(&mut self, transaction: &Transaction) -> Result<Option<Failure>, Failure> {
-        let risky = self.tables.risky_changes(self.context).await?;
+    async fn lost_cascade(
+        &mut self,
+        tables: &mut Tables,
+        transaction: &Transaction,
+    ) -> Result<Option<Failure>, Failure> {
+        let risky = tables.risky_changes(self.context).await?;
         if risky.is_empty() {
             return Ok(None);
         }

@@ -1,0 +1,133 @@
+//! New columns to which each server would give values of its own: rows were not the same any more, and later changes would hit others.
+use dm_binlog::BinlogPosition;
+use dm_schema::{
+    SqlMode, TableModel, TableName,
+    lex::{TokenKind, tokenize},
+};
+use dm_target::DdlStep;
+
+use crate::{
+    transaction::assembler::Statement,
+    unit::sync::ddl::{
+        facts::{Facts, Stop},
+        plan::refused,
+    },
+};
+
+/// Functions that give other values at another server, with the statement's own session too. (Defaults from sequences are refused
+/// anyway.)
+const OWN: [&str; 18] = [
+    "CONNECTION_ID",
+    "CURRENT_ROLE",
+    "CURRENT_USER",
+    "DATABASE",
+    "LAST_INSERT_ID",
+    "RAND",
+    "RANDOM_BYTES",
+    "SCHEMA",
+    "SESSION_USER",
+    "SYSDATE",
+    "SYSTEM_USER",
+    "SYS_GUID",
+    "USER",
+    "UUID",
+    "UUID_SHORT",
+    "UUID_V4",
+    "UUID_V7",
+    "VERSION",
+];
+
+/// Refuses statements that would make rows differ. Whoever gives them in place of an event knows it.
+pub fn check(
+    facts: &Facts<'_>,
+    steps: &[DdlStep],
+    statement: &Statement,
+    end: &BinlogPosition,
+) -> Result<(), Stop> {
+    for step in steps {
+        let sql = String::from_utf8_lossy(&step.sql);
+        let Some(object) = step.objects.first().filter(|_| may_differ(&sql)) else { continue };
+        let Some(table) = &object.table else { continue };
+        let target = TableName::new(&object.schema, table);
+        let Some(model) = facts.target_table(&target)? else { continue };
+        let Some((column, why)) = differs(model, &sql) else { continue };
+        if !facts.target_has_rows(&target)? {
+            continue;
+        }
+        let what =
+            format!("the rows of {target} would get other values of {column} than at the source: {why}");
+        return Err(refused(statement, end, &what)
+            .workaround(format!(
+                "Please exclude the table from this task with block-allow-list, remove {target} at the target, and load it anew \
+                 with a task of its own. If the values may differ, replace the statement with itself."
+            ))
+            .into());
+    }
+    Ok(())
+}
+
+/// A quick look at the words.
+fn may_differ(sql: &str) -> bool {
+    let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return false };
+    let words = || tokens.iter().filter(|t| t.kind == TokenKind::Word);
+    let counts = || words().any(|t| t.is_word("AUTO_INCREMENT") || t.is_word("SERIAL"));
+    words().any(|t| t.is_word("ADD")) && (counts() || words().any(|t| OWN.iter().any(|own| t.is_word(own))))
+}
+
+/// The new column whose values another server would not give to the same rows, and why.
+fn differs(before: &TableModel, sql: &str) -> Option<(String, &'static str)> {
+    // What can't be followed is not executed either.
+    let added = before.columns_added(sql, SqlMode::default()).ok()?;
+    added.into_iter().find_map(|column| {
+        if column.auto_increment && before.identity_key().is_none() {
+            return Some((
+                column.name,
+                "the table has no key, and each server numbers its rows in an order of its own",
+            ));
+        }
+        let default = column.default.as_deref().unwrap_or_default();
+        let tokens = tokenize(default, SqlMode::default()).ok()?;
+        let calls = |own: &&str| {
+            tokens.iter().enumerate().any(|(i, t)| {
+                let called = tokens.get(i + 1).is_some_and(|next| next.is_punct('('));
+                t.is_word(own) && (called || own.starts_with("CURRENT_"))
+            })
+        };
+        OWN.iter().any(calls).then_some((column.name, "each server makes up its own"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_schema::TableDefaults;
+
+    use super::*;
+
+    fn column(create: &str, alter: &str) -> Option<String> {
+        let mode = SqlMode::default();
+        let before = TableModel::parse_create(create, mode, "d", &TableDefaults::default()).unwrap();
+        differs(&before, alter).filter(|_| may_differ(alter)).map(|(column, _)| column)
+    }
+
+    #[test]
+    fn values_of_new_columns_differ_or_do_not() {
+        let (plain, keyed) = ("CREATE TABLE t (a INT, KEY a (a))", "CREATE TABLE t (a INT PRIMARY KEY)");
+        for (create, change, differs) in [
+            (plain, "ADD id INT AUTO_INCREMENT PRIMARY KEY", true),
+            (plain, "ADD COLUMN (id SERIAL)", true),
+            (keyed, "ADD id INT AUTO_INCREMENT UNIQUE", false),
+            // Its values are there.
+            (plain, "MODIFY a INT AUTO_INCREMENT PRIMARY KEY", false),
+            (plain, "CHANGE a id INT AUTO_INCREMENT PRIMARY KEY, ADD b INT", false),
+            (keyed, "ADD id CHAR(36) DEFAULT (uuid())", true),
+            (keyed, "ADD id VARCHAR(99) DEFAULT current_user", true),
+            (keyed, "ADD id VARCHAR(9) DEFAULT 'uuid()', ADD uuid INT DEFAULT 3", false),
+            (keyed, "ADD id DATETIME(6) DEFAULT CURRENT_TIMESTAMP(6)", false),
+            // For rows to come, whose values are in the binlog.
+            (keyed, "ALTER a SET DEFAULT (uuid()), ADD id INT", false),
+        ] {
+            let found = column(create, &format!("ALTER TABLE `d`.`t` {change}"));
+            assert_eq!(found.as_deref(), differs.then_some("id"), "{change}");
+        }
+    }
+}

@@ -1,0 +1,231 @@
+//! Statements that remove the rows of a partition, where the target distributes rows differently than the source.
+//!
+//! TiDB has its own hash function for KEY and treats LINEAR HASH as HASH. MySQL and MariaDB hash some column types
+//! differently, and the hash of a string depends on its collation.
+use dm_binlog::BinlogPosition;
+use dm_proto::error::Code;
+use dm_schema::{
+    Column, SqlMode, TableName, TypeKind,
+    charset::default_collation,
+    collation::same_rules,
+    ddl::{DdlKind, TableObjects},
+    lex::{Cursor, Token, tokenize},
+    quote_identifier,
+};
+use dm_target::DdlStep;
+
+use crate::{
+    transaction::assembler::Statement,
+    unit::sync::ddl::{
+        facts::{Facts, Stop},
+        plan::{Mismatch, refused_as, table_of},
+        tokens::is_any_keyword,
+    },
+};
+
+#[derive(Debug, PartialEq, Eq)]
+enum Method {
+    /// RANGE of an expression, or LIST.
+    ByValue,
+    RangeColumns(Vec<String>),
+    Hash,
+    LinearHash,
+    /// KEY or LINEAR KEY with these columns; none stands for the primary key.
+    Key(Vec<String>),
+}
+
+/// Refuses TRUNCATE, EXCHANGE and DROP PARTITION if they would remove other rows than on the source.
+pub fn check(
+    facts: &Facts<'_>,
+    steps: &[DdlStep],
+    statement: &Statement,
+    end: &BinlogPosition,
+) -> Result<(), Stop> {
+    let ([part], [step]) = (statement.statements.as_slice(), steps) else { return Ok(()) };
+    let (Some(source), Some(target), DdlKind::AlterTable) = (part.subject(), table_of(step), part.kind)
+    else {
+        return Ok(());
+    };
+    let Some(partitions) = emptied_partitions(part.canonical()) else { return Ok(()) };
+    let Some(why) = difference(facts, source, &target, &partitions)? else { return Ok(()) };
+    if !facts.target_has_rows(&target)? {
+        return Ok(());
+    }
+    let reason =
+        format!("the partitions of {target} hold other rows on the target than on the source: {why}");
+    let advice = format!(
+        "Please delete from {target} on the target the rows that the partition held on the source, then skip the statement. \
+         For DROP PARTITION, replace it with a REORGANIZE PARTITION that merges the partition into the next one."
+    );
+    Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into())
+}
+
+/// With the COPY algorithm, MySQL 8 moves the rows of a dropped partition to the next partition instead of deleting them.
+/// `old_alter_table` selects that algorithm. The binlog does not record the variable, so the source's global value counts.
+pub fn adapt_drop(
+    facts: &Facts<'_>,
+    step: &mut DdlStep,
+    tokens: &[Token<'_>],
+) -> Result<Option<Mismatch>, Stop> {
+    if !tokens.windows(2).any(|t| t[0].is_word("DROP") && t[1].is_word("PARTITION")) {
+        return Ok(None);
+    }
+    let mut algorithm =
+        tokens.iter().skip_while(|t| !t.is_word("ALGORITHM")).skip(1).filter(|t| !t.is_punct('='));
+    let keeps_rows = facts.source_is_mysql_8()
+        && match algorithm.next().filter(|name| !name.is_word("DEFAULT")) {
+            Some(name) => name.is_word("COPY"),
+            None => facts.source_has_old_alter_table()?,
+        };
+    if facts.target_is_mysql_8() {
+        step.session.push(format!("SET old_alter_table = {}", u8::from(keeps_rows)));
+        return Ok(None);
+    }
+    Ok(keeps_rows.then(|| Mismatch {
+        reason: "the source has moved the rows of the dropped partition to another partition, and the target would delete them"
+            .to_owned(),
+        advice: "Replace the statement with a REORGANIZE PARTITION that merges the partition into the next one.".to_owned(),
+    }))
+}
+
+/// Returns the partitions that a statement truncates, exchanges or drops; `None` for other statements and for ALL.
+fn emptied_partitions(sql: &str) -> Option<Vec<String>> {
+    let tokens = tokenize(sql, SqlMode::default()).ok()?;
+    let at = tokens.windows(2).position(|t| {
+        is_any_keyword(&t[0], &["TRUNCATE", "EXCHANGE", "DROP"]) && t[1].is_word("PARTITION")
+    })?;
+    let mut c = Cursor::new(&tokens);
+    c.go_to(at + 2);
+    c.eat_words(&["IF", "EXISTS"]);
+    if c.is_word("ALL") {
+        return None;
+    }
+    let mut names = vec![c.eat_identifier()?.into_owned()];
+    while c.eat_punct(',') {
+        names.push(c.eat_identifier()?.into_owned());
+    }
+    Some(names)
+}
+
+/// Returns why the target may have other rows in these partitions.
+fn difference(
+    facts: &Facts<'_>,
+    source: &TableName,
+    target: &TableName,
+    partitions: &[String],
+) -> Result<Option<String>, Stop> {
+    let Some(create) = facts.target_text(target, None)? else { return Ok(None) };
+    let Some(table) = TableObjects::of_definition(create) else { return Ok(None) };
+    let names_subpartition = !partitions.iter().all(|name| table.has_partition(name));
+    let of_subpartitions = method(create, "SUBPARTITION").filter(|_| names_subpartition);
+    match of_subpartitions.or_else(|| method(create, "PARTITION")) {
+        Some(Method::Key(_)) if facts.target_is_tidb() => {
+            Ok(Some("TiDB has another hash function for KEY partitioning".to_owned()))
+        }
+        Some(Method::Hash | Method::LinearHash) if facts.target_is_tidb() => {
+            let is_plain = source_method(facts, source)? == Some(Method::Hash);
+            Ok((!is_plain)
+                .then(|| "TiDB distributes the rows of LINEAR HASH partitioning as HASH does".to_owned()))
+        }
+        Some(Method::Key(names)) => {
+            let model = &table.model;
+            let columns: Vec<&Column> = match model.identity_key().filter(|_| names.is_empty()) {
+                Some((_, indexes)) => indexes.iter().map(|index| &model.columns[*index]).collect(),
+                None => names.iter().filter_map(|name| model.column(name)).collect(),
+            };
+            for column in columns {
+                if !hashes_alike(facts, source, column)? {
+                    let name = quote_identifier(&column.name);
+                    return Ok(Some(format!("the servers compute different hashes of column {name}")));
+                }
+            }
+            Ok(None)
+        }
+        Some(Method::RangeColumns(names)) => {
+            for column in
+                names.iter().filter_map(|name| table.model.column(name)).filter(|c| c.ty.kind.is_text())
+            {
+                if !sorts_alike(facts, source, target, column)? {
+                    let name = quote_identifier(&column.name);
+                    return Ok(Some(format!("column {name} has another collation on the target")));
+                }
+            }
+            Ok(None)
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Whether KEY partitioning gives a value of the target's column the same hash as on the source.
+fn hashes_alike(facts: &Facts<'_>, source: &TableName, column: &Column) -> Result<bool, Stop> {
+    let kind = column.ty.kind;
+    if !kind.is_text() {
+        let is_portable =
+            kind.is_integer() || kind.is_binary() || matches!(kind, TypeKind::Decimal | TypeKind::DateTime);
+        return Ok(is_portable || facts.dialect.is_same());
+    }
+    // If the table is gone from the source, a later statement drops or renames it, and only the families can be compared.
+    let on_source = source_collation(facts, source, column)?;
+    Ok(on_source.map_or(facts.dialect.is_same(), |own| own == collation(column)))
+}
+
+/// Whether the values of a string column have the same order on both servers.
+pub fn sorts_alike(
+    facts: &Facts<'_>,
+    source: &TableName,
+    target: &TableName,
+    column: &Column,
+) -> Result<bool, Stop> {
+    let on_target = collation(column);
+    let on_source = source_collation(facts, source, column)?;
+    let Some(on_source) = on_source.filter(|own| *own != on_target && !same_rules(own, &on_target)) else {
+        return Ok(true);
+    };
+    // Dates and codes sort alike in a collation and its closest substitute.
+    let letters =
+        if [&on_source, &on_target].iter().all(|name| name.ends_with("_ci")) { "A-Za-z" } else { "" };
+    let (table, name) = (target.quoted(), quote_identifier(&column.name));
+    let others = format!("SELECT 1, 1 FROM {table} WHERE {name} NOT REGEXP '^[0-9{letters}-]*$' LIMIT 1");
+    Ok(facts.target_scan(others)?.is_empty())
+}
+
+fn source_collation(facts: &Facts<'_>, source: &TableName, column: &Column) -> Result<Option<String>, Stop> {
+    Ok(facts.source_table(source)?.and_then(|model| model.column(&column.name)).map(collation))
+}
+
+fn collation(column: &Column) -> String {
+    let charset = column.charset.as_deref().unwrap_or_default();
+    let default =
+        || default_collation(charset).map_or_else(|| format!("{charset}_general_ci"), str::to_owned);
+    column.collation.clone().unwrap_or_else(default)
+}
+
+/// Returns the source's partitioning at this position of the binlog, or else its present one.
+fn source_method(facts: &Facts<'_>, source: &TableName) -> Result<Option<Method>, Stop> {
+    let known = facts.catalog.get(source).and_then(|table| {
+        let mut newest_first = table.altered.iter().rev().map(|ddl| &ddl.sql).chain([&table.create]);
+        newest_first.find_map(|sql| method(sql, "PARTITION"))
+    });
+    match known {
+        Some(method) => Ok(Some(method)),
+        None => Ok(facts.source_text(source)?.and_then(|create| method(create, "PARTITION"))),
+    }
+}
+
+/// Reads the `PARTITION BY` or `SUBPARTITION BY` clause of a statement.
+fn method(sql: &str, level: &str) -> Option<Method> {
+    let tokens = tokenize(sql, SqlMode::default()).ok()?;
+    let mut c = Cursor::new(&tokens);
+    c.go_to(tokens.windows(2).position(|t| t[0].is_word(level) && t[1].is_word("BY"))? + 2);
+    let is_linear = c.eat_word("LINEAR");
+    if c.is_word("HASH") {
+        return Some(if is_linear { Method::LinearHash } else { Method::Hash });
+    }
+    let is_key = c.is_word("KEY");
+    if !is_key && !c.is_words(&["RANGE", "COLUMNS"]) {
+        return Some(Method::ByValue);
+    }
+    let list = tokens[c.index()..].iter().skip_while(|t| !t.is_punct('(')).take_while(|t| !t.is_punct(')'));
+    let columns = list.filter_map(|token| Some(token.identifier()?.into_owned())).collect();
+    Some(if is_key { Method::Key(columns) } else { Method::RangeColumns(columns) })
+}

@@ -1,0 +1,132 @@
+//! Completes the definition that a server prints into the binlog for `CREATE TABLE ... SELECT`, and for `LIKE` a temporary
+//! table. The source's present table is the only evidence of what the text lacks.
+use std::ops::Range;
+
+use dm_binlog::BinlogPosition;
+use dm_proto::error::Code;
+use dm_schema::{
+    SqlMode, TableModel, TableName, TypeKind,
+    charset::default_collation,
+    ddl::{DdlStatement, defined_columns},
+    lex::{Cursor, Token, TokenKind, tokenize},
+};
+
+use crate::{
+    transaction::{assembler::Statement, statement::Printed},
+    unit::sync::ddl::{
+        facts::{Facts, Stop},
+        plan::{Mismatch, refused_as},
+    },
+};
+
+/// Restores what the server has lost in printing, or refuses the statement if the table could store other values.
+pub fn complete(facts: &Facts<'_>, statement: &mut Statement, end: &BinlogPosition) -> Result<(), Stop> {
+    let (Some(printed), [part]) = (statement.printed, statement.statements.as_mut_slice()) else {
+        return Ok(());
+    };
+    let Some(table) = part.subject().cloned() else { return Ok(()) };
+    if facts.catalog.rules.target_of(&table)?.is_none() {
+        return Ok(());
+    }
+    restore_literals(facts, part, &table)?;
+    let mismatch = match printed {
+        Printed::Complete => None,
+        Printed::WithoutTableCharset => add_table_charset(facts, part, &table)?,
+        Printed::WithoutColumnAttributes => Some(Mismatch {
+            reason: format!(
+                "the session's sql_mode has removed column attributes from the logged definition of {table}"
+            ),
+            advice: format!(
+                "Replace the statement with the result of SHOW CREATE TABLE {table} on the source."
+            ),
+        }),
+    };
+    match mismatch {
+        None => Ok(()),
+        Some(Mismatch { reason, advice }) => {
+            Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into())
+        }
+    }
+}
+
+/// A later statement may have converted the present table. So a character set other than the database's stops the task:
+/// with the wrong one, the target would store other characters.
+fn add_table_charset(
+    facts: &Facts<'_>,
+    part: &mut DdlStatement,
+    table: &TableName,
+) -> Result<Option<Mismatch>, Stop> {
+    let Some(TableModel { charset: Some(charset), collation, .. }) = facts.source_table(table)? else {
+        return Ok(None);
+    };
+    let collation = collation.as_deref().or(default_collation(charset));
+    let options = format!(
+        " DEFAULT CHARSET={charset}{}",
+        collation.map(|name| format!(" COLLATE={name}")).unwrap_or_default()
+    );
+    if facts.catalog.charset(&table.schema).is_some_and(|of_database| of_database != charset) {
+        return Ok(Some(Mismatch {
+            reason: format!("the source has logged the definition of {table} without its character set"),
+            advice: format!(
+                "The table now has{options} on the source. Unless a later statement has changed that, replace the \
+                 statement with itself and these options."
+            ),
+        }));
+    }
+    let tokens = tokenize(part.canonical(), SqlMode::default()).unwrap_or_default();
+    if let Some(columns) = tokens.iter().position(|token| token.is_punct('(')) {
+        let mut c = Cursor::new(&tokens);
+        c.go_to(columns);
+        c.skip_parens();
+        let after_columns = c.end_of_last();
+        part.insert(&[(after_columns, options)]);
+    }
+    Ok(None)
+}
+
+/// Restores the members and defaults that were printed with `?`, and the FLOAT defaults that were rounded.
+fn restore_literals(facts: &Facts<'_>, part: &mut DdlStatement, table: &TableName) -> Result<(), Stop> {
+    let sql = part.canonical().to_owned();
+    let mut suspects = defined_columns(&sql);
+    suspects.retain(|d| sql[d.span.clone()].contains('?') || d.column.ty.kind == TypeKind::Float);
+    if suspects.is_empty() {
+        return Ok(());
+    }
+    let Some(exact) = facts.source_text(table)? else { return Ok(()) };
+    let [logged_tokens, exact_tokens] =
+        [&sql, exact].map(|text| tokenize(text, SqlMode::default()).unwrap_or_default());
+    let exact_columns = defined_columns(exact);
+    // Replace the last literal first, so that the positions of the others stay valid.
+    for logged in suspects.iter().rev() {
+        let Some(present) = exact_columns.iter().find(|d| d.column.is_named(&logged.column.name)) else {
+            continue;
+        };
+        let is_printed_as =
+            if logged.column.ty.kind == TypeKind::Float { is_rounded } else { has_lost_characters };
+        let pairs =
+            literals(&logged_tokens, &logged.span).into_iter().zip(literals(&exact_tokens, &present.span));
+        for (lossy, literal) in pairs.rev().filter(|(lossy, literal)| is_printed_as(lossy, literal)) {
+            part.cut(lossy.start..lossy.end);
+            part.insert(&[(lossy.start, literal.text.to_owned())]);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the strings and numbers of a column definition. The sign of a number is a token of its own.
+fn literals<'a>(tokens: &[Token<'a>], span: &Range<usize>) -> Vec<Token<'a>> {
+    let is_literal = |token: &&Token<'_>| matches!(token.kind, TokenKind::Str { .. } | TokenKind::Number);
+    tokens.iter().filter(|token| span.contains(&token.start)).filter(is_literal).copied().collect()
+}
+
+fn has_lost_characters(logged: &Token<'_>, exact: &Token<'_>) -> bool {
+    let printable =
+        |token: &Token<'_>| Some(token.string_value()?.replace(|c: char| c == '?' || c.len_utf8() == 4, ""));
+    logged.text.contains('?') && printable(logged) == printable(exact)
+}
+
+fn is_rounded(logged: &Token<'_>, exact: &Token<'_>) -> bool {
+    let six_digits =
+        |token: &Token<'_>| token.text.trim_matches('\'').parse::<f64>().ok().map(|n| format!("{n:.5e}"));
+    six_digits(logged).is_some() && six_digits(logged) == six_digits(exact)
+}

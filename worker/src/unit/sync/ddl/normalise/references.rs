@@ -1,0 +1,101 @@
+//! `b INT REFERENCES p`: MySQL since 9.0 makes a foreign key to the parent's primary key of it, MariaDB since 10.5 one to the column of
+//! the same name, and older servers nothing. The target gets what the source has made.
+use dm_binlog::Flavor;
+use dm_schema::{
+    SqlMode, TableDefaults, TableModel,
+    ddl::{DdlKind, DdlStatement, Reference, references},
+    quote_identifier,
+};
+
+use crate::{
+    transaction::assembler::Statement,
+    unit::sync::ddl::facts::{Facts, Stop},
+};
+
+/// Writes out foreign keys, so that every server makes the same of them.
+pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {
+    let (flavor, obeys) = (facts.source.flavor, facts.source.obeys_references());
+    for part in &mut statement.statements {
+        let defines = matches!(part.kind, DdlKind::CreateTable | DdlKind::AlterTable);
+        if !defines || !part.canonical().to_ascii_uppercase().contains("REFERENCES") {
+            continue;
+        }
+        let original = part.clone();
+        // From the last one on: places before it stay.
+        for reference in references(original.canonical()).iter().rev() {
+            if reference.of_column && !obeys {
+                part.cut(reference.start..reference.end);
+                continue;
+            }
+            let parent = match (reference.named, flavor) {
+                (true, _) => None,
+                (false, Flavor::MariaDb) => Some(reference.columns.clone()),
+                (false, Flavor::MySql) => primary_key(facts, &original, reference)?,
+            };
+            part.insert(&written_out(reference, parent));
+        }
+    }
+    Ok(())
+}
+
+/// Of the table that a clause names, as the source has it.
+fn primary_key(
+    facts: &Facts<'_>,
+    part: &DdlStatement,
+    reference: &Reference,
+) -> Result<Option<Vec<String>>, Stop> {
+    let clause = &part.canonical()[reference.start..reference.table_end];
+    let Some(parent) = part.tables.iter().find(|name| clause.ends_with(&name.quoted())) else {
+        return Ok(None);
+    };
+    if part.subject() == Some(parent) && part.kind == DdlKind::CreateTable {
+        let defaults = TableDefaults::default();
+        let own = TableModel::parse_create(part.canonical(), SqlMode::default(), &parent.schema, &defaults);
+        return Ok(own.ok().as_ref().and_then(primary));
+    }
+    Ok(facts.table_before(parent)?.as_ref().and_then(primary))
+}
+
+fn primary(table: &TableModel) -> Option<Vec<String>> {
+    let key = table.keys.iter().find(|key| key.primary)?;
+    key.parts.iter().map(|part| part.column.clone()).collect()
+}
+
+/// What to add: the parent's columns, and before the clause of a column the words that make a key of it.
+fn written_out(reference: &Reference, parent: Option<Vec<String>>) -> Vec<(usize, String)> {
+    let list = |names: &[String]| names.iter().map(|n| quote_identifier(n)).collect::<Vec<_>>().join(", ");
+    let mut added = Vec::new();
+    if reference.of_column && reference.last {
+        let key = format!(", {}FOREIGN KEY ({}) ", reference.verb, list(&reference.columns));
+        added.push((reference.start, key));
+    }
+    added.extend(parent.map(|names| (reference.table_end, format!(" ({})", list(&names)))));
+    added
+}
+
+#[cfg(test)]
+mod tests {
+    use dm_schema::ddl::parse;
+
+    use super::*;
+
+    #[test]
+    fn keys_are_written_out() {
+        for (sql, expected) in [
+            (
+                "CREATE TABLE t (a INT, b INT NOT NULL REFERENCES p ON DELETE CASCADE, c INT)",
+                "CREATE TABLE `d`.`t` (a INT, b INT NOT NULL , FOREIGN KEY (`b`) REFERENCES `d`.`p` (`id`) ON DELETE CASCADE, c INT)",
+            ),
+            (
+                "ALTER TABLE t ADD b INT REFERENCES p, ADD c INT REFERENCES p COMMENT 'x'",
+                "ALTER TABLE `d`.`t` ADD b INT , ADD FOREIGN KEY (`b`) REFERENCES `d`.`p` (`id`), ADD c INT REFERENCES `d`.`p` (`id`) COMMENT 'x'",
+            ),
+        ] {
+            let mut part = parse(sql, SqlMode::default(), "d").unwrap().remove(0);
+            for reference in references(part.canonical()).iter().rev() {
+                part.insert(&written_out(reference, Some(vec!["id".to_owned()])));
+            }
+            assert_eq!(part.canonical(), expected);
+        }
+    }
+}

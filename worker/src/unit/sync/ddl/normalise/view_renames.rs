@@ -1,0 +1,48 @@
+//! DDL of views, triggers, routines and events, which is not replicated.
+use dm_schema::{
+    TableName,
+    ddl::{DdlKind, StoredObject},
+};
+
+use crate::{
+    rules::Online,
+    transaction::assembler::Statement,
+    unit::sync::ddl::facts::{Facts, Stop},
+};
+
+/// Returns the statement with those pairs of a RENAME TABLE skipped that rename a view. The event does not tell views
+/// from tables.
+pub fn skip_view_renames(facts: &Facts<'_>, statement: &Statement) -> Result<Statement, Stop> {
+    let mut statement = statement.clone();
+    // The names that earlier pairs have given to tables.
+    let mut tables: Vec<TableName> = Vec::new();
+    for part in statement.statements.iter_mut().filter(|part| part.kind == DdlKind::RenameTable) {
+        let [old, new] = part.tables.as_slice() else { continue };
+        if !tables.contains(old) && is_view(facts, old, new)? {
+            part.skip(StoredObject::View.name());
+        } else {
+            tables.push(new.clone());
+        }
+    }
+    Ok(statement)
+}
+
+/// A renamed object is a view if the task knows no such table, the target has none to rename, and the source has no
+/// table of the new name. The view itself may be gone from the source by now.
+fn is_view(facts: &Facts<'_>, old: &TableName, new: &TableName) -> Result<bool, Stop> {
+    let rules = &facts.catalog.rules;
+    if facts.catalog.get(old).is_some() || [old, new].iter().any(|name| rules.online(name) != Online::No) {
+        return Ok(false);
+    }
+    let has_table = |name: &TableName| -> Result<bool, Stop> {
+        let database = facts.target_database(&name.schema)?;
+        Ok(database
+            .is_some_and(|db| db.tables.iter().any(|table| db.folded(table) == db.folded(&name.table))))
+    };
+    let is_table = match rules.target_of(old)? {
+        Some(target) => has_table(&target)?,
+        // The task ignores a rename between two excluded names, whatever the object is.
+        None => rules.target_of(new)?.is_none(),
+    };
+    Ok(!is_table && !facts.source_table_names()?.contains(new))
+}

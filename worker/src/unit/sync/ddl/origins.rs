@@ -1,0 +1,67 @@
+//! Follows DDL statements through chains of tasks. See [`crate::unit::origins`].
+use std::collections::BTreeSet;
+
+use dm_schema::{TableName, ddl::DdlKind};
+use dm_target::TxnId;
+
+use crate::{
+    failure::Failure,
+    guards::loops::{LoopGuard, Marker, Origin},
+    transaction::Transaction,
+    unit::sync::apply_state::ApplyState,
+};
+
+/// The origins of the last DDL statement that a marker in the binlog announced.
+#[derive(Default)]
+pub struct DdlOrigins {
+    announced: Marker,
+}
+
+impl DdlOrigins {
+    /// Checks a transaction that announces a DDL statement, and prepares the marker of a transaction that has one.
+    ///
+    /// The task stops at the announcement instead of the statement. Otherwise the checkpoint would move past the marker,
+    /// and the next attempt would not recognise the statement.
+    pub fn check(
+        &mut self,
+        state: &ApplyState<'_>,
+        loops: &LoopGuard<'_>,
+        txn: &TxnId,
+        transaction: &Transaction,
+    ) -> Result<(), Failure> {
+        let rules = &state.catalog().rules;
+        if !transaction.marker.ddl.is_empty() {
+            for (schema, table) in &transaction.marker.ddl {
+                let source = TableName::new(schema, table);
+                if let Some(target) = rules.target_of(&source)? {
+                    loops.check(&source, &target, &transaction.marker)?;
+                }
+            }
+            self.announced = transaction.marker.clone();
+        }
+        let Some(statement) = &transaction.ddl else { return Ok(()) };
+        let mut origins = BTreeSet::<Origin>::new();
+        let mut ddl = Vec::new();
+        // Two tasks can move different tables of one database in opposite directions. Creating or altering that
+        // database twice does no harm.
+        let parts = statement.statements.iter().filter(|part| {
+            part.kind.is_ddl() && !matches!(part.kind, DdlKind::CreateDatabase | DdlKind::AlterDatabase)
+        });
+        for source in parts.flat_map(|part| &part.tables) {
+            // The planner reports an ambiguous route, unless a filter skips the statement.
+            let Ok(Some(target)) = rules.target_of(source) else { continue };
+            origins.insert(loops.check(source, &target, &Marker::default())?);
+            if self
+                .announced
+                .ddl
+                .iter()
+                .any(|(schema, table)| *schema == source.schema && *table == source.table)
+            {
+                origins.append(&mut std::mem::take(&mut self.announced).origins);
+            }
+            ddl.push((target.schema, target.table));
+        }
+        state.target().set_ddl_origins(txn, Marker { origins, ddl }.encode());
+        Ok(())
+    }
+}

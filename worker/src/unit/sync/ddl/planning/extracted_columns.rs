@@ -1,0 +1,66 @@
+//! DDL of tables to which a route adds columns (`extract-table`, `extract-schema`, `extract-source`).
+use dm_proto::error::Code;
+use dm_schema::ddl::{DdlKind, DdlStatement};
+
+use crate::{
+    failure::Failure,
+    unit::{
+        load::no_extract_target,
+        sync::{
+            ddl::{
+                facts::{Facts, Stop},
+                plan::Note,
+            },
+            tables::catalog::Catalog,
+        },
+    },
+};
+
+/// Creates a table that a person has made at the target already.
+pub fn made_by_hand(part: &DdlStatement, catalog: &Catalog) -> Result<bool, Failure> {
+    if !matches!(part.kind, DdlKind::CreateTable | DdlKind::CreateTableLike) {
+        return Ok(false);
+    }
+    part.subject().map_or(Ok(false), |name| catalog.rules.extracted(name).map(|e| !e.is_empty()))
+}
+
+/// Why a new name can't be given: the rows that are at the target have the values of the old one.
+pub fn moves_values(part: &DdlStatement, catalog: &Catalog) -> Result<Option<Failure>, Failure> {
+    let (Some(old), Some(new)) = (part.subject(), &part.new_name) else { return Ok(None) };
+    let (before, after) = (catalog.rules.extracted(old)?, catalog.rules.extracted(&new.name)?);
+    let values = |of: &[dm_schema::Extracted]| {
+        of.iter().map(|e| (e.column.to_lowercase(), e.value.clone())).collect::<Vec<_>>()
+    };
+    if values(&before) == values(&after) {
+        return Ok(None);
+    }
+    let text = |of: &[dm_schema::Extracted]| match of {
+        [] => "none".to_owned(),
+        all => all.iter().map(|e| format!("{} = '{}'", e.column, e.value)).collect::<Vec<_>>().join(", "),
+    };
+    Ok(Some(Failure::new(
+        Code::ExtractRename,
+        format!(
+            "{old} becomes {}, and the columns that its route fills have other values for the new name: {} before, {} after",
+            new.name,
+            text(&before),
+            text(&after)
+        ),
+    )))
+}
+
+/// The statement is not executed: the table has to be there, with the columns.
+pub fn check_made(facts: &Facts<'_>, part: &DdlStatement, notes: &mut Vec<Note>) -> Result<(), Stop> {
+    let rules = &facts.catalog.rules;
+    let Some(source) = part.subject() else { return Ok(()) };
+    if !made_by_hand(part, facts.catalog)? {
+        return Ok(());
+    }
+    let Some(target) = rules.target_of(source)? else { return Ok(()) };
+    if facts.target_text(&target, None)?.is_none() {
+        return Err(no_extract_target(source, &target, &rules.extracted(source)?).into());
+    }
+    let text = format!("{target} is not created: a route adds columns to it, and the target has it already");
+    notes.push(Note::info(part.canonical(), text));
+    Ok(())
+}

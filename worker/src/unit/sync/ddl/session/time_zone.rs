@@ -1,0 +1,207 @@
+//! Chooses the time zone in which the target runs a statement.
+//!
+//! In order of preference: a zone of the target with the same rules as the source's; one that has the same offsets at
+//! the times that the statement converts; a fixed offset, with the statement's literals shifted to that offset.
+use std::ops::Range;
+
+use dm_schema::{TableName, TypeKind, quote_identifier};
+use dm_target::DdlStep;
+
+use super::source::SessionVariable;
+use crate::unit::sync::ddl::{
+    facts::{Facts, Side, Stop},
+    plan::{Mismatch, table_of},
+    session::zone_dependence::{Dependence, changed_to_dates, local_text, of_literals, of_rows},
+    zone_rules::{ALL_TIME, Period, ZoneRules, offset_text},
+};
+
+/// The instants at which the zone's offset decides a statement's result.
+#[derive(Default)]
+struct Conversions {
+    /// Times that cannot be rewritten.
+    periods: Vec<Period>,
+    /// Each literal with its position and its local time.
+    literals: Vec<(Range<usize>, i64)>,
+}
+
+/// Replaces the source's time zone in the step's session by one of the target. If none gives the same result, the
+/// session gets the offset at `timestamp`, and the mismatch is returned.
+///
+/// `is_online` marks a statement of an online schema change, whose tool has converted the rows in its own sessions.
+pub fn adapt(
+    facts: &Facts<'_>,
+    step: &mut DdlStep,
+    timestamp: u32,
+    is_online: bool,
+) -> Result<Option<Mismatch>, Stop> {
+    let logged = SessionVariable::TimeZone.take_value(&mut step.session);
+    let name = match &logged {
+        Some(name) => name.as_str(),
+        // The source logs the zone only if the statement has used it, and the shadow table of a tool is empty.
+        None if dependences(facts, step, is_online)?.is_empty() => return Ok(None),
+        None => facts.source_global(SessionVariable::TimeZone.name())?.unwrap_or("SYSTEM"),
+    };
+    if name.starts_with(['+', '-']) {
+        step.session.push(SessionVariable::TimeZone.set_string(name));
+        return Ok(None);
+    }
+    let Some(source) = facts.time_zone(Side::Source, name)? else {
+        return Ok(Some(Mismatch {
+            reason: format!("the statement ran in time zone {name}, which the source no longer knows"),
+            advice: "Load the time zone tables on the source, then execute `resume-task`.".to_owned(),
+        }));
+    };
+    let now = i64::from(timestamp);
+    let chosen = choose(facts, step, (name, source), now, logged.is_some() || is_online)?;
+    let mismatch = chosen.is_none().then(|| mismatch(name, table_of(step).as_ref()));
+    let zone = chosen.unwrap_or_else(|| offset_text(source.offset_at(now)));
+    step.session.push(SessionVariable::TimeZone.set_string(&zone));
+    Ok(mismatch)
+}
+
+/// Returns a zone of the target with the same rules as the source's global `time_zone`, if it has one.
+pub fn like_source_default(facts: &Facts<'_>) -> Result<Option<String>, Stop> {
+    let name = facts.source_global(SessionVariable::TimeZone.name())?.unwrap_or("SYSTEM");
+    if name.starts_with(['+', '-']) {
+        return Ok(Some(name.to_owned()));
+    }
+    facts.time_zone(Side::Source, name)?.map_or(Ok(None), |source| with_same_rules(facts, name, source))
+}
+
+fn with_same_rules(facts: &Facts<'_>, name: &str, source: &ZoneRules) -> Result<Option<String>, Stop> {
+    if source.transitions.is_empty() {
+        return Ok(Some(offset_text(source.initial_offset)));
+    }
+    for candidate in candidate_names(facts, name) {
+        if facts.time_zone(Side::Target, candidate)? == Some(source) {
+            return Ok(Some(candidate.to_owned()));
+        }
+    }
+    Ok(None)
+}
+
+fn candidate_names<'n>(facts: &Facts<'n>, name: &'n str) -> impl Iterator<Item = &'n str> + use<'n> {
+    [Some(name), facts.task_time_zone, Some("SYSTEM")].into_iter().flatten()
+}
+
+fn choose(
+    facts: &Facts<'_>,
+    step: &mut DdlStep,
+    (name, source): (&str, &ZoneRules),
+    now: i64,
+    with_rows: bool,
+) -> Result<Option<String>, Stop> {
+    if let Some(zone) = with_same_rules(facts, name, source)? {
+        return Ok(Some(zone));
+    }
+    let mut candidates = Vec::new();
+    for candidate in candidate_names(facts, name) {
+        candidates.extend(facts.time_zone(Side::Target, candidate)?.map(|rules| (candidate, rules)));
+    }
+    let Conversions { periods, literals } = conversions(facts, step, source, now, with_rows)?;
+    let instants = |local: i64| source.instants_of(&(local..=local));
+    let of_literals: Vec<Period> = literals.iter().map(|(_, local)| instants(*local)).collect();
+    let fits = |zone: &ZoneRules, periods: &[Period]| periods.iter().all(|p| source.agrees_with(zone, p));
+    let offset = source.offset_at(periods.iter().chain(&of_literals).next().map_or(now, |p| *p.start()));
+    let fixed = ZoneRules::fixed(offset);
+    if fits(&fixed, &periods) && fits(&fixed, &of_literals) {
+        return Ok(Some(offset_text(offset)));
+    }
+    if let Some((candidate, _)) = candidates.iter().find(|(_, z)| fits(z, &periods) && fits(z, &of_literals))
+    {
+        return Ok(Some((*candidate).to_owned()));
+    }
+    if !fits(&fixed, &periods) {
+        return Ok(None);
+    }
+    let mut sql = String::from_utf8_lossy(&step.sql).into_owned();
+    for (span, local) in literals.into_iter().rev() {
+        let period = instants(local);
+        let own = source.offset_at(*period.start());
+        // Only the source's server knows what it made of a local time that a transition repeats or skips.
+        let is_unambiguous = source.agrees_with(&ZoneRules::fixed(own), &period);
+        let Some(shifted) = local_text(local - own + offset).filter(|_| is_unambiguous) else {
+            return Ok(None);
+        };
+        sql.replace_range(span, &shifted);
+    }
+    step.sql = sql.into_bytes();
+    Ok(Some(offset_text(offset)))
+}
+
+fn dependences(facts: &Facts<'_>, step: &DdlStep, with_rows: bool) -> Result<Vec<Dependence>, Stop> {
+    let sql = String::from_utf8_lossy(&step.sql);
+    let alters = sql.get(..5).is_some_and(|verb| verb.eq_ignore_ascii_case("ALTER"));
+    // MySQL 5.7 does not log the zone in which it gave TIME values the current date.
+    let to_dates = if alters { changed_to_dates(&sql) } else { Vec::new() };
+    let before = match table_of(step).filter(|_| alters && (with_rows || !to_dates.is_empty())) {
+        Some(table) => facts.target_table(&table)?,
+        None => None,
+    };
+    let was_time =
+        |name: &String| before.and_then(|t| t.column(name)).is_some_and(|c| c.ty.kind == TypeKind::Time);
+    let mut found = Vec::from_iter(to_dates.iter().any(was_time).then_some(Dependence::Now));
+    let before = before.filter(|_| with_rows);
+    found.extend(of_literals(&sql, before));
+    found.extend(before.map(|before| of_rows(&sql, before)).unwrap_or_default());
+    Ok(found)
+}
+
+fn conversions(
+    facts: &Facts<'_>,
+    step: &DdlStep,
+    source: &ZoneRules,
+    now: i64,
+    with_rows: bool,
+) -> Result<Conversions, Stop> {
+    let mut found = Conversions::default();
+    let Some(table) = table_of(step) else { return Ok(found) };
+    for dependence in dependences(facts, step, with_rows)? {
+        match dependence {
+            Dependence::Literal { span, local } => found.literals.push((span, local)),
+            Dependence::Constant => found.periods.push(ALL_TIME),
+            Dependence::Now => found.periods.push(now..=now),
+            Dependence::Rows => found.periods.extend(facts.target_has_rows(&table)?.then_some(ALL_TIME)),
+            Dependence::Column { name, is_timestamp } => {
+                for (first, last) in facts.target_scan(times_by_day(&table, &name))? {
+                    // Rounding may add a second.
+                    let period = *first..=last + 1;
+                    found.periods.push(if is_timestamp { period } else { source.instants_of(&period) });
+                }
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Builds the query for the first and last value of each day, as seconds since 1970. The session is in UTC.
+fn times_by_day(table: &TableName, column: &str) -> String {
+    let seconds = format!(
+        "TIMESTAMPDIFF(SECOND, '1970-01-01 00:00:00', CAST({} AS DATETIME))",
+        quote_identifier(column)
+    );
+    format!(
+        "SELECT MIN({seconds}), MAX({seconds}) FROM {} WHERE {seconds} IS NOT NULL GROUP BY {seconds} DIV 86400",
+        table.quoted()
+    )
+}
+
+fn mismatch(zone: &str, table: Option<&TableName>) -> Mismatch {
+    let table = table.map(ToString::to_string).unwrap_or_default();
+    let name_it = match zone {
+        "SYSTEM" => {
+            "set `timezone` in the task file to the name of the source's system time zone, and restart the task"
+        }
+        _ => "then execute `resume-task`",
+    };
+    Mismatch {
+        reason: format!(
+            "the result for {table} depends on the source's time zone {zone}, and the target has no time zone with the \
+             same offsets at the times that the statement converts"
+        ),
+        advice: format!(
+            "Load the time zone tables on the target (`mysql_tzinfo_to_sql /usr/share/zoneinfo | mysql mysql`), {name_it}. \
+             If the values may differ by the change of the offset, replace the statement with itself."
+        ),
+    }
+}

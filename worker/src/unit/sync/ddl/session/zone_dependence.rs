@@ -1,0 +1,197 @@
+//! Finds the parts of a DDL statement whose result depends on the session's time zone.
+use std::ops::Range;
+
+use chrono::{DateTime, Datelike as _, NaiveDate};
+use dm_schema::{
+    Column, Generated, SqlMode, TableModel, TypeKind,
+    ddl::{DefinedColumn, defined_columns},
+    lex::{Cursor, Token, TokenKind, tokenize},
+};
+
+use crate::unit::sync::ddl::tokens::is_any_keyword;
+
+const NOW: [&str; 8] = [
+    "NOW",
+    "CURRENT_TIMESTAMP",
+    "LOCALTIME",
+    "LOCALTIMESTAMP",
+    "CURDATE",
+    "CURRENT_DATE",
+    "CURTIME",
+    "CURRENT_TIME",
+];
+
+/// One way in which a statement depends on the time zone.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Dependence {
+    /// A local time that is converted to an instant, as seconds since 1970. `span` is the literal's text from the opening
+    /// quote up to its fractional seconds.
+    Literal { span: Range<usize>, local: i64 },
+    /// A constant that is converted and that is not understood.
+    Constant,
+    /// Existing rows get the statement's time as a local time.
+    Now,
+    /// The values of this existing column are converted from or to local time.
+    Column { name: String, is_timestamp: bool },
+    /// Existing rows get values whose times are not known.
+    Rows,
+}
+
+/// Returns the dependences of the definition itself: TIMESTAMP defaults and partition bounds. `before` is the table that
+/// an ALTER TABLE changes.
+pub fn of_literals(sql: &str, before: Option<&TableModel>) -> Vec<Dependence> {
+    let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
+    let defined = defined_columns(sql);
+    let is_timestamp_default = |at: usize| {
+        let in_definition = |d: &DefinedColumn| is_timestamp(&d.column) && d.span.contains(&tokens[at].start);
+        let altered = match &tokens[..at] {
+            [.., name, set] if set.is_word("SET") => name.identifier(),
+            _ => None,
+        };
+        let altered = altered.and_then(|name| {
+            defined.iter().map(|d| &d.column).find(|c| c.is_named(&name)).or_else(|| before?.column(&name))
+        });
+        defined.iter().any(in_definition) || altered.is_some_and(is_timestamp)
+    };
+    let mut found = Vec::new();
+    for (at, token) in tokens.iter().enumerate() {
+        let mut c = Cursor::new(&tokens);
+        c.go_to(at + 1);
+        let converts = token.is_word("UNIX_TIMESTAMP") && c.eat_punct('(');
+        if converts || (token.is_word("DEFAULT") && is_timestamp_default(at)) {
+            found.extend(constant(&mut c));
+        }
+    }
+    found
+}
+
+/// Reads the operand at the cursor, if it is a constant time.
+fn constant(c: &mut Cursor<'_, '_>) -> Option<Dependence> {
+    while c.eat_punct('(') {}
+    let prefix = c
+        .peek()
+        .is_some_and(|t| t.kind == TokenKind::Introducer || is_any_keyword(t, &["TIMESTAMP", "DATE"]));
+    if prefix {
+        c.take();
+    }
+    let token = c.take()?;
+    let is_literal = matches!(token.kind, TokenKind::Str { .. } | TokenKind::Number);
+    if !is_literal || !token.text.contains(|digit| ('1'..='9').contains(&digit)) {
+        return None;
+    }
+    let text = token.text.trim_matches(['\'', '"']);
+    let (seconds, rest) = text.split_at_checked(text.len().min(19)).unwrap_or((text, ""));
+    if rest.contains(['+', '-']) {
+        // The literal has its own offset.
+        return None;
+    }
+    let is_operand = c.peek().is_some_and(|t| t.is_punct('+') || t.is_punct('-'));
+    Some(match parse_local(seconds).filter(|_| !is_operand) {
+        Some(local) => Dependence::Literal { span: token.start + 1..token.start + 1 + seconds.len(), local },
+        None => Dependence::Constant,
+    })
+}
+
+/// Reads `YYYY-MM-DD` or `YYYY-MM-DD hh:mm:ss`.
+fn parse_local(text: &str) -> Option<i64> {
+    let (year, rest) = text.split_once('-').filter(|(year, _)| year.len() == 4)?;
+    let fields =
+        rest.split(['-', ' ', 'T', ':']).map(|field| field.parse().ok()).collect::<Option<Vec<u32>>>()?;
+    let (month, day, [hour, minute, second]) = match fields[..] {
+        [month, day] => (month, day, [0; 3]),
+        [month, day, hour, minute, second] => (month, day, [hour, minute, second]),
+        _ => return None,
+    };
+    let date = NaiveDate::from_ymd_opt(year.parse().ok()?, month, day)?;
+    Some(date.and_hms_opt(hour, minute, second)?.and_utc().timestamp())
+}
+
+/// Formats a local time as `YYYY-MM-DD hh:mm:ss`.
+pub fn local_text(local: i64) -> Option<String> {
+    let at = DateTime::from_timestamp(local, 0).filter(|at| at.year() <= 9999)?;
+    Some(at.naive_utc().to_string())
+}
+
+/// Returns the existing columns that an ALTER TABLE changes to a type with a date. A TIME value gets the current date then.
+pub fn changed_to_dates(sql: &str) -> Vec<String> {
+    let has_date =
+        |kind| matches!(kind, TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp | TypeKind::Year);
+    defined_columns(sql)
+        .into_iter()
+        .filter(|d| has_date(d.column.ty.kind))
+        .filter_map(|d| d.previous)
+        .collect()
+}
+
+/// Returns the dependences of the values that an ALTER TABLE gives to the existing rows of `before`.
+pub fn of_rows(sql: &str, before: &TableModel) -> Vec<Dependence> {
+    let defined = defined_columns(sql);
+    let mut found = Vec::new();
+    for DefinedColumn { column, previous, .. } in &defined {
+        let old = previous.as_ref().and_then(|name| before.column(name));
+        match (column.generated, old) {
+            (Generated::Stored, _) => {
+                of_expression(&column.expression.0, column, before, &defined, &mut found)
+            }
+            (Generated::No, Some(old)) if is_timestamp(old) != is_timestamp(column) => {
+                found.push(values_of(old))
+            }
+            (Generated::No, None) if previous.is_none() => {
+                let default = column.default.as_deref().unwrap_or_default();
+                of_expression(default, column, before, &defined, &mut found);
+            }
+            _ => {}
+        }
+    }
+    // A rebuild computes stored columns again.
+    for column in before.columns.iter().filter(|column| column.generated == Generated::Stored) {
+        of_expression(&column.expression.0, column, before, &defined, &mut found);
+    }
+    found
+}
+
+/// Whether the value of a generated column of `table` depends on the session's time zone.
+pub fn depends_on_zone(column: &Column, table: &TableModel) -> bool {
+    let mut found = Vec::new();
+    of_expression(&column.expression.0, column, table, &[], &mut found);
+    !found.is_empty()
+}
+
+/// Adds the dependences of an expression whose result is stored in `result`.
+fn of_expression(
+    expression: &str,
+    result: &Column,
+    before: &TableModel,
+    defined: &[DefinedColumn],
+    found: &mut Vec<Dependence>,
+) {
+    let tokens = tokenize(expression, SqlMode::default()).unwrap_or_default();
+    let has = |words: &[&str]| tokens.iter().any(|token| is_any_keyword(token, words));
+    let is_bare_now = tokens.first().is_some_and(|token| is_any_keyword(token, &NOW)) && tokens.len() <= 4;
+    if has(&NOW) && !(is_timestamp(result) && is_bare_now) {
+        found.push(Dependence::Now);
+    }
+    let names: Vec<_> = tokens.iter().filter_map(Token::identifier).collect();
+    let inputs: Vec<&Column> = names.iter().filter_map(|name| before.column(name)).collect();
+    let is_new_timestamp = |name: &str| {
+        !before.column(name).is_some_and(is_timestamp)
+            && defined.iter().any(|d| is_timestamp(&d.column) && d.column.is_named(name))
+    };
+    if has(&["FROM_UNIXTIME", "CONVERT_TZ"]) || names.iter().any(|name| is_new_timestamp(name)) {
+        found.push(Dependence::Rows);
+    } else if is_timestamp(result) && has(&["INTERVAL"]) {
+        // The result may lie beyond a transition that no input reaches.
+        found.push(Dependence::Rows);
+    } else {
+        let converts_local = is_timestamp(result) || has(&["UNIX_TIMESTAMP"]);
+        found.extend(inputs.into_iter().filter(|input| converts_local != is_timestamp(input)).map(values_of));
+    }
+}
+
+fn values_of(column: &Column) -> Dependence {
+    Dependence::Column { name: column.name.clone(), is_timestamp: is_timestamp(column) }
+}
+
+fn is_timestamp(column: &Column) -> bool {
+    column.ty.kind == TypeKind::Timestamp
+}

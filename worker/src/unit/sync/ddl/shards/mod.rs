@@ -1,0 +1,4 @@
+//! DDL of shards, which are source tables that the task merges into one target table.
+//! See `docs/decisions/019-shard-merge.md`.
+pub mod coordinator;
+pub mod decision;

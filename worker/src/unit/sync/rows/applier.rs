@@ -1,0 +1,218 @@
+//! Rows on their way through the pipeline: into the batch, or in parts where a transaction is larger than one.
+use dm_binlog::{BinlogPosition, EventHeader, RowsEvent, position_before};
+use dm_target::TxnId;
+use tracing::info;
+
+use super::{
+    batcher::check_part,
+    changes::{Changes, failed},
+    safe_mode::SafeMode,
+};
+use crate::{
+    context::SubtaskContext,
+    failure::Failure,
+    guards::loops::LoopGuard,
+    metrics::SubtaskSyncMetrics,
+    source::damaged,
+    target::TargetDefinitions,
+    transaction::{
+        assembler::Transaction,
+        spool::{Held, HeldRows},
+    },
+    unit::sync::{apply_state::ApplyState, tables::table::Table},
+};
+
+/// Converts row events to SQL and adds them to the open batch.
+pub struct RowApplier<'a> {
+    context: &'a SubtaskContext,
+    metrics: &'a SubtaskSyncMetrics,
+    safe_mode: SafeMode,
+    loops: LoopGuard<'a>,
+}
+
+impl<'a> RowApplier<'a> {
+    pub fn new(context: &'a SubtaskContext, metrics: &'a SubtaskSyncMetrics, safe_mode: SafeMode) -> Self {
+        Self { context, metrics, safe_mode, loops: LoopGuard::new(context) }
+    }
+
+    pub fn safe_mode(&self) -> &SafeMode {
+        &self.safe_mode
+    }
+
+    /// Returns the guard against replication loops.
+    pub fn loop_guard(&self) -> &LoopGuard<'a> {
+        &self.loops
+    }
+
+    /// Rows into the batch; a large transaction leaves in parts.
+    pub async fn apply_rows(
+        &mut self,
+        state: &mut ApplyState<'_>,
+        txn: &TxnId,
+        transaction: &Transaction,
+    ) -> Result<(), Failure> {
+        self.safe_mode.begin(transaction);
+        self.metrics.rows.begin(txn);
+        let mut changes = Changes::default();
+        let applied = state.batcher_mut().applied_part(txn).cloned();
+        let mut total = 0;
+        // What did not fit in memory is no single packet either.
+        let mut cut = transaction.events.is_on_disk();
+        let mut events = transaction.events.read()?;
+        while let Some(held) = events.advance()? {
+            let skip = applied.as_ref().is_some_and(|p| changes.ordinal < p.ordinal);
+            match held {
+                Held::Rows(rows) => {
+                    total += self.row_event(state, &rows, transaction, &mut changes, skip).await?
+                }
+                Held::Passed(passed) => changes.passed(&passed),
+            }
+            if let Some(part) = applied.as_ref().filter(|p| skip && changes.ordinal >= p.ordinal) {
+                check_part(part, &changes)?;
+            }
+            if state.batcher_mut().too_large(&changes, cut) {
+                cut = true;
+                state.batcher_mut().check_fits(&changes)?;
+                state.batcher_mut().part(txn, &mut changes).await?;
+            }
+        }
+        self.metrics.batch_rows.observe(total as f64);
+        state.batcher_mut().add(txn.clone(), &mut changes, total).await?;
+        if state.stage_changed_definitions().await {
+            // Perhaps of a shard that the others do not know yet.
+            state.publish_shards(self.context.status.shard_ddl())?;
+        }
+        Ok(())
+    }
+
+    /// Writes one event; gives the number of its rows. What is applied already is only counted.
+    async fn row_event(
+        &mut self,
+        state: &mut ApplyState<'_>,
+        held: &HeldRows,
+        transaction: &Transaction,
+        changes: &mut Changes,
+        skip: bool,
+    ) -> Result<u64, Failure> {
+        let ends = || event_end(&transaction.end, &held.event);
+        let rows = held.read().map_err(|e| damaged(ends(), e))?;
+        let Some(replay) = self.safe_mode.of_table(&rows.table) else {
+            // The load has copied what they did, perhaps under a later definition.
+            changes.pass(&rows);
+            return Ok(0);
+        };
+        changes.replay = replay;
+        changes.resets_omitted = held.resets_omitted;
+        if state.tables_mut().waits(&rows.table)? && !is_ddl_ordering_disabled() {
+            info!(table = %rows.table.table_lossy(), "rows wait for a DDL of their table");
+            state.wait_for_concurrent_ddl().await?;
+        }
+        let mut table = match state.tables_mut().resolved(&rows.table) {
+            Some(table) => table,
+            None => {
+                let table = state.tables_mut().resolve(&rows.table, &transaction.start).await?;
+                drain_after_token_switch(state, changes).await?;
+                table
+            }
+        };
+        let (before, after) = (rows.columns_before.as_ref(), rows.columns_after.as_ref());
+        if let Some(known) = table.as_ref().filter(|t| !t.writer.has_key_columns(before, after)) {
+            state.tables_mut().order_as_a_whole(known);
+            drain_after_token_switch(state, changes).await?;
+            table = state.tables_mut().resolve(&rows.table, &transaction.start).await?;
+        }
+        if let Some(table) = table.as_ref().filter(|table| table.filter.asks_time()) {
+            let at = EventHeader::parse(&held.event).map_err(|e| damaged(ends(), e))?.timestamp;
+            let zone = self.context.subtask.timezone.as_deref();
+            table.filter.set_now(at, state.tables_mut().source().ahead_of_utc(zone, at).await?);
+        }
+        match table {
+            Some(table) if !skip && !table.filter.skips(&rows, &table.source)? => {
+                let origin = self.loops.check(&table.source, table.writer.target(), &transaction.marker)?;
+                if changes.origins.is_empty() {
+                    changes.origins.extend(&transaction.marker.origins);
+                }
+                changes.origins.insert(origin);
+                if table.writer.needs_offsets() {
+                    let found = Box::pin(offsets(&rows, &table, &state.tables_mut().servers.target)).await;
+                    changes.offsets = found.map_err(|f| f.context(ends()))?;
+                }
+                let (count, skipped) = changes.write(&rows, &table).map_err(|f| f.context(ends()))?;
+                if skipped > 0 {
+                    self.context.status.sync.filtered(skipped);
+                }
+                self.metrics.event_rows.observe(count as f64);
+                self.metrics.rows.read(table.writer.target(), rows.kind, count);
+                Ok(count)
+            }
+            table => {
+                let count = changes.pass(&rows);
+                if !skip && state.tables_mut().filters(&rows.table, table.as_deref()) {
+                    self.context.status.sync.filtered(count);
+                }
+                Ok(0)
+            }
+        }
+    }
+}
+
+/// Preserves the order of changes after a target table has switched from per-key conflict tokens to a single token:
+/// waits for the changes that carry the previous tokens, and adds the new token to `changes`.
+async fn drain_after_token_switch(state: &mut ApplyState<'_>, changes: &mut Changes) -> Result<(), Failure> {
+    let Some(drain) = state.tables_mut().take_to_drain() else { return Ok(()) };
+    changes.add_token(drain.token);
+    state.drain_table(drain.table).await
+}
+
+/// Returns whether a test switch stops a DDL statement and the rows of its tables from waiting for each other. The
+/// switch is a negative control for the tests.
+pub fn is_ddl_ordering_disabled() -> bool {
+    #[cfg(feature = "test-switches")]
+    return crate::test_switches::broken().ddl_overtakes;
+    #[cfg(not(feature = "test-switches"))]
+    false
+}
+
+/// Where an event of a transaction ends; its header has been read before.
+fn event_end(end: &BinlogPosition, event: &[u8]) -> String {
+    // Where it does not say so, the transaction's end has to do.
+    let bits = EventHeader::parse(event).ok().and_then(|header| header.next_position());
+    let pos = bits.map_or(end.pos, |bits| position_before(end.pos, bits));
+    format!("the event ends at {}", BinlogPosition { file: end.file.clone(), pos }.text())
+}
+
+/// Returns the offset from UTC in which each row is written, or `None` for a row whose values no offset reproduces.
+/// It takes at most one round trip to the target.
+async fn offsets(
+    rows: &RowsEvent<'_>,
+    table: &Table,
+    target: &TargetDefinitions,
+) -> Result<Vec<Option<i16>>, Failure> {
+    const MAX_QUERY_ROWS: usize = 200;
+    let (writer, mut offsets, mut unknown) = (&table.writer, Vec::new(), Vec::new());
+    let mut cursor = rows.cursor(&table.hints);
+    while let Some(row) = cursor.advance().map_err(|error| failed(table, error.into()))? {
+        let (before, after) =
+            (row.before.as_deref().unwrap_or_default(), row.after.as_deref().unwrap_or_default());
+        // An UPDATE's after image may omit what it does not change. A DELETE has none, and needs no offset.
+        let image: Vec<_> =
+            after.iter().enumerate().map(|(i, value)| value.or_else(|| *before.get(i)?)).collect();
+        let offset = writer.known_offset(&image);
+        if offset.is_none() {
+            unknown
+                .push(writer.offset_query_row(offsets.len(), &image).map_err(|error| failed(table, error))?);
+        }
+        offsets.push(offset);
+    }
+    if !unknown.is_empty() {
+        let queries: Vec<String> =
+            unknown.chunks(MAX_QUERY_ROWS).map(|rows| writer.offset_query(rows)).collect();
+        let doing = format!("fail to evaluate the generated columns of {} on the target", writer.target());
+        for (number, offset) in target.evaluate::<(usize, Option<i16>)>(&doing, &queries).await? {
+            if let Some(slot) = offsets.get_mut(number) {
+                *slot = offset;
+            }
+        }
+    }
+    Ok(offsets)
+}

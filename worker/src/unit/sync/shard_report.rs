@@ -1,0 +1,112 @@
+//! Tables that become one at the target with others: what the masters are told of them.
+use std::collections::HashMap;
+
+use dm_binlog::{BinlogPosition, GtidSet};
+use dm_proto::worker::{ShardDdl, ShardReport, ShardTable};
+use dm_target::ExecutedSet;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::{
+    context::SubtaskContext,
+    failure::Failure,
+    unit::sync::{
+        tables::{catalog::Catalog, stored::StoredTable},
+        target::Target,
+    },
+};
+
+/// Publishes the definitions of this source's shards in the subtask's status.
+pub struct ShardReporter<'a> {
+    context: &'a SubtaskContext,
+    target: Target<'a>,
+    /// The position from which all definitions that the last report has withheld are valid. They were read from the
+    /// source ahead of the stream.
+    withheld_until: Option<BinlogPosition>,
+}
+
+impl<'a> ShardReporter<'a> {
+    pub fn new(context: &'a SubtaskContext, target: Target<'a>) -> Self {
+        Self { context, target, withheld_until: None }
+    }
+
+    /// Reports all shards, and the DDL statement that blocks the stream. Does nothing unless the task merges shards.
+    pub fn publish(&mut self, catalog: &Catalog, ddl: Option<ShardDdl>) -> Result<(), Failure> {
+        if !catalog.merges_shards {
+            return Ok(());
+        }
+        let (_, applied) = self.context.status.sync.places();
+        let (report, withheld_until) = build_shard_report(catalog, &applied, &self.target.executed())?;
+        self.withheld_until = withheld_until;
+        self.context.status.set_shards(ShardReport { ddl, ..report });
+        Ok(())
+    }
+
+    /// Returns whether the stream has caught up with the definitions that the last report has withheld.
+    pub fn is_outdated(&self) -> bool {
+        let (_, applied) = self.context.status.sync.places();
+        self.withheld_until.as_ref().is_some_and(|until| applied >= *until)
+    }
+}
+
+/// All merged tables, and up to where some of their definitions may be newer than the rows that come.
+fn build_shard_report(
+    catalog: &Catalog,
+    applied: &BinlogPosition,
+    executed: &ExecutedSet,
+) -> Result<(ShardReport, Option<BinlogPosition>), Failure> {
+    let mut report = ShardReport { whole: true, ..ShardReport::default() };
+    let mut numbers: HashMap<String, u32> = HashMap::new();
+    let mut number = |texts: &mut Vec<String>, text: String| {
+        if text.is_empty() {
+            return 0;
+        }
+        *numbers.entry(text).or_insert_with_key(|text| {
+            texts.push(text.clone());
+            u32::try_from(texts.len()).unwrap_or(0)
+        })
+    };
+    let mut withheld_until: Option<BinlogPosition> = None;
+    for name in catalog.names().cloned() {
+        let Some(target) = catalog.rules.target_of(&name)?.filter(|t| catalog.is_merged(t)) else { continue };
+        let Some(stored) = catalog.get(&name) else { continue };
+        let known = BinlogPosition { file: stored.known_file.clone(), pos: stored.known_pos };
+        let newer = is_newer(stored, applied, executed);
+        if newer && withheld_until.as_ref().is_none_or(|until| *until < known) {
+            withheld_until = Some(known);
+        }
+        let shape = if newer { String::new() } else { shape_of(stored) };
+        report.tables.push(ShardTable {
+            schema: name.schema,
+            table: name.table,
+            target_schema: target.schema,
+            target_table: target.table,
+            shape: number(&mut report.texts, shape),
+            ddl: number(&mut report.texts, stored.merge.ddl.clone()),
+            ddls: stored.merge.ddls,
+            made: stored.merge.made.clone(),
+        });
+    }
+    report.digest = xxh3_64(format!("{:?}{:?}", report.texts, report.tables).as_bytes()).max(1);
+    Ok((report, withheld_until))
+}
+
+/// What the masters are told of a definition; empty for one that can't be understood, which stops the task when its rows come.
+fn shape_of(stored: &StoredTable) -> String {
+    stored.written().map(|model| model.shape()).unwrap_or_default()
+}
+
+/// The definition may be of a later time than the next rows.
+pub fn is_newer(stored: &StoredTable, applied: &BinlogPosition, executed: &ExecutedSet) -> bool {
+    let known = BinlogPosition { file: stored.known_file.clone(), pos: stored.known_pos };
+    if known.file.is_empty() || *applied >= known {
+        return false;
+    }
+    // Another server has other places.
+    let executed = match executed {
+        ExecutedSet::MySql(set) => set.clone(),
+        ExecutedSet::MariaDb(set) => GtidSet::MariaDb(set.low().clone()),
+        ExecutedSet::Position(_) => return true,
+    };
+    let known = GtidSet::parse(executed.flavor(), &stored.known_gtids);
+    !known.is_ok_and(|known| !known.is_empty() && known.is_subset_of(&executed))
+}
