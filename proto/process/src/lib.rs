@@ -5,6 +5,7 @@ mod log;
 mod manual;
 pub mod metrics;
 mod open_files;
+#[cfg(target_os = "linux")]
 mod process_metrics;
 mod rotating_file;
 mod signals;

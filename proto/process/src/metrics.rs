@@ -2,14 +2,11 @@
 
 use prometheus::{Encoder, Registry, Result, TextEncoder, core::Collector};
 
-use crate::process_metrics::ProcessMetrics;
-
 /// Everything that `/metrics` of a process shows.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     registry: Registry,
     described: Vec<Description>,
-    process: Option<ProcessMetrics>,
 }
 
 /// What is known of a metric before it has a value.
@@ -25,13 +22,10 @@ pub struct Description {
 impl Metrics {
     /// With what the system says of this process.
     pub fn of_process() -> Result<Self> {
+        #[cfg_attr(not(target_os = "linux"), allow(unused_mut))]
         let mut metrics = Self::default();
-        let process = ProcessMetrics::new()?;
-        metrics.add(process.cpu.clone())?;
-        for gauge in process.gauges() {
-            metrics.add(gauge.clone())?;
-        }
-        metrics.process = Some(process);
+        #[cfg(target_os = "linux")]
+        metrics.add(crate::process_metrics::ProcessMetrics::new())?;
         Ok(metrics)
     }
 
@@ -57,9 +51,6 @@ impl Metrics {
 
     /// The text form for Prometheus.
     pub fn text(&self) -> Result<Vec<u8>> {
-        if let Some(process) = &self.process {
-            process.observe();
-        }
         let mut text = Vec::new();
         TextEncoder::new().encode(&self.registry.gather(), &mut text)?;
         Ok(text)
