@@ -24,7 +24,7 @@ pub struct Endpoint {
 
 /// Whether an error is about a password that its file does not show.
 pub fn is_hidden(error: &Error) -> bool {
-    error.is(Code::ConfigYaml) && error.message.contains(HIDDEN)
+    error.redacted_password
 }
 
 impl fmt::Display for Endpoint {
@@ -69,9 +69,10 @@ impl DatabaseYaml {
         if password.expose() == HIDDEN {
             let message =
                 format!("{block}: the password is {HIDDEN}, which stands for one that is not shown");
-            return Err(Code::ConfigYaml
-                .error(message)
-                .with_workaround("Please put the password in its place."));
+            let mut error =
+                Code::ConfigYaml.error(message).with_workaround("Replace it with the real password.");
+            error.redacted_password = true;
+            return Err(error);
         }
         // The masters have opened what their key opens.
         if let Some(plain) = SecretKey::decrypt_of_dm_7(password.expose()) {

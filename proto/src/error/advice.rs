@@ -7,7 +7,8 @@ pub fn shell_word(name: &str) -> Cow<'_, str> {
     let plain = |c: char| c.is_alphanumeric() || "-_./:@%+=,".contains(c);
     match !name.is_empty() && name.chars().all(plain) {
         true => Cow::Borrowed(name),
-        false => Cow::Owned(format!("'{}'", name.replace('\'', r"'\''"))),
+        // Quoting fails only on NUL bytes, which are allowed here.
+        false => shlex::Quoter::new().allow_nul(true).quote(name).unwrap_or(Cow::Borrowed(name)),
     }
 }
 
@@ -56,9 +57,13 @@ mod tests {
 
     #[test]
     fn names_are_typed_so_that_a_shell_leaves_them_alone() {
-        for (name, typed) in
-            [("shop-1", "shop-1"), ("a b", "'a b'"), ("$it's", r"'$it'\''s'"), ("", "''"), ("größe", "größe")]
-        {
+        for (name, typed) in [
+            ("shop-1", "shop-1"),
+            ("a b", "'a b'"),
+            ("$it's", r#"'$it'"'s""#),
+            ("", "''"),
+            ("größe", "größe"),
+        ] {
             assert_eq!(shell_word(name), typed);
         }
         assert_eq!(

@@ -36,6 +36,7 @@ impl From<worker::ProcessError> for Error {
             raw_cause: wire.raw_cause,
             workaround: wire.workaround.into(),
             verdict,
+            redacted_password: false,
         })
     }
 }
@@ -79,6 +80,7 @@ impl From<pb::ProcessError> for Error {
             raw_cause: wire.raw_cause,
             workaround: wire.workaround.into(),
             verdict,
+            redacted_password: false,
         })
     }
 }

@@ -3,10 +3,12 @@
 mod advice;
 mod codes;
 mod convert;
+mod entry;
 mod scope;
 
 pub use advice::{shell_word, with_task};
-pub use codes::{Code, Entry};
+pub use codes::Code;
+pub use entry::Entry;
 pub use scope::{Level, Scope};
 
 use std::borrow::Cow;
@@ -43,6 +45,9 @@ pub struct Details {
     pub workaround: Cow<'static, str>,
     /// Whether trying again can help.
     pub verdict: Verdict,
+    /// Whether a file was rejected because its password is the placeholder `******`. DM has no separate code
+    /// for this case. The flag is not sent over the wire.
+    pub(crate) redacted_password: bool,
 }
 
 /// Result with DM's error.
@@ -61,6 +66,7 @@ impl Error {
             raw_cause: String::new(),
             workaround: entry.workaround.into(),
             verdict: entry.verdict,
+            redacted_password: false,
         })
     }
 
