@@ -1,31 +1,32 @@
-//! What an incoming connection is doing. That decides when it is closed, and which one makes room for another.
+//! Tracks the requests of an incoming connection, to decide when it times out and whether it can be evicted.
 use std::{sync::Arc, time::Duration};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// From the accept to the end of the first request's headers.
+/// The time allowed between accepting a connection and receiving the headers of its first request.
 pub const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// From an answer to the end of the next request's headers. Longer than Prometheus keeps an idle connection, so that the client closes first.
+/// The time allowed between a response and the headers of the next request. It exceeds the idle timeout of
+/// Prometheus, so that the client closes first.
 pub const IDLE_TIMEOUT: Duration = Duration::from_secs(6 * 60);
 
-/// What is lost when a connection is closed.
+/// Classifies a connection for eviction from a full port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It owes a request, or the rest of one.
+    /// The client has not sent its first request, or is in the middle of a request body.
     Silent,
-    /// It has had its answers.
+    /// All requests have been answered.
     Idle,
-    /// It waits for an answer, or is a member's.
+    /// A request is being processed, or the peer is a cluster member.
     Needed,
 }
 
-/// Shared by the port, the connection and its requests.
+/// The request activity of one connection, shared by the listener, the connection and its requests.
 #[derive(Debug)]
 pub struct Activity {
     state: Mutex<State>,
-    /// Cancelled when the connection has to make room.
+    /// Cancelled when the connection is evicted.
     pub shed: CancellationToken,
 }
 
@@ -33,16 +34,16 @@ pub struct Activity {
 struct State {
     has_asked: bool,
     is_member: bool,
-    /// Requests without an answer.
+    /// The number of requests in progress.
     requests: usize,
-    /// Those of them that wait for more of their body.
+    /// The number of requests that are waiting for more body data.
     awaited_bodies: usize,
-    /// The last change.
+    /// The time of the last change.
     since: Instant,
 }
 
 impl Activity {
-    /// Of a connection that was just accepted.
+    /// Starts tracking a newly accepted connection.
     pub fn new() -> Arc<Self> {
         let state = State {
             has_asked: false,
@@ -58,7 +59,7 @@ impl Activity {
         self.state.lock()
     }
 
-    /// Its standing, and since when.
+    /// Returns the state of the connection and the time of its last change.
     pub fn standing(&self) -> (Standing, Instant) {
         let state = self.state();
         let standing = if state.is_member || state.requests > state.awaited_bodies {
@@ -71,7 +72,8 @@ impl Activity {
         (standing, state.since)
     }
 
-    /// When it is to be closed unless something happens. This only ever moves to later.
+    /// Returns when the connection times out if there is no further activity. The deadline never moves
+    /// earlier.
     pub fn deadline(&self) -> Instant {
         let state = self.state();
         match (state.is_member || state.requests > 0, state.has_asked) {
@@ -81,34 +83,34 @@ impl Activity {
         }
     }
 
-    /// Whether it has sent a request.
+    /// Returns whether the client has sent at least one request.
     pub fn has_asked(&self) -> bool {
         self.state().has_asked
     }
 
-    /// Whether a master or worker is at the other end.
+    /// Returns whether the peer is a master or worker.
     pub fn is_member(&self) -> bool {
         self.state().is_member
     }
 
-    /// From now on only unanswered HTTP/2 pings end it.
+    /// Marks the peer as a cluster member, whose connection times out only if HTTP/2 pings go unanswered.
     pub fn set_member(&self) {
         self.state().is_member = true;
     }
 
-    /// A request is being served until the result is dropped.
+    /// Counts a request as in progress until the guard is dropped.
     pub fn request(self: &Arc<Self>) -> Counted {
         self.state().has_asked = true;
         Counted::new(self, |state| &mut state.requests)
     }
 
-    /// A request waits for its body until the result is dropped.
+    /// Counts a request as waiting for body data until the guard is dropped.
     pub fn awaited_body(self: &Arc<Self>) -> Counted {
         Counted::new(self, |state| &mut state.awaited_bodies)
     }
 }
 
-/// Counts as one until it is dropped.
+/// Increments a counter of an [`Activity`] for as long as it lives.
 pub struct Counted {
     activity: Arc<Activity>,
     counter: fn(&mut State) -> &mut usize,

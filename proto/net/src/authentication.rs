@@ -25,20 +25,21 @@ use crate::{
 /// Paths that pages in a browser may request.
 const PATHS_FOR_PAGES: [&str; 2] = ["/api/v1/", "/dashboard/"];
 
-/// Refuses callers that are not accepted, or whose role is too low for a path. Puts the [`Caller`](crate::Caller) into the extensions of the
-/// request.
+/// Rejects callers that are not allowed or whose role is too low for the path, and adds the
+/// [`Caller`](crate::Caller) to the request's extensions.
 #[derive(Clone)]
 pub struct Authentication {
-    /// This program's certificates.
+    /// This process's certificates or join token.
     pub security: Security,
-    /// The names under which a browser may read.
+    /// The host names that browsers may use.
     pub names: Arc<HostNames>,
-    /// The least role for a path. A service may need a higher one.
+    /// Returns the minimum role for a path. A service may require a higher one.
     pub needs: fn(&str) -> Role,
 }
 
 impl Authentication {
-    /// For `axum::middleware::from_fn_with_state`.
+    /// Authenticates and authorises a request, then passes it to `next`. Use it with
+    /// `axum::middleware::from_fn_with_state`.
     pub async fn check(
         State(authentication): State<Self>,
         Extension(peer): Extension<Peer>,
@@ -46,29 +47,30 @@ impl Authentication {
         next: Next,
     ) -> Response {
         let path = request.uri().path().to_owned();
-        // Any host name can be made to lead to this address, and its pages then count as pages of this server. So pages may only request paths that
-        // check the host name.
+        // With DNS rebinding, a foreign page counts as same-origin. Web pages may therefore request only the
+        // paths that check the host name.
         if is_from_page(&request) && !PATHS_FOR_PAGES.iter().any(|allowed| path.starts_with(allowed)) {
-            info!(from = %peer.address, %path, "a request of a page in a browser was refused");
-            return (StatusCode::FORBIDDEN, "a page in a browser may not ask for this\n").into_response();
+            info!(from = %peer.address, %path, "rejected a request from a web page");
+            return (StatusCode::FORBIDDEN, "requests from web pages are not allowed for this path\n")
+                .into_response();
         }
         let Self { security, names, needs } = &authentication;
         let (parts, body) = request.into_parts();
-        // What changes something has an origin, which the service behind those paths checks.
+        // For requests that change state, the service behind the path checks the `Origin` header.
         let only_reads = parts.method.is_safe() || !parts.headers.contains_key(ORIGIN);
         if only_reads
             && security.config().is_none()
-            && let Some(why) = names.refusal(&parts)
+            && let Some(reason) = names.refusal(&parts)
         {
             if is_due(host_of(&peer.address), "host") {
-                info!(from = %peer.address, %path, why = why.trim_end(), "a request of a browser was refused");
+                info!(from = %peer.address, %path, why = reason.trim_end(), "rejected a browser request for an unknown host name");
             }
-            return (StatusCode::FORBIDDEN, why).into_response();
+            return (StatusCode::FORBIDDEN, reason).into_response();
         }
         let mut request = Request::from_parts(parts, body);
         let admitted = security.caller(&peer, request.headers()).and_then(|caller| {
             let acts_as_member = needs(&path) == Role::Node || is_forwarded(request.headers());
-            // Only HTTP/2 has pings, which show when a member is gone.
+            // Members are exempt from the idle timeout, so HTTP/2 pings are needed to detect a dead one.
             if acts_as_member && caller.role == Role::Node && request.version() == Version::HTTP_2 {
                 security.admit_member(&peer);
             }
@@ -93,7 +95,8 @@ impl Authentication {
     }
 }
 
-/// Whether a browser sends the request for a page, and not because a person follows a link.
+/// Returns whether a web page issued the request, as opposed to a user following a link or a non-browser
+/// client.
 fn is_from_page(request: &Request) -> bool {
     let site = request.headers().get("sec-fetch-site").map(HeaderValue::as_bytes);
     let from_elsewhere = site.is_some_and(|site| site != b"same-origin" && site != b"none");

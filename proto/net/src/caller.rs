@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection, and what it may do.
+//! The identity and role of the client of a connection.
 use std::{net::SocketAddr, sync::Arc};
 
 use dm_proto::{
@@ -10,29 +10,28 @@ use http::HeaderMap;
 
 use crate::activity::Activity;
 
-/// How the other end of an incoming connection has identified itself.
+/// How the client of an incoming connection authenticated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PeerIdentity {
-    /// Not at all, because this program has no certificates.
+    /// The client did not authenticate, and this process does not use TLS.
     TlsOff,
-    /// Without TLS, by the join token.
+    /// The client completed the join token handshake.
     JoinToken,
-    /// The connection is not encrypted.
+    /// The client connected to a TLS port without TLS.
     Unencrypted,
-    /// Over TLS, without a certificate.
+    /// The client uses TLS but has no certificate.
     NoCertificate,
-    /// With a certificate that the CA has signed; this is its common name.
+    /// The client presented a certificate with this common name, signed by the CA.
     Name(String),
 }
 
-/// The other end of an incoming connection.
+/// The client of an incoming connection.
 #[derive(Clone, Debug)]
 pub struct Peer {
     /// `host:port`.
     pub address: String,
-    /// Who it is.
     pub identity: PeerIdentity,
-    /// Where the connection comes from a [`Listener`](crate::Listener).
+    /// Set if a [`Listener`](crate::Listener) accepted the connection.
     pub(crate) activity: Option<Arc<Activity>>,
 }
 
@@ -48,19 +47,18 @@ impl From<String> for Peer {
     }
 }
 
-/// Who makes a request, and what it may do.
+/// The identity and role behind a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Caller {
-    /// Common name of its certificate; without TLS its address.
+    /// The common name of the caller's certificate, or its address if TLS is not used.
     pub name: String,
-    /// Its role.
     pub role: Role,
-    /// Where it is a viewer for want of the join token: what it has shown.
+    /// Set if a missing or wrong join token limits the caller to the viewer role. The text is used in errors.
     pub lacks_token: Option<&'static str>,
 }
 
 impl Default for Caller {
-    /// This program itself.
+    /// Returns a caller that represents this process.
     fn default() -> Self {
         Self::new(String::new(), Role::Node)
     }
@@ -71,45 +69,50 @@ impl Caller {
         Self { name, role, lacks_token: None }
     }
 
-    /// The caller behind a connection, for a program with these settings. The error says why it is not accepted.
+    /// Determines the caller's name and role from its connection. Fails if the TLS settings do not allow the
+    /// peer.
     pub fn of(peer: &Peer, tls: Option<&TlsConfig>) -> Result<Self, Error> {
         let address = &peer.address;
-        let refused = |why: String| Err(Code::CallerNotLetIn.error(why));
+        let rejected = |reason: String| Err(Code::CallerNotLetIn.error(reason));
         match (&peer.identity, tls) {
             (PeerIdentity::TlsOff | PeerIdentity::JoinToken, None) => {
                 Ok(Self::new(address.clone(), Role::Node))
             }
             (PeerIdentity::Name(name), Some(tls)) => match tls.role(name) {
                 Some(role) => Ok(Self::new(name.escape_default().to_string(), role)),
-                None => refused(format!(
-                    "the certificate's common name `{name}` is not in `cert-allowed-cn`, and holds no role"
+                None => rejected(format!(
+                    "the certificate's common name `{name}` is not in `cert-allowed-cn` or `[roles]`"
                 )),
             },
-            (PeerIdentity::NoCertificate, _) => refused(format!("{address} shows no client certificate")),
+            (PeerIdentity::NoCertificate, _) => {
+                rejected(format!("{address} presented no client certificate"))
+            }
             (
                 PeerIdentity::Unencrypted
                 | PeerIdentity::TlsOff
                 | PeerIdentity::JoinToken
                 | PeerIdentity::Name(_),
                 _,
-            ) => refused(format!("this port speaks TLS, and {address} does not")),
+            ) => rejected(format!("this port requires TLS, but {address} connected without it")),
         }
     }
 
-    /// Refuses a command that needs a higher role. `what` is its name.
-    pub fn must_be(&self, needed: Role, what: &str) -> Result<(), Error> {
+    /// Fails unless the caller has at least the role `needed`. `operation` names the request in the error.
+    pub fn must_be(&self, needed: Role, operation: &str) -> Result<(), Error> {
         if self.role >= needed {
             return Ok(());
         }
         if let Some(lacks) = self.lacks_token {
             return Err(Code::JoinTokenRefused
-                .error(format!("{} {lacks}, and {what} needs the cluster's", self.name)));
+                .error(format!("{} {lacks}, but {operation} requires the cluster's token", self.name)));
         }
         let (has, needs) = (self.role.as_str(), needed.as_str());
-        Err(Code::RoleTooLow.error(format!("`{}` has the role {has}, and {what} needs {needs}", self.name)))
+        Err(Code::RoleTooLow
+            .error(format!("`{}` has the role {has}, but {operation} requires {needs}", self.name)))
     }
 
-    /// The caller for whom a master forwards the request. Only nodes may name another caller.
+    /// Returns the original caller if a master has forwarded the request. Only nodes may act for another
+    /// caller.
     #[must_use]
     pub fn on_behalf_of(self, headers: &HeaderMap) -> Self {
         let text = |key: &str| headers.get(key).and_then(|value| value.to_str().ok());
@@ -119,7 +122,7 @@ impl Caller {
         }
     }
 
-    /// Headers that name the caller when a master forwards its request.
+    /// Returns the headers that identify this caller in a forwarded request.
     pub fn headers(&self) -> [(&'static str, String); 2] {
         [(CALLER, self.name.clone()), (CALLER_ROLE, self.role.as_str().to_owned())]
     }
@@ -140,10 +143,10 @@ mod tests {
         assert_eq!(Caller::default().on_behalf_of(&headers(&eve)), eve);
         assert_eq!(eve.clone().on_behalf_of(&headers(&ada)), eve);
         assert_eq!(Caller::default().on_behalf_of(&HeaderMap::new()), Caller::default());
-        let refused = eve.must_be(Role::Operator, "start-task").unwrap_err();
+        let rejected = eve.must_be(Role::Operator, "start-task").unwrap_err();
         assert!(
-            refused.message.contains("`eve` has the role viewer, and start-task needs operator"),
-            "{refused}"
+            rejected.message.contains("`eve` has the role viewer, but start-task requires operator"),
+            "{rejected}"
         );
     }
 }

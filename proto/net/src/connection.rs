@@ -1,4 +1,4 @@
-//! One connection, encrypted or not.
+//! A TCP connection with or without TLS.
 use std::{
     io::{self, IoSlice},
     pin::Pin,
@@ -14,34 +14,37 @@ use tokio_util::either::Either;
 
 use crate::{Peer, expiry::Expiry, tls_error::readable};
 
-/// A connection, and who is at its other end.
+/// A connection and the identity of its peer.
 pub struct Connection {
     io: Either<TcpStream, Box<TlsStream<TcpStream>>>,
     peer: Peer,
-    /// Of an incoming one. After `io`, so that its slot is free only when its descriptor is.
+    /// Set for incoming connections. It is declared after `io`, so that the socket closes before the slot is
+    /// released.
     expiry: Option<Expiry>,
 }
 
 impl Connection {
-    /// Not encrypted.
+    /// Wraps a plaintext stream.
     pub(crate) fn plain(stream: TcpStream, peer: Peer) -> Self {
         Self { io: Either::Left(stream), peer, expiry: None }
     }
 
-    /// Encrypted, after the handshake.
+    /// Wraps a TLS stream whose handshake is complete.
     pub(crate) fn encrypted(stream: impl Into<TlsStream<TcpStream>>, peer: Peer) -> Self {
         Self { io: Either::Right(Box::new(stream.into())), peer, expiry: None }
     }
 
-    /// The same as an incoming one.
+    /// Applies the timeouts and eviction of an incoming connection.
     pub(crate) fn expiring(self, expiry: Expiry) -> Self {
         Self { expiry: Some(expiry), ..self }
     }
 
+    /// Fails if the connection has been evicted or has timed out.
     fn check_end(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         self.expiry.as_mut().map_or(Ok(()), |expiry| expiry.check(cx))
     }
 
+    /// Records the time of a successful write, and returns `written` unchanged.
     fn note(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if let (Poll::Ready(Ok(_)), Some(expiry)) = (&written, &mut self.expiry) {
             expiry.wrote();
@@ -49,7 +52,7 @@ impl Connection {
         written
     }
 
-    /// Who is at the other end.
+    /// Returns the address and identity of the peer.
     pub fn peer(&self) -> &Peer {
         &self.peer
     }

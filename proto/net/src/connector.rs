@@ -1,4 +1,4 @@
-//! Connections to masters and workers on which both ends prove who they are.
+//! Opens mutually authenticated connections to masters and workers.
 use std::{
     future::Future,
     io,
@@ -18,12 +18,12 @@ use crate::{
     Connection, credentials::Credentials, join_token::JoinToken, tls_error::readable, token_handshake,
 };
 
-/// Makes connections.
+/// The connector that tonic uses for authenticated connections.
 #[derive(Clone)]
 pub enum Connector {
-    /// Encrypted, with the present certificates.
+    /// Uses TLS with the current certificates.
     Tls(Arc<Credentials>),
-    /// Not encrypted, after the handshake of the join token.
+    /// Uses plaintext after the join token handshake.
     Token(Arc<JoinToken>),
 }
 
@@ -48,6 +48,7 @@ impl Service<Uri> for Connector {
     }
 }
 
+/// Returns the host of `uri`, without the brackets of an IPv6 address.
 fn host(uri: &Uri) -> &str {
     uri.host().unwrap_or_default().trim_matches(['[', ']'])
 }
@@ -69,6 +70,8 @@ async fn encrypted(uri: &Uri, credentials: &Credentials) -> io::Result<Connectio
     Ok(Connection::encrypted(connecting.await.map_err(readable)?, address.into()))
 }
 
+/// Connects and performs the join token handshake. If the token is optional and the server does not support
+/// the handshake, reconnects without it.
 async fn with_token(uri: &Uri, token: &JoinToken) -> io::Result<Connection> {
     let server = uri.authority().map(ToString::to_string).unwrap_or_default();
     let mut stream = dial(uri, 80).await?;

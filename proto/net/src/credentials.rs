@@ -1,4 +1,4 @@
-//! A program's certificates in use, renewed when their files change.
+//! The certificates of a process, which are reloaded when their files change.
 use std::{
     sync::{
         Arc,
@@ -13,67 +13,73 @@ use tracing::{info, warn};
 
 use crate::material::{Files, Material};
 
-/// How often the files are read.
 const READ_EVERY: Duration = Duration::from_secs(1);
 
 /// Certificates in use.
 pub struct Credentials {
     pub config: TlsConfig,
-    /// The certificate must also be valid for a server.
+    /// Whether the certificate must also be valid for a server.
     serves: bool,
-    /// Content of the files at the start.
+    /// The contents of the files at startup.
     loaded: Files,
     material: RwLock<Arc<Material>>,
-    /// The files have changed and can't be used.
+    /// Whether the files have become invalid, so that the previous certificates remain in use.
     stale: AtomicBool,
 }
 
 impl Credentials {
-    /// Reads and checks the files.
-    pub fn load(config: &TlsConfig, serves: bool) -> Result<Self, Error> {
+    /// Reads and validates the certificate files. With `is_server`, the certificate must also be valid for a
+    /// server.
+    pub fn load(config: &TlsConfig, is_server: bool) -> Result<Self, Error> {
         let loaded = Files::read(config)?;
-        let material = RwLock::new(Arc::new(Material::new(config, &loaded, serves)?));
-        Ok(Self { config: config.clone(), serves, loaded, material, stale: AtomicBool::new(false) })
+        let material = RwLock::new(Arc::new(Material::new(config, &loaded, is_server)?));
+        Ok(Self {
+            config: config.clone(),
+            serves: is_server,
+            loaded,
+            material,
+            stale: AtomicBool::new(false),
+        })
     }
 
-    /// The TLS settings for the next connection.
+    /// Returns the TLS configuration for a new connection.
     pub fn material(&self) -> Arc<Material> {
         self.material.read().clone()
     }
 
-    /// Whether the files have changed and can't be used.
+    /// Returns whether the last reload failed, so that the previous certificates remain in use.
     pub fn is_stale(&self) -> bool {
         self.stale.load(Ordering::Relaxed)
     }
 
-    /// Reads the files again and again while it is polled. New connections use the new certificates; files that can't be used change nothing.
+    /// Polls the certificate files forever and reloads them for new connections. Invalid files are ignored.
     pub async fn follow(self: &Arc<Self>) -> std::convert::Infallible {
         let mut last = Ok(self.loaded.clone());
         loop {
             tokio::time::sleep(READ_EVERY).await;
             let this = self.clone();
-            // A disk may hang, which must not block a thread of the connections.
+            // A hung disk must not block a runtime thread.
             let Ok(found) = tokio::task::spawn_blocking(move || Files::read(&this.config)).await else {
                 continue;
             };
             let changed = last != found;
-            // Files that could not be used may have become valid since.
+            // Retry unchanged files too, because a certificate may have become valid in the meantime.
             if !changed && !self.is_stale() {
                 continue;
             }
-            let made = found
+            let reloaded = found
                 .as_ref()
                 .map_err(Error::clone)
                 .and_then(|files| Material::new(&self.config, files, self.serves));
             last = found;
-            self.stale.store(made.is_err(), Ordering::Relaxed);
-            match made {
+            self.stale.store(reloaded.is_err(), Ordering::Relaxed);
+            match reloaded {
                 Ok(material) => {
                     *self.material.write() = Arc::new(material);
-                    info!("the certificate files have changed: new connections use the new ones");
+                    info!("reloaded the TLS certificates; new connections use them");
                 }
                 Err(error) if changed => {
-                    warn!(%error, "the certificate files have changed and can't be used: the former ones stay in use");
+                    warn!(%error, "cannot reload the TLS certificates; the previous ones remain in use");
                 }
                 Err(_) => {}
             }

@@ -1,4 +1,5 @@
-//! The last word on an incoming connection's life, whatever the protocol above it waits for.
+//! Enforces the deadline of an incoming connection at the I/O level, whatever the protocol above is waiting
+//! for.
 use std::{io, pin::Pin, task::Context, time::Duration};
 
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -6,44 +7,56 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use crate::slots::Slot;
 
-/// After its deadline a connection has this long to close in order, and to take more of its last answer.
+/// The time after its deadline in which a connection can close gracefully or receive more of its last
+/// response.
 pub const GRACE: Duration = Duration::from_secs(10);
 
-/// Fails reads and writes of a connection that was shed or is past its deadline.
+/// Fails the reads and writes of a connection that has been evicted or has timed out.
 pub struct Expiry {
     slot: Slot,
     shed: Pin<Box<WaitForCancellationFutureOwned>>,
     timer: Pin<Box<Sleep>>,
     written: Instant,
-    /// When it is closed even if it is in use.
+    /// When the connection is closed even if it is in use.
     end: Option<Instant>,
 }
 
 impl Expiry {
-    /// `life` bounds the time that is left to it.
-    pub fn new(slot: Slot, life: Option<Duration>) -> Self {
+    /// Starts tracking the connection in `slot`. It is closed after `max_lifetime`, if set, regardless of
+    /// activity.
+    pub fn new(slot: Slot, max_lifetime: Option<Duration>) -> Self {
         let now = Instant::now();
         let shed = Box::pin(slot.activity.shed.clone().cancelled_owned());
-        Self { slot, shed, timer: Box::pin(sleep_until(now)), written: now, end: life.map(|life| now + life) }
+        Self {
+            slot,
+            shed,
+            timer: Box::pin(sleep_until(now)),
+            written: now,
+            end: max_lifetime.map(|max_lifetime| now + max_lifetime),
+        }
     }
 
-    /// The other end has taken bytes.
+    /// Records a successful write, which extends the deadline while a response is being sent.
     pub fn wrote(&mut self) {
         self.written = Instant::now();
     }
 
-    /// An error when the connection has to close. Else the task is woken when that may have changed.
+    /// Fails if the connection has been evicted or has timed out. Otherwise arranges for the task to be woken
+    /// when that happens.
     pub fn check(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         let activity = &self.slot.activity;
         if activity.shed.is_cancelled() || self.shed.as_mut().poll(cx).is_ready() {
-            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "the connection has made room"));
+            return Err(io::Error::new(
+                io::ErrorKind::ConnectionAborted,
+                "the connection was closed because the port reached its connection limit",
+            ));
         }
         while self.timer.as_mut().poll(cx).is_ready() {
             let deadline = activity.deadline();
             let deadline = if activity.has_asked() { deadline.max(self.written) } else { deadline } + GRACE;
             let deadline = self.end.map_or(deadline, |end| end.min(deadline));
             if deadline <= Instant::now() {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "the connection is past its time limit"));
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "the connection timed out"));
             }
             self.timer.as_mut().reset(deadline);
         }

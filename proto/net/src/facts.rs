@@ -1,11 +1,11 @@
-//! What a master or worker says of itself.
+//! The diagnostic information that a master or worker reports about itself.
 use std::time::{Duration, SystemTime};
 
 use dm_proto::pb::ProcessFacts;
 
 use crate::Security;
 
-/// Of this process, which listens at this address.
+/// Returns the version, clock, listen address and certificate status of this process.
 pub fn process_facts(security: &Security, listen: &str) -> ProcessFacts {
     let ms = |since_1970: Duration| u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX);
     let health = security.health();

@@ -1,4 +1,4 @@
-//! What a caller may do with the join token, and without it.
+//! Authorises callers by the join token.
 use base64::{Engine, engine::general_purpose::STANDARD};
 use dm_proto::{
     config::{JoinTokenConfig, JoinTokens, Role},
@@ -13,41 +13,43 @@ use crate::{Caller, Peer, PeerIdentity};
 #[derive(Debug)]
 pub struct JoinToken {
     pub tokens: JoinTokens,
-    /// The other end may have none.
+    /// Whether peers without a token are accepted.
     pub optional: bool,
 }
 
 impl JoinToken {
-    /// Reads and checks the file.
+    /// Reads and validates the token file.
     pub fn load(config: &JoinTokenConfig) -> Result<Self, Error> {
         Ok(Self { tokens: config.read()?, optional: config.optional })
     }
 
-    /// The caller as it is with the token; without it a viewer, so that probes and Prometheus need none.
+    /// Downgrades a caller without a required token to a viewer, so that health probes and Prometheus need
+    /// none. A forwarded request without the token is rejected.
     pub fn judge(&self, caller: Caller, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Error> {
         if self.optional || peer.identity == PeerIdentity::JoinToken {
             return Ok(caller);
         }
         let lacks = match shown_in(headers) {
             Some(token) if self.tokens.contains(&token) => return Ok(caller),
-            Some(_) => "shows a wrong join token",
-            None => "shows no join token",
+            Some(_) => "presented a wrong join token",
+            None => "presented no join token",
         };
         if is_forwarded(headers) {
             return Err(
-                Code::JoinTokenRefused.error(format!("{} forwards a call, and {lacks}", peer.address))
+                Code::JoinTokenRefused.error(format!("{} forwarded a request but {lacks}", peer.address))
             );
         }
         Ok(Caller { role: Role::Viewer, lacks_token: Some(lacks), ..caller })
     }
 }
 
-/// Whether the request says that a master passes it on.
+/// Returns whether the headers mark the request as forwarded by a master.
 pub fn is_forwarded(headers: &HeaderMap) -> bool {
     headers.contains_key(HOPS) || headers.contains_key(CALLER)
 }
 
-/// The token of a client that can't make our handshake: a bearer token, or the password of any user, as a browser sends it.
+/// Returns the token from the `Authorization` header: a bearer token, or the Basic password of any user. HTTP
+/// clients use this instead of the handshake.
 fn shown_in(headers: &HeaderMap) -> Option<Vec<u8>> {
     let value = headers.get(AUTHORIZATION)?.as_bytes();
     let (scheme, rest) = value.split_at(value.iter().position(|byte| *byte == b' ')?);

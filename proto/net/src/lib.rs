@@ -1,7 +1,8 @@
-//! Connections between masters, workers and tools, and who may make them.
+//! Connections between masters, workers and clients, with authentication and authorisation.
 //!
-//! [`Security`] holds a program's certificates or its join token, or says that there are none. Every outgoing connection is made by [`Security::connect`], every
-//! incoming one comes from a [`Listener`], and [`Authentication`] finds out who makes a request.
+//! [`Security`] holds the certificates or the join token of a process, if any. [`Security::connect`] opens
+//! every outgoing connection, a [`Listener`] accepts every incoming one, and [`Authentication`] identifies
+//! the caller of each request.
 
 mod activity;
 mod authentication;

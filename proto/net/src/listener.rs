@@ -1,4 +1,4 @@
-//! A port: takes connections while it has room for them, and finds out who is at their other ends.
+//! Accepts connections up to a limit and authenticates their clients.
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use futures::Stream;
@@ -22,36 +22,36 @@ use crate::{
     token_handshake,
 };
 
-/// Deadline of a handshake, from its first byte.
+/// Measured from the first byte of the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// A connection without a client certificate is closed after this time, in which the client gets the error message.
+/// The lifetime of a connection without a client certificate, which is enough to deliver the error message.
 const UNIDENTIFIED_TIMEOUT: Duration = Duration::from_secs(10);
 /// First byte of every TLS connection.
 const TLS_HANDSHAKE: u8 = 0x16;
-/// Connections that the system keeps until they are accepted. One beyond them waits a second for its next try.
+/// The length of the kernel's accept queue. A client that finds it full retries only after a second.
 const BACKLOG: i32 = 1024;
-/// The system asks a silent host whether it is still there, and gives up after a minute.
+/// Detects a dead host after one minute.
 const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
     .with_time(Duration::from_secs(30))
     .with_interval(Duration::from_secs(10))
     .with_retries(3);
 
-/// An open port. Connections without TLS, a certificate or a join token are accepted too, with that [`PeerIdentity`], so that the client can
-/// be told what is wrong.
+/// A listening port. It also accepts connections that lack TLS, a certificate or a join token, and marks them
+/// in their [`PeerIdentity`], so that the client can receive an error message.
 pub struct Listener {
     tcp: TcpListener,
     security: Security,
     slots: Arc<Slots>,
-    /// Accepted, and waits for a slot.
+    /// An accepted connection that is waiting for a slot.
     newcomer: Option<(TcpStream, SocketAddr)>,
     handshakes: JoinSet<Option<Connection>>,
 }
 
 impl Listener {
-    /// On a port that is open.
+    /// Wraps a bound socket and raises its backlog.
     pub fn new(tcp: TcpListener, security: Security) -> Self {
         if let Err(error) = SockRef::from(&tcp).listen(BACKLOG) {
-            debug!(%error, "a port keeps its backlog");
+            debug!(%error, "cannot raise the listen backlog");
         }
         Self {
             tcp,
@@ -62,7 +62,7 @@ impl Listener {
         }
     }
 
-    /// The next connection. Cancel-safe.
+    /// Returns the next connection that has completed its handshake. This method is cancel-safe.
     pub async fn next(&mut self) -> Connection {
         loop {
             tokio::select! {
@@ -70,7 +70,7 @@ impl Listener {
                 Some(done) = self.handshakes.join_next() => match done {
                     Ok(Some(connection)) => return connection,
                     Ok(None) => {}
-                    Err(error) => info!(%error, "a handshake broke"),
+                    Err(error) => info!(%error, "a handshake task failed"),
                 },
                 slot = self.slots.take(), if self.newcomer.is_some() => {
                     if let Some((stream, from)) = self.newcomer.take() {
@@ -82,7 +82,7 @@ impl Listener {
         }
     }
 
-    /// The connections as a stream, for tonic's server.
+    /// Converts the listener to a stream of connections for tonic's server.
     pub fn incoming(self) -> impl Stream<Item = io::Result<Connection>> + Send + 'static {
         futures::stream::unfold(
             self,
@@ -106,18 +106,18 @@ impl axum::serve::Listener for Listener {
     }
 }
 
-/// No error ends a port.
+/// Accepts a TCP connection, retrying after every error.
 async fn accept(tcp: &TcpListener, slots: &Slots) -> (TcpStream, SocketAddr) {
     loop {
         match tcp.accept().await {
             Ok(accepted) => return accepted,
             Err(error) if is_of_a_silent_client(&error) => {
-                debug!(%error, "a client left before it was accepted")
+                debug!(%error, "a client disconnected before it was accepted")
             }
-            // Mostly something else has taken the descriptors. The error stays until one is free, so this waits.
+            // The usual cause is a lack of file descriptors, so wait for one to be freed.
             Err(error) => {
                 if is_due("", "accept") {
-                    warn!(%error, "a port can't accept connections: it closes silent and idle ones, and tries again");
+                    warn!(%error, "cannot accept connections; closing inactive ones and retrying");
                 }
                 slots.make_room().await;
             }
@@ -125,13 +125,15 @@ async fn accept(tcp: &TcpListener, slots: &Slots) -> (TcpStream, SocketAddr) {
     }
 }
 
-/// Whether the client has only gone or kept silent, as probes and scanners do all day.
+/// Returns whether the client merely disconnected or timed out, which is routine for probes and port
+/// scanners.
 fn is_of_a_silent_client(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, TimedOut, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | TimedOut | UnexpectedEof)
 }
 
-/// The connection after its handshake; `None` when it is closed.
+/// Sets the socket options and performs the handshake. Returns `None` if it fails or times out, or if the
+/// connection is evicted.
 async fn admit(security: Security, stream: TcpStream, from: SocketAddr, slot: Slot) -> Option<Connection> {
     let activity = Arc::clone(&slot.activity);
     let admitting = async {
@@ -145,42 +147,44 @@ async fn admit(security: Security, stream: TcpStream, from: SocketAddr, slot: Sl
     };
     match activity.shed.run_until_cancelled(admitting).await? {
         Ok(connection) => return Some(connection),
-        // The handshake has logged a wrong token.
+        // The handshake has already logged a wrong token.
         Err(error) if is_of_a_silent_client(&error) || error.kind() == io::ErrorKind::PermissionDenied => {
-            debug!(%from, %error, "a connection ended before its first request");
+            debug!(%from, %error, "a connection closed before its first request");
         }
         Err(error) => info!(error = %format!("{from}: {error}"), "a connection was refused"),
     }
     None
 }
 
+/// Performs the TLS or join token handshake that `first_byte` indicates, if any, and records the client's
+/// identity.
 async fn handshake(
     security: &Security,
     mut stream: TcpStream,
-    first: u8,
+    first_byte: u8,
     from: SocketAddr,
     slot: Slot,
 ) -> io::Result<Connection> {
     let activity = Arc::clone(&slot.activity);
     let peer = |identity| Peer { address: from.to_string(), identity, activity: Some(activity) };
     let Some(material) = security.material() else {
-        let proved = first == token_handshake::MAGIC[0]
+        let proved = first_byte == token_handshake::MAGIC[0]
             && token_handshake::answer(&mut stream, security.join_token(), &from.to_string()).await?;
         let identity = if proved { PeerIdentity::JoinToken } else { PeerIdentity::TlsOff };
         return Ok(Connection::plain(stream, peer(identity)).expiring(Expiry::new(slot, None)));
     };
     let unidentified = Some(UNIDENTIFIED_TIMEOUT);
-    if first != TLS_HANDSHAKE {
+    if first_byte != TLS_HANDSHAKE {
         let connection = Connection::plain(stream, peer(PeerIdentity::Unencrypted));
         return Ok(connection.expiring(Expiry::new(slot, unidentified)));
     }
     let stream = TlsAcceptor::from(material.server.clone()).accept(stream).await.map_err(readable)?;
     let name = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first()).map(common_name);
-    let (identity, life) = match name {
+    let (identity, max_lifetime) = match name {
         Some(name) => (PeerIdentity::Name(name), None),
         None => (PeerIdentity::NoCertificate, unidentified),
     };
-    Ok(Connection::encrypted(stream, peer(identity)).expiring(Expiry::new(slot, life)))
+    Ok(Connection::encrypted(stream, peer(identity)).expiring(Expiry::new(slot, max_lifetime)))
 }
 
 #[cfg(test)]
@@ -189,9 +193,9 @@ mod tests {
 
     use super::*;
 
-    /// What finds a host that has vanished without a FIN.
+    /// Keepalive detects a host that has disappeared without sending FIN.
     #[tokio::test]
-    async fn the_system_probes_an_accepted_connection() {
+    async fn accepted_connection_has_tcp_keepalive() {
         let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(tcp.local_addr().unwrap()).await.unwrap();
         client.write_all(b"G").await.unwrap();

@@ -1,4 +1,4 @@
-//! TLS settings made from the certificate files.
+//! Builds the rustls configurations from the certificate files.
 use std::{io, path::Path, sync::Arc, time::Duration};
 
 use dm_proto::{
@@ -19,7 +19,7 @@ use crate::{
     verifier::NodeVerifier,
 };
 
-/// The content of the files.
+/// The contents of `ssl-ca`, `ssl-cert` and `ssl-key`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Files {
     ca: Vec<u8>,
@@ -28,11 +28,11 @@ pub struct Files {
 }
 
 impl Files {
-    /// Reads all three.
+    /// Reads the CA, certificate and key files.
     pub fn read(config: &TlsConfig) -> Result<Self, Error> {
         let read = |key: &str, path: &Path| {
             std::fs::read(path)
-                .map_err(|error: io::Error| about(key, path, "can't be read").with_cause(error))
+                .map_err(|error: io::Error| about(key, path, "cannot be read").with_cause(error))
         };
         Ok(Self {
             ca: read("ssl-ca", &config.ca)?,
@@ -42,29 +42,30 @@ impl Files {
     }
 }
 
-/// An error that names the configuration key and the file.
-fn about(key: &str, path: &Path, what: &str) -> Error {
-    Code::TlsInvalid.error(format!("`{key}` {}: {what}", path.display()))
+/// Returns an error that names the configuration key and the file.
+fn about(key: &str, path: &Path, problem: &str) -> Error {
+    Code::TlsInvalid.error(format!("`{key}` {}: {problem}", path.display()))
 }
 
-/// The TLS settings of connections.
+/// The rustls configurations for incoming and outgoing connections.
 pub struct Material {
     pub server: Arc<ServerConfig>,
     pub client: Arc<ClientConfig>,
-    /// When the certificate expires, since 1970.
+    /// When the certificate expires, as time since the Unix epoch.
     pub expires: Duration,
 }
 
 impl Material {
-    /// Checks the certificate as the other end will. `serves`: it must also be valid for a server.
-    pub fn new(config: &TlsConfig, files: &Files, serves: bool) -> Result<Self, Error> {
-        let cert = |what: &str| about("ssl-cert", &config.cert, what);
+    /// Builds the configurations after verifying the certificate as a peer would. With `is_server`, the
+    /// certificate must also be valid for a server.
+    pub fn new(config: &TlsConfig, files: &Files, is_server: bool) -> Result<Self, Error> {
+        let cert = |problem: &str| about("ssl-cert", &config.cert, problem);
         let provider = provider();
         let mut roots = RootCertStore::empty();
         for ca in certificates(&files.ca, || about("ssl-ca", &config.ca, "has no certificate (PEM)"))? {
-            roots.add(ca).map_err(|e| {
-                about("ssl-ca", &config.ca, "has a certificate that is not that of a CA").with_cause(e)
-            })?;
+            roots
+                .add(ca)
+                .map_err(|e| about("ssl-ca", &config.ca, "has an invalid CA certificate").with_cause(e))?;
         }
         let roots = Arc::new(roots);
         let chain = certificates(&files.cert, || cert("has no certificate (PEM)"))?;
@@ -73,21 +74,24 @@ impl Material {
         })?;
 
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
-            // A client without a certificate is refused by `Authentication`, with a message.
+            // `Authentication` rejects a client without a certificate, and can explain why.
             .allow_unauthenticated()
             .build()
-            .map_err(|e| about("ssl-ca", &config.ca, "can't be used").with_cause(e))?;
+            .map_err(|e| about("ssl-ca", &config.ca, "cannot be used").with_cause(e))?;
         let algorithms = provider.signature_verification_algorithms;
         let servers = Arc::new(NodeVerifier { roots, algorithms, nodes: config.nodes.clone() });
-        let [own, between @ ..] = chain.as_slice() else { return Err(cert("has no certificate (PEM)")) };
+        let [own, intermediates @ ..] = chain.as_slice() else {
+            return Err(cert("has no certificate (PEM)"));
+        };
         let now = UnixTime::now();
-        let mut sound = clients.verify_client_cert(own, between, now).map(drop);
-        if serves {
-            let nobody = ServerName::IpAddress(std::net::Ipv4Addr::LOCALHOST.into());
-            sound =
-                sound.and_then(|()| servers.verify_server_cert(own, between, &nobody, &[], now).map(drop));
+        let mut verified = clients.verify_client_cert(own, intermediates, now).map(drop);
+        if is_server {
+            let unused_name = ServerName::IpAddress(std::net::Ipv4Addr::LOCALHOST.into());
+            verified = verified.and_then(|()| {
+                servers.verify_server_cert(own, intermediates, &unused_name, &[], now).map(drop)
+            });
         }
-        sound.map_err(|error| cert(&format!("can't be used: {}", describe(&error))))?;
+        verified.map_err(|error| cert(&format!("cannot be used: {}", describe(&error))))?;
 
         let unpaired = |e: rustls::Error| {
             about(
@@ -120,7 +124,7 @@ fn server(
         ServerConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
     let mut config = builder.with_client_cert_verifier(clients).with_single_cert(chain, key)?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    // The client's certificate is not checked again when a session is resumed.
+    // Disable session resumption, which would skip the check of the client's certificate.
     config.session_storage = Arc::new(NoServerSessionStorage {});
     config.send_tls13_tickets = 0;
     Ok(config)

@@ -1,17 +1,17 @@
-//! What a refused caller, and the log, are told.
+//! Reports a rejected request to the caller and to the log.
 use dm_proto::error::{Code, Error};
 use tonic::Status;
 use tracing::{info, warn};
 
 use crate::throttle::{host_of, is_due};
 
-/// Logs that a caller is refused, and gives that as a gRPC status. The codes differ because programs try again after `Unauthenticated`,
-/// perhaps with another certificate, or at a master that has their token by then.
+/// Logs a rejected request and returns its gRPC status: `PermissionDenied` if the role is too low, otherwise
+/// `Unauthenticated`. Clients retry the latter, because a certificate or token may change in the meantime.
 pub fn refusal(from: &str, error: &Error) -> Status {
     if !error.is(Code::JoinTokenRefused) {
-        info!(%from, %error, "a request was refused");
+        info!(%from, %error, "rejected a request");
     } else if is_due(host_of(from), "lacks the token") {
-        warn!(%from, %error, "a request was refused");
+        warn!(%from, %error, "rejected a request");
     }
     match error.is(Code::RoleTooLow) {
         true => Status::permission_denied(error.to_string()),

@@ -1,4 +1,4 @@
-//! Tells a connection's [`Activity`] of its requests, and gives their bodies a deadline.
+//! Records requests in the connection's [`Activity`], and applies a timeout to their bodies.
 use std::{
     io,
     pin::Pin,
@@ -21,10 +21,12 @@ use crate::{
     activity::{Activity, Counted},
 };
 
-/// Longest silence within a request's body. A member's streams have deadlines of their own.
+/// The longest allowed pause within a request body. Streams between members have their own timeouts.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// For `axum::middleware::from_fn`, around everything on a [`Listener`](crate::Listener): without it each connection counts as silent.
+/// Counts the request as in progress and applies the body timeout. Install it with
+/// `axum::middleware::from_fn` around every service on a [`Listener`](crate::Listener); otherwise connections
+/// time out while they are in use.
 pub async fn track_request(request: Request, next: Next) -> Response {
     let Some(activity) = request.extensions().get::<Peer>().and_then(|peer| peer.activity.clone()) else {
         return next.run(request).await;
@@ -56,7 +58,8 @@ impl HttpBody for TimedBody {
         let (_, timer) =
             waiting.get_or_insert_with(|| (activity.awaited_body(), Box::pin(sleep(BODY_TIMEOUT))));
         ready!(timer.as_mut().poll(cx));
-        let message = format!("no more of the request's body came for {} s", BODY_TIMEOUT.as_secs());
+        let message =
+            format!("timed out after {} s waiting for the rest of the request body", BODY_TIMEOUT.as_secs());
         Poll::Ready(Some(Err(axum::Error::new(io::Error::new(io::ErrorKind::TimedOut, message)))))
     }
 

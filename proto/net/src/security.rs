@@ -1,4 +1,4 @@
-//! How a program proves who it is, and which other programs and people it accepts.
+//! The credentials of a process, and the checks that it applies to its peers.
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use dm_proto::{
@@ -22,16 +22,17 @@ use crate::{
     throttle::{host_of, is_due},
 };
 
-/// A program's certificates, or its join token; clones share them. The default is a program with neither, which lets everybody in.
+/// The certificates or the join token of a process, shared between clones. The default has neither and
+/// accepts every caller.
 #[derive(Clone, Default)]
 pub struct Security(Option<Connector>);
 
 /// The state of the certificate, for monitoring.
 #[derive(Clone, Copy, Debug)]
 pub struct Health {
-    /// When the certificate in use expires, since 1970.
+    /// When the current certificate expires, as time since the Unix epoch.
     pub expires: Duration,
-    /// The files have changed and can't be used, so that the former ones stay in use.
+    /// Whether the files have become invalid, so that the previous certificates remain in use.
     pub stale: bool,
 }
 
@@ -42,28 +43,29 @@ impl std::fmt::Debug for Security {
 }
 
 impl Security {
-    /// For a master or worker. The error is about the files.
+    /// Loads the certificates of a master or worker. Fails if the files are unreadable or invalid.
     pub fn of_node(config: Option<&TlsConfig>) -> Result<Self, Error> {
         Self::load(config, true)
     }
 
-    /// For a tool of a person.
+    /// Loads the certificates of a client such as dmctl, which need not be valid for a server.
     pub fn of_tool(config: Option<&TlsConfig>) -> Result<Self, Error> {
         Self::load(config, false)
     }
 
-    fn load(config: Option<&TlsConfig>, serves: bool) -> Result<Self, Error> {
-        let credentials = config.map(|config| Credentials::load(config, serves)).transpose()?;
+    fn load(config: Option<&TlsConfig>, is_server: bool) -> Result<Self, Error> {
+        let credentials = config.map(|config| Credentials::load(config, is_server)).transpose()?;
         Ok(Self(credentials.map(Arc::new).map(Connector::Tls)))
     }
 
-    /// The same with a join token, unless it has certificates: those say more. The error is about the file.
+    /// Loads the join token, which is used only if there are no certificates. Fails if the token file is
+    /// unreadable or invalid.
     pub fn with_join_token(self, config: Option<&JoinTokenConfig>) -> Result<Self, Error> {
         let token = config.map(JoinToken::load).transpose()?;
         Ok(Self(self.0.or(token.map(Arc::new).map(Connector::Token))))
     }
 
-    /// Connects now.
+    /// Opens a gRPC channel with this process's credentials.
     pub async fn connect(&self, endpoint: Endpoint) -> Result<Channel, tonic::transport::Error> {
         #[cfg(feature = "simulation")]
         if let Some(dial) = crate::simulation::installed() {
@@ -75,7 +77,7 @@ impl Security {
         }
     }
 
-    /// Connects when first used, and again whenever the connection broke.
+    /// Returns a gRPC channel that connects on first use and reconnects after a failure.
     pub fn connect_lazy(&self, endpoint: Endpoint) -> Channel {
         #[cfg(feature = "simulation")]
         if let Some(dial) = crate::simulation::installed() {
@@ -87,7 +89,7 @@ impl Security {
         }
     }
 
-    /// Who makes a request with these headers on an incoming connection.
+    /// Authenticates a request by its connection and headers, and returns the caller.
     pub(crate) fn caller(&self, peer: &Peer, headers: &HeaderMap) -> Result<Caller, Error> {
         let caller = Caller::of(peer, self.config())?;
         match self.join_token() {
@@ -96,14 +98,15 @@ impl Security {
         }
     }
 
-    /// Refuses everybody but masters and workers. For a port that speaks only HTTP/2, with pings.
+    /// Rejects every peer that is not a master or worker. Use it only on an HTTP/2 port with pings, because
+    /// an accepted connection has no idle timeout.
     pub fn only_nodes(&self, peer: Option<&Peer>) -> Result<(), Status> {
         let Some(peer) = peer else {
             let unknown = || Status::unauthenticated("the connection has no known peer");
             return if self.0.is_none() { Ok(()) } else { Err(unknown()) };
         };
         let caller = self.caller(peer, &HeaderMap::new());
-        match caller.and_then(|caller| caller.must_be(Role::Node, "speaking to this port")) {
+        match caller.and_then(|caller| caller.must_be(Role::Node, "access to this port")) {
             Ok(()) => {
                 self.admit_member(peer);
                 Ok(())
@@ -112,23 +115,23 @@ impl Security {
         }
     }
 
-    /// A master or worker is at the other end: its connection is kept however idle it is, and however full the port.
+    /// Exempts the connection of a master or worker from the idle timeout and from eviction.
     pub(crate) fn admit_member(&self, peer: &Peer) {
         let Some(activity) = peer.activity.as_ref().filter(|activity| !activity.is_member()) else { return };
         activity.set_member();
-        let excused =
+        let lacks_token =
             self.join_token().is_some_and(|token| token.optional) && peer.identity != PeerIdentity::JoinToken;
-        if excused && is_due(host_of(&peer.address), "excused") {
-            warn!(from = %peer.address, "a member shows no join token; it is let in because of `join-token-optional`");
+        if lacks_token && is_due(host_of(&peer.address), "excused") {
+            warn!(from = %peer.address, "accepted a member without a join token because `join-token-optional` is set");
         }
     }
 
-    /// `https` or `http`.
+    /// Returns `https` if TLS is configured, otherwise `http`.
     pub fn scheme(&self) -> &'static str {
         if self.credentials().is_some() { "https" } else { "http" }
     }
 
-    /// `None` without TLS.
+    /// Returns the expiry and reload status of the certificate, or `None` without TLS.
     pub fn health(&self) -> Option<Health> {
         let credentials = self.credentials()?;
         Some(Health { expires: credentials.material().expires, stale: credentials.is_stale() })
@@ -152,12 +155,12 @@ impl Security {
         self.credentials().map(|credentials| &credentials.config)
     }
 
-    /// The TLS settings for the next connection.
+    /// Returns the TLS configuration for a new connection, or `None` without TLS.
     pub(crate) fn material(&self) -> Option<Arc<Material>> {
         self.credentials().map(|credentials| credentials.material())
     }
 
-    /// Follows changes of the certificate files while it is polled.
+    /// Reloads the certificate files whenever they change. Never returns.
     pub async fn follow(&self) -> Infallible {
         match self.credentials() {
             Some(credentials) => credentials.follow().await,

@@ -1,4 +1,4 @@
-//! HTTP/1 and HTTP/2 on a port, with pings, and an orderly end for idle connections.
+//! Serves HTTP/1 and HTTP/2, with pings and a graceful shutdown of idle connections.
 use std::{pin::pin, time::Duration};
 
 use axum::{Router, middleware::from_fn, serve::Listener};
@@ -20,10 +20,11 @@ use tracing::debug;
 
 use crate::{Peer, track_request};
 
-/// An HTTP/2 connection is pinged after this much silence, and closed after as much again.
+/// The idle time before an HTTP/2 ping, and also the timeout for its response.
 const PING: Duration = Duration::from_secs(30);
 
-/// Serves until `stop`; then closes the port, and waits for the requests that have begun. Each request has its [`Peer`] as an extension.
+/// Serves `app` until `stop` is cancelled, then closes the port and waits for the requests in progress. Each
+/// request has its [`Peer`] as an extension.
 pub async fn serve<L>(mut listener: L, app: Router, stop: CancellationToken)
 where
     L: Listener,
@@ -39,34 +40,37 @@ where
     connections.wait().await;
 }
 
+/// Serves one connection, and shuts it down gracefully when it is idle for too long or `stop` is cancelled.
 async fn serve_connection<I>(io: I, peer: Peer, app: Router, stop: CancellationToken)
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (app, of_requests) = (TowerToHyperService::new(app), peer.clone());
+    let (app, request_peer) = (TowerToHyperService::new(app), peer.clone());
     let service = service_fn(move |mut request: http::Request<Incoming>| {
-        request.extensions_mut().insert(of_requests.clone());
+        request.extensions_mut().insert(request_peer.clone());
         app.call(request)
     });
     let mut builder = Builder::new(TokioExecutor::new());
-    // hyper's own time-out for headers would count the idle time before them too.
+    // hyper's header timeout would include the idle time before the request.
     builder.http1().header_read_timeout(None);
     builder.http2().timer(TokioTimer::new()).keep_alive_interval(PING).keep_alive_timeout(PING);
     let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
-    let ended = tokio::select! {
+    let result = tokio::select! {
         biased;
-        ended = connection.as_mut() => ended,
+        result = connection.as_mut() => result,
         _ = stop.run_until_cancelled(past_deadline(&peer)) => {
-            // With HTTP/2 this is a GOAWAY: a request that is under way is not lost, and the next one connects again.
+            // For HTTP/2 this sends GOAWAY: requests in flight complete, and the client reconnects for the
+            // next one.
             connection.as_mut().graceful_shutdown();
             connection.await
         }
     };
-    if let Err(error) = ended {
-        debug!(from = %peer.address, %error, "a connection has ended");
+    if let Err(error) = result {
+        debug!(from = %peer.address, %error, "a connection closed with an error");
     }
 }
 
+/// Waits until the connection has been inactive for too long. Never returns if its activity is not tracked.
 async fn past_deadline(peer: &Peer) {
     let Some(activity) = &peer.activity else { return std::future::pending().await };
     while activity.deadline() > Instant::now() {

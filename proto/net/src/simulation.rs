@@ -1,4 +1,4 @@
-//! The simulated network, once a test has installed one for the whole process.
+//! Lets a test replace the network of the entire process with a simulated one.
 use std::{
     future::Future,
     io,
@@ -15,23 +15,24 @@ use tonic::codegen::{Service, http::Uri};
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-/// A connection being made.
+/// A pending connection attempt.
 pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Io>>> + Send>>;
 type Answering = Pin<Box<dyn Future<Output = io::Result<TokioIo<Box<dyn Io>>>> + Send>>;
 
 static DIAL: OnceLock<fn(String) -> Connecting> = OnceLock::new();
 
-/// From now on every connection of this process is made by `dial`, which gets `host:port`.
+/// Opens all later connections of this process with `dial`, which receives `host:port`.
 pub fn install(dial: fn(String) -> Connecting) {
-    // A process has one simulated network: the first one stays.
+    // Only the first call takes effect.
     let _ = DIAL.set(dial);
 }
 
-/// Whether this process is a simulation.
+/// Returns whether a simulated network is installed.
 pub fn active() -> bool {
     DIAL.get().is_some()
 }
 
+/// Returns the connector of the simulated network, if one is installed.
 pub(crate) fn installed() -> Option<Dial> {
     DIAL.get().copied().map(Dial)
 }

@@ -1,4 +1,4 @@
-//! The bound on a port's connections, and which of them makes room for a new one.
+//! Limits the connections of a port, and evicts inactive ones to admit new ones.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -11,9 +11,9 @@ use crate::{
     throttle::is_due,
 };
 
-/// Bounds the memory where the descriptor limit is high.
+/// Bounds memory use if the file descriptor limit is high.
 const MAX_CONNECTIONS: usize = 4096;
-/// A connection is not shed sooner after its last sign of life: its request may have arrived, and not been read yet.
+/// The minimum inactivity before eviction. A request may have arrived and not been read yet.
 const MIN_AGE: Duration = Duration::from_millis(100);
 
 /// The connections of one port.
@@ -23,7 +23,7 @@ pub struct Slots {
     freed: Notify,
 }
 
-/// The place of one connection; free again when dropped.
+/// One connection's share of the limit. Dropping it frees the slot.
 pub struct Slot {
     slots: Arc<Slots>,
     id: u64,
@@ -31,8 +31,8 @@ pub struct Slot {
 }
 
 impl Slots {
-    /// A quarter of the descriptors that the process may have. A master has two ports, so at least half are left for the log, snapshots,
-    /// and connections to members and databases.
+    /// Limits a port to a quarter of the process's file descriptors. A master has two ports, so at least half
+    /// remain for the log, snapshots and outgoing connections.
     pub fn by_descriptor_limit() -> Arc<Self> {
         let limit = getrlimit(Resource::Nofile).current.and_then(|limit| usize::try_from(limit).ok());
         let capacity = (limit.unwrap_or(usize::MAX) / 4).clamp(1, MAX_CONNECTIONS);
@@ -43,7 +43,8 @@ impl Slots {
         self.open.lock()
     }
 
-    /// A place for a new connection. Where all are needed it waits until one is not. Cancel-safe.
+    /// Acquires a slot for a new connection. If the port is full, evicts an inactive connection or waits
+    /// until there is one. This method is cancel-safe.
     pub async fn take(self: &Arc<Self>) -> Slot {
         loop {
             if let Some(slot) = self.try_take() {
@@ -52,8 +53,9 @@ impl Slots {
             if is_due("", "full") {
                 warn!(
                     connections = self.capacity,
-                    "a port has as many connections as it takes: silent and idle ones are closed to make room. It takes a quarter of \
-                     the limit of open files (`ulimit -Hn`, LimitNOFILE), and at most {MAX_CONNECTIONS}"
+                    "a port has reached its connection limit; closing inactive connections. The limit is \
+                     a quarter of the open file limit (`ulimit -Hn`, LimitNOFILE), up to \
+                     {MAX_CONNECTIONS}"
                 );
             }
             self.make_room().await;
@@ -70,23 +72,25 @@ impl Slots {
         Some(Slot { slots: Arc::clone(self), id, activity })
     }
 
-    /// Sheds a connection if one can be spared, and waits a moment for one to close.
+    /// Evicts an inactive connection if there is one, and waits briefly for a slot to be freed.
     pub async fn make_room(&self) {
         let freed = self.freed.notified();
         if let Some(activity) = self.most_dispensable() {
             activity.shed.cancel();
         }
-        // Without one the caller looks again: standings change without notice.
+        // The caller has to poll, because there is no notification when a connection becomes idle.
         let _ = timeout(MIN_AGE / 4, freed).await;
     }
 
-    /// The oldest silent one. While those are few it is the oldest idle one, or newcomers would only displace each other.
+    /// Returns the oldest silent connection. If fewer than a quarter are silent, prefers the oldest idle one,
+    /// or new connections would only evict each other. Returns `None` if the candidate was active too
+    /// recently.
     fn most_dispensable(&self) -> Option<Arc<Activity>> {
         let open = self.open();
-        let standings: Vec<_> = open.values().map(|activity| (activity.standing(), activity)).collect();
-        let those = |wanted| standings.iter().filter(move |((standing, _), _)| *standing == wanted);
-        let oldest = |wanted| those(wanted).min_by_key(|((_, since), _)| *since);
-        let ((_, since), activity) = match those(Standing::Silent).count() * 4 >= open.len() {
+        let states: Vec<_> = open.values().map(|activity| (activity.standing(), activity)).collect();
+        let in_state = |wanted| states.iter().filter(move |((state, _), _)| *state == wanted);
+        let oldest = |wanted| in_state(wanted).min_by_key(|((_, since), _)| *since);
+        let ((_, since), activity) = match in_state(Standing::Silent).count() * 4 >= open.len() {
             true => oldest(Standing::Silent),
             false => oldest(Standing::Idle).or_else(|| oldest(Standing::Silent)),
         }?;
@@ -108,7 +112,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_silent_go_first_then_the_idle_and_never_the_needed() {
+    async fn evicts_silent_then_idle_but_never_active_connections() {
         let slots = Arc::new(Slots { capacity: 8, open: Mutex::default(), freed: Notify::new() });
         let mut taken = Vec::new();
         for _ in 0..8 {

@@ -1,4 +1,4 @@
-//! Keeps what happens at every attempt to connect from filling the log.
+//! Throttles log messages that would otherwise repeat on every connection attempt.
 use std::{
     collections::BTreeMap,
     time::{Duration, Instant},
@@ -6,18 +6,18 @@ use std::{
 
 use parking_lot::Mutex;
 
-/// The same thing is logged at most this often.
+/// The minimum time between two messages for the same peer and event.
 const EVERY: Duration = Duration::from_secs(60);
-/// Most lines in that time.
+/// The maximum number of throttled messages per interval.
 const MAX_LINES: usize = 64;
 
 static LOGGED: Mutex<BTreeMap<(String, &str), Instant>> = Mutex::new(BTreeMap::new());
 
-/// Whether it is time to log `what` about `whom` again.
-pub fn is_due(whom: &str, what: &'static str) -> bool {
+/// Returns whether `event` may be logged for `peer`. If so, suppresses it for the next interval.
+pub fn is_due(peer: &str, event: &'static str) -> bool {
     let mut logged = LOGGED.lock();
     logged.retain(|_, at| at.elapsed() < EVERY);
-    let key = (whom.to_owned(), what);
+    let key = (peer.to_owned(), event);
     let due = logged.len() < MAX_LINES && !logged.contains_key(&key);
     if due {
         logged.insert(key, Instant::now());
@@ -25,7 +25,7 @@ pub fn is_due(whom: &str, what: &'static str) -> bool {
     due
 }
 
-/// Of `host:port`: a client has another port at each attempt.
+/// Strips the port from `host:port`, because a client uses a different port for each attempt.
 pub fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }

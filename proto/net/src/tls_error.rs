@@ -3,20 +3,23 @@ use std::io;
 
 use rustls::{AlertDescription as Alert, CertificateError as Certificate, Error, InvalidMessage};
 
-/// The same error with a message that says what to check.
+/// Replaces the message of a TLS error with one that explains what to check. Other errors are returned
+/// unchanged.
 pub fn readable(error: io::Error) -> io::Error {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let text = match tls {
         Some(tls) => describe(tls),
         None if error.kind() == io::ErrorKind::UnexpectedEof => {
-            "the other end closed the connection; if it does not speak TLS, leave out `ssl-ca`, `ssl-cert` and `ssl-key`".into()
+            "the peer closed the connection; if it does not use TLS, remove `ssl-ca`, `ssl-cert` and \
+             `ssl-key`"
+                .into()
         }
         None => return error,
     };
     io::Error::new(error.kind(), text)
 }
 
-/// The text of an error and of its causes.
+/// Formats an error and all its causes, separated by colons.
 pub fn chain(error: &dyn std::error::Error) -> String {
     match error.source() {
         Some(source) => format!("{error}: {}", chain(source)),
@@ -24,11 +27,13 @@ pub fn chain(error: &dyn std::error::Error) -> String {
     }
 }
 
-/// What a TLS error means here. "It" in the text is the other end.
+/// Explains a TLS error in terms of the configuration keys. The caller must name the peer or file that "its
+/// certificate" refers to.
 pub fn describe(error: &Error) -> String {
     let text = match error {
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            "it does not speak TLS: leave out `ssl-ca`, `ssl-cert` and `ssl-key`, or give them to the other end too"
+            "the peer does not use TLS: remove `ssl-ca`, `ssl-cert` and `ssl-key`, or set them on the \
+             peer too"
         }
         Error::InvalidCertificate(Certificate::UnknownIssuer | Certificate::BadSignature) => {
             "its certificate is not signed by a CA in `ssl-ca`"
@@ -41,12 +46,12 @@ pub fn describe(error: &Error) -> String {
         }
         Error::InvalidCertificate(
             Certificate::InvalidPurpose | Certificate::InvalidPurposeContext { .. },
-        ) => "its certificate is not for this purpose (`extendedKeyUsage`)",
+        ) => "its certificate is not valid for this purpose (`extendedKeyUsage`)",
         Error::AlertReceived(Alert::UnknownCA | Alert::BadCertificate | Alert::DecryptError) => {
-            "it does not know the CA that signed the certificate in `ssl-cert`"
+            "the peer does not know the CA that signed the certificate in `ssl-cert`"
         }
         Error::AlertReceived(Alert::CertificateExpired) => {
-            "it finds that the certificate in `ssl-cert` has expired"
+            "the peer reports that the certificate in `ssl-cert` has expired"
         }
         other => return other.to_string(),
     };

@@ -1,12 +1,13 @@
-//! Both ends of a connection without TLS prove that they know a join token, before HTTP begins. The token itself is not sent.
+//! Mutual authentication by join token, before HTTP starts on a connection without TLS.
+//! The token itself is not sent.
 //!
 //! ```text
 //! client: MAGIC, nonce
-//! server: MAGIC, nonce, proofs     one for each of its tokens; none if it has none
-//! client: proofs                   HTTP follows at once
+//! server: MAGIC, nonce, MACs     one per token; none if the server has no token
+//! client: MACs                   HTTP follows immediately
 //! ```
 //!
-//! Proofs are a count of one byte and so many HMACs of the sender's side and both nonces.
+//! A list of MACs starts with a one-byte count. Each is an HMAC of the sender's side and both nonces.
 use std::io;
 
 use dm_proto::{
@@ -24,92 +25,103 @@ use crate::{
     throttle::{host_of, is_due},
 };
 
-/// Begins neither HTTP nor TLS. With the nonce it is as long as HTTP/2's preface, so a server that knows no tokens answers at once.
+/// Cannot be the start of HTTP or TLS. Together with the nonce it is as long as the HTTP/2 preface, so a
+/// server without this handshake responds immediately.
 pub const MAGIC: [u8; 8] = *b"\0dmjoin1";
 
 type Nonce = [u8; 16];
 
-/// The client's side. `false`: the server knows no such handshake, and is to be called on a new connection without it.
+/// Performs the client side of the handshake. Returns `false` if the server does not support it and the token
+/// is optional; the caller must then reconnect without the handshake.
 pub async fn offer(stream: &mut TcpStream, own: &JoinToken, server: &str) -> io::Result<bool> {
     let ours: Nonce = rand::random();
     stream.write_all(&[&MAGIC[..], &ours].concat()).await?;
     if read(stream).await? != MAGIC {
-        let why = "knows no join token: it speaks TLS, runs an earlier version, or is no master or worker";
-        return without_token(own, server, why).map(|()| false);
+        let reason = "does not support join tokens: it uses TLS, runs an earlier version, or is not a master or worker";
+        return without_token(own, server, reason).map(|()| false);
     }
     let theirs: Nonce = read(stream).await?;
-    let proofs = read_proofs(stream).await?;
-    // Also to a server that is not accepted, so that its log has the cause too.
+    let macs = read_proofs(stream).await?;
+    // Respond even if the server is about to be rejected, so that it can log the cause too.
     stream.write_all(&encoded(&own.tokens.prove(&challenge(b"client", ours, theirs)))).await?;
-    if proofs.is_empty() {
+    if macs.is_empty() {
         without_token(own, server, "has no join token")?;
-    } else if !own.tokens.accepts(&challenge(b"server", ours, theirs), &proofs) {
-        return Err(refused(server, "has another join token than this program"));
+    } else if !own.tokens.accepts(&challenge(b"server", ours, theirs), &macs) {
+        return Err(refused(server, "has a different join token"));
     }
     Ok(true)
 }
 
-/// The server's side. `true`: the client has proved a token.
+/// Performs the server side of the handshake. Returns `true` if the client is authenticated and `false` if
+/// this process has no token. Fails on a wrong token.
 pub async fn answer(stream: &mut TcpStream, own: Option<&JoinToken>, client: &str) -> io::Result<bool> {
     if read(stream).await? != MAGIC {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not speak HTTP"));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "the client sent neither HTTP nor a join token handshake",
+        ));
     }
     let (theirs, ours): (Nonce, Nonce) = (read(stream).await?, rand::random());
-    let proofs = own.map(|own| own.tokens.prove(&challenge(b"server", theirs, ours))).unwrap_or_default();
-    stream.write_all(&[&MAGIC[..], &ours, &encoded(&proofs)].concat()).await?;
-    let proofs = read_proofs(stream).await?;
+    let macs = own.map(|own| own.tokens.prove(&challenge(b"server", theirs, ours))).unwrap_or_default();
+    stream.write_all(&[&MAGIC[..], &ours, &encoded(&macs)].concat()).await?;
+    let macs = read_proofs(stream).await?;
     let Some(own) = own else {
         if is_due(host_of(client), "offers a token") {
-            warn!(from = %client, "a caller has a join token, and this program has none: set `join-token-path`");
+            warn!(from = %client, "a client has a join token, but this process has none: set `join-token-path`");
         }
         return Ok(false);
     };
-    match own.tokens.accepts(&challenge(b"client", theirs, ours), &proofs) {
+    match own.tokens.accepts(&challenge(b"client", theirs, ours), &macs) {
         true => Ok(true),
-        false => Err(refused_as(host_of(client), client, "has another join token than this program")),
+        false => Err(refused_as(host_of(client), client, "has a different join token")),
     }
 }
 
-fn without_token(own: &JoinToken, server: &str, why: &'static str) -> io::Result<()> {
+/// Accepts a server without a token, with a warning, if the token is optional. Otherwise fails with `reason`.
+fn without_token(own: &JoinToken, server: &str, reason: &'static str) -> io::Result<()> {
     if !own.optional {
-        return Err(refused(server, why));
+        return Err(refused(server, reason));
     }
     if is_due(server, "optional") {
-        warn!(%server, "a member {why}; it is called because of `join-token-optional`");
+        warn!(%server, "a member {reason}; connecting anyway because `join-token-optional` is set");
     }
     Ok(())
 }
 
-fn refused(server: &str, why: &'static str) -> io::Error {
-    refused_as(server, server, why)
+fn refused(server: &str, reason: &'static str) -> io::Error {
+    refused_as(server, server, reason)
 }
 
-/// Logged here: callers try again and again, and most of them take it for a member that is down.
-fn refused_as(whom: &str, address: &str, why: &'static str) -> io::Error {
-    let error: Error = Code::JoinTokenRefused.error(format!("{address} {why}"));
-    if is_due(whom, why) {
-        warn!(%error, "a connection was refused");
+/// Logs a join token failure, throttled by `throttle_key`, and returns the error. It is logged here because
+/// most callers only retry, as if the member were down.
+fn refused_as(throttle_key: &str, address: &str, reason: &'static str) -> io::Error {
+    let error: Error = Code::JoinTokenRefused.error(format!("{address} {reason}"));
+    if is_due(throttle_key, reason) {
+        warn!(%error, "rejected a connection");
     }
     io::Error::new(io::ErrorKind::PermissionDenied, error.to_string())
 }
 
-/// With the side, so that a server's proof can't be handed back to it.
-fn challenge(side: &[u8; 6], of_client: Nonce, of_server: Nonce) -> Vec<u8> {
-    [&MAGIC[..], side, &of_client, &of_server].concat()
+/// Builds the message to sign. It includes `side`, so that the server's MAC cannot be replayed to the server.
+fn challenge(side: &[u8; 6], client_nonce: Nonce, server_nonce: Nonce) -> Vec<u8> {
+    [&MAGIC[..], side, &client_nonce, &server_nonce].concat()
 }
 
-fn encoded(proofs: &[Proof]) -> Vec<u8> {
-    [&[u8::try_from(proofs.len()).unwrap_or(u8::MAX)], proofs.as_flattened()].concat()
+fn encoded(macs: &[Proof]) -> Vec<u8> {
+    [&[u8::try_from(macs.len()).unwrap_or(u8::MAX)], macs.as_flattened()].concat()
 }
 
 async fn read_proofs(stream: &mut TcpStream) -> io::Result<Vec<Proof>> {
     let count = usize::from(stream.read_u8().await?);
     if count > JoinTokens::MAX {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "too many proofs of a join token"));
+        return Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "the join token handshake contains too many tokens",
+        ));
     }
-    let mut proofs = vec![Proof::default(); count];
-    stream.read_exact(proofs.as_flattened_mut()).await?;
-    Ok(proofs)
+    let mut macs = vec![Proof::default(); count];
+    stream.read_exact(macs.as_flattened_mut()).await?;
+    Ok(macs)
 }
 
 async fn read<const N: usize>(stream: &mut TcpStream) -> io::Result<[u8; N]> {

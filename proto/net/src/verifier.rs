@@ -1,4 +1,4 @@
-//! Checks the certificate of a server to which a program connects.
+//! Verifies the server certificate of a master or worker.
 use std::sync::Arc;
 
 use rustls::{
@@ -15,12 +15,12 @@ use rustls::{
 use crate::certificate::common_name;
 
 /// Accepts every master or worker whose certificate is signed by a CA in `ssl-ca`. Host names are not compared, because any node may move to
-/// another host. A certificate of a person is refused by its purpose (`extendedKeyUsage = clientAuth`) or by `cert-allowed-cn`.
+/// another host. A user's certificate is rejected by its purpose (`extendedKeyUsage = clientAuth`) or by `cert-allowed-cn`.
 #[derive(Debug)]
 pub struct NodeVerifier {
     pub roots: Arc<RootCertStore>,
     pub algorithms: WebPkiSupportedAlgorithms,
-    /// Common names that masters and workers may have; empty = any.
+    /// The allowed common names of masters and workers. Empty allows any name.
     pub nodes: Vec<String>,
 }
 
@@ -28,13 +28,19 @@ impl ServerCertVerifier for NodeVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let parsed = ParsedCertificate::try_from(certificate)?;
-        verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, between, now, self.algorithms.all)?;
+        verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.roots,
+            intermediates,
+            now,
+            self.algorithms.all,
+        )?;
         let name = common_name(certificate);
         if !self.nodes.is_empty() && !self.nodes.contains(&name) {
             return Err(Error::General(format!("its common name `{name}` is not in `cert-allowed-cn`")));

@@ -1,4 +1,4 @@
-//! A port, and everybody who may come to it.
+//! Tests of authentication on a listening port.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod join_token;
@@ -44,7 +44,7 @@ fn node(dir: &Path, name: &str) -> Security {
     Security::of_node(Some(&config(dir, name, &["dm"]))).unwrap()
 }
 
-/// A folder with the CA's certificate and that of a node with the common name `dm`.
+/// Creates a directory with the CA's certificate and a node certificate with the common name `dm`.
 fn folder(ca: &Authority) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     replace(&dir.path().join("ca.pem"), &ca.pem).unwrap();
@@ -52,7 +52,8 @@ fn folder(ca: &Authority) -> tempfile::TempDir {
     dir
 }
 
-/// `/` says who asks, `/secret` only to nodes.
+/// Starts a server and returns its address. `/` responds with the caller's name and role; `/secret` does so
+/// only for nodes.
 async fn serve(security: Security) -> String {
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = tcp.local_addr().unwrap().to_string();
@@ -60,16 +61,16 @@ async fn serve(security: Security) -> String {
         format!("{} {}", caller.name, caller.role.as_str())
     };
     let needs = |path: &str| if path == "/secret" { Role::Node } else { Role::Viewer };
-    let door = Authentication { security: security.clone(), names: Arc::default(), needs };
+    let authentication = Authentication { security: security.clone(), names: Arc::default(), needs };
     let app = Router::new()
         .route("/", get(who))
         .route("/secret", get(who))
-        .layer(from_fn_with_state(door, Authentication::check));
+        .layer(from_fn_with_state(authentication, Authentication::check));
     tokio::spawn(dm_net::serve(Listener::new(tcp, security), app, Default::default()));
     address
 }
 
-/// What `security` reads there on a new connection, or why not.
+/// Requests `path` on a new connection, and returns the response body or the error text.
 async fn ask(security: &Security, address: &str, path: &str) -> Result<String, String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap().connect_timeout(SOON);
     ask_on(security.connect(endpoint).await.map_err(|e| chain(&e))?, path).await
@@ -84,7 +85,7 @@ async fn ask_on(mut channel: Channel, path: &str) -> Result<String, String> {
 }
 
 #[tokio::test]
-async fn whoever_comes_is_known_or_told_why_not() {
+async fn callers_are_identified_or_rejected_with_a_reason() {
     let ca = Authority::new("ours").unwrap();
     let dir = folder(&ca);
     let security = node(dir.path(), "node");
@@ -96,50 +97,57 @@ async fn whoever_comes_is_known_or_told_why_not() {
     }
     let person = |name: &str| Security::of_tool(Some(&config(dir.path(), name, &[]))).unwrap();
     assert_eq!(ask(&person("eve"), &address, "/").await.unwrap(), "eve viewer");
-    let refused = ask(&person("eve"), &address, "/secret").await.unwrap();
-    assert!(refused.contains("`eve` has the role viewer, and /secret needs node"), "{refused}");
-    let refused = ask(&person("mallory"), &address, "/").await.unwrap();
+    let rejected = ask(&person("eve"), &address, "/secret").await.unwrap();
+    assert!(rejected.contains("`eve` has the role viewer, but /secret requires node"), "{rejected}");
+    let rejected = ask(&person("mallory"), &address, "/").await.unwrap();
     assert!(
-        refused.contains("code=51055") && refused.contains("`mallory` is not in `cert-allowed-cn`"),
-        "{refused}"
+        rejected.contains("code=51055") && rejected.contains("`mallory` is not in `cert-allowed-cn`"),
+        "{rejected}"
     );
 
-    // Another CA's certificate, of a program that knows both.
+    // This client has a certificate from another CA, and trusts both CAs.
     let other = Authority::new("theirs").unwrap();
     let theirs = folder(&other);
     replace(&theirs.path().join("ca.pem"), &format!("{}{}", ca.pem, other.pem)).unwrap();
-    let refused = ask(&node(theirs.path(), "node"), &address, "/").await.unwrap_err();
-    assert!(refused.contains("does not know the CA that signed the certificate in `ssl-cert`"), "{refused}");
-    // And one that does not know ours.
+    let rejected = ask(&node(theirs.path(), "node"), &address, "/").await.unwrap_err();
+    assert!(
+        rejected.contains("does not know the CA that signed the certificate in `ssl-cert`"),
+        "{rejected}"
+    );
+    // This client does not trust the server's CA.
     replace(&theirs.path().join("ca.pem"), &other.pem).unwrap();
-    let refused = ask(&node(theirs.path(), "node"), &address, "/").await.unwrap_err();
-    assert!(refused.contains("its certificate is not signed by a CA in `ssl-ca`"), "{refused}");
-    // A server of ours must be a node.
+    let rejected = ask(&node(theirs.path(), "node"), &address, "/").await.unwrap_err();
+    assert!(rejected.contains("its certificate is not signed by a CA in `ssl-ca`"), "{rejected}");
+    // The server's common name must be that of a node.
     ca.node(dir.path(), "odd", "odd").unwrap();
     let odd = Security::of_node(Some(&config(dir.path(), "odd", &["odd"]))).unwrap();
-    let refused = ask(&security, &serve(odd).await, "/").await.unwrap_err();
-    assert!(refused.contains("its common name `odd` is not in `cert-allowed-cn`"), "{refused}");
+    let rejected = ask(&security, &serve(odd).await, "/").await.unwrap_err();
+    assert!(rejected.contains("its common name `odd` is not in `cert-allowed-cn`"), "{rejected}");
 }
 
 #[tokio::test]
-async fn plain_and_encrypted_do_not_meet_in_silence() {
+async fn tls_mismatch_is_explained() {
     let ca = Authority::new("ours").unwrap();
     let dir = folder(&ca);
     let security = node(dir.path(), "node");
     let (encrypted, plain) = (serve(security.clone()).await, serve(Security::default()).await);
     // gRPC or HTTP/2, and HTTP/1.
-    let told = ask(&Security::default(), &encrypted, "/").await.unwrap();
-    assert!(told.contains("this port speaks TLS"), "{told}");
+    let response = ask(&Security::default(), &encrypted, "/").await.unwrap();
+    assert!(response.contains("this port requires TLS"), "{response}");
     let mut stream = TcpStream::connect(&encrypted).await.unwrap();
     stream.write_all(b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.unwrap();
-    let mut told = String::new();
-    stream.read_to_string(&mut told).await.unwrap();
-    assert!(told.starts_with("HTTP/1.1 403") && told.contains("this port speaks TLS"), "{told}");
-    let told = ask(&security, &plain, "/").await.unwrap_err();
-    assert!(told.contains("does not speak TLS"), "{told}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    assert!(
+        response.starts_with("HTTP/1.1 403") && response.contains("this port requires TLS"),
+        "{response}"
+    );
+    let response = ask(&security, &plain, "/").await.unwrap_err();
+    assert!(response.contains("does not use TLS"), "{response}");
 }
 
-/// Sends at once: the system's delay goes by the real clock, which some tests outrun.
+/// Connects with `TCP_NODELAY`, because Nagle's delay uses the real clock, which tests with a paused clock
+/// outrun.
 async fn dial(address: &str) -> TcpStream {
     let stream = TcpStream::connect(address).await.unwrap();
     stream.set_nodelay(true).unwrap();
@@ -150,7 +158,7 @@ async fn without_certificate(ca: &Authority, address: &str) -> TlsStream<TcpStre
     encrypted(client_of(ca).with_no_client_auth(), address).await
 }
 
-/// With the certificate of the node in this folder.
+/// Connects with the node certificate in `dir`.
 async fn with_certificate(ca: &Authority, dir: &Path, address: &str) -> TlsStream<TcpStream> {
     let chain = vec![PemObject::from_pem_file(dir.join("node.pem")).unwrap()];
     let key = PemObject::from_pem_file(dir.join("node.key")).unwrap();
@@ -174,7 +182,7 @@ async fn encrypted(client: ClientConfig, address: &str) -> TlsStream<TcpStream> 
     tokio_rustls::TlsConnector::from(Arc::new(client)).connect(name, stream).await.unwrap()
 }
 
-/// As `curl` without `--cert`.
+/// The client behaves like `curl` without `--cert`.
 #[tokio::test]
 async fn tls_without_a_certificate_is_not_enough() {
     let ca = Authority::new("ours").unwrap();
@@ -182,19 +190,19 @@ async fn tls_without_a_certificate_is_not_enough() {
     let address = serve(node(dir.path(), "node")).await;
     let mut stream = without_certificate(&ca, &address).await;
     stream.write_all(b"GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n").await.unwrap();
-    let mut told = Vec::new();
-    let _ = stream.read_to_end(&mut told).await;
-    let told = String::from_utf8(told).unwrap();
-    assert!(told.contains("shows no client certificate"), "{told}");
+    let mut response = Vec::new();
+    let _ = stream.read_to_end(&mut response).await;
+    let response = String::from_utf8(response).unwrap();
+    assert!(response.contains("presented no client certificate"), "{response}");
 }
 
 #[tokio::test]
-async fn silent_connections_keep_nobody_out() {
+async fn silent_connections_do_not_block_other_clients() {
     let ca = Authority::new("ours").unwrap();
     let dir = folder(&ca);
     let security = node(dir.path(), "node");
     let address = serve(security.clone()).await;
-    // A handshake that has begun ends by itself only after this time.
+    // The response must arrive before any handshake can have timed out.
     let (silent, handshake) = (300, Duration::from_secs(5));
     wait_until(SOON, "an answer before any of them has ended", async || {
         let begin = Instant::now();
@@ -209,9 +217,9 @@ async fn silent_connections_keep_nobody_out() {
     .unwrap();
 }
 
-/// Else anybody could take all the files that a process may open.
+/// Otherwise anyone could exhaust the process's file descriptors.
 #[tokio::test]
-async fn whoever_shows_nothing_and_asks_nothing_is_dropped() {
+async fn silent_unauthenticated_connections_are_closed() {
     let ca = Authority::new("ours").unwrap();
     let dir = folder(&ca);
     let address = serve(node(dir.path(), "node")).await;
@@ -220,12 +228,12 @@ async fn whoever_shows_nothing_and_asks_nothing_is_dropped() {
     let mut encrypted = without_certificate(&ca, &address).await;
     let (mut one, mut other) = (Vec::new(), Vec::new());
     let ended = async { tokio::join!(plain.read_to_end(&mut one), encrypted.read_to_end(&mut other)) };
-    // How they end is of no interest.
+    // A normal close and a reset are both acceptable.
     let _ = timeout(SOON, ended).await.expect("both are closed");
 }
 
 #[tokio::test]
-async fn a_changed_file_counts_for_the_next_connection() {
+async fn changed_certificates_apply_to_new_connections() {
     let (old, new) = (Authority::new("old").unwrap(), Authority::new("new").unwrap());
     let dir = folder(&old);
     let file = |name: &str| dir.path().join(name);
@@ -237,7 +245,7 @@ async fn a_changed_file_counts_for_the_next_connection() {
     let before = node(before.path(), "node");
     assert!(ask(&before, &address, "/").await.is_ok());
 
-    // A certificate that is nobody's: the former one stays.
+    // An invalid file leaves the previous certificate in use.
     let stale = || security.health().unwrap().stale;
     let good = std::fs::read_to_string(file("node.pem")).unwrap();
     replace(&file("node.pem"), "no certificate").unwrap();
@@ -246,16 +254,18 @@ async fn a_changed_file_counts_for_the_next_connection() {
     replace(&file("node.pem"), &good).unwrap();
     wait_until(SOON, "the good file to be noticed", async || Ok(!stale())).await.unwrap();
 
-    // Another CA: first both count, then certificates change, then the old one counts no more.
+    // Rotate the CA: trust both CAs first, then replace the node certificate.
     let after = folder(&new);
     replace(&after.path().join("ca.pem"), &format!("{}{}", old.pem, new.pem)).unwrap();
     let after = node(after.path(), "node");
     assert!(ask(&after, &address, "/").await.is_err());
     replace(&file("ca.pem"), &format!("{}{}", old.pem, new.pem)).unwrap();
-    wait_until(SOON, "both to count", async || Ok(ask(&after, &address, "/").await.is_ok())).await.unwrap();
+    wait_until(SOON, "both CAs to be trusted", async || Ok(ask(&after, &address, "/").await.is_ok()))
+        .await
+        .unwrap();
     assert!(ask(&before, &address, "/").await.is_ok());
     new.node(dir.path(), "node", "dm").unwrap();
-    // Only the old CA counts for this one.
+    // This client trusts only the old CA.
     let gone = async || Ok(ask(&before, &address, "/").await.is_err());
     wait_until(SOON, "the new certificate to be shown", gone).await.unwrap();
     assert!(ask(&after, &address, "/").await.is_ok());
@@ -263,7 +273,7 @@ async fn a_changed_file_counts_for_the_next_connection() {
 }
 
 #[test]
-fn unusable_files_are_refused_by_key_and_name() {
+fn invalid_files_are_rejected_with_key_and_path() {
     let ca = Authority::new("ours").unwrap();
     let dir = folder(&ca);
     let path = dir.path();
@@ -274,16 +284,16 @@ fn unusable_files_are_refused_by_key_and_name() {
     std::fs::copy(path.join("node.key"), path.join("mixed.key")).unwrap();
     std::fs::write(path.join("empty.pem"), "").unwrap();
     std::fs::write(path.join("empty.key"), "").unwrap();
-    for (name, says) in [
-        ("absent", "`ssl-cert` FILE.pem: can't be read"),
+    for (name, expected) in [
+        ("absent", "`ssl-cert` FILE.pem: cannot be read"),
         ("empty", "`ssl-cert` FILE.pem: has no certificate"),
-        ("late", "`ssl-cert` FILE.pem: can't be used: its certificate has expired"),
-        ("foreign", "`ssl-cert` FILE.pem: can't be used: its certificate is not signed by a CA"),
-        ("eve", "`ssl-cert` FILE.pem: can't be used: its certificate is not for this purpose"),
+        ("late", "`ssl-cert` FILE.pem: cannot be used: its certificate has expired"),
+        ("foreign", "`ssl-cert` FILE.pem: cannot be used: its certificate is not signed by a CA"),
+        ("eve", "`ssl-cert` FILE.pem: cannot be used: its certificate is not valid for this purpose"),
         ("mixed", "`ssl-key` FILE.key: is not the key of the certificate in"),
     ] {
-        let says = says.replace("FILE", &path.join(name).display().to_string());
+        let expected = expected.replace("FILE", &path.join(name).display().to_string());
         let error = Security::of_node(Some(&config(path, name, &["dm"]))).unwrap_err();
-        assert!(error.is(Code::TlsInvalid) && error.message.contains(&says), "{error}");
+        assert!(error.is(Code::TlsInvalid) && error.message.contains(&expected), "{error}");
     }
 }

@@ -1,4 +1,4 @@
-//! Silent clients on real sockets, by a clock that jumps.
+//! Tests of connection timeouts, with real sockets and a paused clock.
 use std::time::Duration;
 
 use axum::{
@@ -21,12 +21,13 @@ use crate::{ask_on, dial, folder, node, with_certificate};
 
 const MINUTE: Duration = Duration::from_secs(60);
 const GET: &[u8] = b"GET / HTTP/1.1\r\nHost: x\r\n\r\n";
-/// The preface, and settings.
+/// The HTTP/2 preface and an empty SETTINGS frame.
 const HTTP_2: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// `GET /` on stream 1.
 const HTTP_2_GET: &[u8] = b"\0\0\x06\x01\x05\0\0\0\x01\x82\x86\x84\x01\x01x";
 
-/// The paused clock jumps to the next timer whenever no task can run, also while bytes are on their way. This keeps the jumps short.
+/// Keeps the jumps of the paused clock short. It jumps to the next timer whenever no task can run, even while
+/// bytes are in transit.
 fn short_jumps() {
     tokio::spawn(async {
         loop {
@@ -35,8 +36,9 @@ fn short_jumps() {
     });
 }
 
-/// As a master's client port and a worker's port; or as the peer port, which tonic serves.
-async fn port(security: Security, of_peers: bool) -> String {
+/// Starts a server and returns its address. With `peer_port`, tonic serves it like the Raft port; otherwise
+/// it is served like a client port.
+async fn port(security: Security, peer_port: bool) -> String {
     let tcp = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = tcp.local_addr().unwrap().to_string();
     let from = |axum::Extension(peer): axum::Extension<dm_net::Peer>| async move { peer.address };
@@ -49,7 +51,7 @@ async fn port(security: Security, of_peers: bool) -> String {
         .route("/body", post(|_: Bytes| async {}))
         .layer(from_fn_with_state(authentication, Authentication::check));
     let listener = Listener::new(tcp, security);
-    if of_peers {
+    if peer_port {
         let routes = app.layer(from_fn(track_request)).into();
         let server = tonic::transport::Server::builder().add_routes(routes);
         tokio::spawn(server.serve_with_incoming(listener.incoming()));
@@ -59,23 +61,23 @@ async fn port(security: Security, of_peers: bool) -> String {
     address
 }
 
-/// Says this and no more; gives the minutes until the other end closes, rounded up.
-async fn minutes_until_closed(mut stream: impl AsyncRead + AsyncWrite + Unpin, says: &[u8]) -> u64 {
+/// Sends `bytes` and nothing else. Returns the minutes until the server closes the connection, rounded up.
+async fn minutes_until_closed(mut stream: impl AsyncRead + AsyncWrite + Unpin, bytes: &[u8]) -> u64 {
     let begin = Instant::now();
-    stream.write_all(says).await.unwrap();
+    stream.write_all(bytes).await.unwrap();
     stream.flush().await.unwrap();
-    // In order or by a reset.
+    // The server may close the connection normally or reset it.
     let _ = timeout(60 * MINUTE, stream.read_to_end(&mut Vec::new())).await.expect("it is closed");
     begin.elapsed().as_secs().div_ceil(60)
 }
 
 #[tokio::test(start_paused = true)]
-async fn silence_ends_a_connection_wherever_it_begins() {
+async fn stalled_connection_times_out_at_every_stage() {
     short_jumps();
     let ca = Authority::new("ours").unwrap();
     let dir = folder(&ca);
     let (asked_again, asked_by_http_2) = ([GET, b"GET / HT"].concat(), [HTTP_2, HTTP_2_GET].concat());
-    for (of_peers, says, minutes) in [
+    for (peer_port, bytes, minutes) in [
         (false, &b""[..], 1..=1),
         (false, b"GET / HTTP/1.1\r\nHo", 1..=1),
         (false, b"POST /body HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nhalf", 1..=1),
@@ -83,35 +85,35 @@ async fn silence_ends_a_connection_wherever_it_begins() {
         (false, &asked_again, 6..=7),
         (false, &HTTP_2[..9], 1..=1),
         (false, HTTP_2, 1..=1),
-        // It answers no ping, like a host that is gone.
+        // This client ignores pings, like a dead host.
         (false, &asked_by_http_2, 1..=2),
         (true, b"", 1..=1),
         (true, &HTTP_2[..9], 1..=1),
         (true, HTTP_2, 1..=1),
         (true, &asked_by_http_2, 6..=7),
     ] {
-        let plain = dial(&port(Security::default(), of_peers).await).await;
+        let plain = dial(&port(Security::default(), peer_port).await).await;
         let encrypted =
-            with_certificate(&ca, dir.path(), &port(node(dir.path(), "node"), of_peers).await).await;
-        let took = tokio::join!(minutes_until_closed(plain, says), minutes_until_closed(encrypted, says));
-        let says = String::from_utf8_lossy(says);
-        assert!(minutes.contains(&took.0) && minutes.contains(&took.1), "{of_peers} {says:?}: {took:?}");
+            with_certificate(&ca, dir.path(), &port(node(dir.path(), "node"), peer_port).await).await;
+        let took = tokio::join!(minutes_until_closed(plain, bytes), minutes_until_closed(encrypted, bytes));
+        let bytes = String::from_utf8_lossy(bytes);
+        assert!(minutes.contains(&took.0) && minutes.contains(&took.1), "{peer_port} {bytes:?}: {took:?}");
     }
-    // Before and within the handshakes.
+    // Stall before and during the handshakes.
     let tls = node(dir.path(), "node");
-    for (security, says) in [(tls.clone(), &b""[..]), (tls, b"\x16\x03"), (Security::default(), b"\0dm")] {
+    for (security, bytes) in [(tls.clone(), &b""[..]), (tls, b"\x16\x03"), (Security::default(), b"\0dm")] {
         let stream = dial(&port(security, false).await).await;
-        assert_eq!(minutes_until_closed(stream, says).await, 1, "{says:?}");
+        assert_eq!(minutes_until_closed(stream, bytes).await, 1, "{bytes:?}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn honest_clients_keep_their_connections() {
+async fn active_clients_keep_their_connections() {
     short_jumps();
     let address = port(Security::default(), false).await;
     let connect =
         async || Endpoint::from_shared(format!("http://{address}")).unwrap().connect().await.unwrap();
-    // The answer is the address of the connection.
+    // The response is the client's address, which identifies the connection.
     let same_after_idling = async |path: &str, minutes: u32| {
         let channel = connect().await;
         let before = ask_on(channel.clone(), path).await.unwrap();
@@ -148,5 +150,5 @@ async fn honest_clients_keep_their_connections() {
         slow_upload
     );
     assert!(member && tool);
-    assert!(!forgotten_tool, "it is sent away, and its next call connects again");
+    assert!(!forgotten_tool, "an idle client is disconnected and reconnects for its next request");
 }
