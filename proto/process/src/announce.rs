@@ -1,34 +1,34 @@
-//! What a master or worker says at its start: its ports, its data, and whether strangers can reach it.
+//! The startup log lines of a master or worker: its ports, its data directory, and warnings about unprotected
+//! ports.
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 use dm_proto::config::JoinTokenConfig;
 use tokio::{net::lookup_host, time::timeout};
 use tracing::{info, warn};
 
-/// The start does not wait longer for a name server.
+/// Keeps a slow DNS server from delaying startup.
 const LOOKUP: Duration = Duration::from_secs(5);
 
 /// A port of the process.
 #[derive(Clone, Copy, Debug)]
 pub struct Port<'a> {
-    /// The key of the configuration that sets it.
+    /// The configuration key that sets the address.
     pub key: &'static str,
-    /// Who comes there.
+    /// The clients of the port, to complete "listening for ...".
     pub serves: &'static str,
-    /// What a stranger who reaches it can do where there is neither TLS nor a join token.
+    /// What an attacker can do without TLS or a join token, to complete "anyone who can reach the port ...".
     pub risk: &'static str,
-    /// `host:port` that is listened on.
+    /// The `host:port` to listen on.
     pub address: &'a str,
-    /// `host:port` by which others reach it.
+    /// The `host:port` that clients connect to.
     pub advertised: &'a str,
 }
 
-/// What keeps strangers from the ports.
+/// How the ports authenticate their clients.
 #[derive(Clone, Copy, Debug)]
 pub struct Protection<'a> {
-    /// The program has certificates.
+    /// Whether TLS is configured.
     pub tls: bool,
-    /// Its join token.
     pub join_token: Option<&'a JoinTokenConfig>,
 }
 
@@ -45,28 +45,34 @@ impl Port<'_> {
             "listening for {serves}"
         );
         if tls && join_token.is_some() {
-            warn!(key, "join-token-path has no effect with TLS: certificates decide who is let in");
+            warn!(
+                key,
+                "join-token-path has no effect with TLS: clients are authenticated by their certificates"
+            );
         }
         if tls || is_loopback(address).await {
             return;
         }
-        let what = match join_token.map(|token| token.optional) {
+        let advice = match join_token.map(|token| token.optional) {
             None => format!(
-                "whoever reaches the port {risk}. Set join-token-path, or ssl-ca, ssl-cert and ssl-key, on all masters and workers, or \
-                 close the port to others with a firewall"
+                "anyone who can reach the port {risk}. Set join-token-path, or ssl-ca, ssl-cert and \
+                 ssl-key, on all masters and workers, or restrict the port with a firewall"
             ),
             Some(true) => format!(
-                "whoever reaches the port {risk}. Remove join-token-optional once all masters and workers have the token"
+                "anyone who can reach the port {risk}. Remove join-token-optional once all masters and \
+                 workers have the token"
             ),
-            Some(false) => "the join token keeps strangers from acting, but whoever can read the traffic sees the passwords of the \
-                            databases. Only ssl-ca, ssl-cert and ssl-key encrypt it"
-                .to_owned(),
+            Some(false) => {
+                "the join token prevents unauthorised changes, but anyone who can read the traffic sees the \
+             database passwords. Set ssl-ca, ssl-cert and ssl-key to encrypt it"
+                    .to_owned()
+            }
         };
-        warn!(key, address, "listening beyond this machine without TLS: {what}");
+        warn!(key, address, "listening beyond this machine without TLS: {advice}");
     }
 }
 
-/// Logs where the data is, as a path that does not depend on the working directory.
+/// Logs the absolute path of the data directory.
 pub fn announce_data(dir: &Path) {
     let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
     info!(path = %dir.display(), "data directory");
@@ -79,7 +85,7 @@ pub fn warn_of_empty_data_dir(dir: &Path) {
     warn!(path = %dir.display(), "`data-dir` is empty, so the default directory is used; set `data-dir` to this path or remove the setting");
 }
 
-/// A name that can't be resolved counts as reachable.
+/// Returns whether `address` resolves only to loopback addresses. Returns `false` if the lookup fails.
 async fn is_loopback(address: &str) -> bool {
     let Ok(Ok(mut found)) = timeout(LOOKUP, lookup_host(address)).await else { return false };
     found.all(|address: SocketAddr| address.ip().to_canonical().is_loopback())
@@ -90,7 +96,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_loopback_addresses_stay_on_this_machine() {
+    async fn loopback_addresses_are_recognised() {
         for address in ["127.0.0.1:1", "127.8.0.1:1", "[::1]:1", "[::ffff:127.0.0.1]:1", "localhost:1"] {
             assert!(is_loopback(address).await, "{address}");
         }

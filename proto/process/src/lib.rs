@@ -1,4 +1,5 @@
-//! What dm-master, dm-worker and dmctl have in common as processes: the log, the metrics, the manual, and the signals that end them.
+//! Process infrastructure shared by dm-master, dm-worker and dmctl: logging, metrics, manual pages and signal
+//! handling.
 mod announce;
 mod line;
 mod log;

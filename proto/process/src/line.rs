@@ -1,7 +1,8 @@
-//! Log lines in DM's form: `[time] [LEVEL] [file:line] [message] [key=value]`, or JSON.
+//! Formats log lines as DM does: `[time] [LEVEL] [file:line] [message] [key=value]`, or JSON.
 //!
-//! The fields of an event come first, then those of the spans around it, from the innermost one outwards. A span of level ERROR
-//! says what a piece of work is about, as its task and its source; other spans (libraries have them) add nothing to a line.
+//! The fields of the event come first, then those of its spans, from the innermost outwards. Only spans of
+//! level ERROR, which carry context such as the task and source, add fields. Spans of libraries use lower
+//! levels.
 use std::{
     fmt::{self, Write as _},
     io::Write,
@@ -20,10 +21,10 @@ use tracing_subscriber::{
     registry::{LookupSpan, Scope},
 };
 
-/// Local time with its distance from UTC, as DM writes it.
+/// Local time with its UTC offset, as in DM.
 const TIME: &str = "%Y/%m/%d %H:%M:%S%.3f %:z";
 
-/// Whether this is a span whose fields belong to every line that is written within it.
+/// Returns whether `metadata` describes a span whose fields are added to every line logged within it.
 pub fn is_context(metadata: &Metadata<'_>) -> bool {
     metadata.is_span() && *metadata.level() == Level::ERROR
 }
@@ -57,7 +58,7 @@ where
         event.record(&mut fields);
         fields.add_missing(context.event_scope(event));
         let line = if self.json { fields.json(event.metadata()) } else { fields.text(event.metadata()) };
-        // There is nowhere to tell that a line could not be written.
+        // A failure to write the log cannot be reported anywhere.
         let _ = self.out.lock().write_all(line.as_bytes());
     }
 }
@@ -69,7 +70,7 @@ struct Fields {
 }
 
 impl Fields {
-    /// An inner value hides an outer one of the same name.
+    /// Adds the fields of the enclosing spans. For a repeated name, the innermost value takes precedence.
     fn add_missing<'a, S: LookupSpan<'a>>(&mut self, spans: Option<Scope<'a, S>>) {
         for span in spans.into_iter().flatten() {
             let extensions = span.extensions();
@@ -122,12 +123,14 @@ fn now() -> String {
     Local::now().format(TIME).to_string()
 }
 
+/// Returns the `file:line` of the log statement.
 fn caller(metadata: &Metadata<'_>) -> String {
     let file = metadata.file().and_then(|path| path.rsplit('/').next()).unwrap_or("unknown");
     format!("{file}:{}", metadata.line().unwrap_or(0))
 }
 
-/// In quotes where blanks, brackets, quotes or control characters would make a field ambiguous.
+/// Quotes `text` as a JSON string if it is empty or contains characters that would make a log field
+/// ambiguous.
 fn quoted(text: &str) -> String {
     let plain = !text.is_empty()
         && text.chars().all(|c| !c.is_whitespace() && !c.is_control() && !matches!(c, '[' | ']' | '"' | '='));
@@ -180,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_json_line_has_them_too() {
+    fn json_line_has_the_fields_of_its_spans() {
         let line: serde_json::Value = serde_json::from_str(&written(true, in_spans)).unwrap();
         assert_eq!(line["message"], "unit starts");
         assert_eq!([&line["task"], &line["source"], &line["epoch"]], ["other", "mysql 1", "3"]);
@@ -188,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_stay_apart() {
+    fn ambiguous_values_are_quoted() {
         assert_eq!(quoted("plain"), "plain");
         assert_eq!(quoted("two words"), "\"two words\"");
         assert_eq!(quoted("a]b"), "\"a]b\"");

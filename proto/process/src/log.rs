@@ -1,4 +1,4 @@
-//! The log of a master or worker: DM's lines, in a file that is rotated.
+//! Sets up logging for a master or worker.
 use std::io::{self, Write};
 
 use dm_proto::config::LogConfig;
@@ -15,11 +15,12 @@ use crate::{
     rotating_file::RotatingFile,
 };
 
-/// Starts logging for the process, to standard error when no file is named. The environment variable `RUST_LOG` wins over `filter`.
+/// Starts logging to the configured file, or to standard error if there is none. `RUST_LOG` overrides
+/// `filter`.
 pub fn start_log(config: &LogConfig, filter: &str) -> io::Result<()> {
     let given = std::env::var("RUST_LOG").ok().filter(|given| !given.is_empty());
     let filter = EnvFilter::try_new(given.as_deref().unwrap_or(filter)).map_err(io::Error::other)?;
-    // Whatever the filter says of events: a line is not complete without the object that it is about.
+    // Enable context spans regardless of the filter, or lines would lack their task and source.
     let context = FilterFn::new(is_context).with_max_level_hint(LevelFilter::ERROR);
     let out: Box<dyn Write + Send> = match &config.file {
         Some(path) => Box::new(RotatingFile::open(path)?),

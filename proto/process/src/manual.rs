@@ -7,35 +7,37 @@ use std::{
 use clap::{Command, Subcommand};
 use clap_complete::Shell;
 
-/// The commands with which a program describes itself; dmctl has the same.
+/// The `completion` and `man` subcommands. dmctl has the same ones.
 #[derive(Subcommand, Debug)]
 pub enum Manual {
-    /// Print a script with which a shell completes flags
+    /// Print a shell completion script
     Completion {
-        /// The shell
+        /// Shell to generate the script for
         shell: Shell,
     },
     /// Write manual pages
     Man {
-        /// Folder of the pages; it is created if necessary
+        /// Output directory, created if necessary
         #[arg(default_value = "man1")]
         dir: PathBuf,
     },
 }
 
 impl Manual {
-    /// Prints or writes what is asked for about `program`.
+    /// Prints the completion script or writes the manual pages of `program`.
     pub fn write(&self, mut program: Command) -> io::Result<()> {
         match self {
             Self::Completion { shell } => {
-                // clap panics where it can't write.
+                // Generate into a buffer, because clap panics on a write error.
                 let (name, mut script) = (program.get_name().to_owned(), Vec::new());
                 clap_complete::generate(*shell, &mut program, name, &mut script);
                 io::stdout().write_all(&script)
             }
-            Self::Man { dir } => std::fs::create_dir_all(dir)
-                .and_then(|()| clap_mangen::generate_to(program, dir))
-                .map_err(|e| io::Error::other(format!("write manual pages into {}: {e}", dir.display()))),
+            Self::Man { dir } => {
+                std::fs::create_dir_all(dir).and_then(|()| clap_mangen::generate_to(program, dir)).map_err(
+                    |e| io::Error::other(format!("cannot write manual pages to {}: {e}", dir.display())),
+                )
+            }
         }
     }
 }

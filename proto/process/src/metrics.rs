@@ -1,15 +1,15 @@
-//! The metrics of one process. What each of them means is kept beside it, for the reference page.
+//! The metrics registry of a process. It also keeps each metric's description for the generated reference.
 
 use prometheus::{Encoder, Registry, Result, TextEncoder, core::Collector};
 
-/// Everything that `/metrics` of a process shows.
+/// The metrics that a process serves at `/metrics`.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     registry: Registry,
     described: Vec<Description>,
 }
 
-/// What is known of a metric before it has a value.
+/// The metadata of a metric, which is available even before the metric has a sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     pub name: String,
@@ -20,7 +20,7 @@ pub struct Description {
 }
 
 impl Metrics {
-    /// With what the system says of this process.
+    /// Creates a registry that contains the standard `process_*` metrics on Linux.
     pub fn of_process() -> Result<Self> {
         #[cfg_attr(not(target_os = "linux"), allow(unused_mut))]
         let mut metrics = Self::default();
@@ -29,7 +29,7 @@ impl Metrics {
         Ok(metrics)
     }
 
-    /// Shows `metric` from here on, and gives it back.
+    /// Registers `metric` and returns it.
     pub fn add<M: Collector + Clone + 'static>(&mut self, metric: M) -> Result<M> {
         self.registry.register(Box::new(metric.clone()))?;
         let kinds = metric.collect().into_iter().map(|family| family.get_field_type());
@@ -44,12 +44,12 @@ impl Metrics {
         Ok(metric)
     }
 
-    /// All metrics, in the order in which they were added.
+    /// Returns the descriptions of all metrics in registration order.
     pub fn described(&self) -> &[Description] {
         &self.described
     }
 
-    /// The text form for Prometheus.
+    /// Encodes the current values in the Prometheus text format.
     pub fn text(&self) -> Result<Vec<u8>> {
         let mut text = Vec::new();
         TextEncoder::new().encode(&self.registry.gather(), &mut text)?;

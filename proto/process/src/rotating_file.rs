@@ -1,16 +1,16 @@
-//! A log file that does not fill the disk.
+//! A log file with size-based rotation.
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write},
     path::{Path, PathBuf},
 };
 
-/// Size at which DM's log files end.
+/// The size at which a file is rotated, as in DM.
 const FULL_BYTES: u64 = 512 << 20;
-/// Former files that are kept.
 const FORMER_FILES: u32 = 7;
 
-/// Appends whole lines. When the file is full it becomes `FILE.1`, what was that `FILE.2` and so on, and the last one goes.
+/// Appends complete lines to a file. A full file is renamed to `FILE.1`, `FILE.1` to `FILE.2` and so on, and
+/// the oldest file is dropped.
 pub struct RotatingFile {
     path: PathBuf,
     file: File,
@@ -19,15 +19,17 @@ pub struct RotatingFile {
 }
 
 impl RotatingFile {
+    /// Opens the log file for appending, and creates it and its directory if necessary.
     pub fn open(path: &Path) -> io::Result<Self> {
-        if let Some(folder) = path.parent() {
-            fs::create_dir_all(folder)?;
+        if let Some(directory) = path.parent() {
+            fs::create_dir_all(directory)?;
         }
         let file = append_to(path)?;
         let bytes = file.metadata()?.len();
         Ok(Self { path: path.to_owned(), file, bytes, full_bytes: FULL_BYTES })
     }
 
+    /// Returns whether `line` would take a non-empty file over the size limit.
     fn is_full(&self, line: &[u8]) -> bool {
         self.bytes > 0 && self.bytes + line.len() as u64 > self.full_bytes
     }
@@ -51,13 +53,13 @@ impl RotatingFile {
 impl Write for RotatingFile {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         if self.is_full(line) {
-            // Somebody else may have emptied it, as logrotate's copytruncate does.
+            // Another program may have truncated the file, as logrotate's `copytruncate` does.
             self.bytes = self.file.metadata().map_or(self.bytes, |file| file.len());
         }
         if self.is_full(line) {
-            // Where files can't be renamed the present one goes on, and it is tried again after as many bytes.
+            // If rotation fails, keep the current file and retry after another full file's worth of bytes.
             if let Err(error) = self.rotate() {
-                eprintln!("{} can't be rotated: {error}", self.path.display());
+                eprintln!("cannot rotate the log file {}: {error}", self.path.display());
             }
             self.bytes = 0;
         }
@@ -75,7 +77,7 @@ fn append_to(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path)
 }
 
-/// One that is not there has nothing to keep: there have been fewer, or somebody took it away.
+/// Renames a file, and succeeds if it does not exist.
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     match fs::rename(from, to) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -92,11 +94,11 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_lines_stay_whole_in_a_bounded_number_of_files() {
+    fn rotation_keeps_complete_lines_in_a_bounded_number_of_files() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("logs/dm-worker.log");
         for lines in [0..50, 50..100] {
-            // The second life goes on in the file of the first.
+            // After a restart, logging continues in the same file.
             let mut log = open(&path);
             lines.for_each(|n| log.write_all(format!("line {n:03}\n").as_bytes()).unwrap());
         }
@@ -108,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_somebody_else_has_emptied_goes_on() {
+    fn externally_truncated_file_is_not_rotated_early() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("dm-worker.log");
         let mut log = open(&path);
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_written_whatever_became_of_the_files() {
+    fn logging_survives_a_removed_file_and_a_failed_rotation() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("dm-worker.log");
         let mut log = open(&path);
@@ -130,7 +132,7 @@ mod tests {
         fs::remove_file(&path).unwrap();
         log.write_all(b"after somebody removed it\n").unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "after somebody removed it\n");
-        // A file does not take the place of a folder.
+        // Renaming a file onto a directory fails.
         fs::write(dir.path().join("dm-worker.log.6"), "old").unwrap();
         fs::create_dir(dir.path().join("dm-worker.log.7")).unwrap();
         log.write_all(b"in the same file\n").unwrap();

@@ -1,20 +1,20 @@
-//! Signals that end a process.
+//! Handles termination signals.
 use std::{io, thread, time::Duration};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// Some signals, caught from the moment that this exists.
+/// A set of signal handlers, which are active from its creation.
 pub struct Signals(Vec<(SignalKind, Signal)>);
 
 impl Signals {
-    /// Needs a runtime.
+    /// Installs handlers for `kinds`. Must be called within a Tokio runtime.
     pub fn listen(kinds: &[SignalKind]) -> io::Result<Self> {
         let listen = |kind: &SignalKind| Ok((*kind, signal(*kind)?));
         kinds.iter().map(listen).collect::<io::Result<_>>().map(Self)
     }
 
-    /// Waits for the first of them.
+    /// Waits for any of the signals and returns its kind.
     pub async fn first(mut self) -> SignalKind {
         let received = self.0.iter_mut().map(|(kind, signal)| {
             Box::pin(async move {
@@ -26,12 +26,13 @@ impl Signals {
     }
 }
 
-/// SIGTERM, SIGINT and SIGHUP cancel the token, so that the process can stop in order. `kill` is called when it still runs after
-/// `deadline`.
+/// Returns a token that SIGTERM, SIGINT or SIGHUP cancels to start a graceful shutdown. Calls `kill` if the
+/// process is still running `timeout` later.
 ///
-/// On a thread and a runtime of its own: a disk that hangs may block all threads of the process's runtime, and the log.
+/// The handler has its own thread and runtime, because a hung disk can block the log and all threads of the
+/// main runtime.
 pub fn stop_on_signal(
-    deadline: Duration,
+    timeout: Duration,
     kill: impl FnOnce() + Send + 'static,
 ) -> io::Result<CancellationToken> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -44,7 +45,7 @@ pub fn stop_on_signal(
     let wait = move || {
         runtime.block_on(signals.first());
         stopping.cancel();
-        thread::sleep(deadline);
+        thread::sleep(timeout);
         kill();
     };
     thread::Builder::new().name("signals".into()).spawn(wait)?;
