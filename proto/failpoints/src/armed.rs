@@ -1,4 +1,4 @@
-//! Failpoints that are armed from outside, by files.
+//! Lets a test arm the failpoints of another process by creating files.
 use std::{
     path::{Path, PathBuf},
     time::Duration,
@@ -6,11 +6,13 @@ use std::{
 
 use crate::Failpoint;
 
-/// Content of a file that holds every thread, not only the first.
+/// The file content that blocks every thread instead of only the first.
 const EVERYBODY: &str = "everybody";
 
-/// From now on the first thread that comes to a failpoint while the file `DIR/PLACE` exists renames the file to `PLACE.held`, and goes on when
-/// that file is removed. If the file's content is "everybody", later threads wait too. The error names the failpoint.
+/// Lets files in `dir` arm the failpoints.
+///
+/// The first thread that reaches a failpoint while `dir/NAME` exists renames the file to `NAME.held` and
+/// blocks until that file is removed. If the file contains `everybody`, later threads block too.
 pub fn hold_in(dir: &Path) -> Result<(), String> {
     for &failpoint in Failpoint::ALL {
         let place = failpoint.place();
@@ -21,15 +23,15 @@ pub fn hold_in(dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Blocks the thread, as a process that gets no time does.
+/// Blocks the thread while the failpoint's file exists, to simulate a stalled process.
 fn hold(armed: &Path, held: &Path) {
     // Only one of several threads can rename the file.
     let first = armed.exists() && std::fs::rename(armed, held).is_ok();
-    if first || std::fs::read_to_string(held).is_ok_and(|whom| whom == EVERYBODY) {
+    if first || std::fs::read_to_string(held).is_ok_and(|content| content == EVERYBODY) {
         tracing::warn!(at = %held.display(), "held by a test");
         while held.exists() {
             std::thread::sleep(Duration::from_micros(200));
         }
-        tracing::warn!(at = %held.display(), "goes on");
+        tracing::warn!(at = %held.display(), "released by a test");
     }
 }

@@ -1,12 +1,12 @@
-//! The list and the code know the same failpoints.
+//! Checks that every declared failpoint is used and consistently named.
 #![allow(clippy::unwrap_used)]
 use std::{collections::BTreeMap, fs, path::Path};
 
 use dm_failpoints::Failpoint;
 
-/// How often `hold(Failpoint::NAME)` stands in the sources below a folder; test files arm, they do not hold.
-fn count(folder: &Path, found: &mut BTreeMap<String, usize>) {
-    for entry in fs::read_dir(folder).unwrap() {
+/// Counts the calls of `hold(Failpoint::NAME)` under `directory` by name, skipping test directories.
+fn count(directory: &Path, found: &mut BTreeMap<String, usize>) {
+    for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
             if path.file_name().unwrap() != "tests" {
@@ -29,21 +29,21 @@ fn every_failpoint_of_the_list_is_in_the_code() {
     let mut found = BTreeMap::new();
     count(&root.join("worker"), &mut found);
     count(&root.join("raft-master"), &mut found);
-    // The other way round the compiler sees to it.
+    // The compiler already rejects failpoints that are used but not declared.
     let missing: Vec<&Failpoint> =
         Failpoint::ALL.iter().filter(|f| !found.contains_key(&format!("{f:?}"))).collect();
     assert!(missing.is_empty(), "in the list and nowhere in the code: {missing:?}");
 }
 
 #[test]
-fn names_are_unique_within_a_process_and_say_where_they_are() {
+fn names_are_unique_per_process_and_match_their_variants() {
     let mut places = BTreeMap::new();
     for failpoint in Failpoint::ALL {
         assert!(["worker", "target", "master"].contains(&failpoint.component()), "{failpoint:?}");
         let process = if failpoint.component() == "master" { "master" } else { "worker" };
         let before = places.insert((process, failpoint.place()), failpoint);
         assert_eq!(before, None, "two failpoints of one name");
-        // BeforeTakeOver = before_take_over: one spelling for both.
+        // For example, `before_take_over` must be `BeforeTakeOver`.
         let spelt: String = failpoint.place().split('_').map(capital).collect();
         assert_eq!(spelt, format!("{failpoint:?}"));
     }
