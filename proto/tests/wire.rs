@@ -1,4 +1,5 @@
-//! DM's wire does not change: every message, field number, type and method path of package `pb` is in a golden file.
+//! Compares every message, field number, type and method path of package `pb` with a golden file, to keep
+//! DM's wire format stable.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::fmt::Write as _;
@@ -10,9 +11,9 @@ fn message(out: &mut String, message: &MessageDescriptor) {
     let mut fields: Vec<_> = message.fields().collect();
     fields.sort_by_key(prost_reflect::FieldDescriptor::number);
     for field in fields {
-        let many = if field.cardinality() == Cardinality::Repeated { "repeated " } else { "" };
-        let alone = field.containing_oneof().map_or(String::new(), |o| format!(" oneof {}", o.name()));
-        writeln!(out, "  {} {many}{:?} {}{alone}", field.number(), field.kind(), field.name()).unwrap();
+        let repeated = if field.cardinality() == Cardinality::Repeated { "repeated " } else { "" };
+        let oneof = field.containing_oneof().map_or(String::new(), |o| format!(" oneof {}", o.name()));
+        writeln!(out, "  {} {repeated}{:?} {}{oneof}", field.number(), field.kind(), field.name()).unwrap();
     }
     for child in message.child_messages() {
         self::message(out, &child);
@@ -20,7 +21,7 @@ fn message(out: &mut String, message: &MessageDescriptor) {
 }
 
 #[test]
-fn the_wire_is_as_in_the_golden_file() {
+fn wire_format_matches_the_golden_file() {
     let pool = DescriptorPool::decode(dm_proto::DESCRIPTORS).unwrap();
     let mut out = String::new();
     let mut services: Vec<_> = pool.services().filter(|s| s.package_name() == "pb").collect();
@@ -60,15 +61,15 @@ fn the_wire_is_as_in_the_golden_file() {
         std::fs::write(&golden, &out).unwrap();
     }
     let known = std::fs::read_to_string(golden).unwrap();
-    for (was, is) in known.lines().zip(out.lines()) {
+    for (expected, actual) in known.lines().zip(out.lines()) {
         assert_eq!(
-            was, is,
-            "the wire has changed; old DM clients must go on working (RAFT_DM_BLESS=1 for additions)"
+            expected, actual,
+            "the wire format has changed; old DM clients must keep working (RAFT_DM_BLESS=1 for additions)"
         );
     }
     assert_eq!(
         known.lines().count(),
         out.lines().count(),
-        "the wire has changed (RAFT_DM_BLESS=1 for additions)"
+        "the wire format has changed (RAFT_DM_BLESS=1 for additions)"
     );
 }

@@ -1,21 +1,22 @@
 //! `--consistency` in `extra-args` of a mydumper block.
 
-/// How a snapshot of a source is opened that has no exact place by itself, as `--consistency` in `extra-args` says.
+/// How the source is locked to obtain the binlog position of a snapshot, if the snapshot does not report it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Consistency {
-    /// The first of those below that the source allows.
+    /// Uses the first of the other methods that the source permits.
     #[default]
     Auto,
-    /// Under `FLUSH TABLES WITH READ LOCK`.
+    /// Uses `FLUSH TABLES WITH READ LOCK`.
     Flush,
-    /// Under `LOCK TABLES ... READ`.
+    /// Uses `LOCK TABLES ... READ`.
     Lock,
-    /// Without a lock.
+    /// Takes no lock.
     None,
 }
 
 impl Consistency {
-    /// The value of the argument. One that is not known had no effect before, and has none.
+    /// Parses the value of `--consistency`. An unknown value adds a warning and means `auto`, because earlier
+    /// releases accept it.
     pub(crate) fn of(value: &str, warnings: &mut Vec<String>) -> Self {
         match value.to_ascii_lowercase().as_str() {
             "auto" => Self::Auto,
@@ -25,7 +26,8 @@ impl Consistency {
             other => {
                 let known = "auto, flush, lock and none";
                 warnings.push(format!(
-                    "`--consistency {other}` in `extra-args` counts as `auto`: sources know {known}"
+                    "`--consistency {other}` in `extra-args` is treated as `auto`; supported values are \
+                     {known}"
                 ));
                 Self::Auto
             }

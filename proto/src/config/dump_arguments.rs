@@ -1,28 +1,28 @@
-//! `extra-args` of a mydumper block: those of dumpling's arguments that change what is copied.
+//! Parses the Dumpling arguments in `extra-args` of a mydumper block that affect what is copied.
 
 use super::rules::TablePattern;
 use super::{Consistency, not_yet};
 use crate::error::{Code, Error};
 
-/// Which of the source's tables are copied, beside what is replicated.
+/// Selects the tables that the load copies. It does not affect binlog replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CopiedTables {
-    /// `-B`: only tables of these databases; empty: of all.
+    /// The databases from `-B`. Empty means all databases.
     pub databases: Vec<String>,
-    /// `-T` or `-f`, in place of the block-allow-list: the last rule that matches a table says whether it is copied, and one that none
-    /// matches is not. Patterns are those of the block-allow-list.
+    /// The rules from `-T` or `-f`, which replace the block-allow list. The last matching rule decides, and a
+    /// table that matches no rule is not copied. Patterns have the syntax of the block-allow list.
     pub rules: Option<Vec<CopyRule>>,
 }
 
 /// One rule of `-T` or `-f`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyRule {
-    /// Else the tables are left out.
+    /// Whether matching tables are included or excluded.
     pub copies: bool,
     pub tables: TablePattern,
 }
 
-/// What the arguments say.
+/// The parsed `extra-args`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct DumpArguments {
     pub consistency: Consistency,
@@ -30,7 +30,7 @@ pub(crate) struct DumpArguments {
     pub tables: CopiedTables,
 }
 
-/// Each in its short and its long form; the others are of no use here.
+/// The short and long form of each Dumpling flag that takes a value.
 const VALUES: [(&str, &str); 13] = [
     ("-B", "--database"),
     ("-T", "--tables-list"),
@@ -48,11 +48,11 @@ const VALUES: [(&str, &str); 13] = [
 ];
 
 impl DumpArguments {
-    /// What is not known had no effect before, and has none.
+    /// Parses `extra-args`. Unknown arguments only add a warning, because earlier releases accept them.
     pub(crate) fn parse(text: &str, warnings: &mut Vec<String>) -> Result<Self, Error> {
-        let words = split(text).map_err(|why| invalid(format!("`extra-args`: {why}")))?;
-        let mut found = Self::default();
-        let (mut listed, mut filters, mut others) = (Vec::new(), Vec::new(), false);
+        let words = split(text).map_err(|reason| invalid(format!("`extra-args`: {reason}")))?;
+        let mut arguments = Self::default();
+        let (mut listed, mut filters, mut has_ignored) = (Vec::new(), Vec::new(), false);
         let mut words = words.into_iter();
         while let Some(word) = words.next() {
             let (flag, value) = flag(&word);
@@ -60,37 +60,37 @@ impl DumpArguments {
             let value = if takes_value && value.is_none() { words.next() } else { value };
             let value = value.unwrap_or_default();
             match flag.as_str() {
-                "--consistency" => found.consistency = Consistency::of(&value, warnings),
-                "--no-locks" if value != "false" => found.consistency = Consistency::None,
-                "--where" => found.condition = Some(value).filter(|v| !v.trim().is_empty()),
-                "--database" => found.tables.databases.extend(items(&value)),
+                "--consistency" => arguments.consistency = Consistency::of(&value, warnings),
+                "--no-locks" if value != "false" => arguments.consistency = Consistency::None,
+                "--where" => arguments.condition = Some(value).filter(|v| !v.trim().is_empty()),
+                "--database" => arguments.tables.databases.extend(items(&value)),
                 "--tables-list" => listed.extend(items(&value)),
                 "--filter" => filters.extend(items(&value)),
                 "--snapshot" => return Err(not_yet("`--snapshot` in `extra-args` of a mydumper block")),
-                _ => others = true,
+                _ => has_ignored = true,
             }
         }
         let rules: Result<Vec<_>, _> = match listed.is_empty() {
             false => listed.iter().map(|name| listed_table(name)).collect(),
             true => filters.iter().filter(|f| !f.starts_with('#')).map(|f| filter(f)).collect(),
         };
-        found.tables.rules = Some(rules?).filter(|rules| !rules.is_empty());
-        if others {
+        arguments.tables.rules = Some(rules?).filter(|rules| !rules.is_empty());
+        if has_ignored {
             warnings.push(
-                "of `extra-args` of a mydumper block only `--consistency`, `--no-locks`, `--where`, `--database`, `--tables-list` and \
-                 `--filter` have an effect"
+                "in `extra-args` of a mydumper block, only `--consistency`, `--no-locks`, `--where`, \
+                 `--database`, `--tables-list` and `--filter` have an effect"
                     .to_owned(),
             );
         }
-        Ok(found)
+        Ok(arguments)
     }
 }
 
 fn invalid(message: String) -> Error {
-    Code::ConfigYaml.error(message).with_workaround("Please correct `extra-args` in `mydumpers`.")
+    Code::ConfigYaml.error(message).with_workaround("Correct `extra-args` in `mydumpers`.")
 }
 
-/// The long form of an argument, and a value that stands in the same word.
+/// Splits an argument into the long form of its flag and the attached value, if any.
 fn flag(word: &str) -> (String, Option<String>) {
     if word.starts_with("--") {
         return match word.split_once('=') {
@@ -113,36 +113,37 @@ fn items(value: &str) -> Vec<String> {
     value.split(',').map(|item| item.trim().to_owned()).filter(|item| !item.is_empty()).collect()
 }
 
-/// A table of `-T`, by its name.
+/// Converts a `DATABASE.TABLE` entry of `-T` to a rule that matches only that table.
 fn listed_table(name: &str) -> Result<CopyRule, Error> {
     let Some((schema, table)) = name.split_once('.').filter(|(s, t)| !s.is_empty() && !t.is_empty()) else {
-        return Err(invalid(format!("`--tables-list {name}` is no table of the form DATABASE.TABLE")));
+        return Err(invalid(format!("`--tables-list {name}`: expected DATABASE.TABLE")));
     };
     let exactly = |name: &str| format!("~^{}$", regex::escape(name.trim_matches('`')));
     Ok(CopyRule { copies: true, tables: TablePattern { schema: exactly(schema), table: exactly(table) } })
 }
 
-/// A rule of `-f`, in the form of TiDB's table filter.
+/// Parses a rule of `-f`, which uses TiDB's table filter syntax.
 fn filter(rule: &str) -> Result<CopyRule, Error> {
-    let broken = |why: &str| invalid(format!("`--filter {rule}`: {why}"));
+    let broken = |reason: &str| invalid(format!("`--filter {rule}`: {reason}"));
     let (copies, patterns) = rule.strip_prefix('!').map_or((true, rule), |rest| (false, rest));
     let (schema, rest) = pattern(patterns).map_err(broken)?;
-    let rest = rest.strip_prefix('.').ok_or_else(|| broken("it has to be of the form DATABASE.TABLE"))?;
+    let rest = rest.strip_prefix('.').ok_or_else(|| broken("expected DATABASE.TABLE"))?;
     let (table, rest) = pattern(rest).map_err(broken)?;
     if !rest.is_empty() {
-        return Err(broken("something stands behind the table"));
+        return Err(broken("unexpected text after the table name"));
     }
     Ok(CopyRule { copies, tables: TablePattern { schema, table } })
 }
 
-/// The first pattern of a text in the block-allow-list's form, and what follows it.
+/// Converts the first name pattern in `text` to block-allow list syntax, and returns it with the remaining
+/// text.
 fn pattern(text: &str) -> Result<(String, &str), &'static str> {
     let first = text.chars().next().ok_or("a name is missing")?;
     if matches!(first, '/' | '`' | '"') {
         let end = text.get(1..).and_then(|t| t.find(first)).ok_or("a quote is not closed")? + 1;
         let (inner, rest) = (&text[1..end], &text[end + 1..]);
         return match first {
-            '/' if regex::Regex::new(inner).is_err() => Err("it is no regular expression"),
+            '/' if regex::Regex::new(inner).is_err() => Err("invalid regular expression"),
             '/' => Ok((format!("~{inner}"), rest)),
             _ => Ok((format!("~^{}$", regex::escape(inner)), rest)),
         };
@@ -154,7 +155,7 @@ fn pattern(text: &str) -> Result<(String, &str), &'static str> {
             '*' => out.push_str(".*"),
             '?' => out.push('.'),
             '[' => {
-                let (class, behind) = rest.split_once(']').ok_or("`[` is not closed")?;
+                let (class, after) = rest.split_once(']').ok_or("`[` is not closed")?;
                 let negated = class.strip_prefix('!');
                 out.push_str(if negated.is_some() { "[^" } else { "[" });
                 for c in negated.unwrap_or(class).chars() {
@@ -164,10 +165,10 @@ fn pattern(text: &str) -> Result<(String, &str), &'static str> {
                     out.push(c);
                 }
                 out.push(']');
-                rest = behind;
+                rest = after;
             }
             '\\' => {
-                let next = rest.chars().next().ok_or("nothing stands behind a backslash")?;
+                let next = rest.chars().next().ok_or("the text ends with a backslash")?;
                 out.push_str(&regex::escape(next.encode_utf8(&mut [0; 4])));
                 rest = &rest[next.len_utf8()..];
             }
@@ -183,11 +184,11 @@ fn pattern(text: &str) -> Result<(String, &str), &'static str> {
     out.push('$');
     match regex::Regex::new(&out[1..]) {
         Ok(_) => Ok((out, rest)),
-        Err(_) => Err("it is no pattern"),
+        Err(_) => Err("invalid pattern"),
     }
 }
 
-/// The words, as a shell would see them: in quotes blanks are part of a word.
+/// Splits `text` into words at whitespace, honouring quotes and backslash escapes.
 fn split(text: &str) -> Result<Vec<String>, &'static str> {
     let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
     let mut chars = text.chars();
@@ -195,7 +196,7 @@ fn split(text: &str) -> Result<Vec<String>, &'static str> {
         match (c, quote) {
             (c, Some(open)) if c == open => quote = None,
             ('\\', Some('"') | None) => {
-                word.get_or_insert_default().push(chars.next().ok_or("nothing stands behind a backslash")?);
+                word.get_or_insert_default().push(chars.next().ok_or("the text ends with a backslash")?);
             }
             (c, Some(_)) => word.get_or_insert_default().push(c),
             ('"' | '\'', None) => {
@@ -220,8 +221,8 @@ mod tests {
     }
 
     #[test]
-    fn the_kind_of_lock_is_found_among_arguments() {
-        for (arguments, expected, said) in [
+    fn consistency_is_parsed_among_other_arguments() {
+        for (arguments, expected, warning_count) in [
             ("", Consistency::Auto, 0),
             ("--consistency auto", Consistency::Auto, 0),
             ("--consistency=lock", Consistency::Lock, 0),
@@ -232,7 +233,7 @@ mod tests {
             ("--escape-backslash", Consistency::Auto, 1),
         ] {
             let (found, warnings) = parsed(arguments);
-            assert_eq!((found.consistency, warnings), (expected, said), "{arguments}");
+            assert_eq!((found.consistency, warnings), (expected, warning_count), "{arguments}");
         }
     }
 
@@ -253,7 +254,7 @@ mod tests {
             rules("-f '*.*' --filter='!shop.t[0-3]_?,!/^log/.`a.b`'"),
             ["true ~^.*$ ~^.*$", "false ~^shop$ ~^t[0-3]_.$", "false ~^log ~^a\\.b$"]
         );
-        assert_eq!(rules("-T a.b -f '*.*'"), ["true ~^a$ ~^b$"], "the list counts more");
+        assert_eq!(rules("-T a.b -f '*.*'"), ["true ~^a$ ~^b$"], "-T overrides -f");
         for bad in
             ["-T shop", "-f shop", "-f 'a.b.c'", "-f 'a.['", "--where 'x", "--snapshot 5", "-f '/(/.*'"]
         {

@@ -1,12 +1,14 @@
-//! Changes single settings of a file, whatever else it holds.
+//! Edits individual settings of a YAML file and keeps all other settings.
 use super::node::Node;
 use crate::error::{Code, Error};
 
-/// No setting lies deeper; a tree of any depth would overflow the stack when it is written.
+/// Limits the length of a path, because serialising an arbitrarily deep tree would overflow the stack.
 const MAX_DEPTH: usize = 16;
 
-/// The file with each value (YAML or JSON) at the end of its path; without that setting for `None`. A path has keys, and numbers for the
-/// entries of lists: the one after the last adds an entry. Comments are lost.
+/// Returns the YAML `file` with each path set to its value (YAML or JSON), or removed if the value is `None`.
+///
+/// A path consists of map keys and list indexes. An index equal to the length of the list appends an entry.
+/// Comments are lost.
 pub fn with_values(
     file: &str,
     changes: impl IntoIterator<Item = (Vec<String>, Option<String>)>,
@@ -16,12 +18,15 @@ pub fn with_values(
         let value = value.as_deref().map(Node::parse).transpose()?;
         if path.len() > MAX_DEPTH || set(&mut root, &path, value).is_none() {
             let named = path[..path.len().min(MAX_DEPTH + 1)].join(".");
-            return Err(Code::ConfigYaml.error(format!("the configuration has no place for `{named}`")));
+            return Err(Code::ConfigYaml.error(format!(
+                "cannot set `{named}`: the path does not match the structure of the configuration"
+            )));
         }
     }
     root.text()
 }
 
+/// Sets or removes the value at `path`. Returns `None` if the path does not match the structure of `node`.
 fn set(mut node: &mut Node, path: &[String], value: Option<Node>) -> Option<()> {
     let (last, before) = path.split_last()?;
     for key in before {
@@ -40,7 +45,8 @@ fn set(mut node: &mut Node, path: &[String], value: Option<Node>) -> Option<()> 
     Some(())
 }
 
-/// Where a node has this key, which is added if `add` says so. `Some(None)`: it does not have it. `None`: it can't have it.
+/// Returns the index of the child `key`, creating the child if `add` is set. Returns `Some(None)` if the
+/// child is absent, and `None` if `node` cannot have such a child.
 fn place(node: &mut Node, key: &str, add: bool) -> Option<Option<usize>> {
     if add && *node == Node::Null {
         *node = Node::Map(Vec::new());
@@ -78,21 +84,21 @@ mod tests {
     use crate::config::same;
 
     #[test]
-    fn all_other_settings_stay() {
+    fn edit_keeps_other_settings() {
         let file = "name: 0001\nbig: 18446744073709551615\nto: {host: h, other: [1, 2]}\nlist: [{id: a}]\n";
         let edit = |path: &str, value: Option<&str>| {
             with_values(file, [(path.split('.').map(str::to_owned).collect(), value.map(str::to_owned))])
         };
-        let gives = |path, value, (old, new): (&str, &str)| {
+        let assert_edit = |path, value, (old, new): (&str, &str)| {
             let edited = edit(path, value).unwrap();
             assert!(same(&edited, &file.replace(old, new)).unwrap(), "{path}: {edited}");
         };
-        gives("to.host", Some("\"1.10\""), ("host: h", "host: '1.10'"));
-        gives("to.host", None, ("host: h, ", ""));
-        gives("to.session.x", Some("1"), ("2]}", "2], session: {x: 1}}"));
-        gives("list.1", Some(r#"{"id": "b"}"#), ("{id: a}", "{id: a}, {id: b}"));
-        gives("list.0", None, ("{id: a}", ""));
-        gives("absent.key", None, ("", ""));
+        assert_edit("to.host", Some("\"1.10\""), ("host: h", "host: '1.10'"));
+        assert_edit("to.host", None, ("host: h, ", ""));
+        assert_edit("to.session.x", Some("1"), ("2]}", "2], session: {x: 1}}"));
+        assert_edit("list.1", Some(r#"{"id": "b"}"#), ("{id: a}", "{id: a}, {id: b}"));
+        assert_edit("list.0", None, ("{id: a}", ""));
+        assert_edit("absent.key", None, ("", ""));
         for path in ["name.key", "list.5", "list.key", &["a"; MAX_DEPTH + 1].join(".")] {
             assert!(edit(path, Some("1")).unwrap_err().message.contains(path));
         }

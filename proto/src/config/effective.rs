@@ -1,4 +1,4 @@
-//! A source or task file with everything that counts: what it leaves out has its default.
+//! Builds the effective configuration: a source or task file with its defaults filled in.
 
 use super::{
     node::{Node, find},
@@ -25,7 +25,7 @@ online-ddl: true
 shadow-table-rules: ['^_(.+)_(?:new|gho)$']
 trash-table-rules: ['^_(.+)_(?:ghc|del|old)$']
 ";
-/// Sections of named blocks, how an instance has such a block in place, and what a block says.
+/// For each unit: its section, the key of its inline block in an instance, and its defaults.
 const UNITS: [(&str, &str, &str); 3] = [
     ("mydumpers", "mydumper", "{threads: 4, chunk-filesize: '64', statement-size: 1000000, extra-args: ''}"),
     (
@@ -39,7 +39,8 @@ const UNITS: [(&str, &str, &str); 3] = [
 const VALIDATOR: &str = "{mode: none, worker-count: 4, validate-interval: 10s, row-error-delay: 60s, batch-query-size: 100, \
                          max-pending-row-size: 64MiB, max-pending-row-count: 1000000}";
 
-/// The file for people, without its secrets. With the password put in, it can be given back.
+/// Returns a source or task file with defaults filled in and secrets redacted. The result is valid input once
+/// the password is restored.
 pub fn effective(file: &str) -> Result<String, Error> {
     let mut node = hidden(file)?;
     let Some(entries) = node.entries() else { return node.text() };
@@ -52,8 +53,8 @@ pub fn effective(file: &str) -> Result<String, Error> {
         let block = default(block)?;
         let blocks =
             entries.iter_mut().filter(|(key, _)| key == section).filter_map(|(_, node)| node.entries());
-        for (_, of) in blocks.flatten() {
-            fill_node(of, &block);
+        for (_, named_block) in blocks.flatten() {
+            fill_node(named_block, &block);
         }
     }
     let instances = entries.iter_mut().find(|(key, _)| key == "mysql-instances");
@@ -74,6 +75,7 @@ fn default(text: &str) -> Result<Vec<(String, Node)>, Error> {
     Ok(node.entries().map(std::mem::take).unwrap_or_default())
 }
 
+/// Returns whether a value is absent, null or an empty string.
 fn is_missing(node: Option<&Node>) -> bool {
     match node {
         None | Some(Node::Null) => true,
@@ -82,6 +84,7 @@ fn is_missing(node: Option<&Node>) -> bool {
     }
 }
 
+/// Recursively adds the `defaults` that are missing from `entries`.
 fn fill(entries: &mut Vec<(String, Node)>, defaults: &[(String, Node)]) {
     for (key, default) in defaults {
         match entries.iter_mut().find(|(k, _)| k == key) {
@@ -96,6 +99,7 @@ fn fill(entries: &mut Vec<(String, Node)>, defaults: &[(String, Node)]) {
     }
 }
 
+/// Adds the missing `defaults` to a map node. An empty node becomes a map first.
 fn fill_node(node: &mut Node, defaults: &[(String, Node)]) {
     if is_missing(Some(node)) {
         *node = Node::Map(Vec::new());
@@ -125,7 +129,7 @@ mod tests {
          mysql-instances:\n- {source-id: s, mydumper: , loader-config-name: '', syncer-config-name: x}\nsyncers: {x: {batch: 7}}\n",
     ];
 
-    /// What a person does with the file: `sed` puts the password in.
+    /// Returns the effective configuration with the password restored, as a script would do with `sed`.
     fn again(file: &str) -> String {
         let text = effective(file).unwrap();
         assert!(text.contains("password: '******'") && !text.contains("s3cret"), "{text}");
@@ -133,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn it_says_the_same_as_the_file() {
+    fn effective_config_is_equivalent_to_the_file() {
         for file in SOURCES {
             let text = again(file);
             assert_eq!(SourceConfig::parse(&text).unwrap(), SourceConfig::parse(file).unwrap(), "{text}");
@@ -141,14 +145,14 @@ mod tests {
         }
         for file in TASKS {
             let text = again(file);
-            let meant = |file: &str| format!("{:?}", TaskConfig::parse(file).unwrap());
-            assert_eq!(meant(&text), meant(file), "{text}");
+            let parsed = |file: &str| format!("{:?}", TaskConfig::parse(file).unwrap());
+            assert_eq!(parsed(&text), parsed(file), "{text}");
             assert!(text.contains("meta-schema: dm_meta") && text.contains("worker-count: 16"), "{text}");
         }
     }
 
     #[test]
-    fn a_key_is_left_out_where_its_file_is_known() {
+    fn private_key_is_omitted_if_its_path_is_known() {
         let file = |path: &str| {
             format!(
                 "source-id: s\nfrom: {{host: h, port: 1, user: u, password: s3cret, security: {{{path} ssl-key-base64: a2V5}}}}\n"

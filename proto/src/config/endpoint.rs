@@ -1,4 +1,4 @@
-//! How to reach one database server: `target-database` of a task, `from` of a source.
+//! Database connection settings: `target-database` of a task and `from` of a source.
 
 use super::{DatabaseTls, Secret, SecretKey, filled, secret::HIDDEN, security::SecurityYaml};
 use crate::error::{Code, Error};
@@ -10,52 +10,54 @@ use std::fmt;
 /// Address and account of one database server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Name or address.
+    /// Host name or IP address.
     pub host: String,
     /// TCP port.
     pub port: u16,
     /// Account name.
     pub user: String,
-    /// Its password, empty for none.
+    /// Empty if the account has no password.
     pub password: Secret,
-    /// How its connections are made secure; `None` = they are in clear.
+    /// `None` means that connections are not encrypted.
     pub tls: Option<DatabaseTls>,
 }
 
-/// Whether an error is about a password that its file does not show.
+/// Returns whether parsing a task or source file failed because its password is the placeholder `******`.
 pub fn is_hidden(error: &Error) -> bool {
     error.redacted_password
 }
 
 impl fmt::Display for Endpoint {
-    /// `user@host:port`, for messages.
+    /// Formats the endpoint as `user@host:port`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}:{}", self.user, self.host, self.port)
     }
 }
 
-/// The block as written.
+/// Connection settings of a database server.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct DatabaseYaml {
-    /// Name or address of the server. Required.
+    /// Host name or IP address of the server. Required.
     host: Option<String>,
     /// TCP port. Required.
     port: Option<u16>,
-    /// Name of the account. Required.
+    /// User name. Required.
     user: Option<String>,
-    /// Password of the account, in clear or as `dmctl encrypt` gives it, also that of a DM before version 8.
+    /// Password, in plaintext or encrypted with `dmctl encrypt`. Passwords encrypted by DM before version 8
+    /// are also accepted.
     password: Option<Secret>,
-    /// No effect: the server is asked for its own.
+    /// No effect: the value is read from the server.
     max_allowed_packet: Option<i64>,
-    /// Variables that the sessions of the task set at the target. Without effect for a source.
+    /// Session variables to set on the target. Ignored for a source.
     session: Option<BTreeMap<String, Option<String>>>,
     /// TLS for the connections to the server. Default: the connections are not encrypted.
     security: Option<SecurityYaml>,
 }
 
 impl DatabaseYaml {
-    /// Endpoint and session variables (names in lower case) as meant.
+    /// Validates the block and returns the endpoint and the session variables, with lower-case names. `block`
+    /// is the key to name in messages.
     pub(crate) fn validate(
         self,
         block: &str,
@@ -67,27 +69,27 @@ impl DatabaseYaml {
         let user = filled(self.user).ok_or_else(|| missing("user"))?;
         let mut password = self.password.unwrap_or_default();
         if password.expose() == HIDDEN {
-            let message =
-                format!("{block}: the password is {HIDDEN}, which stands for one that is not shown");
+            let message = format!("{block}: the password is {HIDDEN}, the placeholder for a redacted value");
             let mut error =
-                Code::ConfigYaml.error(message).with_workaround("Replace it with the real password.");
+                Code::ConfigYaml.error(message).with_workaround("Replace the placeholder with the password.");
             error.redacted_password = true;
             return Err(error);
         }
-        // The masters have opened what their key opens.
+        // The masters have already decrypted passwords that were encrypted with the cluster's key.
         if let Some(plain) = SecretKey::decrypt_of_dm_7(password.expose()) {
-            // An empty one is the same with every key.
+            // An empty password decrypts with any key, so it does not indicate DM's key.
             if !plain.is_empty() {
                 warnings.push(format!(
-                    "{block}: the password is encrypted with the built-in key of DM before version 8, which everybody has: give \
-                     the masters a `secret-key-path`, and encrypt the password anew with `dmctl encrypt`"
+                    "{block}: the password is encrypted with the built-in key of DM before version 8, \
+                     which is public; set `secret-key-path` on the masters and encrypt the password again \
+                     with `dmctl encrypt`"
                 ));
             }
             password = Secret::new(plain);
         } else if password.looks_encrypted() {
             warnings.push(format!(
-                "{block}: the password has the form that `dmctl encrypt` gives, and is used as it is written: the masters have \
-                 no `secret-key-path`, or another key"
+                "{block}: the password looks like the output of `dmctl encrypt` but is used as plaintext, \
+                 because the masters have no `secret-key-path` or a different key"
             ));
         }
         if self.max_allowed_packet.is_some_and(|n| n != 0) {

@@ -1,54 +1,54 @@
-//! Which events and which rows of the replicated tables are skipped.
+//! Binlog event filters and row expression filters.
 
 use super::filled;
 use crate::error::{Code, Error};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-/// What a binlog event filter does with the events that it covers.
+/// What a binlog event filter does with matching events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum FilterAction {
-    /// Everything else is skipped.
+    /// Replicates matching events and skips all others.
     Do,
-    /// They are skipped.
+    /// Skips matching events.
     Ignore,
-    /// They stop the task.
+    /// Stops the task at a matching event.
     Error,
 }
 
-/// A binlog event filter. The worker knows the types of events; the pre-check refuses unknown ones.
+/// A binlog event filter. Only the worker knows the event types, so the pre-check rejects unknown ones.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct FilterConfig {
-    /// Its name in the task file.
+    /// The name of the filter in the task file.
     pub name: String,
     /// Pattern for the schema's name.
     pub schema_pattern: String,
-    /// Pattern for the table's name; `None` = the schema with all its tables.
+    /// Pattern for the table name. `None` matches the schema and all its tables.
     pub table_pattern: Option<String>,
-    /// Types of events in lower case; the first that covers an event decides.
+    /// Event types in lower case. The first type that matches an event decides.
     pub events: Vec<String>,
-    /// Regular expressions for the text of DDL, without case and not anchored.
+    /// Case-insensitive, unanchored regular expressions for the text of DDL statements.
     pub sql_patterns: Vec<String>,
-    /// Action.
     pub action: FilterAction,
 }
 
 /// A row filter: changes for which an expression is true are skipped.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ExpressionFilterConfig {
-    /// Its name in the task file.
+    /// The name of the filter in the task file.
     pub name: String,
-    /// Schema at the source, no pattern.
+    /// The exact schema name on the source.
     pub schema: String,
-    /// Table at the source, no pattern.
+    /// The exact table name on the source.
     pub table: String,
-    /// About rows that are inserted.
+    /// The expression for inserted rows.
     pub insert: Option<String>,
-    /// About rows before an update. Both expressions of an update must be true; one that is not given counts as true.
+    /// The expression for the before image of an update. An update is skipped if both of its expressions are
+    /// true; an absent expression counts as true.
     pub update_old: Option<String>,
-    /// About rows after an update.
+    /// The expression for the after image of an update.
     pub update_new: Option<String>,
-    /// About rows that are deleted.
+    /// The expression for deleted rows.
     pub delete: Option<String>,
 }
 
@@ -56,16 +56,16 @@ pub struct ExpressionFilterConfig {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct FilterYaml {
-    /// Pattern for the name of the database at the source. Required.
+    /// Pattern for the name of the database on the source. Required.
     schema_pattern: Option<String>,
     /// Pattern for the name of the table. Default: the database and all its tables.
     table_pattern: Option<String>,
-    /// Kinds of events that the filter covers.
+    /// Event types that the filter matches.
     events: Option<Vec<String>>,
-    /// Regular expressions: DDL statements in which one of them is found are covered.
+    /// Regular expressions. The filter matches DDL statements that contain a match for any of them.
     sql_pattern: Option<Vec<String>>,
-    /// What happens to events that are covered. `Ignore`: they are skipped. `Do`: all others of these tables are skipped. `Error`: they stop the task.
-    /// Required.
+    /// `Ignore` skips matching events. `Do` skips all other events of these tables. `Error` stops the task at
+    /// a matching event. Required.
     action: Option<String>,
 }
 
@@ -73,29 +73,31 @@ pub(crate) struct FilterYaml {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct ExpressionFilterYaml {
-    /// Database at the source, no pattern. Required.
+    /// Exact name of the database on the source. Required.
     schema: Option<String>,
-    /// Table at the source, no pattern. Required.
+    /// Exact name of the table on the source. Required.
     table: Option<String>,
     /// Skip inserted rows for which this SQL expression is true.
     insert_value_expr: Option<String>,
-    /// Skip updates for whose row before the change this expression is true. With `update-new-value-expr` both have to be true.
+    /// Skip updates if this expression is true for the old row. If `update-new-value-expr` is also set, both
+    /// must be true.
     update_old_value_expr: Option<String>,
-    /// Skip updates for whose row after the change this expression is true.
+    /// Skip updates if this expression is true for the new row.
     update_new_value_expr: Option<String>,
     /// Skip deleted rows for which this expression is true.
     delete_value_expr: Option<String>,
 }
 
 impl FilterYaml {
+    /// Checks the patterns and the action of the filter `name`, and returns its validated form.
     pub(crate) fn validate(self, name: &str) -> Result<FilterConfig, Error> {
-        let fail = |why: String| Code::FilterInvalid.error(format!("filter `{name}`: {why}"));
+        let fail = |reason: String| Code::FilterInvalid.error(format!("filter `{name}`: {reason}"));
         let schema_pattern = filled(self.schema_pattern)
             .ok_or_else(|| fail("`schema-pattern` is missing or empty".to_owned()))?;
         let table_pattern = filled(self.table_pattern);
         for pattern in [Some(&schema_pattern), table_pattern.as_ref()].into_iter().flatten() {
-            if let Some(why) = super::rules::pattern_fault(pattern) {
-                return Err(fail(why));
+            if let Some(reason) = super::rules::pattern_fault(pattern) {
+                return Err(fail(reason));
             }
         }
         let given = self.action.unwrap_or_default();
@@ -122,14 +124,14 @@ impl FilterYaml {
     }
 }
 
-/// In lower case, with single blanks between its words, also where a file has `_` there.
+/// Converts an event type to lower case with single spaces between words. Underscores count as spaces.
 fn event_name(text: &str) -> String {
     let words = text.split(|c: char| c.is_whitespace() || c == '_').filter(|word| !word.is_empty());
     words.map(str::to_lowercase).collect::<Vec<_>>().join(" ")
 }
 
 impl FilterConfig {
-    /// Why the filter can't do what somebody may have meant.
+    /// Returns a warning if the filter skips every event or none, which is probably a mistake.
     pub(crate) fn useless(&self) -> Option<String> {
         let name = &self.name;
         match (self.action, self.events.is_empty(), self.sql_patterns.is_empty()) {
@@ -145,8 +147,10 @@ impl FilterConfig {
 }
 
 impl ExpressionFilterYaml {
+    /// Checks that the filter `name` has a table and expressions for exactly one kind of change, and returns
+    /// its validated form.
     pub(crate) fn validate(self, name: &str) -> Result<ExpressionFilterConfig, Error> {
-        let place = |key: &str, value: Option<String>| {
+        let required = |key: &str, value: Option<String>| {
             filled(value).ok_or_else(|| {
                 Code::ExpressionFilterPlace
                     .error(format!("expression-filter `{name}`: `{key}` is missing or empty"))
@@ -154,8 +158,8 @@ impl ExpressionFilterYaml {
         };
         let config = ExpressionFilterConfig {
             name: name.to_owned(),
-            schema: place("schema", self.schema)?,
-            table: place("table", self.table)?,
+            schema: required("schema", self.schema)?,
+            table: required("table", self.table)?,
             insert: filled(self.insert_value_expr),
             update_old: filled(self.update_old_value_expr),
             update_new: filled(self.update_new_value_expr),

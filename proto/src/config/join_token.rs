@@ -1,4 +1,4 @@
-//! The secret that the members of a cluster without TLS share: its settings, its file, and proofs of knowing it.
+//! The join token: the shared secret that authenticates cluster members without TLS.
 use std::{fmt, fs::File, io::Read, path::PathBuf};
 
 use hmac::{Hmac, KeyInit, Mac};
@@ -7,9 +7,9 @@ use sha2::Sha256;
 use super::filled;
 use crate::error::{Code, Error};
 
-/// Whoever reaches a port gets a proof, and can try tokens against it for as long as they like.
+/// Anyone who can reach a port obtains an HMAC and can brute-force it offline, so tokens must be long.
 const MIN_CHARACTERS: usize = 32;
-/// A path that names something else by mistake, such as a device, is not read to its end.
+/// Limits the read in case the path refers to something else, such as a device.
 const MAX_FILE_BYTES: u64 = 4096;
 
 /// `join-token-path` and `join-token-optional`.
@@ -17,12 +17,12 @@ const MAX_FILE_BYTES: u64 = 4096;
 pub struct JoinTokenConfig {
     /// File with the tokens.
     pub path: PathBuf,
-    /// The other end may have no token. One that it has must be right.
+    /// Whether peers without a token are accepted. A wrong token is always rejected.
     pub optional: bool,
 }
 
 impl JoinTokenConfig {
-    /// What the keys mean; `None` without a token.
+    /// Validates `join-token-path` and `join-token-optional`. Returns `None` if no token is configured.
     pub(crate) fn from_keys(path: Option<String>, optional: Option<bool>) -> Result<Option<Self>, Error> {
         let optional = optional.unwrap_or(false);
         match filled(path) {
@@ -33,22 +33,23 @@ impl JoinTokenConfig {
         }
     }
 
-    /// The tokens in the file.
+    /// Reads the tokens from the configured file.
     pub fn read(&self) -> Result<JoinTokens, Error> {
         let mut bytes = Vec::new();
         let read =
             File::open(&self.path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
         let tokens = match read {
             Ok(_) => JoinTokens::parse(&bytes),
-            Err(error) => Err(Code::JoinTokenInvalid.error("the file can't be read").with_cause(error)),
+            Err(error) => Err(Code::JoinTokenInvalid.error("cannot read the file").with_cause(error)),
         };
-        // Somebody may have given the token in place of its file's name.
+        // The user may have entered the token itself instead of a path, and the error must not reveal it.
         let is_name = self.path.exists() || !could_be_token(&self.path.to_string_lossy());
         let name = if is_name { self.path.display().to_string() } else { super::secret::HIDDEN.to_owned() };
         tokens.map_err(|error| error.annotate(format!("join-token-path {name}")))
     }
 }
 
+/// Returns whether `text` looks like a join token rather than a file path.
 fn could_be_token(text: &str) -> bool {
     text.len() >= MIN_CHARACTERS && !text.starts_with('/') && !text.contains('.')
 }
@@ -56,7 +57,7 @@ fn could_be_token(text: &str) -> bool {
 /// HMAC-SHA-256 of a challenge under a token.
 pub type Proof = [u8; 32];
 
-/// The tokens of a file, one a line. Each counts: there are two while the token is changed.
+/// The tokens of a token file, one per line. All are valid, which allows a token to be rotated.
 #[derive(Clone)]
 pub struct JoinTokens(Vec<Hmac<Sha256>>);
 
@@ -67,12 +68,12 @@ impl fmt::Debug for JoinTokens {
 }
 
 impl JoinTokens {
-    /// Most tokens in a file.
+    /// The maximum number of tokens in a file.
     pub const MAX: usize = 4;
 
-    /// From a file's bytes. No error tells a part of them.
+    /// Parses the contents of a token file. Errors never quote the contents.
     pub fn parse(bytes: &[u8]) -> Result<Self, Error> {
-        let invalid = |why: String| Code::JoinTokenInvalid.error(why);
+        let invalid = |reason: String| Code::JoinTokenInvalid.error(reason);
         if bytes.len() as u64 > MAX_FILE_BYTES {
             return Err(invalid(format!("the file is longer than {MAX_FILE_BYTES} bytes")));
         }
@@ -80,23 +81,23 @@ impl JoinTokens {
         let mut tokens = Vec::new();
         for (number, line) in (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty()) {
             if !line.bytes().all(|byte| byte.is_ascii_graphic()) {
-                return Err(invalid(format!("line {number} has a blank, or a character that is not ASCII")));
+                return Err(invalid(format!("line {number} contains a space or a non-ASCII character")));
             }
             if line.len() < MIN_CHARACTERS {
-                let why =
+                let reason =
                     format!("line {number} is too short: a token has at least {MIN_CHARACTERS} characters");
-                return Err(invalid(why));
+                return Err(invalid(reason));
             }
             tokens.push(Hmac::new_from_slice(line.as_bytes()).map_err(|error| invalid(error.to_string()))?);
         }
         match tokens.len() {
-            0 => Err(invalid("the file holds no token".into())),
+            0 => Err(invalid("the file contains no token".into())),
             1..=Self::MAX => Ok(Self(tokens)),
-            _ => Err(invalid(format!("the file holds more than {} tokens", Self::MAX))),
+            _ => Err(invalid(format!("the file contains more than {} tokens", Self::MAX))),
         }
     }
 
-    /// One proof for each token.
+    /// Returns the HMAC of `challenge` under each token.
     pub fn prove(&self, challenge: &[u8]) -> Vec<Proof> {
         self.0
             .iter()
@@ -104,20 +105,21 @@ impl JoinTokens {
             .collect()
     }
 
-    /// Whether one of the proofs was made with one of these tokens. Compares in constant time.
-    pub fn accepts(&self, challenge: &[u8], proofs: &[Proof]) -> bool {
-        let fits =
-            |token: &Hmac<Sha256>, proof| token.clone().chain_update(challenge).verify_slice(proof).is_ok();
-        self.0.iter().any(|token| proofs.iter().any(|proof| fits(token, proof)))
+    /// Returns whether any of `macs` is the HMAC of `challenge` under one of the tokens. Compares in constant
+    /// time.
+    pub fn accepts(&self, challenge: &[u8], macs: &[Proof]) -> bool {
+        let verifies =
+            |token: &Hmac<Sha256>, mac| token.clone().chain_update(challenge).verify_slice(mac).is_ok();
+        self.0.iter().any(|token| macs.iter().any(|mac| verifies(token, mac)))
     }
 
-    /// Whether this is one of the tokens. Compares in constant time.
+    /// Returns whether `token` is one of the tokens. Compares in constant time.
     pub fn contains(&self, token: &[u8]) -> bool {
         Self::parse(token).is_ok_and(|given| given.0.len() == 1 && self.accepts(b"", &given.prove(b"")))
     }
 }
 
-/// Without a byte order mark; Windows saves text as UTF-16 too.
+/// Decodes UTF-8, or UTF-16 as Windows may save it, and strips the byte order mark.
 fn text_of(bytes: &[u8]) -> String {
     let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
         String::from_utf16_lossy(&bytes.as_chunks().0.iter().copied().map(unit).collect::<Vec<_>>())
@@ -136,7 +138,7 @@ mod tests {
     const TOKEN: &str = "0123456789abcdef0123456789abcdef";
 
     #[test]
-    fn a_file_means_the_same_however_it_was_saved() {
+    fn token_file_is_read_in_any_encoding() {
         let windows = format!("\u{feff}{TOKEN}\r\n");
         for file in [
             TOKEN.into(),
@@ -155,16 +157,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_refused_and_not_shown() {
-        for (file, says) in [
-            ("\r\n".to_owned(), "holds no token"),
+    fn invalid_tokens_are_rejected_without_being_quoted() {
+        for (file, expected) in [
+            ("\r\n".to_owned(), "contains no token"),
             (format!("{TOKEN}\n{}", &TOKEN[..31]), "line 2 is too short"),
-            (format!("token = {TOKEN}"), "line 1 has a blank"),
+            (format!("token = {TOKEN}"), "line 1 contains a space"),
             (format!("{TOKEN}\n").repeat(5), "more than 4"),
             (TOKEN.repeat(200), "longer than"),
         ] {
             let error = JoinTokens::parse(file.as_bytes()).unwrap_err().to_string();
-            assert!(error.contains(says) && !error.contains(&TOKEN[..16]), "{error}");
+            assert!(error.contains(expected) && !error.contains(&TOKEN[..16]), "{error}");
         }
         let read = |path: &str| JoinTokenConfig { path: path.into(), optional: false }.read().unwrap_err();
         assert!(read("/no/join.token").message.contains("/no/join.token"));

@@ -1,4 +1,4 @@
-//! dm-master's own settings: TOML file and flags as written, then as meant.
+//! The configuration of dm-master: the raw TOML file and flags, and their validated form.
 
 use super::toml_text::{address, advertised, decode, hostname, list, origins};
 use super::{
@@ -12,115 +12,122 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Where nothing is said: for masters up to 300 ms apart, there and back.
+/// Suits masters with a round-trip time of up to 300 ms.
 const HEARTBEAT: Duration = Duration::from_millis(150);
-/// A failover takes seven of them, and should be over before the lease of a worker.
+/// A leader failover takes seven intervals and should finish before a worker's lease expires.
 const HEARTBEATS: RangeInclusive<Duration> = Duration::from_millis(20)..=Duration::from_millis(300);
 
-/// The keys of `dm-master.toml`. Those that are flags as well take their help from here; a flag wins over the file.
+/// The keys of `dm-master.toml`. A command-line flag overrides the key of the same name and shares its help
+/// text.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct MasterFile {
-    /// Name of this master, unique among the masters. Default: `dm-master-` and the name of the host.
+    /// Name of this master, unique among the masters. Default: `dm-master-` followed by the host name.
     #[arg(long)]
     pub name: Option<String>,
-    /// Address, `host:port`, at which this master serves dmctl, workers and HTTP. Required.
+    /// Address (`host:port`) to listen on for dmctl, workers and HTTP clients. Required.
     #[arg(long, value_name = "ADDR")]
     pub master_addr: Option<String>,
-    /// The same address as others reach it. Default: the value of `master-addr`.
+    /// Address that clients and workers use to reach this master. Default: the value of `master-addr`.
     #[arg(long, value_name = "ADDR")]
     pub advertise_addr: Option<String>,
-    /// Address at which this master serves the other masters. Default: `http://127.0.0.1:8291`.
+    /// Address to listen on for the other masters. Default: `http://127.0.0.1:8291`.
     #[arg(long, value_name = "URL")]
     pub peer_urls: Option<String>,
-    /// The same address as the other masters reach it. Default: the value of `peer-urls`.
+    /// Address that the other masters use to reach this master. Default: the value of `peer-urls`.
     #[arg(long, value_name = "URL")]
     pub advertise_peer_urls: Option<String>,
-    /// The masters of a new cluster, the same list on each of them: `name=http://host:port`, separated by commas. Default: this master
-    /// alone.
+    /// Comma-separated `name=http://host:port` of all masters of a new cluster. Use the same list on every
+    /// master. Default: this master alone.
     #[arg(long, value_name = "LIST")]
     pub initial_cluster: Option<String>,
     /// Addresses (`master-addr`) of a running cluster that this master joins, separated by commas.
     #[arg(long, value_name = "ADDRS")]
     pub join: Option<String>,
-    /// Folder of the replicated log and state. Default: `default.` and the name of this master.
+    /// Directory for the Raft log and state. Default: `default.` followed by the name of this master.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
     /// Log file. Default: standard error.
     #[arg(long, value_name = "FILE")]
     pub log_file: Option<String>,
-    /// Form of the log: `text`, or `json` with one object a line. Default: `text`.
+    /// Log format: `text`, or `json` with one object per line. Default: `text`.
     #[arg(long, value_name = "FORMAT")]
     pub log_format: Option<String>,
-    /// Least level that is logged: `debug`, `info`, `warn`, `error` or `fatal`. Default: `info`.
+    /// Minimum log level: `debug`, `info`, `warn`, `error` or `fatal`. Default: `info`.
     #[arg(short = 'L', long, value_name = "LEVEL")]
     pub log_level: Option<String>,
-    /// File with the cluster's secret key, 64 hexadecimal digits, the same for every master. Stored configurations are encrypted with it,
-    /// and passwords that `dmctl encrypt` gave are decrypted.
+    /// File with the cluster's secret key (64 hexadecimal digits), identical on every master. The key
+    /// encrypts stored configurations and decrypts passwords from `dmctl encrypt`.
     #[arg(long, value_name = "FILE")]
     pub secret_key_path: Option<String>,
-    /// File with the cluster's join token, the same for every master and worker. Without TLS only those who have it can act as a member or
-    /// change something; with neither, everybody can.
+    /// File with the cluster's join token, identical on every master and worker. Without TLS, the token is
+    /// required to act as a member or to make changes. With neither TLS nor a token, anyone can do both.
     #[arg(long, value_name = "FILE")]
     pub join_token_path: Option<String>,
-    /// Also let in, and call, those who have no join token: while a running cluster is given one. Default: `false`.
+    /// Also allow connections from and to peers without a join token. Use this while rolling out a token to a
+    /// running cluster. Default: `false`.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub join_token_optional: Option<bool>,
-    /// File with the certificates of the CAs that sign those of masters, workers and users. Switches TLS on.
+    /// File with the CA certificates that sign the certificates of masters, workers and users. Enables TLS.
     #[arg(long, value_name = "FILE")]
     pub ssl_ca: Option<String>,
     /// File with the certificate of this master.
     #[arg(long, value_name = "FILE")]
     pub ssl_cert: Option<String>,
-    /// File with the private key of that certificate.
+    /// File with the private key for `ssl-cert`.
     #[arg(long, value_name = "FILE")]
     pub ssl_key: Option<String>,
-    /// Common names of the certificates of masters and workers. Default: every certificate of the CA, each with all rights.
+    /// Common names of the certificates of masters and workers. Default: any certificate signed by the CA has
+    /// full access.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub cert_allowed_cn: Option<Vec<String>>,
-    /// What users may do, by the common names of their certificates. Default: everything.
+    /// User roles, by certificate common name. Default: every accepted certificate has full access.
     #[arg(skip)]
     pub roles: Option<Roles>,
-    /// `true` serves the HTTP API under `/api/v1`; `false` switches `/apis/v1alpha1` off too. Default: only `/apis/v1alpha1` is served.
+    /// `true` enables the HTTP API under `/api/v1`; `false` also disables `/apis/v1alpha1`. Default: only
+    /// `/apis/v1alpha1` is served.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub openapi: Option<bool>,
-    /// Names beside the masters' own addresses under which a browser may read, and pages may change something, as a browser writes them:
-    /// `https://dm.example`. For a proxy in front of the masters, or another name in DNS.
+    /// Origins, such as `https://dm.example`, that browsers may use to read and make changes, in addition to
+    /// the masters' own addresses. Needed for a reverse proxy or a DNS alias.
     #[arg(long, value_name = "ORIGINS", value_delimiter = ',')]
     pub allowed_origins: Option<Vec<String>>,
-    /// Older place of `openapi`.
+    /// Legacy location of `openapi`.
     #[arg(skip)]
     pub experimental: Option<Experimental>,
-    /// How long a worker may be silent before its sources move to other workers, at least `500ms`. Default: `3s`.
+    /// How long a worker may be unresponsive before its sources move to other workers; at least `500ms`.
+    /// Default: `3s`.
     #[arg(skip)]
     pub lease_ttl: Option<String>,
-    /// Time between heartbeats of the leading master, `20ms` to `300ms`. A message has to reach the other masters and come back within
-    /// two of them; a lost leader is replaced after about seven. The same on every master. Default: `150ms`.
+    /// Interval between the leader's heartbeats, from `20ms` to `300ms`. A round trip between masters must
+    /// take less than two intervals, and a failed leader is replaced after about seven. Use the same value on
+    /// every master. Default: `150ms`.
     #[arg(skip)]
     pub heartbeat_interval: Option<String>,
-    /// How long workers go on with their tasks while they hear from no master; `0`: for ever. Default: `10m`.
+    /// How long workers keep running their tasks without contact with a master; `0` means no limit. Default:
+    /// `10m`.
     #[arg(skip)]
     pub master_loss_grace: Option<String>,
-    /// How long everything has to run undisturbed before a source moves by itself to a worker that has fewer; `0`: never. The same on
-    /// every master. Default: `1m`.
+    /// How long the cluster must be stable before a source is moved to a worker with fewer sources; `0`
+    /// disables rebalancing. Use the same value on every master. Default: `1m`.
     #[arg(long, value_name = "DURATION")]
     pub balance_after: Option<String>,
-    /// How long a master waits for the answer of a worker. Default: `30s`.
+    /// Timeout for requests from a master to a worker. Default: `30s`.
     #[arg(skip)]
     pub rpc_timeout: Option<String>,
     /// Refused: sources of DM 1.0 are not imported.
     #[arg(skip)]
     pub v1_sources_path: Option<String>,
-    /// No effect: `new` or `existing`. A master joins a cluster where `join` is set.
+    /// No effect: a master joins an existing cluster if `join` is set. The value must be `new` or `existing`.
     #[arg(skip)]
     pub initial_cluster_state: Option<String>,
-    /// No effect: a log file ends at 512 MiB, and seven former ones are kept.
+    /// No effect: the log is rotated at 512 MiB, and seven old files are kept.
     #[arg(skip)]
     pub log_rotate: Option<String>,
-    /// No effect: calls to workers need no limit.
+    /// No effect: requests to workers are not rate-limited.
     #[arg(skip)]
     pub rpc_rate_limit: Option<f64>,
-    /// No effect: calls to workers need no limit.
+    /// No effect: requests to workers are not rate-limited.
     #[arg(skip)]
     pub rpc_rate_burst: Option<i64>,
     /// No effect: a setting of DM's etcd.
@@ -143,65 +150,64 @@ pub struct MasterFile {
     pub config_file: Option<String>,
 }
 
-/// DM's table of settings that were experiments.
+/// DM's experimental settings.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct Experimental {
-    /// As `openapi` beside it, which wins.
+    /// Same as the top-level `openapi`, which takes precedence.
     pub openapi: Option<bool>,
 }
 
-/// dm-master's settings as meant.
+/// The validated configuration of dm-master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MasterConfig {
     /// Member name, unique in the cluster.
     pub name: String,
     /// `host:port` to listen on for clients; the host may be empty.
     pub master_addr: String,
-    /// `host:port` by which clients and members reach it.
+    /// `host:port` by which clients and members reach this master.
     pub advertise_addr: String,
     /// `host:port` to listen on for members.
     pub peer_addr: String,
-    /// `host:port` by which members reach it.
+    /// `host:port` by which members reach this master.
     pub advertise_peer_addr: String,
-    /// First members: name and peer `host:port`, itself included.
+    /// The name and peer `host:port` of each initial member, including this master.
     pub initial_cluster: Vec<(String, String)>,
-    /// Client `host:port`s of the cluster to join; empty = bootstrap or restart.
+    /// Client addresses of the cluster to join. Empty for a bootstrap or restart.
     pub join: Vec<String>,
-    /// Where log and state are kept.
+    /// The directory for the Raft log and state.
     pub data_dir: PathBuf,
-    /// How the log is written.
     pub log: LogConfig,
-    /// Longest call to a worker.
+    /// The timeout for requests to workers.
     pub rpc_timeout: Duration,
-    /// Silence of a worker after which its sources move.
+    /// How long a worker may be unresponsive before its sources move.
     pub lease_ttl: Duration,
-    /// Time between heartbeats of the leading master.
+    /// The interval between the leader's heartbeats.
     pub heartbeat_interval: Duration,
-    /// Silence of all masters after which a worker stops; zero = never.
+    /// How long a worker keeps running without a master. Zero means no limit.
     pub master_loss_grace: Duration,
-    /// Quiet time after which a source moves to a worker that has fewer; zero = never.
+    /// How long the cluster must be stable before sources are rebalanced. Zero disables rebalancing.
     pub balance_after: Duration,
-    /// `/api/v1` is served.
+    /// Whether `/api/v1` is served.
     pub openapi: bool,
-    /// `/apis/v1alpha1` is served: unless `openapi` is given as `false`.
+    /// Whether `/apis/v1alpha1` is served. Only an explicit `openapi = false` disables it.
     pub gateway: bool,
-    /// Origins of pages that may change something, in lower case.
+    /// Additional origins that may make changes, in lower case.
     pub allowed_origins: Vec<String>,
     /// File with the cluster's [`SecretKey`](super::SecretKey).
     pub secret_key_path: Option<PathBuf>,
-    /// What members show each other where there is no TLS.
+    /// Authenticates members if TLS is not used.
     pub join_token: Option<JoinTokenConfig>,
-    /// Certificates, and who is let in; `None`: no connection is encrypted.
+    /// Certificates and access rules. `None` means that connections are not encrypted.
     pub tls: Option<TlsConfig>,
-    /// Settings of DM that were given and change nothing here.
+    /// DM keys that are set but have no effect.
     pub without_effect: Vec<&'static str>,
     /// `data-dir` is an empty string, often from an unset variable of a template, so the default directory is used.
     pub data_dir_is_empty: bool,
 }
 
 impl MasterConfig {
-    /// As a file that would give it.
+    /// Serialises the configuration as an equivalent TOML file.
     pub fn to_toml(&self) -> Result<String, Error> {
         let members: Vec<String> =
             self.initial_cluster.iter().map(|(n, a)| format!("{n}=http://{a}")).collect();
@@ -242,20 +248,20 @@ impl MasterConfig {
 }
 
 impl MasterFile {
-    /// A file to begin with: every key that has an effect, with comments.
+    /// A commented sample file with every key that has an effect.
     pub const SAMPLE: &str = include_str!("sample-master.toml");
 
-    /// Reads a TOML file; unknown keys are refused by name and line.
+    /// Parses a TOML file. An unknown key is rejected with its name and line.
     pub fn parse(text: &str) -> Result<Self, Error> {
         decode(text, "dm-master configuration", Code::MasterConfigToml)
     }
 
-    /// Lets what `flags` say win over the file.
+    /// Overrides the file's values with those that are set in `flags`.
     pub fn overlay(&mut self, flags: &MasterFile) -> Result<(), Error> {
         super::worker::overlay(self, flags, Code::MasterConfigToml)
     }
 
-    /// What the file and flags mean, defaults filled in.
+    /// Validates the settings and fills in defaults.
     pub fn validate(self) -> Result<MasterConfig, Error> {
         if filled(self.v1_sources_path).is_some() {
             return Err(not_yet("dm-master configuration: `v1-sources-path`"));
@@ -280,7 +286,7 @@ impl MasterFile {
         if let Some(state) = filled(self.initial_cluster_state)
             && !["new", "existing"].contains(&state.as_str())
         {
-            let message = format!("initial-cluster-state `{state}` is not known");
+            let message = format!("initial-cluster-state `{state}` is unknown; use `new` or `existing`");
             return Err(Code::MasterConfigToml.error(message));
         }
         let bad = Code::MasterAddrInvalid;
@@ -343,7 +349,8 @@ impl MasterFile {
     }
 }
 
-/// `name=url` pairs; an absent list means this member alone.
+/// Parses `initial-cluster` into names and peer addresses. An empty list means only this master, `name` at
+/// `peer`.
 fn members(text: Option<String>, name: &str, peer: &str) -> Result<Vec<(String, String)>, Error> {
     let bad = Code::MasterAddrInvalid;
     let mut members: Vec<(String, String)> = Vec::new();
@@ -352,7 +359,7 @@ fn members(text: Option<String>, name: &str, peer: &str) -> Result<Vec<(String, 
         let (member, url) =
             pair.ok_or_else(|| bad.error(format!("initial-cluster: `{item}` is not name=url")))?;
         if members.iter().any(|(known, _)| known == member) {
-            return Err(bad.error(format!("initial-cluster: member `{member}` is named twice")));
+            return Err(bad.error(format!("initial-cluster: member `{member}` is listed twice")));
         }
         members.push((member.to_owned(), advertised(url, bad, "initial-cluster")?));
     }
@@ -367,7 +374,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flags_win_over_the_file_and_defaults_fill_in() {
+    fn flags_override_the_file_and_defaults_apply() {
         let mut file = MasterFile::parse(
             "name = \"m1\"\nmaster-addr = \":8261\"\nlog-level = \"debug\"\nquota-backend-bytes = 5\n\
              initial-cluster = \"m1=http://127.0.0.1:8291, m2=http://127.0.0.1:8292\"\n",
@@ -388,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn the_printed_file_keeps_what_was_said_of_the_api() {
+    fn to_toml_preserves_the_openapi_setting() {
         for (line, served) in [
             ("", (false, true)),
             ("openapi = true", (true, true)),
@@ -403,7 +410,7 @@ mod tests {
 
     #[test]
     fn bad_files_give_one_clear_error() {
-        for (text, code, says) in [
+        for (text, code, expected) in [
             ("nmae = \"x\"", 38011, "line 1: unknown field `nmae`"),
             ("name = \"a\"\nmax-txn-ops = \"hunter2\"", 38011, "line 2: the value should be u64"),
             ("name = \"a\"", 38035, "`master-addr` is missing"),
@@ -425,7 +432,10 @@ mod tests {
         ] {
             let error = MasterFile::parse(text).and_then(MasterFile::validate).unwrap_err();
             assert_eq!(error.code, code, "{text}: {error}");
-            assert!(error.message.contains(says) && !error.message.contains("hunter2"), "{text}: {error}");
+            assert!(
+                error.message.contains(expected) && !error.message.contains("hunter2"),
+                "{text}: {error}"
+            );
         }
     }
 }

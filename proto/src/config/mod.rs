@@ -1,7 +1,8 @@
-//! The files people write, each in two forms: typed as written, and validated as meant.
+//! The configuration files. Each has a raw type that mirrors the file, and a validated type.
 //!
-//! Every key that DM knows is accepted with its type; unknown keys are refused by name and line. A setting that
-//! this version can't honour is refused when ignoring it would change what is replicated, else it is a warning.
+//! Every key of DM is parsed with its type, and an unknown key is rejected with its name and line. An
+//! unsupported setting is rejected if ignoring it would change what is replicated; otherwise it causes a
+//! warning.
 
 mod consistency;
 mod dump_arguments;
@@ -66,22 +67,22 @@ use crate::error::{Code, Error};
 /// How a process writes its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// Least level that is written: `debug`, `info`, `warn`, `error` (DM's `fatal` counts as `error`).
+    /// The minimum level: `trace`, `debug`, `info`, `warn` or `error`. DM's `fatal` maps to `error`.
     pub level: String,
     /// File to append to; `None` writes to standard error.
     pub file: Option<std::path::PathBuf>,
-    /// One JSON object a line instead of text.
+    /// Whether each line is a JSON object instead of text.
     pub json: bool,
 }
 
 impl LogConfig {
-    /// As the files name it.
+    /// Returns the value of `log-format`.
     pub(crate) fn format(&self) -> &'static str {
         if self.json { "json" } else { "text" }
     }
 }
 
-/// What the file and the flags say about the log; flags and both programs share the keys.
+/// Validates the log settings that dm-master and dm-worker share. Errors have the given `code`.
 pub(crate) fn log_config(
     level: Option<String>,
     file: Option<String>,
@@ -92,27 +93,31 @@ pub(crate) fn log_config(
         level @ ("trace" | "debug" | "info" | "warn" | "error") => level.to_owned(),
         "warning" => "warn".to_owned(),
         "fatal" | "panic" | "dpanic" => "error".to_owned(),
-        other => return Err(code.error(format!("log-level `{other}` is not known"))),
+        other => {
+            return Err(
+                code.error(format!("log-level `{other}` is unknown; use `debug`, `info`, `warn` or `error`"))
+            );
+        }
     };
     let json = match format.as_deref().unwrap_or("text") {
         "text" => false,
         "json" => true,
-        other => return Err(code.error(format!("log-format `{other}` is not known"))),
+        other => return Err(code.error(format!("log-format `{other}` is unknown; use `text` or `json`"))),
     };
     Ok(LogConfig { level, file: file.filter(|f| !f.is_empty()).map(Into::into), json })
 }
 
-/// The names of those settings that are given.
+/// Returns the names of the settings that are marked as present.
 pub(crate) fn given<const N: usize>(settings: [(&'static str, bool); N]) -> Vec<&'static str> {
     settings.into_iter().filter_map(|(name, given)| given.then_some(name)).collect()
 }
 
-/// `None` for what Go would call empty.
+/// Treats an empty string as unset, as DM does.
 pub(crate) fn filled(text: Option<String>) -> Option<String> {
     text.filter(|t| !t.is_empty())
 }
 
-/// Refuses what this version can't honour.
-pub(crate) fn not_yet(what: impl std::fmt::Display) -> Error {
-    Code::NotSupportedYet.error(format!("{what} is not supported by this version"))
+/// Returns the error for a DM setting that this version does not support.
+pub(crate) fn not_yet(setting: impl std::fmt::Display) -> Error {
+    Code::NotSupportedYet.error(format!("{setting} is not supported by this version"))
 }

@@ -1,4 +1,4 @@
-//! A configuration file as a tree, with its keys in their order and without its comments.
+//! A YAML configuration file as a tree. Key order is preserved, but comments are not.
 use std::{fmt, mem, ops::Range};
 
 use serde::de::{self, Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
@@ -20,7 +20,7 @@ pub(super) enum Node {
     Signed(i64),
     Unsigned(u64),
     Float(f64),
-    /// One of these four, and where the file has it, until [`Self::parse`] has looked how it is written.
+    /// A boolean or number with its byte range in the file. It exists only during [`Self::parse`].
     Placed(Box<Node>, Range<usize>),
     Text(String),
     Secret(String),
@@ -29,21 +29,22 @@ pub(super) enum Node {
 }
 
 impl Node {
-    /// Of a whole file.
+    /// Parses a YAML file.
     pub(super) fn parse(file: &str) -> Result<Self, Error> {
         let mut node: Self = yaml::decode(file, "the configuration")?;
         node.spell(file);
         Ok(node)
     }
 
-    /// What YAML takes for a bool or a number may be a name: `0001` is not `1`. Whatever would be written in another way is a text.
+    /// Converts booleans and numbers to text if serialising them would change their spelling in `file`. Such
+    /// a value may be a name, and `0001` is not the same name as `1`.
     fn spell(&mut self, file: &str) {
         match self {
-            Self::Placed(value, place) => {
+            Self::Placed(value, range) => {
                 let value = mem::take(&mut **value);
-                let written = file.get(place.clone()).unwrap_or_default();
+                let written = file.get(range.clone()).unwrap_or_default();
                 let same = value.text().is_ok_and(|text| text.trim_end() == written);
-                // With a tag the place has more than the value.
+                // The range of a tagged value includes the tag.
                 let other = !same && yaml::decode(written, "a value").is_ok_and(|read: Self| read == value);
                 *self = if other { Self::Text(written.to_owned()) } else { value };
             }
@@ -53,16 +54,16 @@ impl Node {
         }
     }
 
-    /// As a file.
+    /// Serialises the tree as YAML.
     pub(super) fn text(&self) -> Result<String, Error> {
-        // The cause could name a value.
+        // Omit the cause, which could quote a secret.
         let text = serde_saphyr::to_string(self)
-            .map_err(|_| Code::ConfigYaml.error("the configuration can't be written as YAML"))?;
-        // In DM's quotes: scripts put the password in with `sed`.
+            .map_err(|_| Code::ConfigYaml.error("cannot serialise the configuration as YAML"))?;
+        // Use the same quotes as DM, because scripts replace the placeholder with `sed`.
         Ok(text.replace(&format!(": \"{HIDDEN}\"\n"), &format!(": '{HIDDEN}'\n")))
     }
 
-    /// The entries of a map, in their order.
+    /// Returns the entries in file order, or `None` if the node is not a map.
     pub(super) fn entries(&mut self) -> Option<&mut Vec<(String, Node)>> {
         match self {
             Self::Map(entries) => Some(entries),
@@ -70,7 +71,7 @@ impl Node {
         }
     }
 
-    /// Leaves out passwords and `security` blocks.
+    /// Removes passwords and `security` blocks.
     pub(super) fn forget(&mut self) {
         match self {
             Self::Map(items) => {
@@ -82,11 +83,12 @@ impl Node {
         }
     }
 
-    /// Takes from the other what this one hides.
+    /// Replaces each `******` with the secret at the same path in `other`, if host, port and user are
+    /// unchanged.
     pub(super) fn keep(&mut self, other: &Self) {
         match (self, other) {
             (Self::Secret(hidden), Self::Secret(stored)) if hidden == HIDDEN => hidden.clone_from(stored),
-            // What belongs to one account at one server is not sent to another because somebody changed the address.
+            // Changing the address must not send the stored password to a different server.
             (Self::Map(items), Self::Map(others)) if same_account(items, others) => {
                 for (key, value) in items {
                     if let Some((_, other)) = others.iter().find(|(k, _)| k == key) {
@@ -98,7 +100,7 @@ impl Node {
         }
     }
 
-    /// Puts something else in the place of every secret.
+    /// Replaces every secret with the result of `change`.
     pub(super) fn change(&mut self, change: &impl Fn(&str) -> String) {
         match self {
             Self::Secret(secret) => *secret = change(secret),
@@ -115,11 +117,12 @@ impl Node {
     }
 }
 
-/// The value of a key.
+/// Returns the value of `key` in the entries of a map.
 pub(super) fn find<'a>(entries: &'a [(String, Node)], key: &str) -> Option<&'a Node> {
     entries.iter().find(|(k, _)| k == key).map(|(_, value)| value)
 }
 
+/// Returns whether two maps have the same `host`, `port` and `user`.
 fn same_account(one: &[(String, Node)], other: &[(String, Node)]) -> bool {
     ["host", "port", "user"].iter().all(|key| find(one, key) == find(other, key))
 }
@@ -130,14 +133,15 @@ impl<'de> Deserialize<'de> for Node {
     }
 }
 
+/// Attaches the byte range to a boolean or number. Other nodes are returned unchanged.
 fn placed(found: Spanned<Node>) -> Node {
     let span = found.defined.span();
-    let place = span.byte_offset().zip(span.byte_len()).and_then(|(from, length)| {
+    let range = span.byte_offset().zip(span.byte_len()).and_then(|(from, length)| {
         Some(usize::try_from(from).ok()?..usize::try_from(from.checked_add(length)?).ok()?)
     });
-    match (found.value, place) {
-        (value @ (Node::Bool(_) | Node::Signed(_) | Node::Unsigned(_) | Node::Float(_)), Some(place)) => {
-            Node::Placed(Box::new(value), place)
+    match (found.value, range) {
+        (value @ (Node::Bool(_) | Node::Signed(_) | Node::Unsigned(_) | Node::Float(_)), Some(range)) => {
+            Node::Placed(Box::new(value), range)
         }
         (value, _) => value,
     }
@@ -195,7 +199,7 @@ impl<'de> Visitor<'de> for Any {
     fn visit_map<A: MapAccess<'de>>(self, mut items: A) -> Result<Node, A::Error> {
         let mut map = Vec::new();
         while let Some(key) = items.next_key::<String>()? {
-            // As text whatever it looks like, or `0123` would be another one.
+            // Always read a secret as text, or `0123` would lose its leading zero.
             let value = if SECRETS.iter().any(|secret| key.eq_ignore_ascii_case(secret)) {
                 items.next_value::<Option<String>>()?.map_or(Node::Null, Node::Secret)
             } else {

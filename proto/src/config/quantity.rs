@@ -1,8 +1,9 @@
-//! Durations and sizes as DM's files write them.
+//! Parses durations and sizes in DM's syntax.
 
 use std::time::Duration;
 
-/// Go's duration text: `300ms`, `10s`, `1h30m`, `1.5s`, `0`. Negative and malformed text gives `None`.
+/// Parses a Go duration such as `300ms`, `1h30m`, `1.5s` or `0`. Returns `None` if it is negative or
+/// malformed.
 pub fn parse_duration(text: &str) -> Option<Duration> {
     if text == "0" {
         return Some(Duration::ZERO);
@@ -33,7 +34,7 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
     Some(total)
 }
 
-/// A size in bytes: `64`, `64MiB`, `500m`, `1.5GB`; powers of 1024 in every spelling, as in DM.
+/// Parses a size such as `64`, `64MiB`, `500m` or `1.5GB` into bytes. All units are powers of 1024, as in DM.
 pub fn parse_size(text: &str) -> Option<u64> {
     let text = text.trim();
     let digits = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());

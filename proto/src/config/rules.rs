@@ -1,4 +1,4 @@
-//! Which tables are replicated, and under which names.
+//! Block-allow lists, which select the tables to replicate, and routes, which name them on the target.
 
 use super::filled;
 use crate::error::{Code, Error};
@@ -14,49 +14,51 @@ pub struct TablePattern {
     pub table: String,
 }
 
-/// Which schemas and tables are replicated. Empty lists allow everything but system schemas.
+/// Selects the schemas and tables to replicate. Empty lists allow everything except system schemas.
 ///
-/// A pattern is a wildcard (`*` at the end, `?`, `[a-z]`, `[!a-z]`) or, after a leading `~`, an unanchored regular expression.
-/// Schema: if `do_dbs` is not empty one of it must match, else none of `ignore_dbs` may. Table: a match in
-/// `do_tables` keeps it, else a match in `ignore_tables` drops it, else it is kept only if `do_tables` is empty.
+/// A pattern uses wildcards (a trailing `*`, `?`, `[a-z]`, `[!a-z]`), or is an unanchored regular expression
+/// after a leading `~`.
+///
+/// A schema must match `do_dbs` if that list is not empty, and otherwise must not match `ignore_dbs`. A table
+/// is included if it matches `do_tables`, or if `do_tables` is empty and it does not match `ignore_tables`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct BlockAllowConfig {
-    /// Of its block; sources that name the same one share it.
+    /// The name of the list in the task file. Several sources may use the same list.
     pub name: String,
     /// Schemas that are replicated.
     pub do_dbs: Vec<String>,
-    /// Schemas that are not.
+    /// Schemas that are excluded.
     pub ignore_dbs: Vec<String>,
     /// Tables that are replicated.
     pub do_tables: Vec<TablePattern>,
-    /// Tables that are not.
+    /// Tables that are excluded.
     pub ignore_tables: Vec<TablePattern>,
 }
 
-/// One route: tables whose names match get other names at the target. A rule with a table pattern beats one without;
-/// two matches on one level are an error (40080).
+/// A route, which renames matching tables on the target. A route with a table pattern takes precedence over
+/// one without. Two matches at the same level are error 40080.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RouteConfig {
-    /// Its name in the task file.
+    /// The name of the route in the task file.
     pub name: String,
     /// Pattern for the schema's name.
     pub schema_pattern: String,
-    /// Pattern for the table's name; `None` = a rule for the schema.
+    /// Pattern for the table name. `None` routes the entire schema.
     pub table_pattern: Option<String>,
-    /// Schema at the target.
+    /// Schema on the target.
     pub target_schema: String,
-    /// Table at the target; `None` = the table keeps its name.
+    /// The table name on the target. `None` keeps the source's name.
     pub target_table: Option<String>,
     /// Columns that only the target has, in the order table, schema, source.
     pub extract: Vec<ExtractConfig>,
 }
 
-/// A column at the target that says where a row is from.
+/// A target column that records the origin of each row.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ExtractConfig {
-    /// What is looked at.
     pub from: ExtractFrom,
-    /// Regular expression; what its groups hold, one after the other, is the value. Without a match it is empty.
+    /// A regular expression. The value is the concatenation of its capture groups, or empty if it does not
+    /// match.
     pub regexp: String,
     /// `target-column`.
     pub column: String,
@@ -65,16 +67,16 @@ pub struct ExtractConfig {
 /// The name from which a value is extracted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ExtractFrom {
-    /// Of the source's table.
+    /// The table name on the source.
     Table,
-    /// Of its schema.
+    /// The schema name on the source.
     Schema,
-    /// Of the source: `source-id`.
+    /// The `source-id`.
     Source,
 }
 
 impl ExtractFrom {
-    /// As the file spells the block's key, and the one of its regular expression.
+    /// Returns the YAML keys of the block and of its regular expression.
     pub const fn keys(self) -> (&'static str, &'static str) {
         match self {
             Self::Table => ("extract-table", "table-regexp"),
@@ -84,7 +86,7 @@ impl ExtractFrom {
     }
 }
 
-/// Tables of a list.
+/// An entry of `do-tables` or `ignore-tables`.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct TableYaml {
@@ -98,13 +100,14 @@ pub(crate) struct TableYaml {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct BlockAllowYaml {
-    /// Patterns of databases that are replicated. Default: all that `ignore-dbs` does not name.
+    /// Patterns of databases to replicate. Default: all that do not match `ignore-dbs`.
     do_dbs: Option<Vec<String>>,
-    /// Patterns of databases that are not replicated. Only counts without `do-dbs`.
+    /// Patterns of databases to exclude. Ignored if `do-dbs` is set.
     ignore_dbs: Option<Vec<String>>,
-    /// Patterns of tables that are replicated, in the databases that are. Default: all that `ignore-tables` does not name.
+    /// Patterns of tables to replicate within the selected databases. Default: all that do not match
+    /// `ignore-tables`.
     do_tables: Option<Vec<TableYaml>>,
-    /// Patterns of tables that are not replicated. `do-tables` wins over it.
+    /// Patterns of tables to exclude. `do-tables` takes precedence.
     ignore_tables: Option<Vec<TableYaml>>,
 }
 
@@ -112,54 +115,60 @@ pub(crate) struct BlockAllowYaml {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct RouteYaml {
-    /// Pattern for the name of the database at the source. Required.
+    /// Pattern for the name of the database on the source. Required.
     schema_pattern: Option<String>,
-    /// Pattern for the name of the table at the source. A route with it wins over one without. Default: all tables of the database.
+    /// Pattern for the name of the table on the source. A route with this key takes precedence over one
+    /// without. Default: all tables of the database.
     table_pattern: Option<String>,
-    /// Name of the database at the target. Required.
+    /// Name of the database on the target. Required.
     target_schema: Option<String>,
-    /// Name of the table at the target. Default: the name that it has at the source.
+    /// Name of the table on the target. Default: the name on the source.
     target_table: Option<String>,
-    /// Fill a column that only the target has from the name of the table at the source.
+    /// Fill a target-only column from the name of the table on the source.
     extract_table: Option<ExtractTable>,
-    /// Fill a column that only the target has from the name of the database at the source.
+    /// Fill a target-only column from the name of the database on the source.
     extract_schema: Option<ExtractSchema>,
-    /// Fill a column that only the target has from the `source-id`.
+    /// Fill a target-only column from the `source-id`.
     extract_source: Option<ExtractSource>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct ExtractTable {
-    /// Regular expression for the name of the table. What its groups match, one after the other, is the value. Required.
+    /// Regular expression for the name of the table. The value is the concatenation of its
+    /// capture groups. Required.
     table_regexp: Option<String>,
-    /// Name of the column at the target. Required.
+    /// Name of the column on the target. Required.
     target_column: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct ExtractSchema {
-    /// Regular expression for the name of the database. What its groups match, one after the other, is the value. Required.
+    /// Regular expression for the name of the database. The value is the concatenation of its
+    /// capture groups. Required.
     schema_regexp: Option<String>,
-    /// Name of the column at the target. Required.
+    /// Name of the column on the target. Required.
     target_column: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct ExtractSource {
-    /// Regular expression for the name of the source. What its groups match, one after the other, is the value. Required.
+    /// Regular expression for the name of the source. The value is the concatenation of its
+    /// capture groups. Required.
     source_regexp: Option<String>,
-    /// Name of the column at the target. Required.
+    /// Name of the column on the target. Required.
     target_column: Option<String>,
 }
 
 impl BlockAllowYaml {
+    /// Checks the patterns of the list and returns its validated form. `name` is only used in errors.
     pub(crate) fn validate(self, name: &str) -> Result<BlockAllowConfig, Error> {
-        let fail = |why: String| Code::AllowListInvalid.error(format!("block-allow-list `{name}`: {why}"));
+        let fail =
+            |reason: String| Code::AllowListInvalid.error(format!("block-allow-list `{name}`: {reason}"));
         let check = |pattern: String| match pattern_fault(&pattern) {
-            Some(why) => Err(fail(why)),
+            Some(reason) => Err(fail(reason)),
             None => Ok(pattern),
         };
         let schemas = |list: Option<Vec<String>>| -> Result<Vec<String>, Error> {
@@ -183,8 +192,9 @@ impl BlockAllowYaml {
 }
 
 impl RouteYaml {
+    /// Checks the patterns and extracted columns of the route `name`, and returns its validated form.
     pub(crate) fn validate(self, name: &str) -> Result<RouteConfig, Error> {
-        let fail = |why: String| Code::RouteInvalid.error(format!("route `{name}`: {why}"));
+        let fail = |reason: String| Code::RouteInvalid.error(format!("route `{name}`: {reason}"));
         let need = |key: &str, value: Option<String>| {
             filled(value).ok_or_else(|| fail(format!("`{key}` is missing or empty")))
         };
@@ -192,8 +202,8 @@ impl RouteYaml {
         let target_schema = need("target-schema", self.target_schema)?;
         let table_pattern = filled(self.table_pattern);
         for pattern in [Some(&schema_pattern), table_pattern.as_ref()].into_iter().flatten() {
-            if let Some(why) = pattern_fault(pattern) {
-                return Err(fail(why));
+            if let Some(reason) = pattern_fault(pattern) {
+                return Err(fail(reason));
             }
         }
         let table = self.extract_table.map(|e| (ExtractFrom::Table, e.table_regexp, e.target_column));
@@ -203,7 +213,7 @@ impl RouteYaml {
         for (from, regexp, column) in [table, schema, source].into_iter().flatten() {
             let extracted = ExtractConfig::new(from, regexp, column).map_err(&fail)?;
             if extract.iter().any(|e| e.column.to_lowercase() == extracted.column.to_lowercase()) {
-                return Err(fail(format!("two values for the column `{}`", extracted.column)));
+                return Err(fail(format!("more than one extract rule fills column `{}`", extracted.column)));
             }
             extract.push(extracted);
         }
@@ -214,21 +224,24 @@ impl RouteYaml {
 }
 
 impl ExtractConfig {
+    /// Validates an `extract-*` block, which needs a column and a regular expression with a capture group.
     fn new(from: ExtractFrom, regexp: Option<String>, column: Option<String>) -> Result<Self, String> {
         let (block, key) = from.keys();
         let column =
             filled(column).ok_or_else(|| format!("`target-column` of `{block}` is missing or empty"))?;
         let regexp = filled(regexp).ok_or_else(|| format!("`{key}` of `{block}` is missing or empty"))?;
         match regex::Regex::new(&regexp) {
-            // It would write an empty value for every row.
-            Ok(found) if found.captures_len() < 2 => Err(format!("`{key}: {regexp}` has no group `(...)`")),
+            // Without a group, the value would be empty for every row.
+            Ok(found) if found.captures_len() < 2 => {
+                Err(format!("`{key}: {regexp}` has no capture group `(...)`"))
+            }
             Ok(_) => Ok(Self { from, regexp, column }),
             Err(_) => Err(format!("`{key}: {regexp}` is not a regular expression")),
         }
     }
 }
 
-/// Why a pattern for names is not valid.
+/// Returns the reason why a schema or table pattern is invalid, or `None` if it is valid.
 pub(crate) fn pattern_fault(pattern: &str) -> Option<String> {
     if pattern.is_empty() {
         return Some("a pattern is empty".to_owned());

@@ -1,37 +1,37 @@
-//! Text that must never be shown.
+//! A string type that keeps passwords and keys out of logs and output.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, Serializer};
 use std::fmt;
 
-/// A password or key. `Debug`, `Display` and `Serialize` give `******`; only [`Secret::expose`] gives the text.
+/// A password or key. `Debug`, `Display` and `Serialize` write `******`; only [`Secret::expose`] returns the
+/// text.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct Secret(String);
 
-/// What stands in place of a secret.
+/// The placeholder for a redacted secret.
 pub(crate) const HIDDEN: &str = "******";
 
 impl Secret {
-    /// Takes the text in.
     pub fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
 
-    /// The text itself, for handing to a database driver and to nobody else.
+    /// Returns the plaintext, for example for a database driver. Never log the result.
     pub fn expose(&self) -> &str {
         &self.0
     }
 
-    /// No password at all.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Has the shape of what DM's `encrypt` gives: base64 of a 16-byte vector, `@`, and the ciphertext.
+    /// Returns whether the text looks like the output of `dmctl encrypt`: base64 of a 16-byte IV, `@` and the
+    /// ciphertext.
     pub(crate) fn looks_encrypted(&self) -> bool {
         let text = self.0.trim_end_matches('=');
-        // Characters 21 and 22 hold the byte after the 16-byte vector: bits 2.. of the one, 2 bits of the next.
+        // The byte after the IV consists of the low four bits of digit 21 and the high four bits of digit 22.
         let digit = |index: usize| text.as_bytes().get(index).and_then(|b| base64_digit(*b));
         let (Some(high), Some(low)) = (digit(21), digit(22)) else { return false };
         let seventeenth = ((high & 0x0f) << 4) | (low >> 2);
@@ -41,6 +41,7 @@ impl Secret {
     }
 }
 
+/// Returns the 6-bit value of a base64 character.
 fn base64_digit(byte: u8) -> Option<u8> {
     Some(match byte {
         b'A'..=b'Z' => byte - b'A',
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_but_expose_shows_it() {
+    fn only_expose_reveals_the_secret() {
         let secret = Secret::new("hunter2");
         let json = serde_json::to_string(&secret).unwrap();
         assert_eq!((format!("{secret:?} {secret}"), json.as_str()), ("****** ******".into(), "\"******\""));

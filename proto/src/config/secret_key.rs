@@ -1,4 +1,4 @@
-//! The key of `secret-key-path`, and text that is encrypted with it.
+//! Encrypts and decrypts text with the key from `secret-key-path`.
 use std::{fmt, path::Path};
 
 use aes::Aes256;
@@ -9,18 +9,18 @@ use sha2::Sha256;
 
 use crate::error::{Code, Error};
 
-/// Bytes before the ciphertext that make equal texts differ.
+/// The length of the initialisation vector (IV) that precedes the ciphertext.
 const VECTOR: usize = 16;
-/// Between both, as DM has it.
+/// Separates the IV from the ciphertext, as in DM.
 const MARK: u8 = b'@';
-/// The key that every DM before version 8 has built in. It is public, so nothing is ever encrypted with it here.
+/// The built-in key of DM before version 8. It is public, so it is only used to decrypt.
 const KEY_OF_DM_7: &str = "a529b7665997f043a30ac8fadcb51d6aa032c226ab5b7750530b12b8c1a16a48";
 
-/// 32 bytes, written as 64 hexadecimal digits in a file that every master has.
+/// The cluster's 32-byte key, stored as 64 hexadecimal digits in a file on every master.
 ///
-/// A text becomes base64 of vector, `@` and AES-256-CFB bytes: what DM 8's `encrypt` gives, and reads. Our vector is a MAC of the
-/// text. So the same text always gives the same, which lets the replicated state compare what it can't read, and a wrong key
-/// is noticed.
+/// Encrypted text has DM 8's format: base64 of the IV, `@` and the AES-256-CFB ciphertext. The IV is a MAC of
+/// the plaintext. Encryption is therefore deterministic, so the replicated state can compare values without
+/// decrypting them, and a wrong key can be detected.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretKey([u8; 32]);
 
@@ -31,24 +31,24 @@ impl fmt::Debug for SecretKey {
 }
 
 impl SecretKey {
-    /// From a file's text.
+    /// Parses the contents of a key file.
     pub fn parse(text: &str) -> Result<Self, Error> {
         let mut key = [0; 32];
         match hex::decode_to_slice(text.trim_start_matches('\u{feff}').trim(), &mut key) {
             Ok(()) => Ok(Self(key)),
-            // What is wrong with it would tell a part of it.
-            Err(_) => Err(Code::SecretKeyInvalid.error("a key has 64 hexadecimal digits")),
+            // Omit the cause, which would reveal part of the key.
+            Err(_) => Err(Code::SecretKeyInvalid.error("the key must be 64 hexadecimal digits")),
         }
     }
 
-    /// From the file named.
+    /// Reads the key from a file.
     pub fn read(path: &Path) -> Result<Self, Error> {
-        let unreadable = |e| Code::SecretKeyInvalid.error("the file can't be read").with_cause(e);
+        let unreadable = |e| Code::SecretKeyInvalid.error("cannot read the file").with_cause(e);
         let key = std::fs::read_to_string(path).map_err(unreadable).and_then(|text| Self::parse(&text));
         key.map_err(|error| error.annotate(format!("secret-key-path {}", path.display())))
     }
 
-    /// The same for the same text.
+    /// Encrypts `text`. Equal plaintexts produce equal ciphertexts.
     pub fn encrypt(&self, text: &str) -> String {
         let vector = self.vector(text.as_bytes());
         let mut bytes = text.as_bytes().to_vec();
@@ -56,28 +56,31 @@ impl SecretKey {
         STANDARD.encode([&vector[..], &[MARK], &bytes].concat())
     }
 
-    /// What DM or [`Self::encrypt`] has encrypted; `None` for any other text. With a wrong key the result is no text, or nonsense.
+    /// Decrypts the output of DM or of [`Self::encrypt`]. Returns `None` for other text. A wrong key produces
+    /// `None` or garbage.
     pub fn decrypt(&self, text: &str) -> Option<String> {
         let (plain, vector) = self.open(text)?;
-        // Of a short password a wrong key makes text now and then, but seldom text that somebody could type.
-        let meant = can_be_typed(&plain)
+        // A wrong key sometimes decrypts a short password to valid UTF-8, but rarely to printable text.
+        let plausible = can_be_typed(&plain)
             || self.vector(plain.as_bytes()) == vector
             || Self::decrypt_of_dm_7(text).is_none();
-        meant.then_some(plain)
+        plausible.then_some(plain)
     }
 
-    /// A password that a DM before version 8 has encrypted.
+    /// Decrypts a password with the built-in key of DM before version 8. Returns `None` unless the result is
+    /// printable.
     pub(crate) fn decrypt_of_dm_7(text: &str) -> Option<String> {
         let (plain, _) = Self::parse(KEY_OF_DM_7).ok()?.open(text)?;
         can_be_typed(&plain).then_some(plain)
     }
 
-    /// Only what [`Self::encrypt`] gave with this very key.
+    /// Decrypts `text` only if [`Self::encrypt`] produced it with this key.
     pub fn decrypt_own(&self, text: &str) -> Option<String> {
         let (plain, vector) = self.open(text)?;
         (self.vector(plain.as_bytes()) == vector).then_some(plain)
     }
 
+    /// Returns the plaintext and the IV, without checking that the key is correct.
     fn open(&self, text: &str) -> Option<(String, [u8; VECTOR])> {
         let mut bytes = STANDARD.decode(text).ok()?;
         let vector: [u8; VECTOR] = bytes.get(..VECTOR)?.try_into().ok()?;
@@ -89,8 +92,9 @@ impl SecretKey {
         Some((String::from_utf8(secret.to_vec()).ok()?, vector))
     }
 
+    /// Derives the IV from the HMAC-SHA-256 of the plaintext.
     fn vector(&self, text: &[u8]) -> [u8; VECTOR] {
-        // As HMAC itself fills short keys up.
+        // Pad the key with zeros, as HMAC does.
         let mut key = [0; 64];
         key[..32].copy_from_slice(&self.0);
         let mut mac = Hmac::<Sha256>::new(&key.into());
@@ -114,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_come_back_with_their_key_only() {
+    fn text_round_trips_only_with_the_same_key() {
         let (right, wrong) = (key("5"), key("6"));
         for text in ["", "hunter2", "pässwörd with 'quotes'", &"long ".repeat(1000)] {
             let secret = right.encrypt(text);
@@ -130,9 +134,9 @@ mod tests {
         }
     }
 
-    /// Made with `openssl enc -aes-256-cfb -K 5555.. -iv 3030..`: any vector is read, as DM draws it.
+    /// DM uses a random IV. This ciphertext comes from `openssl enc -aes-256-cfb -K 5555.. -iv 3030..`.
     #[test]
-    fn what_another_program_encrypted_is_read() {
+    fn ciphertext_with_any_iv_is_decrypted() {
         let secret = "MDAwMDAwMDAwMDAwMDAwMEAepf1dw8oQ";
         assert_eq!(key("5").decrypt(secret).as_deref(), Some("hunter2"));
         assert_eq!(key("5").decrypt_own(secret), None);
@@ -140,14 +144,14 @@ mod tests {
 
     /// The first text is the example of DM's manual.
     #[test]
-    fn what_dm_7_encrypted_is_not_taken_for_a_text_of_another_key() {
+    fn dm_7_ciphertext_is_not_decrypted_with_the_cluster_key() {
         let example = "MKxn0Qo3m3XOyjCnhEMtsUCm83EhGQDZ/T4=";
         assert_eq!(SecretKey::decrypt_of_dm_7(example).as_deref(), Some("abc!@#123"));
         assert_eq!(SecretKey::decrypt_of_dm_7(&key("5").encrypt("a longer password")), None);
-        let (former, ours) = (SecretKey::parse(KEY_OF_DM_7).unwrap(), key("5"));
+        let (legacy, ours) = (SecretKey::parse(KEY_OF_DM_7).unwrap(), key("5"));
         let mut garbled = 0;
         for password in (0..1000).map(|n| format!("{n:03}")) {
-            let secret = former.encrypt(&password);
+            let secret = legacy.encrypt(&password);
             if ours.open(&secret).is_some_and(|(plain, _)| !can_be_typed(&plain)) {
                 garbled += 1;
                 assert_eq!(ours.decrypt(&secret), None);
@@ -158,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_key_is_refused_without_a_word_of_it() {
+    fn invalid_key_is_rejected_without_being_quoted() {
         for text in ["", "12", &"g".repeat(64), &"a".repeat(63)] {
             let error = SecretKey::parse(text).unwrap_err();
             assert_eq!(error.code, 20067);

@@ -1,4 +1,4 @@
-//! The `security` block of a database: TLS of the connections to it.
+//! The `security` block, which configures TLS for database connections.
 
 use std::{fmt, sync::Arc};
 
@@ -14,7 +14,7 @@ use serde::Deserialize;
 use super::{Secret, secret::HIDDEN, server_check::ServerCheck};
 use crate::error::{Code, Error};
 
-/// How connections to one database are made secure: whom to trust, and what to show.
+/// The TLS settings for one database: the trusted CAs and the client certificate.
 #[derive(Clone)]
 pub struct DatabaseTls {
     material: Material,
@@ -22,12 +22,13 @@ pub struct DatabaseTls {
 }
 
 impl DatabaseTls {
-    /// For whoever opens a connection.
+    /// Returns the rustls configuration for connecting to the database.
     pub fn client(&self) -> &Arc<ClientConfig> {
         &self.client
     }
 
-    /// PEM texts under the keys of DM's files. The last one is a secret.
+    /// Returns the CA, certificate and private key in PEM format, each with DM's key name. The private key is
+    /// a secret.
     pub fn pem(&self) -> [(&'static str, Option<&[u8]>); 3] {
         let Material { ca, cert, key, names: _ } = &self.material;
         [
@@ -37,7 +38,7 @@ impl DatabaseTls {
         ]
     }
 
-    /// Common names of which the server's certificate must have one; none = any.
+    /// Returns the common names that the server's certificate may have. Empty means any name.
     pub fn allowed_names(&self) -> &[String] {
         &self.material.names
     }
@@ -57,7 +58,7 @@ impl fmt::Debug for DatabaseTls {
     }
 }
 
-/// What a client is made of; PEM texts.
+/// The PEM data and allowed names from which the client configuration is built.
 #[derive(Clone, PartialEq, Eq)]
 struct Material {
     ca: Option<Vec<u8>>,
@@ -66,16 +67,16 @@ struct Material {
     names: Vec<String>,
 }
 
-/// The block as written; DM's dmctl fills the byte lists in.
+/// TLS settings for a database. DM's dmctl fills in the byte lists.
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct SecurityYaml {
-    /// File with the certificates of the CAs to one of which the server's certificate has to lead. dmctl reads it and sends its content
-    /// along. Default: any server is trusted.
+    /// File with the CA certificates that verify the server's certificate. dmctl reads the file and sends its
+    /// contents. Default: the server is not verified.
     ssl_ca: Option<Secret>,
-    /// File with the certificate that the task shows to the server. dmctl reads it and sends its content along.
+    /// File with the client certificate. dmctl reads the file and sends its contents.
     ssl_cert: Option<Secret>,
-    /// File with the private key of that certificate. dmctl reads it and sends its content along.
+    /// File with the private key for `ssl-cert`. dmctl reads the file and sends its contents.
     ssl_key: Option<Secret>,
     /// Content of `ssl-ca` as a list of bytes, as DM's dmctl writes it.
     ssl_ca_bytes: Option<Vec<u8>>,
@@ -89,12 +90,13 @@ pub(crate) struct SecurityYaml {
     ssl_cert_base64: Option<Secret>,
     /// Content of `ssl-key` in base64.
     ssl_key_base64: Option<Secret>,
-    /// Common names of which the server's certificate must have one. Needs `ssl-ca`. Default: any name.
+    /// Allowed common names for the server's certificate. Requires `ssl-ca`. Default: any name.
     cert_allowed_cn: Option<Vec<String>>,
 }
 
 impl SecurityYaml {
-    /// `None` where nothing is asked for: DM's dmctl sends every key with an empty value.
+    /// Builds the TLS client configuration. Returns `None` if all keys are empty, which is how DM's dmctl
+    /// sends an unset block.
     pub(crate) fn validate(self, warnings: &mut Vec<String>) -> Result<Option<DatabaseTls>, Error> {
         let ca = Given::new("ssl-ca", self.ssl_ca, self.ssl_ca_bytes, self.ssl_ca_base64)?;
         let cert = Given::new("ssl-cert", self.ssl_cert, self.ssl_cert_bytes, self.ssl_cert_base64)?;
@@ -104,7 +106,8 @@ impl SecurityYaml {
         if ca.is_none() && cert.is_none() && key.is_none() && names.is_empty() {
             return Ok(None);
         }
-        // Deprecated for its lack of post-quantum algorithms; the other provider wants far more to be built.
+        // The ring provider is deprecated because it lacks post-quantum algorithms, but the alternative has
+        // far more build dependencies.
         #[allow(deprecated)]
         let provider = Arc::new(ring::default_provider());
         let roots = ca.as_ref().map(Given::roots).transpose()?;
@@ -112,22 +115,26 @@ impl SecurityYaml {
             return Err(invalid("`cert-allowed-cn` needs `ssl-ca`: without it any certificate is accepted"));
         }
         if roots.is_none() {
-            warnings.push("`security` without `ssl-ca`: connections are encrypted, but any server is taken for the right one".into());
+            warnings.push(
+                "`security` without `ssl-ca`: connections are encrypted, but the server's identity is not \
+             verified"
+                    .into(),
+            );
         }
         let authorities = ca.as_ref().map(Given::certificates).transpose()?.unwrap_or_default();
         let check = ServerCheck::new(roots, authorities, names.clone(), &provider);
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .map_err(|e| invalid("TLS can't be set up").with_cause(e))?
+            .map_err(|e| invalid("cannot initialise TLS").with_cause(e))?
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(check));
         let client = match (&cert, &key) {
             (None, None) => builder.with_no_client_auth(),
             (Some(cert), Some(key)) => {
-                let unfit = |e| {
-                    invalid(format!("{} and {} can't be used together", cert.name, key.name)).with_cause(e)
+                let to_error = |e| {
+                    invalid(format!("{} and {} cannot be used together", cert.name, key.name)).with_cause(e)
                 };
-                builder.with_client_auth_cert(cert.certificates()?, key.key()?).map_err(unfit)?
+                builder.with_client_auth_cert(cert.certificates()?, key.key()?).map_err(to_error)?
             }
             (Some(one), None) => return Err(invalid(format!("{} needs `ssl-key`", one.name))),
             (None, Some(one)) => return Err(invalid(format!("{} needs `ssl-cert`", one.name))),
@@ -141,7 +148,7 @@ fn invalid(message: impl Into<String>) -> Error {
     Code::TlsInvalid.error(message)
 }
 
-/// One of the three, in whichever form.
+/// The contents of `ssl-ca`, `ssl-cert` or `ssl-key`.
 struct Given {
     /// Key and path, for messages.
     name: String,
@@ -149,7 +156,8 @@ struct Given {
 }
 
 impl Given {
-    /// Bytes win over base64, which wins over a path.
+    /// Takes the PEM data of `key` from `bytes`, or else from `base64`. Fails if only `path` is set, and
+    /// returns `None` if nothing is.
     fn new(
         key: &str,
         path: Option<Secret>,
@@ -158,7 +166,7 @@ impl Given {
     ) -> Result<Option<Self>, Error> {
         let filled = |text: Option<Secret>| text.filter(|t| !t.is_empty());
         let path = filled(path);
-        // A whole PEM text in the wrong place is not repeated.
+        // Do not quote PEM data that was entered instead of a path.
         let path = path.as_ref().map(Secret::expose);
         let name = match path.filter(|p| !p.contains('\n')) {
             Some(path) => format!("`{key}` ({path})"),
@@ -167,44 +175,48 @@ impl Given {
         let pem = match (bytes.filter(|b| !b.is_empty()), filled(base64)) {
             (Some(bytes), _) => bytes,
             (None, Some(text)) if text.expose() == HIDDEN => {
-                let message = format!("`{key}-base64` is {HIDDEN}, which stands for one that is not shown");
+                let message = format!("`{key}-base64` is {HIDDEN}, the placeholder for a redacted value");
                 return Err(invalid(message)
-                    .with_workaround("Please put the file's path into `ssl-key` and take this line out."));
+                    .with_workaround("Remove this line and set `ssl-key` to the path of the key file."));
             }
             (None, Some(text)) => STANDARD
                 .decode(text.expose())
-                .map_err(|_| invalid(format!("`{key}-base64` is no base64 text")))?,
+                .map_err(|_| invalid(format!("`{key}-base64` is not valid base64")))?,
             (None, None) if path.is_some() => {
-                return Err(invalid(format!("{name} came without the content of the file")).with_workaround(
-                    "Please use `dmctl`, which sends the content along, or put it into the `-base64` key beside this one.",
-                ));
+                return Err(invalid(format!("{name} was sent without the contents of the file"))
+                    .with_workaround(
+                        "Submit the configuration with `dmctl`, which includes the contents, or put them in \
+                     the matching `-base64` key.",
+                    ));
             }
             (None, None) => return Ok(None),
         };
         Ok(Some(Self { name, pem }))
     }
 
+    /// Parses the certificates. Fails if there are none.
     fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, Error> {
         let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.pem).collect();
-        let none = || invalid(format!("{} holds no certificate in PEM form", self.name));
+        let none = || invalid(format!("{} contains no certificate in PEM format", self.name));
         read.ok().filter(|certificates| !certificates.is_empty()).ok_or_else(none)
     }
 
+    /// Parses the certificates as trusted CAs.
     fn roots(&self) -> Result<RootCertStore, Error> {
         let mut roots = RootCertStore::empty();
         for certificate in self.certificates()? {
-            let unfit =
-                |e| invalid(format!("{} holds a certificate that can't be a CA's", self.name)).with_cause(e);
-            roots.add(certificate).map_err(unfit)?;
+            let to_error =
+                |e| invalid(format!("{} contains an invalid CA certificate", self.name)).with_cause(e);
+            roots.add(certificate).map_err(to_error)?;
         }
         Ok(roots)
     }
 
     fn key(&self) -> Result<PrivateKeyDer<'static>, Error> {
-        // The cause could quote it.
+        // Omit the cause, which could quote the key.
         PrivateKeyDer::from_pem_slice(&self.pem).map_err(|_| {
             invalid(format!(
-                "{} holds no private key in PEM form (one with a passphrase can't be used)",
+                "{} contains no private key in PEM format (keys with a passphrase are not supported)",
                 self.name
             ))
         })

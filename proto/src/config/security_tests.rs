@@ -1,4 +1,4 @@
-//! `security` blocks as people and DM's dmctl write them.
+//! Tests of `security` blocks, as written by users and by DM's dmctl.
 use std::fs;
 
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -7,7 +7,7 @@ use rcgen::{CertifiedKey, generate_simple_self_signed};
 use super::{SecretKey, SourceConfig, TaskConfig, decrypted, encrypted, shown, with_tls_files};
 use crate::error::{Code, Error};
 
-/// A certificate that is its own CA, and its key.
+/// Returns a self-signed certificate and its key.
 fn pair() -> (String, String) {
     let CertifiedKey { cert, signing_key } = generate_simple_self_signed(vec!["db".to_owned()]).unwrap();
     (cert.pem(), signing_key.serialize_pem())
@@ -28,7 +28,7 @@ fn refused(security: &str) -> Error {
 }
 
 #[test]
-fn files_are_read_once_and_travel() {
+fn tls_files_are_read_once_and_embedded() {
     let dir = std::env::temp_dir().join(format!("dm-proto-tls-{}", std::process::id()));
     fs::create_dir_all(&dir).unwrap();
     let (cert, key) = pair();
@@ -48,9 +48,9 @@ fn files_are_read_once_and_travel() {
     assert!(error.is(Code::TlsInvalid) && error.message.contains(&path("cert")), "{error}");
 }
 
-/// Its form: lists of numbers, every key there, paths of another machine.
+/// DM's dmctl sends byte lists, includes every key, and leaves paths of its own machine in the file.
 #[test]
-fn what_dms_dmctl_sends_is_taken() {
+fn block_from_dms_dmctl_is_accepted() {
     let (cert, key) = pair();
     let list = |text: &str| text.bytes().map(|b| format!("    - {b}\n")).collect::<String>();
     let file = source(&format!(
@@ -82,7 +82,7 @@ fn the_private_key_is_a_secret() {
                 && !seen.contains(&plain[40..80])
                 && !seen.contains(&bytes[40..60].join(", "))
         );
-        assert!(SourceConfig::parse(&seen).unwrap_err().message.contains("not shown"));
+        assert!(SourceConfig::parse(&seen).unwrap_err().message.contains("redacted"));
         let kept = encrypted(&file, &secret).unwrap();
         assert!(!kept.contains(&plain[40..80]) && !kept.contains(&bytes[40..60].join(", ")));
         let back = SourceConfig::parse(&decrypted(&kept, &secret).unwrap()).unwrap();
@@ -91,27 +91,30 @@ fn the_private_key_is_a_secret() {
 }
 
 #[test]
-fn unfit_material_is_refused_by_name() {
+fn invalid_tls_input_is_rejected_with_its_key() {
     let ((cert, key), (_, other)) = (pair(), pair());
     let [ca, cert_line, key_line] =
         [("ssl-ca", &cert), ("ssl-cert", &cert), ("ssl-key", &key)].map(|(k, v)| base64(k, v));
-    for (security, says) in [
+    for (security, expected) in [
         (cert_line.clone(), "`ssl-cert` needs `ssl-key`"),
         (key_line.clone(), "`ssl-key` needs `ssl-cert`"),
         (
             format!("    ssl-ca: /etc/ca.pem\n{}", base64("ssl-ca", "nothing")),
-            "`ssl-ca` (/etc/ca.pem) holds no certificate",
+            "`ssl-ca` (/etc/ca.pem) contains no certificate",
         ),
-        (format!("{cert_line}{}", base64("ssl-key", "hunter2")), "`ssl-key` holds no private key"),
+        (format!("{cert_line}{}", base64("ssl-key", "hunter2")), "`ssl-key` contains no private key"),
         (
             format!("{cert_line}{}", base64("ssl-key", &other)),
-            "`ssl-cert` and `ssl-key` can't be used together",
+            "`ssl-cert` and `ssl-key` cannot be used together",
         ),
-        ("    ssl-ca-base64: '?'\n".to_owned(), "`ssl-ca-base64` is no base64"),
+        ("    ssl-ca-base64: '?'\n".to_owned(), "`ssl-ca-base64` is not valid base64"),
         ("    cert-allowed-cn: [db]\n".to_owned(), "`cert-allowed-cn` needs `ssl-ca`"),
     ] {
         let error = refused(&security);
-        assert!(error.message.contains(says) && !error.to_string().contains("hunter2"), "{says}: {error}");
+        assert!(
+            error.message.contains(expected) && !error.to_string().contains("hunter2"),
+            "{expected}: {error}"
+        );
     }
     assert!(SourceConfig::parse(&source(&ca)).unwrap().warnings.is_empty());
     let unproven = SourceConfig::parse(&source(&(cert_line + &key_line))).unwrap();
@@ -122,7 +125,7 @@ fn unfit_material_is_refused_by_name() {
     assert!(TaskConfig::parse(&task).unwrap().subtasks[0].target.tls.is_some());
 }
 
-/// A master reads what a client names: nobody may get to see anything but certificates that way.
+/// A master reads paths that a client supplies. This must not disclose anything but certificates.
 #[test]
 fn only_certificates_and_keys_are_read_and_only_certificates_shown() {
     let dir = std::env::temp_dir().join(format!("dm-proto-read-{}", std::process::id()));
@@ -140,7 +143,7 @@ fn only_certificates_and_keys_are_read_and_only_certificates_shown() {
         with_tls_files(&source(&format!("    ssl-cert: {0}\n    ssl-key: {0}\n", path("both")))).unwrap();
     fs::remove_dir_all(&dir).unwrap();
     assert!(SourceConfig::parse(&read).unwrap().from.tls.is_some());
-    // Long texts come in several lines.
+    // YAML folds long strings into several lines.
     let seen: String = shown(&read).unwrap().split_whitespace().collect();
     assert!(seen.contains(&STANDARD.encode(&cert)) && seen.contains("ssl-key-base64:"), "{seen}");
 }

@@ -1,4 +1,4 @@
-//! Which database servers are the right ones.
+//! Verifies the certificate of a database server.
 
 use std::{fmt, sync::Arc};
 
@@ -14,20 +14,21 @@ use rustls::{
 };
 use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate};
 
-/// As DM has it: the certificate must lead to the CA, and the host's name is not looked at, since certificates that MySQL makes for itself
-/// have none. Where common names are given, it must have one of them.
+/// Requires a certificate that chains to the CA and, if common names are configured, has one of them. As in
+/// DM, the host name is not verified, because MySQL's auto-generated certificates have none.
 #[derive(Debug)]
 pub(super) struct ServerCheck {
-    /// `None` trusts everybody.
+    /// `None` accepts any issuer.
     roots: Option<RootCertStore>,
-    /// The same as they are in the file.
+    /// The certificates of `roots`, as they appear in the file.
     authorities: Vec<CertificateDer<'static>>,
     names: Vec<String>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerCheck {
-    /// `authorities`: the certificates of `roots`.
+    /// Creates a verifier. `authorities` are the certificates of `roots`, and `names` are the allowed common
+    /// names.
     pub(super) fn new(
         roots: Option<RootCertStore>,
         authorities: Vec<CertificateDer<'static>>,
@@ -37,7 +38,8 @@ impl ServerCheck {
         Self { roots, authorities, names, algorithms: provider.signature_verification_algorithms }
     }
 
-    /// A server may show the very certificate of `ssl-ca`, as `openssl req -x509` makes them: no path leads from it to itself.
+    /// Returns whether `certificate` is itself in `ssl-ca` and is valid at `now`. A server may present such a
+    /// self-signed CA certificate (`openssl req -x509`), which chain verification would reject.
     fn is_authority(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
         let valid = |certificate: &CertificateDer<'_>| {
             let now = i64::try_from(now.as_secs()).ok().and_then(|now| ASN1Time::from_timestamp(now).ok());
@@ -52,7 +54,7 @@ impl ServerCertVerifier for ServerCheck {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
-        between: &[CertificateDer<'_>],
+        intermediates: &[CertificateDer<'_>],
         _host: &ServerName<'_>,
         _ocsp: &[u8],
         now: UnixTime,
@@ -61,7 +63,13 @@ impl ServerCertVerifier for ServerCheck {
             && !self.is_authority(certificate, now)
         {
             let parsed = ParsedCertificate::try_from(certificate)?;
-            verify_server_cert_signed_by_trust_anchor(&parsed, roots, between, now, self.algorithms.all)?;
+            verify_server_cert_signed_by_trust_anchor(
+                &parsed,
+                roots,
+                intermediates,
+                now,
+                self.algorithms.all,
+            )?;
         }
         if !self.names.is_empty() {
             let found = common_names(certificate);
@@ -112,7 +120,8 @@ impl fmt::Display for WrongName {
         let (found, allowed) = (self.found.join(", "), self.allowed.join(", "));
         write!(
             f,
-            "the server's certificate has the common name `{found}`, and `cert-allowed-cn` allows `{allowed}`: is it the right server?"
+            "the server's certificate has the common name `{found}`, but `cert-allowed-cn` allows only \
+             `{allowed}`"
         )
     }
 }
@@ -125,7 +134,7 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
     use std::{net::Ipv4Addr, time::Duration};
 
-    /// As `openssl req -x509` makes one: its own CA.
+    /// Returns a self-signed CA certificate, like one from `openssl req -x509`.
     fn own_authority() -> CertificateDer<'static> {
         let mut params = CertificateParams::new(vec!["db".to_owned()]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -134,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_may_show_the_certificate_of_ssl_ca() {
+    fn server_may_present_the_ca_certificate() {
         let (known, unknown) = (own_authority(), own_authority());
         let mut roots = RootCertStore::empty();
         roots.add(known.clone()).unwrap();
@@ -146,7 +155,7 @@ mod tests {
         verify(&known, UnixTime::now()).unwrap();
         verify(&unknown, UnixTime::now()).unwrap_err();
         let too_late = UnixTime::since_unix_epoch(Duration::from_secs(4_200_000_000));
-        let refused = verify(&known, too_late).unwrap_err();
-        assert!(refused.to_string().contains("expired"), "{refused}");
+        let rejected = verify(&known, too_late).unwrap_err();
+        assert!(rejected.to_string().contains("expired"), "{rejected}");
     }
 }

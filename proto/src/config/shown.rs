@@ -1,4 +1,4 @@
-//! Configuration files with other secrets: hidden where people read them, encrypted where they are kept.
+//! Redacts, encrypts, decrypts and restores the secrets in task and source files.
 use std::cell::Cell;
 
 use serde::Serialize;
@@ -6,12 +6,14 @@ use serde::Serialize;
 use super::{SecretKey, node::Node, secret::HIDDEN};
 use crate::error::Error;
 
-/// The file with its keys in their order, without comments; every secret is `******`.
+/// Returns the YAML `file` with every secret replaced by `******`. Key order is preserved, but comments are
+/// not.
 pub fn shown(file: &str) -> Result<String, Error> {
     rewrite(file, |_| HIDDEN.to_owned())
 }
 
-/// The same as a tree, for whoever adds to it. Certificates and keys are left out where the file says in which files they are.
+/// Parses `file` and redacts its secrets. Embedded certificates and keys are omitted if the file also has
+/// their paths.
 pub(super) fn hidden(file: &str) -> Result<Node, Error> {
     let mut node = gathered(file)?;
     node.name_tls_files();
@@ -19,14 +21,15 @@ pub(super) fn hidden(file: &str) -> Result<Node, Error> {
     Ok(node)
 }
 
-/// The file with the certificates and keys of `stored` that both name by the same path, for where the path leads nowhere.
+/// Returns `file` with the embedded certificates and keys of `stored` for which both have the same path. This
+/// is for paths that cannot be read on this machine.
 pub fn with_stored_tls(file: &str, stored: &str) -> Result<String, Error> {
     let mut node = gathered(file)?;
     node.keep_tls(&gathered(stored)?);
     node.text()
 }
 
-/// The same, with secrets that only the key opens.
+/// Returns the YAML `file` with every non-empty secret encrypted.
 pub fn encrypted(file: &str, key: &SecretKey) -> Result<String, Error> {
     rewrite(file, |secret| match secret {
         "" => String::new(),
@@ -34,7 +37,8 @@ pub fn encrypted(file: &str, key: &SecretKey) -> Result<String, Error> {
     })
 }
 
-/// The file with its secrets as they are meant: those that the key opens are opened. As it is where there are none.
+/// Returns the YAML `file` with every secret decrypted that `key` can decrypt. If there is none, the text is
+/// unchanged.
 pub fn decrypted(file: &str, key: &SecretKey) -> Result<String, Error> {
     let found = Cell::new(false);
     let opened = rewrite(file, |password| match key.decrypt(password) {
@@ -47,37 +51,40 @@ pub fn decrypted(file: &str, key: &SecretKey) -> Result<String, Error> {
     Ok(if found.get() { opened } else { file.to_owned() })
 }
 
-/// The file with the secrets of `stored` wherever it has `******` in the same place: who got a file without them may give it back.
+/// Returns `file` with each `******` replaced by the secret from `stored`, so that a redacted file can be
+/// submitted again. Secrets are not restored if the host, port or user has changed.
 pub fn kept(file: &str, stored: &str) -> Result<String, Error> {
     let mut node = gathered(file)?;
     node.keep(&gathered(stored)?);
     node.text()
 }
 
-/// Whether two files say the same, however they are written.
+/// Returns whether two YAML files have the same keys, in the same order, with the same values.
 pub fn same(one: &str, other: &str) -> Result<bool, Error> {
     Ok(gathered(one)? == gathered(other)?)
 }
 
-/// The file as if nobody had given a password or a certificate: it can be read as any other.
+/// Returns `file` without passwords and `security` blocks. Unlike a redacted file, the result passes
+/// validation.
 pub fn without_secrets(file: &str) -> Result<String, Error> {
     let mut node = Node::parse(file)?;
     node.forget();
     node.text()
 }
 
-/// The file as a tree, for whoever changes single keys of it.
+/// Parses the YAML `file` into an untyped tree, for callers that edit individual keys.
 pub fn tree(file: &str) -> Result<impl Serialize + use<>, Error> {
     Node::parse(file)
 }
 
+/// Returns the YAML `file` with `change` applied to every secret.
 fn rewrite(file: &str, change: impl Fn(&str) -> String) -> Result<String, Error> {
     let mut node = gathered(file)?;
     node.change(&change);
     node.text()
 }
 
-/// Certificates and keys in one form, whichever they came in.
+/// Parses `file` and converts its embedded certificates and keys to the `ssl-*-base64` form.
 fn gathered(file: &str) -> Result<Node, Error> {
     let mut node = Node::parse(file)?;
     node.gather_tls(None)?;
@@ -91,7 +98,7 @@ mod tests {
     use crate::config::TaskConfig;
 
     #[test]
-    fn everything_but_secrets_is_shown_in_its_order() {
+    fn redaction_keeps_other_keys_in_order() {
         let file = "name: t\ntask-mode: all\nis-sharding: false\n# a comment\ntarget-database:\n  host: h\n  port: 3306\n  user: root\n  \
                     password: \"s3cret\"\n  session: {time_zone: '+02:00', sql_mode: ''}\nmysql-instances:\n  - source-id: s\n    meta:\n      \
                     binlog-name: b.000001\n      binlog-pos: 4\n";
@@ -102,38 +109,38 @@ mod tests {
         let places: Vec<_> = keys.iter().map(|key| text.find(&format!("{key}:")).unwrap()).collect();
         assert!(places.is_sorted(), "{text}");
         let again = |text: &str| format!("{:?}", TaskConfig::parse(text).unwrap());
-        assert_eq!(again(&text.replace("******", "s3cret")), again(file), "it says the same");
+        assert_eq!(again(&text.replace("******", "s3cret")), again(file), "the files are equivalent");
     }
 
     #[test]
-    fn names_that_look_like_something_else_stay_as_they_are() {
+    fn names_that_look_like_numbers_or_booleans_are_preserved() {
         let names = "0001 2024_01 1.10 1e5 0x10 0o7 +5 -0 off ON y True 1_000.5 18446744073709551616 '0001' !!str\t7 8";
         for name in names.split(' ') {
             let file = format!(
                 "name: &n {name}\ntask-mode: all\nonline-ddl: Yes\ntarget-database: {{host: h, port: 0x10, user: *n, session: {{v: {name}}}}}\n\
                  mysql-instances:\n- source-id: {name} # a comment\n  block-allow-list: {name}\nblock-allow-list:\n  {name}:\n    do-dbs: [{name}, b]\n"
             );
-            let meant = |text: &str| format!("{:?}", TaskConfig::parse(text).unwrap());
+            let parsed = |text: &str| format!("{:?}", TaskConfig::parse(text).unwrap());
             let once = shown(&file).unwrap();
-            assert_eq!(meant(&once), meant(&file), "{name}: {once}");
+            assert_eq!(parsed(&once), parsed(&file), "{name}: {once}");
             assert_eq!(shown(&once).unwrap(), once);
         }
     }
 
     #[test]
     fn numbers_and_booleans_in_quotes_mean_the_same() {
-        let meant = |online: &str, port: &str| {
+        let parsed = |online: &str, port: &str| {
             let file = format!(
                 "name: t\ntask-mode: all\nonline-ddl: {online}\ntarget-database: {{host: h, port: {port}, user: u}}\n\
                  mysql-instances: [{{source-id: s}}]\n"
             );
             format!("{:?}", TaskConfig::parse(&file).unwrap())
         };
-        assert_eq!(meant("'false'", "\"4000\""), meant("false", "4000"));
+        assert_eq!(parsed("'false'", "\"4000\""), parsed("false", "4000"));
     }
 
     #[test]
-    fn passwords_are_encrypted_and_come_back() {
+    fn encrypted_passwords_round_trip() {
         let key = SecretKey::parse(&"7".repeat(64)).unwrap();
         for password in ["s3cret", "0123", "true", "it's", "a: b"] {
             let file = format!("name: t\ntarget-database: {{user: u, password: {password:?}}}\n");
@@ -141,7 +148,7 @@ mod tests {
             assert!(!secret.contains(password), "{secret}");
             let back = decrypted(&secret, &key).unwrap();
             assert_eq!(rewrite(&back, str::to_owned).unwrap(), rewrite(&file, str::to_owned).unwrap());
-            assert_eq!(decrypted(&file, &key).unwrap(), file, "nothing to open");
+            assert_eq!(decrypted(&file, &key).unwrap(), file, "nothing to decrypt");
         }
         let file = "from: {password: 0123}\n";
         let back = decrypted(&encrypted(file, &key).unwrap(), &key).unwrap();
@@ -149,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_hidden_is_kept_and_what_is_given_counts() {
+    fn redacted_secrets_are_restored_and_new_ones_are_kept() {
         let stored = "source-id: s\nfrom: {host: a, password: \"0123\", security: {ssl-key-bytes: [1, 2]}}\n";
         let back = kept(&shown(stored).unwrap().replace("source-id: s", "source-id: t"), stored).unwrap();
         assert_eq!(back, rewrite(&stored.replace("source-id: s", "source-id: t"), str::to_owned).unwrap());
@@ -168,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_of_any_form_is_hidden() {
+    fn secret_of_any_yaml_type_is_redacted() {
         for value in ["0123", "{a: s3cret}", "[s3cret]", "|\n  s3cret\n  s3cret", "true"] {
             let text = shown(&format!("from:\n  Password: {value}\n")).unwrap_or_default();
             assert!(!text.contains("s3cret") && !text.contains("0123"), "{value}: {text}");

@@ -1,7 +1,7 @@
-//! Changes single keys of a source's file; all else stays as a person wrote it.
+//! Sets individual keys of a source file and preserves its comments and formatting.
 use super::{Flavor, SourceConfig};
 
-/// The file with this value of `enable-relay`.
+/// Returns the source file with `enable-relay` set to `enable`.
 pub fn with_relay(yaml: &str, enable: bool) -> String {
     match SourceConfig::parse(yaml).is_ok_and(|source| source.relay.enable == enable) {
         true => yaml.to_owned(),
@@ -9,7 +9,7 @@ pub fn with_relay(yaml: &str, enable: bool) -> String {
     }
 }
 
-/// The file with this `flavor`.
+/// Returns the source file with `flavor` set.
 pub fn with_flavor(yaml: &str, flavor: Flavor) -> String {
     match SourceConfig::parse(yaml).is_ok_and(|source| source.flavor == Some(flavor)) {
         true => yaml.to_owned(),
@@ -17,6 +17,8 @@ pub fn with_flavor(yaml: &str, flavor: Flavor) -> String {
     }
 }
 
+/// Replaces the line that starts with `key`, which includes the colon. Returns `yaml` unchanged if the result
+/// would be invalid.
 fn with(yaml: &str, key: &str, value: &str) -> String {
     let mut text: String =
         yaml.split_inclusive('\n').filter(|line| !line.starts_with(key)).map(str::to_owned).collect();
@@ -24,7 +26,7 @@ fn with(yaml: &str, key: &str, value: &str) -> String {
         text.push('\n');
     }
     text.push_str(&format!("{key} {value}\n"));
-    // One that is written as a single `{…}` stays as it is.
+    // A line cannot be appended to a file in flow style (`{…}`).
     if SourceConfig::check_yaml(&text).is_ok() { text } else { yaml.to_owned() }
 }
 
@@ -33,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_that_line_changes() {
+    fn only_the_edited_line_changes() {
         let file = "source-id: s # mine\nfrom: {host: h, port: 1, user: u}";
         let on = with_relay(file, true);
         assert_eq!(on, format!("{file}\nenable-relay: true\n"));
@@ -44,9 +46,9 @@ mod tests {
             (with_relay(flow, true), with_flavor(flow, Flavor::MySql)),
             (flow.to_owned(), flow.to_owned())
         );
-        let told = with_flavor(file, Flavor::MariaDb);
-        assert_eq!(told, format!("{file}\nflavor: mariadb\n"));
-        assert_eq!(with_flavor(&told, Flavor::MariaDb), told);
+        let edited = with_flavor(file, Flavor::MariaDb);
+        assert_eq!(edited, format!("{file}\nflavor: mariadb\n"));
+        assert_eq!(with_flavor(&edited, Flavor::MariaDb), edited);
         assert_eq!(with_flavor("flavor: ''\nsource-id: s\n", Flavor::MySql), "source-id: s\nflavor: mysql\n");
     }
 }

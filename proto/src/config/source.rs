@@ -1,4 +1,4 @@
-//! The source file: one database server whose binlog is followed.
+//! The source file, which describes one database server to replicate from.
 
 use super::endpoint::DatabaseYaml;
 use super::filters::FilterYaml;
@@ -13,14 +13,14 @@ use std::time::Duration;
 /// Kind of server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Flavor {
-    /// MySQL and what calls itself so.
+    /// MySQL and servers that identify as MySQL.
     MySql,
     /// MariaDB.
     MariaDb,
 }
 
 impl Flavor {
-    /// As the file spells it.
+    /// Returns the value of `flavor` in the source file.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::MySql => "mysql",
@@ -29,137 +29,138 @@ impl Flavor {
     }
 }
 
-/// A source as meant.
+/// A validated source file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceConfig {
-    /// Its name in the cluster.
+    /// The name of the source in the cluster.
     pub source_id: String,
-    /// False: no task starts on it.
+    /// Whether tasks may start on the source.
     pub enable: bool,
-    /// Positions are GTID sets; else file and offset.
+    /// Whether positions are GTID sets rather than a file and offset.
     pub enable_gtid: bool,
-    /// `None` = ask the server.
+    /// `None` means that the flavor is detected from the server.
     pub flavor: Option<Flavor>,
-    /// Our id as a replica, as asked for; each connection has one of its own.
+    /// The configured replica server ID. It is unused, because each connection has its own.
     pub server_id: Option<u32>,
-    /// Where and as whom to connect.
+    /// The address and account.
     pub from: Endpoint,
-    /// Session variables asked for, names in lower case.
+    /// The configured session variables, with lower-case names.
     pub session: BTreeMap<String, String>,
-    /// Names in rules are compared with their letter case.
+    /// Whether rules match names case-sensitively.
     pub case_sensitive: bool,
-    /// Events that are skipped in every task, after what the task's own filters say; named by their place in the file.
+    /// Filters that apply to every task, after the task's own. Each is named after its index in the file.
     pub filters: Vec<FilterConfig>,
-    /// Whether a task resumes by itself after an error.
     pub checker: CheckerConfig,
-    /// Its binlog on the worker's disk.
     pub relay: RelayConfig,
-    /// What was accepted and has no effect.
+    /// Warnings for the user, for example about keys that have no effect.
     pub warnings: Vec<String>,
 }
 
 /// The relay log of a source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RelayConfig {
-    /// It is kept, unless `stop-relay` says otherwise.
+    /// Whether a relay log is written. `stop-relay` overrides this.
     pub enable: bool,
-    /// Its folder on the worker, below which the worker makes its own; `None` = in the worker's data folder.
+    /// The parent of the relay log's directory on the worker. `None` uses the worker's data directory.
     pub dir: Option<PathBuf>,
-    /// The file with which it begins where no task needs an earlier one; `None` = the newest.
+    /// The binlog file to start from, unless a task needs an earlier one. `None` means the newest file.
     pub file: Option<String>,
-    /// The same as the transactions before it.
+    /// The start position as a GTID set.
     pub gtids: Option<String>,
-    /// How often files are looked at that may go; zero = never.
+    /// The interval between checks for files to purge. Zero disables purging.
     pub purge_interval: Duration,
-    /// Age at which they go; `None` = at none.
+    /// The age at which files are purged. `None` means no age limit.
     pub purge_expires: Option<Duration>,
-    /// Bytes of the disk that should be free.
+    /// The disk space to keep free.
     pub purge_remain_bytes: u64,
 }
 
-/// When a task resumes by itself after an error that may pass.
+/// The settings for resuming a task automatically after a transient error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CheckerConfig {
-    /// False: an error that stays for some tries waits for a person.
+    /// If false, the task waits for the operator after a few failed retries.
     pub enable: bool,
-    /// DM's least wait between two tries; ours are shorter.
+    /// DM's minimum retry delay. raft-dm uses shorter delays.
     pub backoff_min: Duration,
-    /// DM's longest wait between two tries.
+    /// DM's maximum retry delay.
     pub backoff_max: Duration,
-    /// After so long without an error DM halves the wait.
+    /// The error-free time after which DM halves the delay.
     pub backoff_rollback: Duration,
 }
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct SourceYaml {
-    /// `false`: no task starts on the source, and none is resumed. Default: `true`.
+    /// If `false`, tasks cannot be started or resumed on the source. Default: `true`.
     enable: Option<bool>,
     /// Name of the source, unique in the cluster, at most 32 characters. Required.
     source_id: Option<String>,
-    /// Follow the binlog by GTID, and not by file and position. Default: `false`.
+    /// Track the binlog by GTID instead of by file and position. Default: `false`.
     enable_gtid: Option<bool>,
-    /// No effect: a task finds its place by what is applied at the target.
+    /// No effect: a task resumes from its checkpoint on the target.
     auto_fix_gtid: Option<bool>,
-    /// Keep a relay log of the source: its binlog on the disk of its worker, from which all tasks read. Default: `false`.
+    /// Keep a relay log: a copy of the source's binlog on the worker's disk, which all tasks read. Default:
+    /// `false`.
     enable_relay: Option<bool>,
-    /// Folder of relay logs on the worker; `relay-dir` of the worker wins. Default: `relay` in the worker's `data-dir`.
+    /// Directory for relay logs on the worker. The worker's own `relay-dir` takes precedence. Default:
+    /// `relay` in the worker's `data-dir`.
     relay_dir: Option<String>,
-    /// Binlog file with which the relay log begins, unless a task needs an earlier one. Default: the newest file.
+    /// Binlog file at which the relay log starts, unless a task needs an earlier one. Default: the newest
+    /// file.
     relay_binlog_name: Option<String>,
-    /// GTID set before the place where the relay log begins, unless a task needs an earlier one.
+    /// GTID set after which the relay log starts, unless a task needs an earlier position.
     relay_binlog_gtid: Option<String>,
     /// No effect: a setting of older versions of DM.
     meta_dir: Option<String>,
-    /// No effect: texts travel in the character set of their column.
+    /// No effect: strings are transferred in the character set of their column.
     charset: Option<String>,
     /// No effect: a setting of older versions of DM.
     #[schemars(with = "Option<BTreeMap<String, String>>")]
     tracer: Option<BTreeMap<String, serde::de::IgnoredAny>>,
-    /// `mysql` or `mariadb`. Default: as the server says.
+    /// `mysql` or `mariadb`. Default: detected from the server.
     flavor: Option<String>,
     /// No effect: each connection to the source has a server id of its own.
     server_id: Option<u32>,
     /// The database server. Required.
     from: Option<DatabaseYaml>,
-    /// When files of the relay log are removed. Files that a task needs always stay.
+    /// When relay log files are purged. Files that a task needs are never purged.
     purge: Option<PurgeYaml>,
-    /// What happens after an error.
+    /// Automatic retry after errors.
     checker: Option<CheckerYaml>,
-    /// Compare the names in the rules of every task with their letter case. Default: `false`.
+    /// Match names case-sensitively in the rules of every task. Default: `false`.
     case_sensitive: Option<bool>,
-    /// Binlog event filters for every task. They come after those of the task.
+    /// Binlog event filters for every task, applied after the task's own filters.
     filters: Option<Vec<FilterYaml>>,
 }
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct PurgeYaml {
-    /// Seconds between two looks for files that are older than `expires`; `0`: no file is removed. Default: `3600`.
+    /// Seconds between checks for files older than `expires`; `0` disables purging. Default: `3600`.
     interval: Option<i64>,
-    /// Age in hours at which a file is removed; `0`: at no age. Default: `0`.
+    /// Age in hours at which a file is purged; `0` means no age limit. Default: `0`.
     expires: Option<i64>,
-    /// Disk space in GiB that should be free: the oldest files are removed while there is less. Default: `15`.
+    /// Disk space in GiB to keep free. The oldest files are purged while less is free. Default: `15`.
     remain_space: Option<i64>,
 }
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 struct CheckerYaml {
-    /// Try again after an error that may pass, for as long as it takes. `false`: after five tries the task waits for `dmctl resume-task`.
-    /// Default: `true`.
+    /// Retry transient errors indefinitely. If `false`, the task waits for `dmctl resume-task` after five
+    /// attempts. Default: `true`.
     check_enable: Option<bool>,
-    /// No effect: the pauses between tries are fixed.
+    /// No effect: retry delays are not configurable.
     backoff_rollback: Option<String>,
-    /// No effect: the pauses between tries are fixed.
+    /// No effect: retry delays are not configurable.
     backoff_max: Option<String>,
-    /// No effect: the pauses between tries are fixed.
+    /// No effect: retry delays are not configurable.
     check_interval: Option<String>,
-    /// No effect: the pauses between tries are fixed.
+    /// No effect: retry delays are not configurable.
     backoff_min: Option<String>,
-    /// No effect: the pauses between tries are fixed.
+    /// No effect: retry delays are not configurable.
     backoff_jitter: Option<bool>,
-    /// No effect: the pauses between tries are fixed.
+    /// No effect: retry delays are not configurable.
     backoff_factor: Option<f64>,
 }
 
@@ -169,12 +170,12 @@ impl SourceConfig {
         Self::decode(yaml)?.validate()
     }
 
-    /// Only what dmctl checks before it sends the file: known keys of the right types. Gives the source's id.
+    /// Checks only key names and value types, as dmctl does before it sends the file. Returns the source ID.
     pub fn check_yaml(yaml: &str) -> Result<Option<String>, Error> {
         Self::decode(yaml).map(|source| filled(source.source_id))
     }
 
-    /// Every key that a source file may have, with its meaning.
+    /// Returns the JSON schema of a source file.
     pub fn schema() -> Schema {
         schemars::schema_for!(SourceYaml)
     }
@@ -197,7 +198,7 @@ impl SourceYaml {
             Some("mysql") => Some(Flavor::MySql),
             Some("mariadb") => Some(Flavor::MariaDb),
             Some(other) => {
-                let message = format!("source `{source_id}`: flavor `{other}` is not known");
+                let message = format!("source `{source_id}`: flavor `{other}` is unknown");
                 return Err(Code::FlavorInvalid.error(message));
             }
         };
@@ -208,7 +209,7 @@ impl SourceYaml {
                 .is_some_and(|(base, n)| !base.is_empty() && n.len() >= 6 && n.parse::<u64>().is_ok())
         {
             let message =
-                format!("source `{source_id}`: `relay-binlog-name: {name}` is not a binlog file's name");
+                format!("source `{source_id}`: `relay-binlog-name: {name}` is not a binlog file name");
             return Err(Code::RelayNameInvalid.error(message));
         }
         let mut warnings = Vec::new();
@@ -223,12 +224,12 @@ impl SourceYaml {
             .ok_or_else(|| Code::ConfigYaml.error(format!("source `{source_id}`: `from` is missing")))?;
         let (from, session) = from.validate("from", &mut warnings)?;
         let checker = self.checker.unwrap_or_default().validate(&source_id)?;
-        let usual = CheckerYaml::default().validate(&source_id)?;
+        let defaults = CheckerYaml::default().validate(&source_id)?;
         let unused = [
             ("server-id", self.server_id.is_some_and(|id| id != 0)),
             ("from.session", !session.is_empty()),
-            ("checker.backoff-max", checker.backoff_max != usual.backoff_max),
-            ("checker.backoff-rollback", checker.backoff_rollback != usual.backoff_rollback),
+            ("checker.backoff-max", checker.backoff_max != defaults.backoff_max),
+            ("checker.backoff-rollback", checker.backoff_rollback != defaults.backoff_rollback),
             ("auto-fix-gtid", self.auto_fix_gtid == Some(true)),
             ("meta-dir", filled(self.meta_dir).is_some()),
             ("charset", filled(self.charset).is_some()),
@@ -238,21 +239,22 @@ impl SourceYaml {
             warnings.push(format!("`{key}` has no effect"));
         }
         let purge = self.purge.unwrap_or_default();
-        let at_least_0 = |key: &str, value: Option<i64>, default: u64| match value {
+        let non_negative = |key: &str, value: Option<i64>, default: u64| match value {
             None => Ok(default),
             Some(value) => u64::try_from(value).map_err(|_| {
-                Code::ConfigYaml.error(format!("source `{source_id}`: `purge.{key}: {value}` is below 0"))
+                Code::ConfigYaml
+                    .error(format!("source `{source_id}`: `purge.{key}: {value}` must not be negative"))
             }),
         };
-        let expires = at_least_0("expires", purge.expires, 0)?;
+        let expires = non_negative("expires", purge.expires, 0)?;
         let relay = RelayConfig {
             enable: self.enable_relay.unwrap_or(false),
             dir: filled(self.relay_dir).map(PathBuf::from),
             file: relay_file,
             gtids: filled(self.relay_binlog_gtid).map(|set| without_zeros(&set)),
-            purge_interval: Duration::from_secs(at_least_0("interval", purge.interval, 3600)?),
+            purge_interval: Duration::from_secs(non_negative("interval", purge.interval, 3600)?),
             purge_expires: (expires > 0).then(|| Duration::from_secs(expires.saturating_mul(3600))),
-            purge_remain_bytes: at_least_0("remain-space", purge.remain_space, 15)?.saturating_mul(1 << 30),
+            purge_remain_bytes: non_negative("remain-space", purge.remain_space, 15)?.saturating_mul(1 << 30),
         };
         Ok(SourceConfig {
             enable: self.enable.unwrap_or(true),
@@ -279,7 +281,7 @@ impl CheckerYaml {
                 Code::ConfigYaml.error(format!("source `{source}`: `{key}: {text}` is not a duration"))
             }),
         };
-        // DM reads these and forces its own values; so they are only checked.
+        // DM parses these keys and then overrides them, so they are only validated.
         duration("check-interval", self.check_interval, 5)?;
         duration("backoff-min", self.backoff_min, 1)?;
         let _ = (self.backoff_jitter, self.backoff_factor);
@@ -299,12 +301,13 @@ impl CheckerYaml {
     }
 }
 
-/// DM writes `UUID:0` for a server of which nothing is meant, which no server takes for a part of a set.
+/// Removes `UUID:0` and `UUID:0-0` from a GTID set. DM writes them for a server without transactions, but
+/// MySQL rejects them.
 pub(crate) fn without_zeros(set: &str) -> String {
     let parts = set.split(',').map(str::trim);
-    let nothing =
+    let is_empty =
         |part: &&str| part.split_once(':').is_some_and(|(_, rest)| matches!(rest.trim(), "0" | "0-0"));
-    parts.filter(|part| !nothing(part)).collect::<Vec<_>>().join(",")
+    parts.filter(|part| !is_empty(part)).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]
@@ -317,7 +320,7 @@ mod tests {
                         checker: {check-enable: true, backoff-rollback: 5m0s, backoff-max: 5m0s}\n";
 
     #[test]
-    fn a_good_file() {
+    fn valid_file_is_parsed() {
         let source = SourceConfig::parse(GOOD).unwrap();
         assert_eq!(source.from.to_string(), "root@127.0.0.1:3306");
         assert_eq!((source.flavor, source.server_id), (Some(Flavor::MySql), Some(101)));
@@ -351,7 +354,7 @@ mod tests {
 
     #[test]
     fn bad_files_give_one_clear_error() {
-        for (from, to, code, says) in [
+        for (from, to, code, expected) in [
             ("flavor: mysql", "flavour: mysql", 20003, "line 3: unknown key `flavour`"),
             ("flavor: mysql", "flavor: oracle", 11010, "flavor `oracle`"),
             ("server-id: 101", "server-id: -1", 20003, "key `server-id`"),
@@ -366,7 +369,7 @@ mod tests {
         ] {
             let error = SourceConfig::parse(&GOOD.replace(from, to)).unwrap_err();
             assert_eq!(error.code, code, "{to}: {error}");
-            assert!(error.message.contains(says), "{to}: {error}");
+            assert!(error.message.contains(expected), "{to}: {error}");
         }
     }
 }

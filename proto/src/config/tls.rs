@@ -1,4 +1,4 @@
-//! TLS between our own programs: whose certificates count, and what their owners may do.
+//! TLS between masters, workers and clients: the trusted certificates and their roles.
 
 use super::filled;
 use crate::error::{Code, Error};
@@ -6,21 +6,21 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-/// What a caller may do; each may do all that those before it may.
+/// The permissions of a caller. Each role includes the roles before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
-    /// Queries.
+    /// May run queries.
     Viewer,
-    /// Also tasks: start, stop, pause, resume, error operators, transfers.
+    /// May also start, stop, pause and resume tasks, set binlog operators and transfer sources.
     Operator,
-    /// Also sources, members, and configurations with their passwords.
+    /// May also manage sources and members, and read configurations with their passwords.
     Admin,
-    /// A master or a worker: also what only those say to each other.
+    /// A master or a worker, which may also make internal requests.
     Node,
 }
 
 impl Role {
-    /// As the file names it.
+    /// Returns the name of the role as used in `[roles]`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -30,7 +30,7 @@ impl Role {
         }
     }
 
-    /// The inverse of [`Self::as_str`].
+    /// Parses a name that [`Self::as_str`] returns.
     pub fn parse(text: &str) -> Option<Self> {
         [Self::Viewer, Self::Operator, Self::Admin, Self::Node].into_iter().find(|r| r.as_str() == text)
     }
@@ -40,26 +40,27 @@ impl Role {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct Roles {
-    /// May query.
+    /// Users with read-only access.
     pub viewer: Vec<String>,
-    /// May also start, stop and change tasks, and move sources.
+    /// Users who may also start, stop and change tasks, and transfer sources.
     pub operator: Vec<String>,
-    /// May also change sources and members, and export configurations.
+    /// Users who may also change sources and members, and export configurations.
     pub admin: Vec<String>,
 }
 
 impl Roles {
+    /// Returns each non-empty common name with its role.
     fn all(&self) -> impl Iterator<Item = (&str, Role)> {
         let lists =
             [(&self.viewer, Role::Viewer), (&self.operator, Role::Operator), (&self.admin, Role::Admin)];
         let all =
             lists.into_iter().flat_map(|(names, role)| names.iter().map(move |name| (name.trim(), role)));
-        // Certificates without a common name show an empty one, and are nobody's.
+        // An empty name would match every certificate that has no common name.
         all.filter(|(name, _)| !name.is_empty())
     }
 }
 
-/// The keys about TLS as written.
+/// The raw TLS settings.
 #[derive(Clone, Debug, Default)]
 pub struct TlsKeys {
     /// `ssl-ca`.
@@ -74,28 +75,29 @@ pub struct TlsKeys {
     pub roles: Option<Roles>,
 }
 
-/// The same as meant. All connections of the program use it.
+/// The validated TLS settings for all cluster connections of a process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsConfig {
-    /// File with the certificates of the CAs that count.
+    /// File with the trusted CA certificates.
     pub ca: PathBuf,
-    /// File with this program's certificate, and those between it and the CA.
+    /// File with this process's certificate and any intermediate certificates.
     pub cert: PathBuf,
     /// File with the key of that certificate.
     pub key: PathBuf,
-    /// `cert-allowed-cn`: common names of masters and workers; empty = all certificates of the CA.
+    /// The common names of masters and workers (`cert-allowed-cn`). Empty allows any certificate signed by
+    /// the CA.
     pub nodes: Vec<String>,
-    /// What people may do; with it `nodes` is not empty.
+    /// The user roles. If they are set, `nodes` is not empty.
     pub roles: Option<Roles>,
 }
 
 impl TlsConfig {
-    /// What the keys mean; `None` without TLS.
+    /// Validates the raw settings. Returns `None` if TLS is not configured.
     pub fn from_keys(keys: TlsKeys) -> Result<Option<Self>, Error> {
         let bad = |message: String| Err(Code::TlsInvalid.error(message));
         let given = keys.nodes.unwrap_or_default();
         let names = given.iter().map(|name| name.trim().to_owned());
-        // Certificates without a common name show an empty one, and are not those of a master or worker.
+        // An empty name would match every certificate that has no common name.
         let nodes: Vec<String> = names.filter(|name| !name.is_empty()).collect();
         let roles = keys.roles.filter(|roles| roles.all().next().is_some());
         let files =
@@ -114,15 +116,17 @@ impl TlsConfig {
             };
         };
         if nodes.is_empty() && !given.is_empty() {
-            return bad("`cert-allowed-cn` holds no name: give the common names of the masters and workers, or remove it, and \
-                        every certificate of the CA has all rights"
-                .into());
+            return bad(
+                "`cert-allowed-cn` contains no name: list the common names of the masters and workers, or \
+             remove the key to give full access to every certificate signed by the CA"
+                    .into(),
+            );
         }
         if let Some(roles) = &roles {
             if nodes.is_empty() {
                 return bad(
-                    "`[roles]` needs `cert-allowed-cn` with the common names of the masters and workers: \
-                            without it every certificate of the CA has all rights"
+                    "`[roles]` needs `cert-allowed-cn` with the common names of the masters and workers; \
+                     otherwise every certificate signed by the CA has full access"
                         .into(),
                 );
             }
@@ -140,7 +144,7 @@ impl TlsConfig {
         Ok(Some(Self { ca: ca.into(), cert: cert.into(), key: key.into(), nodes, roles }))
     }
 
-    /// The keys that give it.
+    /// Converts the configuration back to raw settings.
     pub fn to_keys(&self) -> TlsKeys {
         let text = |path: &PathBuf| Some(path.display().to_string());
         TlsKeys {
@@ -152,7 +156,7 @@ impl TlsConfig {
         }
     }
 
-    /// What the owner of a certificate that the CA has signed may do; `None`: nothing.
+    /// Returns the role of a verified certificate with this common name, or `None` if it has no access.
     pub fn role(&self, common_name: &str) -> Option<Role> {
         if self.nodes.is_empty() || self.nodes.iter().any(|n| n == common_name) {
             return Some(Role::Node);
@@ -176,25 +180,25 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_by_key() {
+    fn inconsistent_settings_are_rejected_with_their_key() {
         assert_eq!(TlsConfig::from_keys(TlsKeys::default()).unwrap(), None);
         let roles = |viewer: &[&str]| Some(Roles { viewer: names(viewer), ..Roles::default() });
         let nodes = Some(names(&["dm"]));
-        for (keys, says) in [
+        for (keys, expected) in [
             (TlsKeys { key: None, ..keys() }, "`ssl-key` is missing"),
             (TlsKeys { ca: Some(String::new()), ..keys() }, "`ssl-ca` is missing"),
             (TlsKeys { nodes: nodes.clone(), ..TlsKeys::default() }, "need TLS"),
             (TlsKeys { roles: roles(&["eve"]), ..keys() }, "needs `cert-allowed-cn`"),
-            (TlsKeys { nodes: Some(names(&["", " "])), ..keys() }, "`cert-allowed-cn` holds no name"),
+            (TlsKeys { nodes: Some(names(&["", " "])), ..keys() }, "`cert-allowed-cn` contains no name"),
             (TlsKeys { roles: roles(&["dm"]), nodes: nodes.clone(), ..keys() }, "`dm` in `[roles]`"),
             (TlsKeys { roles: roles(&["a", "a"]), nodes, ..keys() }, "`a` in `[roles]`"),
         ] {
             let error = TlsConfig::from_keys(keys).unwrap_err();
-            assert!(error.is(Code::TlsInvalid) && error.message.contains(says), "{error}");
+            assert!(error.is(Code::TlsInvalid) && error.message.contains(expected), "{error}");
         }
     }
 
-    /// `--cert-allowed-cn=dm,`, or a variable of a template that is not set.
+    /// Empty names come from `--cert-allowed-cn=dm,` or from an unset template variable.
     #[test]
     fn a_certificate_without_a_common_name_has_no_role() {
         let roles = Some(Roles { admin: names(&["", "ada"]), ..Roles::default() });

@@ -1,4 +1,5 @@
-//! Certificates and keys that a `security` block names by path: their bytes travel with the file, so that only one machine has to have them.
+//! Embeds the certificate and key files of a `security` block in the configuration, so that only one machine
+//! needs the files.
 use std::{
     fs::File,
     io::{self, Read as _},
@@ -14,9 +15,11 @@ use crate::error::{Code, Error};
 const BLOCKS: [&str; 2] = ["target-database", "from"];
 const KEYS: [&str; 3] = ["ssl-ca", "ssl-cert", "ssl-key"];
 
-/// The file with what its `security` block names by path, read on this machine; the file as it is where nothing is to be read.
+/// Reads the local files that the `security` block refers to, and returns `file` with their contents
+/// embedded. The text is unchanged if there is nothing to embed.
 ///
-/// DM's `dmctl` does this for `start-task` and `operate-source`, and leaves it to the master for `check-task`.
+/// DM's `dmctl` does this for `start-task` and `operate-source`, but leaves it to the master for
+/// `check-task`.
 pub fn with_tls_files(file: &str) -> Result<String, Error> {
     if !file.contains("security") {
         return Ok(file.to_owned());
@@ -30,23 +33,24 @@ pub fn with_tls_files(file: &str) -> Result<String, Error> {
 
 type Read<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<u8>>;
 
-/// Far above any chain of certificates.
+/// Far larger than any certificate chain.
 const LONGEST: u64 = 1 << 20;
 
-/// Only a file: a device or a pipe named by a client must not hold a master up.
+/// Reads a regular file of limited size. A client supplies the path, and a device or pipe would block the
+/// master.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     if !path.metadata()?.is_file() {
-        return Err(io::Error::other("it is no regular file"));
+        return Err(io::Error::other("not a regular file"));
     }
     let mut bytes = Vec::new();
     match File::open(path)?.take(LONGEST + 1).read_to_end(&mut bytes)? as u64 > LONGEST {
-        true => Err(io::Error::other(format!("it is longer than {LONGEST} bytes"))),
+        true => Err(io::Error::other(format!("the file is larger than {LONGEST} bytes"))),
         false => Ok(bytes),
     }
 }
 
-/// The PEM sections of this kind, and nothing else that may be in the file: certificates are shown to people, keys and whatever else a
-/// path may lead to are not.
+/// Returns only the PEM sections whose label ends with `kind`. Certificates are shown to users, so keys and
+/// other contents of the same file must not be included with them.
 fn sections(pem: &[u8], kind: &str) -> Vec<u8> {
     let text = String::from_utf8_lossy(pem);
     let mut kept = String::new();
@@ -67,8 +71,9 @@ fn sections(pem: &[u8], kind: &str) -> Vec<u8> {
 }
 
 impl Node {
-    /// One form for every form that there is: `ssl-*-base64`. Lists of bytes win over it, it wins over paths, as in DM. Tells whether
-    /// anything is another one now; without `read` paths stay what they are.
+    /// Converts certificates and keys to the `ssl-*-base64` form, and returns whether anything changed. As in
+    /// DM, a byte list takes precedence over base64, and base64 over a path. Paths are only read if `read` is
+    /// set.
     pub(super) fn gather_tls(&mut self, read: Option<Read<'_>>) -> Result<bool, Error> {
         let mut changed = false;
         for (block, database) in self.entries().into_iter().flatten() {
@@ -86,7 +91,7 @@ impl Node {
 }
 
 impl Node {
-    /// Leaves out what stands in files that are named.
+    /// Removes each embedded certificate or key whose file path is also set.
     pub(super) fn name_tls_files(&mut self) {
         for entries in self.security_blocks() {
             for key in KEYS.into_iter().filter(|key| path(entries, key).is_some()).collect::<Vec<_>>() {
@@ -95,7 +100,8 @@ impl Node {
         }
     }
 
-    /// Takes from the other what stood in the files that both name, where this one has nothing else.
+    /// Copies missing embedded certificates and keys from `other` if both trees have the same file path for
+    /// them.
     pub(super) fn keep_tls(&mut self, other: &Self) {
         let mut other = other.clone();
         for (entries, stored) in self.security_blocks().into_iter().zip(other.security_blocks()) {
@@ -111,6 +117,7 @@ impl Node {
         }
     }
 
+    /// Returns the entries of the `security` blocks under `target-database` and `from`.
     fn security_blocks(&mut self) -> Vec<&mut Vec<(String, Node)>> {
         let databases =
             self.entries().into_iter().flatten().filter(|(key, _)| BLOCKS.contains(&key.as_str()));
@@ -119,7 +126,7 @@ impl Node {
     }
 }
 
-/// The file that a key of a `security` block names.
+/// Returns the file path under `key` in a `security` block, unless it is empty.
 fn path<'a>(entries: &'a [(String, Node)], key: &str) -> Option<&'a str> {
     match find(entries, key) {
         Some(Node::Text(path)) if !path.is_empty() => Some(path),
@@ -127,6 +134,7 @@ fn path<'a>(entries: &'a [(String, Node)], key: &str) -> Option<&'a str> {
     }
 }
 
+/// Converts the byte list or the file of `key` to `<key>-base64`. Returns whether `entries` changed.
 fn gather(entries: &mut Vec<(String, Node)>, key: &str, read: Option<Read<'_>>) -> Result<bool, Error> {
     let (bytes_key, text_key) = (format!("{key}-bytes"), format!("{key}-base64"));
     let text = |name: &str| match find(entries, name) {
@@ -138,17 +146,20 @@ fn gather(entries: &mut Vec<(String, Node)>, key: &str, read: Option<Read<'_>>) 
         Some(Node::List(items)) => items.iter().map(byte).collect(),
         Some(_) => None,
     };
-    let bytes = bytes.ok_or_else(|| Code::TlsInvalid.error(format!("`{bytes_key}` is no list of bytes")))?;
+    let bytes =
+        bytes.ok_or_else(|| Code::TlsInvalid.error(format!("`{bytes_key}` is not a list of bytes")))?;
     let kind = if key == "ssl-key" { "PRIVATE KEY" } else { "CERTIFICATE" };
     let (found, material) = match (text(key), read) {
         _ if !bytes.is_empty() => (sections(&bytes, kind), bytes),
         (Some(path), Some(read)) if text(&text_key).is_none() => {
-            // Somebody may have put the key itself here.
-            let name = if path.contains('\n') { "what is given" } else { path };
+            // The user may have entered the private key itself instead of a path.
+            let name = if path.contains('\n') { "the configured file" } else { path };
             let bytes = read(Path::new(path)).map_err(|e| unreadable(key, name).with_cause(e))?;
             let found = sections(&bytes, kind);
             if found.is_empty() {
-                return Err(Code::TlsInvalid.error(format!("`{key}`: {name} holds no {kind} in PEM form")));
+                return Err(
+                    Code::TlsInvalid.error(format!("`{key}`: {name} contains no {kind} in PEM format"))
+                );
             }
             (found, Vec::new())
         }
@@ -156,7 +167,7 @@ fn gather(entries: &mut Vec<(String, Node)>, key: &str, read: Option<Read<'_>>) 
     };
     entries.retain(|(key, _)| *key != bytes_key && *key != text_key);
     let value = match found.is_empty() {
-        // Whoever makes a connection of it says what is wrong; until then nobody sees it.
+        // Validation reports the invalid data later. Treat it as a secret, because it could be a key.
         true => Node::Secret(STANDARD.encode(material)),
         false if key == "ssl-key" => Node::Secret(STANDARD.encode(found)),
         false => Node::Text(STANDARD.encode(found)),
@@ -166,8 +177,9 @@ fn gather(entries: &mut Vec<(String, Node)>, key: &str, read: Option<Read<'_>>) 
 }
 
 fn unreadable(key: &str, name: &str) -> Error {
-    Code::TlsInvalid.error(format!("`{key}`: {name} can't be read on this machine")).with_workaround(
-        "Please run dmctl where the files of the `security` block are, or put them at the same place on every master.",
+    Code::TlsInvalid.error(format!("`{key}`: cannot read {name} on this machine")).with_workaround(
+        "Run dmctl on the machine that has the files of the `security` block, or copy them to the same \
+         path on every master.",
     )
 }
 

@@ -1,25 +1,27 @@
-//! Strict TOML decoding of the processes' own files.
+//! Strict TOML decoding and value parsers for the configuration of dm-master and dm-worker.
 
 use crate::error::{Code, Error};
 use serde::de::DeserializeOwned;
 
-/// Decodes `text`; the message names key and line, never a value.
-pub(crate) fn decode<T: DeserializeOwned>(text: &str, what: &str, code: Code) -> Result<T, Error> {
+/// Decodes TOML. An error has the given `code`, starts with `label` and names the line, but never quotes a
+/// value.
+pub(crate) fn decode<T: DeserializeOwned>(text: &str, label: &str, code: Code) -> Result<T, Error> {
     toml::from_str(text).map_err(|error| {
         let line = error.span().map(|span| 1 + text[..span.start.min(text.len())].matches('\n').count());
         let at = line.map_or(String::new(), |line| format!("line {line}: "));
         let message = error.message();
-        // "invalid type: string \"x\", expected u16" shows the value: keep what is expected.
+        // The library's message (`invalid type: string "x", expected u16`) quotes the value. Keep only the
+        // expected type.
         let message = match (message.strip_prefix("invalid "), message.rsplit_once(", expected ")) {
             (Some(_), Some((_, expected))) => format!("the value should be {expected}"),
             _ => message.lines().next().unwrap_or_default().to_owned(),
         };
-        code.error(format!("{what}: {at}{message}"))
+        code.error(format!("{label}: {at}{message}"))
     })
 }
 
-/// `host:port` with a port; the host may be empty only where one listens. A scheme in front says nothing, as in DM: whether
-/// a connection is encrypted follows from the TLS keys alone.
+/// Parses the setting `key` as `host:port`. The host may be empty. As in DM, an `http://` or `https://`
+/// prefix is ignored: only the TLS settings determine whether a connection is encrypted.
 pub(crate) fn address(text: &str, code: Code, key: &str) -> Result<String, Error> {
     let plain = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://")).unwrap_or(text);
     let plain = plain.trim_end_matches('/');
@@ -29,29 +31,30 @@ pub(crate) fn address(text: &str, code: Code, key: &str) -> Result<String, Error
     }
 }
 
-/// Like [`address`], and refuses hosts that other machines can't reach.
+/// Parses the setting `key` as `host:port`, and rejects an empty or wildcard host, which other machines
+/// cannot connect to.
 pub(crate) fn advertised(text: &str, code: Code, key: &str) -> Result<String, Error> {
     let address = address(text, code, key)?;
     let host = address.rsplit_once(':').map_or("", |(host, _)| host);
     if ["", "0.0.0.0", "[::]"].contains(&host) {
-        return Err(code.error(format!("{key} `{text}` has no host that others can reach")));
+        return Err(code.error(format!("{key} `{text}` has no host that other machines can connect to")));
     }
     Ok(address)
 }
 
-/// Items of a comma list, blanks removed.
+/// Splits a comma-separated list into trimmed, non-empty items.
 pub(crate) fn list(text: Option<String>) -> Vec<String> {
     let text = text.unwrap_or_default();
     text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 
-/// The machine's name, for default member names.
+/// Returns the host name of this machine, or `localhost` if it is unknown.
 pub(crate) fn hostname() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     if name.trim().is_empty() { "localhost".to_owned() } else { name.trim().to_owned() }
 }
 
-/// Origins of pages, in lower case: as a browser writes them, without a path.
+/// Validates `allowed-origins` and returns them as a browser sends them: in lower case and without a path.
 pub(crate) fn origins(given: Option<Vec<String>>, code: Code) -> Result<Vec<String>, Error> {
     let read = |text: String| {
         let origin = text.trim().trim_end_matches('/').to_lowercase();

@@ -1,7 +1,7 @@
-//! DM's programs take a long flag with one dash as well, and so start scripts have it.
+//! Accepts long flags with a single dash, which DM allows and existing scripts use.
 use std::ffi::OsStr;
 
-/// Gives the second dash to those words that are long flags.
+/// Rewrites each argument `-name` to `--name` if `name` is a long flag.
 pub fn two_dashes<W: AsRef<OsStr> + From<String>>(
     words: impl IntoIterator<Item = W>,
     is_long_flag: impl Fn(&str) -> bool,

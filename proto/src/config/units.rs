@@ -7,9 +7,9 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use std::time::Duration;
 
-/// Where dumped files go unless the task says so, as in DM.
+/// The same default as in DM.
 const DUMP_DIR: &str = "./dumped_data";
-/// DM's own values, which files repeat; any other one asks for something.
+/// DM's defaults for keys that have no effect. Files often repeat them, so only other values cause a warning.
 const MYDUMPER_PATH: &str = "./bin/mydumper";
 const QUEUE_SIZE: u32 = 1024;
 const FLUSH_INTERVAL: u64 = 30;
@@ -17,16 +17,16 @@ const FLUSH_INTERVAL: u64 = 30;
 /// How the source's tables are read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MydumperConfig {
-    /// Connections that read at once.
+    /// The number of concurrent source connections.
     pub threads: u32,
-    /// Rows of one chunk, as asked for; the unit chooses by itself.
+    /// The configured rows per chunk. It is unused, because chunks are sized automatically.
     pub rows: u64,
-    /// Length in bytes at which a statement of a dumped file gets no more rows.
+    /// The size at which a dump starts a new INSERT statement.
     pub statement_size_bytes: u64,
-    /// Length in bytes at which a dumped file gets no more statements.
+    /// The size at which a dump starts a new file.
     pub file_bytes: u64,
     pub consistency: Consistency,
-    /// SQL that holds for the rows that are copied, of every table.
+    /// An SQL condition that selects the rows to copy from every table.
     pub condition: Option<String>,
     /// Which tables are copied.
     pub tables: CopiedTables,
@@ -35,118 +35,123 @@ pub struct MydumperConfig {
 /// How loaded rows are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoaderConfig {
-    /// Connections that write at once.
+    /// The number of concurrent target connections.
     pub pool_size: u32,
     /// What happens to a row whose key the target already has.
     pub on_duplicate: OnDuplicate,
-    /// Most rows that the load writes in a second; 0 = no bound. `dmctl limit-load` changes it while a load runs.
+    /// The load's row rate limit, or 0 for none. `dmctl limit-load` changes it at runtime.
     pub max_rows_per_second: u64,
-    /// The same in bytes of values.
+    /// The load's rate limit in bytes of values, or 0 for none.
     pub max_bytes_per_second: u64,
-    /// The load waits while the target takes longer for a trivial query.
+    /// The load is throttled while a trivial query on the target takes longer than this.
     pub max_target_latency: Option<Duration>,
-    /// The load takes a new snapshot when the source keeps more old versions of rows (InnoDB's history list); 0 = no bound.
+    /// The source's InnoDB history list length above which the load opens a new snapshot, or 0 for no limit.
     pub max_history_length: u64,
-    /// Folder of dumped files; relative to the worker's working directory.
+    /// The directory for dump files, relative to the worker's working directory.
     pub dir: String,
 }
 
 /// What the load does with a row whose key the target already has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnDuplicate {
-    /// The loaded row replaces it.
+    /// The loaded row replaces the existing row.
     Replace,
     /// The task stops.
     #[default]
     Error,
-    /// Asked for, and treated as an error.
+    /// Accepted for compatibility, but treated like `Error`.
     Ignore,
 }
 
 /// How binlog events are applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyncerConfig {
-    /// Lanes, each with a connection of its own.
+    /// The number of lanes, each with its own target connection.
     pub worker_count: u32,
-    /// Row changes of one target transaction while behind.
+    /// The number of row changes per target transaction while the task is catching up.
     pub batch: u32,
-    /// DM's capacity of a job queue; ours are bounded in bytes.
+    /// DM's job queue capacity. It is unused, because queues are bounded in bytes.
     pub queue_size: u32,
-    /// How often DM writes its checkpoint; ours advances every second.
+    /// DM's checkpoint flush interval. raft-dm's own checkpoint advances every second.
     pub checkpoint_flush_interval: Duration,
-    /// Merging the changes of one row is asked for.
+    /// DM's option to merge changes to the same row.
     pub compact: bool,
-    /// Statements over several rows are asked for.
+    /// DM's option to write multi-row statements.
     pub multiple_rows: bool,
-    /// INSERT as REPLACE, UPDATE as DELETE and REPLACE is asked for.
+    /// Whether INSERT is written as REPLACE, and UPDATE as DELETE and REPLACE.
     pub safe_mode: bool,
-    /// An UPDATE or DELETE that matches no row stops the task, whatever keys the table has.
+    /// Whether an UPDATE or DELETE that matches no row stops the task even if the table has a key.
     pub strict: bool,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct MydumperYaml {
-    /// No effect: no other program is needed.
+    /// No effect: no external dump program is used.
     mydumper_path: Option<String>,
-    /// Connections that read the source's tables at once. Default: `4`.
+    /// Number of concurrent connections that read the source's tables. Default: `4`.
     threads: Option<u32>,
-    /// With `task-mode: dump`, the size at which a file ends, in MiB or with a unit; `0`: each table is one file. Default: `64`.
+    /// With `task-mode: dump`, the size at which a new file is started, in MiB or with a unit; `0` writes one
+    /// file per table. Default: `64`.
     chunk_filesize: Option<String>,
-    /// With `task-mode: dump`, the length in bytes at which an INSERT statement ends. Default: `1000000`.
+    /// With `task-mode: dump`, the size in bytes at which a new INSERT statement is started. Default:
+    /// `1000000`.
     statement_size: Option<u64>,
-    /// No effect: the size of chunks follows from the tables.
+    /// No effect: chunks are sized automatically.
     rows: Option<u64>,
-    /// SQL condition: only rows for which it is true are copied, of every table. Changes that the binlog brings are not looked at.
+    /// SQL condition that selects the rows to copy from every table. It does not apply to binlog changes.
     #[serde(rename = "where")]
     condition: Option<String>,
-    /// No effect: TIMESTAMP values always travel in UTC.
+    /// No effect: TIMESTAMP values are always transferred in UTC.
     skip_tz_utc: Option<bool>,
-    /// Arguments of mydumper and dumpling. `--consistency` (`auto`, `flush`, `lock` or `none`) and `--no-locks` say how the source is locked
-    /// for the moment in which the copy begins. `--where` is as `where`. `-B` names the databases that are copied, `-T` the tables; `-f` has
-    /// rules for them, such as `*.*,!shop.tmp_*`. The binlog is followed for all tables of the block-allow-list.
+    /// Mydumper and Dumpling arguments. `--consistency` (`auto`, `flush`, `lock` or `none`) and `--no-locks`
+    /// control how the source is locked while the snapshot is opened. `--where` is the same as `where`. `-B`
+    /// lists the databases to copy, `-T` lists the tables, and `-f` takes table filter rules such as
+    /// `*.*,!shop.tmp_*`. The binlog is still replicated for all tables in `block-allow-list`.
     extra_args: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct LoaderYaml {
-    /// Connections that write to the target at once. Default: `16`.
+    /// Number of concurrent connections that write to the target. Default: `16`.
     pool_size: Option<u32>,
-    /// With `task-mode` `dump`, `load` or `load&sync`, the folder of the files on the worker; where the task has several sources `.` and the
-    /// `source-id` are added to it. Default: `./dumped_data`.
+    /// Directory for dump files on the worker, with `task-mode` `dump`, `load` or `load&sync`. If the task
+    /// has several sources, `.` and the `source-id` are appended. Default: `./dumped_data`.
     dir: Option<String>,
-    /// No effect: it belongs to the import mode `physical`.
+    /// No effect: only DM's `physical` import mode uses this key.
     sorting_dir_physical: Option<String>,
-    /// `logical`. `physical` and `import-into` are refused. Default: `logical`.
+    /// Only `logical` is supported; `physical` and `import-into` are rejected. Default: `logical`.
     import_mode: Option<String>,
     /// No effect: use `on-duplicate-logical`.
     on_duplicate: Option<String>,
-    /// What happens to a copied row whose key the target has already. `error`: the task stops. `replace`: the copied row takes the place of
-    /// the other one. `ignore` does as `error`. Default: `error`.
+    /// What to do if a loaded row has a duplicate key on the target. `error` stops the task. `replace`
+    /// overwrites the existing row. `ignore` behaves like `error`. Default: `error`.
     on_duplicate_logical: Option<String>,
-    /// No effect: it belongs to the import mode `physical`.
+    /// No effect: only DM's `physical` import mode uses this key.
     on_duplicate_physical: Option<String>,
-    /// No effect: it belongs to the import mode `physical`.
+    /// No effect: only DM's `physical` import mode uses this key.
     checksum_physical: Option<String>,
-    /// No effect: it belongs to the import mode `physical`.
+    /// No effect: only DM's `physical` import mode uses this key.
     analyze: Option<String>,
-    /// No effect: it belongs to the import mode `physical`.
+    /// No effect: only DM's `physical` import mode uses this key.
     disk_quota_physical: Option<String>,
-    /// No effect: it belongs to the import mode `physical`.
+    /// No effect: only DM's `physical` import mode uses this key.
     range_concurrency: Option<i64>,
-    /// No effect: it belongs to the import mode `physical`.
+    /// No effect: only DM's `physical` import mode uses this key.
     compress_kv_pairs: Option<String>,
-    /// No effect: it belongs to the import mode `physical`.
+    /// No effect: only DM's `physical` import mode uses this key.
     pd_addr: Option<String>,
-    /// Most rows that the copy writes in a second; `0`: no limit. `dmctl limit-load` changes it while the copy runs. Default: `0`.
+    /// Maximum rows per second that the load writes; `0` means no limit. `dmctl limit-load` changes the limit
+    /// of a running load. Default: `0`.
     max_rows_per_second: Option<u64>,
-    /// Most bytes that the copy writes in a second, such as `10MiB`; `0`: no limit. `dmctl limit-load` changes it while the copy runs.
-    /// Default: `0`.
+    /// Maximum bytes per second that the load writes, such as `10MiB`; `0` means no limit. `dmctl limit-load`
+    /// changes the limit of a running load. Default: `0`.
     max_bytes_per_second: Option<String>,
-    /// The copy waits while the target takes longer than this for a trivial query, such as `50ms`; `0`: it never waits. Default: `0`.
+    /// Throttle the load while a trivial query on the target takes longer than this, such as `50ms`; `0`
+    /// disables the check. Default: `0`.
     max_target_latency: Option<String>,
-    /// The copy takes a new snapshot when the source keeps more old row versions than this for it (InnoDB's history list length); `0`: no
+    /// Open a new snapshot when the source's InnoDB history list length exceeds this value; `0` means no
     /// limit. Default: `0`.
     max_history_length: Option<u64>,
 }
@@ -154,43 +159,49 @@ pub(crate) struct LoaderYaml {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct SyncerYaml {
-    /// No effect: progress is kept at the target.
+    /// No effect: the checkpoint is stored on the target.
     meta_file: Option<String>,
-    /// Connections that write to the target at once. Default: `16`.
+    /// Number of concurrent connections that write to the target. Default: `16`.
     worker_count: Option<u32>,
-    /// Row changes in one transaction at the target while the task is behind. Default: `100`.
+    /// Number of row changes per target transaction while the task is catching up. Default: `100`.
     batch: Option<u32>,
     /// No effect: queues are limited in bytes.
     queue_size: Option<u32>,
-    /// No effect: progress is written with the rows.
+    /// No effect: the checkpoint is committed together with the rows.
     checkpoint_flush_interval: Option<u64>,
-    /// No effect: changes of one row are merged wherever that gives the same result.
+    /// No effect: changes to the same row are merged whenever the result is the same.
     compact: Option<bool>,
-    /// No effect: rows share a statement wherever that gives the same result.
+    /// No effect: multi-row statements are used whenever the result is the same.
     #[serde(alias = "multipleRows")]
     multiple_rows: Option<bool>,
-    /// No effect: a task tries again as long as that can help.
+    /// No effect: transient errors are retried indefinitely.
     max_retry: Option<i64>,
-    /// No effect: a task finds its place by what is applied at the target.
+    /// No effect: a task resumes from its checkpoint on the target.
     auto_fix_gtid: Option<bool>,
-    /// No effect: `enable-gtid` of the source decides.
+    /// No effect: use `enable-gtid` in the source file.
     enable_gtid: Option<bool>,
     /// No effect: a setting of older versions of DM.
     disable_detect: Option<bool>,
-    /// Stop the task at an UPDATE or DELETE that hits no row at the target. Tables without a key always do. Default: `false`.
+    /// Stop the task if an UPDATE or DELETE matches no row on the target. This always applies to tables
+    /// without a key. Default: `false`.
     strict: Option<bool>,
     /// Write each INSERT as REPLACE, and each UPDATE as DELETE and REPLACE. Default: `false`.
     safe_mode: Option<bool>,
-    /// No effect: what may have been applied before is known for each transaction.
+    /// No effect: the task knows for each transaction whether it may already have been applied.
     safe_mode_duration: Option<String>,
-    /// No effect: the binlog says in which `sql_mode` a statement was executed.
+    /// No effect: the binlog records the `sql_mode` of each statement.
     enable_ansi_quotes: Option<bool>,
 }
 
 impl MydumperYaml {
-    pub(crate) fn validate(self, thread: u32, warnings: &mut Vec<String>) -> Result<MydumperConfig, Error> {
+    /// Validates the block and fills in defaults. A non-zero `legacy_threads` overrides `threads`.
+    pub(crate) fn validate(
+        self,
+        legacy_threads: u32,
+        warnings: &mut Vec<String>,
+    ) -> Result<MydumperConfig, Error> {
         let size = filled(self.chunk_filesize).unwrap_or_else(|| "64".to_owned());
-        // A bare number counts MiB.
+        // A number without a unit means MiB.
         let mebibytes = size.trim().parse::<u64>().ok().and_then(|n| n.checked_mul(1 << 20));
         let Some(file_bytes) = mebibytes.or_else(|| parse_size(&size)) else {
             return Err(Code::ChunkSizeInvalid.error(format!("`chunk-filesize: {size}` is not a size")));
@@ -205,7 +216,8 @@ impl MydumperYaml {
             ("skip-tz-utc", self.skip_tz_utc.is_some_and(|on| !on)),
         ];
         deprecated("mydumpers", &unused, warnings);
-        let threads = Some(thread).filter(|n| *n > 0).or(self.threads).filter(|n| *n > 0).unwrap_or(4);
+        let threads =
+            Some(legacy_threads).filter(|n| *n > 0).or(self.threads).filter(|n| *n > 0).unwrap_or(4);
         let statement_size_bytes = self.statement_size.filter(|n| *n > 0).unwrap_or(1_000_000);
         let rows = self.rows.unwrap_or(0);
         Ok(MydumperConfig { threads, rows, statement_size_bytes, file_bytes, consistency, condition, tables })
@@ -213,11 +225,12 @@ impl MydumperYaml {
 }
 
 impl LoaderYaml {
-    /// `dumps`: the task writes files, so the folder counts.
+    /// Validates the block and fills in defaults. A non-zero `legacy_threads` overrides `pool-size`. `dir`
+    /// only has an effect if `uses_dump_files` is set.
     pub(crate) fn validate(
         self,
-        thread: u32,
-        dumps: bool,
+        legacy_threads: u32,
+        uses_dump_files: bool,
         warnings: &mut Vec<String>,
     ) -> Result<LoaderConfig, Error> {
         let one_of = |key: &str, value: &Option<String>, allowed: &[&str], code: Code| match value.as_deref()
@@ -245,11 +258,11 @@ impl LoaderYaml {
         one_of("checksum-physical", &self.checksum_physical, &degree, Code::ChecksumPhysicalInvalid)?;
         one_of("analyze", &self.analyze, &degree, Code::AnalyzeInvalid)?;
         let dir = filled(self.dir).unwrap_or_else(|| DUMP_DIR.to_owned());
-        if dumps && dir.contains("://") {
-            return Err(not_yet(format!("`dir: {dir}` of a loader block, which is no folder,")));
+        if uses_dump_files && dir.contains("://") {
+            return Err(not_yet(format!("a URL as the loader's directory (`dir: {dir}`)")));
         }
         let unused = [
-            ("dir", !dumps && dir != DUMP_DIR),
+            ("dir", !uses_dump_files && dir != DUMP_DIR),
             ("on-duplicate", filled(self.on_duplicate).is_some()),
             ("sorting-dir-physical", filled(self.sorting_dir_physical).is_some()),
             ("disk-quota-physical", filled(self.disk_quota_physical).is_some_and(|q| q != "0")),
@@ -280,7 +293,8 @@ impl LoaderYaml {
                 Code::ConfigYaml
                     .error(format!("`max-target-latency: {}` is not a duration", latency.unwrap_or_default()))
             })?;
-        let pool_size = Some(thread).filter(|n| *n > 0).or(self.pool_size).filter(|n| *n > 0).unwrap_or(16);
+        let pool_size =
+            Some(legacy_threads).filter(|n| *n > 0).or(self.pool_size).filter(|n| *n > 0).unwrap_or(16);
         Ok(LoaderConfig {
             pool_size,
             on_duplicate,
@@ -294,7 +308,12 @@ impl LoaderYaml {
 }
 
 impl SyncerYaml {
-    pub(crate) fn validate(self, thread: u32, warnings: &mut Vec<String>) -> Result<SyncerConfig, Error> {
+    /// Validates the block and fills in defaults. A non-zero `legacy_threads` overrides `worker-count`.
+    pub(crate) fn validate(
+        self,
+        legacy_threads: u32,
+        warnings: &mut Vec<String>,
+    ) -> Result<SyncerConfig, Error> {
         let safe_mode = self.safe_mode.unwrap_or(false);
         if let Some(text) = filled(self.safe_mode_duration) {
             let Some(duration) = parse_duration(&text) else {
@@ -323,7 +342,7 @@ impl SyncerYaml {
         let positive = |value: Option<u32>, default| value.filter(|n| *n > 0).unwrap_or(default);
         let interval = self.checkpoint_flush_interval.filter(|n| *n > 0).unwrap_or(FLUSH_INTERVAL);
         Ok(SyncerConfig {
-            worker_count: positive(Some(thread).filter(|n| *n > 0).or(self.worker_count), 16),
+            worker_count: positive(Some(legacy_threads).filter(|n| *n > 0).or(self.worker_count), 16),
             batch: positive(self.batch, 100),
             queue_size: positive(self.queue_size, QUEUE_SIZE),
             checkpoint_flush_interval: Duration::from_secs(interval),
@@ -335,6 +354,7 @@ impl SyncerYaml {
     }
 }
 
+/// Adds a "has no effect" warning for each of `keys` that is marked as set.
 fn deprecated(section: &str, keys: &[(&str, bool)], warnings: &mut Vec<String>) {
     for (key, _) in keys.iter().filter(|(_, set)| *set) {
         warnings.push(format!("`{key}` in `{section}` has no effect"));

@@ -11,33 +11,33 @@ use crate::error::{Code, Error};
 /// How changed rows are compared while a task syncs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValidatorConfig {
-    /// What is compared; `None`: nothing, unless a person starts it.
+    /// `None` means that validation is off until the operator starts it.
     pub mode: Option<ValidationMode>,
-    /// Connections that read rows at once, at each end.
+    /// The number of concurrent connections to each of source and target.
     pub connections: u32,
-    /// Between two looks at the rows that have changed.
+    /// The interval between comparisons of changed rows.
     pub interval: Duration,
-    /// A row is an error once it has differed for so long, and stood still meanwhile.
+    /// How long a row must differ, without changing again, before it is reported as an error.
     pub error_delay: Duration,
-    /// Rows that are asked for at once.
+    /// The number of rows per query.
     pub batch_rows: u32,
-    /// Changed rows that wait to be compared; with more of them reading waits.
+    /// The number of rows awaiting comparison above which the validator stops reading changes.
     pub max_pending_rows: u64,
-    /// The same in bytes.
+    /// Like `max_pending_rows`, in bytes.
     pub max_pending_bytes: u64,
 }
 
-/// What of a row is compared.
+/// How thoroughly a row is compared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ValidationMode {
-    /// Whether it is there.
+    /// Checks only whether the row exists.
     Fast,
-    /// All columns.
+    /// Compares all columns.
     Full,
 }
 
 impl ValidationMode {
-    /// As files and commands spell it.
+    /// Returns the name of the mode as used in files and commands.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Fast => "fast",
@@ -45,7 +45,7 @@ impl ValidationMode {
         }
     }
 
-    /// The inverse of [`Self::as_str`].
+    /// Parses `fast` or `full`.
     pub fn parse(text: &str) -> Option<Self> {
         [Self::Fast, Self::Full].into_iter().find(|mode| mode.as_str() == text)
     }
@@ -68,34 +68,36 @@ impl Default for ValidatorConfig {
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(crate) struct ValidatorYaml {
-    /// What is compared of each row that changes. `full`: all columns. `fast`: whether the row exists. `none`: nothing, until `dmctl
-    /// validation start`. Default: `none`.
+    /// How each changed row is validated. `full` compares all columns. `fast` checks only whether the row
+    /// exists. `none` disables validation until `dmctl validation start`. Default: `none`.
     mode: Option<String>,
-    /// Connections that read rows at once, at each end; at most 32. Default: `4`.
+    /// Number of concurrent connections to each of source and target; at most 32. Default: `4`.
     worker_count: Option<u32>,
-    /// Time between two comparisons of the rows that have changed. Default: `10s`.
+    /// Interval between comparisons of changed rows. Default: `10s`.
     validate_interval: Option<String>,
-    /// No effect: changes are read all the time.
+    /// No effect: changes are read continuously.
     check_interval: Option<String>,
-    /// How long a row has to differ, without a change meanwhile, before it counts as an error. Default: `60s`.
+    /// How long a row must differ, without changing again, before it is reported as an error. Default: `60s`.
     row_error_delay: Option<String>,
-    /// No effect: progress is written with that of the task.
+    /// No effect: validation progress is saved with the task's checkpoint.
     meta_flush_interval: Option<String>,
-    /// Rows that are read with one query; at most 1000. Default: `100`.
+    /// Number of rows per query; at most 1000. Default: `100`.
     batch_query_size: Option<u32>,
-    /// Size of the changed rows that may wait to be compared. With more of them, reading changes waits. Default: `64MiB`.
+    /// Maximum total size of the rows awaiting comparison. At the limit, validation pauses reading changes.
+    /// Default: `64MiB`.
     max_pending_row_size: Option<String>,
-    /// The same as a number of rows. Default: `1000000`.
+    /// Maximum number of rows awaiting comparison. Default: `1000000`.
     max_pending_row_count: Option<u64>,
 }
 
 impl ValidatorYaml {
+    /// Validates the block `name`, fills in defaults and clamps values to their limits.
     pub(crate) fn validate(self, name: &str) -> Result<ValidatorConfig, Error> {
         let default = ValidatorConfig::default();
         let mode = match self.mode.as_deref().unwrap_or("none") {
             "none" | "" => None,
             other => Some(ValidationMode::parse(other).ok_or_else(|| {
-                Code::ValidatorModeInvalid.error(format!("validator `{name}`: mode `{other}` is not known"))
+                Code::ValidatorModeInvalid.error(format!("validator `{name}`: mode `{other}` is unknown"))
             })?),
         };
         let bad = |key: &str, text: &str, what: &str| {
@@ -105,7 +107,7 @@ impl ValidatorYaml {
             Some(text) => parse_duration(&text).ok_or_else(|| bad(key, &text, "duration")),
             None => Ok(default),
         };
-        // Read so that a mistake is told; we look all the time, and write with the task's own checkpoint.
+        // These keys have no effect, but an invalid value is still reported.
         duration("check-interval", self.check_interval, Duration::ZERO)?;
         duration("meta-flush-interval", self.meta_flush_interval, Duration::ZERO)?;
         let size = filled(self.max_pending_row_size);

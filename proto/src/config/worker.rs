@@ -1,4 +1,4 @@
-//! dm-worker's own settings: TOML file and flags as written, then as meant.
+//! The configuration of dm-worker: the raw TOML file and flags, and their validated form.
 
 use super::toml_text::{address, advertised, decode, list, origins};
 use super::{JoinTokenConfig, LogConfig, Roles, TlsConfig, TlsKeys, filled, given, log_config};
@@ -8,77 +8,81 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::path::PathBuf;
 
-/// The keys of `dm-worker.toml`. Those that are flags as well take their help from here; a flag wins over the file.
+/// The keys of `dm-worker.toml`. A command-line flag overrides the key of the same name and shares its help
+/// text.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize, Serialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub struct WorkerFile {
     /// Name of this worker, unique in the cluster. Default: the value of `advertise-addr`.
     #[arg(long)]
     pub name: Option<String>,
-    /// Address, `host:port`, at which this worker serves the masters and HTTP. Required.
+    /// Address (`host:port`) to listen on for masters and HTTP clients. Required.
     #[arg(long, value_name = "ADDR")]
     pub worker_addr: Option<String>,
-    /// The same address as the masters reach it. Default: the value of `worker-addr`.
+    /// Address that the masters use to reach this worker. Default: the value of `worker-addr`.
     #[arg(long, value_name = "ADDR")]
     pub advertise_addr: Option<String>,
     /// Addresses (`master-addr`) of the masters, separated by commas. Required.
     #[arg(long, value_name = "ADDRS")]
     pub join: Option<String>,
-    /// Folder of this worker's own files. Default: `default.` and the name of this worker.
+    /// Directory for this worker's files. Default: `default.` followed by the name of this worker.
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Disk space in MiB that all tasks of this worker may take in `data-dir` for transactions that are too large for memory.
-    /// Default: `65536`.
+    /// Maximum disk space in MiB, shared by all tasks, for buffering transactions in `data-dir` that are too
+    /// large for memory. Default: `65536`.
     #[arg(long, value_name = "MIB")]
     pub spool_limit_mb: Option<u64>,
-    /// Folder of relay logs, in place of the `relay-dir` of each source. Default: as each source says.
+    /// Directory for relay logs. Overrides the `relay-dir` of each source. Default: the source's setting.
     #[arg(skip)]
     pub relay_dir: Option<String>,
-    /// File with the cluster's join token, the same for every master and worker. Without TLS only those who have it can act as a member or
-    /// change something; with neither, everybody can.
+    /// File with the cluster's join token, identical on every master and worker. Without TLS, the token is
+    /// required to act as a member or to make changes. With neither TLS nor a token, anyone can do both.
     #[arg(long, value_name = "FILE")]
     pub join_token_path: Option<String>,
-    /// Also let in, and call, those who have no join token: while a running cluster is given one. Default: `false`.
+    /// Also allow connections from and to peers without a join token. Use this while rolling out a token to a
+    /// running cluster. Default: `false`.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub join_token_optional: Option<bool>,
-    /// File with the certificates of the CAs that sign those of masters, workers and users. Switches TLS on.
+    /// File with the CA certificates that sign the certificates of masters, workers and users. Enables TLS.
     #[arg(long, value_name = "FILE")]
     pub ssl_ca: Option<String>,
     /// File with the certificate of this worker.
     #[arg(long, value_name = "FILE")]
     pub ssl_cert: Option<String>,
-    /// File with the private key of that certificate.
+    /// File with the private key for `ssl-cert`.
     #[arg(long, value_name = "FILE")]
     pub ssl_key: Option<String>,
-    /// Common names of the certificates of masters and workers. Default: every certificate of the CA, each with all rights.
+    /// Common names of the certificates of masters and workers. Default: any certificate signed by the CA has
+    /// full access.
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub cert_allowed_cn: Option<Vec<String>>,
-    /// Common names of the certificates of users. Each role may read `/status` and `/metrics` of this worker, and nothing else of it.
+    /// User roles, by certificate common name. On a worker, every role may read only `/status` and
+    /// `/metrics`.
     #[arg(skip)]
     pub roles: Option<Roles>,
-    /// Names beside this worker's own addresses under which a browser may read `/status` and `/metrics`, as a browser writes them:
-    /// `http://w1.example:8262`.
+    /// Origins, such as `http://w1.example:8262`, that browsers may use to read `/status` and `/metrics`, in
+    /// addition to this worker's own addresses.
     #[arg(long, value_name = "ORIGINS", value_delimiter = ',')]
     pub allowed_origins: Option<Vec<String>>,
     /// Log file. Default: standard error.
     #[arg(long, value_name = "FILE")]
     pub log_file: Option<String>,
-    /// Form of the log: `text`, or `json` with one object a line. Default: `text`.
+    /// Log format: `text`, or `json` with one object per line. Default: `text`.
     #[arg(long, value_name = "FORMAT")]
     pub log_format: Option<String>,
-    /// Least level that is logged: `debug`, `info`, `warn`, `error` or `fatal`. Default: `info`.
+    /// Minimum log level: `debug`, `info`, `warn`, `error` or `fatal`. Default: `info`.
     #[arg(short = 'L', long, value_name = "LEVEL")]
     pub log_level: Option<String>,
-    /// No effect: a log file ends at 512 MiB, and seven former ones are kept.
+    /// No effect: the log is rotated at 512 MiB, and seven old files are kept.
     #[arg(skip)]
     pub log_rotate: Option<String>,
     /// No effect: rows and statements are never logged.
     #[arg(long, hide = true, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub redact_info_log: Option<bool>,
-    /// No effect: `lease-ttl` of the masters decides.
+    /// No effect: use `lease-ttl` on the masters.
     #[arg(long, hide = true)]
     pub keepalive_ttl: Option<i64>,
-    /// No effect: `lease-ttl` of the masters decides.
+    /// No effect: use `lease-ttl` on the masters.
     #[arg(long, hide = true)]
     pub relay_keepalive_ttl: Option<i64>,
     /// No effect: the file is named by the flag `--config`.
@@ -86,42 +90,40 @@ pub struct WorkerFile {
     pub config_file: Option<String>,
 }
 
-/// Default of `spool-limit-mb`.
 const SPOOL_LIMIT_MB: u64 = 64 << 10;
 
-/// dm-worker's settings as meant.
+/// The validated configuration of dm-worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerConfig {
-    /// Worker name, unique in the cluster; its advertised address unless given.
+    /// The worker's name, unique in the cluster. It defaults to the advertised address.
     pub name: String,
     /// `host:port` to listen on; the host may be empty.
     pub worker_addr: String,
-    /// `host:port` by which the leader reaches it.
+    /// The `host:port` that the leader connects to.
     pub advertise_addr: String,
     /// Client `host:port`s of the masters.
     pub join: Vec<String>,
-    /// Where the last obeyed authority is kept.
+    /// The directory for the worker's files, including the record of the last leader that it accepted.
     pub data_dir: PathBuf,
-    /// Below it this worker keeps relay logs; `None`: where each source says.
+    /// The parent directory of relay logs. `None` uses each source's setting.
     pub relay_dir: Option<PathBuf>,
     /// Bytes in `data_dir` that all tasks together may use for transactions that are too large for memory.
     pub spool_limit_bytes: u64,
-    /// How the log is written.
     pub log: LogConfig,
-    /// Origins under whose names a browser may read, in lower case.
+    /// Additional origins that browsers may use, in lower case.
     pub allowed_origins: Vec<String>,
-    /// What members show each other where there is no TLS.
+    /// Authenticates members if TLS is not used.
     pub join_token: Option<JoinTokenConfig>,
-    /// Certificates, and who is let in; `None`: no connection is encrypted.
+    /// Certificates and access rules. `None` means that connections are not encrypted.
     pub tls: Option<TlsConfig>,
-    /// Settings of DM that were given and change nothing here.
+    /// DM keys that are set but have no effect.
     pub without_effect: Vec<&'static str>,
     /// `data-dir` is an empty string, often from an unset variable of a template, so the default directory is used.
     pub data_dir_is_empty: bool,
 }
 
 impl WorkerConfig {
-    /// As a file that would give it.
+    /// Serialises the configuration as an equivalent TOML file.
     pub fn to_toml(&self) -> Result<String, Error> {
         let tls = self.tls.as_ref().map(TlsConfig::to_keys).unwrap_or_default();
         let file = WorkerFile {
@@ -150,20 +152,20 @@ impl WorkerConfig {
 }
 
 impl WorkerFile {
-    /// A file to begin with: every key that has an effect, with comments.
+    /// A commented sample file with every key that has an effect.
     pub const SAMPLE: &str = include_str!("sample-worker.toml");
 
-    /// Reads a TOML file; unknown keys are refused by name and line.
+    /// Parses a TOML file. An unknown key is rejected with its name and line.
     pub fn parse(text: &str) -> Result<Self, Error> {
         decode(text, "dm-worker configuration", Code::WorkerConfigToml)
     }
 
-    /// Lets what `flags` say win over the file.
+    /// Overrides the file's values with those that are set in `flags`.
     pub fn overlay(&mut self, flags: &WorkerFile) -> Result<(), Error> {
         overlay(self, flags, Code::WorkerConfigToml)
     }
 
-    /// What the file and flags mean, defaults filled in.
+    /// Validates the settings and fills in defaults.
     pub fn validate(self) -> Result<WorkerConfig, Error> {
         let without_effect = given([
             ("keepalive-ttl", self.keepalive_ttl.is_some()),
@@ -208,7 +210,7 @@ impl WorkerFile {
     }
 }
 
-/// Copies every key that `flags` give over `file`. Both are flat tables of optional values, so their TOML forms merge.
+/// Overrides `file` with every key that is set in `flags`, by merging their top-level TOML tables.
 pub(crate) fn overlay<T: Serialize + DeserializeOwned>(
     file: &mut T,
     flags: &T,
@@ -226,7 +228,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_good_file() {
+    fn valid_file_round_trips() {
         let text = "worker-addr = \"127.0.0.1:8262\"\njoin = \"127.0.0.1:8261, 127.0.0.1:8361\"\nkeepalive-ttl = 60\n";
         let mut config = WorkerFile::parse(text).unwrap().validate().unwrap();
         assert_eq!(std::mem::take(&mut config.without_effect), ["keepalive-ttl"]);

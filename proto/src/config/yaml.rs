@@ -9,7 +9,7 @@ use serde_saphyr::{Error as Yaml, Options, budget::BudgetBreach};
 const MAX_DEPTH: usize = 16;
 const MAX_NODES: usize = 250_000;
 
-/// The options with which all YAML input is read.
+/// Returns the parser options for all YAML input, which limit its depth and size.
 pub fn yaml_options() -> Options {
     serde_saphyr::options! {
         with_snippet: false,
@@ -30,25 +30,28 @@ pub fn check_yaml_limits(text: &str) -> Result<(), Error> {
 /// Named blocks, each of which may be left empty.
 pub(crate) type Section<T> = Option<std::collections::BTreeMap<String, Option<T>>>;
 
-/// Decodes `text` as a `T` that denies unknown fields.
-pub(crate) fn decode<T: DeserializeOwned + Default>(text: &str, what: &str) -> Result<T, Error> {
+/// Decodes YAML, or returns the default for an empty document. Error messages start with `label`.
+pub(crate) fn decode<T: DeserializeOwned + Default>(text: &str, label: &str) -> Result<T, Error> {
     let decoded: Result<Option<T>, Yaml> = serde_saphyr::from_str_with_options(text, yaml_options());
     decoded.map(Option::unwrap_or_default).map_err(|e| {
-        let mut error = explain(text, what, &e);
-        if let Some(blank) = false_blank(text) {
-            error.message.push_str(&blank);
+        let mut error = explain(text, label, &e);
+        if let Some(hint) = false_blank(text) {
+            error.message.push_str(&hint);
         }
         error
     })
 }
 
-/// Names a character that looks like a blank and is none for YAML: text copied from a page or a document has some.
+/// Returns a suffix for an error message if `text` contains a Unicode space that YAML does not treat as
+/// whitespace. Text copied from a web page or a document often does.
 fn false_blank(text: &str) -> Option<String> {
-    let is_false = |c: &char| matches!(c, '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{3000}');
+    let is_unicode_space =
+        |c: &char| matches!(c, '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{3000}');
     text.lines().zip(1..).filter(|(line, _)| !line.trim_start().starts_with('#')).find_map(|(line, number)| {
-        let found = line.chars().find(is_false)?;
+        let found = line.chars().find(is_unicode_space)?;
         let name = if found == '\u{a0}' { "a non-breaking space" } else { "a special space" };
-        Some(format!("; line {number} has {name} (U+{:04X}), which YAML takes for a letter: type a blank in its place", u32::from(found)))
+        Some(format!("; line {number} has {name} (U+{:04X}), which YAML does not treat as whitespace: replace it with \
+         an ordinary space", u32::from(found)))
     })
 }
 
@@ -60,36 +63,40 @@ fn cause(error: &Yaml) -> &Yaml {
     }
 }
 
-fn explain(text: &str, what: &str, error: &Yaml) -> Error {
+/// Converts a parser error to a configuration error that names the line and key in `text`.
+fn explain(text: &str, label: &str, error: &Yaml) -> Error {
     let error = cause(error);
     let line = error.location().map(|l| l.line()).filter(|line| *line > 0 && *line < u64::from(u32::MAX));
     let key = line.and_then(|line| key_on_line(text, line));
     let at = line.map_or(String::new(), |line| format!("line {line}: "));
-    let of = |message: String| match &key {
-        Some(key) => format!("{what}: {at}key `{key}`: {message}"),
-        None => format!("{what}: {at}{message}"),
+    let with_key = |message: String| match &key {
+        Some(key) => format!("{label}: {at}key `{key}`: {message}"),
+        None => format!("{label}: {at}{message}"),
     };
-    // A value is never repeated: it could be a password in the wrong place.
+    // Never quote a value, because it could be a misplaced password.
     Code::ConfigYaml.error(match error {
-        Yaml::SerdeUnknownField { field, .. } => format!("{what}: {at}unknown key `{field}`"),
-        Yaml::DuplicateMappingKey { key: Some(key), .. } => format!("{what}: {at}key `{key}` is given twice"),
-        Yaml::InvalidScalar { ty, .. } => of(format!("the value is not of type {ty}")),
+        Yaml::SerdeUnknownField { field, .. } => format!("{label}: {at}unknown key `{field}`"),
+        Yaml::DuplicateMappingKey { key: Some(key), .. } => {
+            format!("{label}: {at}key `{key}` is given twice")
+        }
+        Yaml::InvalidScalar { ty, .. } => with_key(format!("the value is not of type {ty}")),
         Yaml::SerdeInvalidType { expected, .. } | Yaml::SerdeInvalidValue { expected, .. } => {
-            of(format!("the value should be {expected}"))
+            with_key(format!("the value should be {expected}"))
         }
         Yaml::Budget { breach: BudgetBreach::Depth { .. }, .. } => {
-            format!("{what}: {at}more than {MAX_DEPTH} levels of lists and maps")
+            format!("{label}: {at}more than {MAX_DEPTH} levels of lists and maps")
         }
         Yaml::Budget { .. } => {
-            format!("{what}: {at}more than {MAX_NODES} keys and values, or too many aliases")
+            format!("{label}: {at}more than {MAX_NODES} keys and values, or too many aliases")
         }
-        Yaml::MultipleDocuments { .. } => format!("{what}: {at}more than one YAML document"),
-        Yaml::Unexpected { expected, .. } => of(format!("the value should be {expected}")),
-        other => format!("{what}: {}", other.to_string().lines().next().unwrap_or_default()),
+        Yaml::MultipleDocuments { .. } => format!("{label}: {at}more than one YAML document"),
+        Yaml::Unexpected { expected, .. } => with_key(format!("the value should be {expected}")),
+        other => format!("{label}: {}", other.to_string().lines().next().unwrap_or_default()),
     })
 }
 
-/// The key that the value on this line belongs to: on the line itself, or the nearest one above that is less indented.
+/// Returns the key of the value on `line` (1-based): the key on that line, or the nearest less indented key
+/// above it.
 fn key_on_line(text: &str, line: u64) -> Option<String> {
     let lines: Vec<&str> = text.lines().collect();
     let index = usize::try_from(line).ok()?.checked_sub(1)?;
@@ -136,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_texts_where_texts_are_wanted_and_nothing_is_nothing() {
+    fn numbers_decode_as_strings_and_empty_values_as_none() {
         let got: Sample =
             decode("the-name: 123456\nthe-port:\nlist:\nmap:\n  a:\n  b: {password: 00x}", "f").unwrap();
         assert_eq!(got.the_name.as_deref(), Some("123456"));
@@ -150,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn deep_input_is_refused_in_every_form() {
+    fn deep_input_is_rejected_in_every_form() {
         let aliases: String = (1..80).map(|n| format!("k{n}: &a{n} [*a{}]\n", n - 1)).collect();
         let indented: String = (0..200).map(|n| format!("{}k:\n", " ".repeat(n))).collect();
         for text in [

@@ -1,8 +1,9 @@
-//! Commands in a remedy get the name of the task that it is about, so that they can be typed as they stand.
+//! Inserts the task name into the commands of a workaround, so that they can be pasted into a shell.
 
 use std::borrow::Cow;
 
-/// A name as it has to be typed in a command: a shell would split some, or take them for something else.
+/// Quotes `name` as one shell argument if necessary. Non-ASCII letters and `%=,` stay unquoted for
+/// readability, although `shlex` would quote them.
 pub fn shell_word(name: &str) -> Cow<'_, str> {
     let plain = |c: char| c.is_alphanumeric() || "-_./:@%+=,".contains(c);
     match !name.is_empty() && name.chars().all(plain) {
@@ -12,7 +13,7 @@ pub fn shell_word(name: &str) -> Cow<'_, str> {
     }
 }
 
-/// Commands that need a task, as a remedy may write them.
+/// The dmctl commands that take a task name.
 const OF_A_TASK: [&str; 11] = [
     "resume-task",
     "pause-task",
@@ -27,25 +28,27 @@ const OF_A_TASK: [&str; 11] = [
     "validation show-error",
 ];
 
-/// `resume-task` becomes `resume-task shop`, and `start-task --remove-meta` gets the task's file, `shop.yaml`.
-pub fn with_task(remedy: &str, task: &str) -> String {
+/// Completes the backticked commands in `workaround`. For the task `shop`, `resume-task` becomes `resume-task
+/// shop`, and `start-task --remove-meta` gets the file name `shop.yaml`.
+pub fn with_task(workaround: &str, task: &str) -> String {
     let (word, file) = (shell_word(task), format!("{task}.yaml"));
     let file = shell_word(&file);
-    // Every second piece stands between back quotes; without a closing one the last piece is text.
-    let pieces: Vec<&str> = remedy.split('`').collect();
-    let closed = pieces.len() - usize::from(pieces.len().is_multiple_of(2));
-    let complete = |(i, piece): (usize, &&str)| {
-        let command = piece.strip_prefix("dmctl ").unwrap_or(piece);
+    // Every second part is between backticks, except for a last part without a closing backtick.
+    let parts: Vec<&str> = workaround.split('`').collect();
+    let closed = parts.len() - usize::from(parts.len().is_multiple_of(2));
+    let complete = |(i, part): (usize, &&str)| {
+        let command = part.strip_prefix("dmctl ").unwrap_or(part);
         let quoted = i % 2 == 1 && i < closed;
-        match *piece {
-            piece if quoted && OF_A_TASK.contains(&command) => format!("{piece} {word}"),
-            piece if quoted && lacks_file(command) => format!("{piece} {file}"),
-            piece => piece.to_owned(),
+        match *part {
+            part if quoted && OF_A_TASK.contains(&command) => format!("{part} {word}"),
+            part if quoted && lacks_file(command) => format!("{part} {file}"),
+            part => part.to_owned(),
         }
     };
-    pieces.iter().enumerate().map(complete).collect::<Vec<_>>().join("`")
+    parts.iter().enumerate().map(complete).collect::<Vec<_>>().join("`")
 }
 
+/// Returns whether `command` is `start-task` without a task file.
 fn lacks_file(command: &str) -> bool {
     let mut words = command.split(' ');
     words.next() == Some("start-task") && words.all(|word| word.starts_with("--"))
@@ -56,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_typed_so_that_a_shell_leaves_them_alone() {
+    fn names_are_quoted_only_if_necessary() {
         for (name, typed) in [
             ("shop-1", "shop-1"),
             ("a b", "'a b'"),
@@ -75,27 +78,21 @@ mod tests {
     #[test]
     fn commands_get_the_name_of_the_task() {
         let cases = [
-            (
-                "Please repair it, then execute `resume-task`.",
-                "Please repair it, then execute `resume-task shop`.",
-            ),
+            ("Repair the table, then run `resume-task`.", "Repair the table, then run `resume-task shop`."),
             (
                 "`stop-task`, then `start-task --remove-meta`",
                 "`stop-task shop`, then `start-task --remove-meta shop.yaml`",
             ),
-            ("Please use `binlog skip`.", "Please use `binlog skip shop`."),
+            ("Use `binlog skip`.", "Use `binlog skip shop`."),
+            ("Run `dmctl pause-task other` first.", "Run `dmctl pause-task other` first."),
             (
-                "Please execute `dmctl pause-task other` first.",
-                "Please execute `dmctl pause-task other` first.",
-            ),
-            (
-                "Please set `enable-gtid: false`; a ` alone: resume-task",
-                "Please set `enable-gtid: false`; a ` alone: resume-task",
+                "Set `enable-gtid: false`; a ` alone: resume-task",
+                "Set `enable-gtid: false`; a ` alone: resume-task",
             ),
             ("", ""),
         ];
-        for (remedy, complete) in cases {
-            assert_eq!(with_task(remedy, "shop"), complete);
+        for (workaround, complete) in cases {
+            assert_eq!(with_task(workaround, "shop"), complete);
         }
     }
 }

@@ -25,515 +25,515 @@ macro_rules! codes {
 codes! {
     DatabaseOpen 10001 "database" NotSet High Retryable,
         "A connection to a database could not be opened.",
-        "Please check address, user and password, and that the server runs and can be reached.";
+        "Check the address, user and password, and that the database server is running and reachable.";
     DatabaseBadConnection 10002 "database" NotSet High Retryable,
         "A connection to a database was closed before it was used.",
-        "Please check the network if this happens often; the task tries again by itself.";
+        "The task retries automatically. If this happens often, check the network.";
     DatabaseInvalidConnection 10003 "database" NotSet High Retryable,
-        "A connection to a database broke while a statement ran, so that its effect is not known.",
-        "Please check the network if this happens often; the task tries again by itself, and reads at the target what was done.";
+        "A database connection was lost during a statement, so the result of the statement is unknown.",
+        "The task reconnects automatically and resumes from its checkpoint on the target. If this happens often, check the network.";
     DatabaseQuery 10005 "database" NotSet High Retryable,
-        "A query failed.",
-        "Please look at the cause, which is the answer of the database server.";
+        "A database query failed or timed out.",
+        "Check that the database server responds, and fix the error that it reported.";
     DatabaseExecute 10006 "database" NotSet High NeedsPerson,
-        "A statement failed at the target.",
-        "Please correct the data or the schema at the target as the cause says, then execute `resume-task`.";
+        "A statement failed on the target.",
+        "Fix the data or the table definition that the target's error refers to, then run `resume-task`.";
     GtidUnparseable 11009 "functional" Internal High NeedsPerson,
-        "A GTID set can't be read.",
-        "Please check `binlog-gtid` in the task file, and `relay-binlog-gtid` in the source file.";
+        "A GTID set cannot be parsed.",
+        "Check `binlog-gtid` in the task file, and `relay-binlog-gtid` in the source file.";
     FlavorInvalid 11010 "functional" Internal Medium NeedsPerson,
         "`flavor` of a source is neither `mysql` nor `mariadb`.",
-        "Please correct it, or remove it: the server is asked then.";
+        "Set `flavor` to `mysql` or `mariadb`, or remove the key to have the flavor detected.";
     PositionBeyondEnd 11106 "functional" Internal High NeedsPerson,
-        "The source does not have this position in its binlog.",
-        "Please check `binlog-name` and `binlog-pos` in the task file; `SHOW BINARY LOGS` at the source lists its files and their sizes.";
+        "The position does not exist in the source's binlog, or is not at an event boundary.",
+        "Check `binlog-name` and `binlog-pos` in the task file. `SHOW BINARY LOGS` on the source lists the binlog files and their sizes.";
     TlsInvalid 11112 "functional" Internal Medium NeedsPerson,
-        "Certificates or keys for TLS can't be used.",
-        "Please check the files of `ssl-ca`, `ssl-cert` and `ssl-key`.";
+        "A TLS certificate, key or setting is invalid.",
+        "Check `ssl-ca`, `ssl-cert` and `ssl-key`, and the files that they refer to.";
     MasterStatusEmpty 11125 "functional" Upstream Medium NeedsPerson,
-        "The source writes no binlog, or does not show its position.",
-        "Please switch the binlog on at the source (`log_bin`), and grant REPLICATION CLIENT to its account (MariaDB: BINLOG MONITOR).";
+        "Binary logging is disabled on the source, or the source does not report its binlog position.",
+        "Enable binary logging on the source (`log_bin`), and grant REPLICATION CLIENT (MariaDB: BINLOG MONITOR) to the source account.";
     RowImageIncomplete 11126 "binlog-op" Upstream High NeedsPerson,
-        "A row in the binlog lacks columns that are needed.",
-        "Please set `binlog_row_image=FULL` at the source, for sessions that run already as well.";
+        "A row image in the binlog lacks required columns.",
+        "Set `binlog_row_image=FULL` on the source, including in sessions that are already open.";
     IgnoreItemUnknown 20001 "config" Internal Medium NeedsPerson,
-        "`ignore-checking-items` of a task has a name that is no pre-check.",
-        "Please use names that the message lists, or `all`.";
+        "`ignore-checking-items` contains an unknown pre-check name.",
+        "Use one of the listed names, or `all`.";
     ConfigYaml 20003 "config" Internal Medium NeedsPerson,
-        "A task or source file is not correct YAML, or has an unknown key or a value of the wrong type.",
-        "Please correct the line or key that the message names.";
+        "A task or source file is not valid YAML, has an unknown key, or has a missing or invalid value.",
+        "Correct the reported line or key.";
     SourceIdMissing 20005 "config" Internal Medium NeedsPerson,
         "An entry of `mysql-instances` has no `source-id`.",
-        "Please set `source-id` in every entry.";
+        "Set `source-id` in every entry.";
     SourceIdTooLong 20006 "config" Internal Medium NeedsPerson,
         "A `source-id` is longer than 32 characters.",
-        "Please shorten `source-id`.";
+        "Shorten `source-id`.";
     OnlineSchemeUnknown 20007 "config" Internal Medium NeedsPerson,
         "`online-ddl-scheme` of a task is neither `gh-ost` nor `pt`.",
-        "Please remove it: `online-ddl: true`, the default, is for both tools.";
+        "Remove `online-ddl-scheme`. The default, `online-ddl: true`, supports both gh-ost and pt-online-schema-change.";
     TimezoneInvalid 20008 "config" Internal Medium NeedsPerson,
-        "`timezone` of a task is not a time zone.",
-        "Please remove it: it has no effect.";
+        "`timezone` of a task is not a valid time zone, or the target does not know it.",
+        "Set `timezone` to a name such as `Europe/Berlin` or to an offset from `-12:59` to `+14:00`, or remove the key to use the default.";
     MetaIncomplete 20011 "config" Internal Medium NeedsPerson,
         "`meta` has neither `binlog-name` nor `binlog-gtid`.",
-        "Please set one of them; or remove `meta`, and the task begins where the source's binlog ends.";
+        "Set `binlog-name` or `binlog-gtid`, or remove `meta` to start from the source's current binlog position.";
     InstancesMissing 20013 "config" Internal Medium NeedsPerson,
-        "A task has no `mysql-instances`, and so no source.",
-        "Please add an entry with a `source-id` to `mysql-instances`.";
+        "`mysql-instances` of a task is missing or empty.",
+        "Add an entry with a `source-id` to `mysql-instances`.";
     InstanceRepeated 20014 "config" Internal Medium NeedsPerson,
         "Two entries of `mysql-instances` have the same `source-id`.",
-        "Please name each source once.";
+        "List each source only once.";
     MydumperTwice 20015 "config" Internal Medium NeedsPerson,
         "An entry of `mysql-instances` has both `mydumper-config-name` and `mydumper`.",
-        "Please remove one of the two.";
+        "Remove either `mydumper-config-name` or `mydumper`.";
     LoaderTwice 20016 "config" Internal Medium NeedsPerson,
         "An entry of `mysql-instances` has both `loader-config-name` and `loader`.",
-        "Please remove one of the two.";
+        "Remove either `loader-config-name` or `loader`.";
     SyncerTwice 20017 "config" Internal Medium NeedsPerson,
         "An entry of `mysql-instances` has both `syncer-config-name` and `syncer`.",
-        "Please remove one of the two.";
+        "Remove either `syncer-config-name` or `syncer`.";
     TaskNameMissing 20019 "config" Internal Medium NeedsPerson,
-        "A task has no name, or one that can't be used.",
-        "Please set `name`.";
+        "The task name is missing or invalid.",
+        "Set `name` to at most 53 characters, without control characters.";
     TaskModeInvalid 20020 "config" Internal Medium NeedsPerson,
         "`task-mode` of a task is missing or unknown.",
-        "Please set it to `all`, `full`, `incremental`, `dump`, `load` or `load&sync`.";
+        "Set `task-mode` to `all`, `full`, `incremental`, `dump`, `load` or `load&sync`.";
     TargetMissing 20021 "config" Internal Medium NeedsPerson,
         "A task has no `target-database`.",
-        "Please set `target-database`.";
+        "Set `target-database`.";
     MetaMissing 20022 "config" Internal Medium NeedsPerson,
-        "A task has no position in the binlog at which it could begin.",
-        "Please set `meta` in the task file, or give `start-task` a `--start-time`.";
+        "A task has no binlog position to start from.",
+        "Set `meta` in the task file, or run `start-task` with `--start-time`.";
     RouteUnknown 20023 "config" Internal Medium NeedsPerson,
-        "`route-rules` names a route that `routes` does not define.",
-        "Please define it in `routes`, or correct the name.";
+        "`route-rules` refers to a route that `routes` does not define.",
+        "Define the route in `routes`, or correct the name.";
     FilterUnknown 20024 "config" Internal Medium NeedsPerson,
-        "`filter-rules` names a filter that `filters` does not define.",
-        "Please define it in `filters`, or correct the name.";
+        "`filter-rules` refers to a filter that `filters` does not define.",
+        "Define the filter in `filters`, or correct the name.";
     AllowListUnknown 20026 "config" Internal Medium NeedsPerson,
-        "An entry of `mysql-instances` names a `block-allow-list` that the task does not define.",
-        "Please define it in the task's `block-allow-list`, or correct the name.";
+        "An entry of `mysql-instances` refers to a `block-allow-list` that the task does not define.",
+        "Define the list in the task's `block-allow-list`, or correct the name.";
     MydumperUnknown 20027 "config" Internal Medium NeedsPerson,
-        "`mydumper-config-name` names a block that `mydumpers` does not define.",
-        "Please define it in `mydumpers`, or correct the name.";
+        "`mydumper-config-name` refers to a block that `mydumpers` does not define.",
+        "Define the block in `mydumpers`, or correct the name.";
     LoaderUnknown 20029 "config" Internal Medium NeedsPerson,
-        "`loader-config-name` names a block that `loaders` does not define.",
-        "Please define it in `loaders`, or correct the name.";
+        "`loader-config-name` refers to a block that `loaders` does not define.",
+        "Define the block in `loaders`, or correct the name.";
     SyncerUnknown 20030 "config" Internal Medium NeedsPerson,
-        "`syncer-config-name` names a block that `syncers` does not define.",
-        "Please define it in `syncers`, or correct the name.";
+        "`syncer-config-name` refers to a block that `syncers` does not define.",
+        "Define the block in `syncers`, or correct the name.";
     TaskSourceUnknown 20031 "config" Internal Medium NeedsPerson,
-        "A task names a source that the cluster does not have.",
-        "Please create the source with `operate-source create FILE`, or correct its `source-id` in the task file.";
+        "A task refers to a source that does not exist in the cluster.",
+        "Create the source with `operate-source create FILE`, or correct its `source-id` in the task file.";
     RuleRepeated 20032 "config" Internal Medium NeedsPerson,
-        "An entry of `mysql-instances` names a rule twice.",
-        "Please name each rule once.";
+        "An entry of `mysql-instances` lists a rule twice.",
+        "List each rule only once.";
     ShardModeInvalid 20033 "config" Internal Medium NeedsPerson,
         "`shard-mode` of a task is neither `pessimistic` nor `optimistic`.",
-        "Please correct it, or remove it.";
+        "Set `shard-mode` to `pessimistic` or `optimistic`, or remove the key.";
     FilterInvalid 20037 "config" Internal Medium NeedsPerson,
-        "A binlog event filter is not valid.",
-        "Please correct the key of the filter that the message names.";
+        "A binlog event filter is invalid.",
+        "Correct the reported key of the filter.";
     RuleUnused 20038 "config" Internal High NeedsPerson,
-        "A route or filter is defined, and no entry of `mysql-instances` uses it.",
-        "Please name it in `route-rules`, `filter-rules` or `expression-filters` of an entry, or remove it.";
+        "A route or filter is defined, but no entry of `mysql-instances` uses it.",
+        "Add the rule to `route-rules`, `filter-rules` or `expression-filters` in `mysql-instances`, or remove it.";
     ExpressionFilterKinds 20039 "config" Internal High NeedsPerson,
         "An expression filter has no expression, or expressions for more than one of insert, update and delete.",
-        "Please write one filter for each kind of change.";
+        "Define a separate filter, with its expression, for each kind of change.";
     ExpressionFilterUnknown 20040 "config" Internal High NeedsPerson,
-        "`expression-filters` names a filter that `expression-filter` does not define.",
-        "Please define it in `expression-filter`, or correct the name.";
+        "`expression-filters` refers to a filter that `expression-filter` does not define.",
+        "Define the filter in `expression-filter`, or correct the name.";
     ExpressionFilterGrammar 20041 "config" Internal High NeedsPerson,
-        "An expression of an expression filter can't be evaluated.",
-        "Please use only columns of the table, literals and the operators and functions that the message names.";
+        "An expression filter has an invalid or unsupported expression.",
+        "Use only columns of the table, literals, and supported operators and functions.";
     ExpressionFilterPlace 20042 "config" Internal High NeedsPerson,
         "An expression filter has no `schema` or no `table`.",
-        "Please set both to names at the source; patterns are not possible.";
+        "Set `schema` and `table` to the exact names on the source. Patterns are not supported.";
     BackoffInvalid 20043 "config" Internal Medium NeedsPerson,
         "`backoff-max` in the `checker` of a source is below one second.",
-        "Please remove it: it has no effect.";
+        "Remove `backoff-max`, which has no effect.";
     AllowListInvalid 20044 "config" Internal Medium NeedsPerson,
-        "A pattern of a `block-allow-list` is not valid.",
-        "Please use `*` only at the end of a pattern, or write a regular expression that begins with `~`.";
+        "A pattern of a `block-allow-list` is invalid.",
+        "Use `*` only at the end of a pattern, or write a regular expression that begins with `~`.";
     RouteInvalid 20045 "config" Internal High NeedsPerson,
-        "A route is not valid.",
-        "Please correct the key of the route that the message names.";
+        "A route is invalid.",
+        "Correct the reported key of the route.";
     ChunkSizeInvalid 20047 "config" Internal Medium NeedsPerson,
         "`chunk-filesize` is not a size.",
-        "Please give a number of MiB or a size such as `64MiB`.";
+        "Specify a number of MiB, or a size such as `64MiB`.";
     OnlineDdlRegexInvalid 20048 "config" Internal Medium NeedsPerson,
-        "A rule of `shadow-table-rules` or `trash-table-rules` is not valid.",
-        "Please give a regular expression with exactly one group, which matches the name of the changed table.";
+        "A rule of `shadow-table-rules` or `trash-table-rules` is invalid.",
+        "Use a regular expression with exactly one capture group, which matches the name of the table being altered.";
     CollationModeInvalid 20052 "config" Internal Medium NeedsPerson,
         "`collation_compatible` of a task is unknown.",
-        "Please use `loose`, or remove it.";
+        "Set `collation_compatible` to `loose` or `strict`, or remove the key.";
     ImportModeInvalid 20053 "config" Internal Medium NeedsPerson,
         "`import-mode` of a loader is unknown.",
-        "Please use `logical`, or remove it.";
+        "Set `import-mode` to `logical`, or remove the key.";
     OnDuplicateInvalid 20054 "config" Internal Medium NeedsPerson,
         "`on-duplicate-logical` of a loader is unknown.",
-        "Please use `error` or `replace`.";
+        "Use `error` or `replace`.";
     ValidatorModeInvalid 20055 "config" Internal Medium NeedsPerson,
         "The mode of a validator is unknown.",
-        "Please use `none`, `fast` or `full`.";
+        "Use `none`, `fast` or `full`.";
     ValidatorUnknown 20056 "config" Internal Medium NeedsPerson,
-        "`validator-config-name` names a block that `validators` does not define.",
-        "Please define it in `validators`, or correct the name.";
+        "`validator-config-name` refers to a block that `validators` does not define.",
+        "Define the block in `validators`, or correct the name.";
     StartTimeTooLate 20057 "config" Internal High NeedsPerson,
-        "`--start-time` is later than all that is in the source's binlog.",
-        "Please give an earlier time.";
+        "`--start-time` is in the future, or the source has no binlog to search.",
+        "Specify an earlier time that the source's binlog covers.";
     SafeModeDurationInvalid 20060 "config" Internal Medium NeedsPerson,
         "`safe-mode-duration` is not a duration.",
-        "Please remove it: it has no effect.";
+        "Remove `safe-mode-duration`, which has no effect.";
     SafeModeContradiction 20061 "config" Internal Medium NeedsPerson,
         "`safe-mode: true` and `safe-mode-duration: 0s` contradict each other.",
-        "Please remove one of the two.";
+        "Remove either `safe-mode` or `safe-mode-duration`.";
     OnDuplicatePhysicalInvalid 20062 "config" Internal Medium NeedsPerson,
         "`on-duplicate-physical` of a loader is unknown.",
-        "Please remove it: it has no effect.";
+        "Remove `on-duplicate-physical`, which has no effect.";
     ChecksumPhysicalInvalid 20063 "config" Internal Medium NeedsPerson,
         "`checksum-physical` of a loader is unknown.",
-        "Please remove it: it has no effect.";
+        "Remove `checksum-physical`, which has no effect.";
     ColumnMappingRemoved 20064 "config" Internal Medium NeedsPerson,
         "Column mappings are not supported.",
-        "Please use `extract-table`, `extract-schema` or `extract-source` of a route to fill a column that says where a row is from.";
+        "Remove the column mappings. To record the origin of each row in a column, use `extract-table`, `extract-schema` or `extract-source` in a route.";
     AnalyzeInvalid 20065 "config" Internal Medium NeedsPerson,
         "`analyze` of a loader is unknown.",
-        "Please remove it: it has no effect.";
+        "Remove `analyze`, which has no effect.";
     StrictOptimisticInvalid 20066 "config" Internal Medium NeedsPerson,
         "`strict-optimistic-shard-mode` is set without `shard-mode: optimistic`.",
-        "Please set `shard-mode: optimistic`, or remove `strict-optimistic-shard-mode`.";
+        "Set `shard-mode: optimistic`, or remove `strict-optimistic-shard-mode`.";
     SecretKeyInvalid 20067 "config" Internal Medium NeedsPerson,
-        "The file of `secret-key-path` can't be read, or holds no key.",
-        "Please give every master the file with the cluster's key, 64 hexadecimal digits. For a new cluster `openssl rand -hex 32` makes one.";
+        "The file at `secret-key-path` cannot be read or does not contain a valid key.",
+        "Copy the cluster's key file (64 hexadecimal digits) to every master. For a new cluster, generate a key with `openssl rand -hex 32`.";
     ForeignKeyChecksConflict 20070 "config" Internal Medium NeedsPerson,
         "`foreign_key_checks` is on in the target's `session`, and a syncer has `compact` or `multiple-rows`.",
-        "Please remove `compact` and `multiple-rows`: they have no other effect.";
+        "Remove `compact` and `multiple-rows`. They have no effect on replication.";
     SessionVariable 20071 "config" Internal Medium NeedsPerson,
-        "A variable in `session` of the task's `target-database` can't be set.",
-        "Please remove the variable, or correct its value.";
+        "A variable in `session` of the task's `target-database` cannot be set.",
+        "Remove the variable, or correct its value.";
     PositionTextInvalid 22003 "binlog-op" Internal High NeedsPerson,
-        "A position in the binlog can't be read.",
-        "Please write it as `mysql-bin.000001:4`.";
+        "A binlog position cannot be parsed.",
+        "Write the position as FILE:OFFSET, for example `mysql-bin.000001:4`.";
     CheckpointBroken 24002 "checkpoint" Internal High NeedsPerson,
-        "The progress that the target holds for a task can't be read, or contradicts itself.",
-        "Please bring all workers to the same version, then execute `resume-task`. If the error stays, have the tables copied again: execute `stop-task`; empty the copied tables at the target; then execute `start-task --remove-meta`.";
+        "The task's checkpoint on the target is unreadable or inconsistent.",
+        "Upgrade all workers to the same version, then run `resume-task`. If the error persists, reload the tables: run `stop-task`, empty the copied tables on the target, then run `start-task --remove-meta`.";
     TargetsDifferByCase 26001 "task-check" Internal Medium NeedsPerson,
-        "The names of two tables at the target differ only in letter case.",
-        "Please change the routes.";
+        "The names of two tables on the target differ only in letter case.",
+        "Change the routes so that the target table names differ in more than letter case.";
     CheckOpenDatabase 26002 "task-check" Internal High NeedsPerson,
-        "The pre-check can't connect to a database.",
-        "Please check address, user and password, and that the server runs and can be reached.";
+        "The pre-check cannot connect to a database, or timed out.",
+        "Check the address, user and password, and that the database server is running and reachable.";
     CheckFailed 26005 "task-check" Internal Medium NeedsPerson,
-        "The pre-check found something that would stop the task.",
-        "Please correct what the list says, or name the check in `ignore-checking-items` of the task file.";
+        "The pre-check failed.",
+        "Fix the reported problems, or add the failed check to `ignore-checking-items` in the task file.";
     CheckGtidMode 26007 "task-check" Internal Medium NeedsPerson,
-        "`enable-gtid` of a source is set, and the server does not use GTIDs.",
-        "Please set `gtid_mode=ON` at the source, or `enable-gtid: false` in its file.";
+        "`enable-gtid` is set for a source that does not use GTIDs.",
+        "Set `gtid_mode=ON` on the source, or `enable-gtid: false` in the source file.";
     RelayRead 30015 "relay-unit" Upstream High Retryable,
-        "The relay log can't read the source's binlog.",
-        "Please check that the source runs and can be reached. The relay log tries again by itself, and tasks read from the source meanwhile.";
+        "The source's binlog cannot be read into the relay log.",
+        "Check that the source is running and reachable. The worker retries automatically, and tasks read directly from the source in the meantime.";
     RelayPurgeForbidden 30037 "relay-unit" Internal High NeedsPerson,
-        "It is not known which files of the relay log are still needed.",
-        "Please wait until every task of the source follows the binlog, or has been stopped, and try again.";
+        "The relay log cannot be purged, because a task has not reported which files it needs.",
+        "Wait until every task of the source is replicating the binlog or has been stopped, then retry.";
     DumpFailed 32001 "dump-unit" Internal High Retryable,
-        "The source's tables can't be read, or not be written into files.",
-        "Please correct what the cause says; the task tries again by itself where that can help.";
+        "The source's tables cannot be read, or the dump files cannot be written.",
+        "Fix the reported cause. The task retries transient errors automatically.";
     DumpLockRefused 32004 "dump-unit" Internal High NeedsPerson,
-        "The source's account may not lock the tables for a consistent copy.",
-        "Please grant RELOAD, or LOCK TABLES, to the account.";
+        "The source's tables cannot be locked for a consistent snapshot.",
+        "Grant RELOAD or LOCK TABLES to the source account.";
     LoadFailed 34019 "load-unit" Internal High NeedsPerson,
-        "Rows can't be copied into the target.",
-        "Please correct what the cause says, then execute `resume-task`.";
+        "Rows cannot be loaded into the target.",
+        "Fix the reported cause, then run `resume-task`.";
     DmlStatement 36014 "sync-unit" Internal High NeedsPerson,
-        "A change was logged as a statement and not as rows.",
-        "Please set `binlog_format=ROW` at the source, for sessions that run already as well.";
+        "A change was logged in statement format instead of row format.",
+        "Set `binlog_format=ROW` on the source, including in sessions that are already open.";
     ColumnCountMismatch 36027 "sync-unit" Internal High NeedsPerson,
-        "A row in the binlog has other columns than its table is known to have.",
-        "Please execute `pause-task`, give the table the definition that it had at this position with `binlog-schema update TASK DATABASE TABLE FILE`, then execute `resume-task`.";
+        "The columns of a row event do not match the tracked definition of its table.",
+        "Run `pause-task`, set the definition that the table had at this position with `binlog-schema update TASK DATABASE TABLE FILE`, then run `resume-task`.";
     ShardConflict 36062 "sync-unit" Internal High NeedsPerson,
-        "A DDL of one shard does not fit the table that it shares with others, and `strict-optimistic-shard-mode` is set.",
-        "Please give the other shards the same change, or look at `shard-ddl-lock`, then execute `resume-task`.";
+        "A shard's DDL statement conflicts with the other shards of the merged table, and `strict-optimistic-shard-mode` is set.",
+        "Apply the same change to the other shards, or inspect the lock with `shard-ddl-lock`. Then run `resume-task`.";
     DdlUnparseable 36067 "sync-unit" Internal High NeedsPerson,
-        "A DDL statement can't be parsed, or can't be executed at the target as it is.",
-        "Please do at the target what the statement does, then execute `binlog skip`; or exclude the table with the task's `block-allow-list`.";
+        "A DDL statement or table definition cannot be parsed, or cannot be executed on the target as written.",
+        "Apply the change on the target manually, then run `binlog skip`. Alternatively, exclude the table with the task's `block-allow-list`.";
     BinlogRead 36069 "sync-unit" Upstream High Retryable,
         "The next event of the source's binlog could not be read.",
-        "Please check that the source runs and can be reached. If it does, check its binlog with mysqlbinlog.";
+        "Check that the source is running and reachable. If it is, inspect its binlog with mysqlbinlog.";
     TargetTableMissing 36070 "sync-unit" Downstream High NeedsPerson,
-        "A table does not exist at the target.",
-        "Please create the table at the target, then execute `resume-task`.";
+        "A table does not exist on the target.",
+        "Create the table on the target, then run `resume-task`.";
     MasterConfigToml 38011 "dm-master" Internal Medium NeedsPerson,
-        "The configuration file of dm-master is not valid.",
-        "Please correct the key that the message names.";
+        "The configuration file of dm-master is unreadable or invalid.",
+        "Check the path of the configuration file, or correct the reported key.";
     MasterDurationInvalid 38014 "dm-master" Internal Medium NeedsPerson,
-        "A duration in dm-master's configuration is not valid.",
-        "Please give a duration such as `30s`.";
+        "A duration in dm-master's configuration is invalid.",
+        "Specify a duration with a unit, such as `200ms` or `30s`, within the range that the key allows.";
     WorkerAnsweredError 38032 "dm-master" Internal High NeedsPerson,
-        "A worker answered with an error.",
+        "A worker returned an error.",
         "Please execute `query-status` to check status.";
     WorkerTimeout 38033 "dm-master" Internal High Retryable,
-        "A worker did not answer in time; what was asked may have been done.",
+        "A request to a worker timed out. It may still have taken effect.",
         "Please execute `query-status` to check status.";
     MasterAddrInvalid 38035 "dm-master" Internal High NeedsPerson,
         "An address in the configuration of dm-master is missing or not valid.",
-        "Please give `host:port`.";
+        "Specify the address as `host:port`.";
     InvalidOperation 38041 "dm-master" Internal Medium NeedsPerson,
-        "The command is not known, or not possible for what it names.",
-        "Please correct the command as the message says.";
+        "The operation is unknown, has invalid arguments, or is not supported for this object.",
+        "Check the command and its arguments.";
     AdvertiseAddrInvalid 38042 "dm-master" Internal High NeedsPerson,
-        "Other machines can't reach dm-master by the address that it advertises.",
-        "Please give `host:port` with a host that the other members can reach.";
+        "The address that dm-master advertises is not reachable from other machines.",
+        "Set `advertise-addr` and `advertise-peer-urls` to a `host:port` that the other members can reach.";
     NotLeader 38043 "dm-master" Internal High Retryable,
-        "The master that was asked does not lead, and can't reach the one that does.",
-        "Please try again. If the error stays, bring back a majority of the masters.";
+        "The master is not the leader and cannot forward the request to the leader.",
+        "Retry the command. If the error persists, make sure that a majority of the masters is running.";
     StageNotReached 38045 "dm-master" Internal Medium Retryable,
-        "The expected stage was not reached in time.",
+        "The command timed out before the expected stage was reached. It may still take effect.",
         "Please execute `query-status` to check status.";
     WorkerConfigToml 40004 "dm-worker" Internal Medium NeedsPerson,
-        "The configuration file of dm-worker is not valid.",
-        "Please correct the key that the message names.";
+        "The configuration file of dm-worker is invalid.",
+        "Correct the reported key.";
     SourceConfigIdMissing 40005 "dm-worker" Internal Medium NeedsPerson,
-        "A source file has no `source-id`.",
-        "Please set `source-id`.";
+        "`source-id` in a source file is missing or invalid.",
+        "Set `source-id` to at most 32 characters, without control characters.";
     SourceConfigIdTooLong 40006 "dm-worker" Internal Medium NeedsPerson,
         "`source-id` in a source file is longer than 32 characters.",
-        "Please shorten `source-id`.";
+        "Shorten `source-id`.";
     RelayNameInvalid 40007 "dm-worker" Internal Medium NeedsPerson,
         "`relay-binlog-name` is not the name of a binlog file.",
-        "Please give a name such as `mysql-bin.000001`.";
+        "Specify a file name such as `mysql-bin.000001`.";
     WorkerStage 40050 "dm-worker" Internal High NeedsPerson,
-        "The state of the task does not allow this.",
-        "Please look at the state with `query-status`.";
+        "The operation is not possible in the current state of the task.",
+        "Check the state of the task with `query-status`.";
     SubtaskNotFound 40054 "dm-worker" Internal High NeedsPerson,
-        "The task does not have this source, or its worker does not run it.",
-        "Please check the names of the task and the source.";
+        "The source is not part of the task, or its worker is not running the task.",
+        "Check the names of the task and the source.";
     WorkerAddrInvalid 40069 "dm-worker" Internal High NeedsPerson,
-        "An address in the configuration of dm-worker is missing, or the masters can't reach it.",
-        "Please give `host:port` with a host that the masters can reach.";
+        "An address in the configuration of dm-worker is missing, or the masters cannot reach it.",
+        "Set `worker-addr` to `host:port`. If the masters cannot reach that host, also set `advertise-addr`.";
     WorkerJoin 40077 "dm-worker" Internal High Retryable,
-        "`join` of dm-worker is missing, or is no list of addresses.",
-        "Please set `join` to the addresses (`master-addr`) of the masters.";
+        "`join` of dm-worker is missing or is not a list of addresses.",
+        "Set `join` to the addresses (`master-addr`) of the masters.";
     RouteAmbiguous 40080 "dm-worker" Internal High NeedsPerson,
         "Several routes match a table.",
-        "Please make their patterns narrower, so that one route matches it.";
+        "Narrow the route patterns so that only one route matches the table.";
     ValidatorNotFound 43006 "validator" Internal Medium NeedsPerson,
-        "No validation runs, or has run, for the task.",
-        "Please execute `validation start`.";
+        "Validation has not been started for the task.",
+        "Run `validation start`.";
     WorkerNameTaken 46003 "scheduler" Internal Medium NeedsPerson,
         "Another worker has this name.",
-        "Please choose another `name`, or stop the worker that has it.";
+        "Choose another `name`, or stop the worker that uses this one.";
     WorkerUnknown 46004 "scheduler" Internal Medium NeedsPerson,
-        "There is no such worker.",
-        "Please check the name with `list-member --worker`.";
+        "The worker does not exist.",
+        "Check the name with `list-member --worker`.";
     WorkerOnline 46005 "scheduler" Internal Medium NeedsPerson,
         "The worker is still online.",
-        "Please stop the worker first.";
+        "Stop the worker first.";
     SourceExists 46007 "scheduler" Internal Medium NeedsPerson,
-        "A source with this id exists.",
-        "Please choose another `source-id`, or change the source that is there with `operate-source update FILE`.";
+        "A source with this ID already exists.",
+        "Choose another `source-id`, or update the existing source with `operate-source update FILE`.";
     SourceNotFound 46008 "scheduler" Internal Medium NeedsPerson,
-        "There is no such source.",
-        "Please check the id with `operate-source show`, or create the source with `operate-source create FILE`.";
+        "The source does not exist.",
+        "Check the ID with `operate-source show`, or create the source with `operate-source create FILE`.";
     SourcesUnbound 46009 "dm-master" Internal Medium Retryable,
-        "Some sources have no worker.",
-        "Please start more workers, or bring back those that are offline.";
+        "Some sources are not bound to a worker.",
+        "Start more workers, or restart the workers that are offline.";
     SourceHasTasks 46010 "dm-master" Internal Medium NeedsPerson,
         "Tasks still use the source.",
-        "Please stop these tasks first, with `stop-task`.";
+        "Stop these tasks first, with `stop-task`.";
     SubtaskExists 46014 "scheduler" Internal Medium NeedsPerson,
-        "The task exists already for these sources.",
-        "Please use `stop-task` first, or choose another name.";
+        "The task already exists for these sources.",
+        "Run `stop-task` first, or choose another task name.";
     SubtasksNotFound 46016 "dm-master" Internal Medium NeedsPerson,
         "The task does not exist for these sources.",
-        "Please check the names with `query-status`.";
+        "Check the task and source names with `query-status`.";
     TaskNotFound 46018 "scheduler" Internal Medium NeedsPerson,
-        "There is no such task.",
-        "Please check the name with `query-status`.";
+        "The task does not exist.",
+        "Check the name with `query-status`.";
     CtlConnect 48001 "dmctl" Internal High Retryable,
         "dmctl could not reach any master.",
         "Please check your network connection.";
     CtlTls 48002 "dmctl" Internal Medium NeedsPerson,
-        "dmctl can't use the files that it was given for TLS.",
-        "Please check the files of `--ssl-ca`, `--ssl-cert` and `--ssl-key`.";
+        "dmctl cannot use its TLS files or its join token.",
+        "Check the files passed to `--ssl-ca`, `--ssl-cert` and `--ssl-key`, and the join token file if you use one.";
     Fenced 51001 "fence" Downstream High Fatal,
-        "Another worker has taken this source over at the target.",
-        "Nothing needs to be done: the other worker goes on with the task. `list-member --worker` shows which one has the source.";
+        "Another worker has taken over this source, so the target rejects this worker's writes.",
+        "No action is needed: the other worker continues the task. `list-member --worker` shows which worker has the source.";
     ForeignCluster 51002 "fence" Downstream High NeedsPerson,
-        "The target's progress tables belong to another cluster.",
-        "Please execute `resume-task` if the task is to go on here: the other cluster's task stops then. Otherwise execute `stop-task`, or choose another `meta-schema`.";
+        "The task's checkpoint tables on the target belong to another cluster.",
+        "To continue the task in this cluster, run `resume-task`; this stops the other cluster's task. Otherwise run `stop-task`, or choose another `meta-schema`.";
     MetaMissingAtTarget 51003 "fence" Downstream High NeedsPerson,
-        "The tables with the task's progress, or rows of them, are missing at the target.",
-        "Please restore them from a backup that is as old as the target's tables, or execute `stop-task`, empty the copied tables at the target, and execute `start-task --remove-meta`.";
+        "The task's checkpoint tables, or rows in them, are missing on the target.",
+        "Restore the checkpoint tables from a backup that is consistent with the target's data, or reload the tables: run `stop-task`, empty the copied tables on the target, then run `start-task --remove-meta`.";
     PacketRefused 51004 "fence" Downstream Medium Retryable,
-        "The target refused a write, because its record of this task has changed meanwhile.",
-        "Nothing needs to be done: the task connects anew and reads there how far it is.";
+        "The target rejected a write because the task's checkpoint had changed.",
+        "No action is needed: the task reconnects and resumes from its checkpoint.";
     FenceUnsupported 51005 "fence" Downstream High NeedsPerson,
-        "The target lacks something that keeps two workers from writing at once: it goes on with a packet after a failed statement, or hides a former worker's DDL.",
-        "Please connect to the server directly and not through a proxy that splits statements.";
+        "The target cannot prevent two workers from writing concurrently: it continues a multi-statement request after an error, or does not show a previous worker's running DDL.",
+        "Connect to the target directly, not through a proxy that splits statements.";
     RowMissed 51006 "sync-unit" Downstream High NeedsPerson,
-        "An UPDATE or DELETE did not hit exactly one row at the target.",
-        "Please compare the table at source and target, correct it, then execute `resume-task`.";
+        "An UPDATE or DELETE did not match exactly one row on the target.",
+        "Compare the table on the source and the target, repair the target, then run `resume-task`.";
     LoadNotRestartable 51007 "load-unit" Downstream High NeedsPerson,
-        "A copy of tables was interrupted and can't go on, and rows that it has written can't be told from others.",
-        "Please execute `stop-task`; empty the copied tables at the target, for rows that are left there are written over, and those stay that the source has deleted meanwhile; then execute `start-task --remove-meta`.";
+        "An interrupted load cannot resume, because the rows that it wrote cannot be distinguished from other rows.",
+        "Reload the tables: run `stop-task`, empty the copied tables on the target, then run `start-task --remove-meta`. If you do not empty the tables, existing rows are overwritten, and rows that were deleted on the source remain on the target.";
     SourceIdentityChanged 51008 "sync-unit" Upstream High NeedsPerson,
-        "The server behind the source's address is another one, or its binlogs were reset.",
-        "Please check the address in the source's file. If this server is the right one, have the tables copied again: execute `stop-task`; empty the copied tables at the target; then execute `start-task --remove-meta`.";
+        "The source's address points to a different server, or the server's binlog was reset.",
+        "Check the address in the source file. If this is the correct server, reload the tables: run `stop-task`, empty the copied tables on the target, then run `start-task --remove-meta`.";
     SourceLacksTransactions 51009 "sync-unit" Upstream High NeedsPerson,
-        "The source lacks transactions that were already applied, or has purged some that were not.",
-        "Please point the source to the server that was followed. Or copy the tables again: execute `stop-task`; empty the copied tables at the target, for rows that are left there are written over, and those stay that the source has deleted meanwhile; then execute `start-task --remove-meta`.";
+        "The source lacks transactions that were already applied, or has purged transactions that the task still needs.",
+        "Point the source to the server that the task was replicating from, or reload the tables: run `stop-task`, empty the copied tables on the target, then run `start-task --remove-meta`. If you do not empty the tables, existing rows are overwritten, and rows that were deleted on the source remain on the target.";
     NotSupportedYet 51010 "config" Internal Medium NeedsPerson,
-        "A setting is not supported, and to ignore it would change what is replicated.",
-        "Please remove the setting.";
+        "A setting is not supported, and ignoring it would change what is replicated.",
+        "Remove the setting.";
     DdlUndecided 51011 "sync-unit" Downstream High NeedsPerson,
-        "It is not known whether a DDL statement was executed at the target before a crash.",
-        "Please look at the table at the target, then execute or undo the statement by hand as the message says.";
+        "It is not known whether a DDL statement was executed on the target before a crash.",
+        "Inspect the table on the target, then apply or undo the statement manually.";
     ValueTruncated 51013 "sync-unit" Downstream High NeedsPerson,
-        "A column of the target can't hold a value as it is at the source.",
-        "Please make the target's column as wide as the source's, then execute `resume-task`.";
+        "A source value does not fit into its column on the target.",
+        "Widen the target column to match the source column, then run `resume-task`.";
     BinlogCorrupt 51014 "sync-unit" Upstream High NeedsPerson,
-        "An event of the binlog is damaged, or has an unknown form.",
-        "Please check the source's binlog with mysqlbinlog, then execute `resume-task` to read it again.";
+        "A binlog event is corrupt or has an unknown format.",
+        "Inspect the source's binlog with mysqlbinlog, then run `resume-task` to read the event again.";
     OutcomeUnknown 51015 "dm-master" Internal High Retryable,
-        "It is not known whether a change was accepted.",
-        "Please repeat the command; it does no harm if it was accepted.";
+        "It is not known whether the cluster accepted a change.",
+        "Retry the command. This is safe even if the change was accepted.";
     GtidStrictModeOff 51018 "task-check" Upstream High NeedsPerson,
         "`gtid_strict_mode` of a MariaDB source is off, and the task uses GTIDs.",
-        "Please set `gtid_strict_mode=ON` at the source, or `enable-gtid: false` in its file.";
+        "Set `gtid_strict_mode=ON` on the source, or `enable-gtid: false` in the source file.";
     EventUnsupported 51019 "sync-unit" Upstream High NeedsPerson,
-        "The binlog has an event that can't be replicated.",
-        "Please do at the target what the event does, then execute `binlog skip`.";
+        "The binlog has an event that cannot be replicated.",
+        "Apply the event's change on the target manually, then run `binlog skip`.";
     Internal 51020 "functional" Internal High Fatal,
-        "An internal check failed, and to go on could damage data.",
-        "Please report the error with the logs of masters and workers.";
+        "An internal check failed, and continuing could corrupt data.",
+        "Report this as a bug, with the logs of the masters and workers.";
     WorkerNameInDoubt 51021 "dm-master" Internal Medium Retryable,
-        "A new leader does not know yet whether the worker that has this name still runs.",
-        "Nothing needs to be done: the worker registers again by itself.";
+        "A newly elected leader does not know yet whether another worker with this name is still running.",
+        "No action is needed: the worker retries its registration automatically.";
     AssignmentTooLarge 51022 "dm-master" Internal High NeedsPerson,
-        "The tasks of one worker are larger than a message to it may be.",
-        "Please start more workers, or stop some tasks; rules of a task count once for each of its sources.";
+        "The task configurations assigned to one worker exceed the message size limit.",
+        "Start more workers, or stop some tasks. A task's rules count towards the limit once for each of its sources.";
     ReplayNotPossible 51023 "sync-unit" Downstream High NeedsPerson,
-        "A change may have been applied already, and to apply it again would make a difference.",
-        "Please execute `stop-task` here, let DM go on and stop it there with `stop-task` while it runs, so that its checkpoint is exact, then execute `start-task` again; or exclude the table with block-allow-list, or load it anew.";
+        "A change may already have been applied and is not safe to apply twice.",
+        "Run `stop-task` in this cluster. Resume the task in DM and stop it there with `stop-task` while it is running, so that DM writes an exact checkpoint. Then run `start-task` here again. Alternatively, exclude the table with `block-allow-list`, or reload it.";
     DmCheckpointUnusable 51024 "checkpoint" Downstream High NeedsPerson,
-        "The target has a checkpoint of DM that does not say where to begin.",
-        "Please give the source the `source-id` that it has in DM, or let DM finish its load; or execute `start-task --remove-meta` to begin without the checkpoint.";
+        "The target has a checkpoint written by DM from which the task cannot resume.",
+        "Use the same `source-id` as in DM, or let DM finish its load. To start without the checkpoint, run `start-task --remove-meta`.";
     StartTimeInvalid 51025 "config" Internal Medium NeedsPerson,
-        "`--start-time` is not a time.",
-        "Please give a time such as `2026-11-25 16:45:00`, with `Z` or an offset such as `+02:00` if it is not the source's own.";
+        "`--start-time` is not a valid time, or the task mode does not allow it.",
+        "Specify a time such as `2026-11-25 16:45:00`. Append `Z` or an offset such as `+02:00` unless the time is in the source's time zone.";
     SpoolFull 51030 "sync-unit" Internal High NeedsPerson,
-        "The worker's disk can't hold a large transaction until its commit is read.",
-        "Please free disk space under the worker's `data-dir`, or raise its `spool-limit-mb`, then execute `resume-task`.";
+        "The worker does not have enough disk space to buffer a large transaction.",
+        "Free disk space under the worker's `data-dir`, or raise its `spool-limit-mb`, then run `resume-task`.";
     XaUndecided 51031 "sync-unit" Upstream High NeedsPerson,
-        "An XA transaction can't be kept until it is committed or rolled back, or was prepared before the task began.",
-        "Please commit or roll back prepared XA transactions at the source (`XA RECOVER` lists them), then execute `resume-task`.";
+        "An XA transaction cannot be buffered until its commit or rollback, or was prepared before the task's start position.",
+        "Commit or roll back prepared XA transactions on the source (`XA RECOVER` lists them), then run `resume-task`.";
     FilterStops 51033 "sync-unit" Upstream High NeedsPerson,
-        "A filter has the action `Error` for an event, or decides differently about parts of it.",
-        "Please change the filter in the task file and start the task again, or execute `binlog skip`.";
+        "An event matches a filter with the action `Error`, or a filter covers only part of a statement.",
+        "Change the filter in the task file and restart the task, or run `binlog skip`.";
     ExpressionUndecided 51034 "sync-unit" Upstream High NeedsPerson,
-        "An expression filter can't be evaluated for a row exactly as the source would do it.",
-        "Please change the expression in the task file so that it compares numbers or binary strings.";
+        "An expression filter cannot be evaluated for a row exactly as the source would evaluate it.",
+        "Change the expression in the task file so that it compares numbers or binary strings.";
     TargetFull 51035 "sync-unit" Downstream High NeedsPerson,
-        "The target has no disk space for a change, or the change is larger than its `max_allowed_packet`.",
-        "Please free disk space at the target, or set its `max_allowed_packet` to 1G, then execute `resume-task`.";
+        "The target is out of disk space, or a change exceeds its `max_allowed_packet`.",
+        "Free disk space on the target, or set its `max_allowed_packet` to 1G, then run `resume-task`.";
     ExtractColumn 51038 "sync-unit" Downstream High NeedsPerson,
-        "A column that a route fills (`extract-table`, `extract-schema`, `extract-source`) is missing at the target, can't hold its value, or exists at the source as well.",
-        "Please add the column to the table at the target, and not at the source; then execute `resume-task`.";
+        "A column that a route fills (`extract-table`, `extract-schema`, `extract-source`) is missing on the target, cannot hold its value, or exists on the source as well.",
+        "Add the column to the target table only, with a type that can hold the value, then run `resume-task`.";
     ExtractTarget 51039 "sync-unit" Downstream High NeedsPerson,
-        "A table for which a route fills columns (`extract-table`, `extract-schema`, `extract-source`) does not exist at the target. It is not created by itself, since its keys have to be chosen.",
-        "Please create the table at the target with these columns, usually in its primary key, then execute `resume-task`.";
+        "The target table of a route with `extract-table`, `extract-schema` or `extract-source` does not exist. It is not created automatically, because you have to choose its keys.",
+        "Create the table on the target with these columns, usually in its primary key, then run `resume-task`.";
     ExtractRename 51040 "sync-unit" Upstream High NeedsPerson,
-        "A table was renamed, and a route extracts other values from its new name.",
-        "Please update the column in the rows that the table has at the target, and skip the statement with `binlog skip`.";
+        "A table was renamed, which changes the values that a route extracts from its name.",
+        "Update the extracted column in this table's rows on the target, then skip the statement with `binlog skip`.";
     TablesAdded 51041 "task-check" Internal High NeedsPerson,
-        "The rules of a task that has run take in tables whose rows were never copied.",
-        "Please start the task with its former rules, and give these tables a task of their own.";
+        "The changed rules of an existing task include tables that were never loaded.",
+        "Start the task with its previous rules, and migrate the added tables in a separate task.";
     GtidOutOfOrder 51042 "sync-unit" Upstream High NeedsPerson,
-        "A MariaDB source has logged a transaction with a lower sequence number after one with a higher, which `gtid_strict_mode=ON` would have refused. By its GTID it can't be told from those that are applied.",
-        "Please execute `stop-task`; set `enable-gtid: false` in the source's file and execute `operate-source update`; then start the task as `incremental` with this place as its `meta`, by `start-task --remove-meta`.";
+        "A MariaDB source logged a GTID out of order, which `gtid_strict_mode=ON` would have rejected. The GTID does not show whether the transaction was already applied.",
+        "Run `stop-task`. Set `enable-gtid: false` in the source file and run `operate-source update`. In the task file, set `task-mode: incremental` and set `meta` to this position. Then run `start-task --remove-meta`.";
     SecretKeyMissing 51050 "dm-master" Internal High NeedsPerson,
-        "A stored configuration is encrypted, and the masters have no key, or another one.",
-        "Please give every master the file with the cluster's key as `secret-key-path`, and start it again.";
+        "A configuration cannot be encrypted or decrypted, because the masters have no secret key or the wrong one.",
+        "Set `secret-key-path` to the cluster's key file on every master, then restart the masters.";
     SealedByLaterVersion 51051 "dm-master" Internal High NeedsPerson,
-        "A stored configuration is encrypted in a format of a later version.",
-        "Please run the version of dm-master that the other masters run.";
+        "A stored configuration was encrypted in a format that requires a newer dm-master.",
+        "Upgrade this dm-master to the version of the other masters.";
     JoinTokenInvalid 51053 "config" Internal Medium NeedsPerson,
-        "The file of `join-token-path` is not named, can't be read, or holds no token.",
-        "Please give every master and worker the file with the cluster's join token. For a new one, `openssl rand -hex 32` makes its content.";
+        "`join-token-path` is not set, or its file cannot be read or does not contain a valid token.",
+        "Set `join-token-path` to the cluster's token file on every master and worker. To generate a token, run `openssl rand -hex 32`.";
     JoinTokenRefused 51054 "functional" Internal Medium NeedsPerson,
-        "One end of a connection has no join token, or another one.",
-        "Please give every master and worker, and dmctl, the same token as `join-token-path`. Over HTTP send it as `Authorization: Bearer TOKEN`.";
+        "A client or server has no join token, or the wrong one.",
+        "Set `join-token-path` to the same token for every master, every worker and dmctl. Over HTTP, send the token as `Authorization: Bearer TOKEN`.";
     CallerNotLetIn 51055 "functional" Internal Medium NeedsPerson,
-        "A program connects without TLS, or with a certificate that is not allowed here.",
-        "Please connect with TLS and a certificate whose common name is in `cert-allowed-cn` or holds a role (`[roles]`).";
+        "A client connected without TLS, or with a certificate that is not allowed.",
+        "Connect with TLS and a certificate whose common name is listed in `cert-allowed-cn` or `[roles]`.";
     RoleTooLow 51056 "functional" Internal Medium NeedsPerson,
         "The caller's role does not allow the command.",
-        "Please ask somebody who has the role, or have your common name moved to another one in `[roles]` of every dm-master.";
+        "Use a certificate that has the required role, or assign that role to your common name in `[roles]` on every dm-master.";
     MasterOffline 51057 "dm-master" Internal Medium Retryable,
-        "A master does not answer.",
-        "Please look with `list-member --master` whether it is alive.";
+        "A master does not respond.",
+        "Check with `list-member --master` whether the master is alive.";
     WorkerOfOtherCluster 51059 "dm-master" Internal Medium Retryable,
-        "A worker belongs to another cluster than the master that it calls.",
-        "Please set `join` of the worker to the masters of its cluster. To give it to another cluster, empty its `data-dir`.";
+        "A worker tried to register with a master of a different cluster.",
+        "Set the worker's `join` to the masters of its own cluster. To move the worker to another cluster, empty its `data-dir`.";
     WorkerOffline 51060 "scheduler" Internal Medium NeedsPerson,
         "The worker is offline.",
-        "Please choose a worker that `list-member --worker` shows as free or bound.";
+        "Choose a worker that `list-member --worker` shows as free or bound.";
     RelayWrite 51061 "relay-unit" Internal High Retryable,
-        "The relay log can't be written or read on the worker's disk.",
-        "Please look at the worker's disk; the relay log tries again by itself, and tasks read from the source meanwhile.";
+        "The relay log cannot be written or read on the worker's disk.",
+        "Check the worker's disk. The worker retries automatically, and tasks read directly from the source in the meantime.";
     RelayAbsent 51062 "relay-unit" Internal Medium NeedsPerson,
-        "The source has no relay log, or not this file of it.",
-        "Please look at `relayStatus` in `query-status`; `start-relay -s SOURCE` starts a relay log.";
+        "The source has no relay log, or the relay log does not contain the file.",
+        "Check `relayStatus` in `query-status`. To start a relay log, run `start-relay -s SOURCE`.";
     DocumentExists 51070 "dm-master" Internal Medium NeedsPerson,
-        "A template with this name exists.",
-        "Please choose another name, or change the one that is there.";
+        "A template with this name already exists.",
+        "Choose another name, or update the existing template.";
     DocumentNotFound 51071 "dm-master" Internal Medium NeedsPerson,
-        "No template has this name.",
-        "Please check the name.";
+        "The template does not exist.",
+        "Check the name of the template.";
     ShardLockNotFound 51072 "dm-master" Internal Medium NeedsPerson,
-        "No DDL statement of a merged table waits under this id.",
-        "Please look at `shard-ddl-lock`. A lock goes by itself when all shards have had the same DDL.";
+        "No shard DDL lock has this ID, or the shard is not waiting at the lock.",
+        "List the locks with `shard-ddl-lock`. A lock is released automatically when all shards have applied the same DDL statement.";
     ShardOperator 51073 "sync-unit" Internal Low Retryable,
-        "A user has decided what becomes of a DDL statement that waits for other shards.",
-        "Nothing needs to be done: the task goes on by itself.";
+        "A binlog operator was set for a DDL statement that was waiting for other shards.",
+        "No action is needed: the task resumes automatically.";
     ValidationRuns 51080 "validator" Internal Medium NeedsPerson,
-        "A validation that runs can't get another mode or start time.",
-        "Please execute `validation stop` first.";
+        "The mode or start time cannot be changed while validation is running.",
+        "Run `validation stop` first.";
     ValidationWaits 51081 "validator" Internal Low Retryable,
-        "A validation waits until its task follows the binlog.",
-        "Please look at the task with `query-status`.";
+        "Validation is unavailable until the task is replicating the binlog.",
+        "Check the state of the task with `query-status`.";
     RowErrorUnknown 51082 "validator" Internal Medium NeedsPerson,
-        "The validation has found no different row with this id.",
-        "Please take an id that `validation show-error` shows.";
+        "No validation error has this ID.",
+        "Use an ID from the output of `validation show-error`.";
     LaterFormat 51090 "checkpoint" Internal High NeedsPerson,
-        "A checkpoint, a relay log or a dump was written by a later version of dm-worker. It is left as it is.",
-        "Please run the later version on this worker, or give the source to a worker that runs it with `transfer-source SOURCE WORKER`.";
+        "A checkpoint, relay log or dump was written by a newer version of dm-worker. It is left unchanged.",
+        "Upgrade this worker, or move the source to an upgraded worker with `transfer-source SOURCE WORKER`.";
     WorkerTooOld 51091 "scheduler" Internal Medium NeedsPerson,
-        "The worker's version can't read the checkpoint of one of the source's tasks.",
-        "Please upgrade that worker, or use one of the later version. To go back to the earlier version, execute `stop-task`; empty the copied tables at the target; then execute `start-task --remove-meta`.";
+        "The worker's version does not support the checkpoint format of one of the source's tasks.",
+        "Upgrade that worker, or use a worker that is already upgraded. To downgrade instead, reload the tables: run `stop-task`, empty the copied tables on the target, then run `start-task --remove-meta`.";
     ReplicationLoop 51100 "task-check" Internal High NeedsPerson,
         "The task would read its own writes, or writes that came from its target.",
-        "Please route the tables to another database or server, or stop the task that replicates in the opposite direction.";
+        "Route the tables to another database or server, or stop the task that replicates in the opposite direction.";
     DdlContext 51101 "sync-unit" Downstream High NeedsPerson,
-        "A DDL statement would give another result on the target than it gave on the source. It was not executed.",
-        "Please replace the statement with one that gives the same result on the target.";
+        "A DDL statement was not executed, because its result on the target would differ from its result on the source.",
+        "Replace the statement with one that produces the source's result on the target.";
     TargetAutomation 51102 "task-check" Downstream High NeedsPerson,
         "A trigger or an enabled event on the target would change migrated rows.",
-        "Please drop the trigger or disable the event on the target, and create or enable it after the migration.";
+        "Drop the trigger or disable the event on the target, and create or enable it after the migration.";
     CascadeNotReplicated 51103 "task-check" Upstream High NeedsPerson,
         "A foreign key cascade on the source is not in the binlog, and the target would not perform it.",
-        "Please migrate the parent table together with the child table.";
+        "Migrate the parent table together with the child table.";
     CatalogNotVisible 51104 "task-check" Internal High NeedsPerson,
-        "The account lacks a privilege to see all objects, so an empty result proves nothing.",
-        "Please grant the privilege that the message names.";
+        "The account lacks a privilege to list all objects, so a check could miss some of them.",
+        "Grant the missing privilege to the account.";
     ReplicaUpdatesNotLogged 51105 "task-check" Upstream High NeedsPerson,
         "The source is a replica that does not write replicated changes to its binlog.",
-        "Please restart the source with `log_slave_updates=ON`, or use its primary as the source.";
+        "Restart the source with `log_slave_updates=ON`, or use its primary as the source.";
     DefinitionRejected 51106 "task-check" Downstream High NeedsPerson,
         "The target rejects the definition of a table.",
-        "Please create the table on the target with a definition that the target supports.";
+        "Create the table on the target with a definition that the target supports.";
     ValueNotRepresentable 51107 "sync-unit" Internal High NeedsPerson,
         "A value or a definition cannot be read or written without changing it.",
-        "Please change the column that the message names, or exclude its table from the task.";
+        "Change the reported column, or exclude its table from the task.";
 }

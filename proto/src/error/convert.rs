@@ -1,4 +1,4 @@
-//! Errors on the wire: to and from the worker session's form and DM's `ProcessError`.
+//! Converts errors to and from their two wire formats: the worker session's and DM's `ProcessError`.
 
 use super::{Code, Details, Error, Verdict};
 use crate::{pb, worker};
@@ -67,7 +67,7 @@ impl From<worker::ProcessError> for pb::ProcessError {
     }
 }
 
-/// DM's form has no verdict: the table gives it, and an unknown code waits for a person.
+/// DM's format has no verdict, so it is taken from the table of codes. An unknown code is not retried.
 impl From<pb::ProcessError> for Error {
     fn from(wire: pb::ProcessError) -> Self {
         let verdict = Code::from_number(wire.err_code).map_or(Verdict::NeedsPerson, |c| c.entry().verdict);
@@ -91,7 +91,7 @@ mod tests {
     use crate::error::Scope;
 
     #[test]
-    fn both_wire_forms_bring_the_error_back() {
+    fn errors_round_trip_through_both_wire_formats() {
         let error = Error::new(Code::DatabaseQuery, "m").with_cause("r").with_scope(Scope::Upstream);
         let session: worker::ProcessError = (&error).into();
         assert_eq!(Error::from(session), error);

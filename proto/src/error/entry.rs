@@ -6,47 +6,46 @@ use super::{
 };
 
 impl Code {
-    /// The whole table, ordered by number.
+    /// Returns the entries of all error codes, ordered by number.
     pub const fn all() -> &'static [Entry] {
         TABLE
     }
 
-    /// The number that is printed.
+    /// Returns the five-digit number that users see.
     pub const fn number(self) -> i32 {
         self as i32
     }
 
-    /// The case that has this number.
+    /// Returns the code with this number, or `None` if it is unknown.
     pub fn from_number(number: i32) -> Option<Self> {
         TABLE.binary_search_by_key(&number, |e| e.number).ok().map(|i| TABLE[i].code)
     }
 
-    /// What the table says about this case.
+    /// Returns the table entry with the meaning and defaults of this code.
     pub fn entry(self) -> &'static Entry {
-        // Variants are declared in the order of the table, which a test checks.
+        // The table is ordered by number, which a test checks.
         let index = TABLE.partition_point(|e| e.number < self.number());
         &TABLE[index]
     }
 }
 
-/// One line of the table of codes.
+/// An entry in the table of error codes.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry {
-    /// The case as our code names it.
     pub code: Code,
-    /// The number that is printed; never reused for something else.
+    /// The number that users see. It is never reused for a different error.
     pub number: i32,
     /// DM's class.
     pub class: &'static str,
-    /// Scope unless the raiser says otherwise.
+    /// The default scope.
     pub scope: Scope,
     /// DM's level.
     pub level: Level,
-    /// Verdict unless the raiser says otherwise.
+    /// The default retry verdict.
     pub verdict: Verdict,
-    /// One sentence on what it means.
+    /// The description for the error reference.
     pub meaning: &'static str,
-    /// One sentence on what to do; printed with the error.
+    /// The default advice, which is printed with the error.
     pub workaround: &'static str,
 }
 

@@ -1,4 +1,4 @@
-//! Errors as people and tools see them: DM's code, class, scope, level, message, cause and remedy.
+//! User-facing errors in DM's format: code, class, scope, level, message, cause and workaround.
 
 mod advice;
 mod codes;
@@ -17,33 +17,33 @@ use std::ops::{Deref, DerefMut};
 
 pub use crate::worker::Verdict;
 
-/// One error in DM's form. `Display` gives
-/// `[code=N:class=C:scope=S:level=L], Message: M, RawCause: R, Workaround: W`, empty parts left out.
+/// An error in DM's format. `Display` writes `[code=N:class=C:scope=S:level=L], Message: M, RawCause: R,
+/// Workaround: W` and omits empty parts.
 ///
 /// Never put a secret into `message` or `raw_cause`: both are logged and sent to operators.
 ///
-/// One pointer wide; the fields are those of [`Details`], reached through `Deref`.
+/// The fields are boxed in [`Details`] to keep `Result` small, and are accessible through `Deref`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Error(Box<Details>);
 
-/// What an [`Error`] says.
+/// The fields of an [`Error`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Details {
-    /// DM's five-digit number; 51000 and up are ours.
+    /// The five-digit error code. Codes from 51000 are specific to raft-dm.
     pub code: i32,
-    /// What part of the system speaks, for example `config` or `sync-unit`.
+    /// The component that reports the error, for example `config` or `sync-unit`.
     pub class: Cow<'static, str>,
     /// `internal`, `upstream`, `downstream` or `not-set`.
     pub scope: Cow<'static, str>,
     /// `low`, `medium` or `high`.
     pub level: Cow<'static, str>,
-    /// What happened, with the names it happened to.
+    /// What failed, and on which object.
     pub message: String,
-    /// The text of the innermost error, for example a database server's own words.
+    /// The text of the innermost error, for example the database server's message.
     pub raw_cause: String,
-    /// What a person can do.
+    /// What the operator should do.
     pub workaround: Cow<'static, str>,
-    /// Whether trying again can help.
+    /// Whether a retry can succeed.
     pub verdict: Verdict,
     /// Whether a file was rejected because its password is the placeholder `******`. DM has no separate code
     /// for this case. The flag is not sent over the wire.
@@ -54,7 +54,7 @@ pub struct Details {
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
-    /// An error with everything that the table knows about `code`.
+    /// Creates an error with the default class, scope, level, workaround and verdict of `code`.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         let entry = code.entry();
         Self::from(Details {
@@ -70,15 +70,15 @@ impl Error {
         })
     }
 
-    /// Adds the text of the error underneath. An [`Error`] of our own gives its message (or its own cause),
-    /// not its header: see [`Error::caused_by`].
+    /// Sets the underlying cause. If the cause is an [`Error`], use [`Error::caused_by`], which omits its
+    /// header.
     #[must_use]
     pub fn with_cause(mut self, cause: impl fmt::Display) -> Self {
         self.raw_cause = cause.to_string();
         self
     }
 
-    /// Makes another error of this kind the cause; the innermost text wins, as in DM.
+    /// Sets the cause to the cause of `inner`, or to its message if it has none, as DM does.
     #[must_use]
     pub fn caused_by(mut self, inner: &Error) -> Self {
         self.raw_cause =
@@ -86,57 +86,57 @@ impl Error {
         self
     }
 
-    /// Says on which side it happened; database errors take it from their connection.
+    /// Sets whether the error occurred on the source, on the target or internally.
     #[must_use]
     pub fn with_scope(mut self, scope: Scope) -> Self {
         self.scope = scope.as_str().into();
         self
     }
 
-    /// Replaces the table's remedy by one that names things.
+    /// Replaces the code's default workaround with a more specific one.
     #[must_use]
     pub fn with_workaround(mut self, workaround: impl Into<Cow<'static, str>>) -> Self {
         self.workaround = workaround.into();
         self
     }
 
-    /// Replaces the table's verdict, where the cause tells more than the code does.
+    /// Overrides the code's default retry verdict.
     #[must_use]
     pub fn with_verdict(mut self, verdict: Verdict) -> Self {
         self.verdict = verdict;
         self
     }
 
-    /// Puts context before the message: `context: message`.
+    /// Prefixes the message with `context` and a colon.
     #[must_use]
     pub fn annotate(mut self, context: impl fmt::Display) -> Self {
         self.message = format!("{context}: {}", self.message);
         self
     }
 
-    /// The table's case of this error, if the number is one of ours.
+    /// Returns the error's code, or `None` if this version does not know its number.
     pub fn case(&self) -> Option<Code> {
         Code::from_number(self.code)
     }
 
-    /// True if this error is that case.
+    /// Returns whether the error has this code.
     pub fn is(&self, code: Code) -> bool {
         self.code == code.number()
     }
 
-    /// Trying again without a person may succeed.
+    /// Returns whether an automatic retry may succeed.
     pub fn retryable(&self) -> bool {
         self.verdict == Verdict::Retryable
     }
 
-    /// Nothing will change before a person acts.
+    /// Returns whether the error persists until the operator intervenes.
     pub fn needs_person(&self) -> bool {
         self.verdict == Verdict::NeedsPerson
     }
 }
 
 impl Code {
-    /// An error of this case.
+    /// Creates an error with this code and its defaults.
     pub fn error(self, message: impl Into<String>) -> Error {
         Error::new(self, message)
     }
@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_dms_form_with_empty_parts_left_out() {
+    fn display_uses_dms_format_and_omits_empty_parts() {
         let error = Error::new(Code::DatabaseExecute, "execute statement failed")
             .with_scope(Scope::Downstream)
             .with_cause("Error 1062 (23000): Duplicate entry '1'")

@@ -1,20 +1,20 @@
-//! Where an error comes from, and how bad it is.
+//! The scope and severity level of an error.
 
 /// Where an error comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scope {
-    /// Not known; a database error whose connection has no side.
+    /// Unknown, for example for a database error that is not attributed to the source or the target.
     NotSet,
     /// The source database.
     Upstream,
     /// The target database.
     Downstream,
-    /// Our own processes.
+    /// A master, a worker or dmctl.
     Internal,
 }
 
 impl Scope {
-    /// DM's word for it.
+    /// Returns the name that DM prints after `scope=`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::NotSet => "not-set",
@@ -25,19 +25,19 @@ impl Scope {
     }
 }
 
-/// How bad DM says it is; nothing acts on it.
+/// DM's severity of an error. It is only informational.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Level {
-    /// A nuisance.
+    /// A minor problem.
     Low,
-    /// A request is refused.
+    /// A request was rejected.
     Medium,
-    /// Replication stands still.
+    /// Replication is blocked.
     High,
 }
 
 impl Level {
-    /// DM's word for it.
+    /// Returns the name that DM prints after `level=`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Low => "low",

@@ -1,14 +1,14 @@
-//! Small checks of single values of a task file.
+//! Validates individual values of a task file.
 
 use crate::config::filled;
 use crate::error::{Code, Error};
 
 use super::{ShardMode, TaskMode};
 
-/// Longest task name: MySQL's 64 characters for a table less `_checkpoint`.
+/// MySQL's limit of 64 characters for a table name, minus the length of `_checkpoint`.
 const NAME_MAX_CHARS: usize = 53;
 
-/// Names that `ignore-checking-items` may hold.
+/// The valid entries of `ignore-checking-items`.
 pub(super) const CHECK_ITEMS: [&str; 31] = [
     "all",
     "dump_privilege",
@@ -48,8 +48,8 @@ pub(super) fn name(name: Option<String>) -> Result<String, Error> {
     let chars = name.chars().count();
     if chars > NAME_MAX_CHARS {
         return Err(Code::TaskNameMissing
-            .error(format!("task: `name` has {chars} characters, {NAME_MAX_CHARS} are allowed"))
-            .with_workaround("Please shorten `name`."));
+            .error(format!("task: `name` has {chars} characters, but at most {NAME_MAX_CHARS} are allowed"))
+            .with_workaround("Shorten `name`."));
     }
     if name.chars().any(char::is_control) {
         return Err(Code::TaskNameMissing.error("task: `name` has control characters"));
@@ -65,10 +65,12 @@ pub(super) fn mode(text: Option<String>) -> Result<TaskMode, Error> {
         "dump" => Ok(TaskMode::Dump),
         "load" => Ok(TaskMode::Load),
         "load&sync" => Ok(TaskMode::LoadSync),
-        other => Err(Code::TaskModeInvalid.error(format!("task-mode `{other}` is not known"))),
+        other => Err(Code::TaskModeInvalid.error(format!("task-mode `{other}` is unknown"))),
     }
 }
 
+/// Combines `shard-mode`, `is-sharding` and `strict-optimistic-shard-mode`. Returns `None` if shard DDL is
+/// not merged.
 pub(super) fn shard_mode(
     text: Option<String>,
     is_sharding: Option<bool>,
@@ -87,20 +89,23 @@ pub(super) fn shard_mode(
         "" => Ok(None),
         "pessimistic" => Ok(Some(ShardMode::Pessimistic)),
         "optimistic" => Ok(Some(ShardMode::Optimistic { strict })),
-        other => Err(Code::ShardModeInvalid.error(format!("shard-mode `{other}` is not known"))),
+        other => Err(Code::ShardModeInvalid.error(format!("shard-mode `{other}` is unknown"))),
     }
 }
 
+/// Rejects unknown entries of `ignore-checking-items`.
 pub(super) fn ignored_items(items: &[String]) -> Result<(), Error> {
     match items.iter().find(|item| !CHECK_ITEMS.contains(&item.as_str())) {
         None => Ok(()),
         Some(item) => Err(Code::IgnoreItemUnknown.error(format!(
-            "ignore-checking-items: `{item}` is not known; known are: {}",
+            "ignore-checking-items: `{item}` is unknown; valid names are: {}",
             CHECK_ITEMS.join(", ")
         ))),
     }
 }
 
+/// Accepts an offset from -12:59 to +14:00, or a well-formed zone name other than `SYSTEM` and `LOCAL`.
+/// Returns `None` if `zone` is unset.
 pub(super) fn timezone(zone: Option<String>) -> Result<Option<String>, Error> {
     let Some(zone) = filled(zone) else { return Ok(None) };
     let fail = || Err(Code::TimezoneInvalid.error(format!("timezone `{zone}` is not valid")));
@@ -112,14 +117,15 @@ pub(super) fn timezone(zone: Option<String>) -> Result<Option<String>, Error> {
             let (h, m): (u32, u32) = (h.parse().ok()?, m.parse().ok()?);
             (m < 60 && rest.len() <= 5).then_some(h * 60 + m)
         });
-        let most = if sign == "+" { 14 * 60 } else { 12 * 60 + 59 };
-        return if minutes.is_some_and(|m| m <= most) { Ok(Some(zone)) } else { fail() };
+        let max_minutes = if sign == "+" { 14 * 60 } else { 12 * 60 + 59 };
+        return if minutes.is_some_and(|m| m <= max_minutes) { Ok(Some(zone)) } else { fail() };
     }
     let named = zone.chars().all(|c| c.is_ascii_alphanumeric() || "/_-+".contains(c));
     if named { Ok(Some(zone)) } else { fail() }
 }
 
-/// A rule for the names of online-DDL tables: one group, anchored if it is not.
+/// Checks that a shadow or trash table rule has exactly one capture group, and returns it anchored at both
+/// ends.
 pub(super) fn online_ddl_rule(rule: &str) -> Result<String, Error> {
     match regex::Regex::new(rule).map(|r| r.captures_len()) {
         Ok(2) => {
@@ -127,10 +133,8 @@ pub(super) fn online_ddl_rule(rule: &str) -> Result<String, Error> {
             let end = if rule.ends_with('$') { "" } else { "$" };
             Ok(format!("{begin}{rule}{end}"))
         }
-        Ok(_) => {
-            Err(Code::OnlineDdlRegexInvalid
-                .error(format!("online-DDL rule `{rule}` needs exactly one group")))
-        }
+        Ok(_) => Err(Code::OnlineDdlRegexInvalid
+            .error(format!("online-DDL rule `{rule}` needs exactly one capture group"))),
         Err(_) => Err(Code::OnlineDdlRegexInvalid
             .error(format!("online-DDL rule `{rule}` is not a regular expression"))),
     }

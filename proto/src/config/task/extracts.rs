@@ -1,16 +1,17 @@
-//! Routes that lead to one table and fill different columns of it.
+//! Detects routes that have the same target table but fill different extracted columns.
 use std::collections::BTreeMap;
 
 use super::SubtaskConfig;
 use crate::config::RouteConfig;
 
-/// One warning for every two such routes: rows of one have no value in the other's columns.
+/// Returns a warning for each route that fills different columns than the first route to the same target
+/// table.
 pub(super) fn differences(subtasks: &[SubtaskConfig]) -> Vec<String> {
     let mut routes: BTreeMap<&str, &RouteConfig> = BTreeMap::new();
     for route in subtasks.iter().flat_map(|s| &s.routes) {
         routes.insert(&route.name, route);
     }
-    // The first route to each table, beside its columns.
+    // Maps each target table to its first route and that route's columns.
     let mut first: BTreeMap<(String, String), (&str, Vec<String>)> = BTreeMap::new();
     let mut warnings = Vec::new();
     for route in routes.values() {
@@ -24,8 +25,8 @@ pub(super) fn differences(subtasks: &[SubtaskConfig]) -> Vec<String> {
         };
         if *others != columns {
             warnings.push(format!(
-                "routes `{name}` and `{}` lead to one table, `{}`.`{table}`, and fill different columns of it ({} and {}): rows \
-                 of one have no value in the columns of the other",
+                "routes `{name}` and `{}` have the same target table `{}`.`{table}` but fill different \
+                 columns ({} and {}): rows from one route have no value in the columns of the other",
                 route.name,
                 route.target_schema,
                 list(others),
@@ -59,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn two_routes_to_one_table_that_fill_other_columns_are_a_warning_that_names_both() {
+    fn mismatched_extract_columns_cause_a_warning_with_both_routes() {
         let to = |table: &str| format!("    target-schema: D\n    target-table: {table}\n");
         let from = |column: &str| {
             format!("    extract-table: {{table-regexp: \"t(.*)\", target-column: {column}}}\n")

@@ -1,4 +1,4 @@
-# Every key of a task file, with a value that is not the default where that can be. Tests go over it.
+# Every key of a task file, with a non-default value where possible. Tests iterate over these keys.
 name: "full"
 task-mode: "incremental"
 shard-mode: "optimistic"

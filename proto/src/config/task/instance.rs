@@ -1,4 +1,4 @@
-//! One entry of `mysql-instances` with the named blocks that it refers to.
+//! Resolves an entry of `mysql-instances` and the named blocks that it refers to.
 
 use super::typed::{InstanceYaml, MetaYaml, TaskYaml};
 use super::{OnlineDdlConfig, ShardMode, StartPosition, SubtaskConfig, TaskMode, foreign_key_checks};
@@ -10,10 +10,9 @@ use crate::config::{BlockAllowConfig, Endpoint, ExpressionFilterConfig, FilterCo
 use crate::error::{Code, Error};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Longest source id.
 const SOURCE_ID_MAX_CHARS: usize = 32;
 
-/// What all instances of a task share.
+/// The settings that all instances of a task share.
 pub(super) struct Common {
     pub name: String,
     pub mode: TaskMode,
@@ -27,9 +26,10 @@ pub(super) struct Common {
     pub shard_mode: Option<ShardMode>,
 }
 
-/// One kind of named block, and which of them an instance uses.
+/// The named blocks of one section, such as `routes`, and the names that instances have referred to.
 struct Named<T> {
     section: &'static str,
+    /// The error code for a reference to an undefined block.
     unknown: Code,
     blocks: BTreeMap<String, T>,
     used: BTreeSet<String>,
@@ -40,6 +40,7 @@ impl<T: Clone> Named<T> {
         Self { section, unknown, blocks, used: BTreeSet::new() }
     }
 
+    /// Returns the block `name` and marks it as used. `source` is only used in the error.
     fn get(&mut self, name: &str, source: &str) -> Result<T, Error> {
         let Some(block) = self.blocks.get(name) else {
             let message = format!("source `{source}`: `{name}` is not defined in `{}`", self.section);
@@ -49,6 +50,7 @@ impl<T: Clone> Named<T> {
         Ok(block.clone())
     }
 
+    /// Describes each block that no instance refers to.
     fn unused(&self) -> Vec<String> {
         let names = self.blocks.keys().filter(|name| !self.used.contains(*name));
         names.map(|name| format!("`{name}` in `{}`", self.section)).collect()
@@ -67,12 +69,13 @@ pub(super) struct Sections {
     validators: Named<ValidatorConfig>,
 }
 
-/// Blocks of a section, empty ones with their defaults.
+/// Returns the blocks of a section by name, with the defaults for an empty block.
 fn blocks<T: Default>(section: crate::config::yaml::Section<T>) -> BTreeMap<String, T> {
     section.unwrap_or_default().into_iter().map(|(name, block)| (name, block.unwrap_or_default())).collect()
 }
 
 impl Sections {
+    /// Collects the named blocks of `task`, and validates its rules and validators.
     pub(super) fn new(task: TaskYaml) -> Result<Self, Error> {
         let routes = blocks(task.routes).into_iter().map(|(n, r)| r.validate(&n).map(|r| (n, r)));
         let mut lists = blocks::<BlockAllowYaml>(task.block_allow_list);
@@ -104,8 +107,8 @@ impl Sections {
         })
     }
 
-    /// A rule that no instance uses is refused, as in DM, since it was meant to change what is replicated. An unused block of
-    /// settings is a warning.
+    /// Rejects routes and filters that no instance uses, as DM does, because they were meant to change what
+    /// is replicated. Other unused blocks add a warning.
     pub(super) fn refuse_unused(&self, warnings: &mut Vec<String>) -> Result<(), Error> {
         let rules = [self.routes.unused(), self.filters.unused(), self.expressions.unused()].concat();
         if !rules.is_empty() {
@@ -124,6 +127,7 @@ impl Sections {
     }
 }
 
+/// Validates an entry of `mysql-instances` and resolves its references to build the subtask's configuration.
 pub(super) fn resolve(
     instance: InstanceYaml,
     common: &Common,
@@ -133,11 +137,12 @@ pub(super) fn resolve(
     let source = filled(instance.source_id)
         .ok_or_else(|| Code::SourceIdMissing.error("mysql-instances: an entry has no `source-id`"))?;
     if source.chars().count() > SOURCE_ID_MAX_CHARS {
-        let message = format!("mysql-instances: source id `{source}` is longer than {SOURCE_ID_MAX_CHARS}");
+        let message =
+            format!("mysql-instances: source ID `{source}` is longer than {SOURCE_ID_MAX_CHARS} characters");
         return Err(Code::SourceIdTooLong.error(message));
     }
     if instance.column_mapping_rules.is_some_and(|rules| !rules.is_empty()) {
-        let message = format!("source `{source}`: `column-mapping-rules` is set");
+        let message = format!("source `{source}`: `column-mapping-rules` is not supported");
         return Err(Code::ColumnMappingRemoved.error(message));
     }
     let mut routes = Vec::new();
@@ -191,13 +196,16 @@ pub(super) fn resolve(
         ("loader-thread", instance.loader_thread, "pool-size", "loaders"),
         ("syncer-thread", instance.syncer_thread, "worker-count", "syncers"),
     ];
-    // DM's `config export` writes each of them, as 0.
+    // DM's `config export` writes all of these keys with the value 0.
     for (key, _, newer, section) in older.into_iter().filter(|(_, count, ..)| count.is_some_and(|n| n > 0)) {
-        warnings.push(format!("`{key}` is an older form of `{newer}` in `{section}`, and wins over it"));
+        warnings.push(format!("`{key}` is a legacy form of `{newer}` in `{section}` and overrides it"));
     }
     let syncer = syncer.validate(instance.syncer_thread.unwrap_or(0), warnings)?;
     if foreign_key_checks(&common.session) && (syncer.compact || syncer.multiple_rows) {
-        let message = format!("source `{source}`: `foreign_key_checks` is on in the target's session");
+        let message = format!(
+            "source `{source}`: `compact` and `multiple-rows` cannot be combined with `foreign_key_checks` in \
+         the target's `session`"
+        );
         return Err(Code::ForeignKeyChecksConflict.error(message));
     }
     Ok(SubtaskConfig {
@@ -228,36 +236,39 @@ pub(super) fn resolve(
     })
 }
 
-/// The named block, or the one written in place, or the defaults.
+/// Returns the named block, the inline block or the defaults. Fails with `conflict` if both `name` and
+/// `inline` are set.
 fn unit<T: Clone + Default>(
     named: &mut Named<T>,
     name: Option<String>,
     inline: Option<T>,
-    twice: Code,
+    conflict: Code,
     source: &str,
 ) -> Result<T, Error> {
     match (filled(name), inline) {
         (Some(_), Some(_)) => {
             let unit = named.section.trim_end_matches('s');
-            Err(twice.error(format!("source `{source}`: `{unit}-config-name` and `{unit}` are both set")))
+            Err(conflict.error(format!("source `{source}`: `{unit}-config-name` and `{unit}` are both set")))
         }
         (Some(name), None) => named.get(&name, source),
         (None, inline) => Ok(inline.unwrap_or_default()),
     }
 }
 
+/// Returns the rule names listed under `key`, and fails if one is repeated.
 fn distinct(key: &str, names: Option<Vec<String>>, source: &str) -> Result<Vec<String>, Error> {
     let names = names.unwrap_or_default();
     let mut seen = BTreeSet::new();
     match names.iter().find(|name| !seen.insert(name.as_str())) {
         Some(name) => {
-            Err(Code::RuleRepeated.error(format!("source `{source}`: `{name}` is named twice in `{key}`")))
+            Err(Code::RuleRepeated.error(format!("source `{source}`: `{name}` is listed twice in `{key}`")))
         }
         None => Ok(names),
     }
 }
 
-/// `None` for a task without `meta`. Whether an empty one will do is known only where the task starts: with `--start-time` it does.
+/// Converts `meta` to a start position. Returns `None` if `meta` is absent or the task mode ignores it. An
+/// empty `meta` is checked when the task starts, because it is valid with `--start-time`.
 fn start(
     meta: Option<MetaYaml>,
     common: &Common,

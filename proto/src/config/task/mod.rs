@@ -22,55 +22,51 @@ use super::{BlockAllowConfig, Endpoint, ExpressionFilterConfig, FilterConfig, Ro
 use crate::error::{Code, Error};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A task as meant: every rule of every source resolved.
+/// A validated task file, with the rules of every source resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskConfig {
-    /// Unique in the cluster; also the beginning of the names of its tables in the meta schema.
+    /// The task name. It is unique in the cluster and prefixes the task's tables in the meta schema.
     pub name: String,
-    /// Units that run.
     pub mode: TaskMode,
-    /// Pre-checks that are left out; `all` leaves out every one.
+    /// The pre-checks whose failures are ignored. `all` stands for every check.
     pub ignore_checks: BTreeSet<String>,
-    /// One for each source, in the file's order.
+    /// One subtask per source, in file order.
     pub subtasks: Vec<SubtaskConfig>,
-    /// What was accepted and has no effect, or is spelt in an old way.
+    /// Warnings for the user, for example about deprecated keys and keys that have no effect.
     pub warnings: Vec<String>,
 }
 
-/// The part of a task that one source does.
+/// The configuration of a task for one source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubtaskConfig {
     /// The task's name.
     pub task: String,
-    /// The source.
     pub source_id: String,
-    /// Units that run.
     pub task_mode: TaskMode,
-    /// Schema at the target that holds the task's own tables.
+    /// The schema on the target that contains the task's checkpoint tables.
     pub meta_schema: String,
-    /// Names in rules are compared with their letter case: the task or, after [`Self::with_source`], the source says so.
+    /// Whether rules match names case-sensitively. [`Self::with_source`] adds the source's setting.
     pub case_sensitive: bool,
-    /// Where to write.
     pub target: Endpoint,
-    /// Session variables asked for at the target, names in lower case.
+    /// Session variables for the target, with lower-case names.
     pub session: BTreeMap<String, String>,
-    /// `timezone` as given; `None` = the target's.
+    /// The task's `timezone`, if set.
     pub timezone: Option<String>,
-    /// What is replicated.
+    /// Selects the tables to replicate.
     pub block_allow: BlockAllowConfig,
-    /// Names of the tables of online schema changes; `None` = they are tables like any other.
+    /// Identifies the tables of online schema change tools. `None` replicates them as ordinary tables.
     pub online_ddl: Option<OnlineDdlConfig>,
-    /// Tables that become one at the target follow each other's DDL.
+    /// If set, the DDL of tables that are routed to the same target table is merged.
     pub shard_mode: Option<ShardMode>,
-    /// New names at the target, in the instance's order.
+    /// The routes, in the order of `route-rules`.
     pub routes: Vec<RouteConfig>,
-    /// Events that are skipped, in the instance's order.
+    /// The binlog event filters, in the order of `filter-rules`.
     pub filters: Vec<FilterConfig>,
-    /// Row changes that are skipped by their values, in the instance's order.
+    /// The row filters, in the order of `expression-filters`.
     pub expressions: Vec<ExpressionFilterConfig>,
-    /// Pre-checks that are left out, as of the task.
+    /// A copy of [`TaskConfig::ignore_checks`].
     pub ignore_checks: BTreeSet<String>,
-    /// Start of an incremental task; `None` = the source's position when the task starts.
+    /// The start position of an incremental task. `None` means the source's position when the task starts.
     pub start: Option<StartPosition>,
     /// How tables are read.
     pub mydumper: MydumperConfig,
@@ -83,8 +79,8 @@ pub struct SubtaskConfig {
 }
 
 impl SubtaskConfig {
-    /// With what the source's own file says about rules. Its filters come after the task's, whose rule counts alone where
-    /// both are about the same patterns.
+    /// Adds `case-sensitive` and the filters of the source file. The source's filters follow the task's, and
+    /// are omitted if a task filter has the same patterns.
     pub fn with_source(mut self, source: &SourceConfig) -> Self {
         self.case_sensitive |= source.case_sensitive;
         let own = self.filters.len();
@@ -100,30 +96,31 @@ impl SubtaskConfig {
     }
 }
 
-/// How tables of gh-ost and pt-online-schema-change are known. Regular expressions of whole names, with one group each:
-/// the name of the table that is changed.
+/// Identifies the tables of gh-ost and pt-online-schema-change. Each rule is an anchored regular expression
+/// whose one group captures the name of the table being altered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OnlineDdlConfig {
-    /// Tables that take the place of the changed one.
+    /// Rules for tables that replace the original table.
     pub shadow: Vec<String>,
-    /// Tables that the target does not need: the tool's notes, and the changed table after the swap.
+    /// Rules for tables that the target does not need: the tool's changelog, and the original table after the
+    /// swap.
     pub trash: Vec<String>,
 }
 
-/// How DDL of shards is merged. Both ways are the same for the target; DM's users know them by these names.
+/// How shard DDL is merged. Both modes have the same result on the target; the names are DM's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ShardMode {
     /// `pessimistic`.
     Pessimistic,
-    /// `optimistic`; `strict`: what can't be merged at once stops the task.
+    /// `optimistic`.
     Optimistic {
-        /// `strict-optimistic-shard-mode`.
+        /// Whether a DDL statement that cannot be merged immediately stops the task.
         strict: bool,
     },
 }
 
 impl ShardMode {
-    /// As the file spells it.
+    /// Returns the value of `shard-mode` in the task file.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Pessimistic => "pessimistic",
@@ -141,16 +138,16 @@ pub enum TaskMode {
     Incremental,
     /// Dump, load, then follow the binlog from the snapshot.
     All,
-    /// Write the tables into files; the target is not touched.
+    /// Write the tables to dump files without touching the target.
     Dump,
-    /// Load such files.
+    /// Load dump files.
     Load,
-    /// Load such files, then follow the binlog from where they stand.
+    /// Load dump files, then follow the binlog from the position of the dump.
     LoadSync,
 }
 
 impl TaskMode {
-    /// As the file spells it.
+    /// Returns the value of `task-mode` in the task file.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Full => "full",
@@ -162,36 +159,36 @@ impl TaskMode {
         }
     }
 
-    /// The task reads whole tables first.
+    /// Returns whether the task starts with a dump or a load.
     pub const fn loads(self) -> bool {
         !matches!(self, Self::Incremental)
     }
 
-    /// It has the tables from files.
+    /// Returns whether the task loads from dump files.
     pub const fn reads_files(self) -> bool {
         matches!(self, Self::Load | Self::LoadSync)
     }
 
-    /// The task follows the binlog.
+    /// Returns whether the task replicates the binlog.
     pub const fn syncs(self) -> bool {
         matches!(self, Self::Incremental | Self::All | Self::LoadSync)
     }
 }
 
-/// Where an incremental task begins; with neither file nor set `--start-time` has to say it. The GTID set counts where the source's `enable-gtid` is set, or where
-/// no file is given.
+/// The start position of an incremental task. The GTID set is used if the source has `enable-gtid` or if
+/// there is no file. With neither a file nor a GTID set, `--start-time` is required.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartPosition {
     /// Binlog file.
     pub file: Option<String>,
-    /// Byte offset in it, at least 4.
+    /// The byte offset in the file, at least 4.
     pub pos: u64,
-    /// GTID set in the server's own text.
+    /// The GTID set in the server's text format.
     pub gtid: Option<String>,
 }
 
 impl StartPosition {
-    /// Refuses a `meta` that says nothing.
+    /// Fails if the position has neither a binlog file nor a GTID set.
     pub fn given(&self, source_id: &str) -> Result<(), Error> {
         if self.file.is_some() || self.gtid.is_some() {
             return Ok(());
@@ -202,12 +199,12 @@ impl StartPosition {
 }
 
 impl TaskConfig {
-    /// The part of one source, if the task names it.
+    /// Returns the subtask for a source, or `None` if the task does not use the source.
     pub fn subtask(&self, source_id: &str) -> Option<SubtaskConfig> {
         self.subtasks.iter().find(|s| s.source_id == source_id).cloned()
     }
 
-    /// The sources in the file's order.
+    /// Returns the source IDs in file order.
     pub fn sources(&self) -> impl Iterator<Item = &str> {
         self.subtasks.iter().map(|s| s.source_id.as_str())
     }

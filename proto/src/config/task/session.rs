@@ -1,11 +1,11 @@
-//! The target's `session`: what can't be asked for, and what has no effect.
+//! Validates the session variables in `target-database`.
 
 use std::collections::BTreeMap;
 
 use crate::error::{Code, Error};
 
-/// Variables that would break the protocol: what a commit does, which rows our own reads give, which names transactions
-/// and rows get.
+/// Variables that would break the target protocol. They change what COMMIT does, which rows queries return,
+/// or which IDs transactions and rows get.
 const REFUSED: [&str; 9] = [
     "completion_type",
     "gtid_next",
@@ -17,7 +17,7 @@ const REFUSED: [&str; 9] = [
     "sql_auto_is_null",
     "sql_select_limit",
 ];
-/// Variables to which every session gives its own value afterwards.
+/// Variables that the worker overrides in every session.
 const FIXED: [&str; 16] = [
     "autocommit",
     "character_set_client",
@@ -36,8 +36,8 @@ const FIXED: [&str; 16] = [
     "unique_checks",
     "wait_timeout",
 ];
-/// Modes that change what our text means, alone or inside a combination: sessions leave them out, whatever the user's `session`
-/// says. In upper case.
+/// SQL modes, including combination modes, that would change the meaning of the generated SQL. They are
+/// removed from the configured `sql_mode`.
 pub const MODES_LEFT_OUT: [&str; 10] = [
     "NO_UNSIGNED_SUBTRACTION",
     "NO_BACKSLASH_ESCAPES",
@@ -51,23 +51,25 @@ pub const MODES_LEFT_OUT: [&str; 10] = [
     "POSTGRESQL",
 ];
 
-/// Whether the target is asked to check foreign keys, in each spelling that it takes. Names are in lower case.
+/// Returns whether `session` enables `foreign_key_checks`. Variable names must be in lower case.
 pub fn foreign_key_checks(session: &BTreeMap<String, String>) -> bool {
     let value = session.get("foreign_key_checks");
     value.is_some_and(|v| ["1", "on", "true"].contains(&v.to_ascii_lowercase().as_str()))
 }
 
-/// Refuses what would break a task; the rest the target itself judges at the pre-check. Names are in lower case.
+/// Rejects variables that would break replication, and warns about those that have no effect. The target
+/// validates the others during the pre-check. Variable names must be in lower case.
 pub(super) fn check(session: &BTreeMap<String, String>, warnings: &mut Vec<String>) -> Result<(), Error> {
     for (name, value) in session {
         let plain = name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
         if !plain || name.is_empty() {
-            let message = format!("target-database: `session` names `{name}`, which is no variable");
+            let message = format!("target-database: `{name}` in `session` is not a valid variable name");
             return Err(Code::SessionVariable.error(message));
         }
         if REFUSED.contains(&name.as_str()) {
             let message = format!(
-                "target-database: `session` sets `{name}`, on which the protocol with the target depends"
+                "target-database: `session` must not set `{name}`, because changing it would break \
+                 replication"
             );
             return Err(Code::SessionVariable.error(message));
         }
@@ -95,14 +97,14 @@ mod tests {
     }
 
     #[test]
-    fn what_breaks_the_protocol_is_refused_and_what_does_nothing_is_said() {
+    fn unsafe_variables_are_rejected_and_ignored_ones_cause_warnings() {
         for name in ["completion_type", "sql_select_limit", "gtid_next", "a b", "x; drop", ""] {
             assert_eq!(checked(&[(name, "1")]).unwrap_err().code, 20071, "{name}");
         }
-        let said =
+        let warnings =
             checked(&[("sql_mode", "ANSI_QUOTES,no_backslash_escapes"), ("time_zone", "+01:00"), ("x", "1")]);
         assert_eq!(
-            said.unwrap(),
+            warnings.unwrap(),
             [
                 "sql_mode `NO_BACKSLASH_ESCAPES` in the target's `session` has no effect",
                 "`time_zone` in the target's `session` has no effect"

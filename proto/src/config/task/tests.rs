@@ -1,9 +1,9 @@
-//! Task files that are accepted, and what they mean.
+//! Tests of valid task files.
 
 use super::*;
 use crate::config::{OnDuplicate, TablePattern};
 
-/// A task file with a bit of everything.
+/// A task file that uses most sections.
 pub(super) const FULL: &str = r#"
 name: test
 task-mode: all
@@ -68,7 +68,7 @@ syncers:
 "#;
 
 #[test]
-fn a_file_with_everything_means_what_it_says() {
+fn full_task_file_is_parsed() {
     let task = TaskConfig::parse(FULL).unwrap();
     assert_eq!((task.name.as_str(), task.mode), ("test", TaskMode::All));
     assert_eq!(task.sources().collect::<Vec<_>>(), ["mysql-replica-01", "mysql-replica-02"]);
@@ -98,9 +98,9 @@ fn a_file_with_everything_means_what_it_says() {
     assert_eq!(
         task.warnings,
         [
-            "`mydumper-thread` is an older form of `threads` in `mydumpers`, and wins over it",
+            "`mydumper-thread` is a legacy form of `threads` in `mydumpers` and overrides it",
             "source `mysql-replica-01`: `meta` has no effect in task-mode `all`",
-            "`syncer-thread` is an older form of `worker-count` in `syncers`, and wins over it",
+            "`syncer-thread` is a legacy form of `worker-count` in `syncers` and overrides it",
             "no instance uses `spare` in `syncers`",
         ]
     );
@@ -129,7 +129,7 @@ fn the_shortest_file_gets_the_defaults() {
 }
 
 #[test]
-fn dmctls_check_sees_keys_and_types_only() {
+fn check_yaml_checks_only_keys_and_types() {
     assert_eq!(TaskConfig::check_yaml("{name: t}").unwrap().as_deref(), Some("t"));
     assert!(TaskConfig::check_yaml("{nam: t}").is_err());
 }
@@ -151,7 +151,7 @@ fn rules_for_online_schema_changes() {
 }
 
 #[test]
-fn shards_merge_in_either_mode_and_by_the_older_key() {
+fn shard_mode_is_parsed_including_is_sharding() {
     let mode = |from: &str, to: &str| {
         TaskConfig::parse(&FULL.replace(from, to)).unwrap().subtasks.into_iter().next().unwrap().shard_mode
     };

@@ -1,9 +1,9 @@
-//! Task files that are refused: each gives one clear error.
+//! Tests that each invalid task file produces one clear error.
 
 use super::tests::FULL;
 use super::*;
 
-/// (text of [`FULL`], what replaces it, code, what the message must say)
+/// Each case has a text in [`FULL`], its replacement, the error code (0 if valid) and part of the message.
 const CASES: &[(&str, &str, i32, &str)] = &[
     ("name: test", "name: test\nno-such-key: 1", 20003, "line 3: unknown key `no-such-key`"),
     ("do-dbs:", "do-db:", 20003, "unknown key `do-db`"),
@@ -15,28 +15,28 @@ const CASES: &[(&str, &str, i32, &str)] = &[
     ("name: test", "", 20019, "`name` is missing"),
     ("name: test", "name: ''", 20019, "`name` is missing"),
     ("name: test", "name: a123456789012345678901234567890123456789012345678901234", 20019, "53 are allowed"),
-    ("task-mode: all", "task-mode: everything", 20020, "task-mode `everything` is not known"),
+    ("task-mode: all", "task-mode: everything", 20020, "task-mode `everything` is unknown"),
     ("task-mode: all", "", 20020, "task-mode"),
-    ("shard-mode: \"\"", "shard-mode: lenient", 20033, "shard-mode `lenient` is not known"),
+    ("shard-mode: \"\"", "shard-mode: lenient", 20033, "shard-mode `lenient` is unknown"),
     ("is-sharding: false", "strict-optimistic-shard-mode: true", 20066, "strict-optimistic"),
-    ("\"conn_number\"", "\"conn_numbers\"", 20001, "`conn_numbers` is not known"),
+    ("\"conn_number\"", "\"conn_numbers\"", 20001, "`conn_numbers` is unknown"),
     ("Asia/Shanghai", "SYSTEM", 20008, "timezone `SYSTEM`"),
     ("Asia/Shanghai", "+15:00", 20008, "timezone `+15:00`"),
     ("clean-dump-file: true", "collation_compatible: odd", 20052, "collation_compatible `odd`"),
     ("clean-dump-file: true", "column-mappings: {a: {}}", 20064, "column-mappings"),
     ("clean-dump-file: true", "online-ddl-scheme: magic", 20007, "online-ddl-scheme `magic`"),
-    ("clean-dump-file: true", "shadow-table-rules: ['^_x$']", 20048, "exactly one group"),
+    ("clean-dump-file: true", "shadow-table-rules: ['^_x$']", 20048, "exactly one capture group"),
     (
         "ssl-ca: \"\"",
         "ssl-ca: /ca.pem",
         11112,
-        "target-database: `ssl-ca` (/ca.pem) came without the content of the file",
+        "target-database: `ssl-ca` (/ca.pem) was sent without the contents of the file",
     ),
     (
         "- source-id: \"mysql-replica-02\"",
         "- source-id: mysql-replica-01",
         20014,
-        "`mysql-replica-01` is named twice",
+        "`mysql-replica-01` is listed twice",
     ),
     ("- source-id: \"mysql-replica-02\"", "- loader: {}", 20005, "no `source-id`"),
     (
@@ -46,7 +46,7 @@ const CASES: &[(&str, &str, i32, &str)] = &[
         "longer than 32",
     ),
     ("[\"user-route-rules-schema\", ", "[\"nobody\", ", 20023, "`nobody` is not defined in `routes`"),
-    ("[\"user-route-rules-schema\", ", "[\"user-route-rules\", ", 20032, "named twice in `route-rules`"),
+    ("[\"user-route-rules-schema\", ", "[\"user-route-rules\", ", 20032, "listed twice in `route-rules`"),
     ("[\"user-route-rules-schema\", ", "[", 20038, "no instance uses `user-route-rules-schema` in `routes`"),
     ("block-allow-list: \"instance\"", "block-allow-list: nobody", 20026, "`nobody` is not defined"),
     ("syncer-config-name: \"global\"", "syncer-config-name: nobody", 20030, "in `syncers`"),
@@ -106,13 +106,13 @@ const CASES: &[(&str, &str, i32, &str)] = &[
         "target-table: \"t\"",
         "extract-schema: {schema-regexp: 'test_.*', target-column: c}",
         20045,
-        "has no group",
+        "has no capture group",
     ),
     (
         "target-table: \"t\"",
         "extract-table: {table-regexp: '(.*)', target-column: C}\n    extract-schema: {schema-regexp: '(.*)', target-column: c}",
         20045,
-        "two values for the column `c`",
+        "more than one extract rule fills column `c`",
     ),
     ("chunk-filesize: 64", "chunk-filesize: big", 20047, "chunk-filesize: big"),
     ("--consistency auto", "--snapshot 417773951312461825", 51010, "`--snapshot` in `extra-args`"),
@@ -129,7 +129,7 @@ const CASES: &[(&str, &str, i32, &str)] = &[
 
 #[test]
 fn every_bad_file_gives_one_clear_error() {
-    for (from, to, code, says) in CASES {
+    for (from, to, code, expected) in CASES {
         assert_eq!(FULL.matches(from).count(), 1, "the case must change one place: {from}");
         let result = TaskConfig::parse(&FULL.replace(from, to));
         match (result, code) {
@@ -137,9 +137,9 @@ fn every_bad_file_gives_one_clear_error() {
             (Ok(_), _) => panic!("accepted: {to}"),
             (Err(error), code) => {
                 assert_eq!(error.code, *code, "{to}: {error}");
-                assert!(error.message.contains(says), "{to}: {error}");
+                assert!(error.message.contains(expected), "{to}: {error}");
                 assert!(!error.to_string().contains("hunter2"), "a value shows: {error}");
-                // DM has certificates in this class.
+                // DM assigns TLS errors to the class `functional`.
                 let class = if *code == 11112 { "functional" } else { "config" };
                 assert!(error.to_string().starts_with(&format!("[code={code}:class={class}:")), "{error}");
             }
@@ -148,7 +148,7 @@ fn every_bad_file_gives_one_clear_error() {
 }
 
 #[test]
-fn whole_parts_that_are_missing() {
+fn missing_or_invalid_sections_are_rejected() {
     let base = "{name: t, task-mode: incremental";
     let target = "target-database: {host: h, port: 1, user: u}";
     for (text, code) in [

@@ -1,4 +1,5 @@
-//! The full example has every key that a task file may have: tests elsewhere go over it, so that a later setting is thought of there.
+//! Checks that `full-example.yaml` has every key of a task file. Other tests iterate over the example, so
+//! they cover new keys automatically.
 #![allow(clippy::unwrap_used)]
 use std::collections::BTreeSet;
 
@@ -13,7 +14,8 @@ use crate::config::without_secrets;
 
 const EXAMPLE: &str = include_str!("full-example.yaml");
 
-/// Gives every field of every structure something, and notes its path. Named blocks and items of lists are called `*`.
+/// A deserializer that supplies a dummy value for every field and records its path. `*` stands for a block
+/// name or a list item.
 struct Keys<'a> {
     path: String,
     found: &'a mut BTreeSet<String>,
@@ -71,7 +73,7 @@ impl<'de> Deserializer<'de> for Keys<'_> {
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        // Another spelling of one key is the same field.
+        // Skip the alias, which would be a duplicate field.
         let names = fields.iter().copied().filter(|name| *name != "multipleRows").collect::<Vec<_>>();
         visitor.visit_map(Fields { path: self.path, names: names.into_iter(), name: "", found: self.found })
     }
@@ -116,7 +118,7 @@ impl<'de> Deserializer<'de> for Keys<'_> {
     }
 }
 
-/// Keys of the example, named in the same way.
+/// Adds the path of every key in `value` to `found`, with `*` for block names and list items.
 fn keys(value: &serde_json::Value, path: &str, known: &BTreeSet<String>, found: &mut BTreeSet<String>) {
     match value {
         serde_json::Value::Object(map) => {
@@ -140,9 +142,9 @@ fn the_full_example_has_every_key() {
     TaskYaml::deserialize(Keys { path: String::new(), found: &mut known }).unwrap();
     assert!(known.len() > 120 && known.contains("/validators/*/mode"), "{known:?}");
     let tree = serde_json::to_value(crate::config::tree(EXAMPLE).unwrap()).unwrap();
-    let mut there = BTreeSet::new();
-    keys(&tree, "", &known, &mut there);
-    // A block in an instance, and a list under DM's old name, are those of the sections.
+    let mut present = BTreeSet::new();
+    keys(&tree, "", &known, &mut present);
+    // Inline blocks and the legacy list name have the same keys as their sections.
     let elsewhere = [
         ("/mysql-instances/*/mydumper/", "/mydumpers/*/"),
         ("/mysql-instances/*/loader/", "/loaders/*/"),
@@ -151,12 +153,12 @@ fn the_full_example_has_every_key() {
     ];
     let covered = |key: &String| {
         let same = |(from, to): &(&str, &str)| {
-            key.strip_prefix(from).is_some_and(|rest| there.contains(&format!("{to}{rest}")))
+            key.strip_prefix(from).is_some_and(|rest| present.contains(&format!("{to}{rest}")))
         };
         // Certificates have tests of their own.
         elsewhere.iter().any(same) || key.starts_with("/target-database/security")
     };
-    let missing: Vec<_> = known.difference(&there).filter(|key| !covered(key)).collect();
+    let missing: Vec<_> = known.difference(&present).filter(|key| !covered(key)).collect();
     assert!(missing.is_empty(), "put them into full-example.yaml: {missing:?}");
 }
 

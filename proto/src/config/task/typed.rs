@@ -1,4 +1,4 @@
-//! The task file as written.
+//! The raw task file. The doc comments of its fields appear in the configuration reference.
 
 use super::checks::CHECK_ITEMS;
 use crate::config::endpoint::DatabaseYaml;
@@ -16,96 +16,103 @@ use std::collections::BTreeMap;
 pub(super) struct TaskYaml {
     /// Name of the task, unique in the cluster, at most 53 characters. Required.
     pub name: Option<String>,
-    /// What the task does. `all`: copy the tables, then follow the binlog. `full`: only copy. `incremental`: only follow the binlog, from
-    /// `meta`. `dump`: write the tables into files on the worker. `load`: copy the tables from such files. `load&sync`: do so, then follow
-    /// the binlog. Required.
+    /// `all` copies the tables, then replicates the binlog. `full` only copies. `incremental` only replicates
+    /// the binlog, starting from `meta`. `dump` writes the tables to files on the worker. `load` loads dump
+    /// files. `load&sync` loads dump files, then replicates the binlog. Required.
     pub task_mode: Option<String>,
-    /// Merge the DDL statements of tables that the routes lead to one table. `pessimistic` and `optimistic` merge alike; they differ in
-    /// what `dmctl shard-ddl-lock unlock` does. Default: DDL statements are not merged.
+    /// Merge the DDL statements of tables that are routed to the same target table. `pessimistic` and
+    /// `optimistic` merge in the same way, and differ in what `dmctl shard-ddl-lock unlock` does. Default:
+    /// DDL statements are not merged.
     pub shard_mode: Option<String>,
-    /// Older form of `shard-mode: pessimistic`.
+    /// Legacy form of `shard-mode: pessimistic`.
     pub is_sharding: Option<bool>,
-    /// With `shard-mode: optimistic`: stop the task at a DDL statement that can't be merged at once. Default: `false`.
+    /// With `shard-mode: optimistic`, stop the task at a DDL statement that cannot be merged immediately.
+    /// Default: `false`.
     pub strict_optimistic_shard_mode: Option<bool>,
-    /// Pre-checks that stop nothing: what they find is only a warning. `all` stands for every one.
+    /// Pre-checks whose failures are reported as warnings only. `all` stands for every check.
     #[schemars(extend("x-values" = CHECK_ITEMS))]
     pub ignore_checking_items: Option<Vec<String>>,
-    /// Database at the target that holds the progress of the task. Default: `dm_meta`.
+    /// Database on the target that stores the task's checkpoint. Default: `dm_meta`.
     pub meta_schema: Option<String>,
-    /// No effect: the lag is measured without a table at the source.
+    /// No effect: replication lag is measured without a heartbeat table.
     pub enable_heartbeat: Option<bool>,
-    /// No effect: the lag is measured without a table at the source.
+    /// No effect: replication lag is measured without a heartbeat table.
     pub heartbeat_update_interval: Option<i64>,
-    /// No effect: the lag is measured without a table at the source.
+    /// No effect: replication lag is measured without a heartbeat table.
     pub heartbeat_report_interval: Option<i64>,
-    /// Time zone in which columns that only the target has get the present time (`DEFAULT CURRENT_TIMESTAMP`). Nothing else depends on it:
-    /// TIMESTAMP values travel in UTC, and each DDL statement runs in the time zone that it had at the source. Default: the target's.
+    /// Time zone for `DEFAULT CURRENT_TIMESTAMP` in target-only columns and for `NOW()` in expression
+    /// filters. A DDL statement also uses it if it matches the zone in which the statement ran on the source.
+    /// TIMESTAMP values are always transferred in UTC. Default: the target's time zone (the source's for
+    /// expression filters).
     pub timezone: Option<String>,
-    /// Compare the names in rules with their letter case. Default: `false`.
+    /// Match names in rules case-sensitively. Default: `false`.
     pub case_sensitive: Option<bool>,
-    /// `loose` or `strict`, which do the same here: a table without a collation gets the default of the source. Default: `loose`.
+    /// `loose` or `strict`. Both behave the same: a table without an explicit collation gets the source's
+    /// default. Default: `loose`.
     #[serde(rename = "collation_compatible")]
     pub collation_compatible: Option<String>,
     /// The database server to which the task writes. Required.
     pub target_database: Option<DatabaseYaml>,
     /// The sources of the task, one entry for each. Required.
     pub mysql_instances: Option<Vec<Option<InstanceYaml>>>,
-    /// Follow the schema changes of gh-ost and pt-online-schema-change: the tools' own tables are left out, and the table that they change
-    /// is altered at the target. Default: `true`.
+    /// Recognise schema changes made with gh-ost and pt-online-schema-change: skip the tools' own tables, and
+    /// alter the original table on the target. Default: `true`.
     pub online_ddl: Option<bool>,
-    /// Names of the tables that take the place of a changed table: regular expressions whose one group matches the changed table's name.
-    /// Default: `^_(.+)_(?:new|gho)$`.
+    /// Regular expressions for the shadow tables that replace an altered table. The single capture group
+    /// matches the name of the original table. Default: `^_(.+)_(?:new|gho)$`.
     pub shadow_table_rules: Option<Vec<String>>,
-    /// Names of the tools' other tables, in the same form. Default: `^_(.+)_(?:ghc|del|old)$`.
+    /// Regular expressions for the tools' other tables, in the format of `shadow-table-rules`. Default:
+    /// `^_(.+)_(?:ghc|del|old)$`.
     pub trash_table_rules: Option<Vec<String>>,
-    /// Older form of `online-ddl: true`: `gh-ost` or `pt`.
+    /// Legacy form of `online-ddl: true`: `gh-ost` or `pt`.
     pub online_ddl_scheme: Option<String>,
-    /// Routes by name: tables that get another name at the target. `route-rules` of an instance says which of them count.
+    /// Named routes, which rename tables on the target. An instance selects them with `route-rules`.
     pub routes: Section<RouteYaml>,
-    /// Binlog event filters by name: events that are skipped. `filter-rules` of an instance says which of them count.
+    /// Named binlog event filters, which skip events. An instance selects them with `filter-rules`.
     pub filters: Section<FilterYaml>,
-    /// Expression filters by name: rows that are skipped. `expression-filters` of an instance says which of them count.
+    /// Named expression filters, which skip rows. An instance selects them with `expression-filters`.
     pub expression_filter: Section<ExpressionFilterYaml>,
-    /// Lists by name that say which tables are replicated. `block-allow-list` of an instance names the one that counts.
+    /// Named lists of the tables to replicate. An instance selects one with `block-allow-list`.
     pub block_allow_list: Section<BlockAllowYaml>,
-    /// Older name of `block-allow-list`.
+    /// Legacy name of `block-allow-list`.
     pub black_white_list: Section<BlockAllowYaml>,
     /// Refused: use `extract-table`, `extract-schema` and `extract-source` of a route.
     #[schemars(with = "Option<BTreeMap<String, String>>")]
     pub column_mappings: Section<serde::de::IgnoredAny>,
-    /// Settings by name for reading the source's tables.
+    /// Named settings for reading the source's tables.
     pub mydumpers: Section<MydumperYaml>,
-    /// Settings by name for writing the copied rows.
+    /// Named settings for writing the copied rows.
     pub loaders: Section<LoaderYaml>,
-    /// Settings by name for following the binlog.
+    /// Named settings for replicating the binlog.
     pub syncers: Section<SyncerYaml>,
-    /// Settings by name for comparing changed rows at both ends.
+    /// Named settings for comparing changed rows between source and target.
     pub validators: Section<ValidatorYaml>,
-    /// No effect: a task leaves no files, and `task-mode: dump` keeps those that it is made for.
+    /// No effect: only `task-mode: dump` writes dump files, and they are always kept.
     pub clean_dump_file: Option<bool>,
-    /// No effect: the binlog says in which `sql_mode` a statement was executed.
+    /// No effect: the binlog records the `sql_mode` of each statement.
     pub ansi_quotes: Option<bool>,
     /// No effect: use `dmctl start-task --remove-meta`.
     pub remove_meta: Option<bool>,
-    /// Settings that were experiments in DM.
+    /// DM's experimental settings.
     pub experimental: Option<ExperimentalYaml>,
 }
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct ExperimentalYaml {
-    /// No effect: progress is written together with the rows.
+    /// No effect: the checkpoint is committed together with the rows.
     pub async_checkpoint_flush: Option<bool>,
 }
 
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields, default, rename_all = "kebab-case")]
 pub(super) struct InstanceYaml {
-    /// The source, as `source-id` in its file names it. Required.
+    /// The `source-id` from the source file. Required.
     pub source_id: Option<String>,
-    /// Where a task with `task-mode: incremental` begins. Default: the end of the source's binlog when the task starts.
+    /// Start position for `task-mode: incremental`. Default: the source's binlog position when the task
+    /// starts.
     pub meta: Option<MetaYaml>,
-    /// Names of binlog event filters. The first one that skips an event, or stops the task at it, decides.
+    /// Names of binlog event filters. The first filter that skips an event or stops the task takes effect.
     pub filter_rules: Option<Vec<String>>,
     /// Names of routes.
     pub route_rules: Option<Vec<String>>,
@@ -113,27 +120,28 @@ pub(super) struct InstanceYaml {
     pub expression_filters: Option<Vec<String>>,
     /// Refused: use `extract-table`, `extract-schema` and `extract-source` of a route.
     pub column_mapping_rules: Option<Vec<String>>,
-    /// Name of the list that says which tables are replicated. Default: all tables, except those of the server itself.
+    /// Name of the list that selects the tables to replicate. Default: all tables outside the system
+    /// databases.
     pub block_allow_list: Option<String>,
-    /// Older name of `block-allow-list`.
+    /// Legacy name of `block-allow-list`.
     pub black_white_list: Option<String>,
     /// Name of a block in `mydumpers`.
     pub mydumper_config_name: Option<String>,
-    /// Such a block, written in place.
+    /// Inline alternative to `mydumper-config-name`.
     pub mydumper: Option<MydumperYaml>,
-    /// Older form of `threads` of the block, over which it wins.
+    /// Legacy form of the mydumper's `threads`, which it overrides.
     pub mydumper_thread: Option<u32>,
     /// Name of a block in `loaders`.
     pub loader_config_name: Option<String>,
-    /// Such a block, written in place.
+    /// Inline alternative to `loader-config-name`.
     pub loader: Option<LoaderYaml>,
-    /// Older form of `pool-size` of the block, over which it wins.
+    /// Legacy form of the loader's `pool-size`, which it overrides.
     pub loader_thread: Option<u32>,
     /// Name of a block in `syncers`.
     pub syncer_config_name: Option<String>,
-    /// Such a block, written in place.
+    /// Inline alternative to `syncer-config-name`.
     pub syncer: Option<SyncerYaml>,
-    /// Older form of `worker-count` of the block, over which it wins.
+    /// Legacy form of the syncer's `worker-count`, which it overrides.
     pub syncer_thread: Option<u32>,
     /// Name of a block in `validators`.
     pub validator_config_name: Option<String>,
@@ -144,8 +152,9 @@ pub(super) struct InstanceYaml {
 pub(super) struct MetaYaml {
     /// Binlog file of the source, such as `mysql-bin.000001`.
     pub binlog_name: Option<String>,
-    /// Byte position in this file. Default: `4`.
+    /// Byte offset in the binlog file. Default: `4`.
     pub binlog_pos: Option<u32>,
-    /// GTID set that the target has already. It counts where `enable-gtid` of the source is set, or `binlog-name` is missing.
+    /// GTID set that is already applied on the target. Used if the source has `enable-gtid`, or if
+    /// `binlog-name` is not set.
     pub binlog_gtid: Option<String>,
 }

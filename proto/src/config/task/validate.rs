@@ -1,4 +1,4 @@
-//! From the task file as written to the task as meant.
+//! Converts a raw task file to a validated `TaskConfig`.
 
 use super::instance::{Common, Sections, resolve};
 use super::typed::TaskYaml;
@@ -8,9 +8,8 @@ use crate::error::{Code, Error};
 use schemars::{Schema, schema_for};
 use std::collections::BTreeSet;
 
-/// Meta schema of a task that names none.
 const META_SCHEMA: &str = "dm_meta";
-/// Names that gh-ost and pt-online-schema-change give.
+/// The default rules match the table names of gh-ost and pt-online-schema-change.
 const SHADOW_TABLES: &str = "^_(.+)_(?:new|gho)$";
 const TRASH_TABLES: &str = "^_(.+)_(?:ghc|del|old)$";
 
@@ -20,12 +19,12 @@ impl TaskConfig {
         validate(Self::decode(yaml)?)
     }
 
-    /// Only what dmctl checks before it sends the file: known keys of the right types. Gives the task's name.
+    /// Checks only key names and value types, as dmctl does before it sends the file. Returns the task name.
     pub fn check_yaml(yaml: &str) -> Result<Option<String>, Error> {
         Self::decode(yaml).map(|task| filled(task.name))
     }
 
-    /// Every key that a task file may have, with its meaning.
+    /// Returns the JSON schema of a task file.
     pub fn schema() -> Schema {
         schema_for!(TaskYaml)
     }
@@ -45,15 +44,15 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
     checks::ignored_items(&items)?;
     let timezone = checks::timezone(task.timezone.take())?;
     match task.collation_compatible.as_deref().unwrap_or("loose") {
-        // Both: definitions come with the collations that they have at the source.
+        // In both modes, table definitions keep the collations that they have on the source.
         "loose" | "strict" | "" => {}
         other => {
-            let message = format!("collation_compatible `{other}` is not known");
+            let message = format!("collation_compatible `{other}` is unknown");
             return Err(Code::CollationModeInvalid.error(message));
         }
     }
     if task.column_mappings.as_ref().is_some_and(|m| !m.is_empty()) {
-        return Err(Code::ColumnMappingRemoved.error("task: `column-mappings` is set"));
+        return Err(Code::ColumnMappingRemoved.error("task: `column-mappings` is not supported"));
     }
     let online_ddl = online_ddl(&task, &mut warnings)?;
     deprecated(&task, &mut warnings);
@@ -85,7 +84,7 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
     for instance in instances {
         let subtask = resolve(instance.unwrap_or_default(), &common, &mut sections, &mut warnings)?;
         if !seen.insert(subtask.source_id.clone()) {
-            let message = format!("mysql-instances: source `{}` is named twice", subtask.source_id);
+            let message = format!("mysql-instances: source `{}` is listed twice", subtask.source_id);
             return Err(Code::InstanceRepeated.error(message));
         }
         subtasks.push(subtask);
@@ -96,10 +95,11 @@ fn validate(mut task: TaskYaml) -> Result<TaskConfig, Error> {
     Ok(TaskConfig { name, mode, ignore_checks: common.ignore_checks, subtasks, warnings })
 }
 
+/// Validates the online DDL settings. Returns `None` if `online-ddl` is disabled.
 fn online_ddl(task: &TaskYaml, warnings: &mut Vec<String>) -> Result<Option<OnlineDdlConfig>, Error> {
     let scheme = task.online_ddl_scheme.as_deref().unwrap_or_default();
     if !["", "gh-ost", "pt"].contains(&scheme) {
-        let message = format!("online-ddl-scheme `{scheme}` is not known");
+        let message = format!("online-ddl-scheme `{scheme}` is unknown");
         return Err(Code::OnlineSchemeUnknown.error(message));
     }
     let rules = |given: &Option<Vec<String>>, default: &str| match given.as_deref().unwrap_or_default() {
@@ -140,6 +140,7 @@ fn deprecated(task: &TaskYaml, warnings: &mut Vec<String>) {
     }
 }
 
+/// Removes repeated warnings and preserves the order.
 fn dedup(warnings: &mut Vec<String>) {
     let mut seen = BTreeSet::new();
     warnings.retain(|w| seen.insert(w.clone()));
