@@ -151,7 +151,7 @@ async fn admit(security: Security, stream: TcpStream, from: SocketAddr, slot: Sl
         Err(error) if is_of_a_silent_client(&error) || error.kind() == io::ErrorKind::PermissionDenied => {
             debug!(%from, %error, "a connection closed before its first request");
         }
-        Err(error) => info!(error = %format!("{from}: {error}"), "a connection was refused"),
+        Err(error) => info!(error = %format!("{from}: {error}"), "rejected a connection"),
     }
     None
 }
