@@ -1,31 +1,33 @@
-//! What the checkpoint says of changes that the target may have from before the stream began. Field names are stored in targets.
+//! Records which binlog changes the target may already have had when the stream started. The field names are
+//! part of the checkpoint format.
 use dm_proto::error::Code;
 use serde::{Deserialize, Serialize};
 
 use crate::{failure::Failure, source::ServerLocation};
 
-/// Everything from the start to `end` may have been applied before.
+/// A binlog range, from the start of the stream to `end`, whose changes may already be applied.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Window {
-    /// Its GTIDs are the transactions that may have been applied.
+    /// The end of the window. Its GTID set holds the transactions that may be applied.
     #[serde(flatten)]
     pub end: ServerLocation,
-    /// A table without a key stops the task.
+    /// Whether a change of a table without a key stops the task.
     pub strict: bool,
 }
 
-/// A load that took several snapshots: the stream begins at the first one.
+/// Describes a load that used several snapshots. The stream starts at the first snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loaded {
-    /// Where the snapshots were taken; each has everything that the one before it has.
+    /// The binlog locations of the snapshots. Each snapshot includes all changes of the previous one.
     pub points: Vec<ServerLocation>,
     pub tables: Vec<LoadedTable>,
-    /// The tables were added to a task whose stream stands before the first snapshot.
+    /// Set if the load added tables to a task whose stream had not reached the first snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub added: Option<AddedRules>,
 }
 
-/// What the newer rules add to the former ones has everything that the first snapshot has.
+/// The rules before and after tables were added. The added tables include all changes up to the first
+/// snapshot.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddedRules {
     pub former: String,
@@ -37,15 +39,16 @@ pub struct AddedRules {
 pub struct LoadedTable {
     pub schema: String,
     pub table: String,
-    /// It has everything that this snapshot has.
+    /// The index of the last snapshot whose changes the table certainly includes.
     pub has: usize,
-    /// And may have what this one has.
+    /// The index of the last snapshot whose changes the table may include.
     pub may: usize,
-    /// It was gone before it was copied whole: its rows up to there do not matter, and the stream comes to its end.
+    /// Whether the table disappeared before it was fully copied. Its rows are irrelevant until the stream
+    /// reaches the statement that removed it.
     pub gone: bool,
 }
 
-/// The stored form of either.
+/// A stored record of changes that may already be applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum AppliedBefore {
@@ -58,10 +61,10 @@ impl AppliedBefore {
         serde_json::json!(self).to_string()
     }
 
-    /// A line for each: of the stream's start, and of each load of added tables.
+    /// Parses one record per line: one for the start of the stream, and one for each load of added tables.
     pub fn parse(text: &str) -> Result<Vec<Self>, Failure> {
         text.lines().map(serde_json::from_str).collect::<Result<_, _>>().map_err(|e| {
-            let message = format!("{text:?}, which says what may have been applied already, can't be read");
+            let message = format!("cannot parse the safe-mode ranges in the checkpoint: {text:?}");
             Failure::new(Code::CheckpointBroken, message).cause(e)
         })
     }
@@ -71,7 +74,7 @@ impl AppliedBefore {
 mod tests {
     use super::*;
 
-    /// What is stored in targets must be read for ever.
+    /// Formats that are stored on targets must stay readable.
     #[test]
     fn stored_forms_are_read() {
         let golden = r#"{"server":"mysql:u","file":"b.000002","pos":4711,"gtids":"u:1-5","strict":true}"#;

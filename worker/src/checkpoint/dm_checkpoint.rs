@@ -1,4 +1,4 @@
-//! The checkpoint that DM wrote for a task of this name and a source of this id, if there is one.
+//! Reads the checkpoint that PingCAP DM has written for the same task name and source id.
 use std::time::Duration;
 
 use dm_binlog::{BinlogLocation, BinlogPosition, Flavor, GtidSet, MariaDbGtidPos};
@@ -19,26 +19,26 @@ use crate::{
 const ANSWER: Duration = Duration::from_secs(30);
 const DOING: &str = "read DM's checkpoint from the target";
 
-/// What DM says of one source.
+/// DM's checkpoint of one source.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DmCheckpoint {
-    /// Everything before it is applied.
+    /// The location before which all changes are applied.
     pub global: BinlogLocation,
-    /// Nothing after it is.
+    /// Whether DM stopped cleanly, so that no change after `global` is applied.
     pub exact: bool,
-    /// DM has written it since it was written for DM.
+    /// Whether DM has updated the row since raft-dm last wrote it.
     pub touched: bool,
 }
 
-/// DM's tables in the meta schema.
+/// The state of DM's tables in the meta schema.
 #[derive(Debug, Clone, Default)]
 pub struct DmTables {
-    /// There is a table to keep up to date.
+    /// Whether DM's checkpoint table exists, and so has to be kept up to date.
     pub present: bool,
     pub checkpoint: Option<DmCheckpoint>,
 }
 
-/// One row: id, schema, table, point, exit point.
+/// A row of DM's `<task>_syncer_checkpoint` table.
 struct Stored {
     id: String,
     of_table: bool,
@@ -48,9 +48,10 @@ struct Stored {
 }
 
 impl DmTables {
-    /// `first`: the task has not begun here, and a checkpoint that says something else than where to begin must stop it.
-    pub async fn read(context: &SubtaskContext, first: bool) -> Result<Self, Failure> {
-        match tokio::time::timeout(ANSWER, ask(context, first)).await {
+    /// Reads DM's checkpoint of this source from the target. On the task's first start, DM records that yield
+    /// no start position are an error. Later they are ignored.
+    pub async fn read(context: &SubtaskContext, is_first_start: bool) -> Result<Self, Failure> {
+        match tokio::time::timeout(ANSWER, ask(context, is_first_start)).await {
             Ok(answer) => answer,
             Err(_) => Err(Failure::new(Code::DatabaseQuery, DOING)
                 .scope(Scope::Downstream)
@@ -58,10 +59,9 @@ impl DmTables {
                 .next(Next::Unreachable)),
         }
     }
-}
 
-impl DmTables {
-    /// Says that DM's row of this source is known now: DM's next writing will set it apart.
+    /// Returns the SQL that resets the update time of DM's checkpoint row, so that the next write by DM can
+    /// be detected.
     pub fn mark(&self, context: &SubtaskContext) -> Vec<String> {
         if self.checkpoint.is_none() {
             return Vec::new();
@@ -75,12 +75,13 @@ impl DmTables {
     }
 }
 
-async fn ask(context: &SubtaskContext, first: bool) -> Result<DmTables, Failure> {
+/// Runs the queries of [`DmTables::read`], without a timeout.
+async fn ask(context: &SubtaskContext, is_first_start: bool) -> Result<DmTables, Failure> {
     let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, DOING);
     let (task, schema) = (&context.task, &context.subtask.meta_schema);
     let name = |suffix: &str| format!("{task}_{suffix}");
     let quoted = |suffix: &str| dm_schema::TableName::new(schema.as_str(), name(suffix)).quoted();
-    let questions = [
+    let queries = [
         format!(
             "SELECT table_name FROM information_schema.tables WHERE table_schema = {}",
             quote_string(schema)
@@ -92,22 +93,24 @@ async fn ask(context: &SubtaskContext, first: bool) -> Result<DmTables, Failure>
         ),
     ];
     let mut reading = context.reading.clone();
-    let mut found =
-        reading.each(&questions).await.map_err(failed)?.into_iter().map(Option::unwrap_or_default);
+    let mut found = reading.each(&queries).await.map_err(failed)?.into_iter().map(Option::unwrap_or_default);
     let present: Vec<String> = typed(found.next().unwrap_or_default()).map_err(failed)?;
     let has = |suffix: &str| present.contains(&name(suffix));
     let rows: Option<Vec<Stored>> = found.flatten().map(|row| stored(&row)).collect();
-    let rows = rows.ok_or_else(|| unusable(format!("{} can't be read", quoted("syncer_checkpoint"))))?;
+    let rows = rows.ok_or_else(|| {
+        unusable(format!("cannot parse a row of DM's checkpoint table {}", quoted("syncer_checkpoint")))
+    })?;
     let checkpoint = match of_source(&rows, &context.source_id) {
         Ok(checkpoint) => checkpoint,
-        Err(why) if first => return Err(unusable(why)),
+        Err(reason) if is_first_start => return Err(unusable(reason)),
         Err(_) => None,
     };
-    if first && checkpoint.is_none() {
+    if is_first_start && checkpoint.is_none() {
         let ours = |id: &str| id == context.source_id || context.others.iter().any(|o| o.source_id == id);
         if let Some(row) = rows.iter().find(|r| !ours(&r.id)) {
             return Err(unusable(format!(
-                "{} is of source {}, and this source is called {}: the names must be the same",
+                "DM's checkpoint table {} belongs to source {}, but this source is called {}: the source \
+                 ids must be the same",
                 quoted("syncer_checkpoint"),
                 row.id,
                 context.source_id
@@ -122,7 +125,8 @@ async fn ask(context: &SubtaskContext, first: bool) -> Result<DmTables, Failure>
             );
             if !reading.rows::<u8>(sql).await.map_err(failed)?.is_empty() {
                 return Err(unusable(format!(
-                    "{} has records of source {}: DM has begun to load it and has not begun to sync",
+                    "{} has records of source {}: DM has started to load this source, but has not started \
+                     to sync it",
                     quoted(suffix),
                     context.source_id
                 )));
@@ -148,12 +152,15 @@ fn stored(row: &Row) -> Option<Stored> {
     })
 }
 
-/// What the rows say of a source; an error says why they can't be used.
+/// Derives a source's checkpoint from DM's rows. Returns `None` if the source has no rows, and a message if
+/// they are unusable.
 fn of_source(rows: &[Stored], source: &str) -> Result<Option<DmCheckpoint>, String> {
     let ours = || rows.iter().filter(|r| r.id == source);
     let Some(global) = ours().find(|r| !r.of_table) else {
         return match ours().next() {
-            Some(_) => Err(format!("DM's checkpoint of source {source} has tables and no global position")),
+            Some(_) => {
+                Err(format!("DM's checkpoint of source {source} has table positions but no global position"))
+            }
             None => Ok(None),
         };
     };
@@ -162,15 +169,16 @@ fn of_source(rows: &[Stored], source: &str) -> Result<Option<DmCheckpoint>, Stri
         return Err(format!("DM's checkpoint of source {source} has an empty position"));
     }
     let after = |p: &BinlogPosition| *p > point.position;
-    // DM writes both alike when it stops between two transactions with everything applied.
+    // The exit point equals the checkpoint if DM stopped between two transactions with everything applied.
     let exact = global.exit == point && !ours().any(|r| r.of_table && after(&r.point.position));
     Ok(Some(DmCheckpoint { global: point, exact, touched: global.touched }))
 }
 
-/// With a relay log DM puts the number of its folder into the name: `binlog|000001.000003`.
+/// Removes the number of the relay log directory that DM inserts into file names, as in
+/// `binlog|000001.000003`.
 fn without_relay_suffix(file: &str) -> String {
     match file.rsplit_once('.').and_then(|(base, number)| Some((base.rsplit_once('|')?, number))) {
-        Some(((base, folder), number)) if folder.bytes().all(|b| b.is_ascii_digit()) => {
+        Some(((base, directory), number)) if directory.bytes().all(|b| b.is_ascii_digit()) => {
             format!("{base}.{number}")
         }
         _ => file.to_owned(),
@@ -178,24 +186,25 @@ fn without_relay_suffix(file: &str) -> String {
 }
 
 impl DmCheckpoint {
-    /// Where to begin. As in DM `enable-gtid` of the source says which half of the point counts; without it the GTIDs may
-    /// be incomplete.
+    /// Returns where to start the stream. As in DM, the source's `enable-gtid` (`by_gtid`) chooses between
+    /// the GTID set and the file position, because without it the GTID set may be incomplete.
     pub fn start(&self, by_gtid: bool) -> StartPosition {
-        let BinlogLocation { position: place, gtids } = &self.global;
-        let gtid = Some(gtids.clone()).filter(|g| !g.is_empty() && (by_gtid || place.file.is_empty()));
-        // A GTID set needs no file, and that may be a former server's.
-        let file = Some(place.file.clone()).filter(|_| gtid.is_none());
-        StartPosition { file, pos: place.pos, gtid }
+        let BinlogLocation { position, gtids } = &self.global;
+        let gtid = Some(gtids.clone()).filter(|g| !g.is_empty() && (by_gtid || position.file.is_empty()));
+        // A GTID set needs no file, and the file may belong to a previous server.
+        let file = Some(position.file.clone()).filter(|_| gtid.is_none());
+        StartPosition { file, pos: position.pos, gtid }
     }
 
-    /// DM has gone on after we had written the row for it: it wrote the row itself, or has applied more than this.
+    /// Returns whether DM has run since raft-dm wrote the row: DM has updated the row, or has applied more
+    /// than `executed`.
     pub fn is_ahead_of(&self, executed: &ExecutedSet) -> bool {
         if self.touched {
             return true;
         }
         let gtids = &self.global.gtids;
         match executed {
-            // Ours may be higher than `low`, which only moves with a checkpoint.
+            // The executed set may extend beyond `low`, which advances only at a checkpoint.
             ExecutedSet::Position(set) => {
                 let BinlogPosition { file, pos } = &self.global.position;
                 let before = BinlogPosition::new(file, pos.saturating_sub(1));
@@ -210,8 +219,8 @@ impl DmCheckpoint {
     }
 }
 
-fn unusable(why: String) -> Failure {
-    Failure::new(Code::DmCheckpointUnusable, why)
+fn unusable(reason: String) -> Failure {
+    Failure::new(Code::DmCheckpointUnusable, reason)
 }
 
 #[cfg(test)]
@@ -242,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_a_relay_folder_is_no_part_of_the_name() {
+    fn relay_directory_number_is_removed_from_file_names() {
         assert_eq!(without_relay_suffix("mysql-bin|000001.000003"), "mysql-bin.000003");
         assert_eq!(without_relay_suffix("mysql-bin.000003"), "mysql-bin.000003");
         assert_eq!(without_relay_suffix("a|b.000003"), "a|b.000003");
@@ -250,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn ahead_is_what_we_have_not_applied() {
+    fn dm_is_ahead_if_it_has_applied_more() {
         let at = |pos: u64, gtids: &str| DmCheckpoint {
             global: BinlogLocation {
                 position: BinlogPosition { file: "b.000002".to_owned(), pos },

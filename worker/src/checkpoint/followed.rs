@@ -1,4 +1,4 @@
-//! By which rules a task has run so far.
+//! Records the table rules under which a task has run, so that added tables can be detected.
 use std::collections::BTreeSet;
 
 use dm_proto::{config::SubtaskConfig, error::Code};
@@ -11,12 +11,12 @@ use crate::{
     rules::stored::rules_text,
 };
 
-/// What the target's checkpoint says of it. Its field names are part of the stored form.
+/// The table rules as the checkpoint stores them. The field names are part of the checkpoint format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Followed {
     /// See [`rules_text`].
     pub rules: String,
-    /// Others that counted before.
+    /// The rules that were in force before the last change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     before: Option<Before>,
 }
@@ -24,39 +24,46 @@ pub struct Followed {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Before {
     rules: String,
-    /// What was applied when they were changed: as long as nothing has been applied since, the change has had no effect.
+    /// The executed set when the rules were changed. While it stays the same, the change has had no effect.
     executed: String,
 }
 
 impl Followed {
-    /// A stream that begins.
+    /// Returns the record for a new stream that runs under the subtask's rules.
     pub fn by(subtask: &SubtaskConfig) -> Self {
         Self { rules: rules_text(subtask), before: None }
     }
 
-    /// `None` where an older build wrote the checkpoint.
+    /// Parses the stored record. Returns `None` if an earlier release wrote the checkpoint without rules.
     fn parse(stored: &[u8]) -> Result<Option<Self>, Failure> {
-        let broken =
-            |e| Failure::new(Code::CheckpointBroken, "the rules in the checkpoint can't be read").cause(e);
+        let broken = |e| {
+            Failure::new(
+                Code::CheckpointBroken,
+                "cannot parse the table rules that are stored in the checkpoint",
+            )
+            .cause(e)
+        };
         if stored.is_empty() { Ok(None) } else { serde_json::from_slice(stored).map(Some).map_err(broken) }
     }
 
     pub fn encode(&self) -> Vec<u8> {
-        // Strings under string keys: there is nothing that JSON could refuse.
+        // Serialisation cannot fail, because all keys are strings.
         serde_json::to_vec(self).unwrap_or_default()
     }
 }
 
-/// The stream to which a load adds tables. Its field names are stored with the load's records.
+/// The state of the stream to which a load adds tables. The field names are part of the load manifest's
+/// format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddedTo {
-    /// By which it has run.
+    /// The rules under which the stream has run.
     pub rules: String,
-    /// What it has applied. Once it has gone on without the tables, what was copied of them is of no use.
+    /// The stream's executed set. If the stream advances without the added tables, their copied rows are
+    /// useless.
     pub executed: String,
 }
 
-/// What the records of a load say of rules.
+/// The fields of the load manifest that describe rules.
 #[derive(Default, Deserialize)]
 struct Noted {
     #[serde(default)]
@@ -65,32 +72,34 @@ struct Noted {
     added: Option<AddedTo>,
 }
 
-/// By which rules tables have come to the target.
+/// The rules under which tables have been migrated so far.
 #[derive(Debug, Default)]
 pub struct Former {
-    /// None: nobody knows.
+    /// The serialised rules, or `None` if they are unknown.
     pub rules: Option<String>,
-    /// Tables that the stream has met, also under other rules.
+    /// The tables whose definitions the stream has tracked, under any rules.
     pub met: BTreeSet<TableName>,
-    /// The checkpoint says so. Else it is what the load's records tell of a task that an older build has run.
+    /// Whether `rules` comes from the checkpoint. For a task of an earlier release it comes from the load
+    /// manifest.
     pub certain: bool,
-    /// The present rules have counted already.
+    /// Whether the checkpoint already has the current rules.
     pub unchanged: bool,
-    /// Rules of a load of added tables that was cut, and can go on.
+    /// The rules of an interrupted load of added tables, if that load can be resumed.
     pub loading: Option<String>,
 }
 
 impl Former {
-    /// From what the target's rows hold: of the rules, of the load, of the tables' definitions.
+    /// Determines the previous rules from what the target stores: the rules record, the load manifest, the
+    /// table definitions (`schemas`) and the executed set.
     pub fn read(
-        now: &str,
+        current_rules: &str,
         stored: &[u8],
-        note: &[u8],
+        manifest: &[u8],
         schemas: &[u8],
         executed: &str,
     ) -> Result<Self, Failure> {
         let followed = Followed::parse(stored)?;
-        let unchanged = followed.as_ref().is_some_and(|followed| followed.rules == now);
+        let unchanged = followed.as_ref().is_some_and(|followed| followed.rules == current_rules);
         let followed = followed.map(|followed| {
             let before = followed.before.filter(|before| before.executed == executed);
             before.map_or(followed.rules, |before| before.rules)
@@ -98,24 +107,25 @@ impl Former {
         if unchanged {
             return Ok(Self { rules: followed, certain: true, unchanged, ..Self::default() });
         }
-        // A note that can't be read says nothing of the rules.
-        let noted: Noted =
-            unpack(note).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default();
-        let goes_on = noted.added.is_some_and(|to| Some(to.rules) == followed && to.executed == executed);
+        // An unreadable manifest leaves the rules unknown.
+        let manifest_rules: Noted =
+            unpack(manifest).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default();
+        let resumable =
+            manifest_rules.added.is_some_and(|to| Some(to.rules) == followed && to.executed == executed);
         Ok(Self {
-            loading: noted.rules.clone().filter(|_| goes_on),
+            loading: manifest_rules.rules.clone().filter(|_| resumable),
             certain: followed.is_some(),
-            rules: followed.or(noted.rules),
+            rules: followed.or(manifest_rules.rules),
             met: StoredTables::decode(schemas)?.by_name().into_keys().collect(),
             unchanged,
         })
     }
 
-    /// What the checkpoint has to say once the present rules count.
-    pub fn then(&self, now: String, executed: &str) -> Followed {
-        let before = self.rules.clone().filter(|rules| self.certain && *rules != now);
+    /// Returns the record to store in the checkpoint when `current_rules` take effect.
+    pub fn then(&self, current_rules: String, executed: &str) -> Followed {
+        let before = self.rules.clone().filter(|rules| self.certain && *rules != current_rules);
         let before = before.map(|rules| Before { rules, executed: executed.to_owned() });
-        Followed { rules: now, before }
+        Followed { rules: current_rules, before }
     }
 }
 
@@ -124,11 +134,11 @@ impl Former {
 mod tests {
     use super::*;
 
-    fn read(now: &str, stored: &Followed, executed: &str) -> Former {
-        Former::read(now, &stored.encode(), b"", b"", executed).unwrap()
+    fn read(current_rules: &str, stored: &Followed, executed: &str) -> Former {
+        Former::read(current_rules, &stored.encode(), b"", b"", executed).unwrap()
     }
 
-    /// What is stored in targets must be read for ever.
+    /// Formats that are stored on targets must stay readable.
     #[test]
     fn stored_forms_are_read() {
         let golden = br#"{"rules":"[a]","before":{"rules":"[b]","executed":"mysql=u:1"}}"#;
@@ -139,34 +149,35 @@ mod tests {
     }
 
     #[test]
-    fn a_change_counts_once_something_was_applied_under_it() {
+    fn rule_change_takes_effect_once_a_transaction_is_applied() {
         let wide = Followed { rules: "wide".into(), before: None };
         let narrow = read("narrow", &wide, "5").then("narrow".into(), "5");
         assert!(read("narrow", &narrow, "5").unchanged);
-        // Undone at once it has left nothing out; later it has.
+        // A change that is reverted immediately has excluded nothing. A change that is reverted later has.
         assert_eq!(read("wide", &narrow, "5").rules.as_deref(), Some("wide"));
         assert_eq!(read("wide", &narrow, "6").rules.as_deref(), Some("narrow"));
         assert_eq!(read("wide", &narrow, "5").then("wide".into(), "5"), wide);
     }
 
     #[test]
-    fn a_cut_load_of_added_tables_goes_on_only_while_the_stream_has_not() {
-        let note = br#"{"rules":"wide","added":{"rules":"narrow","executed":"5"}}"#;
-        let loading =
-            |executed| Former::read("wide", br#"{"rules":"narrow"}"#, note, b"", executed).unwrap().loading;
+    fn interrupted_load_of_added_tables_resumes_only_if_the_stream_has_not_advanced() {
+        let manifest = br#"{"rules":"wide","added":{"rules":"narrow","executed":"5"}}"#;
+        let loading = |executed| {
+            Former::read("wide", br#"{"rules":"narrow"}"#, manifest, b"", executed).unwrap().loading
+        };
         assert_eq!((loading("5").as_deref(), loading("6")), (Some("wide"), None));
     }
 
-    /// The records of a load that a build of the first release has made say by which rules it ran.
+    /// The first release stored its rules only in the load manifest.
     #[test]
-    fn a_checkpoint_without_rules_is_told_by_its_load() {
-        let note = br#"{"snapshots":[],"tables":[],"rules":"[a]"}"#;
+    fn rules_fall_back_to_the_load_manifest() {
+        let manifest = br#"{"snapshots":[],"tables":[],"rules":"[a]"}"#;
         let schemas =
             br#"{"tables":[{"schema":"d","table":"t","create":"CREATE TABLE t (a INT)","mode":0}]}"#;
-        let former = Former::read("[b]", b"", note, schemas, "5").unwrap();
+        let former = Former::read("[b]", b"", manifest, schemas, "5").unwrap();
         assert_eq!((former.rules.as_deref(), former.certain), (Some("[a]"), false));
         assert!(former.met.contains(&TableName::new("d", "t")));
-        // Nothing is known of a task that began at a position.
+        // A task that started at a position has no manifest, so its rules are unknown.
         assert_eq!(Former::read("[b]", b"", b"", schemas, "5").unwrap().rules, None);
     }
 }

@@ -1,4 +1,5 @@
-//! The contents of a checkpoint.
+//! The checkpoint records that several units share, and the checks that a checkpoint still matches its
+//! source.
 pub mod applied_before;
 pub mod dm_checkpoint;
 pub mod followed;

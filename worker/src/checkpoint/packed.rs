@@ -1,4 +1,5 @@
-//! What is stored in one piece at the target, with the definitions of all tables: many thousands of them are more than one packet takes.
+//! Compresses large records of the meta schema. The definitions of thousands of tables can exceed
+//! `max_allowed_packet`.
 use std::{
     borrow::Cow,
     io::{self, Read, Write},
@@ -6,25 +7,25 @@ use std::{
 
 use flate2::{Compression, read::ZlibDecoder, write::ZlibEncoder};
 
-/// The first byte of packed text. JSON never begins with it.
+/// The first byte of a zlib stream. JSON never starts with it.
 const ZLIB: u8 = 0x78;
 
-/// Definitions are much alike: packed they take about a tenth. What fits into the target's `max_allowed_packet` as it is stays readable,
-/// for people and for older builds.
+/// Compresses `text` if it might not fit into the target's `max_allowed_packet`. Table definitions shrink to
+/// about a tenth. Shorter text is returned unchanged, so that users and earlier releases can read it.
 pub fn pack(text: Vec<u8>, max_packet: usize) -> Vec<u8> {
-    // Quoted it may be longer.
+    // Escaping can double the length.
     if text.len() <= max_packet / 2 {
         return text;
     }
     let mut encoder = ZlibEncoder::new(Vec::new(), Compression::fast());
-    // Into memory, which refuses nothing.
+    // Writing to memory cannot fail.
     match encoder.write_all(&text).and_then(|()| encoder.finish()) {
         Ok(packed) => packed,
         Err(_) => text,
     }
 }
 
-/// The text again, whether it was packed or not.
+/// Returns the original text of a record, whether or not it was compressed.
 pub fn unpack(stored: &[u8]) -> io::Result<Cow<'_, [u8]>> {
     if stored.first() != Some(&ZLIB) {
         return Ok(Cow::Borrowed(stored));
@@ -40,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_is_packed_only_where_it_does_not_fit_and_both_forms_are_read() {
+    fn only_large_text_is_compressed_and_both_forms_are_read() {
         let text = b"{\"create\":\"CREATE TABLE\"}".repeat(40_000);
         for (max_packet, plain) in [(1 << 20, false), (16 << 20, true), (1 << 30, true)] {
             let packed = pack(text.clone(), max_packet);

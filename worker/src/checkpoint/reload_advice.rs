@@ -1,4 +1,4 @@
-//! The way back to equal tables where a task can't go on from where it stands: its tables are copied again.
+//! Workarounds for a task that cannot resume from its checkpoint, so that its tables have to be reloaded.
 use std::{sync::Arc, time::Duration};
 
 use dm_proto::error::Code;
@@ -8,22 +8,23 @@ use crate::{context::SubtaskContext, failure::Failure, rules::Rules, source::Def
 
 /// Stands in remedies for the names of the tables.
 const COPIED: &str = "the copied tables at the target";
-/// So many names help; more hide the rest of the text.
+/// A longer list would bury the rest of the workaround.
 const NAMED: usize = 20;
-/// The failure is not held back for longer: the source may be what has failed.
+/// Limits how long the failure is delayed, because the source itself may be what has failed.
 const LIST: Duration = Duration::from_secs(5);
 
-/// What a person does to have the tables copied again.
+/// Returns the instructions for reloading a task's tables.
 pub fn load_anew() -> &'static str {
     Code::LoadNotRestartable.entry().workaround
 }
 
-/// What a person does where the source has another history than the one that was followed.
+/// Returns the instructions for a source whose binlog history differs from the history that was replicated.
 pub fn follow_again() -> &'static str {
     Code::SourceLacksTransactions.entry().workaround
 }
 
-/// Puts the names of the tables into a remedy that speaks of all that were copied.
+/// Appends the names of the task's target tables to a workaround that advises a reload. Returns the failure
+/// unchanged if it has no such advice, or if the tables cannot be listed.
 pub async fn with_tables(failure: Failure, context: &SubtaskContext) -> Failure {
     if !failure.error.workaround.contains(COPIED) {
         return failure;
@@ -32,11 +33,11 @@ pub async fn with_tables(failure: Failure, context: &SubtaskContext) -> Failure 
         Ok(Ok(names)) if !names.is_empty() => names,
         Ok(Ok(_)) => return failure,
         Ok(Err(error)) => {
-            warn!(%error, "the copied tables can't be named");
+            warn!(%error, "cannot list the tables to reload");
             return failure;
         }
         Err(_) => {
-            warn!("the source did not list its tables in time: the copied ones can't be named");
+            warn!("timed out listing the tables to reload");
             return failure;
         }
     };
@@ -44,7 +45,7 @@ pub async fn with_tables(failure: Failure, context: &SubtaskContext) -> Failure 
     failure.workaround(text)
 }
 
-/// Where the source's tables go, each once.
+/// Returns the sorted, distinct target names of the source's migrated tables.
 async fn targets(context: &SubtaskContext) -> Result<Vec<String>, Failure> {
     let rules = Rules::new(&context.subtask)?;
     let tables = Definitions::new(Arc::clone(&context.source)).tables().await?;
@@ -70,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_remedy_has_the_place_for_the_names() {
+    fn reload_errors_are_marked_and_long_table_lists_are_truncated() {
         for code in [Code::LoadNotRestartable, Code::SourceLacksTransactions, Code::MetaMissingAtTarget] {
             assert!(code.entry().workaround.contains(COPIED), "{code:?}");
         }

@@ -1,4 +1,4 @@
-//! Whether the source is still the one that was followed.
+//! Checks that the executed set is still valid for the server at the source's address.
 use dm_binlog::{Flavor, Gtid};
 use dm_proto::error::Code;
 use dm_target::{CheckpointRow, ExecutedSet};
@@ -10,7 +10,8 @@ use crate::{
     source::{SourceGtids, SourceProof},
 };
 
-/// Fails unless the source has all that is applied, under the same names. Gives its GTIDs, where these are the names.
+/// Fails unless the source has all applied transactions under the same ids: it must have their GTIDs or, in
+/// position mode, be the same server. Returns the source's GTIDs in GTID mode.
 pub async fn same_source(
     context: &SubtaskContext,
     checkpoint: &CheckpointRow,
@@ -18,26 +19,28 @@ pub async fn same_source(
 ) -> Result<Option<SourceGtids>, Failure> {
     same_mode(context, executed)?;
     if !matches!(executed, ExecutedSet::Position(_)) {
-        let proof = SourceProof::parse(&checkpoint.position_proof)?;
-        return source_has(context, executed, proof.as_ref()).await.map(Some);
+        let fingerprint = SourceProof::parse(&checkpoint.position_proof)?;
+        return source_has(context, executed, fingerprint.as_ref()).await.map(Some);
     }
-    let (followed, now) = (&checkpoint.source_identity, context.identity.text());
-    if *followed == now {
+    let (previous, current) = (&checkpoint.source_identity, context.identity.text());
+    if *previous == current {
         return Ok(None);
     }
     Err(Failure::new(
         Code::SourceIdentityChanged,
         format!(
-            "the task follows binlog positions of server {followed}, and the source's address leads to server {now}, whose binlog has other positions"
+            "the task replicates by binlog position from server {previous}, but the source's address \
+             leads to server {current}, whose binlog has different positions"
         ),
     ))
 }
 
-/// A source that lacks a transaction that we applied is another one, or has lost it.
+/// Returns the source's GTIDs. Fails if an applied transaction is missing: the source is then another server,
+/// or has lost data.
 async fn source_has(
     context: &SubtaskContext,
     applied: &ExecutedSet,
-    proof: Option<&SourceProof>,
+    fingerprint: Option<&SourceProof>,
 ) -> Result<SourceGtids, Failure> {
     let source = SourceGtids::read(&context.source, &context.identity).await?;
     let missing = source.missing(applied);
@@ -46,32 +49,36 @@ async fn source_has(
     }
     let failure = Failure::new(
         Code::SourceLacksTransactions,
-        format!("the source lacks transactions that are applied at the target: {missing}"),
+        format!("the source lacks transactions that are applied on the target: {missing}"),
     );
     let failure = match context.identity.has_gtids() {
         true => failure,
         false => failure
-            .context("gtid_strict_mode of the source is OFF, and it may have logged lower numbers since"),
+            .context("gtid_strict_mode of the source is OFF, so it may have logged lower sequence numbers"),
     };
-    // With the last one there it is not behind: it may have been made of a copy that came without the older names.
-    let last = proof.and_then(|p| Gtid::parse(context.identity.flavor, &p.applied.as_ref()?.gtid).ok());
+    // A source that has the last applied transaction is not lagging. It may have been restored from a backup
+    // without the older GTIDs.
+    let last = fingerprint.and_then(|p| Gtid::parse(context.identity.flavor, &p.applied.as_ref()?.gtid).ok());
     let Some(accepts) = last.filter(|last| source.has(last)).and_then(|_| source.accepts(&missing)) else {
         return Err(failure);
     };
     Err(failure.workaround(format!(
-        "If the source was restored from a copy that has the rows of these transactions, please execute `{accepts}` there, \
-         then `resume-task`. If it lacks their rows, please point the source to the server that was followed."
+        "If the source was restored from a backup that has the rows of these transactions, run \
+         `{accepts}` there, then `resume-task`. If it lacks their rows, point the source at the server \
+         that the task replicated from."
     )))
 }
 
-/// A stream goes on as it began, also where the source has got GTIDs since; what is named by GTID needs a source that
-/// gives them.
+/// Fails if the task runs by GTID and the source has another flavour or no longer provides GTIDs. A task that
+/// started by position continues by position, even if the source has enabled GTIDs since.
 fn same_mode(context: &SubtaskContext, executed: &ExecutedSet) -> Result<(), Failure> {
     let flavor = match executed {
         ExecutedSet::Position(_) => {
             if context.source.enable_gtid && context.gtid_mode() {
                 warn!(
-                    "the task began by position and goes on so; to change to GTIDs: pause-task, put the position that query-status shows into `meta`, stop-task, start-task --remove-meta"
+                    "the task started by binlog position and continues by position; to switch to GTIDs: \
+                     pause-task, put the position that query-status shows into `meta`, stop-task, \
+                     start-task --remove-meta"
                 );
             }
             return Ok(());
@@ -83,7 +90,8 @@ fn same_mode(context: &SubtaskContext, executed: &ExecutedSet) -> Result<(), Fai
         return Err(Failure::new(
             Code::SourceIdentityChanged,
             format!(
-                "the task has followed a {flavor} server, and the source's address leads to a server of {}",
+                "the task has replicated from a {flavor} server, but the source's address leads to a {} \
+                 server",
                 context.identity.flavor
             ),
         ));
@@ -97,7 +105,7 @@ fn same_mode(context: &SubtaskContext, executed: &ExecutedSet) -> Result<(), Fai
     };
     Err(Failure::new(
         code,
-        format!("the task names transactions by GTID, and {setting} of the source was switched off"),
+        format!("the task replicates by GTID, but {setting} of the source was switched off"),
     )
-    .workaround(format!("Please set {setting}=ON at the source again, then execute `resume-task`.")))
+    .workaround(format!("Set {setting}=ON on the source again, then run `resume-task`.")))
 }

@@ -1,4 +1,4 @@
-//! The point from which the main stream starts.
+//! Builds the first checkpoint of a binlog stream.
 use dm_binlog::{BinlogLocation, GtidSet};
 use dm_proto::error::Code;
 use dm_schema::TableName;
@@ -12,40 +12,47 @@ use crate::{
     source::SourceProof,
 };
 
-/// What proves later that the source still has this file. A task that ends with its copy needs no proof, and its account may not be
-/// allowed to read the binlog.
+/// Returns the serialised fingerprint of a binlog file, to verify later that the source still has the same
+/// file.
+///
+/// The result is empty if `file` is empty, or if a task without a sync stage cannot read the binlog: its
+/// account may lack the privilege.
 pub async fn proof_of(context: &SubtaskContext, file: &str) -> Result<String, Failure> {
     if file.is_empty() {
         return Ok(String::new());
     }
     match SourceProof::read(&context.source, &context.identity, file).await {
         Err(failure) if !context.subtask.task_mode.syncs() => {
-            info!(%failure, "the binlog can't be read, and is not needed");
+            info!(%failure, "cannot read the binlog, which this task does not need");
             Ok(String::new())
         }
-        proof => proof.map(|proof| proof.to_text()),
+        fingerprint => fingerprint.map(|fingerprint| fingerprint.to_text()),
     }
 }
 
-/// Everything up to this point of the source counts as applied; `tables` are `SHOW CREATE TABLE` texts as of it.
+/// Builds the checkpoint of a stream for which everything up to `at` counts as applied. `tables` holds the
+/// output of `SHOW CREATE TABLE` at that location.
 ///
-/// The GTIDs are used where the source names transactions by GTID, the position elsewhere.
+/// The executed set uses the GTIDs of `at` in GTID mode, and its position otherwise.
 pub async fn start_point(
     context: &SubtaskContext,
     attachment: &Attachment,
     at: &BinlogLocation,
     tables: impl IntoIterator<Item = (TableName, String)> + Send,
 ) -> Result<StartPoint, Failure> {
-    // A GTID set given by a person needs no file.
-    let proof = proof_of(context, &at.position.file).await?;
+    // The file name may be empty if the user gave a GTID set.
+    let fingerprint = proof_of(context, &at.position.file).await?;
     let executed = if context.gtid_mode() {
         let set = GtidSet::parse(context.identity.flavor, &at.gtids).map_err(|e| {
-            Failure::new(Code::GtidUnparseable, format!("the start {:?} is not a GTID set", at.gtids))
-                .cause(e)
+            Failure::new(
+                Code::GtidUnparseable,
+                format!("cannot parse the task's start GTID set {:?}", at.gtids),
+            )
+            .cause(e)
         })?;
         ExecutedSet::from_gtid_set(set)
     } else {
-        // The generation is given by the target when the stream begins; it numbers the set itself.
+        // The target assigns the real generation when the stream starts.
         ExecutedSet::up_to_position(0, at.position.clone())
     };
     let mut stored = StoredTables::default();
@@ -55,7 +62,7 @@ pub async fn start_point(
     Ok(StartPoint {
         executed,
         source_identity: context.identity.text(),
-        position_proof: proof,
+        position_proof: fingerprint,
         schemas: pack(stored.encode(), attachment.max_packet()),
         windows: String::new(),
         rules: Followed::by(&context.subtask).encode(),

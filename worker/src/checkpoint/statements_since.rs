@@ -1,4 +1,4 @@
-//! The definitions that a part of the source's binlog changes, read without its rows being looked at.
+//! Scans the binlog after a checkpoint for DDL statements, ignoring row events.
 use dm_binlog::{BinlogPosition, Decoder, Event, Gtid, position_after};
 use dm_proto::config::SourceConfig;
 use dm_replication::StartAt;
@@ -14,14 +14,17 @@ use crate::{
     },
 };
 
-/// Gives each statement that is not in the set, up to this place or where the binlog ends; with its time, if its event does not say that
-/// it has changed anything. What can't be understood is left out: the stream that comes to it says so.
+/// Calls `visit` for each statement that is not in `executed`, up to `until` or the end of the binlog.
+///
+/// The second argument of `visit` is the statement's timestamp if the event does not show that it had an
+/// effect. Statements that cannot be parsed are skipped, because the sync unit reports them when it gets
+/// there.
 pub async fn statements_since(
     source: &SourceConfig,
     identity: &SourceIdentity,
     executed: &ExecutedSet,
     until: &BinlogPosition,
-    mut each: impl FnMut(&[DdlStatement], Option<u32>),
+    mut visit: impl FnMut(&[DdlStatement], Option<u32>),
 ) -> Result<(), Failure> {
     let start = match executed.resume_point() {
         ResumePoint::Gtid(set) => StartAt::Gtid(set),
@@ -47,14 +50,15 @@ pub async fn statements_since(
             continue;
         }
         if matches!(event, Event::Format(_)) {
-            // Sent again where the stream begins behind it.
+            // The source resends this event when the stream starts in the middle of a file.
             continue;
         }
         let before = at.pos;
         at.pos = header.end_bits(at.pos).map_or(at.pos, |bits| position_after(at.pos, bits));
         match &event {
             Event::Heartbeat(_) => {
-                // It tells where the server is: past what it has left out, or at the end.
+                // A heartbeat has the server's position: after omitted transactions, or at the end of the
+                // binlog.
                 at.pos = position_after(before, header.log_pos);
                 if at.pos == before {
                     break;
@@ -79,13 +83,14 @@ pub async fn statements_since(
                     continue;
                 }
                 if let Ok(mut statement) = statement(query, &sql, garbled, &author, &header, false) {
-                    let doubt = query.vars.ddl_xid.is_none().then_some(header.timestamp);
-                    // With `IF NOT EXISTS`, silence of a server that tells effects means that there was none.
-                    let idle = |part: &DdlStatement| {
-                        part.if_not_exists && doubt.is_some() && identity.logs_effects()
+                    let unconfirmed_at = query.vars.ddl_xid.is_none().then_some(header.timestamp);
+                    // If the server logs effects and has logged none, an `IF NOT EXISTS` statement did
+                    // nothing.
+                    let had_no_effect = |part: &DdlStatement| {
+                        part.if_not_exists && unconfirmed_at.is_some() && identity.logs_effects()
                     };
-                    statement.statements.retain(|part| !idle(part));
-                    each(&statement.statements, doubt);
+                    statement.statements.retain(|part| !had_no_effect(part));
+                    visit(&statement.statements, unconfirmed_at);
                 }
             }
             _ => {}

@@ -1,4 +1,4 @@
-//! Table definitions as they are kept in the target's checkpoint row.
+//! The format in which the checkpoint stores table definitions.
 use std::{collections::BTreeMap, fmt::Display, sync::Arc};
 
 use dm_binlog::{BinlogPosition, Flavor, Gtid, GtidSet};
@@ -15,7 +15,7 @@ pub struct StoredDdl {
     pub mode: u64,
 }
 
-/// One table: the text that created it and what altered it since.
+/// A table definition: its CREATE TABLE statement and the statements that have altered it since.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredTable {
     pub schema: String,
@@ -24,45 +24,49 @@ pub struct StoredTable {
     pub mode: u64,
     #[serde(default)]
     pub altered: Vec<StoredDdl>,
-    /// Executed GTIDs of the source when the text was read there; DDLs among them are already in it.
+    /// The source's executed GTIDs when the definition was read from it. The definition already includes
+    /// their DDL.
     #[serde(default)]
     pub known_gtids: String,
-    /// The same for a source without GTIDs.
+    /// With `known_pos`, the equivalent of `known_gtids` for a source without GTIDs.
     #[serde(default)]
     pub known_file: String,
     #[serde(default)]
     pub known_pos: u64,
-    /// Default character set of its database when a statement of the binlog made it.
+    /// The default character set of the database when a binlog statement created the table.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub charset: String,
-    /// What merging it with other tables has left to be remembered.
     #[serde(default, skip_serializing_if = "StoredMerge::is_empty")]
     pub merge: StoredMerge,
 }
 
-/// Of a table that is one of several behind one of the target; names in lower case.
+/// The state of a shard that is merged with other shards into one target table. Column names are in lower
+/// case.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMerge {
-    /// Columns whose values at the target may differ in rows that have not changed since.
+    /// The columns whose target values may differ from the source's in rows that have not changed since.
     #[serde(default)]
     pub loose: Vec<String>,
-    /// Columns that it has dropped and the target still has.
+    /// The columns that this shard has dropped and the target still has.
     #[serde(default)]
     pub left: Vec<String>,
-    /// When that was, and when its DDL brought columns to the target: numbers of the masters, see `ShardTurn`.
+    /// When each column of `left` was dropped, as a sequence number from the masters (see `ShardTurn`).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub left_when: BTreeMap<String, u64>,
+    /// When this shard's DDL added each column to the target, in the same numbering.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub made: BTreeMap<String, u64>,
-    /// Its last DDL, with the target's names, and how many it had.
+    /// The shard's last DDL statement, with target names.
     #[serde(default)]
     pub ddl: String,
+    /// The number of DDL statements that the shard has had.
     #[serde(default)]
     pub ddls: u32,
-    /// Columns that another shard has renamed at the target, until its own statement comes, with their names there.
+    /// The target names of the columns that another shard has already renamed and this shard has not.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub renamed: BTreeMap<String, String>,
-    /// The definition was read at the source before any rows came: their columns may have had other names.
+    /// Whether the definition was read from the source before any rows arrived, whose columns may have had
+    /// other names.
     #[serde(default)]
     pub unchecked: bool,
 }
@@ -73,7 +77,7 @@ impl StoredMerge {
     }
 }
 
-/// What a tool has done so far to a table that is to take another one's place.
+/// An online schema change in progress: what the tool has done to the shadow table so far.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredChange {
     pub schema: String,
@@ -81,18 +85,18 @@ pub struct StoredChange {
     pub table: String,
     /// The table that is changed, in the same schema.
     pub real: String,
-    /// What altered the shadow since it was made, in order.
+    /// The statements that have altered the shadow table since its creation, in order.
     pub statements: Vec<StoredStatement>,
 }
 
 /// A statement to be executed later.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredStatement {
-    /// Canonical, with the names of the source.
+    /// The statement in canonical form, with source names.
     pub sql: String,
-    /// As of a [`StoredDdl`].
+    /// The SQL mode, as in [`StoredDdl`].
     pub mode: u64,
-    /// Statements that set the target's session up for it.
+    /// The statements that prepare the target session.
     pub session: Vec<String>,
 }
 
@@ -106,44 +110,46 @@ impl StoredChange {
     }
 }
 
-/// A DDL that was about to be executed when this was written: it counts if its transaction is in the executed set.
+/// The effects of a DDL event that was about to be executed when the checkpoint was written. They are valid
+/// only if its transaction is in the executed set.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PendingDdl {
     pub transaction: String,
-    /// What each statement of the event leaves behind, after it.
+    /// The definitions that the event's statements produce.
     pub after: Vec<StoredTable>,
-    /// Tables that are gone after it.
+    /// The tables that no longer exist after the event.
     pub gone: Vec<(String, String)>,
-    /// All online schema changes after it; `None` when they are the same as before.
+    /// All online schema changes in progress after the event, or `None` if they are unchanged.
     #[serde(default)]
     pub online: Option<Vec<StoredChange>>,
-    /// Where its transaction begins, for the commands that skip or replace it.
+    /// With `pos`, the start of the transaction, for `binlog skip` and `binlog replace`.
     #[serde(default)]
     pub file: String,
     #[serde(default)]
     pub pos: u64,
-    /// Where the statement's own event begins; commands may name either.
+    /// The start of the statement's own event. A binlog operator may name either position.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub statement_pos: Option<u64>,
-    /// Of databases that have another default character set after it.
+    /// The new default character sets of the databases that the event changes.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub charsets: BTreeMap<String, String>,
-    /// Tables and databases (with an empty table) of the target that it removes, and that other sources may write to.
+    /// The target tables and databases (with an empty table name) that the event removes and that other
+    /// sources may write to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removes: Vec<(String, String)>,
 }
 
-/// All of them; its field names are part of the checkpoint's format.
+/// All tracked definitions of a source. The field names are part of the checkpoint format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredTables {
     #[serde(with = "shared")]
     pub tables: Vec<Arc<StoredTable>>,
-    /// Online schema changes that are under way.
+    /// The online schema changes in progress.
     #[serde(default)]
     pub online: Vec<StoredChange>,
     #[serde(default)]
     pub pending: Option<PendingDdl>,
-    /// Whose masters gave the numbers in [`StoredMerge`].
+    /// The cluster whose masters assigned the sequence numbers in [`StoredMerge`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub cluster: String,
     /// Default character sets of the source's databases.
@@ -152,25 +158,27 @@ pub struct StoredTables {
 }
 
 impl StoredTables {
+    /// Parses the stored definitions, which may be compressed. Empty input yields no tables.
     pub fn decode(bytes: &[u8]) -> Result<Self, Failure> {
         if bytes.is_empty() {
             return Ok(Self::default());
         }
-        let broken = |why: &dyn Display| {
-            Failure::new(Code::CheckpointBroken, "the table definitions in the checkpoint can't be read")
-                .cause(why)
+        let broken = |cause: &dyn Display| {
+            Failure::new(Code::CheckpointBroken, "cannot read the table definitions in the checkpoint")
+                .cause(cause)
         };
         let text = unpack(bytes).map_err(|e| broken(&e))?;
         serde_json::from_slice(&text).map_err(|e| broken(&e))
     }
 
-    /// To be packed when it is written.
+    /// Serialises the definitions as JSON. The caller compresses the result if necessary.
     pub fn encode(&self) -> Vec<u8> {
-        // Strings and numbers under string keys: there is nothing that JSON could refuse.
+        // Serialisation cannot fail, because all keys are strings.
         serde_json::to_vec(self).unwrap_or_default()
     }
 
-    /// Without the numbers of another cluster: masters count from the beginning, and an old one would be taken for a late one.
+    /// Clears the shard sequence numbers if another cluster assigned them. Each cluster counts from the
+    /// start, so an old number would look recent.
     pub fn in_cluster(mut self, cluster: &str) -> Self {
         if self.cluster != cluster {
             let numbered = |t: &Arc<StoredTable>| !(t.merge.left_when.is_empty() && t.merge.made.is_empty());
@@ -184,7 +192,7 @@ impl StoredTables {
         self
     }
 
-    /// A table as `SHOW CREATE TABLE` gave it at the start of the stream.
+    /// Adds a table from its `SHOW CREATE TABLE` output at the start of the stream.
     pub fn add_created(&mut self, name: &TableName, create: String) {
         self.tables.push(Arc::new(StoredTable::of(name, create)));
     }
@@ -194,7 +202,7 @@ impl StoredTables {
     }
 }
 
-/// A list of shared tables is stored as one of tables.
+/// Serialises `Vec<Arc<StoredTable>>` as a plain list of tables.
 mod shared {
     use std::sync::Arc;
 
@@ -212,7 +220,8 @@ mod shared {
 }
 
 impl StoredTable {
-    /// Whether the definition was read at the source after a transaction was in its binlog, which ends there.
+    /// Returns whether this definition was read from the source after the transaction that has `gtid` and
+    /// ends at `end`.
     pub fn has(&self, gtid: Option<&Gtid>, end: &BinlogPosition) -> bool {
         let Some(gtid) = gtid else {
             let known = BinlogPosition { file: self.known_file.clone(), pos: self.known_pos };
@@ -226,7 +235,7 @@ impl StoredTable {
             && GtidSet::parse(flavor, &self.known_gtids).is_ok_and(|set| set.contains(gtid))
     }
 
-    /// A table as this text creates it, wherever that was read.
+    /// Creates a definition from a CREATE TABLE statement, without a binlog location.
     pub fn of(name: &TableName, create: String) -> Self {
         Self { schema: name.schema.clone(), table: name.table.clone(), create, ..Self::default() }
     }
@@ -235,32 +244,37 @@ impl StoredTable {
         TableName::new(&self.schema, &self.table)
     }
 
-    /// A column has another name at the target from now on; it stays the same where the table has none of the former name.
+    /// Records that column `from` is called `to` on the target. Does nothing if the table lacks `from` or
+    /// already has `to`.
     pub fn rename_at_target(&mut self, from: &str, to: &str) -> Result<(), Failure> {
         let written = self.written()?;
         if written.column(from).is_none() || written.column(to).is_some() {
             return Ok(());
         }
         let renamed = &mut self.merge.renamed;
-        match renamed.values_mut().find(|there| there.eq_ignore_ascii_case(from)) {
-            Some(there) => to.clone_into(there),
+        match renamed.values_mut().find(|target_name| target_name.eq_ignore_ascii_case(from)) {
+            Some(target_name) => to.clone_into(target_name),
             None => _ = renamed.insert(from.to_lowercase(), to.to_owned()),
         }
         Ok(())
     }
 
-    /// The model as its rows are written: with the names that its columns have at the target.
+    /// Returns the table's model with the column names of the target, as used for writing rows.
     pub fn written(&self) -> Result<TableModel, Failure> {
         let model = self.model()?;
         Ok(if self.merge.renamed.is_empty() { model } else { model.with_names(&self.merge.renamed) })
     }
 
-    /// The model that text and changes give, under the table's present name.
+    /// Parses the CREATE TABLE statement, applies the later ALTERs, and returns the model under the table's
+    /// current name.
     pub fn model(&self) -> Result<TableModel, Failure> {
         let name = self.name();
         let broken = |e: &dyn std::fmt::Display| {
-            Failure::new(Code::CheckpointBroken, format!("the definition of {name} can't be understood"))
-                .cause(e)
+            Failure::new(
+                Code::CheckpointBroken,
+                format!("cannot parse the tracked definition of table {name}"),
+            )
+            .cause(e)
         };
         let mode = SqlMode::from_bits(self.mode);
         let charset = Some(self.charset.clone()).filter(|c| !c.is_empty());
@@ -282,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_survives_storing_with_its_changes() {
+    fn altered_table_round_trips() {
         let name = TableName::new("a", "t");
         let mut stored = StoredTables::default();
         stored.add_created(&name, "CREATE TABLE `t` (`id` int NOT NULL, PRIMARY KEY (`id`))".to_owned());
@@ -296,9 +310,9 @@ mod tests {
         assert_eq!(model.name, name);
     }
 
-    /// A DROP COLUMN that comes after a column was made must not be taken for one from before.
+    /// A DROP COLUMN that follows the creation of a column must not appear to precede it.
     #[test]
-    fn numbers_of_another_cluster_are_forgotten() {
+    fn sequence_numbers_of_another_cluster_are_cleared() {
         let mut table = StoredTable::of(&TableName::new("a", "t"), "CREATE TABLE `t` (`id` int)".to_owned());
         table.merge.left = vec!["b".to_owned()];
         table.merge.left_when = BTreeMap::from([("b".to_owned(), 700)]);
@@ -307,7 +321,7 @@ mod tests {
         let ours = StoredTables { cluster: "one".to_owned(), ..stored.clone() };
         let back = StoredTables::decode(&ours.encode()).unwrap();
         assert_eq!(back.clone().in_cluster("one"), ours);
-        // One that an older build has stored does not say whose they are.
+        // Earlier releases did not store the cluster.
         for other in [back.in_cluster("two"), stored.in_cluster("two")] {
             let merge = &other.tables[0].merge;
             assert!(merge.left_when.is_empty() && merge.made.is_empty(), "{merge:?}");

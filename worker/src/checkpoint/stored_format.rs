@@ -1,4 +1,4 @@
-//! The format of a source's meta rows, for those who read them without taking the target over.
+//! Checks the format version of a source's meta rows, for callers that read them without a takeover.
 use dm_dial::Query as _;
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{TableName, quote_string};
@@ -10,7 +10,8 @@ use crate::{
     target::errors::classify,
 };
 
-/// Refuses the rows that one source of the task has at the target, if a later version has written them.
+/// Fails if a later release has written the meta rows of `source_id` in a format that this release cannot
+/// read.
 pub async fn check_stored_format(
     target: &mut Conn,
     subtask: &SubtaskConfig,

@@ -1,8 +1,9 @@
-//! Is the source the one that was followed before? Asked at every connect, before anything is applied.
+//! Verifies on every connect, before anything is applied, that the source has the binlog history that was
+//! replicated.
 //!
-//! On the same server the event that ended an applied transaction must still be at its position, byte by byte. Another server
-//! has it elsewhere, in another file and another grouping; but every replica passes on when a transaction was committed on
-//! its first server. So there the transaction is asked for by its GTID, and that time compared.
+//! On the same server, the last event of an applied transaction must still be at its position, byte for byte.
+//! Another server has other files and positions, but every replica preserves the original commit time. There
+//! the transaction is requested by GTID and its commit time is compared.
 use std::time::Duration;
 
 use dm_binlog::{BinlogPosition, Decoder, Event, EventHeader, Gtid, GtidSet};
@@ -24,83 +25,93 @@ use crate::{
 /// The server may have to skip a whole file until it finds a transaction.
 const FIND: Duration = Duration::from_secs(60);
 
-/// What the source has shown of the history that was followed.
+/// How far the source's history could be verified.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verified {
-    /// The last applied transaction is where it was.
+    /// The last applied transaction is still at its position.
     InPlace,
-    /// It can't be looked at there: on another server, or purged, or there is none.
+    /// The position could not be checked: the server has changed, the file is purged, or there is no
+    /// fingerprint.
     Believed,
 }
 
-/// Stops what would go on with another history. `by_position`: transactions are known by their positions.
+/// Fails if the source's binlog contradicts the `expected` fingerprint, as it does after a reset or a
+/// restore. `by_position` is true if the task identifies transactions by position instead of GTID.
 pub async fn verify_source(
     context: &SubtaskContext,
-    proof: Option<&SourceProof>,
+    expected: Option<&SourceProof>,
     by_position: bool,
 ) -> Result<Verified, Failure> {
     #[cfg(feature = "test-switches")]
     if crate::test_switches::reset_unseen() {
         return Ok(Verified::Believed);
     }
-    let Some(proof) = proof.filter(|p| !p.file.is_empty()) else {
+    let Some(expected) = expected.filter(|p| !p.file.is_empty()) else {
         return Ok(Verified::Believed);
     };
     let now = context.identity.text();
-    if proof.server.is_empty() || proof.server == now {
-        return same_server(context, proof, by_position).await;
+    if expected.server.is_empty() || expected.server == now {
+        return same_server(context, expected, by_position).await;
     }
-    // A position on another server has been refused already.
-    let Some(applied) = &proof.applied else { return Ok(Verified::Believed) };
-    info!(before = %proof.server, %now, "another server is behind the source's address");
+    // In position mode, a change of server has already been rejected.
+    let Some(applied) = &expected.applied else { return Ok(Verified::Believed) };
+    info!(before = %expected.server, %now, "the source's address leads to a different server");
     other_server(context, applied).await.map(|()| Verified::Believed)
 }
 
-/// Whether the source still has its binlog since a snapshot, with the proof that was taken there: the stream will begin at it.
-pub async fn still_has(context: &SubtaskContext, since: &ServerLocation, proof: &str) -> Result<(), Failure> {
-    if proof.is_empty() && !context.subtask.task_mode.syncs() {
-        // No stream will begin, and the account may not be allowed to look.
+/// Fails unless the source still has its binlog from the snapshot at `since` on, where the stream will start.
+/// `expected` is the serialised fingerprint that was taken with the snapshot.
+pub async fn still_has(
+    context: &SubtaskContext,
+    since: &ServerLocation,
+    expected: &str,
+) -> Result<(), Failure> {
+    if expected.is_empty() && !context.subtask.task_mode.syncs() {
+        // The task has no sync stage, and its account may not be allowed to read the binlog.
         return Ok(());
     }
-    let here = context.identity.text();
-    if let Some(proof) = SourceProof::parse(proof)?.filter(|p| p.server == here) {
-        return same_server(context, &proof, true).await.map(drop);
+    let server = context.identity.text();
+    if let Some(expected) = SourceProof::parse(expected)?.filter(|p| p.server == server) {
+        return same_server(context, &expected, true).await.map(drop);
     }
     if since.at.gtids.is_empty() {
-        // Positions of another server mean nothing here, which the load sees by itself.
+        // Positions of another server are meaningless here. The load detects that case itself.
         return Ok(());
     }
     let gtids = GtidSet::parse(context.identity.flavor, &since.at.gtids).map_err(|e| {
-        Failure::new(Code::CheckpointBroken, "the GTIDs of a snapshot of the load can't be read").cause(e)
+        Failure::new(Code::CheckpointBroken, "cannot parse the GTID set of a snapshot in the load manifest")
+            .cause(e)
     })?;
-    let answer = read_start(&context.source, &context.identity, StartAt::Gtid(gtids), false).await?;
-    let doing = "look for the binlog since the load began";
-    answer.map(drop).map_err(|error| binlog_failure(&error).context(doing).workaround(follow_again()))
+    let response = read_start(&context.source, &context.identity, StartAt::Gtid(gtids), false).await?;
+    let message = "cannot read the source's binlog from the start of the load";
+    response.map(drop).map_err(|error| binlog_failure(&error).context(message).workaround(follow_again()))
 }
 
+/// Compares the fingerprint with the binlog of the server that it was taken from. If the file is purged,
+/// falls back to the relay log, a later file, or the source's purged GTIDs.
 async fn same_server(
     context: &SubtaskContext,
-    proof: &SourceProof,
+    expected: &SourceProof,
     by_position: bool,
 ) -> Result<Verified, Failure> {
-    // Positions beyond 4 GiB can't be asked for.
-    let applied = proof.applied.as_ref().filter(|a| u32::try_from(a.begin).is_ok());
+    // The replication protocol cannot request a position beyond 4 GiB.
+    let applied = expected.applied.as_ref().filter(|a| u32::try_from(a.begin).is_ok());
     let at = applied.map_or(4, |a| a.begin);
-    let answer = read_start(
+    let response = read_start(
         &context.source,
         &context.identity,
-        StartAt::at_or_before(BinlogPosition::new(&proof.file, at)),
+        StartAt::at_or_before(BinlogPosition::new(&expected.file, at)),
         applied.is_some(),
     )
     .await?;
-    let found = match answer {
+    let found = match response {
         Ok(found) => found,
         Err(error) if error.kind == ReplicationErrorKind::Purged => {
-            // What the source has purged since may be in its relay log, which goes on from it without a gap.
-            if let Some(found) = kept(context, &proof.file, at).await {
-                return compare(proof, applied, &found).map(|()| Verified::InPlace);
+            // The relay log may still have the purged file, and continues from there without a gap.
+            if let Some(found) = kept(context, &expected.file, at).await {
+                return compare(expected, applied, &found).map(|()| Verified::InPlace);
             }
-            if let Some(reached) = &proof.reached
+            if let Some(reached) = &expected.reached
                 && let Ok(found) =
                     read_start(&context.source, &context.identity, StartAt::file(&reached.file), false)
                         .await?
@@ -112,23 +123,25 @@ async fn same_server(
                 };
                 return compare(&later, None, &found).map(|()| Verified::Believed);
             }
-            return match &proof.applied {
-                _ if by_position => Err(no_more(proof, false).cause(error)),
-                Some(applied) => gone(context, proof, applied, &error).await.map(|()| Verified::Believed),
+            return match &expected.applied {
+                _ if by_position => Err(no_more(expected, false).cause(error)),
+                Some(applied) => gone(context, expected, applied, &error).await.map(|()| Verified::Believed),
                 None => {
-                    warn!(file = %proof.file, "the binlog in which the task began is purged; the source has all GTIDs that are applied, and the task goes on");
+                    warn!(file = %expected.file, "the binlog file in which the task started is purged; continuing, because the source \
+                     has all applied GTIDs");
                     Ok(Verified::Believed)
                 }
             };
         }
         Err(error) if error.code == Some(1236) && error.kind != ReplicationErrorKind::DuplicateServerId => {
-            return Err(reset(proof, "it has no event at that position").cause(error));
+            return Err(reset(expected, "it has no event at the checkpoint's position").cause(error));
         }
         Err(error) => return Err(binlog_failure(&error)),
     };
-    compare(proof, applied, &found).map(|()| Verified::InPlace)
+    compare(expected, applied, &found).map(|()| Verified::InPlace)
 }
 
+/// Returns the creation time of a binlog file and the hash of its event at `pos`, if the relay log has them.
 async fn kept(context: &SubtaskContext, file: &str, pos: u64) -> Option<BinlogStart> {
     let log = context.process.statuses.relay(&context.source_id)?.log()?;
     let kept = log.event_at(&context.identity.text(), &BinlogPosition::new(file, pos)).await.ok()??;
@@ -137,57 +150,69 @@ async fn kept(context: &SubtaskContext, file: &str, pos: u64) -> Option<BinlogSt
     Some(BinlogStart { created: kept.created, event: Some(event) })
 }
 
-fn compare(proof: &SourceProof, applied: Option<&AppliedEvent>, found: &BinlogStart) -> Result<(), Failure> {
-    if found.created != proof.created {
+/// Fails if the file's creation time or the last applied event differs from the fingerprint.
+fn compare(
+    expected: &SourceProof,
+    applied: Option<&AppliedEvent>,
+    found: &BinlogStart,
+) -> Result<(), Failure> {
+    if found.created != expected.created {
         return Err(reset(
-            proof,
-            &format!("it was created at {}, the one followed before at {}", found.created, proof.created),
+            expected,
+            &format!(
+                "it was created at Unix time {}, and the replicated file at {}",
+                found.created, expected.created
+            ),
         ));
     }
     match applied {
         Some(applied) if found.event != Some((applied.end, applied.hash)) => {
-            Err(reset(proof, "another event is at that position"))
+            Err(reset(expected, "it has a different event at the checkpoint's position"))
         }
         _ => Ok(()),
     }
 }
 
-/// The file is not there any more: purged, or reset.
+/// Accepts a missing binlog file if the source lists the last applied GTID as purged. Otherwise the binlog
+/// was reset.
 async fn gone(
     context: &SubtaskContext,
-    proof: &SourceProof,
+    expected: &SourceProof,
     applied: &AppliedEvent,
     error: &ReplicationError,
 ) -> Result<(), Failure> {
-    let Some(gtid) = parse(context, &applied.gtid)? else { return Err(no_more(proof, false).cause(error)) };
+    let Some(gtid) = parse(context, &applied.gtid)? else {
+        return Err(no_more(expected, false).cause(error));
+    };
     let purged = match &SourceGtids::read(&context.source, &context.identity).await? {
         source @ SourceGtids::MySql { .. } => source.purged(&gtid),
-        // The first file that is left begins with a list of what was in the purged ones.
+        // The oldest remaining file starts with a list of the GTIDs in the purged files.
         SourceGtids::MariaDb { .. } => first_file_has(context, &gtid).await?,
     };
     if purged {
-        warn!(file = %proof.file, %gtid, "the binlog of the last applied transaction is purged; the source still names it, and the task goes on");
+        warn!(file = %expected.file, %gtid, "the binlog of the last applied transaction is purged; continuing, because the source lists its \
+         GTID as purged");
         return Ok(());
     }
-    Err(no_more(proof, true).cause(error))
+    Err(no_more(expected, true).cause(error))
 }
 
-/// MariaDB: whether the first binlog file says that the transaction was in an earlier one.
+/// Returns whether the GTID list of MariaDB's oldest binlog file shows that `gtid` was in an earlier file.
 async fn first_file_has(context: &SubtaskContext, gtid: &Gtid) -> Result<bool, Failure> {
     let search = async {
-        // No name: the first file.
+        // An empty name requests the oldest file.
         let mut client = connect_binlog(&context.source, &context.identity, StartAt::file("")).await?;
         let mut decoder = Decoder::new(context.identity.flavor);
         loop {
             let bytes = next_event(&mut client).await?;
-            let (_, event) = decoder.decode(&bytes).map_err(|e| damaged("in the first file", e))?;
+            let (_, event) = decoder.decode(&bytes).map_err(|e| damaged("in the oldest binlog file", e))?;
             match event {
                 Event::MariaGtidList(list) => {
                     client.close().await;
                     let Gtid::MariaDb { domain, seq, .. } = gtid else { return Ok(false) };
                     return Ok(list.position().contains(*domain, *seq));
                 }
-                // The last one says how an encrypted binlog can be read.
+                // The ignorable event is the encryption header of an encrypted binlog.
                 Event::Rotate(_) | Event::Format(_) | Event::Unknown { ignorable: true, .. } => {}
                 _ => return Ok(false),
             }
@@ -196,37 +221,39 @@ async fn first_file_has(context: &SubtaskContext, gtid: &Gtid) -> Result<bool, F
     within(search).await
 }
 
-/// The transaction has the same origin there.
+/// Fails if the last applied GTID has another original commit time on the new server. Only warns if the times
+/// cannot be compared.
 async fn other_server(context: &SubtaskContext, applied: &AppliedEvent) -> Result<(), Failure> {
     let Some(gtid) = parse(context, &applied.gtid)? else { return Ok(()) };
     let before = parse(context, &applied.before)?;
     let source = SourceGtids::read(&context.source, &context.identity).await?;
-    let unproven = |why: &str| {
-        warn!(%gtid, "it can't be checked whether the new server has the same transaction, and the task goes on: {why}");
+    let unverified = |reason: &str| {
+        warn!(%gtid, "cannot verify that the new source server has the same transaction, continuing anyway: {reason}");
         Ok(())
     };
     if source.purged(&gtid) {
-        return unproven("its binlog is purged");
+        return unverified("its binlog is purged");
     }
     let start = StartAt::Gtid(source.all_but(&gtid, before.as_ref()));
     match within(find(context, start, &gtid)).await? {
         Ok(Some(committed)) if committed == applied.committed => Ok(()),
-        Ok(Some(_)) if applied.committed == 0 => unproven("its time is not known"),
+        Ok(Some(_)) if applied.committed == 0 => unverified("its commit time is unknown"),
         Ok(Some(committed)) => Err(diverged(
             &gtid,
             format!(
-                "it was committed at {committed} there, the one that is applied at {}",
+                "its commit timestamp is {committed}, but that of the applied transaction is {}",
                 applied.committed
             ),
         )),
-        Ok(None) => Err(diverged(&gtid, "another one is in its position".to_owned())),
-        Err(error) if error.kind == ReplicationErrorKind::Purged => unproven("its binlog is purged"),
+        Ok(None) => Err(diverged(&gtid, "the binlog has a different GTID in its place".to_owned())),
+        Err(error) if error.kind == ReplicationErrorKind::Purged => unverified("its binlog is purged"),
         Err(error) if error.kind == ReplicationErrorKind::Diverged => Err(diverged(&gtid, error.to_string())),
         Err(error) => Err(binlog_failure(&error)),
     }
 }
 
-/// Time of the commit; `None` when another transaction comes in its place.
+/// Reads the binlog from `start` and returns the commit time of `wanted`, or `None` if another transaction of
+/// its MariaDB domain comes first.
 async fn find(
     context: &SubtaskContext,
     start: StartAt,
@@ -278,49 +305,58 @@ fn parse(context: &SubtaskContext, text: &str) -> Result<Option<Gtid>, Failure> 
         return Ok(None);
     }
     Gtid::parse(context.identity.flavor, text).map(Some).map_err(|e| {
-        Failure::new(Code::CheckpointBroken, "the checkpoint's record of the source's binlog can't be read")
-            .cause(e)
+        Failure::new(
+            Code::CheckpointBroken,
+            "cannot parse a GTID of the source fingerprint in the checkpoint",
+        )
+        .cause(e)
     })
 }
 
-fn what(proof: &SourceProof) -> String {
-    match &proof.applied {
+/// Returns a suffix for error messages that names the last applied transaction, if the fingerprint has one.
+fn what(expected: &SourceProof) -> String {
+    match &expected.applied {
         Some(applied) => {
             let gtid = if applied.gtid.is_empty() { String::new() } else { format!(" {}", applied.gtid) };
-            let position = BinlogPosition { file: proof.file.clone(), pos: applied.end };
-            format!("; transaction{gtid}, which is applied at the target, ended at {}", position.text())
+            let position = BinlogPosition { file: expected.file.clone(), pos: applied.end };
+            format!("; transaction{gtid}, which is applied on the target, ended at {}", position.text())
         }
         None => String::new(),
     }
 }
 
-fn reset(proof: &SourceProof, why: &str) -> Failure {
+fn reset(expected: &SourceProof, reason: &str) -> Failure {
     Failure::new(
         Code::SourceIdentityChanged,
         format!(
-            "{} of the source is another file than the one followed before (its binlogs were reset, or it was restored): {why}{}",
-            proof.file,
-            what(proof)
+            "binlog file {} on the source is not the file that the task replicated (the binlogs were \
+             reset, or the source was restored): {reason}{}",
+            expected.file,
+            what(expected)
         ),
     )
     .workaround(follow_again())
 }
 
-fn no_more(proof: &SourceProof, reset: bool) -> Failure {
-    let (code, how) = if reset {
+fn no_more(expected: &SourceProof, reset: bool) -> Failure {
+    let (code, reason) = if reset {
         (Code::SourceIdentityChanged, "its binlogs were reset, or it was restored")
     } else {
-        (Code::SourceLacksTransactions, "purged, or reset")
+        (Code::SourceLacksTransactions, "it was purged, or the binlogs were reset")
     };
-    Failure::new(code, format!("the source has no {} any more ({how}){}", proof.file, what(proof)))
-        .workaround(follow_again())
+    Failure::new(
+        code,
+        format!("the source no longer has binlog file {} ({reason}){}", expected.file, what(expected)),
+    )
+    .workaround(follow_again())
 }
 
-fn diverged(gtid: &Gtid, why: String) -> Failure {
+fn diverged(gtid: &Gtid, reason: String) -> Failure {
     Failure::new(
         Code::SourceIdentityChanged,
         format!(
-            "{gtid} of the server behind the source's address is another transaction than the one that is applied at the target: {why}"
+            "transaction {gtid} on the new source server differs from the transaction with that GTID that \
+             is applied on the target: {reason}"
         ),
     )
 }

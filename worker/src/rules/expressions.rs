@@ -1,4 +1,4 @@
-//! Expression filters of one subtask, parsed.
+//! Parses the expression filters of a subtask and binds them to table definitions.
 use std::sync::Arc;
 
 use dm_proto::{config::ExpressionFilterConfig, error::Code};
@@ -8,7 +8,7 @@ use dm_schema::{
 
 use crate::failure::Failure;
 
-/// About which row image an expression is.
+/// The row image that an expression is evaluated on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Image {
     Insert,
@@ -18,7 +18,7 @@ pub enum Image {
 }
 
 impl Image {
-    /// The key of the task file.
+    /// Returns the key of the task file that holds the expression for this row image.
     fn key(self) -> &'static str {
         match self {
             Image::Insert => "insert-value-expr",
@@ -29,7 +29,8 @@ impl Image {
     }
 }
 
-/// All filters of a subtask; they are read at its start, so that no task begins with one that can't be evaluated.
+/// The expression filters of a subtask. They are parsed up front, so that a task never starts with a filter
+/// that it cannot evaluate.
 pub struct ExpressionRules {
     rules: Vec<Rule>,
     case_sensitive: bool,
@@ -41,7 +42,8 @@ struct Rule {
     parts: Vec<(Image, String, Expression)>,
 }
 
-/// A filter that is ready for the rows of one table: it skips a change for which all its parts are true.
+/// An expression filter that is bound to the columns of one table. It skips a row change if all its
+/// expressions for that kind of change are true.
 #[derive(Debug)]
 pub struct BoundRule {
     pub name: String,
@@ -54,23 +56,23 @@ impl ExpressionRules {
         Ok(Self { rules, case_sensitive })
     }
 
-    /// Names of the filters about a table.
+    /// Returns the names of the expression filters that apply to a source table.
     pub fn about(&self, source: &TableName) -> impl Iterator<Item = &str> {
         self.of(source).map(|rule| rule.name.as_str())
     }
 
-    /// What has to hold for a row of the table to be copied, in the source's own SQL: no filter would have skipped its INSERT.
+    /// Returns SQL conditions that limit the load to the rows whose INSERT no expression filter would skip.
     ///
-    /// `zone`: in which `NOW()` is meant; `None`: the source's own.
+    /// `NOW()` is evaluated in `zone`, or in the source's global time zone if `zone` is `None`.
     pub fn copied(&self, model: &TableModel, zone: Option<&str>) -> Result<Vec<String>, Failure> {
-        // With the errors that the stream would stop with.
+        // Bind first, so that the load rejects the same expressions as the sync unit.
         let bound = self.bind(model)?;
         let zone = zone.map_or_else(|| "@@GLOBAL.time_zone".to_owned(), quote_string);
         let mut conditions = Vec::new();
         for (rule, bound) in self.of(&model.name).zip(bound.iter()) {
             for ((image, text, _), (_, expression)) in rule.parts.iter().zip(&bound.parts) {
                 if *image == Image::Insert {
-                    // The line ends what may be a comment.
+                    // The newline terminates a trailing comment in the expression.
                     let text = in_zone(text, expression, &zone);
                     conditions.push(format!("(({text}\n) IS NOT TRUE)"));
                 }
@@ -87,7 +89,7 @@ impl ExpressionRules {
             .filter(move |r| same(&r.table.schema, &source.schema) && same(&r.table.table, &source.table))
     }
 
-    /// The filters of a table, about its columns.
+    /// Binds the filters of a table to its columns. Fails if an expression does not fit the definition.
     pub fn bind(&self, model: &TableModel) -> Result<Arc<[BoundRule]>, Failure> {
         self.of(&model.name).map(|rule| rule.bind(model)).collect()
     }
@@ -119,26 +121,30 @@ impl Rule {
     }
 }
 
-/// For a session in UTC.
+/// Rewrites the current-time functions in an expression so that a UTC session evaluates them in `zone`.
 fn in_zone(text: &str, expression: &BoundExpression, zone: &str) -> String {
     let mut out = text.to_owned();
-    let mut places = expression.local_times().to_vec();
-    places.sort_by_key(|place| std::cmp::Reverse(place.start));
-    places.dedup();
-    for place in places {
-        let Some(call) = text.get(place.clone()) else { continue };
+    let mut ranges = expression.local_times().to_vec();
+    ranges.sort_by_key(|range| std::cmp::Reverse(range.start));
+    ranges.dedup();
+    for range in ranges {
+        let Some(call) = text.get(range.clone()) else { continue };
         let now = format!("CONVERT_TZ(NOW(),'+00:00',{zone})");
         let day =
             call.to_ascii_uppercase().starts_with("CUR") && !call.to_ascii_uppercase().contains("STAMP");
-        out.replace_range(place, &if day { format!("DATE({now})") } else { now });
+        out.replace_range(range, &if day { format!("DATE({now})") } else { now });
     }
     out
 }
 
 fn unusable(name: &str, image: Image, text: &str, error: &ExpressionError) -> Failure {
     let key = image.key();
-    Failure::new(Code::ExpressionFilterGrammar, format!("expression-filter `{name}`: {key} `{text}`: {error}"))
-        .workaround(format!(
-            "Please correct the expression in the task file and start the task again; supported are {SUPPORTED_EXPRESSIONS}."
-        ))
+    Failure::new(
+        Code::ExpressionFilterGrammar,
+        format!("expression-filter `{name}`: cannot evaluate {key} `{text}`: {error}"),
+    )
+    .workaround(format!(
+        "Correct the expression in the task file, then start the task again. Expressions support \
+             {SUPPORTED_EXPRESSIONS}."
+    ))
 }

@@ -1,4 +1,4 @@
-//! Which tables a subtask handles, and under which name they stand at the target.
+//! Decides which tables and rows a subtask migrates, and what the tables are called on the target.
 pub mod expressions;
 pub mod row_filter;
 pub mod stored;
@@ -27,7 +27,8 @@ const META_TABLE_SUFFIXES: [&str; 8] = [
     "_validation_error",
 ];
 
-/// The block-allow-list and the routes of one subtask, compiled. Load and sync must agree on every table.
+/// The compiled block-allow list, routes and filters of a subtask. Load and sync share this type because they
+/// must agree on every table.
 pub struct Rules {
     pub(crate) allow: BlockAllowList,
     pub(crate) router: Router,
@@ -35,27 +36,27 @@ pub struct Rules {
     pub(crate) expressions: ExpressionRules,
     online: OnlineNames,
     selection: CopySelection,
-    /// A task's former rules, where only what the present ones add is copied.
+    /// The task's previous rules, if the load copies only the tables that the current rules add.
     copied_before: Option<Box<Self>>,
-    /// SQL that holds for the rows of a copy.
+    /// The SQL condition that loaded rows must satisfy.
     condition: Option<String>,
-    /// Of the task.
+    /// The task's `timezone` setting.
     time_zone: Option<String>,
     pub(crate) source_id: String,
-    /// At the target.
+    /// The name of the meta schema on the target.
     meta_schema: String,
     /// The task's name, with which the names of its tables in the meta schema begin.
     task: String,
 }
 
-/// What a table is to an online schema change of a table that is migrated.
+/// The role of a table in an online schema change (gh-ost, pt-online-schema-change) of a migrated table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Online {
-    /// Nothing.
+    /// The table is not part of an online schema change.
     No,
-    /// It is to take the place of this table.
+    /// The table will replace the given table.
     Shadow(TableName),
-    /// The tool's notes, or what is left after the swap.
+    /// The table is the tool's changelog, or the old table after the swap.
     Trash,
 }
 
@@ -99,21 +100,22 @@ impl Rules {
         })
     }
 
-    /// Only what chooses and names tables; `online`: patterns of shadow and of trash tables.
+    /// Compiles rules that only select and route tables, without any filters. `online` holds the name
+    /// patterns of shadow tables and of trash tables.
     pub fn of_tables(
         list: &BlockAllowRules,
         routes: &[RouteRule],
         online: (&[String], &[String]),
         case_sensitive: bool,
     ) -> Result<Self, Failure> {
-        let broken = |e: FilterError| Failure::from(Error::new(Code::RouteInvalid, e.to_string()));
+        let invalid = |e: FilterError| Failure::from(Error::new(Code::RouteInvalid, e.to_string()));
         let (shadow, trash) = online;
         Ok(Self {
-            allow: BlockAllowList::new(list, case_sensitive).map_err(broken)?,
-            router: Router::new(routes, case_sensitive).map_err(broken)?,
+            allow: BlockAllowList::new(list, case_sensitive).map_err(invalid)?,
+            router: Router::new(routes, case_sensitive).map_err(invalid)?,
             events: events(&[], case_sensitive)?,
             expressions: ExpressionRules::new(&[], case_sensitive)?,
-            online: OnlineNames::new(shadow, trash).map_err(broken)?,
+            online: OnlineNames::new(shadow, trash).map_err(invalid)?,
             selection: CopySelection::default(),
             copied_before: None,
             condition: None,
@@ -124,39 +126,40 @@ impl Rules {
         })
     }
 
-    /// The same rules for a copy of the tables that they add to these.
-    pub fn copying_beyond(self, former: Self) -> Self {
-        Self { copied_before: Some(Box::new(former)), ..self }
+    /// Restricts the load to the tables that these rules migrate and `previous` did not.
+    pub fn copying_beyond(self, previous: Self) -> Self {
+        Self { copied_before: Some(Box::new(previous)), ..self }
     }
 
-    /// Whether changes of a table, or of a database, are followed.
+    /// Returns whether changes of a source table or database are replicated.
     pub fn migrates(&self, source: &TableName) -> bool {
-        // With ambiguous routes it is, and stops the task where it is met.
+        // A table with ambiguous routes counts as migrated, so that its first event stops the task.
         !matches!(self.target_of(source), Ok(None))
     }
 
-    /// Those of a source's tables whose rows this copy or a former one brings, each with its name at the target.
+    /// Returns the source and target name of each of `tables` that this load or an earlier load copies.
     pub fn feeders<'n>(
         &self,
         tables: impl Iterator<Item = &'n TableName>,
     ) -> Result<Vec<(TableName, TableName)>, Failure> {
-        let mut feeders = Vec::new();
+        let mut routed = Vec::new();
         for table in tables {
             let target = match self.copied_before {
                 Some(_) => self.target_of(table)?,
                 None => self.copied_as(table)?,
             };
-            feeders.extend(target.map(|target| (table.clone(), target)));
+            routed.extend(target.map(|target| (table.clone(), target)));
         }
-        Ok(feeders)
+        Ok(routed)
     }
 
+    /// Returns `false` if this load copies only added tables and `source` is not one of them.
     fn is_to_copy(&self, source: &TableName) -> bool {
-        self.copied_before.as_ref().is_none_or(|former| self.migrates(source) && !former.migrates(source))
+        self.copied_before.as_ref().is_none_or(|previous| self.migrates(source) && !previous.migrates(source))
     }
 
-    /// Whether any table (with an empty table name: any schema) of a source may end in this one of the target, as far as
-    /// rules tell.
+    /// Returns whether the rules allow any source table to be written to `target`. An empty table name stands
+    /// for a database.
     pub fn may_feed(&self, target: &TableName) -> bool {
         let by_its_name = match target.is_schema() {
             true => self.databases(target).is_ok_and(|found| found.contains(target)),
@@ -169,12 +172,13 @@ impl Rules {
         by_its_name || self.routes_to(target)
     }
 
-    /// Whether a route leads there.
+    /// Returns whether a route rule has `target` as its destination.
     pub fn routes_to(&self, target: &TableName) -> bool {
         self.router.leads_to(target)
     }
 
-    /// By its name. Where the table that it would belong to is not migrated it is a table like any other.
+    /// Infers a table's role in an online schema change from its name. The table is ordinary if the table
+    /// that it would belong to is not migrated.
     pub fn online(&self, source: &TableName) -> Online {
         let migrated = |real: &str| self.allow.allows_table(&source.schema, real);
         match self.online.role(&source.table) {
@@ -186,8 +190,8 @@ impl Rules {
         }
     }
 
-    /// The table's name at the target, or `None` for a table that is not migrated, as those of online schema changes. Of a schema the first
-    /// one of [`Rules::databases`].
+    /// Returns the name of a source table on the target, or `None` if the table is excluded or belongs to an
+    /// online schema change. For a database, returns the first of [`Rules::target_databases`].
     pub fn target_of(&self, source: &TableName) -> Result<Option<TableName>, Failure> {
         if source.is_schema() {
             return Ok(self.databases(source)?.into_iter().next());
@@ -198,7 +202,8 @@ impl Rules {
         self.route(source)
     }
 
-    /// The name under which a table is copied; `None` for one that is not, whose changes may be followed all the same.
+    /// Returns the target table that a source table is loaded into, or `None` if the load skips it. The
+    /// changes of a skipped table may still be replicated.
     pub fn copied_as(&self, source: &TableName) -> Result<Option<TableName>, Failure> {
         if !self.copies(source) || self.online(source) != Online::No {
             return Ok(None);
@@ -214,25 +219,27 @@ impl Rules {
         Ok((!suffix.is_some_and(|suffix| META_TABLE_SUFFIXES.contains(&suffix))).then_some(target))
     }
 
-    /// Whether a table is copied, whatever its name says of online schema changes.
+    /// Returns whether the load selects a table, even if its name looks like that of an online schema change.
     pub fn copies(&self, source: &TableName) -> bool {
         self.selection.takes(&self.allow, &source.schema, &source.table) && self.is_to_copy(source)
     }
 
-    /// What holds for the rows of a table that are copied, in the source's own SQL.
+    /// Returns the SQL conditions that a table's rows must satisfy to be loaded: the expression filters and
+    /// `where`.
     pub fn copied_rows(&self, model: &TableModel) -> Result<Vec<String>, Failure> {
         let mut conditions = self.expressions.copied(model, self.time_zone.as_deref())?;
         conditions.extend(self.condition());
         Ok(conditions)
     }
 
-    /// `where` of the task's mydumper block. The line ends what may be a comment.
+    /// Returns the `where` setting of the task's mydumper block in parentheses. A newline terminates any
+    /// trailing comment.
     pub fn condition(&self) -> Option<String> {
         self.condition.as_ref().map(|sql| format!("({sql}\n)"))
     }
 
-    /// The databases of the target that a statement on a database of the source is about: those to which its tables go. Never the one in
-    /// which our own records are.
+    /// Returns the target databases that receive the tables of a source database, except for the meta schema.
+    /// A statement on the source database applies to all of them.
     pub fn databases(&self, source: &TableName) -> Result<Vec<TableName>, Failure> {
         let found =
             databases(&self.allow, &self.router, &source.schema).map_err(|e| ambiguous(source, &e))?;
@@ -240,7 +247,8 @@ impl Rules {
         Ok(others.map(TableName::schema_only).collect())
     }
 
-    /// What is made at the target for a database that the source has, whatever it holds.
+    /// Returns the databases that the load creates on the target for a source database, even if it has no
+    /// tables.
     pub fn databases_to_make(&self, schema: &str) -> Result<Vec<String>, Failure> {
         let source = TableName::schema_only(schema);
         let statement = format!("CREATE DATABASE {source}");
@@ -251,8 +259,9 @@ impl Rules {
         Ok(self.databases(&source)?.into_iter().map(|target| target.schema).collect())
     }
 
-    /// A definition or its change with the names that its tables have at the target, and with all names in quotes: the target may
-    /// have other reserved words. Tables that are not migrated (a parent of a foreign key, a LIKE model) keep their own names.
+    /// Returns a DDL statement with its tables renamed by the routes. All identifiers are quoted, because the
+    /// target may have other reserved words. Tables that are not migrated (the parent of a foreign key, the
+    /// table after LIKE) keep their names.
     pub fn rewritten(&self, part: &DdlStatement) -> Result<String, Failure> {
         let mut failure = None;
         let target = |name: &TableName| match self.target_of(name)? {
@@ -270,25 +279,28 @@ impl Rules {
         failure.map_or_else(|| Ok(quote_names(&sql).into_owned()), Err)
     }
 
-    /// Columns that its route adds at the target, with their values.
+    /// Returns the columns that the `extract-*` rules of a table's route fill on the target, with their
+    /// values.
     pub fn extracted(&self, source: &TableName) -> Result<Vec<Extracted>, Failure> {
         self.router.extracted(source, &self.source_id).map_err(|e| ambiguous(source, &e))
     }
 }
 
 fn ambiguous(source: &TableName, error: &FilterError) -> Failure {
-    Failure::from(Error::new(Code::RouteAmbiguous, format!("{source}: {error}")))
-        .workaround("Please make the routes of the task unambiguous and start the task again.")
+    Failure::from(Error::new(Code::RouteAmbiguous, format!("cannot route {source}: {error}")))
+        .workaround("Make the task's routes unambiguous, then start the task again.")
 }
 
+/// Compiles the table selection of the mydumper block's `extra-args`.
 fn selection(tables: &CopiedTables, case_sensitive: bool) -> Result<CopySelection, Failure> {
     let pattern = |r: &CopyRule| {
         let (schema, table) = (r.tables.schema.clone(), r.tables.table.clone());
         (r.copies, TablePattern { schema, table })
     };
     let rules: Option<Vec<_>> = tables.rules.as_ref().map(|rules| rules.iter().map(pattern).collect());
-    CopySelection::new(&tables.databases, rules.as_deref(), case_sensitive)
-        .map_err(|e| Failure::from(Error::new(Code::ConfigYaml, format!("`extra-args`: {e}"))))
+    CopySelection::new(&tables.databases, rules.as_deref(), case_sensitive).map_err(|e| {
+        Failure::from(Error::new(Code::ConfigYaml, format!("invalid table pattern in `extra-args`: {e}")))
+    })
 }
 
 fn extract(config: &dm_proto::config::ExtractConfig) -> ExtractRule {
@@ -303,17 +315,20 @@ fn extract(config: &dm_proto::config::ExtractConfig) -> ExtractRule {
     }
 }
 
-/// Binlog event filters, compiled.
+/// Compiles the binlog event filters. Fails on an unknown event name or an invalid pattern.
 pub fn events(filters: &[FilterConfig], case_sensitive: bool) -> Result<EventFilter, Failure> {
-    let broken =
-        |name: &str, why: String| Failure::new(Code::FilterInvalid, format!("filter `{name}`: {why}"));
+    let invalid =
+        |name: &str, reason: String| Failure::new(Code::FilterInvalid, format!("filter `{name}`: {reason}"));
     let mut rules = Vec::new();
     for filter in filters {
         // An empty name stands for no event, as in DM.
         let known = |event: &str| event.is_empty() || EVENT_NAMES.contains(&event);
         if let Some(event) = filter.events.iter().find(|e| !known(e)) {
             let known = EVENT_NAMES.join(", ");
-            return Err(broken(&filter.name, format!("event `{event}` is not known; known are: {known}")));
+            return Err(invalid(
+                &filter.name,
+                format!("unknown event `{event}`; the valid events are: {known}"),
+            ));
         }
         rules.push(EventRule {
             name: filter.name.clone(),
@@ -329,11 +344,11 @@ pub fn events(filters: &[FilterConfig], case_sensitive: bool) -> Result<EventFil
         });
     }
     let names = || filters.iter().map(|f| f.name.as_str()).collect::<Vec<_>>().join(", ");
-    EventFilter::new(&rules, case_sensitive).map_err(|e| broken(&names(), e.to_string()))
+    EventFilter::new(&rules, case_sensitive).map_err(|e| invalid(&names(), e.to_string()))
 }
 
 impl Rules {
-    /// What the event filters say about inserted, updated and deleted rows of a table, in this order.
+    /// Returns the verdicts of the event filters on INSERT, UPDATE and DELETE for a table, in that order.
     pub fn rows_of(&self, source: &TableName) -> [Verdict<'_>; 3] {
         ["insert", "update", "delete"].map(|event| {
             let event = EventTypes::dml(event);
@@ -341,7 +356,8 @@ impl Rules {
         })
     }
 
-    /// No filter keeps a change of its rows away.
+    /// Returns whether no event filter, expression filter or `where` condition excludes any row change of a
+    /// table.
     pub fn keeps_all_rows(&self, source: &TableName) -> bool {
         self.rows_of(source).iter().all(|verdict| *verdict == Verdict::Keep)
             && self.expressions.about(source).next().is_none()

@@ -1,4 +1,4 @@
-//! Filters on row events of one table, and on their rows.
+//! Applies event filters and expression filters to the row events of one table.
 use std::sync::Arc;
 
 use dm_binlog::{RowsEvent, RowsKind};
@@ -13,10 +13,10 @@ use crate::{
     },
 };
 
-/// What the event filters say about the three kinds of changes, and the expressions about rows; made once for a
-/// definition of a table.
+/// The filters of one table, prepared once for each definition of the table.
 #[derive(Debug, Clone, Default)]
 pub struct RowFilter {
+    /// The actions for INSERT, UPDATE and DELETE, in that order.
     kinds: [Kind; 3],
     expressions: Arc<[BoundRule]>,
 }
@@ -26,6 +26,7 @@ enum Kind {
     #[default]
     Keep,
     Skip,
+    /// The named filter stops the task.
     Refuse(String),
 }
 
@@ -42,30 +43,31 @@ impl RowFilter {
         Self { kinds, ..Self::default() }
     }
 
-    /// With the expression filters too; an error for one that this definition has no columns for.
+    /// Adds the table's expression filters. Fails if an expression uses a column that `model` lacks.
     pub fn with_expressions(mut self, rules: &Rules, model: &TableModel) -> Result<Self, Failure> {
         self.expressions = rules.expressions.bind(model)?;
         Ok(self)
     }
 
-    /// An expression has `NOW()` in it.
+    /// Returns whether an expression filter calls `NOW()` or a similar function.
     pub fn asks_time(&self) -> bool {
         self.expressions.iter().flat_map(|rule| &rule.parts).any(|(_, expression)| expression.asks_time())
     }
 
-    /// The moment of the next changes, and what local time is ahead of it; in seconds.
-    pub fn set_now(&self, utc: u32, ahead: i64) {
+    /// Sets the value of `NOW()` for the following row changes: a Unix time and the local offset from UTC, in
+    /// seconds.
+    pub fn set_now(&self, utc: u32, utc_offset: i64) {
         for (_, expression) in self.expressions.iter().flat_map(|rule| &rule.parts) {
-            expression.set_now(i64::from(utc), ahead);
+            expression.set_now(i64::from(utc), utc_offset);
         }
     }
 
-    /// No row of the table is ever written.
+    /// Returns whether the event filters skip every INSERT, UPDATE and DELETE of the table.
     pub fn skips_all(&self) -> bool {
         self.kinds.iter().all(|k| *k == Kind::Skip)
     }
 
-    /// Whether an event filter skips the whole event.
+    /// Returns whether an event filter skips the row event. Fails if the filter's action is `Error`.
     pub fn skips(&self, rows: &RowsEvent<'_>, source: &TableName) -> Result<bool, Failure> {
         let kind = match rows.kind {
             RowsKind::Write => &self.kinds[0],
@@ -82,10 +84,11 @@ impl RowFilter {
         }
     }
 
-    /// Whether an expression filter skips one row change: all expressions of a filter about it are true.
+    /// Returns whether all expressions that some filter has for this kind of row change are true, so that the
+    /// row is skipped.
     pub fn skips_row(&self, change: RowChange<'_, '_>, source: &TableName) -> Result<bool, Failure> {
         for rule in self.expressions.iter() {
-            let (mut about, mut skips) = (false, true);
+            let (mut applies, mut skips) = (false, true);
             for (image, expression) in &rule.parts {
                 let row = match (image, change) {
                     (Image::Insert, RowChange::Insert { after }) => after,
@@ -94,16 +97,19 @@ impl RowFilter {
                     (Image::Delete, RowChange::Delete { before }) => before,
                     _ => continue,
                 };
-                about = true;
+                applies = true;
                 skips = skips
                     && expression.is_true(row).map_err(|unknown| {
                         Failure::new(
                             Code::ExpressionUndecided,
-                            format!("expression-filter `{}`, a row of {source}: {unknown}", rule.name),
+                            format!(
+                                "cannot evaluate expression-filter `{}` for a row of {source}: {unknown}",
+                                rule.name
+                            ),
                         )
                     })?;
             }
-            if about && skips {
+            if applies && skips {
                 return Ok(true);
             }
         }

@@ -1,4 +1,5 @@
-//! The rules that choose and name tables as one text, kept at the target beside what they have chosen.
+//! Serialises the rules that select and route tables. The text is stored on the target, to detect changed
+//! rules.
 use dm_proto::{
     config::{CopiedTables, CopyRule, SubtaskConfig, TablePattern},
     error::Code,
@@ -9,7 +10,8 @@ use serde_json::{Value, json};
 
 use crate::{failure::Failure, rules::Rules};
 
-/// What decides which tables are copied, and where to. It is compared with what an older build has stored.
+/// Serialises the rules that decide which tables are loaded, and where to. The output must stay stable,
+/// because it is compared with text that earlier releases have stored.
 pub fn rules_text(subtask: &SubtaskConfig) -> String {
     let list = &subtask.block_allow;
     let tables = |patterns: &[TablePattern]| -> Vec<_> {
@@ -29,7 +31,7 @@ pub fn rules_text(subtask: &SubtaskConfig) -> String {
         json!(routes),
         json!(online),
     ];
-    // They leave rows out.
+    // INSERT expression filters exclude rows from the load.
     let filters = subtask.expressions.iter().filter(|f| f.insert.is_some());
     let filters: Vec<_> = filters.map(|f| json!([f.schema, f.table, f.insert])).collect();
     if !filters.is_empty() {
@@ -38,7 +40,7 @@ pub fn rules_text(subtask: &SubtaskConfig) -> String {
     json!(all).to_string()
 }
 
-/// The same with what a partial copy takes.
+/// Returns [`rules_text`] extended by the `where` condition and the table selection of a partial load.
 pub fn copy_rules_text(subtask: &SubtaskConfig) -> String {
     let (text, read) = (rules_text(subtask), &subtask.mydumper);
     if read.condition.is_none() && read.tables == CopiedTables::default() {
@@ -53,13 +55,15 @@ pub fn copy_rules_text(subtask: &SubtaskConfig) -> String {
 type Names = Vec<String>;
 type Tables = Vec<(String, String)>;
 
-/// A route; columns that it adds do not change which table is meant.
+/// A serialised route. The last element holds the extracted columns, which do not affect routing.
 type Route = (String, Option<String>, String, Option<String>, Value);
 
-/// The rules again, as far as they choose and name tables.
+/// Rebuilds the rules that select and route tables from the output of [`rules_text`]. Filters are not
+/// restored.
 pub fn rules_of(text: &str) -> Result<Rules, Failure> {
     let broken = |e: serde_json::Error| {
-        Failure::new(Code::CheckpointBroken, "the rules in the checkpoint can't be read").cause(e)
+        Failure::new(Code::CheckpointBroken, "cannot parse the table rules that are stored in the checkpoint")
+            .cause(e)
     };
     let parts: Vec<Value> = serde_json::from_str(text).map_err(broken)?;
     let part = |index: usize| parts.get(index).cloned().unwrap_or_default();
@@ -99,9 +103,9 @@ mod tests {
 
     use super::*;
 
-    /// Another text for the same rules would stop loads that an older build has begun.
+    /// A different text for the same rules would stop loads that an earlier release has started.
     #[test]
-    fn rules_have_one_text_and_are_read_from_it() {
+    fn rules_text_is_stable_and_round_trips() {
         let file = "name: t\ntask-mode: all\nonline-ddl: false\ntarget-database: {host: h, port: 1, user: u}\n\
                     mysql-instances: [{source-id: s, block-allow-list: b, route-rules: [r]}]\n\
                     block-allow-list: {b: {do-dbs: [d], ignore-tables: [{db-name: d, tbl-name: i}]}}\n\

@@ -1,4 +1,4 @@
-//! Where events come from: the source, or the relay log that this worker keeps of it.
+//! Reads binlog events from the source or from this worker's relay log of the source.
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -18,7 +18,7 @@ use crate::{
     status::RelayStatus,
 };
 
-/// How often a reader of the source looks whether the relay log has come up to it.
+/// How often a feed that reads from the source checks whether the relay log has caught up.
 const LOOK: Duration = Duration::from_secs(1);
 
 enum From {
@@ -26,42 +26,43 @@ enum From {
     Relay(Box<dm_relay::Reader>),
 }
 
-/// A stream of events that can change over from the source to its relay log, between any two events.
+/// A stream of binlog events that can switch from the source to the relay log between any two events.
 pub struct Feed {
     from: From,
     change: Option<Change>,
 }
 
-/// What it takes to change over.
+/// The state that is needed to switch to the relay log.
 struct Change {
     relay: Arc<RelayStatus>,
-    /// Identity of the source's server.
+    /// The identity of the source server.
     server: String,
     file: String,
-    /// The last event that the source has in its binlog, and where it ends.
+    /// The end offset and the bytes of the last event that was read from a binlog file.
     last: Option<(u64, Bytes)>,
     looked: Instant,
 }
 
 impl Feed {
-    /// The source and nothing else.
+    /// Creates a feed that reads from an open source connection and never switches to the relay log.
     pub fn of(client: BinlogClient) -> Self {
         Self { from: From::Source(client), change: None }
     }
 
-    /// The relay log, if it has everything from there on and grows; else the source, at once.
+    /// Opens a feed at `at`. Reads from the relay log if it is being written and has all events from there
+    /// on. Otherwise connects to the source without waiting for the relay log.
     pub async fn open(context: &SubtaskContext, at: StartAt) -> Result<Self, ReplicationError> {
         let relay = context.process.statuses.relay(&context.source_id);
         let server = context.identity.text();
         if let Some(log) = relay.as_ref().and_then(|relay| relay.log()) {
             match log.read(&server, &at).await {
                 Ok(Some(reader)) => {
-                    info!(?at, "the stream comes from the relay log");
+                    info!(?at, "reading the binlog from the relay log");
                     return Ok(Self { from: From::Relay(Box::new(reader)), change: None });
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    warn!(%error, "the relay log can't be read");
+                    warn!(%error, "cannot read the relay log");
                 }
             }
         }
@@ -76,16 +77,16 @@ impl Feed {
         Ok(Self { from: From::Source(client), change })
     }
 
-    /// The next event. Not to be called again once a call was cancelled.
+    /// Waits for the next event. This is not cancellation safe: do not call it again after a cancelled call.
     pub async fn next(&mut self) -> Result<Bytes, Failure> {
         if let Some(change) = &mut self.change
             && change.looked.elapsed() >= LOOK
             && let Some(reader) = change.look().await
         {
-            info!(file = %change.file, "the stream goes on from the relay log");
+            info!(file = %change.file, "switching from the source to the relay log");
             self.change = None;
-            let former = std::mem::replace(&mut self.from, From::Relay(Box::new(reader)));
-            former.close().await;
+            let previous = std::mem::replace(&mut self.from, From::Relay(Box::new(reader)));
+            previous.close().await;
         }
         match &mut self.from {
             From::Relay(reader) => reader.next().await.map_err(relay_failure),
@@ -99,12 +100,12 @@ impl Feed {
         }
     }
 
-    /// It comes from the relay log.
+    /// Returns whether events currently come from the relay log.
     pub fn is_relayed(&self) -> bool {
         matches!(self.from, From::Relay(_))
     }
 
-    /// Ends the connection.
+    /// Closes the connection to the source, if there is one.
     pub async fn close(self) {
         self.from.close().await;
     }
@@ -119,7 +120,7 @@ impl From {
 }
 
 impl Change {
-    /// Remembers the last event that a binlog file holds.
+    /// Records `event` as the switch point if it has a position in a binlog file.
     fn follow(&mut self, event: &Bytes) {
         let Ok(header) = EventHeader::parse(event) else { return };
         let kind = header.type_code;
@@ -129,7 +130,7 @@ impl Change {
         match header.next_position() {
             Some(end) => self.last = Some((u64::from(end), event.clone())),
             None if kind == type_code::ROTATE => {
-                // The next file, or the one that the stream begins in.
+                // An artificial ROTATE names the next file, or the file in which the stream starts.
                 let mut decoder =
                     Decoder::new(self.relay.log().map_or(dm_binlog::Flavor::MySql, |l| l.flavor()));
                 if let Ok((_, Event::Rotate(rotate))) = decoder.decode(event) {
@@ -137,28 +138,30 @@ impl Change {
                     self.last = None;
                 }
             }
-            // Inside a transaction of a source that tells no places there.
+            // Some sources log no positions for the events inside a transaction.
             None if !header.is_artificial() && kind != type_code::FORMAT_DESCRIPTION => self.last = None,
             None => {}
         }
     }
 
-    /// The relay log, behind the very event that was read last.
+    /// Opens the relay log directly after the last recorded event. Returns `None` if it does not have that
+    /// event.
     async fn look(&mut self) -> Option<dm_relay::Reader> {
         let (end, event) = self.last.clone()?;
         self.looked = Instant::now();
         let found =
             self.relay.log()?.take_over(&self.server, &BinlogPosition::new(&self.file, end), event).await;
         found.unwrap_or_else(|error| {
-            warn!(%error, "the relay log can't be read");
+            warn!(%error, "cannot read the relay log");
             None
         })
     }
 }
 
-/// The next attempt proves the source anew, and reads there if need be.
+/// Converts a relay log error into a retryable failure. The next attempt verifies the source again, and reads
+/// from it if necessary.
 fn relay_failure(error: RelayError) -> Failure {
-    Failure::new(Code::RelayWrite, "read the relay log")
+    Failure::new(Code::RelayWrite, "cannot read the relay log")
         .scope(Scope::Internal)
         .cause(error)
         .next(Next::Unreachable)
@@ -169,7 +172,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_changes_over_inside_a_transaction_without_places() {
+    fn no_switch_inside_a_transaction_without_positions() {
         let mut change = Change {
             relay: Arc::new(RelayStatus::new(Default::default())),
             server: String::new(),

@@ -1,4 +1,4 @@
-//! Continues a stream that was lost, behind the very event that was read last.
+//! Resumes an interrupted binlog stream directly after the last event that was read.
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,17 +13,16 @@ use crate::{
     source::binlog_failure,
 };
 
-/// Between two attempts to reach the source.
 const PAUSE: Duration = Duration::from_secs(1);
-/// A stream begins with fewer events than this that say what the file is like.
+/// A new stream starts with fewer header events (ROTATE, FORMAT_DESCRIPTION and the like) than this.
 const PREAMBLE: usize = 8;
 
-/// The last event, if it tells where it is in its file.
+/// The start offset and the bytes of the last event, if its header has a position.
 #[derive(Debug, Default)]
 pub struct LastEvent(Option<(u64, Bytes)>);
 
 impl LastEvent {
-    /// Takes each event that was read.
+    /// Records an event. The caller must pass every event that it reads.
     pub fn follow(&mut self, event: &Bytes) {
         let header = EventHeader::parse(event).ok();
         if header.is_some_and(|h| matches!(h.type_code, type_code::HEARTBEAT | type_code::HEARTBEAT_V2)) {
@@ -34,21 +33,24 @@ impl LastEvent {
         self.0 = begin.map(|begin| (u64::from(begin), event.clone()));
     }
 
-    /// Waits until the source is there, and gives the events that follow in `file`. `None` unless the source has the same event in the
-    /// same place, byte by byte: that is what proves that it has the binlog that was read.
+    /// Reconnects, retrying while the source is unreachable, and returns a reader of the events after the
+    /// last event.
+    ///
+    /// Returns `None` unless `file` still has the same bytes at the same position, which shows that it is the
+    /// same binlog.
     pub async fn continue_behind(&self, context: &SubtaskContext, file: &str) -> Option<Reader> {
         let (begin, event) = self.0.as_ref()?;
         let at = BinlogPosition::new(file, *begin);
         loop {
             match behind(context, &at, event).await {
                 Ok(Some(feed)) => {
-                    info!(position = %at.text(), "the stream goes on");
+                    info!(position = %at.text(), "resumed the binlog stream");
                     return Some(Reader::start(feed));
                 }
                 Ok(None) => return None,
                 Err(failure) if failure.next == Next::Unreachable => tokio::time::sleep(PAUSE).await,
                 Err(failure) => {
-                    warn!(%failure, "the stream can't go on where it was lost");
+                    warn!(%failure, "cannot resume the binlog stream where it was interrupted");
                     return None;
                 }
             }
@@ -56,6 +58,7 @@ impl LastEvent {
     }
 }
 
+/// Opens a feed at `at` and reads past `event`. Returns `None` if the event is not there.
 async fn behind(
     context: &SubtaskContext,
     at: &BinlogPosition,

@@ -1,4 +1,4 @@
-//! The events of a source's binlog, from the source itself or from its relay log, read ahead of whoever uses them.
+//! Streams binlog events from a source or its relay log, reading ahead of the consumer.
 mod feed;
 mod last_event;
 mod reader;

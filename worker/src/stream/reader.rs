@@ -1,4 +1,4 @@
-//! Reads the source's binlog ahead of the applier, bounded in bytes.
+//! Reads binlog events ahead of the consumer, into a queue that is bounded in bytes.
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
@@ -15,25 +15,24 @@ use tracing::Instrument;
 use super::feed::Feed;
 use crate::failure::Failure;
 
-/// Bytes of events that wait for the applier.
 const QUEUE_BYTES: usize = 8 << 20;
 const QUEUE_EVENTS: usize = 16 << 10;
 
-/// One event, which counts in the queue until it is taken out.
+/// An event with its share of the byte budget, which is released when the event is dequeued.
 type Item = (Result<Bytes, Failure>, Option<OwnedSemaphorePermit>);
 
-/// The reading task and its queue.
+/// A background task that reads binlog events, and the queue that it fills.
 pub struct Reader {
     queue: mpsc::Receiver<Item>,
     stop: CancellationToken,
     task: Option<JoinHandle<()>>,
     relayed: Arc<AtomicBool>,
-    /// Its first event came from the relay log.
+    /// Whether the first event came from the relay log.
     pub began_relayed: bool,
 }
 
 impl Reader {
-    /// Starts reading ahead.
+    /// Spawns the task that reads ahead from `feed`.
     pub fn start(mut feed: Feed) -> Self {
         let (sender, queue) = mpsc::channel(QUEUE_EVENTS);
         let budget = Arc::new(Semaphore::new(QUEUE_BYTES));
@@ -67,12 +66,12 @@ impl Reader {
         Self { queue, stop, task: Some(task), relayed, began_relayed }
     }
 
-    /// Events come from the relay log, which looks after the source by itself.
+    /// Returns whether events come from the relay log, which monitors the source by itself.
     pub fn is_relayed(&self) -> bool {
         self.relayed.load(Ordering::Relaxed)
     }
 
-    /// The next event, only if it is at hand.
+    /// Returns the next event if it is already queued.
     pub fn try_next(&mut self) -> Option<Result<Bytes, Failure>> {
         self.queue.try_recv().ok().map(|(event, _)| event)
     }
@@ -81,11 +80,11 @@ impl Reader {
     pub async fn next(&mut self) -> Result<Bytes, Failure> {
         match self.queue.recv().await {
             Some((event, _)) => event,
-            None => Err(Failure::internal("the reader has ended without saying why")),
+            None => Err(Failure::internal("the binlog reader exited unexpectedly")),
         }
     }
 
-    /// Ends the connection and waits until it is closed.
+    /// Stops reading and waits until the connection is closed.
     pub async fn stop(mut self) {
         self.stop.cancel();
         self.queue.close();
@@ -97,7 +96,7 @@ impl Reader {
 }
 
 impl Drop for Reader {
-    /// Where the unit is dropped in the middle, the task still ends at once, and with it the connection.
+    /// Stops the task, and thereby closes the connection, if the unit is dropped while it runs.
     fn drop(&mut self) {
         self.stop.cancel();
     }

@@ -1,4 +1,5 @@
-//! Which definitions the target has, so that a change of one writes that one only.
+//! Mirrors the table definitions in the meta schema, so that a checkpoint writes only those that have
+//! changed.
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     fmt::Display,
@@ -18,21 +19,21 @@ use crate::{
     failure::Failure,
 };
 
-/// Bytes of a row beside its names and its text.
+/// The size of a definition row in addition to its names and its text.
 const ROW: usize = 64;
 
-/// One table, as the target has it.
+/// How the meta schema stores one table.
 #[derive(Debug, Default, PartialEq)]
 struct Kept {
-    /// `None`: it is gone.
+    /// The definition, or `None` if the table was dropped.
     table: Option<Arc<StoredTable>>,
-    /// The text of all tables has it, in this form or an older one.
+    /// Whether the base record has this or an older definition of the table.
     in_text: bool,
-    /// It has a row of its own, which counts.
+    /// Whether the table has its own row, which overrides the base record.
     in_row: bool,
 }
 
-/// What belongs to no table, in a row of its own. Its field names are part of the checkpoint's format.
+/// The row for the state that belongs to no table. The field names are part of the checkpoint format.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Rest {
     online: Vec<StoredChange>,
@@ -40,20 +41,21 @@ struct Rest {
     cluster: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     charsets: BTreeMap<String, String>,
-    /// So many tables have rows: one that was lost is noticed.
+    /// The number of tables that have their own row, so that a lost row is detected.
     rows: usize,
 }
 
-/// What the target has: a text of all tables, and a row for each that has changed since.
+/// The definitions in the meta schema: a base record of all tables, and a row for each table that has changed
+/// since.
 #[derive(Debug, Default, PartialEq)]
 pub struct AtTarget {
     tables: BTreeMap<TableName, Kept>,
     rest: Rest,
-    /// An earlier version wrote it: all in one text, in another place.
+    /// Whether an earlier release wrote the definitions, as a single record in another location.
     moves: bool,
 }
 
-/// What a checkpoint has to write.
+/// The definitions that a checkpoint has to write.
 #[derive(Debug, Default)]
 pub struct Changes {
     tables: Vec<(TableName, Option<Arc<StoredTable>>)>,
@@ -62,25 +64,26 @@ pub struct Changes {
     definitions: Vec<Definition>,
 }
 
-fn broken(why: impl Display) -> Failure {
-    Failure::new(Code::CheckpointBroken, "the table definitions in the checkpoint can't be read").cause(why)
+fn broken(cause: impl Display) -> Failure {
+    Failure::new(Code::CheckpointBroken, "cannot read the table definitions in the checkpoint").cause(cause)
 }
 
-/// Strings and numbers under string keys: there is nothing that JSON could refuse.
+/// Serialises a stored record. This cannot fail, because all keys are strings.
 fn json(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).unwrap_or_default()
 }
 
 impl AtTarget {
-    /// Reads everything.
+    /// Returns the definitions of a checkpoint, and the record of how they are stored. Fails if a row is
+    /// missing or corrupt.
     pub fn read(checkpoint: &CheckpointRow) -> Result<(StoredTables, Self), Failure> {
         let text = StoredTables::decode(&checkpoint.schemas)?;
-        let mut own = Self { moves: checkpoint.definitions.is_none(), ..Self::default() };
+        let mut state = Self { moves: checkpoint.definitions.is_none(), ..Self::default() };
         for table in &text.tables {
-            let kept = Kept { table: Some(Arc::clone(table)), in_text: true, in_row: false };
-            own.tables.insert(table.name(), kept);
+            let persisted = Kept { table: Some(Arc::clone(table)), in_text: true, in_row: false };
+            state.tables.insert(table.name(), persisted);
         }
-        own.rest = Rest {
+        state.rest = Rest {
             online: text.online,
             pending: text.pending,
             cluster: text.cluster,
@@ -91,27 +94,27 @@ impl AtTarget {
         for Definition { schema, table, text } in checkpoint.definitions.iter().flatten() {
             let text = text.as_deref().unwrap_or_default();
             if schema.is_empty() {
-                own.rest = serde_json::from_slice(text).map_err(broken)?;
+                state.rest = serde_json::from_slice(text).map_err(broken)?;
                 continue;
             }
             rows += 1;
             let table = TableName::new(schema, table);
-            let kept = own.tables.entry(table).or_default();
-            kept.in_row = true;
-            kept.table = match text {
+            let persisted = state.tables.entry(table).or_default();
+            persisted.in_row = true;
+            persisted.table = match text {
                 [] => None,
                 text => Some(Arc::new(serde_json::from_slice(text).map_err(broken)?)),
             };
         }
-        if rows != own.rest.rows {
-            return Err(broken(format!("{rows} tables have rows there instead of {}", own.rest.rows)));
+        if rows != state.rest.rows {
+            return Err(broken(format!("found {rows} table definition rows instead of {}", state.rest.rows)));
         }
-        Ok((own.stored(), own))
+        Ok((state.stored(), state))
     }
 
     fn stored(&self) -> StoredTables {
         StoredTables {
-            tables: self.tables.values().filter_map(|kept| kept.table.clone()).collect(),
+            tables: self.tables.values().filter_map(|persisted| persisted.table.clone()).collect(),
             online: self.rest.online.clone(),
             pending: self.rest.pending.clone(),
             cluster: self.rest.cluster.clone(),
@@ -119,7 +122,8 @@ impl AtTarget {
         }
     }
 
-    /// What has to be written for the target to have `next`; without it, to have what it has where this version looks for it.
+    /// Returns the writes that bring the meta schema to `next`. Without `next`, returns only the writes that
+    /// upgrade the layout of an earlier release.
     pub fn changes(&self, next: Option<&StoredTables>, max_packet: usize) -> Changes {
         let Some(next) = next else {
             return match self.moves {
@@ -138,25 +142,25 @@ impl AtTarget {
         let mut present = BTreeSet::new();
         for table in &next.tables {
             let name = table.name();
-            let kept = self.tables.get(&name);
-            let same = |former: &Arc<StoredTable>| Arc::ptr_eq(former, table) || former == table;
-            if !kept.and_then(|k| k.table.as_ref()).is_some_and(same) {
-                rows += usize::from(!kept.is_some_and(|k| k.in_row));
+            let persisted = self.tables.get(&name);
+            let same = |previous: &Arc<StoredTable>| Arc::ptr_eq(previous, table) || previous == table;
+            if !persisted.and_then(|k| k.table.as_ref()).is_some_and(same) {
+                rows += usize::from(!persisted.is_some_and(|k| k.in_row));
                 write(&name, Some(json(&**table)));
                 tables.push((name.clone(), Some(Arc::clone(table))));
             }
             present.insert(name);
         }
-        for (name, kept) in
+        for (name, persisted) in
             self.tables.iter().filter(|(name, k)| k.table.is_some() && !present.contains(name))
         {
-            // Where the text has it, a row has to say that it is gone.
-            match (kept.in_text, kept.in_row) {
+            // A dropped table that is in the base record needs an empty row as a tombstone.
+            match (persisted.in_text, persisted.in_row) {
                 (true, false) => rows += 1,
                 (false, true) => rows -= 1,
                 _ => {}
             }
-            write(name, kept.in_text.then(Vec::new));
+            write(name, persisted.in_text.then(Vec::new));
             tables.push((name.clone(), None));
         }
         let rest = Rest {
@@ -171,14 +175,14 @@ impl AtTarget {
             bytes += text.len() + ROW;
             definitions.push(Definition { schema: String::new(), table: String::new(), text: Some(text) });
         }
-        // Quoted it may be longer.
+        // Leave room for escaping.
         if self.moves || bytes > max_packet / 4 {
             return self.all(next.clone(), max_packet);
         }
         Changes { tables, rest, schemas: None, definitions }
     }
 
-    /// Everything in one text, which is packed where it would not fit.
+    /// Returns the change that replaces everything by a new base record, compressed if necessary.
     fn all(&self, next: StoredTables, max_packet: usize) -> Changes {
         let schemas = Some(pack(next.encode(), max_packet));
         let rest = Rest {
@@ -192,7 +196,7 @@ impl AtTarget {
         Changes { tables, rest, schemas, definitions: Vec::new() }
     }
 
-    /// They are written.
+    /// Records that `changes` have been committed on the target.
     pub fn written(&mut self, changes: Changes) {
         if changes.is_empty() {
             return;
@@ -205,13 +209,13 @@ impl AtTarget {
         }
         for (name, table) in changes.tables {
             match self.tables.entry(name) {
-                Entry::Occupied(kept) if table.is_none() && !kept.get().in_text => {
-                    kept.remove();
+                Entry::Occupied(persisted) if table.is_none() && !persisted.get().in_text => {
+                    persisted.remove();
                 }
-                kept => {
-                    let kept = kept.or_default();
-                    kept.table = table;
-                    (kept.in_text, kept.in_row) = (kept.in_text || in_text, !in_text);
+                persisted => {
+                    let persisted = persisted.or_default();
+                    persisted.table = table;
+                    (persisted.in_text, persisted.in_row) = (persisted.in_text || in_text, !in_text);
                 }
             }
         }
@@ -223,7 +227,7 @@ impl Changes {
         self.schemas.is_none() && self.definitions.is_empty()
     }
 
-    /// Puts them into a checkpoint.
+    /// Copies the changes into a checkpoint update.
     pub fn fill(&self, update: &mut CheckpointUpdate) {
         update.schemas.clone_from(&self.schemas);
         update.definitions.clone_from(&self.definitions);

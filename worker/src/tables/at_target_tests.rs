@@ -1,4 +1,4 @@
-//! Whatever changes in whatever order, the target has it, and only what changes is written.
+//! Tests that any sequence of definition changes is persisted, and that only the changes are written.
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_schema::TableName;
@@ -36,7 +36,7 @@ impl Target {
         }
     }
 
-    /// Gives the bytes that it took.
+    /// Applies an update and returns the number of bytes written.
     fn write(&mut self, update: CheckpointUpdate) -> usize {
         let mut bytes = 0;
         if let Some(schemas) = update.schemas {
@@ -70,9 +70,8 @@ fn altered(table: &StoredTable) -> Arc<StoredTable> {
     Arc::new(table)
 }
 
-/// What was written by the version before is moved once, as it is.
 #[test]
-fn an_older_text_moves_and_then_only_changes_are_written() {
+fn legacy_layout_is_upgraded_once_and_then_only_changes_are_written() {
     let mut stored = many(10_000);
     stored.pending = Some(PendingDdl { transaction: "0-1-7".to_owned(), ..PendingDdl::default() });
     let whole = stored.encode().len();
@@ -126,7 +125,7 @@ fn random_changes_are_read_back() {
                 now.online = if now.online.is_empty() { vec![change] } else { Vec::new() };
             }
             now.tables.sort_by_key(|t| t.name());
-            // Now and then so little fits that all of it is written in one text.
+            // Occasionally use a limit so small that the base record is rewritten.
             let max_packet = if random.random_bool(0.1) { 1 << 10 } else { MAX_PACKET };
             let changes = known.changes(Some(&now), max_packet);
             let mut update = CheckpointUpdate::default();
@@ -152,5 +151,5 @@ fn a_lost_row_is_noticed() {
     assert_eq!(AtTarget::read(&target.checkpoint()).unwrap().0, next);
     target.rows.as_mut().unwrap().remove(&("a".to_owned(), "t1".to_owned()));
     let failure = AtTarget::read(&target.checkpoint()).unwrap_err();
-    assert!(failure.to_string().contains("0 tables have rows there instead of 1"), "{failure}");
+    assert!(failure.to_string().contains("found 0 table definition rows instead of 1"), "{failure}");
 }

@@ -1,4 +1,4 @@
-//! What is known of the source's tables at this position of the binlog, without asking a server.
+//! Tracks the source's table definitions at the stream's binlog position, without querying a server.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -13,23 +13,24 @@ use crate::{
     rules::Rules,
 };
 
-/// Definitions of the source's tables, and where their rows go.
+/// The definitions of the source's tables at the stream's position, and the rules that route their rows.
 pub struct Catalog {
     pub rules: Rules,
     /// Rules of the task's other sources, which may write to the same tables of the target.
     pub others: Vec<Rules>,
-    /// Tables that become one at the target follow each other's DDL.
+    /// Whether the DDL of shards that merge into one target table is coordinated.
     pub merges_shards: bool,
     cluster: String,
     tables: BTreeMap<TableName, Arc<StoredTable>>,
     online: Vec<StoredChange>,
-    /// Migrated tables that the source has or has had while this attempt ran. Those with a definition need not be here.
+    /// The migrated tables that have existed on the source during this attempt. Tables with a definition may
+    /// be missing.
     existing: BTreeSet<TableName>,
-    /// Those without one, where other sources may write to the same table of the target.
+    /// The tables whose target other sources may also write to, including those without a definition.
     pub listed: Listed,
     /// Default character sets of the source's databases.
     charsets: BTreeMap<String, String>,
-    /// Something is to be stored.
+    /// Whether the next checkpoint has to store the definitions.
     changed: bool,
 }
 
@@ -49,29 +50,30 @@ impl Catalog {
         }
     }
 
-    /// A table's definition.
+    /// Returns the tracked definition of a source table.
     pub fn get(&self, name: &TableName) -> Option<&StoredTable> {
         self.tables.get(name).map(Arc::as_ref)
     }
 
-    /// Tables whose definitions are known.
+    /// Returns the tables that have a tracked definition.
     pub fn names(&self) -> impl Iterator<Item = &TableName> {
         self.tables.keys()
     }
 
-    /// Online schema changes that are under way.
+    /// Returns the online schema changes in progress.
     pub fn online(&self) -> &[StoredChange] {
         &self.online
     }
 
-    /// The default character set of a database; `None` where it is not known.
+    /// Returns the default character set of a source database, if it is known.
     pub fn charset(&self, schema: &str) -> Option<&str> {
         self.charsets.get(schema).map(String::as_str).filter(|charset| !charset.is_empty())
     }
 
-    /// Default character sets as the source has them now, for databases of which no statement has come.
-    pub fn add_charsets(&mut self, now: impl IntoIterator<Item = (String, String)>) {
-        for (schema, charset) in now {
+    /// Records the source's current default character set for each migrated database that has none tracked
+    /// yet.
+    pub fn add_charsets(&mut self, current: impl IntoIterator<Item = (String, String)>) {
+        for (schema, charset) in current {
             if self.rules.allow.allows_schema(&schema) && !self.charsets.contains_key(&schema) {
                 self.charsets.insert(schema, normalise_charset(&charset));
                 self.changed = true;
@@ -79,21 +81,21 @@ impl Catalog {
         }
     }
 
-    /// Keeps a definition that fits the rows.
+    /// Stores a definition that matches the row events, keeping the table's shard state.
     pub fn confirm(&mut self, mut table: StoredTable) {
-        if let Some(former) = self.get(&table.name()) {
-            table.merge = StoredMerge { unchecked: false, ..former.merge.clone() };
+        if let Some(previous) = self.get(&table.name()) {
+            table.merge = StoredMerge { unchecked: false, ..previous.merge.clone() };
         }
         self.insert(table);
     }
 
-    /// Keeps a definition that no rows have confirmed.
+    /// Stores a definition that no row event has confirmed.
     pub fn insert(&mut self, table: StoredTable) {
         self.tables.insert(table.name(), Arc::new(table));
         self.changed = true;
     }
 
-    /// Follows a DDL.
+    /// Applies the effects of a DDL event to the tracked definitions.
     pub fn apply(&mut self, ddl: PendingDdl) {
         for (schema, table) in &ddl.gone {
             let name = TableName::new(schema, table);
@@ -108,17 +110,17 @@ impl Catalog {
         self.changed = true;
     }
 
-    /// What is stored is another state.
+    /// Makes the next checkpoint store the definitions, because the stored state differs.
     pub fn store_again(&mut self) {
         self.changed = true;
     }
 
-    /// Whether something has changed since this was last asked.
+    /// Returns whether the definitions have changed since the last call.
     pub fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.changed)
     }
 
-    /// All of it, as it is stored in the checkpoint.
+    /// Returns the tracked state, together with `pending`, in the checkpoint's format.
     pub fn to_stored(&self, pending: Option<PendingDdl>) -> StoredTables {
         StoredTables {
             tables: self.tables.values().cloned().collect(),
@@ -129,41 +131,43 @@ impl Catalog {
         }
     }
 
-    /// Notes that the source has these tables, to know later which of the target's are the task's. Their definitions are looked up
-    /// only when rows come.
+    /// Records that these tables exist on the source, to tell later which target tables belong to the task.
+    /// Their definitions are read only when rows arrive.
     pub fn add_existing(&mut self, names: impl Iterator<Item = TableName>) {
         let rules = &self.rules;
         self.existing.extend(names.filter(|name| matches!(rules.target_of(name), Ok(Some(_)))));
     }
 
-    /// The source has dropped a database.
+    /// Forgets the table names of a database that the source has dropped.
     pub fn remove_existing(&mut self, schema: &str) {
         self.existing.retain(|name| name.schema != schema);
         self.listed.remove(|name| name.schema == schema);
     }
 
-    /// Whether others may write to the same table of the target.
+    /// Returns whether other sources may write to the target of source table `name`.
     pub fn may_be_shared(&self, name: &TableName) -> bool {
         !self.others.is_empty()
             && matches!(self.rules.target_of(name), Ok(Some(target)) if self.others_write_to(&target))
     }
 
-    /// Tables that the source has or has had in a database, as far as that is known.
+    /// Returns the tables that are known to exist, or to have existed, in a source database. Names may
+    /// repeat.
     pub fn tables_of(&self, schema: &str) -> impl Iterator<Item = &TableName> {
         self.names().chain(&self.existing).filter(move |name| name.schema == schema)
     }
 
-    /// Whether other tables, of this source or of others, may become the same one at the target, and follow each other's DDL.
+    /// Returns whether shard DDL is coordinated and several tables, of any source, may merge into `target`.
     pub fn is_merged(&self, target: &TableName) -> bool {
         self.merges_shards && (self.rules.routes_to(target) || self.others_write_to(target))
     }
 
-    /// Whether other sources of the task may write to a table or database of the target, as far as their rules tell.
+    /// Returns whether the rules of the task's other sources allow them to write to a target table or
+    /// database.
     pub fn others_write_to(&self, target: &TableName) -> bool {
         self.others.iter().any(|rules| rules.may_feed(target))
     }
 
-    /// A table of the target without the columns that a route fills.
+    /// Returns `target` without the columns that the `extract-*` rules fill for source table `name`.
     pub fn without_extracted(&self, name: &TableName, target: TableModel) -> Result<TableModel, Failure> {
         let extracted = self.rules.extracted(name)?;
         match extracted.as_slice() {

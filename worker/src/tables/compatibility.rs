@@ -1,13 +1,14 @@
-//! Whether rows of a source table can be written to the target's table, and what to do where they can't.
+//! Checks that the rows of a source table can be written to its target table, and builds the errors if they
+//! cannot.
 use dm_binlog::TableMap;
 use dm_proto::error::{Code, Scope, shell_word};
 use dm_schema::{TableModel, TableName, WriteError, is_transactional};
 
 use crate::failure::Failure;
 
-/// Why rows of a table can't be written at the target.
+/// Converts a row writer's error into a failure with a matching code and workaround.
 pub fn unwritable(source: &TableName, target: &TableName, error: WriteError) -> Failure {
-    let message = format!("{source} can't be written to {target}");
+    let message = format!("cannot write rows of {source} to {target} on the target");
     let failure = match &error {
         WriteError::DoesNotFit(misfit) if misfit.remedy.is_some() => {
             Failure::new(Code::ValueNotRepresentable, message)
@@ -16,7 +17,8 @@ pub fn unwritable(source: &TableName, target: &TableName, error: WriteError) -> 
         WriteError::DoesNotFit(misfit) => {
             let (column, target_column) = (&misfit.column, &misfit.target_column);
             let remedy = format!(
-                "Please give column {target_column} of {target} at the target the type that {column} of {source} has, or a wider one, then resume the task."
+                "Change column {target_column} of {target} on the target to the type of column {column} \
+                 of {source}, or to a wider type, then resume the task."
             );
             Failure::new(Code::ValueTruncated, message).workaround(remedy)
         }
@@ -26,38 +28,42 @@ pub fn unwritable(source: &TableName, target: &TableName, error: WriteError) -> 
     failure.cause(error).scope(Scope::Downstream)
 }
 
-/// Rows of a system-versioned table hold its history too, in columns that its definition does not show.
+/// Fails for a system-versioned table. Its row events include the history, in columns that its definition
+/// hides.
 pub fn without_history(source: &TableModel) -> Result<(), Failure> {
     if !source.system_versioned {
         return Ok(());
     }
-    let message = format!("{} is system-versioned, and its history can't be replicated", source.name);
+    let message = format!("table {} is system-versioned, and its history cannot be replicated", source.name);
     Err(Failure::new(Code::EventUnsupported, message)
-        .workaround("Please exclude the table with block-allow-list."))
+        .workaround("Exclude the table with `block-allow-list`."))
 }
 
-/// Exactly once needs transactions at the target; history rows of the source have no place there.
+/// Fails if the source table is system-versioned, or if the target table is non-transactional, which rules
+/// out applying rows exactly once.
 pub fn usable(source: &TableModel, target: &TableModel) -> Result<(), Failure> {
     without_history(source)?;
     match &target.engine {
         Some(engine) if !is_transactional(engine) => Err(Failure::new(
             Code::EventUnsupported,
             format!(
-                "{} at the target has engine {engine}, without transactions: rows could come twice",
+                "table {} on the target has the non-transactional engine {engine}, so rows could be \
+                 applied twice",
                 target.name
             ),
         )
         .scope(Scope::Downstream)
         .workaround(format!(
-            "Please run ALTER TABLE {} ENGINE=InnoDB at the target and resume the task.",
+            "Run `ALTER TABLE {} ENGINE=InnoDB` on the target, then resume the task.",
             target.name
         ))),
         _ => Ok(()),
     }
 }
 
-/// As [`unwritable`]. Where the source does not log character sets, the definition by which rows are read may be wrong about them: a
-/// target that is altered to fit it would get other characters.
+/// Returns [`unwritable_table_error`], with extra advice for a character set mismatch if `map` has no
+/// character sets. The tracked definition may then be wrong, and altering the target to match it would
+/// corrupt the text.
 pub fn unwritable_now(
     task: &str,
     source_id: &str,
@@ -66,39 +72,41 @@ pub fn unwritable_now(
     error: WriteError,
     map: &TableMap,
 ) -> Failure {
-    let former = (!logs_charsets(map)).then(|| other_charset(task, source_id, name));
-    unwritable_value(name, target, error, former.as_deref())
+    let advice = (!logs_charsets(map)).then(|| other_charset(task, source_id, name));
+    unwritable_value(name, target, error, advice.as_deref())
 }
 
-/// Whether events say in which character sets their strings are.
+/// Returns whether the table map includes the character sets of its columns.
 pub fn logs_charsets(map: &TableMap) -> bool {
     map.columns.iter().any(|c| c.charset.is_some())
 }
 
-/// What to look for where they don't, and a character set is in the way.
+/// Returns the advice for a character set mismatch on a source that does not log character sets.
 pub fn other_charset(task: &str, source_id: &str, name: &TableName) -> String {
     let [task, source_id, schema, table] = [task, source_id, &name.schema, &name.table].map(shell_word);
     format!(
-        "Look first whether the column had this character set when the row was written, which the source does not log. If it was \
-         altered later, leave the target as it is, write the CREATE TABLE of then into a file, give it to the task with \
-         `dmctl binlog-schema update {task} {schema} {table} FILE -s {source_id}`, and resume the task."
+        "First check whether the column had this character set when the row was written, because the \
+         source does not log it. If the column was altered later, leave the target unchanged: save the \
+         earlier CREATE TABLE statement in a file, run `dmctl binlog-schema update {task} {schema} \
+         {table} FILE -s {source_id}`, and resume the task."
     )
 }
 
-/// `former`: see [`other_charset`].
+/// Returns [`unwritable_table_error`]. For a character set mismatch, `advice` is put before the usual
+/// workaround.
 pub fn unwritable_value(
     name: &TableName,
     target: &TableName,
     error: WriteError,
-    former: Option<&str>,
+    advice: Option<&str>,
 ) -> Failure {
-    let of_charset =
+    let is_charset_mismatch =
         matches!(&error, WriteError::DoesNotFit(misfit) if misfit.why.starts_with("character set "));
     let failure = unwritable(name, target, error);
-    match former.filter(|_| of_charset) {
+    match advice.filter(|_| is_charset_mismatch) {
         None => failure,
-        Some(former) => {
-            let remedy = format!("{former} Else: {}", failure.error.workaround);
+        Some(advice) => {
+            let remedy = format!("{advice} Otherwise: {}", failure.error.workaround);
             failure.workaround(remedy)
         }
     }

@@ -1,4 +1,4 @@
-//! Foreign keys of the target: tables whose changes depend on each other.
+//! Finds the target tables whose changes must stay in order because foreign keys connect them.
 use std::collections::{HashMap, HashSet};
 
 use dm_proto::error::Scope;
@@ -17,27 +17,28 @@ use crate::{
     target::TargetDefinitions,
 };
 
-/// Every foreign key of the target, as far as the order of changes depends on it.
+/// A lazily loaded cache of the target's foreign keys.
 pub struct ForeignKeys {
-    /// `None`: to be read when the next table asks.
+    /// `None` until a table needs the keys.
     read: Option<Keys>,
     /// Derived from the keys when a transaction first needs it.
     risky: Option<RiskyChanges>,
-    /// The source logs what rules of foreign keys change.
+    /// Whether the source logs the rows that cascading actions change.
     logs_cascades: bool,
-    /// The sessions at the target check foreign keys.
+    /// Whether the target sessions have `foreign_key_checks` on.
     checked: bool,
 }
 
 struct Keys {
-    /// Table, token of its group.
+    /// The conflict token of each table's group.
     groups: HashMap<TableName, u64>,
-    /// Child and parent of each key with a rule that changes the child's rows.
+    /// The child and parent table of each key with a cascading action.
     rules: Vec<(TableName, TableName)>,
 }
 
 impl Keys {
-    /// Of keys as [`TargetDefinitions::foreign_keys`] gives them; `all`: also without rules.
+    /// Builds the graph from `(child, parent, cascades)` triples. Groups without a cascading key are kept
+    /// only if `all` is true.
     fn new(keys: Vec<(TableName, TableName, bool)>, all: bool) -> Self {
         let groups = groups(&keys, all);
         let rules = keys.into_iter().filter(|k| k.2).map(|(child, parent, _)| (child, parent)).collect();
@@ -50,7 +51,7 @@ impl ForeignKeys {
         Self { read: None, risky: None, logs_cascades, checked }
     }
 
-    /// They may be others now.
+    /// Clears the cache, because DDL may have changed the keys.
     pub fn forget(&mut self) {
         (self.read, self.risky) = (None, None);
     }
@@ -69,19 +70,20 @@ impl ForeignKeys {
             };
             let finding = find_risky_changes(&keys.rules, context, rules);
             self.risky =
-                Some(within(Scope::Upstream, "fail to read the foreign keys of the source", finding).await?);
+                Some(within(Scope::Upstream, "cannot read the foreign keys of the source", finding).await?);
         }
         Ok(self.risky.get_or_insert_default())
     }
 
-    /// The token of all tables whose changes have to keep their order, because foreign keys connect them; `None` where nothing depends
-    /// on another table.
+    /// Returns the conflict token that `target` shares with the tables connected to it by foreign keys, or
+    /// `None` if its changes need no ordering against other tables.
     pub async fn group(
         &mut self,
         target: &TableName,
         definitions: &mut TargetDefinitions,
     ) -> Result<Option<u64>, Failure> {
-        // Checked keys keep their order even where nothing cascades: a child must not come before its parent.
+        // With foreign key checks, order matters even without cascades: a child row must not precede its
+        // parent.
         if self.logs_cascades && !self.checked {
             return Ok(None);
         }
@@ -92,8 +94,9 @@ impl ForeignKeys {
         Ok(keys.groups.get(&lower(target)).copied())
     }
 
-    /// Columns of a source's table to which keys with rules refer at the target, where the source does not log what the rules do;
-    /// `None`: there is no such key. To be asked for after [`Self::group`].
+    /// Returns the indexes of the source columns that cascading keys on the target refer to. Returns `None`
+    /// if there is no such key, or if the source logs cascades. Call [`Self::group_token`] first, which loads
+    /// the keys.
     pub async fn referenced(
         &self,
         source: &TableModel,
@@ -109,19 +112,22 @@ impl ForeignKeys {
         Ok(Some(columns.iter().filter_map(|name| source.column_index(name)).collect()))
     }
 
-    /// The source does not log what rules of foreign keys change.
+    /// Returns whether the source omits the effects of cascading actions from its binlog.
     pub fn cascade_unlogged(&self) -> bool {
         !self.logs_cascades
     }
 
-    /// The sessions at the target check foreign keys.
+    /// Returns whether the target sessions have `foreign_key_checks` on.
     pub fn checked(&self) -> bool {
         self.checked
     }
 }
 
-/// The source's catalog may be ahead of the stream, whereas the target's keys are those of the stream's position. The
-/// target therefore decides which tables have a cascading key, and the source supplies the actions.
+/// Finds the changes that may start a cascade which the filters keep from the target.
+///
+/// The source's catalog may be ahead of the stream, whereas the target's keys are those of the stream's
+/// position. The target therefore decides which tables have a cascading key, and the source supplies the
+/// actions.
 async fn find_risky_changes(
     target_keys: &[(TableName, TableName)],
     context: &SubtaskContext,
@@ -154,7 +160,8 @@ async fn find_risky_changes(
     Ok(RiskyChanges::new(&lost, &source_keys, rules))
 }
 
-/// The tables given, and all that foreign keys connect to them in one step or several; in lower case.
+/// Returns `targets` and all tables that foreign keys connect to them, directly or transitively, in lower
+/// case.
 pub fn connected(targets: &[TableName], keys: &[(TableName, TableName, bool)]) -> Vec<TableName> {
     let mut all: Vec<TableName> = targets.iter().map(lower).collect();
     let mut next = 0;
@@ -177,8 +184,11 @@ pub fn connected(targets: &[TableName], keys: &[(TableName, TableName, bool)]) -
     all
 }
 
-/// Tables by group, of the groups in which a foreign key cascades: what it changes in a child has to keep its place among
-/// the child's own changes, and a parent's among those of children that hold it back.
+/// Assigns one conflict token to each group of connected tables that has a cascading key, or to every group
+/// if `all` is true.
+///
+/// A cascade must stay in order with the child's own changes, and a parent's change with those of the
+/// children that restrict it.
 fn groups(keys: &[(TableName, TableName, bool)], all: bool) -> HashMap<TableName, u64> {
     let mut group: HashMap<TableName, TableName> = HashMap::new();
     for (child, parent, _) in keys {
@@ -192,7 +202,8 @@ fn groups(keys: &[(TableName, TableName, bool)], all: bool) -> HashMap<TableName
             member.clone_from(&into);
         }
     }
-    // One name, in whatever order the keys come: tables keep the token that they were given when others are looked at anew.
+    // Name each group after its smallest table, whatever the order of the keys: cached tables keep their
+    // token when the keys are reloaded.
     let mut least: HashMap<TableName, TableName> = HashMap::new();
     for (table, name) in &group {
         let least = least.entry(name.clone()).or_insert_with(|| table.clone());
@@ -230,7 +241,7 @@ mod tests {
         let groups = super::groups(&keys, false);
         assert_eq!(groups.len(), 3, "{groups:?}");
         assert!(groups.contains_key(&t("parent")) && groups[&t("child")] == groups[&t("grandchild")]);
-        // A table that was looked at before the keys were read again has the token of the others.
+        // A table that was resolved before the keys were reloaded must have the same token as the others.
         let mut keys = [(t("child"), t("parent"), true), (t("child"), t("second"), true)];
         let before = super::groups(&keys, false);
         keys.reverse();

@@ -1,10 +1,11 @@
-//! Tables that the source has and that no stored definition names: their rows have not come yet. Other sources look whether they have
-//! one before they drop a table of the same name at the target, see `other_sources.rs`.
+//! Lists source tables that may have no stored definition because none of their rows has arrived. Other
+//! sources consult the list before they drop a shared target table; see `other_sources.rs`.
 use std::collections::BTreeSet;
 
 use dm_schema::TableName;
 
-/// Unknown until the source was asked.
+/// The table names that this source publishes to the other sources. They are unknown until the source has
+/// been queried.
 #[derive(Debug, Default)]
 pub struct Listed {
     names: Option<BTreeSet<TableName>>,
@@ -12,7 +13,7 @@ pub struct Listed {
 }
 
 impl Listed {
-    /// What the source says when the stream begins.
+    /// Sets the tables that the source has when the stream starts.
     pub fn begin(&mut self, names: BTreeSet<TableName>) {
         (self.names, self.changed) = (Some(names), true);
     }
@@ -28,7 +29,7 @@ impl Listed {
         self.changed |= names.len() != before;
     }
 
-    /// All of them, if that is to be stored.
+    /// Returns all names if the list has changed since the last call.
     pub fn take_changed(&mut self) -> Option<impl Iterator<Item = &TableName>> {
         let changed = std::mem::take(&mut self.changed);
         self.names.as_ref().filter(|_| changed).map(|names| names.iter())
@@ -41,11 +42,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_news_is_stored() {
+    fn list_is_stored_only_after_a_change() {
         let name = |table: &str| TableName::new("d", table);
         let mut listed = Listed::default();
         listed.add(name("a"));
-        assert!(listed.take_changed().is_none(), "nobody knows the others");
+        assert!(listed.take_changed().is_none(), "the list is not initialised");
         listed.begin(BTreeSet::from([name("a")]));
         assert_eq!(listed.take_changed().unwrap().count(), 1);
         listed.add(name("a"));

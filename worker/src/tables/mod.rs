@@ -1,8 +1,8 @@
-//! The tables that are replicated: their definitions at this position of the binlog, and how their rows are written.
+//! The replicated tables: their definitions at the stream's binlog position, and how their rows are written.
 //!
-//! [`registry::Tables`] answers for a TABLE_MAP which table it is and how rows of it are written. It is made of
-//! [`catalog::Catalog`] (what is known without asking a server), [`servers::Servers`] (what the source and the target say when they are
-//! asked), [`foreign_keys::ForeignKeys`] and [`writers::Writers`].
+//! [`registry::TableRegistry`] resolves a TABLE_MAP event to a table and its row writer. It combines the
+//! tracked definitions ([`schema_tracker`]), the servers' current definitions ([`live_catalogs`]), the
+//! target's foreign keys and a cache of row writers.
 pub mod at_target;
 #[cfg(test)]
 mod at_target_tests;

@@ -1,4 +1,4 @@
-//! Names of the target's tables, whatever their letter case.
+//! Identifies target tables regardless of letter case.
 use dm_schema::TableName;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -6,7 +6,7 @@ pub fn lower(name: &TableName) -> TableName {
     TableName::new(name.schema.to_lowercase(), name.table.to_lowercase())
 }
 
-/// A table of the target for the target protocol.
+/// Returns the case-insensitive hash by which the target protocol identifies a table.
 pub fn table_number(target: &TableName) -> u64 {
     let name = lower(target);
     xxh3_64(format!("{}\0{}", name.schema, name.table).as_bytes())

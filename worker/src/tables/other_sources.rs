@@ -1,4 +1,4 @@
-//! What the task's other sources have, and are about to remove, as their own records at the target say.
+//! Reads from the meta schema which tables the task's other sources have, and which they are about to remove.
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
@@ -32,13 +32,14 @@ const DOING: &str = "fail to read at the target what the task's other sources ha
 /// Another source of the task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OtherSource {
-    /// By their names there.
+    /// The source's tables, by their source names.
     pub tables: BTreeSet<TableName>,
-    /// Tables and databases of the target that a statement of it may be removing.
+    /// The target tables and databases that a pending DDL statement of the source may be removing.
     pub removes: Vec<TableName>,
 }
 
-/// By the sources' ids; `None`: it has not begun, or an older build has, and nobody knows its tables.
+/// The other sources by id. A source is `None` if its tables are unknown, because it has not started or an
+/// earlier release started it.
 pub type OtherSourcesNow = BTreeMap<String, Option<OtherSource>>;
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -47,44 +48,44 @@ struct Name {
     table: String,
 }
 
-/// All texts that name a source's tables have them in this form, among other things.
+/// The fields that are read from any meta record that lists a source's tables.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Text {
     #[serde(default)]
     tables: Vec<Name>,
     #[serde(default, skip_serializing)]
     pending: Option<PendingDdl>,
-    /// Of a load: its tables come to those that the stream has.
+    /// Present in the manifest of a load that adds its tables to those of a stream.
     #[serde(default, skip_serializing)]
     added: Option<IgnoredAny>,
 }
 
-/// The text by which other sources learn of tables that the binlog has not named yet.
+/// Serialises the record that tells other sources about tables that have not appeared in the binlog yet.
 pub fn listed<'n>(names: impl Iterator<Item = &'n TableName>, max_packet: usize) -> Vec<u8> {
     let tables = names.map(|n| Name { schema: n.schema.clone(), table: n.table.clone() }).collect();
-    // Strings under string keys: there is nothing that JSON could refuse.
+    // Serialisation cannot fail, because all keys are strings.
     pack(serde_json::to_vec(&Text { tables, ..Text::default() }).unwrap_or_default(), max_packet)
 }
 
-/// Which text of a source it is.
+/// The kinds of meta record that a source has.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Record {
-    /// Definitions as of some checkpoint; rows say what has changed since.
+    /// The base record of the definitions. Per-table rows hold the later changes.
     Definitions,
-    /// What belongs to no table: the statement that is under way.
+    /// The state that belongs to no table, including the pending DDL statement.
     Rest,
-    /// See [`listed`].
+    /// See [`encode_listed_tables`].
     Listed,
-    /// What its load copies.
+    /// The load manifest.
     Load,
 }
 
 const RECORDS: [Record; 4] = [Record::Definitions, Record::Rest, Record::Listed, Record::Load];
 
-/// A text, with its length and checksum at the target.
+/// A parsed record, with its length and CRC32 on the target.
 type Known = ((u64, u64), Arc<Text>);
 
-/// Reads them. Long texts change seldom, and are read again only then.
+/// Reads the meta records of the other sources. The records are large and rarely change, so they are cached.
 pub struct OtherSources {
     subtask: Arc<SubtaskConfig>,
     ids: Vec<String>,
@@ -97,11 +98,12 @@ impl OtherSources {
         Self { subtask: Arc::clone(&context.subtask), ids, texts: HashMap::new() }
     }
 
+    /// Connects to the target and returns the tables and pending removals of every other source.
     pub async fn now(&mut self) -> Result<OtherSourcesNow, Failure> {
         let reading = async {
             let mut conn = target::connect(&self.subtask).await?;
             let found = self.read(&mut conn).await;
-            // It was only read from.
+            // The connection was only read from, so a failed disconnect is harmless.
             drop(conn.disconnect().await);
             found
         };
@@ -116,15 +118,15 @@ impl OtherSources {
 
     async fn read(&mut self, conn: &mut Conn) -> Result<OtherSourcesNow, Failure> {
         let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, DOING);
-        // All of it as of one moment.
+        // Read all records from one snapshot.
         conn.query_drop("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await.map_err(failed)?;
         conn.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await.map_err(failed)?;
-        let mut now = OtherSourcesNow::new();
+        let mut sources = OtherSourcesNow::new();
         for id in self.ids.clone() {
             check_stored_format(conn, &self.subtask, &id).await?;
-            let mut texts = Vec::new();
+            let mut records = Vec::new();
             for record in RECORDS {
-                texts.push(self.text(conn, &id, record).await?);
+                records.push(self.text(conn, &id, record).await?);
             }
             let sql = format!(
                 "SELECT schema_name, table_name, definition <> '' FROM {} WHERE source_id = {} AND schema_name <> ''",
@@ -133,9 +135,9 @@ impl OtherSources {
             );
             let rows: Vec<(String, String, bool)> = there(conn.query(sql).await)?.unwrap_or_default();
             let rows = rows.into_iter().map(|(schema, table, there)| (TableName::new(schema, table), there));
-            now.insert(id, known(texts, rows));
+            sources.insert(id, known(records, rows));
         }
-        Ok(now)
+        Ok(sources)
     }
 
     fn meta(&self, suffix: &str) -> String {
@@ -143,6 +145,8 @@ impl OtherSources {
         TableName::new(self.subtask.meta_schema.as_str(), format!("{task}_{suffix}")).quoted()
     }
 
+    /// Returns a meta record of source `id`, if it exists. Downloads the record only if its length or
+    /// checksum has changed.
     async fn text(
         &mut self,
         conn: &mut Conn,
@@ -171,8 +175,11 @@ impl OtherSources {
         let stored: Option<Vec<u8>> =
             there(conn.query_first(format!("SELECT {column} {from}")).await)?.flatten();
         let broken = |e: &dyn std::fmt::Display| {
-            Failure::new(Code::CheckpointBroken, format!("what source {id} has can't be read at the target"))
-                .cause(e)
+            Failure::new(
+                Code::CheckpointBroken,
+                format!("cannot parse the table list of source {id} in the target's meta schema"),
+            )
+            .cause(e)
         };
         let stored = stored.unwrap_or_default();
         let text = unpack(&stored).map_err(|e| broken(&e))?;
@@ -182,7 +189,7 @@ impl OtherSources {
     }
 }
 
-/// `None`: an older build, which does not know the table, runs the task.
+/// Maps a missing meta table to `None`: an earlier release, which does not create that table, runs the task.
 fn there<T>(answer: mysql_async::Result<T>) -> Result<Option<T>, Failure> {
     match answer {
         Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049) => Ok(None),
@@ -190,23 +197,24 @@ fn there<T>(answer: mysql_async::Result<T>) -> Result<Option<T>, Failure> {
     }
 }
 
-/// `texts`: as in [`RECORDS`]; `rows`: tables that were made or changed since, and those that are gone.
+/// Combines a source's `records`, in the order of [`RECORD_KINDS`], with its per-table `rows` (name, still
+/// exists). Returns `None` if they do not cover all tables of the source.
 fn known(
-    texts: Vec<Option<Arc<Text>>>,
+    records: Vec<Option<Arc<Text>>>,
     rows: impl Iterator<Item = (TableName, bool)>,
 ) -> Option<OtherSource> {
-    let mut texts = texts.into_iter();
-    let mut next = || texts.next().flatten();
+    let mut records = records.into_iter();
+    let mut next = || records.next().flatten();
     let (all, rest, listed, load) = (next(), next(), next(), next());
-    // A load copies every table that there is. A stream without one names those that it has not met.
+    // A load manifest names every table. A stream without a load lists the tables that it has not seen yet.
     let added = load.clone().filter(|load| load.added.is_some());
     let others = listed.or(load)?;
     let mut known = OtherSource::default();
     let pending = rest.as_ref().or(all.as_ref()).and_then(|text| text.pending.clone());
     let tables = all.iter().chain(&added).flat_map(|text| &text.tables).chain(&others.tables);
     known.tables.extend(tables.map(|name| TableName::new(name.schema.as_str(), name.table.as_str())));
-    for (name, there) in rows {
-        if there {
+    for (name, exists) in rows {
+        if exists {
             known.tables.insert(name);
         } else {
             known.tables.remove(&name);
@@ -233,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_has_what_its_records_name_and_do_not_say_is_gone() {
+    fn records_are_combined_without_dropped_tables() {
         let all = || {
             text(
                 r#"{"tables":[{"schema":"d","table":"a","create":"..","mode":0},{"schema":"d","table":"b","create":"..","mode":0}]}"#,
@@ -250,7 +258,7 @@ mod tests {
         let found = known(vec![all(), rest(), listed(), None], rows()).unwrap();
         assert_eq!(found.tables, BTreeSet::from(["a", "c", "new", "quiet"].map(name)));
         assert_eq!(found.removes, [name("old")]);
-        // Nobody knows which tables a stream without a load has not met.
+        // Without a list or a manifest, the tables that the stream has not seen are unknown.
         assert_eq!(known(vec![all(), rest(), None, None], rows()), None);
         let loading =
             text(r#"{"snapshots":[],"tables":[{"schema":"d","table":"x","create":"..","first":0}]}"#);

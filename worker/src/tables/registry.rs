@@ -1,4 +1,4 @@
-//! Which table a row event belongs to, by which definition it is read, and how it is written.
+//! Resolves row events to their table, its definition and its row writer.
 use std::sync::Arc;
 
 use dm_binlog::{BinlogPosition, TableMap};
@@ -28,14 +28,15 @@ use crate::{
     source::{Definitions, damaged},
 };
 
-/// All tables of one subtask.
+/// The replicated tables of one subtask.
 pub struct Tables {
     pub catalog: Catalog,
     pub servers: Servers,
     /// The privileges of the source account, once a statement-format write has needed them.
     pub source_grants: Option<Grants>,
     task: String,
-    /// In which columns of the target's own get the present time: as the task says, and as it was found out.
+    /// The time zone in which target-only columns get the current time: as configured, and as resolved on the
+    /// target.
     time_zone: (Option<String>, Option<String>),
     foreign_keys: ForeignKeys,
     writers: Writers,
@@ -68,7 +69,8 @@ impl Tables {
         &mut self.servers.source
     }
 
-    /// Notes which tables the source has. Their definitions are looked up only when rows come.
+    /// Records which tables the source has. Their definitions are read only when rows arrive. A failure is
+    /// only logged.
     pub async fn list_source_tables(&mut self) {
         match self.servers.source.tables().await {
             Ok(names) => {
@@ -79,21 +81,22 @@ impl Tables {
                 }
                 catalog.add_existing(names.into_iter());
             }
-            // Then a DROP DATABASE asks a person about more of them.
+            // Without the list, DROP DATABASE needs the operator's decision for more tables.
             Err(failure) => {
-                warn!(%failure, "the source's tables can't be listed");
+                warn!(%failure, "cannot list the tables on the source");
             }
         }
     }
 
     /// Reads the default character sets of the source's databases.
     pub async fn read_charsets(&mut self) -> Result<(), Failure> {
-        let now = self.servers.source.schema_charsets().await?;
-        self.catalog.add_charsets(now);
+        let charsets = self.servers.source.schema_charsets().await?;
+        self.catalog.add_charsets(charsets);
         Ok(())
     }
 
-    /// The table of a map, `None` when it is filtered out. The definition is checked against every new map.
+    /// Returns the replicated table for a table map, or `None` if it is filtered out. Every new map is
+    /// checked against the table's definition.
     pub async fn resolve(
         &mut self,
         map: &Arc<TableMap>,
@@ -118,18 +121,21 @@ impl Tables {
         self.foreign_keys.risky_changes(context, &self.catalog.rules, &mut self.servers.target).await
     }
 
-    /// The answer that was given for the map of the same statement.
+    /// Returns the cached result of [`Self::resolve`] for this table map, if there is one.
     pub fn resolved(&self, map: &Arc<TableMap>) -> Option<Option<Arc<Table>>> {
         self.writers.of_map(map)
     }
 
-    /// Whether rows that are not written are so because of a filter, not because their table is not replicated.
+    /// Returns whether unwritten rows of a table count as filtered, as opposed to belonging to a table that
+    /// is not migrated.
     pub fn filters(&self, map: &TableMap, table: Option<&Table>) -> bool {
         let rules = &self.catalog.rules;
         let name = || TableName::new(map.schema_lossy(), map.table_lossy());
         table.is_some() || (!rules.events.is_empty() && matches!(rules.target_of(&name()), Ok(Some(_))))
     }
 
+    /// Checks the table's definition against `map`. Returns the cached table, or builds its row writer,
+    /// filters and ordering from the source and target definitions.
     async fn table(
         &mut self,
         map: &TableMap,
@@ -138,7 +144,7 @@ impl Tables {
         at: &BinlogPosition,
     ) -> Result<Arc<Table>, Failure> {
         if let Some(error) = &map.unreadable {
-            return Err(damaged(format!("of {name} at {}", at.text()), error.clone()));
+            return Err(damaged(format!("in the table map of {name} at {}", at.text()), error.clone()));
         }
         let (catalog, servers) = (&mut self.catalog, &mut self.servers);
         let mut definitions = RowDefinitions { catalog, servers, map, name: &name, target: &target, at };
@@ -147,12 +153,16 @@ impl Tables {
             return Ok(Arc::clone(table));
         }
         if let Some(error) = &map.unread_metadata {
-            warn!(table = %name, %error, "what the source logs of the table's columns does not fit them: rows are read by the table's definition alone");
+            warn!(table = %name, %error, "the column metadata in the binlog does not match the table's columns; decoding rows with the \
+             table definition only");
         }
         let Some(target_model) = definitions.servers.target.model(&target).await? else {
             return Err(Failure::new(
                 Code::TargetTableMissing,
-                format!("table {target} does not exist at the target, {name} has changes at {}", at.text()),
+                format!(
+                    "cannot apply the changes of {name} at {}: table {target} does not exist on the target",
+                    at.text()
+                ),
             ));
         };
         usable(&model, &target_model)?;
@@ -180,7 +190,7 @@ impl Tables {
             writer.use_table_token(TableTokenReason::Asked("foreign keys"), group);
         }
         if model.sequence {
-            // The last value counts.
+            // The last value of a sequence must be applied last.
             writer.use_table_token(TableTokenReason::Asked("a sequence"), None);
         }
         let doubted = !logs_charsets(map) && writer.doubt_charsets();
@@ -218,7 +228,7 @@ impl Tables {
         let Catalog { rules, others, .. } = &self.catalog;
         let target = &target_model.name;
         let extracted = rules.extracted(name)?;
-        // Rows of several tables may meet in one: then only the whole row says which is meant.
+        // If several tables merge into one, only the full row image identifies a row.
         let merged = !others.is_empty() || name != target;
         let mut writer =
             RowWriter::with_extracted(model, target_model, RowWriterOptions { merged }, &extracted)
@@ -235,7 +245,8 @@ impl Tables {
         Ok(writer)
     }
 
-    /// Row images lack columns of its unique keys: from now on its changes have one token.
+    /// Serialises all further changes of a table with one conflict token, because its row images lack unique
+    /// key columns.
     pub fn order_as_a_whole(&mut self, table: &Table) {
         let mut writer = table.writer.clone();
         writer.use_table_token(TableTokenReason::Asked("row images"), None);
@@ -243,55 +254,59 @@ impl Tables {
         self.writers.unify(&target, &mut writer);
     }
 
-    /// A token that changes of its table that were read before do not have.
+    /// Takes the pending switch to a table token. The caller must apply the table's earlier changes first,
+    /// because they lack that token.
     pub fn take_to_drain(&mut self) -> Option<ToDrain> {
         self.writers.take_to_drain()
     }
 
-    /// Applies what a DDL leaves behind; answers given before are void.
+    /// Applies the effects of a DDL event, and invalidates all cached tables and foreign keys.
     pub fn replace(&mut self, pending: PendingDdl) {
         self.catalog.apply(pending);
         self.writers.forget();
         self.foreign_keys.forget();
     }
 
-    /// As [`Tables::replace`], after a DDL that nothing but these tables of the target has to do with (in lower case).
+    /// Applies the effects of a DDL event that affects only `targets` (in lower case), and keeps the other
+    /// tables cached.
     pub fn replace_of(&mut self, targets: &[TableName], pending: PendingDdl) {
         self.writers.forget_of(targets, &pending);
         if targets.len() > 1 {
-            // It may have changed the foreign keys that connect them.
+            // The DDL may have changed the foreign keys that connect the tables.
             self.foreign_keys.forget();
         }
         self.catalog.apply(pending);
     }
 
-    /// The tables of the target that a DDL of some has to do with: those, and all that foreign keys connect to them. In lower case.
+    /// Returns `targets` and all tables that foreign keys on the target connect to them, in lower case.
     pub async fn connected(&mut self, targets: &[TableName]) -> Result<Vec<TableName>, Failure> {
         Ok(connected(targets, &self.servers.target.foreign_keys().await?))
     }
 
-    /// A DDL is executed while rows of other tables go on; what it leaves counts from its end on.
+    /// Registers DDL that runs in the background while rows of other tables are applied. Rows of `targets`
+    /// have to wait, and `pending` takes effect in [`Self::end_ddl`].
     pub fn begin_ddl(&mut self, targets: Vec<TableName>, pending: PendingDdl) {
         self.running = Some(RunningDdl { targets, pending });
     }
 
+    /// Applies the effects of the background DDL, which has finished.
     pub fn end_ddl(&mut self) {
         if let Some(RunningDdl { targets, pending }) = self.running.take() {
             self.replace_of(&targets, pending);
         }
     }
 
-    /// Whether a DDL is executed while rows of other tables go on.
+    /// Returns whether a DDL statement is running in the background.
     pub fn has_running_ddl(&self) -> bool {
         self.running.is_some()
     }
 
-    /// Whether rows of a table have to wait for the DDL.
+    /// Returns whether the rows of a table have to wait for the background DDL.
     pub fn waits(&self, map: &TableMap) -> Result<bool, Failure> {
         self.running.as_ref().map_or(Ok(false), |running| running.concerns(map, &self.catalog.rules))
     }
 
-    /// What is to be stored, if it has changed since the last asking.
+    /// Returns the definitions to store, if they have changed since the last call.
     pub fn take_changed(&mut self) -> Option<StoredTables> {
         self.catalog.take_changed().then(|| self.to_stored())
     }

@@ -1,4 +1,4 @@
-//! By which definition rows are read: one that fits them, wherever it is still known.
+//! Finds the table definition that matches a row event.
 use dm_binlog::{BinlogPosition, TableMap};
 use dm_proto::error::Code;
 use dm_schema::{Column, TableModel, TableName, TypeKind, charset::default_collation, create_from_events};
@@ -6,11 +6,11 @@ use dm_schema::{Column, TableModel, TableName, TypeKind, charset::default_collat
 use super::{catalog::Catalog, compatibility::without_history, servers::Servers};
 use crate::{checkpoint::stored::StoredTable, failure::Failure, transaction::text::charset_of};
 
-/// Looks for the definition by which rows of one table are read.
+/// The inputs for finding the definition with which the rows of one table are decoded.
 pub struct RowDefinitions<'a> {
     pub catalog: &'a mut Catalog,
     pub servers: &'a mut Servers,
-    /// What the source logs of the table beside the rows.
+    /// The TABLE_MAP event that precedes the rows.
     pub map: &'a TableMap,
     pub name: &'a TableName,
     pub target: &'a TableName,
@@ -18,13 +18,14 @@ pub struct RowDefinitions<'a> {
 }
 
 impl RowDefinitions<'_> {
-    /// A definition that fits the map: the stored one, else the source's present one, else the target's.
+    /// Returns a definition that matches the table map, and tracks it. Tries the tracked definition, the
+    /// source's current one, the target's, and finally the metadata in the event.
     pub async fn find(&mut self) -> Result<TableModel, Failure> {
         let Self { map, name, target, at, .. } = *self;
         let mut misfit = None;
         if let Some(mut stored) = self.catalog.get(name).cloned() {
             if map.columns.iter().any(|c| c.charset.is_some()) {
-                // The events say it themselves.
+                // The event has the character sets, so the database default is not needed.
                 stored.charset.clear();
             }
             let model = stored.model()?;
@@ -36,7 +37,7 @@ impl RowDefinitions<'_> {
                     return Ok(model);
                 }
                 Ok(()) => return Ok(model),
-                // A definition that the stream itself gave has to fit; there is no better one.
+                // A definition that came from the binlog must match, because there is no better one.
                 Err(error) if stored.known_gtids.is_empty() && stored.known_file.is_empty() => {
                     if let Some((stored, model)) = self.with_other_charset(stored).await? {
                         self.catalog.confirm(stored);
@@ -61,7 +62,8 @@ impl RowDefinitions<'_> {
                 Err(error) => misfit = Some(error),
             }
         }
-        // The source has changed or dropped it since; the target still has it as it was here.
+        // The source has altered or dropped the table since, but the target still has the definition of this
+        // position.
         if let Some(create) = self.servers.target.read(target).await? {
             let stored = StoredTable::of(name, create);
             let model = stored.model()?;
@@ -73,7 +75,7 @@ impl RowDefinitions<'_> {
                 Err(error) => misfit = Some(misfit.unwrap_or(error)),
             }
         }
-        // Nobody has it any more as it was here, but the events may say it themselves.
+        // Neither server has the definition of this position, but the event may have full metadata.
         if let Some(create) = create_from_events(map, charset_of) {
             let stored = StoredTable::of(name, create);
             let model = stored.model()?;
@@ -86,15 +88,17 @@ impl RowDefinitions<'_> {
             None => Failure::new(
                 Code::TargetTableMissing,
                 format!(
-                    "{name} has changes at {} and exists neither at the source nor, as {target}, at the target",
+                    "cannot apply the changes of {name} at {}: the table exists neither on the source \
+                     nor, as {target}, on the target",
                     at.text()
                 ),
             ),
         })
     }
 
-    /// The default character set of its database may have been another one when the table was made: the sizes of the columns
-    /// tell, and one of those that the table has now fits them.
+    /// Retries a definition with the table's current character set on the source, then on the target, and
+    /// returns the first variant whose column sizes match. The database may have had another default when the
+    /// table was created.
     async fn with_other_charset(
         &mut self,
         stored: StoredTable,
@@ -102,9 +106,9 @@ impl RowDefinitions<'_> {
         if stored.charset.is_empty() {
             return Ok(None);
         }
-        let now = self.servers.source_model(&stored.name()).await?.and_then(|model| model.charset);
-        let there = self.servers.target.model(self.target).await?.and_then(|model| model.charset);
-        for charset in now.into_iter().chain(there) {
+        let on_source = self.servers.source_model(&stored.name()).await?.and_then(|model| model.charset);
+        let on_target = self.servers.target.model(self.target).await?.and_then(|model| model.charset);
+        for charset in on_source.into_iter().chain(on_target) {
             let other = StoredTable { charset, ..stored.clone() };
             let model = other.model()?;
             if model.verify_against(self.map).is_ok() {
@@ -114,8 +118,11 @@ impl RowDefinitions<'_> {
         Ok(None)
     }
 
-    /// The source's definition is of now, the rows may be older. Where columns of equal types have changed their names or
-    /// places since, only the target still says so, unless the events name the columns themselves.
+    /// Fails if the rows match both `model` and the target's table, but the two differ in column names, order
+    /// or members.
+    ///
+    /// The source's current definition may be newer than the rows. If columns of equal type have been renamed
+    /// or reordered since, only the target shows it, unless the events have column names.
     async fn same_names(&mut self, model: &TableModel) -> Result<(), Failure> {
         let Self { map, name, target, at, .. } = *self;
         if map.columns.iter().all(|c| c.name.is_some()) {
@@ -131,13 +138,15 @@ impl RowDefinitions<'_> {
         Err(Failure::new(
             Code::ColumnCountMismatch,
             format!(
-                "columns of {} have other names, places or members now than those of {target} at the target, and the rows at {} fit both",
+                "cannot tell which definition of {} applies: its columns differ in names, order or \
+                 ENUM/SET members from {target} on the target, and the rows at {} fit both",
                 model.name,
                 at.text()
             ),
         )
         .workaround(
-            "Please give the target's table the columns that the source's had at this position, or load the table anew.",
+            "Give the target table the columns that the source table had at this position, or reload the \
+             table.",
         ))
     }
 
@@ -161,8 +170,10 @@ impl RowDefinitions<'_> {
         Ok(())
     }
 
-    /// A definition from the binlog may leave the character set to the schema, whose default may be another one at the
-    /// target: the bytes would be taken for other characters. What the event says counts, else what the source says.
+    /// Sets the character sets of text columns from the event, or else from the source.
+    ///
+    /// A definition from the binlog may inherit the database's default. That default can differ on the
+    /// target, which would then misinterpret the bytes.
     async fn add_charsets(&mut self, model: &mut TableModel) -> Result<(), Failure> {
         let Self { map, name, .. } = *self;
         let logged = |at: usize| map.columns.get(at)?.charset.and_then(charset_of);
@@ -175,26 +186,26 @@ impl RowDefinitions<'_> {
         if !model.columns.iter().any(unknown) {
             return Ok(());
         }
-        let now = self.servers.source_model(name).await?;
-        let of_table = |column: &Column| now.as_ref()?.column(&column.name)?.charset.clone();
+        let on_source = self.servers.source_model(name).await?;
+        let of_table = |column: &Column| on_source.as_ref()?.column(&column.name)?.charset.clone();
         let schema = self.catalog.charset(&name.schema).map(str::to_owned);
         let filled = |first: &dyn Fn(&Column) -> Option<String>,
                       second: &dyn Fn(&Column) -> Option<String>| {
             let mut filled = model.clone();
-            // Where it is `binary`, a VARCHAR is a VARBINARY.
+            // With the character set `binary`, a VARCHAR becomes a VARBINARY.
             filled.inherit_charsets(|column| first(column).or_else(|| second(column)));
             filled
         };
-        // The table may have been converted since: the sizes of its columns tell.
-        let as_now = filled(&of_table, &|_| schema.clone());
-        let as_made = filled(&|_| schema.clone(), &of_table);
-        let fits = as_now.verify_against(map).is_ok() || as_made.verify_against(map).is_err();
-        *model = if fits { as_now } else { as_made };
+        // The table may have been converted since. The column sizes show which character set applies.
+        let as_current = filled(&of_table, &|_| schema.clone());
+        let as_created = filled(&|_| schema.clone(), &of_table);
+        let fits = as_current.verify_against(map).is_ok() || as_created.verify_against(map).is_err();
+        *model = if fits { as_current } else { as_created };
         Ok(())
     }
 
-    /// Expression filters compare strings as the source does. A definition from the binlog may not name a collation; then
-    /// what the source says now counts, where the character set is the same.
+    /// Returns `model` with its collations filled in if the table has expression filters, which must compare
+    /// strings as the source does.
     pub async fn with_collations(&mut self, model: &TableModel) -> Result<TableModel, Failure> {
         if self.catalog.rules.expressions.about(self.name).next().is_none() {
             return Ok(model.clone());
@@ -202,15 +213,19 @@ impl RowDefinitions<'_> {
         self.add_collations(model.clone()).await
     }
 
+    /// Fills in missing collations from the source's current definition, for columns whose character set is
+    /// unchanged.
     async fn add_collations(&mut self, mut model: TableModel) -> Result<TableModel, Failure> {
         let name = self.name;
         let unknown = |c: &Column| c.ty.kind.has_charset() && c.collation.is_none();
         if !model.columns.iter().any(unknown) {
             return Ok(model);
         }
-        let Some(now) = self.servers.source_model(name).await? else { return Ok(model) };
+        let Some(on_source) = self.servers.source_model(name).await? else { return Ok(model) };
         for column in model.columns.iter_mut().filter(|c| unknown(c)) {
-            let Some(shown) = now.column(&column.name).filter(|c| c.ty.kind.has_charset()) else { continue };
+            let Some(shown) = on_source.column(&column.name).filter(|c| c.ty.kind.has_charset()) else {
+                continue;
+            };
             if let Some(charset) = shown.charset.as_deref()
                 && column.charset.as_deref().is_none_or(|c| c == charset)
             {
@@ -223,7 +238,8 @@ impl RowDefinitions<'_> {
     }
 }
 
-/// A member of ENUM or SET has the same number in both lists, as far as both go.
+/// Returns whether the ENUM or SET members that both columns have are in the same positions. Other types
+/// always match.
 fn same_members(a: &dm_schema::Column, b: &dm_schema::Column) -> bool {
     !matches!(b.ty.kind, TypeKind::Enum | TypeKind::Set) || a.ty.members_agree(&b.ty)
 }
@@ -231,8 +247,8 @@ fn same_members(a: &dm_schema::Column, b: &dm_schema::Column) -> bool {
 fn mismatch(name: &TableName, at: &BinlogPosition, error: &dm_schema::ModelError) -> Failure {
     Failure::new(
         Code::ColumnCountMismatch,
-        format!("the definition of {name} does not fit its rows at {}", at.text()),
+        format!("the definition of table {name} does not match its row events at {}", at.text()),
     )
     .cause(error)
-    .workaround("Please load the table anew, or start after the change of its definition.")
+    .workaround("Reload the table, or start the task at a position after the change of its definition.")
 }

@@ -1,4 +1,4 @@
-//! The DDL that is executed while rows of other tables go on.
+//! The DDL statement that runs in the background while rows of other tables are applied.
 use dm_binlog::TableMap;
 use dm_schema::TableName;
 
@@ -7,14 +7,14 @@ use crate::{checkpoint::stored::PendingDdl, failure::Failure, rules::Rules};
 
 #[derive(Debug)]
 pub struct RunningDdl {
-    /// Tables of the target, in lower case, whose rows wait for it.
+    /// The target tables, in lower case, whose rows wait for the statement.
     pub targets: Vec<TableName>,
-    /// What it leaves, once it is done.
+    /// The effects to apply when the statement has finished.
     pub pending: PendingDdl,
 }
 
 impl RunningDdl {
-    /// Whether rows of a table have to wait for it.
+    /// Returns whether the rows of a table have to wait for this statement.
     pub fn concerns(&self, map: &TableMap, rules: &Rules) -> Result<bool, Failure> {
         let target = rules.target_of(&TableName::new(map.schema_lossy(), map.table_lossy()))?;
         Ok(target.is_some_and(|target| self.targets.contains(&lower(&target))))

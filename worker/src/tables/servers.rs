@@ -1,4 +1,4 @@
-//! Definitions as the source and the target have them now.
+//! Reads the current table definitions from the source and the target.
 use dm_schema::{TableModel, TableName};
 
 use super::other_sources::OtherSources;
@@ -23,7 +23,8 @@ impl Servers {
         }
     }
 
-    /// The source's present definition, with the position at which it held.
+    /// Returns a table's current definition on the source, with the binlog location at which it was read.
+    /// Returns `None` if the table does not exist.
     pub async fn at_source(&mut self, name: &TableName) -> Result<Option<StoredTable>, Failure> {
         let definition = self.source.read(name).await?;
         Ok(definition.map(|definition| StoredTable {
@@ -34,7 +35,8 @@ impl Servers {
         }))
     }
 
-    /// The same, parsed.
+    /// Returns a table's current definition on the source as a parsed model, or `None` if the table does not
+    /// exist.
     pub async fn source_model(&mut self, name: &TableName) -> Result<Option<TableModel>, Failure> {
         let definition = self.source.read(name).await?;
         definition.map(|definition| StoredTable::of(name, definition.create).model()).transpose()

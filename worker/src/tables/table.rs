@@ -6,34 +6,34 @@ use dm_schema::{RowChange, RowWriter, TableName};
 
 use crate::rules::row_filter::RowFilter;
 
-/// A table that is replicated.
+/// A source table with everything that is needed to decode, filter and write its rows.
 #[derive(Clone)]
 pub struct Table {
     pub source: TableName,
     pub hints: Vec<ColumnHint>,
     pub writer: RowWriter,
-    /// Rules of foreign keys change rows of it or of tables that refer to it, and the source does not log what the rules do.
+    /// Whether cascading foreign keys change rows of this table or of its children without the source logging
+    /// them.
     pub cascades: bool,
-    /// Columns to which keys with such rules refer in it; `None`: no such key refers to it.
+    /// The columns that such keys refer to, or `None` if no such key refers to this table.
     pub referenced: Option<Vec<usize>>,
-    /// The sessions check foreign keys anyway.
+    /// Whether the target sessions always have `foreign_key_checks` on.
     pub checked: bool,
     /// Number of the target's table, see [`super::names::table_number`].
     pub number: u64,
-    /// By their rules other sources of the task may write to the target's table.
+    /// Whether the rules of the task's other sources allow them to write to the target table.
     pub shared: bool,
-    /// Set once it was logged that safe mode can't help it.
+    /// Set after the warning that safe mode cannot protect this table has been logged.
     pub noted: Arc<AtomicBool>,
-    /// What to say where a character set is in the way, and the source logs none.
+    /// The advice for a character set mismatch, if the source logs no character sets.
     pub other_charset: Option<String>,
-    /// It holds a sequence: the same value may come again.
+    /// Whether the table is a sequence, for which the same value may arrive repeatedly.
     pub sequence: bool,
-    /// What filters do with its rows.
     pub filter: RowFilter,
 }
 
 impl Table {
-    /// Whether rules of foreign keys do something when its row changes so: the target has to do the same.
+    /// Returns whether a row change triggers a cascading action that the target has to repeat.
     pub fn cascades_with(&self, change: RowChange<'_, '_>) -> bool {
         let Some(referenced) = &self.referenced else { return false };
         match change {
@@ -41,8 +41,8 @@ impl Table {
             RowChange::Delete { .. } => true,
             // A column that the after image leaves out has not changed.
             RowChange::Update { before, after } => referenced.iter().any(|&i| {
-                let former = before.get(i).and_then(Option::as_ref);
-                after.get(i).and_then(Option::as_ref).is_some_and(|value| former != Some(value))
+                let previous = before.get(i).and_then(Option::as_ref);
+                after.get(i).and_then(Option::as_ref).is_some_and(|value| previous != Some(value))
             }),
         }
     }

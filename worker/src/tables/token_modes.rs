@@ -1,31 +1,32 @@
-//! One way of ordering per target table, whichever source table a change comes from.
+//! Ensures that all source tables of one target table use the same kind of conflict token.
 use std::collections::HashMap;
 
 use dm_schema::{TableName, TokenMode};
 
-/// How changes of each target table have been ordered so far.
+/// The kind of conflict token in use for each target table.
 ///
-/// Two source tables that merge into one may differ in types, and then one has tokens of keys and the other the table's
-/// token: equal keys of both would not conflict, and their changes could overtake each other.
+/// Two merged source tables may differ in column types, so that one uses key tokens and the other a table
+/// token. Their changes of the same key would then not conflict, and could overtake each other.
 #[derive(Debug, Default)]
 pub struct TokenModes {
-    /// By target table, in lower case: the table's token, `None` where changes are ordered by their keys.
+    /// The table token of each target table (in lower case), or `None` if its changes are ordered by key.
     by_target: HashMap<TableName, Option<u64>>,
 }
 
-/// What has to be done about a table's mode.
+/// How to reconcile a table's token mode with the other tables that have the same target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unify {
-    /// It is the first one, or orders its changes as the others do.
+    /// The table is the first for its target, or has the same mode as the others.
     Agrees,
-    /// The others have the table's token already: this one takes it too.
+    /// The other tables already use this table token, so this table adopts it.
     Follow(u64),
-    /// The others go by keys: all change to the table's token, once what they have sent is applied.
+    /// The other tables use key tokens. They switch to this table token once their sent changes are applied.
     Change(u64),
 }
 
 impl TokenModes {
-    /// Compares a table's own mode with that of others with the same target, and remembers what holds from now on.
+    /// Compares a table's token mode with the mode in use for `target`, records the common mode, and returns
+    /// what has to change.
     pub fn unify(&mut self, target: &TableName, mode: &TokenMode) -> Unify {
         let own = match mode {
             TokenMode::Keys => None,
@@ -43,12 +44,12 @@ impl TokenModes {
         }
     }
 
-    /// Everything of this table, in lower case, is applied, and it is looked at anew.
+    /// Forgets the mode of `target` (in lower case). All changes of that table must have been applied.
     pub fn forget_one(&mut self, target: &TableName) {
         self.by_target.remove(target);
     }
 
-    /// Everything is applied, and the tables are looked at anew.
+    /// Forgets all modes. All changes must have been applied.
     pub fn forget(&mut self) {
         self.by_target.clear();
     }

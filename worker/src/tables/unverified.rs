@@ -19,7 +19,8 @@ impl UnverifiedTables {
         Self { status, names: BTreeSet::new() }
     }
 
-    /// Examines a target table before its first row.
+    /// Adds a target table to the finding if its stored generated columns cannot be compared. Call it before
+    /// the table's first row.
     pub fn examine(&mut self, name: &TableName, table: &TableModel) {
         if !has_unchecked_generated_columns(table) || !self.names.insert(name.to_string()) {
             return;
@@ -30,7 +31,7 @@ impl UnverifiedTables {
             name_list(&Vec::from_iter(self.names.iter().cloned()))
         );
         let finding = Failure::new(Code::ValueNotRepresentable, message)
-            .workaround("Please compare these columns on both servers before you switch the application.");
+            .workaround("Compare these columns on both servers before you switch the application.");
         self.status.set_findings(FINDING, &[finding]);
     }
 }

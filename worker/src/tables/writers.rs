@@ -1,4 +1,4 @@
-//! How rows of each table are written, as far as it was found out before.
+//! Caches the resolved tables and their row writers.
 use std::{collections::HashMap, sync::Arc};
 
 use dm_binlog::TableMap;
@@ -11,31 +11,34 @@ use super::{
 };
 use crate::checkpoint::stored::PendingDdl;
 
-/// Table maps with a known answer; forgotten whole beyond this.
+/// The cache of table maps is cleared when it reaches this size.
 const REMEMBERED: usize = 4096;
 
-/// Tables that were found for a TABLE_MAP.
+/// The tables that TABLE_MAP events have been resolved to.
 #[derive(Default)]
 pub struct Writers {
-    /// By the number of the table map; a map that is not the same object is looked at again. `None`: the table is filtered out.
+    /// The tables by table id, with `None` for a table that is filtered out. A different map with the same id
+    /// is resolved again.
     by_map: HashMap<u64, (Arc<TableMap>, Option<Arc<Table>>)>,
     by_name: HashMap<TableName, Arc<Table>>,
     modes: TokenModes,
-    /// Set when tables changed from key tokens to the table's: those given out before do not conflict with it.
+    /// Set when tables switch from key tokens to a table token, which does not conflict with the earlier
+    /// tokens.
     to_drain: Option<ToDrain>,
 }
 
-/// The tables of a target have changed from key tokens to the table's.
+/// A target table's switch from key tokens to a table token.
 #[derive(Debug, Clone, Copy)]
 pub struct ToDrain {
-    /// It stands in no change that was read before.
+    /// The new token, which no earlier change has.
     pub token: u64,
-    /// Of the target's table: its changes have to be applied before any change with the token is sent.
+    /// The number of the target table. Its earlier changes must be applied before any change with the token
+    /// is sent.
     pub table: u64,
 }
 
 impl Writers {
-    /// The answer that was given for the map of the same statement.
+    /// Returns the cached result for a table map. The inner `None` means that the table is filtered out.
     pub fn of_map(&self, map: &Arc<TableMap>) -> Option<Option<Arc<Table>>> {
         self.by_map.get(&map.table_id).filter(|(known, _)| known == map).map(|(_, t)| t.clone())
     }
@@ -55,7 +58,7 @@ impl Writers {
         self.by_name.insert(table.source.clone(), Arc::clone(table));
     }
 
-    /// Gives all tables of one target the same kind of tokens.
+    /// Makes `writer` and all cached writers for `target` use the same kind of conflict token.
     pub fn unify(&mut self, target: &TableName, writer: &mut RowWriter) {
         const REASON: TableTokenReason = TableTokenReason::Asked("another table of the same target");
         match self.modes.unify(target, writer.token_mode()) {
@@ -68,7 +71,7 @@ impl Writers {
                     changed.writer.use_table_token(REASON, Some(token));
                     *table = Arc::new(changed);
                 }
-                // They are found by name again.
+                // The updated tables are looked up by name again.
                 self.by_map.clear();
                 self.to_drain = Some(ToDrain { token, table: table_number(target) });
             }
@@ -79,14 +82,14 @@ impl Writers {
         self.to_drain.take()
     }
 
-    /// Definitions may be others now.
+    /// Clears the cache, because definitions may have changed.
     pub fn forget(&mut self) {
         self.by_map.clear();
         self.by_name.clear();
         self.modes.forget();
     }
 
-    /// Only those of these tables of the target (in lower case), and of what a DDL has changed, may be others now.
+    /// Evicts the tables that write to `targets` (in lower case) or that `ddl` has changed.
     pub fn forget_of(&mut self, targets: &[TableName], ddl: &PendingDdl) {
         let named = |name: &TableName| {
             ddl.after.iter().any(|t| t.name() == *name)

@@ -1,4 +1,5 @@
-//! From single events to whole transactions. No socket, no clock; events of large transactions go to a [`spool`](super::spool).
+//! Assembles binlog events into complete transactions, without using a socket or a clock. Row events are
+//! buffered in a [`spool`](super::spool).
 mod replace;
 mod skipped;
 mod statements;
@@ -31,49 +32,51 @@ use crate::{
     transaction::operators::find,
 };
 
-/// What `max_allowed_packet` can be at most; no event is larger.
+/// The upper limit of `max_allowed_packet`. No event is larger.
 const MAX_EVENT_BYTES: u64 = 1 << 30;
 
-/// What the first event of a group says of its rest.
+/// What the GTID event of an event group says about the rest of the group.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Head {
-    /// BEGIN may follow, or a single statement.
+    /// Either BEGIN or a single statement follows.
     Open,
-    /// Ends with a commit; there is no BEGIN event.
+    /// The group has no BEGIN event, and ends with a commit.
     Begun,
-    /// The next event is the whole of it.
+    /// The group consists of the next statement only.
     Standalone,
 }
 
-/// Holds the transaction that is being read.
+/// Tracks the binlog position and collects events until their transaction is complete.
 #[derive(Default)]
 pub struct Assembler {
     pub open: Option<Transaction>,
     position: BinlogPosition,
-    /// Where the last event began.
+    /// The start position of the last event.
     event: BinlogPosition,
-    /// The last event said where it ends.
+    /// Whether the header of the last event had its end position.
     placed: bool,
-    /// The source left out something in this file, and so it may be in a later 4 GiB than it seems to be.
+    /// Whether the source has omitted events of this file. Headers have 32-bit positions, so the real
+    /// position may then be higher by a multiple of 4 GiB.
     gap: bool,
     operators: Arc<[ErrorOperator]>,
     pub excluded: Option<Excluded>,
     pub author: Author,
     space: Arc<SpoolSpace>,
-    /// Of a row event, until its last one has come.
+    /// The fragments of an incomplete row event.
     fragments: Fragments,
-    /// Of the events that come now.
+    /// The checksum algorithm of the current binlog file.
     checksum: Option<ChecksumAlgorithm>,
     annotation: Annotation,
 }
 
 impl Assembler {
-    /// Begins reading there; the stream's own first event says so too. Large transactions take of `space`.
+    /// Creates an assembler for a stream that starts at `position`. Large transactions spill to disk in
+    /// `space`.
     pub fn new(position: BinlogPosition, space: Arc<SpoolSpace>) -> Self {
         Self { position, space, ..Self::default() }
     }
 
-    /// Which server wrote the binlog.
+    /// Sets the server that wrote the binlog, which determines how statements are parsed.
     pub fn set_source(&mut self, identity: &SourceIdentity) {
         self.author = Author {
             mariadb: identity.flavor == Flavor::MariaDb,
@@ -82,37 +85,38 @@ impl Assembler {
         };
     }
 
-    /// Rows of these tables are counted and not kept.
+    /// Sets the tables whose rows are only counted instead of buffered.
     pub fn exclude(&mut self, excluded: Excluded) {
         self.excluded = Some(excluded);
     }
 
-    /// Where the next event begins.
+    /// Returns the start position of the next event.
     pub fn position(&self) -> &BinlogPosition {
         &self.position
     }
 
-    /// In the middle of a transaction.
+    /// Returns whether a transaction has started and its end has not been read yet.
     pub fn is_open(&self) -> bool {
         self.open.is_some()
     }
 
-    /// The place may be 4 GiB, or a multiple of it, further than it seems.
+    /// Returns whether the real position may be higher than the tracked position by a multiple of 4 GiB.
     pub fn is_vague(&self) -> bool {
         self.gap
     }
 
-    /// It is not: the file is not so large.
+    /// Marks the position as exact, after the caller has found the file too small for any higher position.
     pub fn set_sure(&mut self) {
         self.gap = false;
     }
 
-    /// Looked for from the next event on.
+    /// Sets the binlog operators that are matched from the next event on.
     pub fn set_operators(&mut self, operators: Arc<[ErrorOperator]>) {
         self.operators = operators;
     }
 
-    /// Where what is being read begins: the open transaction, else the last event; and the former's name.
+    /// Returns the position and GTID of the open transaction, or the position of the last event if none is
+    /// open.
     pub fn start(&self) -> (&BinlogPosition, Option<&Gtid>) {
         match &self.open {
             Some(open) => (open.position(), open.gtid.as_ref()),
@@ -124,14 +128,15 @@ impl Assembler {
         if self.operators.is_empty() { None } else { find(&self.operators, at, gtid).cloned() }
     }
 
-    /// The name of the file has come; an event that can't hold a change.
+    /// Advances the position past an event and returns the event's start. A binlog operator at that start is
+    /// attached to the open transaction.
     fn moved(&mut self, header: &EventHeader) -> BinlogPosition {
         let mut before = self.position.clone();
         let bits = header.end_bits(before.pos);
         self.placed = bits == Some(header.log_pos);
         if let Some(bits) = bits {
             self.position.pos = position_after(before.pos, bits);
-            // Where the source leaves out transactions that we have, events do not follow on each other.
+            // Events are not contiguous where the source omits transactions that are already applied.
             if let Some(start) = self.position.pos.checked_sub(u64::from(header.event_size)) {
                 self.gap |= start > before.pos;
                 before.pos = start;
@@ -139,15 +144,16 @@ impl Assembler {
         }
         self.event.clone_from(&before);
         if !self.operators.is_empty() && self.open.as_ref().is_some_and(|t| t.operator.is_none()) {
-            let met = self.operator(&before, None);
+            let operator = self.operator(&before, None);
             if let Some(open) = &mut self.open {
-                open.operator = met;
+                open.operator = operator;
             }
         }
         before
     }
 
-    /// Takes one event, which `decoder` has read; gives a transaction when its end was read.
+    /// Consumes an event that `decoder` has decoded, and returns the transaction if the event completes it.
+    /// Errors include the binlog location.
     pub fn step(
         &mut self,
         decoder: &mut Decoder,
@@ -155,18 +161,21 @@ impl Assembler {
         event: &Event<'_>,
         raw: &Bytes,
     ) -> Result<Option<Transaction>, Failure> {
-        let taken = match event {
+        let result = match event {
             Event::Fragment(fragment) => self.fragment(decoder, header, fragment),
             _ if self.fragments.is_open() && !self.skips_contents() => Err(Failure::new(
                 Code::BinlogCorrupt,
-                format!("a row event in fragments has no end before {}", self.position.text()),
+                format!(
+                    "the last fragment of a row event is missing from the binlog before {}",
+                    self.position.text()
+                ),
             )),
             _ => self.take(header, event, raw),
         };
-        taken.map_err(|failure| self.first_failure(failure))
+        result.map_err(|failure| self.first_failure(failure))
     }
 
-    /// Takes a piece of a row event, and with the last one the event.
+    /// Buffers a fragment of a row event, and handles the reassembled event after the last fragment.
     fn fragment(
         &mut self,
         decoder: &mut Decoder,
@@ -175,20 +184,21 @@ impl Assembler {
     ) -> Result<Option<Transaction>, Failure> {
         self.moved(header);
         if self.skips_contents() {
-            // Nothing of it is wanted, and its end is another event.
+            // The rows are not needed, and a fragment never ends a transaction.
             return Ok(None);
         }
-        let broken = |e| damaged("a row event in fragments", e);
+        let broken = |e| damaged("in a fragmented row event", e);
         let whole = self.fragments.push(fragment, self.checksum, MAX_EVENT_BYTES).map_err(broken)?;
         let Some(whole) = whole.map(Bytes::from) else { return Ok(None) };
         match decoder.decode(&whole).map_err(broken)? {
             (_, Event::Rows(rows)) => self.rows(&rows, &whole),
-            (inner, _) => Err(self.unsupported(&inner, "fragments of an event without rows")),
+            (inner, _) => Err(self.unsupported(&inner, "a fragmented event that is not a row event")),
         }
     }
 
-    /// Takes the events inside as if they had come one by one; each of them ends where the payload ends. They are
-    /// expanded one after the other, so no more is held than of a transaction that was not compressed.
+    /// Handles the events of a compressed transaction (`binlog_transaction_compression`), which all end where
+    /// the payload ends. They are decompressed one at a time, so they need no more memory than an
+    /// uncompressed transaction.
     fn payload(
         &mut self,
         outer: &EventHeader,
@@ -207,7 +217,7 @@ impl Assembler {
                 return Err(Failure::new(
                     Code::BinlogCorrupt,
                     format!(
-                        "a compressed transaction has events behind its commit (event type {})",
+                        "a compressed transaction in the binlog has events after its commit (event type {})",
                         item.header.type_code
                     ),
                 ));
@@ -216,20 +226,20 @@ impl Assembler {
         }
     }
 
-    /// Puts in front where the open transaction begins and how far was read, in DM's form. Without one the next event is meant, which can't be
-    /// read.
+    /// Prefixes a failure with the start of the open transaction and the current position, in DM's format.
+    /// Outside a transaction, the location is that of the next event, which could not be read.
     pub fn located(&self, failure: Failure) -> Failure {
         let start = self.open.as_ref().map_or(&self.position, |open| &open.start);
         self.located_from(start, failure)
     }
 
-    /// The same from a position on.
+    /// Prefixes a failure with the range from `start` to the current position, in DM's format.
     fn located_from(&self, start: &BinlogPosition, failure: Failure) -> Failure {
         let gtid = self.open.as_ref().and_then(|t| t.gtid.as_ref());
         failure.context(super::location_text(start, &self.position, gtid))
     }
 
-    /// As [`Assembler::step`]; what it says of an error names no place.
+    /// Handles an unfragmented event like [`Assembler::push_event`], but does not add the location to errors.
     pub fn take(
         &mut self,
         header: &EventHeader,
@@ -256,7 +266,7 @@ impl Assembler {
         }
         let before = self.moved(header);
         if self.open.is_none() && matches!(event, Event::Query(_)) && self.operator(&before, None).is_some() {
-            // A source that writes no heads: the statement itself begins it.
+            // If the source writes no GTID events, the statement itself starts the transaction.
             self.current(header, before.clone());
         }
         if let (Event::Query(query), Some(open)) = (event, &mut self.open)
@@ -278,7 +288,8 @@ impl Assembler {
                     return Ok(None);
                 }
                 if let Some(open) = &mut self.open {
-                    // Both halves of a two-phase ALTER carry the statement: the one that commits it runs.
+                    // Both phases of a two-phase ALTER carry the statement. Only the commit phase is
+                    // executed.
                     open.void = gtid.flags_extra & (EXTRA_START_ALTER | EXTRA_ROLLBACK_ALTER) != 0;
                 }
                 Ok(None)
@@ -286,7 +297,7 @@ impl Assembler {
             Event::Query(query) | Event::LoadQuery(query) => self.query(header, query, before),
             Event::Xid(_) => self.finish().map(Some),
             Event::TableMap(map) => {
-                // The decoder knows it for the rows that follow.
+                // The decoder keeps the table map for the row events that follow.
                 if self.open.is_none() && !self.excluded(map) {
                     return Err(self.no_transaction());
                 }
@@ -302,25 +313,27 @@ impl Assembler {
                 self.payload(header, payload)
             }
             Event::XaPrepare(prepare) => self.xa_prepare(prepare),
-            Event::Incident(incident) => {
-                Err(Failure::new(Code::BinlogCorrupt, "the source says that its binlog lost events")
-                    .cause(&incident.message))
-            }
-            // They belong to the statement that follows, which is refused if it changes data.
+            Event::Incident(incident) => Err(Failure::new(
+                Code::BinlogCorrupt,
+                "the source logged an incident event: changes are missing from its binlog",
+            )
+            .cause(&incident.message)),
+            // These events belong to the next statement, which is rejected if it changes migrated data.
             Event::IntVar(_) | Event::Rand(_) | Event::UserVar(_) => Ok(None),
             other if other.carries_data() => {
-                Err(self.unsupported(header, &format!("an event of type {}", header.type_code)))
+                Err(self.unsupported(header, &format!("an unsupported event of type {}", header.type_code)))
             }
             _ => Ok(None),
         }
     }
 
+    /// Opens a transaction at its GTID event. Fails if the previous transaction is still open.
     fn begin(
         &mut self,
         gtid: Option<Gtid>,
         header: &EventHeader,
         start: BinlogPosition,
-        head: Head,
+        kind: Head,
     ) -> Result<Option<Transaction>, Failure> {
         if self.open.is_some() {
             return Err(self.no_end());
@@ -330,8 +343,8 @@ impl Assembler {
             gtid,
             timestamp: header.timestamp,
             start,
-            standalone: head == Head::Standalone,
-            begun: head == Head::Begun,
+            standalone: kind == Head::Standalone,
+            begun: kind == Head::Begun,
             ..Transaction::default()
         });
         Ok(None)
@@ -341,11 +354,14 @@ impl Assembler {
         let start = self.open.as_ref().map(|open| open.start.text()).unwrap_or_default();
         Failure::new(
             Code::BinlogCorrupt,
-            format!("a transaction began at {start} and has no end before {}", self.position.text()),
+            format!(
+                "the binlog transaction that starts at {start} has no commit before {}",
+                self.position.text()
+            ),
         )
     }
 
-    /// The open transaction; a stream may begin without a head only where there are no GTID events at all.
+    /// Returns the open transaction, or opens one at `start` for a source that writes no GTID events.
     fn current(&mut self, header: &EventHeader, start: BinlogPosition) -> &mut Transaction {
         let operator = if self.open.is_none() { self.operator(&start, None) } else { None };
         self.open.get_or_insert_with(|| Transaction {
@@ -360,6 +376,8 @@ impl Assembler {
         self.excluded.as_mut().is_some_and(|excluded| excluded.has(map))
     }
 
+    /// Buffers a row event, or only counts its rows if the table is excluded. Returns the transaction if the
+    /// event ends it.
     fn rows(&mut self, rows: &RowsEvent<'_>, raw: &Bytes) -> Result<Option<Transaction>, Failure> {
         let ends_statement = rows.ends_statement();
         let resets_omitted = self.annotation.resets_omitted(rows);
@@ -389,23 +407,28 @@ impl Assembler {
         Failure::new(
             Code::BinlogCorrupt,
             format!(
-                "a row event at {} belongs to no transaction: the start position is in the middle of one",
+                "the row event at {} belongs to no transaction: the task's start position is in the \
+                 middle of a transaction",
                 self.position.text()
             ),
         )
     }
 
+    /// Closes the open transaction at the current position and returns it.
     fn finish(&mut self) -> Result<Transaction, Failure> {
         let Some(mut transaction) = self.open.take() else {
             return Err(Failure::new(
                 Code::BinlogCorrupt,
-                format!("a commit at {} belongs to no transaction", self.position.text()),
+                format!("the commit event at {} belongs to no transaction", self.position.text()),
             ));
         };
         if !self.placed {
             return Err(Failure::new(
                 Code::BinlogCorrupt,
-                format!("the end of the transaction at {} has no position", transaction.start.text()),
+                format!(
+                    "the last event of the transaction at {} has no binlog position",
+                    transaction.start.text()
+                ),
             ));
         }
         transaction.end = self.position.clone();
@@ -420,7 +443,7 @@ impl Assembler {
     fn unsupported(&self, header: &EventHeader, what: &str) -> Failure {
         Failure::new(
             Code::EventUnsupported,
-            format!("the binlog has {what} (event type {})", header.type_code),
+            format!("cannot replicate {what} (event type {})", header.type_code),
         )
     }
 }

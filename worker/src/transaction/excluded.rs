@@ -1,4 +1,4 @@
-//! Which tables' rows are not worth keeping.
+//! Identifies the tables whose row events need not be buffered.
 use std::{collections::HashMap, sync::Arc};
 
 use dm_binlog::TableMap;
@@ -6,10 +6,10 @@ use dm_schema::TableName;
 
 use crate::rules::{Rules, row_filter::RowFilter};
 
-/// Answers remembered; forgotten whole beyond this.
+/// The cache is cleared when it reaches this size.
 const REMEMBERED: usize = 4096;
 
-/// The rules' answer to each table map.
+/// Caches, for each table map, whether the rules exclude its table.
 pub struct Excluded {
     rules: Rules,
     known: HashMap<u64, (Arc<TableMap>, bool)>,
@@ -20,7 +20,8 @@ impl Excluded {
         Self { rules, known: HashMap::new() }
     }
 
-    /// True when nothing of the table goes to the target. Where the rules have no answer, whoever writes the rows says so.
+    /// Returns whether the table is not migrated. Ambiguous routes return `false`, and are reported when the
+    /// rows are written.
     pub fn has(&mut self, map: &Arc<TableMap>) -> bool {
         if let Some((known, excluded)) = self.known.get(&map.table_id)
             && known == map
@@ -36,7 +37,8 @@ impl Excluded {
         excluded
     }
 
-    /// The same of some tables, where at least one is known.
+    /// Returns whether `tables` is not empty and each table is either not migrated or has all its row events
+    /// filtered.
     pub fn has_all(&self, tables: &[TableName]) -> bool {
         let has = |table: &TableName| match self.rules.target_of(table) {
             Ok(None) => true,

@@ -1,5 +1,7 @@
-//! Sequence numbers of MariaDB's GTIDs only grow within a domain, as long as `gtid_strict_mode` sees to it. Without, a transaction may
-//! have a number that counts as applied: it would be passed over.
+//! Detects MariaDB GTIDs that are out of order.
+//!
+//! Sequence numbers increase within a domain only if `gtid_strict_mode` enforces it. Otherwise a new
+//! transaction can have a number that counts as applied, and would be skipped silently.
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::{BinlogPosition, Gtid, GtidSet};
@@ -8,16 +10,16 @@ use dm_replication::StartAt;
 
 use crate::failure::Failure;
 
-/// The last number of each domain, in the order of the binlog.
+/// The last GTID of each replication domain, in binlog order.
 #[derive(Debug, Default)]
 pub struct GtidOrder {
     last: BTreeMap<u32, Gtid>,
-    /// Domains in which the stream has not come to its start yet.
+    /// The domains in which the stream has not reached its start GTID yet.
     before_start: BTreeSet<u32>,
 }
 
 impl GtidOrder {
-    /// For a stream that begins there.
+    /// Creates the checker for a stream that starts after `start`.
     pub fn behind(start: &StartAt) -> Self {
         let mut order = Self::default();
         if let StartAt::Gtid(GtidSet::MariaDb(set)) = start {
@@ -26,12 +28,14 @@ impl GtidOrder {
         order
     }
 
-    /// A relay log gives the whole file that has the start; a source leaves out what is before it.
+    /// Tolerates transactions before the start GTIDs. A relay log returns the whole first file, whereas a
+    /// source omits them.
     pub fn begins_with_its_file(&mut self) {
         self.before_start = self.last.keys().copied().collect();
     }
 
-    /// The last transactions before a file, as its head lists them.
+    /// Marks the domains whose start GTID is in the GTID_LIST event of a new binlog file as having reached
+    /// their start.
     pub fn file_follows(&mut self, listed: &[Gtid]) {
         self.before_start.retain(|domain| self.last.get(domain).is_some_and(|start| !listed.contains(start)));
     }
@@ -42,7 +46,8 @@ impl GtidOrder {
         }
     }
 
-    /// Looks at each transaction, applied or not, in the order of the binlog.
+    /// Fails if `gtid` is not higher than the previous GTID of its domain. The caller must pass every
+    /// transaction, applied or not, in binlog order.
     pub fn check(&mut self, gtid: &Gtid, start: &BinlogPosition) -> Result<(), Failure> {
         let Gtid::MariaDb { domain, seq, .. } = gtid else { return Ok(()) };
         if self.before_start.contains(domain)
@@ -58,12 +63,15 @@ impl GtidOrder {
         if let Some(before @ Gtid::MariaDb { seq: last, .. }) = self.last.get(domain)
             && seq <= last
         {
-            let message =
-                format!("the source has logged transaction {gtid} after {before}, at {}", start.text());
+            let message = format!(
+                "GTIDs are out of order: the source has logged transaction {gtid} after {before}, at {}",
+                start.text()
+            );
             let meta = format!("meta: {{binlog-name: {}, binlog-pos: {}}}", start.file, start.pos);
             return Err(Failure::new(Code::GtidOutOfOrder, message).workaround(format!(
-                "Please execute `stop-task`; set `enable-gtid: false` in the source's file and execute `operate-source update`; then start \
-                 the task with `task-mode: incremental` and `{meta}`, by `start-task --remove-meta`."
+                "Run `stop-task`. Set `enable-gtid: false` in the source's configuration file and run \
+                 `operate-source update`. Then set `task-mode: incremental` and `{meta}` in the task file \
+                 and run `start-task --remove-meta`."
             )));
         }
         self.note(gtid.clone());
@@ -79,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_relay_log_has_before_the_start_is_in_order() {
+    fn relay_log_events_before_the_start_are_accepted() {
         let gtid = |domain, seq| Gtid::MariaDb { domain, server: 1, seq };
         let mut order =
             GtidOrder::behind(&StartAt::Gtid(GtidSet::parse(Flavor::MariaDb, "0-1-10,7-1-3").unwrap()));
@@ -97,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_a_domain_have_to_grow() {
+    fn sequence_numbers_must_increase_within_a_domain() {
         let start = StartAt::Gtid(GtidSet::parse(Flavor::MariaDb, "0-1-10,7-2-3").unwrap());
         let mut order = GtidOrder::behind(&start);
         let mut check = |domain, server, seq| {

@@ -1,8 +1,8 @@
-//! Where a transaction stands in the binlog, for the errors about it.
+//! Adds the binlog location of a transaction to errors.
 use super::{Transaction, text::short};
 use crate::failure::Failure;
 
-/// In DM's form, from which operators cut positions and statements.
+/// The location of a transaction in DM's format, from which scripts extract positions and statements.
 #[derive(Debug, Clone)]
 pub struct Location {
     location: String,

@@ -1,4 +1,4 @@
-//! From single events to whole transactions.
+//! Source transactions: how they are assembled from binlog events and buffered until they commit.
 pub mod assembler;
 pub mod excluded;
 pub mod gtid_order;
@@ -23,46 +23,47 @@ use self::{
 };
 use crate::{failure::Failure, guards::loops::Marker};
 
-/// One source transaction whose end has been read.
+/// A source transaction, as the assembler has read it from the binlog.
 #[derive(Debug, Default)]
 pub struct Transaction {
-    /// `None` in position mode: its end names it.
+    /// Without a GTID, the end position identifies the transaction.
     pub gtid: Option<Gtid>,
-    /// Source time of its first event.
+    /// The source's timestamp of the first event.
     pub timestamp: u32,
-    /// Start and end of it in the binlog.
     pub start: BinlogPosition,
     pub end: BinlogPosition,
-    /// Start of its statement's own event, behind the one with the GTID.
+    /// The start of the statement's QUERY event, which follows the GTID event.
     statement_start: Option<BinlogPosition>,
-    /// Row events.
+    /// The row events.
     pub events: Spool,
-    /// Where its changes came from, if a raft-dm task wrote them.
+    /// The origin of the changes, if a raft-dm task wrote them.
     pub marker: Marker,
-    /// The statement before the rows (or without any).
+    /// The DDL statement. Rows follow it only in `CREATE TABLE ... SELECT`.
     pub ddl: Option<Statement>,
-    /// What it is to an XA transaction.
+    /// The step of an XA transaction that this event group performs.
     pub xa: Option<Xa>,
-    /// What a person wants done with it.
+    /// The binlog operator that matches this transaction.
     pub operator: Option<ErrorOperator>,
-    /// Text of its first statement, read or not, where the operator makes it void.
+    /// The text of the first statement of a skipped transaction, even if it could not be parsed.
     pub passed: String,
-    /// Its default schema.
+    /// The default database of the skipped statement.
     pub schema: String,
     savepoints: Savepoints,
-    /// Changes of tables that are not migrated, which were logged as statements.
+    /// Statement-format DML on tables that are not migrated.
     pub statement_changes: StatementChanges,
-    /// BEGIN was seen, or the group's head says that there will be none.
+    /// Whether BEGIN was read, or is implied by the GTID event.
     pub begun: bool,
     standalone: bool,
-    /// Nothing of it is carried out; it only has a name that joins the executed set.
+    /// Whether the transaction has no effect, so that only its id is added to the executed set.
     pub void: bool,
-    /// Something of it was not understood, which counts only if it turns out not to be in the executed set: its end is looked for.
+    /// The error for an event that could not be interpreted. It is reported only if the transaction turns out
+    /// not to be in the executed set.
     pub misread: Option<Box<Failure>>,
 }
 
 impl Transaction {
-    /// The name by which it is a member of the executed set, in a set of this kind.
+    /// Returns the id of this transaction in `executed`: its end position or its GTID, depending on the kind
+    /// of set.
     pub fn name(&self, executed: &ExecutedSet) -> Result<TxnId, Failure> {
         match (executed, &self.gtid) {
             (ExecutedSet::Position(set), _) => {
@@ -79,7 +80,8 @@ impl Transaction {
         }
     }
 
-    /// Whether it is in the executed set, while its end is not read yet, or may be: positions name it by its end.
+    /// Returns whether this transaction, whose end has not been read, may be in `executed`. The result is
+    /// exact for GTIDs only, because position mode identifies a transaction by its end.
     pub fn may_be_in(&self, executed: &ExecutedSet) -> bool {
         match (executed, &self.gtid) {
             (ExecutedSet::Position(set), _) => set.reaches_past(&self.start),
@@ -88,23 +90,25 @@ impl Transaction {
         }
     }
 
-    /// The position that errors and operators name: of a statement by itself its own, as `SHOW BINLOG EVENTS` and DM have it.
+    /// Returns the position that errors and binlog operators refer to. For a standalone statement this is the
+    /// start of its QUERY event, as in `SHOW BINLOG EVENTS` and DM.
     pub fn position(&self) -> &BinlogPosition {
         self.statement_start.as_ref().filter(|_| !self.begun).unwrap_or(&self.start)
     }
 
-    /// Where it begins and ends in DM's form, from which operators cut positions.
+    /// Formats the start, the end and any DDL statement in DM's format, from which scripts extract positions.
     pub fn location(&self) -> String {
         let origin = self.ddl.as_ref().map(|ddl| format!(", origin SQL: [{}]", text::short(&ddl.sql)));
         location_text(self.position(), &self.end, self.gtid.as_ref()) + &origin.unwrap_or_default()
     }
 
-    /// Something of it was not understood.
+    /// Returns whether an event of this transaction could not be interpreted.
     pub fn is_misread(&self) -> bool {
         self.misread.is_some()
     }
 }
 
+/// Formats a binlog range as DM's `startLocation: [...], endLocation: [...]`.
 fn location_text(start: &BinlogPosition, end: &BinlogPosition, gtid: Option<&Gtid>) -> String {
     let (start, end, gtid) = (start.text(), end.text(), gtid.map(ToString::to_string).unwrap_or_default());
     format!(

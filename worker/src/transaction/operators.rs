@@ -7,7 +7,8 @@ use dm_proto::{
 
 use crate::failure::Failure;
 
-/// The operator for a transaction of this name, or for an event that begins here.
+/// Returns the binlog operator for `gtid`, or for the event that starts at `at`. An operator with a GTID
+/// never matches by position.
 pub fn find<'a>(
     list: &'a [ErrorOperator],
     at: &BinlogPosition,
@@ -20,12 +21,13 @@ pub fn find<'a>(
     })
 }
 
-/// Where the event's own text is not needed, and so need not be understood.
+/// Returns whether the operator skips or replaces its event, so that the event need not be parsed.
 pub fn replaces_event(operator: &ErrorOperator) -> bool {
     matches!(operator.kind(), OperatorKind::OperatorSkip | OperatorKind::OperatorReplace)
 }
 
-/// Whether it is about what stands in an event, and not about the stream, the source's server or the target.
+/// Returns whether the contents of one event caused the failure, rather than the stream, the source server or
+/// the target.
 pub fn is_of_one_event(failure: &Failure) -> bool {
     let others = [Code::BinlogCorrupt, Code::BinlogRead, Code::SourceIdentityChanged, Code::PacketRefused];
     !others.iter().any(|c| failure.error.is(*c))
@@ -36,18 +38,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_counts_more_than_a_place() {
-        let place = |pos| BinlogPosition { file: "b.000001".to_owned(), pos };
-        let of = |pos, gtid: &str| ErrorOperator {
+    fn gtid_takes_precedence_over_position() {
+        let position = |pos| BinlogPosition { file: "b.000001".to_owned(), pos };
+        let operator = |pos, gtid: &str| ErrorOperator {
             file: "b.000001".to_owned(),
             pos,
             gtid: gtid.to_owned(),
             ..ErrorOperator::default()
         };
-        let list = [of(4, ""), of(100, "0-1-7")];
+        let list = [operator(4, ""), operator(100, "0-1-7")];
         let gtid = Gtid::parse(dm_binlog::Flavor::MariaDb, "0-1-7").unwrap();
-        assert_eq!(find(&list, &place(4), None).map(|o| o.pos), Some(4));
-        assert_eq!(find(&list, &place(100), None), None, "another server's position");
-        assert_eq!(find(&list, &place(900), Some(&gtid)).map(|o| o.pos), Some(100));
+        assert_eq!(find(&list, &position(4), None).map(|o| o.pos), Some(4));
+        assert_eq!(find(&list, &position(100), None), None, "another server's position");
+        assert_eq!(find(&list, &position(900), Some(&gtid)).map(|o| o.pos), Some(100));
     }
 }

@@ -1,7 +1,7 @@
-//! XA transactions that are prepared at the source, until they are committed or rolled back there.
+//! Buffers prepared XA transactions until the source commits them or rolls them back.
 //!
-//! Their rows are visible to others from the commit on, so they take the commit's place in order. Until then they are
-//! holes of the executed set: after a restart reading begins before them.
+//! Their rows become visible at the commit, so they are applied in the order of the commits. Until then each
+//! is a gap in the executed set, and a restarted stream begins before it.
 use std::sync::Arc;
 
 use dm_binlog::BinlogPosition;
@@ -15,14 +15,14 @@ use super::{
 };
 use crate::failure::Failure;
 
-/// More than this are not held: each is a hole of the executed set, whose text travels with every packet.
+/// Each prepared transaction is a gap in the executed set, whose text is sent with every request to the
+/// target.
 const MOST: usize = 1024;
-/// So many of them may have a file, which stays open.
+/// Each transaction that has spilled to disk keeps a file open.
 const MOST_FILES: usize = 64;
-/// A transaction above this gets a file: it may wait for long. So do all that come when those in memory take as much as
-/// one that is being read may.
+/// A larger transaction spills to disk, because it may wait for a long time. Smaller transactions spill when
+/// together they exceed the memory limit of one spool.
 const SMALL_BYTES: u64 = 256 << 10;
-/// So many are named in the status.
 const SHOWN: usize = 4;
 
 struct Prepared {
@@ -31,9 +31,9 @@ struct Prepared {
     transaction: Transaction,
 }
 
-/// Those that are neither committed nor rolled back.
+/// The XA transactions that are prepared, but neither committed nor rolled back.
 pub struct PreparedXa {
-    /// In the order in which they were prepared.
+    /// The transactions in the order in which they were prepared.
     waiting: Vec<Prepared>,
     space: Arc<SpoolSpace>,
 }
@@ -43,7 +43,8 @@ impl PreparedXa {
         Self { waiting: Vec::new(), space }
     }
 
-    /// Keeps one until it is decided.
+    /// Buffers a prepared transaction until it is resolved. Fails on a duplicate XID, or if too many are
+    /// buffered.
     pub fn hold(&mut self, xid: Xid, txn: TxnId, mut transaction: Transaction) -> Result<(), Failure> {
         if self.waiting.iter().any(|p| p.xid == xid) {
             return Err(Failure::new(
@@ -74,16 +75,23 @@ impl PreparedXa {
         Ok(())
     }
 
-    /// What helps: one that is decided makes space for the next.
+    /// Returns the error for an exceeded limit, with the advice to resolve the oldest transaction.
     fn too_many(&self, what: &str) -> Failure {
         let first = self.waiting.first().map(|p| p.xid.to_string()).unwrap_or_default();
-        Failure::new(Code::XaUndecided, format!("{what}, the first is {first}")).workaround(format!(
-            "Please decide them at the source: `XA COMMIT {first}` or `XA ROLLBACK {first}` (`XA RECOVER` lists all), then execute `resume-task`."
+        Failure::new(
+            Code::XaUndecided,
+            format!("limit reached: on the source, {what}; the oldest is {first}"),
+        )
+        .workaround(format!(
+            "Resolve the transactions on the source with `XA COMMIT {first}` or `XA ROLLBACK {first}` \
+             (`XA RECOVER` lists them all), then run `resume-task`."
         ))
     }
 
-    /// Gives the transaction that decides one what it decides: the rows, and the name that joins the executed set with its own. `replaced`: an
-    /// operator says what becomes of the deciding one.
+    /// Resolves a prepared transaction and returns its id, which joins the executed set together with
+    /// `transaction`. A commit moves the prepared rows into `transaction`.
+    ///
+    /// Committing an unknown XID fails, unless a binlog operator has `replaced` the commit.
     pub fn decide(
         &mut self,
         xa: &Xa,
@@ -97,16 +105,18 @@ impl PreparedXa {
                 Ok(Some(prepared.txn))
             }
             (Some(prepared), _) => Ok(Some(prepared.txn)),
-            // It was prepared before this stream began, and nothing of it is here.
+            // The transaction was prepared before the stream started, so there is nothing to discard.
             (None, Xa::Rollback(_)) => Ok(None),
             (None, _) if replaced => Ok(None),
             (None, _) => Err(Failure::new(
                 Code::XaUndecided,
                 format!(
-                    "the XA transaction {xid} is committed here, and its rows are not known: it was prepared before the position where the task began, or its XA PREPARE was skipped"
+                    "cannot apply the commit of XA transaction {xid}, because its rows are not known: it \
+                     was prepared before the task's start position, or its XA PREPARE was skipped"
                 ),
             )
-            .workaround("Please load the tables that it changed anew, or write its rows at the target by hand and skip it.")),
+            .workaround("Reload the tables that the transaction changed, or write its rows to the target manually and \
+             skip the commit.")),
         }
     }
 
@@ -115,17 +125,18 @@ impl PreparedXa {
         Some(self.waiting.remove(at))
     }
 
-    /// Where they begin.
+    /// Returns the binlog positions at which the prepared transactions start.
     pub fn starts(&self) -> impl Iterator<Item = &BinlogPosition> + Clone {
         self.waiting.iter().map(|p| &p.transaction.start)
     }
 
-    /// For people: which they are, and what decides them.
+    /// Describes the oldest prepared transactions, and how to resolve them, for the task's status.
     pub fn text(&self) -> String {
         let each = self.waiting.iter().take(SHOWN).map(|p| {
             let (xid, start) = (&p.xid, p.transaction.start.text());
             format!(
-                "XA transaction {xid}, prepared at {start}, waits for `XA COMMIT {xid}` or `XA ROLLBACK {xid}` at the source"
+                "XA transaction {xid}, prepared at {start}, waits for `XA COMMIT {xid}` or `XA ROLLBACK \
+                 {xid}` on the source"
             )
         });
         let mut text = each.collect::<Vec<_>>().join("; ");
@@ -149,7 +160,7 @@ mod tests {
         (dir, Arc::new(space))
     }
 
-    /// Holds one more, of so many bytes.
+    /// Prepares another transaction with one event of `bytes` bytes.
     fn hold(prepared: &mut PreparedXa, number: usize, bytes: usize) -> Result<(), Failure> {
         let gtrid = number.to_string().into_bytes();
         let xid = Xid { format_id: 1, gtrid, bqual: Vec::new() };
@@ -171,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn small_ones_wait_in_memory_up_to_its_bound_and_then_on_disk() {
+    fn small_transactions_spill_once_the_memory_limit_is_reached() {
         let (_dir, space) = space(1 << 20);
         let mut prepared = PreparedXa::new(Arc::clone(&space));
         for number in 0..10 {
@@ -179,14 +190,14 @@ mod tests {
         }
         assert!((800 << 10..=1 << 20).contains(&memory(&prepared)), "{}", memory(&prepared));
         assert_eq!(prepared.waiting.iter().filter(|p| p.transaction.events.is_on_disk()).count(), 5);
-        // Room is made by a decision.
+        // Resolving a transaction frees its memory.
         prepared.take(&prepared.waiting[0].xid.clone()).unwrap();
         hold(&mut prepared, 10, 200 << 10).unwrap();
         assert!(!prepared.waiting.last().unwrap().transaction.events.is_on_disk());
     }
 
     #[test]
-    fn what_is_one_too_many_stops_with_what_to_do() {
+    fn exceeding_a_limit_fails_with_advice() {
         let (_dir, space) = space(16 << 20);
         let mut prepared = PreparedXa::new(Arc::clone(&space));
         for number in 0..MOST {
@@ -203,7 +214,7 @@ mod tests {
         }
         let failure = hold(&mut prepared, MOST_FILES, 300 << 10).unwrap_err();
         assert!(failure.error.message.contains("64 XA transactions that are too large"), "{failure}");
-        // A small one needs none.
+        // A small transaction needs no file.
         hold(&mut prepared, MOST_FILES, 10).unwrap();
     }
 }

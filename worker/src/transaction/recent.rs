@@ -1,31 +1,33 @@
-//! Where the last transactions began: the target may refuse one after later ones were read.
+//! Remembers the positions of recent transactions, because the target may reject one after later ones have
+//! been read.
 use std::collections::VecDeque;
 
 use dm_binlog::{BinlogPosition, Gtid};
 use dm_target::TxnId;
 use parking_lot::Mutex;
 
-/// Places of the last transactions are kept for this many, which is more than are sent one by one.
+/// This exceeds the number of transactions that are sent individually.
 const RECENT: usize = 16 << 10;
 
-/// A DDL that is executed while the stream goes on.
+/// A DDL statement that runs in the background while the stream continues.
 #[derive(Clone)]
 pub struct OpenDdl {
     pub txn: TxnId,
-    /// What is executed at the target.
+    /// The statement that is executed on the target.
     pub sql: String,
-    /// In DM's form.
+    /// The binlog location in DM's format.
     pub place: String,
-    /// Where its statement begins, and where its transaction does.
+    /// The start of the statement's own event.
     pub start: BinlogPosition,
     pub head: BinlogPosition,
 }
 
-/// Where the last transactions began and ended, by name; and the last DDL.
+/// The id, start position and end offset of recent transactions, and the latest background DDL.
 #[derive(Default)]
 pub struct RecentTransactions(Mutex<VecDeque<(TxnId, BinlogPosition, u64)>>, Mutex<Option<OpenDdl>>);
 
 impl RecentTransactions {
+    /// Records the binlog range of a transaction, and evicts the oldest entry if the list is full.
     pub fn note(&self, txn: &TxnId, start: &BinlogPosition, end: u64) {
         let mut recent = self.0.lock();
         if recent.len() >= RECENT {
@@ -38,31 +40,33 @@ impl RecentTransactions {
         *self.1.lock() = Some(ddl);
     }
 
-    /// The last DDL that was begun while the stream went on, if it is of this transaction.
+    /// Returns the latest background DDL if it belongs to `txn`.
     pub fn ddl_of(&self, txn: &TxnId) -> Option<OpenDdl> {
         self.1.lock().clone().filter(|ddl| ddl.txn == *txn)
     }
 
-    /// Whether some of these transactions, which follow each other, may have been noted and forgotten since.
+    /// Returns whether some of the consecutive transactions `txns` may have been evicted.
     pub fn may_lack(&self, txns: &[TxnId]) -> bool {
         let recent = self.0.lock();
         recent.len() >= RECENT && recent.front().is_some_and(|(oldest, ..)| txns.contains(oldest))
     }
 
+    /// Returns the start position of `txn`, if it is recent or is the latest background DDL.
     pub fn start_of(&self, txn: &TxnId) -> Option<BinlogPosition> {
         let recent = self.0.lock();
-        let noted = recent.iter().rev().find(|(known, ..)| known == txn).map(|(_, place, _)| place.clone());
-        noted.or_else(|| self.ddl_of(txn).map(|ddl| ddl.start))
+        let recorded =
+            recent.iter().rev().find(|(known, ..)| known == txn).map(|(_, start, _)| start.clone());
+        recorded.or_else(|| self.ddl_of(txn).map(|ddl| ddl.start))
     }
 
-    /// Where it begins and ends, in DM's form.
+    /// Returns the binlog range of a recent transaction in DM's format.
     pub fn location_of(&self, txn: &TxnId, gtid: Option<&Gtid>) -> Option<String> {
         let recent = self.0.lock();
         let (_, start, end) = recent.iter().rev().find(|(known, ..)| known == txn)?;
         Some(super::location_text(start, &BinlogPosition::new(&start.file, *end), gtid))
     }
 
-    /// Where the last DDL that was begun while the stream went on begins.
+    /// Returns the start of the latest background DDL's statement, and the start of its transaction.
     pub fn ddl_start(&self) -> Option<[BinlogPosition; 2]> {
         self.1.lock().as_ref().map(|ddl| [ddl.start.clone(), ddl.head.clone()])
     }
@@ -74,7 +78,7 @@ mod tests {
 
     /// A DDL may take hours, and fail after many later transactions.
     #[test]
-    fn the_place_of_a_ddl_is_known_while_it_is_executed() {
+    fn position_of_a_background_ddl_is_not_evicted() {
         let txn = |pos| TxnId::Position { generation: 1, end: BinlogPosition::new("b.000001", pos) };
         let start = BinlogPosition { file: "b.000001".to_owned(), pos: 4 };
         let recent = RecentTransactions::default();

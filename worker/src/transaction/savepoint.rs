@@ -1,4 +1,4 @@
-//! Savepoints of a transaction, named as the servers log them.
+//! Applies the savepoint statements in the binlog to the buffered events of a transaction.
 use dm_schema::{
     SqlMode,
     collation::Fold,
@@ -8,7 +8,7 @@ use dm_schema::{
 use super::spool::{Spool, SpoolMark};
 use crate::failure::Failure;
 
-/// A savepoint, with the events before it.
+/// A savepoint, and the state of the spool when it was set.
 #[derive(Debug)]
 struct Savepoint {
     name: String,
@@ -26,11 +26,11 @@ enum Verb {
 pub struct Savepoints(Vec<Savepoint>);
 
 impl Savepoints {
-    /// Takes a statement about one, inside a transaction that has these events so far.
+    /// Applies SAVEPOINT, ROLLBACK TO or RELEASE SAVEPOINT to `events`. Returns `false` if the savepoint is
+    /// unknown or ambiguous.
     ///
-    /// Servers cut what was rolled back out of the transaction, but not where a temporary table was made in it: then the
-    /// rows are all there, and `ROLLBACK TO` after them. False for a savepoint that was never set, or that can't be told
-    /// from another.
+    /// Servers normally remove rolled-back rows from the binlog. If the transaction has created a temporary
+    /// table, they log all rows, followed by `ROLLBACK TO`.
     pub fn statement(&mut self, text: &str, mode: SqlMode, events: &mut Spool) -> Result<bool, Failure> {
         let Some((verb, name)) = read(text, mode) else { return Ok(false) };
         match verb {
@@ -48,8 +48,10 @@ impl Savepoints {
         Ok(true)
     }
 
-    /// MariaDB tells 'é' from 'e' in names since 11.5, other servers don't. The source has found the savepoint, so one that
-    /// differs only so is meant where there is no other.
+    /// Returns the index of the savepoint that `name` refers to, or `None` if it is unknown or ambiguous.
+    ///
+    /// MariaDB 11.5 and later distinguish 'é' from 'e' in names, and other servers do not. The source did
+    /// find the savepoint, so a name that differs only in accents matches if there is no exact match.
     fn meant(&self, name: &str) -> Option<usize> {
         let same = self.0.iter().rposition(|s| lower(&s.name) == lower(name));
         let alike = self.0.iter().rposition(|s| plain(&s.name) == plain(name));
@@ -69,7 +71,7 @@ fn read(text: &str, mode: SqlMode) -> Option<(Verb, String)> {
         if !c.eat_word("TO") {
             return None;
         }
-        // It may be the name itself.
+        // A final SAVEPOINT is the name, not the keyword.
         if c.peek_at(1).is_some() {
             c.eat_word("SAVEPOINT");
         }
@@ -85,7 +87,7 @@ fn lower(name: &str) -> String {
     name.to_lowercase()
 }
 
-/// Without case and accents.
+/// Returns a comparison key for `name` that ignores case and accents.
 fn plain(name: &str) -> Vec<u8> {
     let mut out = Vec::new();
     for c in name.chars().flat_map(char::to_lowercase) {
@@ -113,7 +115,8 @@ mod tests {
         spool_space::SpoolSpace,
     };
 
-    /// Events that are left of a transaction: one after each statement.
+    /// Builds a transaction with a numbered event before and after each statement, and returns the events
+    /// that remain.
     fn left(mode: u64, statements: &[&str]) -> Option<Vec<u8>> {
         let none = Arc::default;
         let room = Arc::new(SpoolSpace::new(std::env::temp_dir(), 1 << 30, 1 << 20, none(), none()));
@@ -142,17 +145,17 @@ mod tests {
     }
 
     #[test]
-    fn what_was_rolled_back_to_a_savepoint_is_gone() {
+    fn rollback_to_a_savepoint_discards_later_events() {
         let statements = ["SAVEPOINT `a`", "SAVEPOINT `b`", "RELEASE SAVEPOINT `b`", "ROLLBACK TO `A`"];
         assert_eq!(left(0, &statements), Some(vec![0, 4]));
         assert_eq!(left(0, &[&statements[..], &["ROLLBACK TO `b`"]].concat()), None);
         assert_eq!(left(0, &[&statements[..], &["ROLLBACK TO SAVEPOINT a"]].concat()), Some(vec![0, 5]));
-        // Set again, it is where it was set last.
+        // Setting a savepoint again moves it.
         assert_eq!(left(0, &["SAVEPOINT a", "SAVEPOINT A", "ROLLBACK WORK TO a"]), Some(vec![0, 1, 3]));
     }
 
     #[test]
-    fn names_are_told_apart_as_a_whole() {
+    fn quoted_names_are_compared_in_full() {
         assert_eq!(left(0, &["SAVEPOINT `x b`", "SAVEPOINT `y b`", "ROLLBACK TO `x b`"]), Some(vec![0, 3]));
         assert_eq!(left(0, &["SAVEPOINT `x`", "SAVEPOINT `x `", "ROLLBACK TO `x`"]), Some(vec![0, 3]));
         assert_eq!(left(0, &["SAVEPOINT `a``b`", "SAVEPOINT `b`", "ROLLBACK TO `A``b`"]), Some(vec![0, 3]));
@@ -166,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn accents_count_at_some_servers() {
+    fn names_that_differ_only_in_accents_can_be_ambiguous() {
         assert_eq!(left(0, &["SAVEPOINT `é`", "ROLLBACK TO `É`"]), Some(vec![0, 2]));
         assert_eq!(left(0, &["SAVEPOINT `é`", "ROLLBACK TO `e`"]), Some(vec![0, 2]));
         assert_eq!(left(0, &["SAVEPOINT `é`", "SAVEPOINT `e`", "ROLLBACK TO `e`"]), Some(vec![0, 1, 3]));

@@ -1,4 +1,4 @@
-//! The events of one transaction: in memory while it is small, else in a file that no one else sees.
+//! Buffers the row events of a transaction: in memory while it is small, otherwise in a temporary file.
 use std::{
     collections::HashMap,
     fs::File,
@@ -13,23 +13,23 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::spool_space::SpoolSpace;
 use crate::failure::Failure;
 
-/// What is written to the file at once, and read from it.
+/// The buffer size for writing and reading the file.
 const BUFFER_BYTES: usize = 256 << 10;
-/// About what an event takes in memory beside its bytes.
+/// The approximate memory that an event needs in addition to its bytes.
 const OVERHEAD_BYTES: u64 = 64;
 const EVENT: u8 = 0;
 const PASSED: u8 = 1;
 const RESETTING_EVENT: u8 = 2;
 
-/// What is kept of one row event.
+/// A buffered row event.
 #[derive(Debug, Clone)]
 pub enum Held {
     Rows(HeldRows),
-    /// Of a table that is not replicated.
+    /// The event belongs to a table that is not migrated.
     Passed(Passed),
 }
 
-/// A row event as it came, without its checksum, and its table.
+/// A raw row event without its checksum, and its table map.
 #[derive(Debug, Clone)]
 pub struct HeldRows {
     pub table: Arc<TableMap>,
@@ -39,13 +39,15 @@ pub struct HeldRows {
 }
 
 impl HeldRows {
-    /// The event. Its checksum was compared and its table found when it came: what is left to read are the bits for its columns.
+    /// Decodes the event. Only the column bitmaps are parsed, because the checksum and the table were checked
+    /// on arrival.
     pub fn read(&self) -> Result<RowsEvent<'_>, DecodeError> {
         RowsEvent::of_table(&self.event, Arc::clone(&self.table))
     }
 }
 
-/// Row changes that are not kept; they count in the ordinals of parts.
+/// The summary of a row event that is not buffered. Its rows still count when the parts of a transaction are
+/// numbered.
 #[derive(Debug, Clone)]
 pub struct Passed {
     pub kind: RowsKind,
@@ -62,8 +64,8 @@ impl Held {
     }
 }
 
-/// The tables of a transaction's events. Each is kept once, also where the source closes and opens it between statements and gives it another
-/// number each time. Files name them by their place here.
+/// The distinct table maps of a transaction, which the spool file refers to by index. A table is stored once,
+/// even if the source reopens it between statements and assigns it a new table id.
 #[derive(Debug, Default)]
 struct SpoolTables {
     all: Vec<Arc<TableMap>>,
@@ -71,7 +73,8 @@ struct SpoolTables {
 }
 
 impl SpoolTables {
-    /// Gives the place of a table, and puts the one that is kept there in place of its equal.
+    /// Returns the index of a table map, adding the map if it is new. Otherwise `table` is replaced by the
+    /// stored copy.
     fn keep(&mut self, table: &mut Arc<TableMap>) -> u32 {
         let name = xxh3_64_with_seed(&table.table, xxh3_64(&table.schema));
         if let Some(&number) = self.by_name.get(&name)
@@ -92,7 +95,7 @@ fn is_same(a: &TableMap, b: &TableMap) -> bool {
     a.schema == b.schema && a.table == b.table && a.columns == b.columns && a.primary_key == b.primary_key
 }
 
-/// A state to which a spool can go back.
+/// A state that a spool can be rolled back to.
 #[derive(Debug, Clone, Copy)]
 pub struct SpoolMark {
     count: usize,
@@ -100,16 +103,16 @@ pub struct SpoolMark {
     bytes: u64,
 }
 
-/// Events in order. Beyond the space's bound in memory all of them move to an unnamed file, which the system removes with
-/// the process.
+/// An ordered buffer of row events. When it exceeds the memory limit, all events move to an unnamed file,
+/// which the operating system deletes when the process exits.
 #[derive(Debug, Default)]
 pub struct Spool {
     memory: Vec<Held>,
-    /// Number of events.
+    /// The number of events.
     count: usize,
-    /// What they take in the file, written or not.
+    /// The size of the events in the file format, whether or not they have spilled.
     framed: u64,
-    /// What they take in memory, held there or not.
+    /// The size of the events in memory, whether or not they have spilled.
     bytes: u64,
     file: Option<SpoolFile>,
     tables: SpoolTables,
@@ -124,10 +127,10 @@ impl Spool {
         *self = Self::default();
     }
 
-    /// Adds an event at the end.
+    /// Appends an event.
     ///
     /// # Errors
-    /// The disk is full, or the space for spools is.
+    /// Fails if the disk is full or the worker's spool limit is reached.
     pub fn push(&mut self, mut held: Held, space: &Arc<SpoolSpace>) -> Result<(), Failure> {
         self.count += 1;
         self.framed += framed(&held);
@@ -140,17 +143,17 @@ impl Spool {
         if self.bytes > space.memory_bytes() { self.spill(space) } else { Ok(()) }
     }
 
-    /// What it takes in memory now, about; nothing where it is in a file.
+    /// Returns the approximate memory that the events use, which is 0 after they have spilled.
     pub fn memory_bytes(&self) -> u64 {
         if self.file.is_some() { 0 } else { self.bytes }
     }
 
-    /// It has a file.
+    /// Returns whether the events have spilled to a file.
     pub fn is_on_disk(&self) -> bool {
         self.file.is_some()
     }
 
-    /// Moves everything to the file, if it is not there.
+    /// Moves all events to a file, unless they have already spilled.
     pub fn spill(&mut self, space: &Arc<SpoolSpace>) -> Result<(), Failure> {
         if self.file.is_some() {
             return Ok(());
@@ -164,7 +167,7 @@ impl Spool {
         Ok(())
     }
 
-    /// Writes what waits in memory to the file, if there is one, and gives that memory back.
+    /// Flushes and frees the write buffer, if the events have spilled.
     pub fn seal(&mut self) -> Result<(), Failure> {
         match &mut self.file {
             Some(file) => file.seal(),
@@ -172,12 +175,12 @@ impl Spool {
         }
     }
 
-    /// The present state.
+    /// Returns the current state, for [`Spool::roll_back_to`].
     pub fn mark(&self) -> SpoolMark {
         SpoolMark { count: self.count, framed: self.framed, bytes: self.bytes }
     }
 
-    /// Forgets what came after a mark.
+    /// Discards the events that were appended after `mark`.
     pub fn go_back(&mut self, mark: SpoolMark) -> Result<(), Failure> {
         (self.count, self.framed, self.bytes) = (mark.count, mark.framed, mark.bytes);
         match &mut self.file {
@@ -189,7 +192,7 @@ impl Spool {
         }
     }
 
-    /// Reads them from the beginning; whatever was pushed has to be sealed.
+    /// Returns a reader that starts at the first event. The spool must have been sealed since the last push.
     pub fn read(&self) -> Result<SpoolReader<'_>, Failure> {
         let from = match &self.file {
             Some(file) => {
@@ -204,7 +207,7 @@ impl Spool {
     }
 }
 
-/// The file, what is not written yet, and its share of the space.
+/// A spool's file and write buffer. Dropping it releases its share of the spool space.
 #[derive(Debug)]
 struct SpoolFile {
     file: File,
@@ -219,6 +222,7 @@ impl SpoolFile {
         Ok(Self { file, buffer: Vec::with_capacity(BUFFER_BYTES), written: 0, space: Arc::clone(space) })
     }
 
+    /// Encodes an event as a frame at the end of the file. A large event bypasses the write buffer.
     fn append(&mut self, held: &mut Held, tables: &mut SpoolTables) -> Result<(), Failure> {
         let table = tables.keep(held.table()).to_le_bytes();
         match held {
@@ -282,14 +286,14 @@ enum From<'a> {
     File { stream: BufReader<&'a File>, left: u64, space: &'a SpoolSpace },
 }
 
-/// Gives the events of a spool one by one.
+/// Iterates over the events of a spool.
 pub struct SpoolReader<'a> {
     from: From<'a>,
     tables: &'a [Arc<TableMap>],
 }
 
 impl SpoolReader<'_> {
-    /// The next one, `None` after the last.
+    /// Returns the next event, or `None` after the last event.
     pub fn advance(&mut self) -> Result<Option<Held>, Failure> {
         match &mut self.from {
             From::Memory(events) => Ok(events.next().cloned()),
@@ -304,7 +308,7 @@ impl SpoolReader<'_> {
 }
 
 fn frame(stream: &mut impl Read, tables: &[Arc<TableMap>]) -> io::Result<Held> {
-    let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the file is not what was written");
+    let damaged = || io::Error::new(io::ErrorKind::InvalidData, "the spool file is corrupt");
     let table = |number| tables.get(u32::from_le_bytes(number) as usize).map(Arc::clone).ok_or_else(damaged);
     match number::<1>(stream)? {
         [kind @ (EVENT | RESETTING_EVENT)] => {
@@ -331,7 +335,7 @@ fn number<const N: usize>(stream: &mut impl Read) -> io::Result<[u8; N]> {
     stream.read_exact(&mut bytes).map(|()| bytes)
 }
 
-/// An event's length fits: its header has 32 bits for it.
+/// Returns the length of an event. It always fits, because the event header stores it in 32 bits.
 fn length(raw: &Bytes) -> u32 {
     u32::try_from(raw.len()).unwrap_or(u32::MAX)
 }

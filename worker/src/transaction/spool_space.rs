@@ -1,7 +1,7 @@
-//! The worker's space on disk for transactions that are too large for memory.
+//! Accounts for the disk space of transactions that are too large for memory.
 //!
-//! Files are written and read a quarter of a MiB at a time where their events pass: that is a copy to or from the system's
-//! cache, and threads that only wait for it would each keep memory.
+//! Spool files are read and written synchronously, 256 KiB at a time. That only copies to or from the page
+//! cache, and each blocking thread would retain memory.
 use std::{
     fs::File,
     io,
@@ -16,49 +16,50 @@ use dm_proto::error::{Code, Scope};
 
 use crate::{context::SubtaskContext, failure::Failure};
 
-/// Events of one transaction that are held in memory until its commit is read, in bytes.
+/// A transaction spills to disk when its buffered events exceed this size.
 pub const MEMORY_BYTES: u64 = 16 << 20;
 
-/// One subtask's part of the space that all subtasks of the process share.
+/// A subtask's handle to the disk quota that all subtasks of the worker share.
 #[derive(Debug, Default)]
 pub struct SpoolSpace {
     dir: PathBuf,
-    /// Bytes that all subtasks together may take.
+    /// The quota for all subtasks together, in bytes.
     limit: u64,
     memory: u64,
-    /// Taken by all subtasks.
+    /// The bytes that all subtasks use.
     total: Arc<AtomicU64>,
-    /// Taken by this one.
+    /// The bytes that this subtask uses.
     own: Arc<AtomicU64>,
 }
 
 impl SpoolSpace {
-    /// Where large transactions of this subtask wait for their commit.
+    /// Creates the spool space of a subtask in the worker's data directory.
     pub fn of(context: &SubtaskContext) -> Arc<Self> {
         let (settings, total) = (&context.process.settings, Arc::clone(&context.process.spool_bytes));
         let (dir, limit) = (settings.data_dir.clone(), settings.spool_limit_bytes);
         Arc::new(Self::new(dir, limit, MEMORY_BYTES, total, context.status.sync.spool_counter()))
     }
 
-    /// `total` counts for the whole process, `own` for whoever shows it.
+    /// Creates a spool space with a disk `limit` and a `memory` limit per transaction, in bytes. Usage is
+    /// counted in `total` for the worker and in `own` for the subtask's status.
     pub fn new(dir: PathBuf, limit: u64, memory: u64, total: Arc<AtomicU64>, own: Arc<AtomicU64>) -> Self {
         Self { dir, limit, memory, total, own }
     }
 
-    /// What one transaction may take in memory.
+    /// Returns how many bytes one transaction may buffer in memory.
     pub fn memory_bytes(&self) -> u64 {
         self.memory
     }
 
-    /// A file without a name.
+    /// Creates an unnamed temporary file in the spool directory.
     pub fn file(&self) -> Result<File, Failure> {
         tempfile::tempfile_in(&self.dir).map_err(|e| self.broken(&e))
     }
 
-    /// Takes bytes of the space.
+    /// Reserves `bytes` of the disk quota.
     ///
     /// # Errors
-    /// There are not so many left.
+    /// Fails if the reservation would exceed the quota.
     pub fn take(&self, bytes: u64) -> Result<(), Failure> {
         let free = |used: u64| used.checked_add(bytes).filter(|sum| *sum <= self.limit);
         match self.total.fetch_update(Ordering::Relaxed, Ordering::Relaxed, free) {
@@ -67,7 +68,7 @@ impl SpoolSpace {
                 Ok(())
             }
             Err(used) => Err(self.full(&format!(
-                "all tasks of this worker hold {} MiB of them, {} MiB are allowed",
+                "the tasks of this worker already buffer {} MiB, and {} MiB are allowed",
                 used >> 20,
                 self.limit >> 20
             ))),
@@ -79,19 +80,20 @@ impl SpoolSpace {
         self.own.fetch_sub(bytes, Ordering::Relaxed);
     }
 
-    fn full(&self, why: &str) -> Failure {
+    fn full(&self, reason: &str) -> Failure {
         Failure::new(
             Code::SpoolFull,
             format!(
-                "events of a transaction whose commit was not read yet can't be kept in {}: {why}; nothing of it was applied",
+                "cannot buffer a large transaction in {} until its commit: {reason}; none of its rows were \
+                 applied",
                 self.dir.display()
             ),
         )
         .scope(Scope::Internal)
     }
 
-    /// The file can't be written or read.
+    /// Converts an I/O error on a spool file into a failure.
     pub fn broken(&self, error: &io::Error) -> Failure {
-        self.full("its file can't be written or read").cause(error)
+        self.full("reading or writing the temporary file failed").cause(error)
     }
 }

@@ -1,4 +1,4 @@
-//! Statements of the source, with what their sessions mean by them.
+//! Parses the statements in the binlog, together with the session state that determines their meaning.
 use std::sync::Arc;
 
 use dm_binlog::{EventHeader, QueryEvent, StatusVars};
@@ -16,14 +16,14 @@ use crate::failure::Failure;
 /// `LOG_EVENT_THREAD_SPECIFIC_F`, a flag of the event header.
 const USES_TEMPORARY_TABLE: u16 = 0x4;
 
-/// The server that wrote the binlog, as far as its statements mean something else at others.
+/// The properties of the source server that affect how its statements are parsed.
 #[derive(Debug, Clone, Default)]
 pub struct Author {
-    /// It takes other comments for statements than MySQL.
+    /// MariaDB executes other versioned comments than MySQL does.
     pub mariadb: bool,
-    /// Its names are in lower case, whatever statements say.
+    /// Whether the server stores table names in lower case, however a statement spells them.
     pub lower_case: bool,
-    /// Which it may take where statements name none.
+    /// The server's collations, which resolve the defaults of statements that name none.
     pub collations: Arc<Collations>,
 }
 
@@ -52,14 +52,14 @@ pub struct Statement {
     pub timestamp: u32,
     pub microseconds: u32,
     pub time_zone: Option<String>,
-    /// `explicit_defaults_for_timestamp`, as far as the event says it.
+    /// The value of `explicit_defaults_for_timestamp`, if the event has it.
     pub explicit_timestamps: Option<bool>,
     pub variables: SessionVariables,
-    /// The source says that it was carried out; it does not always say so.
+    /// Whether the event shows that the statement had an effect. Not every source logs this.
     pub effective: bool,
     /// The error with which the statement ended on the source, or 0.
     pub error_code: u16,
-    /// It is in a character set that is not read here; what is not ASCII has been replaced.
+    /// Whether the statement's character set could not be decoded, so that its non-ASCII bytes were replaced.
     pub garbled: bool,
     /// The server has printed the statement instead of logging the client's.
     pub printed: Option<Printed>,
@@ -75,6 +75,8 @@ pub enum Printed {
 }
 
 impl Printed {
+    /// Determines from the table options and the SQL mode what the server has omitted from a printed
+    /// definition.
     fn of(options: &str, mode: SqlMode, uses_temporary_table: bool) -> Self {
         /// `POSTGRESQL`, `ORACLE`, `MSSQL`, `DB2`, `MAXDB`, `NO_TABLE_OPTIONS` and `ANSI`.
         const OMIT_TABLE_OPTIONS: u64 = (0b1_1111 << 8) | (1 << 14) | (1 << 18);
@@ -98,12 +100,12 @@ pub fn statement(
     query: &QueryEvent<'_>,
     sql: &str,
     garbled: bool,
-    author: &Author,
+    syntax: &Author,
     header: &EventHeader,
     in_transaction: bool,
 ) -> Result<Statement, Failure> {
     let vars: &StatusVars<'_> = &query.vars;
-    let sql_mode = SqlMode::from_bits(vars.sql_mode.unwrap_or(0)).read_by(author.mariadb);
+    let sql_mode = SqlMode::from_bits(vars.sql_mode.unwrap_or(0)).read_by(syntax.mariadb);
     let uses_temporary_table = header.flags & USES_TEMPORARY_TABLE != 0;
     let printed = printed_options(sql).map(|options| Printed::of(options, sql_mode, uses_temporary_table));
     // A client can send a statement that looks printed, and MySQL 5.7 logs CREATE TABLE ... SELECT without a BEGIN.
@@ -112,16 +114,17 @@ pub fn statement(
     let (sql_mode, explicit_timestamps) = match is_certainly_printed {
         true => (SqlMode::from_bits(sql_mode.bits() & !SqlMode::NO_BACKSLASH_ESCAPES), Some(true)),
         // MySQL logs the variable with every TIMESTAMP column that a client has defined.
-        false if printed.is_some() && !author.mariadb => {
+        false if printed.is_some() && !syntax.mariadb => {
             (sql_mode, vars.explicit_timestamps().or(Some(true)))
         }
         false => (sql_mode, vars.explicit_timestamps()),
     };
     let schema = String::from_utf8_lossy(query.schema);
-    let opened = open_comments(sql, sql_mode, author.mariadb).map_err(DdlError::from);
-    // Others have other defaults, under which other values are equal.
-    let unnamed = unnamed(vars, &author.collations);
-    let is_mysql_57 = !author.mariadb && vars.default_collation_for_utf8mb4.is_none();
+    let opened = open_comments(sql, sql_mode, syntax.mariadb).map_err(DdlError::from);
+    // Make the collations explicit: the target may have other defaults, under which other values compare
+    // equal.
+    let unnamed = unnamed(vars, &syntax.collations);
+    let is_mysql_57 = !syntax.mariadb && vars.default_collation_for_utf8mb4.is_none();
     let opened = opened.map(|text| {
         if is_mysql_57 { reset_early_collation(&text, sql_mode).map_or(text, Into::into) } else { text }
     });
@@ -132,11 +135,11 @@ pub fn statement(
     let statements = plain.and_then(|text| parse(&text, sql_mode, &schema)).map_err(|e| {
         Failure::new(
             Code::DdlUnparseable,
-            format!("origin SQL: [{}]: the statement can't be understood", short(sql)),
+            format!("origin SQL: [{}]: cannot parse the statement", short(sql)),
         )
         .cause(e)
     })?;
-    let in_its_case = |part: DdlStatement| if author.lower_case { part.in_lower_case() } else { part };
+    let in_its_case = |part: DdlStatement| if syntax.lower_case { part.in_lower_case() } else { part };
     Ok(Statement {
         sql: sql.to_owned(),
         schema: schema.into_owned(),
@@ -155,7 +158,7 @@ pub fn statement(
             lc_time_names: vars.lc_time_names,
             collation_connection: vars
                 .collation_connection
-                .and_then(|id| author.collations.get(&id).cloned()),
+                .and_then(|id| syntax.collations.get(&id).cloned()),
             collation_server: unnamed.database.map(str::to_owned),
             foreign_key_checks_off: vars.foreign_key_checks_off(),
             check_constraint_checks_off: vars.check_constraint_checks_off(),

@@ -1,6 +1,8 @@
-//! Changes that were logged as statements of tables that are not migrated. Amazon RDS and tools such as pt-table-checksum write them all day.
+//! Checks statement-format DML on tables that are not migrated, which Amazon RDS and tools such as
+//! pt-table-checksum write continuously.
 //!
-//! They are passed over, unless a trigger, a view or a function of the source may have changed a migrated table with them.
+//! Such a statement is skipped, unless it may have changed a migrated table through a trigger, a view or a
+//! stored function.
 use std::collections::{BTreeSet, HashSet};
 
 use dm_proto::error::{Code, Scope};
@@ -14,17 +16,17 @@ use crate::{
     source::Definitions,
 };
 
-/// Names remembered; forgotten whole beyond this.
+/// The cache is cleared when it exceeds this size.
 const REMEMBERED: usize = 4096;
 
-/// What the statements of one transaction name.
+/// The tables and functions that the statement-format DML of one transaction refers to.
 #[derive(Debug, Default)]
 pub struct StatementChanges {
     tables: BTreeSet<TableName>,
     functions: BTreeSet<String>,
     /// The databases in which those names may be stored functions.
     function_schemas: BTreeSet<String>,
-    /// The last of them.
+    /// The last statement, for error messages.
     sql: String,
 }
 
@@ -58,7 +60,7 @@ impl StatementChanges {
             short(&self.sql)
         );
         Some(Failure::new(Code::DmlStatement, message).workaround(format!(
-            "{} Then execute `resume-task`. If no such object writes to a migrated table, you can add `{}` to \
+            "{} Then run `resume-task`. If no such object writes to a migrated table, you can add `{}` to \
              `ignore-checking-items` instead.",
             hidden.error.workaround,
             visibility::ITEM
@@ -89,7 +91,7 @@ fn function_schemas(tables: &[TableName], default: &str, sql: &str, mode: SqlMod
     schemas
 }
 
-/// Tables and functions that were looked up at the source, and change nothing else.
+/// Caches the source tables and functions that are known to have no side effects on other tables.
 #[derive(Debug, Default)]
 pub struct WithoutSideEffects {
     tables: HashSet<TableName>,
@@ -97,7 +99,8 @@ pub struct WithoutSideEffects {
 }
 
 impl WithoutSideEffects {
-    /// Fails where the statements may have changed tables that they do not name.
+    /// Fails if the statements may have changed other tables through a trigger, a view or a stored function
+    /// on the source.
     pub async fn check(
         &mut self,
         changes: &StatementChanges,
@@ -124,7 +127,8 @@ impl WithoutSideEffects {
             Some(what) => Err(Failure::new(
                 Code::DmlStatement,
                 format!(
-                    "a change was logged as a statement, and the source's {what} may have changed migrated tables with it, origin SQL: [{}]",
+                    "a change was logged as a statement and may have changed migrated tables through the \
+                     source's {what}, origin SQL: [{}]",
                     short(&changes.sql)
                 ),
             )),

@@ -1,4 +1,4 @@
-//! Text of QUERY events, which comes in the character set of the client that sent it.
+//! Decodes the text of QUERY events, which is in the character set of the client that sent it.
 use std::{borrow::Cow, collections::BTreeMap};
 
 use dm_binlog::{QueryEvent, StatusVars};
@@ -9,7 +9,7 @@ use dm_schema::{
 };
 use encoding_rs::Encoding;
 
-/// The statement's text, and whether it could not be read: what is not ASCII is replaced then.
+/// Returns the text of a QUERY event, and `true` if decoding failed and the non-ASCII bytes were replaced.
 pub fn of_query<'a>(query: &'a QueryEvent<'_>) -> (Cow<'a, str>, bool) {
     decode(&query.query, text_collation(query))
 }
@@ -36,6 +36,7 @@ pub fn printed_options(sql: &str) -> Option<&str> {
     (is_quoted && (!may_be_dump || options.ends_with(" START TRANSACTION"))).then_some(options)
 }
 
+/// Decodes `bytes` in the character set of `collation` (UTF-8 if `None`). The flag is as in [`decode_query`].
 fn decode(bytes: &[u8], collation: Option<u16>) -> (Cow<'_, str>, bool) {
     if bytes.is_ascii() {
         return (String::from_utf8_lossy(bytes), false);
@@ -73,11 +74,12 @@ pub fn introduced_strings_as_hex(sql: String, mode: SqlMode, client_collation: O
     out
 }
 
-/// How a client's character set is read. The others that servers have either can't be a client's, or are not known well enough.
+/// Returns the encoding of a client character set. The other character sets either cannot be used by clients,
+/// or have no reliable mapping.
 fn encoding_of(charset: &str) -> Option<&'static Encoding> {
     Some(match charset {
         "utf8mb4" | "utf8mb3" => encoding_rs::UTF_8,
-        // The servers' latin1 is this one, with its five gaps as control characters.
+        // MySQL's latin1 is Windows-1252, with the five undefined bytes as control characters.
         "latin1" => encoding_rs::WINDOWS_1252,
         "latin2" => encoding_rs::ISO_8859_2,
         "latin7" => encoding_rs::ISO_8859_13,
@@ -101,7 +103,8 @@ fn encoding_of(charset: &str) -> Option<&'static Encoding> {
     })
 }
 
-/// Character set of a collation's number, the same on both servers; `None` where it is not known here.
+/// Returns the character set of a collation id, or `None` for an unknown id. MySQL and MariaDB agree on these
+/// ids.
 pub fn charset_of(collation: u16) -> Option<&'static str> {
     Some(match collation {
         5 | 8 | 15 | 31 | 47 | 48 | 49 | 94 => "latin1",
@@ -134,16 +137,16 @@ pub fn charset_of(collation: u16) -> Option<&'static str> {
         35 | 90 | 128..=151 | 159 => "ucs2",
         54 | 55 | 101..=124 => "utf16",
         60 | 61 | 160..=183 => "utf32",
-        // MariaDB's without padding.
+        // MariaDB's NO PAD collations.
         1025..=1300 => return charset_of(collation - 1024),
-        // MariaDB's uca1400: 256 numbers a character set, in this order.
+        // MariaDB's uca1400 collations have 256 ids for each character set.
         2048..=2303 => "utf8mb3",
         2304..=2559 => "utf8mb4",
         _ => return None,
     })
 }
 
-/// Statements in messages are cut to a bearable length.
+/// Truncates a statement for use in a message.
 pub fn short(sql: &str) -> String {
     const LONGEST: usize = 400;
     match sql.char_indices().nth(LONGEST) {
@@ -152,10 +155,11 @@ pub fn short(sql: &str) -> String {
     }
 }
 
-/// A server's collations, by their numbers.
+/// The collation names of a server, by id.
 pub type Collations = BTreeMap<u16, String>;
 
-/// What the source takes where a statement names no collation. Servers that say nothing of utf8mb4 have only one default.
+/// Returns the collations that the source used where a statement names none. A server that does not log its
+/// utf8mb4 default has only one.
 pub fn unnamed<'c>(vars: &StatusVars<'_>, known: &'c Collations) -> Unnamed<'c> {
     let name = |number: u16| known.get(&number).map(String::as_str).or_else(|| collation_of(number));
     Unnamed {
@@ -164,7 +168,7 @@ pub fn unnamed<'c>(vars: &StatusVars<'_>, known: &'c Collations) -> Unnamed<'c> 
     }
 }
 
-/// Usual defaults of servers, by their numbers.
+/// Returns the name of a collation id, for the collations that are common server defaults.
 fn collation_of(number: u16) -> Option<&'static str> {
     Some(match number {
         8 => "latin1_swedish_ci",
@@ -181,9 +185,9 @@ fn collation_of(number: u16) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    /// Another server has other defaults.
+    /// The target may have other defaults.
     #[test]
-    fn collations_that_a_statement_leaves_out_are_written_into_it() {
+    fn implicit_collations_are_made_explicit() {
         let vars = StatusVars {
             default_collation_for_utf8mb4: Some(255),
             collation_server: Some(2336),
@@ -200,16 +204,16 @@ mod tests {
     }
 
     #[test]
-    fn text_is_read_in_its_clients_character_set_or_not_at_all() {
+    fn text_is_decoded_in_the_client_charset_or_marked_garbled() {
         assert_eq!(decode(b"caf\xE9 \x80", Some(8)).0, "caf\u{e9} \u{20AC}");
         assert_eq!(decode("caf\u{e9}".as_bytes(), Some(45)), (Cow::Borrowed("caf\u{e9}"), false));
         assert!(!decode("caf\u{e9}".as_bytes(), None).1);
         // The bytes are also valid UTF-8, and mean something else there.
         assert_eq!(decode(b"x \xC1\xAA\xCD\xA8", Some(28)), ("x \u{8054}\u{901A}".into(), false));
-        // The second byte of a character may be a backslash or a back quote.
+        // The second byte of a character may be a backslash or a backtick.
         assert_eq!(decode(b"\x95\x5C", Some(13)).0, "\u{8868}");
         assert_eq!(decode(b"\x81\x60", Some(28)).0, "\u{4E63}");
-        // ARMSCII-8 is none that is known here.
+        // ARMSCII-8 is not supported.
         assert_eq!(decode(b"x \xB2", Some(32)), ("x \u{FFFD}".into(), true));
         assert!(decode(b"caf\xE9", Some(45)).1);
         assert!(!decode(b"plain", Some(28)).1);

@@ -1,9 +1,9 @@
-//! XA transactions in the binlog: which one, and what becomes of it.
+//! Identifies XA transactions and their steps in the binlog.
 use std::fmt;
 
 use dm_binlog::{MariaXid, XaPrepare};
 
-/// Name of a branch of a distributed transaction.
+/// The identifier of a branch of a distributed transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Xid {
     pub format_id: i32,
@@ -11,14 +11,14 @@ pub struct Xid {
     pub bqual: Vec<u8>,
 }
 
-/// What a transaction of the binlog is to an XA transaction.
+/// The step of an XA transaction that an event group performs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Xa {
-    /// Its rows, which are not committed yet.
+    /// The group holds the rows, which are not committed yet.
     Prepare(Xid),
-    /// It is committed here; the rows came before.
+    /// The group commits rows that were prepared earlier.
     Commit(Xid),
-    /// It is given up.
+    /// The group discards rows that were prepared earlier.
     Rollback(Xid),
 }
 
@@ -34,7 +34,7 @@ impl From<&MariaXid> for Xid {
     }
 }
 
-/// As `XA COMMIT` and `XA ROLLBACK` take it.
+/// Formats the XID as an argument of `XA COMMIT` or `XA ROLLBACK`.
 impl fmt::Display for Xid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for part in [&self.gtrid, &self.bqual] {
@@ -48,7 +48,7 @@ impl fmt::Display for Xid {
     }
 }
 
-/// Reads `XA COMMIT xid` and `XA ROLLBACK xid` as servers log them; `None` for anything else.
+/// Parses `XA COMMIT xid` or `XA ROLLBACK xid` as servers log it. Returns `None` for any other statement.
 pub fn decision(text: &str) -> Option<Xa> {
     let text = text.trim();
     let mut words = text.splitn(3, char::is_whitespace);
@@ -86,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_logged_is_read_and_written_again() {
+    fn logged_xids_round_trip() {
         let xid = Xid { format_id: 1, gtrid: b"g1".to_vec(), bqual: Vec::new() };
         assert_eq!(decision("XA COMMIT X'6731',X'',1"), Some(Xa::Commit(xid.clone())));
         assert_eq!(decision(&format!("xa rollback {xid}")), Some(Xa::Rollback(xid.clone())));

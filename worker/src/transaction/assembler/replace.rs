@@ -1,4 +1,4 @@
-//! Recognizes the UPDATE events that MariaDB logs for a REPLACE.
+//! Recognises the UPDATE events that MariaDB logs for a REPLACE.
 //!
 //! With `binlog_row_image` MINIMAL or NOBLOB, such an event omits the columns that the REPLACE has reset to their
 //! defaults. Only the statement's text, in the preceding ANNOTATE_ROWS event, distinguishes it from an UPDATE.
@@ -21,7 +21,7 @@ impl Annotation {
         self.0.extend_from_slice(&statement[..statement.len().min(MAX_HEAD_BYTES)]);
     }
 
-    /// Whether the columns that the event's after images omit have been reset. The last event of a statement ends the
+    /// Returns whether the columns that the event's after images omit have been reset. The last event of a statement ends the
     /// annotation, because the next statement may have none.
     pub fn resets_omitted(&mut self, rows: &RowsEvent<'_>) -> bool {
         let is_partial =

@@ -1,4 +1,5 @@
-//! Transactions that an operator skips or replaces, or that may be applied already: only their ends are looked for.
+//! Finds the end of a transaction without interpreting its contents. This is enough for a transaction that a
+//! binlog operator skips or replaces, or that may already be applied.
 use dm_binlog::{Event, EventHeader};
 
 use super::{Assembler, Transaction};
@@ -8,16 +9,18 @@ use crate::{
 };
 
 impl Assembler {
-    /// True inside a transaction whose contents do not matter.
+    /// Returns whether the contents of the open transaction are being ignored.
     pub(super) fn skips_contents(&self) -> bool {
         self.open
             .as_ref()
             .is_some_and(|t| t.misread.is_some() || t.operator.as_ref().is_some_and(replaces_event))
     }
 
-    /// The open transaction may be applied: then this event, which was not understood, and the rest of it need not be. A
-    /// person may have skipped it, and nobody knows of that any more than the executed set. What was wrong goes with the
-    /// transaction, for in position mode its end names it.
+    /// Defers `failure`, which `event` has caused, and skips to the end of the open transaction.
+    ///
+    /// A transaction that is already applied need not be understood. The user may have skipped it, which only
+    /// the executed set records. In position mode, membership is not known before the end, so the failure is
+    /// kept in the transaction.
     pub fn skip_applied(
         &mut self,
         failure: Failure,
@@ -30,7 +33,8 @@ impl Assembler {
         self.skip_event(header, event).map_err(|failure| self.first_failure(failure))
     }
 
-    /// What was not understood before says more than that its transaction has no end.
+    /// Returns the deferred failure of the open transaction, which is the root cause, or else `failure` with
+    /// its location.
     pub(super) fn first_failure(&mut self, failure: Failure) -> Failure {
         match self.open.as_mut().and_then(|open| open.misread.take()) {
             Some(first) => *first,
@@ -38,8 +42,9 @@ impl Assembler {
         }
     }
 
-    /// A server begins a file. What is open belongs to one that died in the middle of writing it, and was never committed;
-    /// unless its end was not understood.
+    /// Discards the open transaction when a new binlog file starts: the server crashed while writing it, so
+    /// it was never committed. Fails if the transaction has a deferred failure, because its end may then have
+    /// been missed.
     pub(super) fn forget_unfinished(&mut self) -> Result<(), Failure> {
         if self.open.as_ref().is_some_and(|open| open.misread.is_some()) {
             return Err(self.no_end());
@@ -48,7 +53,7 @@ impl Assembler {
         Ok(())
     }
 
-    /// Takes one event of such a transaction; gives it at its end.
+    /// Consumes an event of a skipped transaction, and returns the transaction if the event ends it.
     pub(super) fn skip_event(
         &mut self,
         header: &EventHeader,
@@ -56,7 +61,7 @@ impl Assembler {
     ) -> Result<Option<Transaction>, Failure> {
         let author = self.author.clone();
         let Some(open) = &mut self.open else { return Ok(None) };
-        // What was held before the operator met it.
+        // Drop the events that were buffered before the binlog operator matched.
         open.events.clear();
         let ends = match event {
             Event::Xid(_) | Event::XaPrepare(_) | Event::Payload(_) => true,
@@ -69,7 +74,7 @@ impl Assembler {
                     open.begun = true;
                     false
                 } else if upper == "COMMIT" || upper == "ROLLBACK" || starts(&["XA COMMIT", "XA ROLLBACK"]) {
-                    // A prepared transaction that it decides goes with it.
+                    // The prepared XA transaction that this statement resolves is skipped with it.
                     open.xa = decision(&text);
                     true
                 } else {
@@ -81,7 +86,7 @@ impl Assembler {
                     !open.begun
                 }
             }
-            // Another transaction begins inside this one, or another file.
+            // Another transaction or file starts before this transaction has ended.
             Event::Gtid(_) | Event::AnonymousGtid(_) | Event::MariaGtid(_) | Event::Format(_) => {
                 return Err(self.no_end());
             }
@@ -147,7 +152,8 @@ mod tests {
         assembler.step(&mut Decoder::new(Flavor::MariaDb), &header(log_pos), event, &Bytes::new())
     }
 
-    /// As the pipeline does with what is not understood where the transaction may be applied.
+    /// Feeds an event that fails and defers the failure, as the pipeline does for a transaction that may be
+    /// applied.
     fn skip_applied(
         assembler: &mut Assembler,
         log_pos: u32,
@@ -160,7 +166,7 @@ mod tests {
     const BROKEN: &str = "RENAME TABLE d.t";
 
     #[test]
-    fn a_statement_that_can_t_be_parsed_stops_where_its_transaction_begins_or_is_passed() {
+    fn unparseable_statement_fails_unless_an_operator_matches_its_start() {
         let mut assembler = with(&[]);
         assert!(feed(&mut assembler, 150, &query(BROKEN)).is_err());
         assert_eq!(assembler.start().0.pos, 100);
@@ -177,8 +183,8 @@ mod tests {
     }
 
     #[test]
-    fn a_whole_group_is_passed_to_its_end_and_no_further() {
-        // Met at its second event, as DM's users give it.
+    fn skip_covers_exactly_one_event_group() {
+        // The operator names the second event, as DM's users do.
         let mut assembler = with(&[skip(150, "")]);
         assert!(feed(&mut assembler, 150, &query("BEGIN")).unwrap().is_none());
         assert!(feed(&mut assembler, 200, &query("INSERT INTO d.t VALUES (1)")).unwrap().is_none());
@@ -189,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_applied_is_passed_to_its_end_though_it_is_not_understood() {
+    fn failure_is_deferred_to_the_end_of_a_possibly_applied_transaction() {
         let mut assembler = with(&[]);
         assert!(feed(&mut assembler, 150, &query("BEGIN")).unwrap().is_none());
         let change = query("INSERT INTO d.t VALUES (1)");
@@ -207,18 +213,17 @@ mod tests {
         assert!(feed(&mut assembler, 400, &change).is_err(), "the next one counts");
     }
 
-    /// A single statement is its own end.
+    /// A standalone statement is the last event of its transaction.
     #[test]
-    fn a_statement_that_can_t_be_parsed_names_its_transaction_first() {
+    fn unparseable_statement_still_yields_its_transaction() {
         let mut assembler = with(&[]);
         let transaction = skip_applied(&mut assembler, 150, &query(BROKEN)).unwrap().unwrap();
         assert_eq!((transaction.start.pos, transaction.end.pos), (100, 150));
         assert!(transaction.misread.unwrap().error.is(Code::DdlUnparseable));
     }
 
-    /// Nothing that was not understood is lost with a transaction whose end is not found.
     #[test]
-    fn what_was_not_understood_counts_where_its_transaction_has_no_end() {
+    fn deferred_failure_is_reported_if_the_transaction_has_no_end() {
         let change = query("INSERT INTO d.t VALUES (1)");
         let next = Event::AnonymousGtid(MySqlGtidEvent {
             gtid: None,
@@ -246,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_with_a_name_meets_that_transaction_only() {
+    fn operator_with_a_gtid_matches_only_that_transaction() {
         let name = "3e11fa47-71ca-11e1-9e33-c80aa9429562:7";
         let gtid = Gtid::parse(Flavor::MySql, name).unwrap();
         let assembler = with(&[skip(100, name)]);

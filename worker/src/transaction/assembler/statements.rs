@@ -1,4 +1,4 @@
-//! Statements, event by event.
+//! Handles QUERY and XA events for the assembler.
 use dm_binlog::{BinlogPosition, EventHeader, QueryEvent, XaPrepare};
 use dm_proto::error::Code;
 use dm_schema::ddl::{DdlKind, XaVerb};
@@ -15,7 +15,8 @@ use crate::{
 };
 
 impl Assembler {
-    /// Takes the text of a statement.
+    /// Handles a QUERY event (transaction control, DDL or statement-format DML), and returns the transaction
+    /// if the event ends it.
     pub(super) fn query(
         &mut self,
         header: &EventHeader,
@@ -48,13 +49,14 @@ impl Assembler {
                 if current.savepoints.statement(logged, statement.sql_mode, &mut current.events)? {
                     return Ok(None);
                 }
-                return Err(self.unsupported(header, &format!("an unknown savepoint: {}", short(&text))));
+                return Err(self
+                    .unsupported(header, &format!("a reference to an unknown savepoint: {}", short(&text))));
             }
             Some(DdlKind::Xa(verb)) => return self.xa_statement(header, verb, &text),
             Some(DdlKind::StatementDml) => return self.statement_change(&statement),
             _ => {}
         }
-        // CREATE TABLE .. SELECT: the table, then its rows, in one group that a commit ends.
+        // CREATE TABLE ... SELECT is logged as one transaction: the definition, then the rows.
         let creates = statement.statements.iter().all(|s| s.rows_follow || s.kind == DdlKind::CreateTable);
         let first = current.ddl.is_none() && current.events.is_empty();
         if !current.begun && first {
@@ -65,29 +67,33 @@ impl Assembler {
             current.ddl = Some(statement);
             return Ok(None);
         }
-        // Otherwise only what leaves no trace in data may come inside a transaction.
+        // Any other statement inside a transaction must have no effect on data.
         if matches!(kind, Some(DdlKind::Skip(_))) {
             return Ok(None);
         }
-        Err(self.unsupported(header, &format!("a DDL inside a transaction: {}", short(&text))))
+        Err(self.unsupported(header, &format!("a DDL statement inside a transaction: {}", short(&text))))
     }
 
-    /// Passes over a change that was logged as a statement, where its tables are not migrated.
+    /// Skips statement-format DML if none of its tables is migrated, and fails otherwise.
     fn statement_change(&mut self, statement: &Statement) -> Result<Option<Transaction>, Failure> {
         let tables = statement.statements.first().map(|s| s.tables.as_slice()).unwrap_or_default();
-        let read = !tables.iter().any(|t| t.to_string().contains(char::REPLACEMENT_CHARACTER));
-        let passes = read && self.excluded.as_ref().is_some_and(|excluded| excluded.has_all(tables));
-        let Some(open) = self.open.as_mut().filter(|_| passes) else {
+        let decoded = !tables.iter().any(|t| t.to_string().contains(char::REPLACEMENT_CHARACTER));
+        let skippable = decoded && self.excluded.as_ref().is_some_and(|excluded| excluded.has_all(tables));
+        let Some(open) = self.open.as_mut().filter(|_| skippable) else {
             return Err(Failure::new(
                 Code::DmlStatement,
-                format!("a change was logged as a statement, origin SQL: [{}]", short(&statement.sql)),
+                format!(
+                    "cannot replicate a change that was logged as a statement instead of rows, origin SQL: [{}]",
+                    short(&statement.sql)
+                ),
             ));
         };
         open.statement_changes.add(tables, &statement.schema, &statement.sql, statement.sql_mode);
         if open.begun { Ok(None) } else { self.finish().map(Some) }
     }
 
-    /// A statement about one, inside the transaction that is open.
+    /// Handles XA START, END, COMMIT or ROLLBACK. Fails if the statement is out of place in the open
+    /// transaction.
     fn xa_statement(
         &mut self,
         header: &EventHeader,
@@ -101,7 +107,7 @@ impl Assembler {
                 open.begun = true;
                 return Ok(None);
             }
-            // Its end follows.
+            // The XA_PREPARE event that follows ends the transaction.
             (XaVerb::End, _) if begun => return Ok(None),
             (XaVerb::Commit | XaVerb::Rollback, Some(open)) => {
                 if let Some(xa) = decision(text) {
@@ -111,11 +117,11 @@ impl Assembler {
             }
             _ => {}
         }
-        Err(self
-            .unsupported(header, &format!("an XA statement that is not understood there: {}", short(text))))
+        Err(self.unsupported(header, &format!("an unexpected XA statement: {}", short(text))))
     }
 
-    /// The end of its rows.
+    /// Ends the open transaction at an XA_PREPARE event, and marks it as prepared unless it commits in one
+    /// phase.
     pub(super) fn xa_prepare(&mut self, event: &XaPrepare<'_>) -> Result<Option<Transaction>, Failure> {
         let mut transaction = self.finish()?;
         if !event.one_phase {

@@ -1,4 +1,4 @@
-//! Events made by hand, into the assembler.
+//! Tests the assembler with synthetic events.
 use dm_binlog::{Decoder, Flavor, type_code};
 
 use super::{
@@ -7,13 +7,13 @@ use super::{
 };
 use crate::rules::Rules;
 
-/// Room that nothing made by hand fills.
+/// Returns a spool space that these tests cannot fill.
 fn space() -> Arc<SpoolSpace> {
     let none = Arc::default;
     Arc::new(SpoolSpace::new(std::env::temp_dir(), 1 << 30, 1 << 20, none(), none()))
 }
 
-/// The events that are held of a transaction.
+/// Returns the buffered row events of a transaction.
 fn held(transaction: &Transaction) -> Vec<Bytes> {
     let mut reader = transaction.events.read().unwrap();
     let mut out = Vec::new();
@@ -26,7 +26,7 @@ fn held(transaction: &Transaction) -> Vec<Bytes> {
     out
 }
 
-/// A stream of `f.000001` from 100; every event ends 100 bytes further.
+/// A stream that starts at `f.000001:100`. Every event advances it by 100 bytes.
 struct Stream {
     decoder: Decoder,
     assembler: Assembler,
@@ -55,7 +55,7 @@ impl Stream {
         body.extend_from_slice(&[0; 54]);
         body.push(19);
         body.extend_from_slice(&[0; 18]);
-        // No checksums, and space for one.
+        // Checksums are off, but this event always has room for a checksum.
         body.extend_from_slice(&[8, 0, 0, 0, 0, 0]);
         let event = bytes(type_code::FORMAT_DESCRIPTION, &body, 0, 0x20);
         assert!(stream.raw(event).unwrap().is_none());
@@ -65,7 +65,7 @@ impl Stream {
     fn raw(&mut self, event: Vec<u8>) -> Result<Option<Transaction>, Failure> {
         let raw = Bytes::from(event);
         let (header, event) = self.decoder.decode(&raw).unwrap();
-        // They follow on each other, as far as their headers say.
+        // Make the events contiguous according to their headers.
         let header = EventHeader { event_size: 100, ..header };
         self.assembler.step(&mut self.decoder, &header, &event, &raw)
     }
@@ -101,7 +101,7 @@ fn query(sql: &str) -> Vec<u8> {
 const MAP: [u8; 18] = [7, 0, 0, 0, 0, 0, 1, 0, 1, b's', 0, 1, b't', 0, 1, 3, 0, 1];
 const ROWS: [u8; 17] = [7, 0, 0, 0, 0, 0, 1, 0, 2, 0, 1, 1, 0, 5, 0, 0, 0];
 
-/// A row event as MariaDB cuts it.
+/// Splits a row event into fragments, as MariaDB does.
 fn fragments(event: &[u8]) -> Vec<Vec<u8>> {
     let chunks: Vec<_> = event.chunks(12).collect();
     let total = (chunks.len() as u32).to_le_bytes();
@@ -132,14 +132,14 @@ fn fragments_are_one_row_event() {
     assert_eq!((held.len(), &held[0][..]), (1, &rows[..]));
     assert_eq!((done.start.pos, done.end.pos), (100, stream.pos.into()));
 
-    // The end is missing.
+    // The last fragments are missing.
     head(&mut stream);
     let start = stream.pos - 200;
     stream.feed(type_code::MARIA_PARTIAL_ROW_DATA, &cut[0]).unwrap();
     stops(stream.feed(type_code::XID, &[1; 8]), Code::BinlogCorrupt, start, start + 300);
 }
 
-/// What stops the task, with where the transaction begins and how far was read.
+/// Asserts that `result` stops the task with `code` and names the range from `start` to `end`.
 fn stops(result: Result<Option<Transaction>, Failure>, code: Code, start: u32, end: u32) -> Failure {
     let failure = result.unwrap_err();
     let text = failure.to_string();
@@ -162,9 +162,9 @@ fn rows_make_a_transaction() {
     assert_eq!((done.start.pos, done.end.pos, done.events.len()), (100, 500, 1));
 }
 
-/// As from MariaDB 11.8 with its defaults.
+/// MariaDB 11.8 logs such events by default.
 #[test]
-fn events_inside_a_transaction_may_have_no_place() {
+fn events_inside_a_transaction_may_have_no_position() {
     let mut stream = Stream::new(Flavor::MariaDb);
     stream.maria_gtid(0, &[0; 6]).unwrap();
     for (type_code, body) in [(type_code::TABLE_MAP, &MAP[..]), (type_code::WRITE_ROWS, &ROWS)] {
@@ -175,12 +175,12 @@ fn events_inside_a_transaction_may_have_no_place() {
     let done = stream.feed(type_code::XID, &[1; 8]).unwrap().unwrap();
     assert_eq!((done.start.pos, done.end.pos, done.events.len()), (100, 500, 1));
     assert!(!stream.assembler.is_vague());
-    // What goes on behind it has to know where that is.
+    // The last event needs a position, because the stream resumes from there.
     stream.maria_gtid(0, &[0; 6]).unwrap();
     stops(stream.raw(bytes(type_code::XID, &[1; 8], 0, 0)), Code::BinlogCorrupt, 600, 700);
 }
 
-/// Types that exist in some server and are not decoded, and types that no server has yet.
+/// Covers existing event types that are not decoded, and types that no server has yet.
 #[test]
 fn an_event_that_may_carry_data_and_is_not_known_stops() {
     for type_code in [1, 6, 8, 10, 12, 20, 21, 22, 43, 99, 150, 164, 173, 200, 255] {
@@ -188,15 +188,15 @@ fn an_event_that_may_carry_data_and_is_not_known_stops() {
             let mut stream = Stream::new(flavor);
             stream.begin();
             stops(stream.feed(type_code, &[0; 30]), Code::EventUnsupported, 100, 300);
-            // Outside of a transaction too.
+            // The event also stops the task outside a transaction.
             let mut stream = Stream::new(flavor);
             stops(stream.feed(type_code, &[0; 30]), Code::EventUnsupported, 100, 200);
-            // Its writer says that it may be skipped.
+            // An event with the ignorable flag is skipped.
             let mut stream = Stream::new(flavor);
             assert!(stream.flagged(type_code, &[0; 30], 0x80).unwrap().is_none());
         }
     }
-    // MariaDB's own in the stream of a MySQL server are not known there.
+    // MariaDB's event types are unknown in a MySQL binlog.
     for type_code in 160..=172 {
         let mut stream = Stream::new(Flavor::MySql);
         stream.begin();
@@ -229,9 +229,9 @@ fn a_change_in_statement_format_stops() {
     }
 }
 
-/// As Amazon RDS and pt-table-checksum write them.
+/// Amazon RDS and pt-table-checksum write such statements.
 #[test]
-fn a_change_in_statement_format_of_other_tables_is_passed_over() {
+fn statement_format_dml_on_excluded_tables_is_skipped() {
     let list = "    block-allow-list: l\nblock-allow-list:\n  l:\n    do-dbs: [shop]\n";
     let task = format!(
         "name: t\ntask-mode: all\ntarget-database:\n  host: h\n  port: 1\n  user: u\nmysql-instances:\n  - source-id: s\n{list}"
@@ -242,7 +242,7 @@ fn a_change_in_statement_format_of_other_tables_is_passed_over() {
         stream.assembler.exclude(Excluded::new(Rules::new(&task.subtasks[0]).unwrap()));
         stream
     };
-    for (sql, looked_at) in [
+    for (sql, needs_check) in [
         ("INSERT INTO mysql.rds_heartbeat2 (id) VALUES (1) ON DUPLICATE KEY UPDATE id = 1", false),
         ("INSERT INTO t VALUES (1)", true),
         ("REPLACE INTO o.sums SELECT COUNT(*) FROM shop.t", true),
@@ -254,14 +254,14 @@ fn a_change_in_statement_format_of_other_tables_is_passed_over() {
         assert!(stream.query(sql).unwrap().is_none());
         let done = stream.feed(type_code::XID, &[1; 8]).unwrap().unwrap();
         // Rows of tables that are not migrated are counted only.
-        assert_eq!((done.events.len(), done.statement_changes.is_empty()), (1, !looked_at), "{sql}");
+        assert_eq!((done.events.len(), done.statement_changes.is_empty()), (1, !needs_check), "{sql}");
     }
     for sql in ["INSERT INTO shop.t VALUES (1)", "UPDATE o.t, shop.t SET a = 1", "CALL o.p()"] {
         let mut stream = stream();
         stream.begin();
         stops(stream.query(sql), Code::DmlStatement, 100, 300);
     }
-    // LOAD DATA: the file, and the statement behind it.
+    // LOAD DATA is logged as the file, followed by the statement.
     for (table, passes) in [("o.t", true), ("shop.t", false)] {
         let mut stream = stream();
         stream.begin();
@@ -289,7 +289,7 @@ fn an_incident_stops() {
 const XID: &[u8] = b"\x01\0\0\0\x01\0\0\0\x01\0\0\0gb";
 
 #[test]
-fn xa_transactions_are_prepared_and_decided() {
+fn xa_transactions_are_prepared_and_resolved() {
     let xid = Xid { format_id: 1, gtrid: b"g".to_vec(), bqual: b"b".to_vec() };
     for one_phase in [0, 1] {
         let mut stream = Stream::new(Flavor::MySql);
@@ -320,7 +320,7 @@ fn xa_transactions_are_prepared_and_decided() {
 }
 
 #[test]
-fn xa_statements_where_they_make_no_sense_stop() {
+fn misplaced_xa_statements_stop() {
     for sql in ["XA COMMIT 'g'", "XA COMMIT X'67' ONE PHASE", "XA PREPARE X'67'", "XA END X'67',X'62',1"] {
         let mut stream = Stream::new(Flavor::MySql);
         stops(stream.query(sql), Code::EventUnsupported, 100, 200);
@@ -337,9 +337,9 @@ fn xa_statements_where_they_make_no_sense_stop() {
     stops(stream.feed(type_code::XA_PREPARE, &body), Code::BinlogCorrupt, 100, 200);
 }
 
-/// Events say the lower 32 bits of where they end.
+/// Event headers have only the low 32 bits of the end position.
 #[test]
-fn positions_go_on_behind_4_gib() {
+fn positions_continue_beyond_4_gib() {
     const G4: u64 = 1 << 32;
     let mut stream = Stream::new(Flavor::MySql);
     stream.pos = u32::MAX - 299;
@@ -347,7 +347,7 @@ fn positions_go_on_behind_4_gib() {
     let raws = [
         (type_code::QUERY, query("BEGIN")),
         (type_code::TABLE_MAP, MAP.to_vec()),
-        // It ends exactly at 4 GiB: its bits are all zero, as those of an event without a place.
+        // This event ends exactly at 4 GiB, so its header has position 0, like an event without a position.
         (type_code::WRITE_ROWS, ROWS.to_vec()),
         (type_code::WRITE_ROWS, ROWS.to_vec()),
         (type_code::XID, vec![1; 8]),
@@ -365,7 +365,7 @@ fn positions_go_on_behind_4_gib() {
     let done = done.unwrap();
     assert_eq!((done.start.pos, done.end.pos), (G4 - 300, G4 + 200));
     assert!(!stream.assembler.is_vague());
-    // An end at 4 GiB is an end.
+    // A transaction may end exactly at 4 GiB.
     let mut stream = Stream::new(Flavor::MySql);
     stream.pos = u32::MAX - 199;
     stream.assembler.position.pos = u64::from(stream.pos);
@@ -373,7 +373,7 @@ fn positions_go_on_behind_4_gib() {
     stream.pos = 0;
     let done = stream.raw(bytes(type_code::XID, &[1; 8], 0, 0)).unwrap().unwrap();
     assert_eq!(done.end.pos, G4);
-    // The source leaves out what is applied: how many times 4 GiB that was can't be seen.
+    // The source omits applied transactions, and the size of the gap is known only modulo 4 GiB.
     stream.pos = 1000;
     stream.begin();
     assert_eq!(stream.feed(type_code::XID, &[1; 8]).unwrap().unwrap().end.pos, G4 + 1200);
@@ -381,7 +381,7 @@ fn positions_go_on_behind_4_gib() {
 }
 
 #[test]
-fn only_the_half_that_commits_a_two_phase_alter_runs() {
+fn only_the_commit_phase_of_a_two_phase_alter_runs() {
     let alter = "ALTER TABLE t ADD COLUMN a INT";
     let halves: [(&[u8], bool); 4] = [
         (&[2], false),
@@ -399,7 +399,7 @@ fn only_the_half_that_commits_a_two_phase_alter_runs() {
 }
 
 #[test]
-fn damaged_order_stops() {
+fn events_in_the_wrong_order_stop() {
     let mut stream = Stream::new(Flavor::MariaDb);
     stream.maria_gtid(0, &[0; 6]).unwrap();
     stops(stream.maria_gtid(0, &[0; 6]), Code::BinlogCorrupt, 100, 300);
@@ -412,12 +412,12 @@ fn damaged_order_stops() {
 fn payload(events: &[Vec<u8>]) -> Vec<u8> {
     let data = events.concat();
     let size = (data.len() as u16).to_le_bytes();
-    // Field 1: size, three bytes; 2: not compressed; the end.
+    // The header has field 1 (size, three bytes), field 2 (no compression) and the end mark.
     [&[1, 3, 252, size[0], size[1], 2, 3, 252, 255, 0, 0][..], &data].concat()
 }
 
 #[test]
-fn a_payload_is_its_events_and_ends_where_it_ends() {
+fn payload_events_share_the_end_position_of_the_payload() {
     let events = [
         bytes(type_code::QUERY, &query("BEGIN"), 0, 0),
         bytes(type_code::TABLE_MAP, &MAP, 0, 0),
@@ -427,7 +427,7 @@ fn a_payload_is_its_events_and_ends_where_it_ends() {
     let mut stream = Stream::new(Flavor::MySql);
     let done = stream.feed(type_code::TRANSACTION_PAYLOAD, &payload(&events)).unwrap().unwrap();
     assert_eq!((done.start.pos, done.end.pos, done.events.len()), (100, 200, 1));
-    // They are read like any others.
+    // The inner events are read like uncompressed events.
     let mut events = done.events.read().unwrap();
     let Some(Held::Rows(rows)) = events.advance().unwrap() else { panic!("{done:?}") };
     assert_eq!((&*rows.table.table, rows.read().unwrap().count()), (&b"t"[..], 1));

@@ -44,9 +44,9 @@ fn event(bytes: Vec<u8>) -> Held {
     Held::Rows(HeldRows { resets_omitted: false, table: table(0), event: bytes.into() })
 }
 
-/// Whatever happens, it is what a list would be, in memory and on disk.
+/// Compares a spool, in memory and on disk, with a `Vec` under random operations.
 #[test]
-fn a_spool_is_a_list_that_can_go_back() {
+fn spool_behaves_like_a_list_with_rollback() {
     let tables = [table(0), table(1)];
     for seed in 0..40 {
         let mut random = StdRng::seed_from_u64(seed);
@@ -124,16 +124,16 @@ fn memory_and_disk_have_bounds() {
 }
 
 #[test]
-fn a_folder_that_is_gone_is_told() {
+fn missing_directory_is_reported() {
     let (dir, _, space) = space(1 << 40, 0);
     drop(dir);
     let failure = Spool::default().push(event(vec![0; 1 << 20]), &space).unwrap_err();
     assert!(failure.error.is(dm_proto::error::Code::SpoolFull), "{failure}");
 }
 
-/// A source with more tables than it keeps open gives them other numbers in each statement.
+/// A source whose table cache is too small assigns new table ids in each statement.
 #[test]
-fn a_table_is_kept_once_whatever_number_it_has() {
+fn table_map_is_stored_once_regardless_of_its_id() {
     let (_dir, _, space) = space(1 << 40, 1 << 40);
     let mut spool = Spool::default();
     for id in 0..100 {
