@@ -1,8 +1,9 @@
-//! Units: the stages of one subtask's work.
+//! The units, which are the stages of a subtask.
 //!
-//! A unit gets a fresh attachment (a take-over has just been done) and what it found. It runs until it has finished,
-//! is asked to drain, or fails; it owns every task that it starts and leaves none behind. After an error it is never
-//! continued: the next attempt takes over anew and goes on from the target's own rows.
+//! A unit starts directly after a takeover, with the new attachment and the state that the takeover has read.
+//! It runs until it finishes, is asked to drain, or fails, and leaves none of its async tasks running. A
+//! failed unit is never resumed: the next attempt performs a new takeover and continues from the target's
+//! meta rows.
 pub mod added;
 pub mod dump;
 pub mod load;
@@ -26,20 +27,20 @@ use crate::{context::SubtaskContext, failure::Failure};
 /// How a unit ended without an error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UnitEnd {
-    /// All its work is done and recorded in the target; the next unit may start.
+    /// All work of the unit is done and recorded on the target, so the next unit may start.
     Finished,
-    /// `context.drain` was cancelled: everything submitted is committed, the checkpoint is written, the attachment
-    /// closed.
+    /// `context.drain` was cancelled. All submitted work is committed, the checkpoint is written, and the
+    /// attachment is closed.
     Drained,
 }
 
-/// One stage of the work.
+/// One stage of a subtask.
 #[tonic::async_trait]
 pub trait Unit: Send {
     /// DM's name of it in `query-status`: `Load`, `Sync`.
     fn name(&self) -> &'static str;
 
-    /// Runs on a fresh attachment, which the unit closes before it returns without an error.
+    /// Runs the unit on a new attachment, and closes the attachment before returning successfully.
     async fn run(
         self: Box<Self>,
         context: &SubtaskContext,

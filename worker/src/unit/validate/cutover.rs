@@ -1,8 +1,8 @@
-//! `validation update`: a place that is shown until everything before it is validated.
+//! Tracks the cutover point of `validation update`, which is shown until everything before it is validated.
 use dm_binlog::{BinlogPosition, Flavor, GtidSet};
 use dm_proto::worker::{Validation, ValidationReport};
 
-/// What of the desired state is not reached yet, as position and GTID set.
+/// Returns the cutover position and the cutover GTID set. Each is empty if it is not set or has been reached.
 pub fn left(desired: &Validation, report: &ValidationReport, flavor: Flavor) -> (String, String) {
     let behind = match (BinlogPosition::parse(&desired.cutover_binlog), BinlogPosition::parse(&report.binlog))
     {
@@ -25,7 +25,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_shown_until_it_is_reached() {
+    fn cutover_point_is_shown_until_it_is_reached() {
         let desired = |binlog: &str, gtid: &str| Validation {
             cutover_binlog: binlog.into(),
             cutover_gtid: gtid.into(),

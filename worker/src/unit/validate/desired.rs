@@ -1,4 +1,4 @@
-//! What is wanted of the validation now.
+//! The desired state of the validation.
 use dm_proto::{
     config::{SubtaskConfig, ValidationMode},
     worker::{RowVerdict, Stage, Validation},
@@ -6,20 +6,20 @@ use dm_proto::{
 
 use crate::desired::Desired;
 
-/// The leader's desired state and the task's file together.
+/// The combination of the leader's desired state and the task file's `validator` settings.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DesiredValidation {
-    /// `None`: it is stopped.
+    /// The mode to run in, or `None` if the validation is stopped.
     pub mode: Option<ValidationMode>,
-    /// Mode to show, also of one that is stopped.
+    /// The mode to report, even while the validation is stopped.
     pub shown: ValidationMode,
     pub start_time: String,
-    /// Of the start that has this time.
+    /// The revision of the `validation start` command that set `start_time`.
     pub revision: u64,
 }
 
 impl DesiredValidation {
-    /// `None` where nobody has ever wanted one.
+    /// Combines the desired state with the task file. Returns `None` if validation was never requested.
     pub fn of(desired: Option<&Desired>, subtask: &SubtaskConfig) -> Option<Self> {
         let desired = desired.and_then(|d| d.validation.as_ref());
         let file = subtask.validator.mode;
@@ -42,7 +42,7 @@ impl DesiredValidation {
     }
 }
 
-/// What a person has said of rows that differ.
+/// Returns the user's requests to ignore, resolve or clear row errors.
 pub fn verdicts(desired: Option<&Desired>) -> Vec<RowVerdict> {
     desired.and_then(|d| d.validation.as_ref()).map(|v| v.verdicts.clone()).unwrap_or_default()
 }

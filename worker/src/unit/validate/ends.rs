@@ -1,4 +1,4 @@
-//! Connections that read rows, at the source and at the target.
+//! Connections over which the validator reads rows on the source and the target.
 use std::time::Duration;
 
 use dm_binlog::BinlogPosition;
@@ -14,29 +14,28 @@ use crate::{
     target,
 };
 
-/// Longest wait for an answer.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// Columns of one row as text.
 pub type Columns = Vec<Option<Vec<u8>>>;
 
-/// Which end.
+/// The server to read from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum End {
     Source,
     Target,
 }
 
-/// Why there is no answer.
+/// Why rows could not be read.
 #[derive(Debug)]
 pub enum Trouble {
-    /// The server refuses the question: a definition has changed, or a privilege is missing.
+    /// The server rejected the query, because a definition has changed or a privilege is missing.
     Refused(String),
-    /// The end is not there.
+    /// The server is unreachable.
     Away(Failure),
 }
 
-/// Idle connections of both ends; as many are open as questions are asked at once.
+/// The idle connections to both servers. The pool grows to the number of concurrent queries.
 pub struct Ends {
     context: SubtaskContext,
     idle: [Mutex<Vec<Conn>>; 2],
@@ -51,6 +50,7 @@ impl Ends {
         &self.idle[usize::from(end == End::Target)]
     }
 
+    /// Returns an idle or new connection. Fails if a new source connection reaches a different server.
     async fn conn(&self, end: End) -> Result<Conn, Failure> {
         let idle = self.idle(end).lock().pop();
         if let Some(conn) = idle {
@@ -64,7 +64,7 @@ impl Ends {
         if end == End::Source {
             let now = SourceIdentity::read(&mut conn).await?.text();
             if now != self.context.identity.text() {
-                let message = format!("another server is behind the source's address: {now}");
+                let message = format!("the source's address leads to a different server: {now}");
                 return Err(Failure::new(Code::SourceIdentityChanged, message).next(Next::Retry));
             }
         }
@@ -75,17 +75,17 @@ impl Ends {
         self.idle(end).lock().push(conn);
     }
 
-    /// Asks `questions` questions in one text, separated by `;`, each about one row. A connection that had an error is not used
-    /// again.
+    /// Sends `query_count` single-row queries, separated by `;`, and returns the row of each, if any. The
+    /// connection is discarded after an error.
     pub async fn ask(
         &self,
         end: End,
         sql: Vec<u8>,
-        questions: usize,
+        query_count: usize,
     ) -> Result<Vec<Option<Columns>>, Trouble> {
         let mut conn = self.conn(end).await.map_err(Trouble::Away)?;
         let scope = if end == End::Source { Scope::Upstream } else { Scope::Downstream };
-        match tokio::time::timeout(DEADLINE, answers(&mut conn, sql, questions)).await {
+        match tokio::time::timeout(DEADLINE, answers(&mut conn, sql, query_count)).await {
             Ok(Ok(rows)) => {
                 self.give_back(end, conn);
                 Ok(rows)
@@ -94,7 +94,7 @@ impl Ends {
                 let failure = from_mysql(&error, scope, "read rows to compare them");
                 match &error {
                     mysql_async::Error::Server(_) if failure.next != Next::Unreachable => {
-                        Err(Trouble::Refused(format!("the {} says {}", name(end), mysql_text(&error))))
+                        Err(Trouble::Refused(format!("the {} returned {}", name(end), mysql_text(&error))))
                     }
                     _ => Err(Trouble::Away(failure)),
                 }
@@ -108,7 +108,7 @@ impl Ends {
         }
     }
 
-    /// Where the source's binlog ends now.
+    /// Returns the current end of the source's binlog.
     pub async fn binlog_end(&self) -> Result<BinlogPosition, Failure> {
         let mut conn = self.conn(End::Source).await?;
         let end = match tokio::time::timeout(DEADLINE, binlog_end(&mut conn)).await {
@@ -125,12 +125,12 @@ impl Ends {
     }
 }
 
-/// Strings come as they are stored, and the server does not end the session between two looks.
+/// Configures a session to return strings as stored, and to survive the idle time between rounds.
 pub async fn patient(conn: &mut Conn, scope: Scope) -> Result<(), Failure> {
     for sql in ["SET NAMES binary", "SET SESSION wait_timeout = 28800"] {
         conn.query_drop(sql)
             .await
-            .map_err(|e| from_mysql(&e, scope, "set up a session of the validation"))?;
+            .map_err(|e| from_mysql(&e, scope, "cannot set up a database session for the validation"))?;
     }
     Ok(())
 }
@@ -145,17 +145,18 @@ fn name(end: End) -> &'static str {
 async fn answers(
     conn: &mut Conn,
     sql: Vec<u8>,
-    questions: usize,
+    query_count: usize,
 ) -> mysql_async::Result<Vec<Option<Columns>>> {
     let mut result = conn.query_iter(sql).await?;
-    let mut rows = Vec::with_capacity(questions);
+    let mut rows = Vec::with_capacity(query_count);
     while !result.is_empty() {
         let found: Vec<Row> = result.collect().await?;
         rows.push(found.into_iter().next().map(columns));
     }
-    if rows.len() != questions {
-        // No answer is not the answer that there is no row.
-        let error = std::io::Error::other(format!("{} answers to {questions} questions", rows.len()));
+    if rows.len() != query_count {
+        // A missing result set must not be mistaken for a missing row.
+        let error =
+            std::io::Error::other(format!("received {} result sets for {query_count} queries", rows.len()));
         return Err(mysql_async::Error::Io(error.into()));
     }
     Ok(rows)
@@ -165,7 +166,7 @@ fn columns(row: Row) -> Columns {
     let text = |value| match value {
         Value::NULL => None,
         Value::Bytes(bytes) => Some(bytes),
-        // The text protocol has no others.
+        // The text protocol returns no other types.
         other => Some(other.as_sql(true).into_bytes()),
     };
     row.unwrap().into_iter().map(text).collect()

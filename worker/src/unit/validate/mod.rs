@@ -1,9 +1,11 @@
-//! Continuous validation: proof, while a task syncs, that the target's rows are the source's.
+//! Continuous validation: compares the rows that change during sync between the source and the target.
 //!
-//! It reads the binlog itself, only to learn which rows change ([`stream`], [`pending`]), and asks both servers for these
-//! rows ([`ends`], [`comparison`]). A difference counts once the binlog shows that the row stood still meanwhile; `docs/decisions/020-validation.md`
-//! says why. It lives beside one attempt of the sync unit ([`task`]) and never holds it up: all that goes from here to
-//! there are statements that travel with the next checkpoint ([`sync_link`]), so that the target's fence covers them.
+//! The validator reads the binlog itself, only to learn which rows change ([`stream`], [`pending`]), and
+//! queries both servers for those rows ([`connections`], [`comparison`]). A difference counts only if the
+//! binlog shows that the row did not change meanwhile; `docs/decisions/020-validation.md` explains why.
+//!
+//! The validator runs concurrently with one attempt of the sync unit ([`task`]) and never blocks it. Its
+//! writes are committed with the sync unit's checkpoints ([`sync_link`]), so that the fence covers them.
 mod comparison;
 mod cutover;
 mod desired;

@@ -1,4 +1,4 @@
-//! Rows that have changed and are not compared yet. Pure: time comes in as an argument.
+//! Tracks the rows that have changed and are not validated yet. The module is pure: time is an argument.
 use std::{
     collections::{HashMap, VecDeque},
     sync::Arc,
@@ -11,7 +11,7 @@ use dm_schema::ROW_ITSELF;
 
 use super::watermark::{Watermark, Watermarks};
 
-/// About what an entry takes beside its key, in bytes.
+/// The approximate memory that an entry needs in addition to its key.
 const ENTRY_BYTES: usize = 200;
 
 /// One row of the source: its table, and the condition that finds it.
@@ -22,7 +22,6 @@ pub struct RowId {
     pub condition: Box<[u8]>,
 }
 
-/// What a change did.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChangeKind {
     Insert,
@@ -35,44 +34,44 @@ pub enum ChangeKind {
 pub struct RowChanged {
     pub row: RowId,
     pub kind: ChangeKind,
-    /// Columns that it changed; [`ROW_ITSELF`] where the row came or went.
+    /// A bit mask of the changed columns. It includes [`ROW_ITSELF`] if the row was inserted or deleted.
     pub touched: u64,
 }
 
 #[derive(Debug)]
 struct Entry {
     counts: RowCounts,
-    /// Where the first transaction ends that nobody has looked after.
+    /// The end of the first transaction whose change has not been compared.
     end: BinlogPosition,
-    /// It stands in the queue of fresh rows.
+    /// Whether the row is in the queue of unchecked rows.
     queued: bool,
-    /// Of its last change.
+    /// The sequence number of the row's last change.
     version: u64,
     mark: u64,
-    /// What was changed since the last look began.
+    /// A bit mask of the columns that have changed since the last recheck began.
     touched: u64,
-    /// It differed when it was looked at.
+    /// Whether the row differed in its first comparison.
     suspect: bool,
-    /// Since when it has differed without having been touched.
+    /// The time since which the row has differed in unchanged columns.
     differs_since: Option<Duration>,
 }
 
-/// What a proof says of a row.
+/// The result of rechecking a row.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Judgement {
-    /// It is the same, or changes all the time: nothing is known against it.
+    /// The row is equal, keeps changing, or has not differed for long enough.
     Open,
-    /// It has stood still, differed, and did so for long enough.
+    /// The row has differed in unchanged columns for the whole error delay.
     Error,
 }
 
-/// Everything that waits, by row.
+/// The rows that await validation.
 #[derive(Debug, Default)]
 pub struct Pending {
     rows: HashMap<Arc<RowId>, Entry>,
-    /// Rows that nobody has looked at since they changed, each once, in the binlog's order.
+    /// The rows that have not been compared since they changed, each once and in binlog order.
     fresh: VecDeque<Arc<RowId>>,
-    /// Rows that differed, in the order in which they are looked at again; some may be settled meanwhile.
+    /// The rows that differed, in the order of their rechecks. Some may have been resolved since.
     suspects: VecDeque<Arc<RowId>>,
     marks: Watermarks,
     bytes: usize,
@@ -82,12 +81,12 @@ pub struct Pending {
 }
 
 impl Pending {
-    /// Begins there; everything before it has been dealt with.
+    /// Creates an empty set, with all changes before `from` counted as processed.
     pub fn new(from: Watermark, processed: RowCounts) -> Self {
         Self { marks: Watermarks::new(from), processed, ..Self::default() }
     }
 
-    /// A change was read; its transaction ends at `end`.
+    /// Records a row change of the transaction that ends at `end`.
     pub fn note(&mut self, change: RowChanged, end: &BinlogPosition) {
         self.version += 1;
         let row = Arc::new(change.row);
@@ -122,7 +121,8 @@ impl Pending {
         self.fresh.push_back(row);
     }
 
-    /// As [`Self::note`], where there is room for no other rows than those that wait already; false for them.
+    /// Records a change only if its row is already pending, and returns whether it was. This is used when the
+    /// set is full.
     pub fn note_if_known(&mut self, change: RowChanged, end: &BinlogPosition) -> bool {
         let known = self.rows.contains_key(&change.row);
         if known {
@@ -131,8 +131,8 @@ impl Pending {
         known
     }
 
-    /// Something was read that may change rows without naming them: a DDL, or the commit of an XA transaction. `tables`: their numbers;
-    /// `None` for all.
+    /// Marks all pending rows of `tables` (all tables if `None`) as changed. DDL and XA commits can change
+    /// rows without row events.
     pub fn touch(&mut self, tables: Option<&[u32]>) {
         for (row, entry) in &mut self.rows {
             if tables.is_none_or(|tables| tables.contains(&row.table)) {
@@ -141,34 +141,34 @@ impl Pending {
         }
     }
 
-    /// Everything up to here has been read.
+    /// Records that the binlog has been read up to `mark`.
     pub fn mark(&mut self, mark: Watermark) {
         self.marks.push(mark);
     }
 
-    /// Keeps the present mark until it is given back: rows that are not visible yet.
+    /// Pins the latest watermark, for rows that are not visible yet, and returns its number.
     pub fn hold_mark(&mut self) -> u64 {
         self.marks.take()
     }
 
-    /// See [`Self::hold_mark`].
+    /// Releases a watermark that [`Self::pin_watermark`] returned.
     pub fn release_mark(&mut self, mark: u64) {
         self.marks.give_back(mark);
     }
 
-    /// Every change before this one is dealt with.
+    /// Returns the watermark before which every change has been processed.
     pub fn done_to(&mut self) -> &Watermark {
         self.marks.least()
     }
 
-    /// Rows that have a change which `is_applied`, at most so many, with the version that is looked at.
+    /// Dequeues up to `limit` unchecked rows whose change `is_applied`, each with its current version.
     pub fn take_fresh(
         &mut self,
-        most: usize,
+        limit: usize,
         is_applied: impl Fn(&BinlogPosition) -> bool,
     ) -> Vec<(Arc<RowId>, u64)> {
         let mut taken = Vec::new();
-        while taken.len() < most {
+        while taken.len() < limit {
             let Some(row) = self.fresh.front() else { break };
             let entry = self.rows.get_mut(row);
             if entry.as_ref().is_some_and(|e| !is_applied(&e.end)) {
@@ -183,14 +183,14 @@ impl Pending {
         taken
     }
 
-    /// The row is the same at both ends, which counts for the version that was looked at.
+    /// Removes a row that was equal on both servers, unless it has changed since `version`.
     pub fn same(&mut self, row: &RowId, version: u64) {
         if self.rows.get(row).is_some_and(|e| e.version == version) {
             self.remove(row);
         }
     }
 
-    /// It is not, or could not be looked at: a proof has to say more.
+    /// Queues a row for a recheck, because it differed or could not be read.
     pub fn suspect(&mut self, row: &RowId) {
         if let Some((row, entry)) =
             self.rows.get_key_value(row).map(|(row, _)| Arc::clone(row)).and_then(|row| {
@@ -203,14 +203,15 @@ impl Pending {
         }
     }
 
-    /// So many rows wait for a proof.
+    /// Returns the number of rows that await a recheck.
     pub fn suspects(&self) -> usize {
         self.suspects.len()
     }
 
-    /// Begins a proof: what touches these rows from now on is seen in the judgement.
-    pub fn begin_proof(&mut self, most: usize) -> Vec<(Arc<RowId>, u64)> {
-        let count = self.suspects.len().min(most);
+    /// Returns up to `limit` suspect rows in round-robin order, and starts tracking their changes for
+    /// [`Self::finish_recheck`].
+    pub fn begin_proof(&mut self, limit: usize) -> Vec<(Arc<RowId>, u64)> {
+        let count = self.suspects.len().min(limit);
         let mut chosen = Vec::with_capacity(count);
         for row in self.suspects.drain(..count).collect::<Vec<_>>() {
             if let Some(entry) = self.rows.get_mut(&row).filter(|e| e.suspect) {
@@ -222,27 +223,30 @@ impl Pending {
         chosen
     }
 
-    /// `differs`: bits of what was not the same. Only what has stood still since the proof began counts: what no change has touched, and
-    /// what had not `moved` when the source was asked again.
+    /// Decides whether a rechecked row is an error, and removes it if it is an error or equal.
+    ///
+    /// `differs` is the bit mask of differing columns. Columns that the binlog has changed since the recheck
+    /// began, or that are in `changed_on_source`, do not count. Any other difference is an error once it has
+    /// lasted for `delay`.
     pub fn judge(
         &mut self,
         row: &RowId,
         version: u64,
         differs: u64,
-        moved: u64,
+        changed_on_source: u64,
         now: Duration,
         delay: Duration,
     ) -> Judgement {
         if differs == 0 {
             self.same(row, version);
-            // Changed since: it is looked at again.
+            // A row that has changed since is still pending, and is rechecked.
             if let Some(entry) = self.rows.get_mut(row) {
                 entry.differs_since = None;
             }
             return Judgement::Open;
         }
         let Some(entry) = self.rows.get_mut(row) else { return Judgement::Open };
-        if differs & !(entry.touched | moved) == 0 {
+        if differs & !(entry.touched | changed_on_source) == 0 {
             entry.differs_since = None;
             return Judgement::Open;
         }
@@ -254,7 +258,7 @@ impl Pending {
         Judgement::Error
     }
 
-    /// Nobody can look at this row; gives how many changes of it are left out.
+    /// Removes a row that cannot be compared, and returns how many of its changes go unvalidated.
     pub fn give_up(&mut self, row: &RowId) -> u64 {
         let Some(Entry { counts, .. }) = self.remove(row) else { return 0 };
         for (kind, n) in [
@@ -267,6 +271,7 @@ impl Pending {
         counts.inserted + counts.updated + counts.deleted
     }
 
+    /// Removes a row and counts its changes as processed.
     fn remove(&mut self, row: &RowId) -> Option<Entry> {
         let entry = self.rows.remove(row)?;
         self.bytes = self.bytes.saturating_sub(ENTRY_BYTES + row.condition.len());
@@ -286,17 +291,17 @@ impl Pending {
         self.rows.len()
     }
 
-    /// Estimate of the memory that they take.
+    /// Returns the estimated memory of the pending rows.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// So many rows are still to be looked at for the first time: room will be made.
+    /// Returns the number of rows that await their first comparison.
     pub fn fresh(&self) -> usize {
         self.fresh.len()
     }
 
-    /// Changes that wait, and changes that are dealt with.
+    /// Returns the numbers of pending changes and of processed changes.
     pub fn counts(&self) -> (RowCounts, RowCounts) {
         (self.waiting, self.processed)
     }
@@ -319,7 +324,7 @@ fn of(counts: &mut RowCounts, kind: ChangeKind) -> &mut u64 {
     }
 }
 
-/// What a row that is at one end only differs in.
+/// The difference mask of a row that exists on only one server.
 pub const MISSING: u64 = ROW_ITSELF;
 
 #[cfg(test)]

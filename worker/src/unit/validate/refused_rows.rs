@@ -1,4 +1,5 @@
-//! The target refuses a row, for it has one with its key. Whether that is the same row decides what a person does.
+//! Explains a duplicate key error by comparing the conflicting rows. The right fix depends on whether they
+//! are identical.
 use std::time::Duration;
 
 use dm_binlog::{BinlogPosition, Decoder, Event};
@@ -19,31 +20,32 @@ use crate::{
     transaction::{Transaction, spool::Held},
 };
 
-/// Longest time that this may take: the task waits for a person anyway, but not for us.
+/// Limits how long the comparison delays the error report.
 const DEADLINE: Duration = Duration::from_secs(10);
-/// Of larger transactions nothing is said.
+/// Larger transactions are not explained.
 const MOST_ROWS: usize = 1000;
 
-/// The rows that a transaction inserts, as both ends have them now.
+/// How the rows that a transaction inserts currently compare between the source and the target.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct RowsAtTarget {
     same: usize,
     missing: usize,
-    /// Of each row that is another one: its table, and the columns.
+    /// The table and the differing columns of each row that differs.
     others: Vec<String>,
-    /// It changes rows that are there, too, or some that can't be compared.
+    /// Whether the transaction also updates or deletes rows, or has rows that cannot be compared.
     more: bool,
 }
 
-/// Says in the failure how the rows of its transaction stand at the target, as far as that can be found out.
+/// Adds to a duplicate key failure how the rows of its transaction compare with the target's, and matching
+/// advice. Returns the failure unchanged if they cannot be compared.
 pub async fn explained(context: &SubtaskContext, failure: Failure) -> Failure {
     let Some(at) = failure.at.clone() else { return failure };
     let start = BinlogPosition { file: at.file, pos: at.pos };
     match tokio::time::timeout(DEADLINE, look(context, &start)).await {
-        Ok(Ok(Some(there))) => there.explain(failure, context, &start),
+        Ok(Ok(Some(comparison))) => comparison.explain(failure, context, &start),
         Ok(Ok(None)) => failure,
         Ok(Err(error)) => {
-            tracing::info!(%error, "the refused rows can't be compared");
+            tracing::info!(%error, "cannot compare the rows of the duplicate key error");
             failure
         }
         Err(_) => failure,
@@ -51,78 +53,88 @@ pub async fn explained(context: &SubtaskContext, failure: Failure) -> Failure {
 }
 
 impl RowsAtTarget {
+    /// Appends the result of the comparison to the failure's message, and adapts its workaround.
     fn explain(&self, mut failure: Failure, context: &SubtaskContext, start: &BinlogPosition) -> Failure {
         let Self { same, missing, others, more } = self;
         let (task, source) = (&context.task, &context.source_id);
         let rows = |n: usize| if n == 1 { "1 row".to_owned() } else { format!("{n} rows") };
         let given = failure.error.workaround.to_string();
-        let (said, advice) = if let Some(first) = others.first() {
+        let (finding, advice) = if let Some(first) = others.first() {
             let and =
                 if others.len() > 1 { format!(" (and {} more)", others.len() - 1) } else { String::new() };
-            (format!("the target has another row with this key: {first}{and}"), given)
+            (format!("the target has a different row with this key: {first}{and}"), given)
         } else if *same == 0 {
             ("another row of the target has the same value in a unique key".to_owned(), given)
         } else if *missing == 0 && !more {
             let skip =
                 format!("dmctl binlog skip {task} --binlog-pos {}:{} -s {source}", start.file, start.pos);
-            let said = format!(
-                "the target has what this transaction inserts ({}), identical to the source's",
+            let finding = format!(
+                "the target already has the rows that this transaction inserts ({}), identical to the \
+                 source's",
                 rows(*same)
             );
-            (said, format!("`{skip}` accepts that: nothing will be missing. {given}"))
+            (finding, format!("Run `{skip}`: nothing will be missing. {given}"))
         } else {
-            let said = format!(
-                "the target has {} of this transaction, identical to the source's, and lacks the rest: to skip it would lose that",
+            let finding = format!(
+                "the target has {} of this transaction, identical to the source's, and lacks the rest, \
+                 which skipping it would lose",
                 rows(*same)
             );
-            let advice = "Please execute `stop-task`, set `safe-mode: true` in the `syncers` block of the task file, and start the task again: it \
-                          writes over such rows then.";
-            (said, format!("{advice} {given}"))
+            let advice = "Run `stop-task`, set `safe-mode: true` in the `syncers` block of the task file, and start \
+             the task again. Safe mode overwrites such rows.";
+            (finding, format!("{advice} {given}"))
         };
-        failure.error.message = format!("{}; {said}", failure.error.message);
+        failure.error.message = format!("{}; {finding}", failure.error.message);
         failure.workaround(advice)
     }
 }
 
+/// Compares the rows that the transaction at `start` inserts. Returns `None` if no conclusion is possible.
 async fn look(context: &SubtaskContext, start: &BinlogPosition) -> Result<Option<RowsAtTarget>, Failure> {
     let mut tables = Tables::new(context, true)?;
     let Some(changes) = changes(context, start, &mut tables).await? else { return Ok(None) };
     let ends = Ends::new(context.clone());
-    let mut there = RowsAtTarget::default();
+    let mut comparison = RowsAtTarget::default();
     for change in changes {
         if change.kind != ChangeKind::Insert {
-            there.more = true;
+            comparison.more = true;
             continue;
         }
         let Way::Compare(comparable) = tables.way(change.row.table).await? else {
-            there.more = true;
+            comparison.more = true;
             continue;
         };
-        let (mut here, mut other) = (Vec::new(), Vec::new());
-        comparable.comparer.ask_source(&mut here, &change.row.condition);
-        comparable.comparer.ask_target(&mut other, &change.row.condition);
-        let answers = tokio::try_join!(ends.ask(End::Source, here, 1), ends.ask(End::Target, other, 1));
-        let (mut here, mut other) = match answers {
-            Ok(answers) => answers,
+        let (mut on_source, mut on_target) = (Vec::new(), Vec::new());
+        comparable.comparer.ask_source(&mut on_source, &change.row.condition);
+        comparable.comparer.ask_target(&mut on_target, &change.row.condition);
+        let results =
+            tokio::try_join!(ends.ask(End::Source, on_source, 1), ends.ask(End::Target, on_target, 1));
+        let (mut on_source, mut on_target) = match results {
+            Ok(results) => results,
             Err(Trouble::Away(failure)) => return Err(failure),
-            Err(Trouble::Refused(why)) => return Err(Failure::new(Code::DatabaseQuery, why)),
+            Err(Trouble::Refused(reason)) => return Err(Failure::new(Code::DatabaseQuery, reason)),
         };
-        match (here.pop().flatten(), other.pop().flatten()) {
-            (_, None) => there.missing += 1,
-            // The source has deleted it since: what it was is not known here.
+        match (on_source.pop().flatten(), on_target.pop().flatten()) {
+            (_, None) => comparison.missing += 1,
+            // The source has deleted the row since, so there is nothing to compare with.
             (None, Some(_)) => return Ok(None),
-            (Some(here), Some(other)) => match comparable.comparer.differing(&here, &other).as_slice() {
-                [] => there.same += 1,
-                columns => {
-                    there.others.push(format!("{} differs in `{}`", comparable.target, columns.join("`, `")))
+            (Some(on_source), Some(on_target)) => {
+                match comparable.comparer.differing(&on_source, &on_target).as_slice() {
+                    [] => comparison.same += 1,
+                    columns => comparison.others.push(format!(
+                        "{} differs in `{}`",
+                        comparable.target,
+                        columns.join("`, `")
+                    )),
                 }
-            },
+            }
         }
     }
-    Ok(Some(there))
+    Ok(Some(comparison))
 }
 
-/// What the transaction changes that begins there; `None` where that is too much.
+/// Returns the row changes of the transaction at `start`, or `None` if there are too many or a row has no
+/// usable key.
 async fn changes(
     context: &SubtaskContext,
     start: &BinlogPosition,
@@ -156,7 +168,10 @@ async fn transaction(context: &SubtaskContext, start: &BinlogPosition) -> Result
         let raw = next_event(&mut client).await?;
         let (header, event) = decoder.decode(&raw).map_err(|e| damaged(assembler.position().text(), e))?;
         if matches!(event, Event::Heartbeat(_)) {
-            return Err(Failure::new(Code::BinlogRead, "the transaction is not there any more"));
+            return Err(Failure::new(
+                Code::BinlogRead,
+                "the transaction is no longer in the source's binlog",
+            ));
         }
         if let Some(transaction) = assembler.step(&mut decoder, &header, &event, &raw)? {
             client.close().await;

@@ -1,4 +1,5 @@
-//! The validation's own tables in the target's meta schema. Rows are written with the sync unit's checkpoints only.
+//! The validator's tables in the target's meta schema. Their rows are written only with the sync unit's
+//! checkpoints.
 use dm_binlog::{BinlogPosition, Flavor, GtidSet};
 use dm_dial::Query as _;
 use dm_proto::{
@@ -14,33 +15,32 @@ use crate::{
     failure::{Failure, from_mysql},
 };
 
-/// Errors that are reported; all are kept.
+/// Limits the report only. The table keeps all errors.
 const REPORTED: usize = 200;
-/// Longest text of a row that is kept, in characters.
 const LONGEST: usize = 1000;
 
-/// What the target remembers of an earlier attempt.
+/// The progress that an earlier attempt has stored.
 #[derive(Debug, Clone)]
 pub struct Stored {
-    /// Of the desired state that had begun it.
+    /// The revision of the desired state that started the validation.
     pub revision: u64,
     pub mark: Watermark,
-    /// Identity of the server whose place it is.
+    /// The identity of the server that the position belongs to.
     pub server: String,
     pub processed: RowCounts,
 }
 
-/// The errors that stand in the target.
+/// A summary of the row errors that are stored on the target.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Errors {
-    /// New, ignored, resolved.
+    /// The numbers of new, ignored and resolved errors.
     pub counts: [u64; 3],
     pub last: u64,
-    /// The newest.
+    /// The most recent errors.
     pub rows: Vec<RowError>,
 }
 
-/// Names of the tables, quoted, and whose rows are ours.
+/// Reads the validator's tables, and builds the SQL that writes them, for one source.
 #[derive(Debug, Clone)]
 pub struct Store {
     progress: String,
@@ -54,8 +54,8 @@ fn text(value: &str) -> String {
     format!("_utf8mb4{}", quote_string(value))
 }
 
-fn failed(doing: &'static str) -> impl Fn(mysql_async::Error) -> Failure {
-    move |error| from_mysql(&error, Scope::Downstream, doing)
+fn failed(message: &'static str) -> impl Fn(mysql_async::Error) -> Failure {
+    move |error| from_mysql(&error, Scope::Downstream, message)
 }
 
 impl Store {
@@ -73,11 +73,12 @@ impl Store {
         }
     }
 
-    /// Makes the tables where they are missing: empty ones harm nobody, whoever makes them.
+    /// Creates the tables if they are missing. This needs no fence, because empty tables are harmless.
     pub async fn create(&self, conn: &mut Conn) -> Result<(), Failure> {
         const KEY: &str = "VARCHAR(191) CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
         const END: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
-        /// Verdicts name ranges of ids, and each server of a TiDB would count in a range of its own. Other servers read a comment.
+        /// Verdicts refer to id ranges, but each TiDB server would allocate ids from its own range. Other
+        /// servers ignore the comment.
         const RISING_IDS: &str = "/*T![auto_id_cache] AUTO_ID_CACHE=1 */";
         for sql in [
             format!(
@@ -96,20 +97,24 @@ impl Store {
                 self.errors
             ),
         ] {
-            conn.query_drop(sql).await.map_err(failed("create the tables of the validation"))?;
+            conn.query_drop(sql)
+                .await
+                .map_err(failed("cannot create the validation tables in the target's meta schema"))?;
         }
         Ok(())
     }
 
-    /// How far an earlier attempt has got.
+    /// Returns the progress that an earlier attempt has stored, if any.
     pub async fn progress(&self, conn: &mut Conn) -> Result<Option<Stored>, Failure> {
         let sql = format!(
             "SELECT `revision`, `server`, `binlog_name`, `binlog_pos`, `gtids`, `inserted`, `updated`, `deleted` \
              FROM {} WHERE `source_id` = {}",
             self.progress, self.source
         );
-        let row: Option<Row> =
-            conn.query_first(sql).await.map_err(failed("read the progress of the validation"))?;
+        let row: Option<Row> = conn
+            .query_first(sql)
+            .await
+            .map_err(failed("cannot read the validation's progress from the target"))?;
         let Some(row) = row else { return Ok(None) };
         let number = |n: usize| row.get_opt::<u64, _>(n).and_then(Result::ok).unwrap_or_default();
         let word = |n: usize| row.get_opt::<String, _>(n).and_then(Result::ok);
@@ -125,14 +130,14 @@ impl Store {
         }))
     }
 
-    /// The errors as they are in the target now.
+    /// Returns the counts of the stored row errors, and the most recent errors.
     pub async fn errors(&self, conn: &mut Conn) -> Result<Errors, Failure> {
-        let doing = failed("read the errors of the validation");
+        let map_error = failed("cannot read the validation's row errors from the target");
         let sql = format!(
             "SELECT `state`, COUNT(*), MAX(`id`) FROM {} WHERE `source_id` = {} GROUP BY `state`",
             self.errors, self.source
         );
-        let counted: Vec<(i32, u64, u64)> = conn.query(sql).await.map_err(&doing)?;
+        let counted: Vec<(i32, u64, u64)> = conn.query(sql).await.map_err(&map_error)?;
         let mut errors = Errors::default();
         for (state, count, last) in counted {
             let index = match RowErrorState::try_from(state) {
@@ -149,7 +154,7 @@ impl Store {
             self.errors, self.source
         );
         type Columns = (u64, String, String, String, String, i32, i32, u64);
-        let rows: Vec<Columns> = conn.query(sql).await.map_err(&doing)?;
+        let rows: Vec<Columns> = conn.query(sql).await.map_err(&map_error)?;
         let row = |(id, source, target, source_data, target_data, kind, state, found_at_ms)| RowError {
             id,
             source,
@@ -164,7 +169,7 @@ impl Store {
         Ok(errors)
     }
 
-    /// How far everything is dealt with.
+    /// Returns the SQL that records that all changes before `mark` are processed.
     pub fn write_progress(&self, revision: u64, mark: &Watermark, processed: RowCounts) -> String {
         let gtids = mark.gtids.as_ref().map_or("NULL".to_owned(), |set| text(&set.to_string()));
         let values = format!(
@@ -183,7 +188,8 @@ impl Store {
         )
     }
 
-    /// A row that differs. One that was resolved before is new again; one that is ignored stays so.
+    /// Returns the SQL that stores a row error. A resolved error of the same row becomes new again, and an
+    /// ignored one stays ignored.
     pub fn write_error(&self, hash: u128, error: &RowError) -> String {
         let cut = |value: &str| text(&value.chars().take(LONGEST).collect::<String>());
         let (new, resolved) = (RowErrorState::RowErrorNew as i32, RowErrorState::RowErrorResolved as i32);
@@ -204,7 +210,7 @@ impl Store {
         )
     }
 
-    /// What a person says of errors.
+    /// Returns the SQL that ignores, resolves or clears a range of row errors, as the user has requested.
     pub fn write_verdict(&self, verdict: &RowVerdict) -> Option<String> {
         let state = match verdict.kind() {
             RowVerdictKind::VerdictNone => return None,

@@ -1,4 +1,4 @@
-//! Reads the binlog to learn which rows have changed, and what of them.
+//! Reads the binlog to learn which rows and columns have changed.
 use std::{
     collections::HashMap,
     time::{Duration, Instant},
@@ -29,20 +29,18 @@ use crate::{
     },
 };
 
-/// Between two marks.
 const MARK_EVERY: Duration = Duration::from_millis(200);
-/// Changes that are noted before there is another look for room.
+/// The number of changes that are recorded between two capacity checks.
 const AT_ONCE: usize = 256;
-/// Between two looks for room.
 const ROOM_EVERY: Duration = Duration::from_millis(50);
 
-/// Rows of an XA transaction that is prepared and not decided: nobody can see them yet.
+/// The changes of a prepared XA transaction, which are not visible yet.
 struct Prepared {
     changes: Vec<RowChanged>,
     mark: u64,
 }
 
-/// The validation's own stream.
+/// The validator's own binlog stream.
 pub(super) struct Stream<'a> {
     validator: &'a Validator<'a>,
     decoder: Decoder,
@@ -70,7 +68,7 @@ impl<'a> Stream<'a> {
         })
     }
 
-    /// Reads for ever.
+    /// Records the row changes in the binlog from `at` on, until a failure occurs.
     pub async fn run(mut self, at: StartAt) -> Result<(), Failure> {
         let context = self.validator.context;
         let client = connect_binlog(&context.source, &context.identity, at).await?;
@@ -92,7 +90,7 @@ impl<'a> Stream<'a> {
         let (header, event) =
             self.decoder.decode(raw).map_err(|e| damaged(self.assembler.position().text(), e))?;
         if let Event::Heartbeat(file) = &event {
-            // What the source left out, for we have it, is behind us too.
+            // The heartbeat's position also covers the transactions that the source has omitted.
             let position = BinlogPosition::new(String::from_utf8_lossy(file), header.log_pos.into());
             self.reached(&position);
             if !self.assembler.is_open() {
@@ -101,7 +99,8 @@ impl<'a> Stream<'a> {
             return Ok(());
         }
         let finished = match self.assembler.step(&mut self.decoder, &header, &event, raw) {
-            // The sync unit stops there, or a person has skipped it: here its end is enough.
+            // The sync unit stops at this event, or the user has skipped it. The validator needs only the
+            // transaction's end.
             Err(failure) if is_of_one_event(&failure) => {
                 self.assembler.skip_applied(failure, &header, &event)?
             }
@@ -125,6 +124,8 @@ impl<'a> Stream<'a> {
         });
     }
 
+    /// Records the row changes of a transaction, invalidates the tables that its DDL affects, and advances
+    /// the watermark.
     async fn transaction(&mut self, mut transaction: Transaction) -> Result<(), Failure> {
         let changes = self.changes(&transaction).await?;
         let end = &transaction.end;
@@ -148,7 +149,7 @@ impl<'a> Stream<'a> {
                 let (Xa::Commit(xid) | Xa::Rollback(xid) | Xa::Prepare(xid)) = &xa;
                 let prepared = self.prepared.remove(xid);
                 if matches!(xa, Xa::Commit(_)) {
-                    // Also rows that were prepared before we began.
+                    // The commit may include rows that were prepared before this stream started.
                     self.validator.pending().touch(None);
                     let rows = prepared.as_ref().map(|p| p.changes.clone()).unwrap_or_default();
                     self.note(rows, end).await;
@@ -170,25 +171,26 @@ impl<'a> Stream<'a> {
         Ok(())
     }
 
+    /// Returns the changes of a transaction that can be validated, and counts the others as skipped.
     async fn changes(&mut self, transaction: &Transaction) -> Result<Vec<RowChanged>, Failure> {
         let mut changes = Vec::new();
         let mut events = transaction.events.read()?;
         while let Some(held) = events.advance()? {
             let Held::Rows(held) = held else { continue };
             let rows = held.read().map_err(|e| damaged(transaction.end.text(), e))?;
-            let answer = self.validator.tables.lock().await.rows(&rows.table).await?;
+            let handling = self.validator.tables.lock().await.rows(&rows.table).await?;
             let before = changes.len();
-            match answer {
+            match handling {
                 Answer::Rows(table, finder) => {
-                    let lost = read(&rows, table, &finder, &mut changes)
+                    let keyless = read(&rows, table, &finder, &mut changes)
                         .map_err(|e| damaged(transaction.end.text(), e))?;
-                    if lost > 0 {
-                        let why = "the row images lack the key";
-                        self.validator.tables.lock().await.leave_out(table, lost, why);
+                    if keyless > 0 {
+                        let reason = "the row images lack the key";
+                        self.validator.tables.lock().await.leave_out(table, keyless, reason);
                     }
                 }
-                Answer::LeaveOut(Some((table, why))) => {
-                    self.validator.tables.lock().await.leave_out(table, rows.count(), why);
+                Answer::LeaveOut(Some((table, reason))) => {
+                    self.validator.tables.lock().await.leave_out(table, rows.count(), reason);
                 }
                 Answer::LeaveOut(None) => {}
             }
@@ -199,41 +201,44 @@ impl<'a> Stream<'a> {
         Ok(changes)
     }
 
-    /// Waits for room as long as there will be some.
+    /// Adds changes to the pending rows. If the set is full, waits while comparisons can still free capacity,
+    /// and then skips the changes of rows that are not pending yet.
     async fn note(&self, changes: Vec<RowChanged>, end: &BinlogPosition) {
-        for some in changes.chunks(AT_ONCE) {
+        for batch in changes.chunks(AT_ONCE) {
             while self.validator.is_full() && self.validator.pending().fresh() > 0 {
                 tokio::time::sleep(ROOM_EVERY).await;
             }
             let full = self.validator.is_full();
-            let mut left_out = Vec::new();
+            let mut skipped = Vec::new();
             {
                 let mut pending = self.validator.pending();
-                for change in some.iter().cloned() {
+                for change in batch.iter().cloned() {
                     let table = change.row.table;
                     if !full {
                         pending.note(change, end);
                     } else if !pending.note_if_known(change, end) {
-                        left_out.push(table);
+                        skipped.push(table);
                     }
                 }
             }
-            for table in left_out {
-                let why =
-                    "too many rows differ to remember more (max-pending-row-count, max-pending-row-size)";
-                self.validator.tables.lock().await.leave_out(table, 1, why);
+            for table in skipped {
+                let reason = "too many rows differ, so the limit of pending rows is reached \
+                     (max-pending-row-count, max-pending-row-size)";
+                self.validator.tables.lock().await.leave_out(table, 1, reason);
             }
         }
     }
 }
 
-/// What a transaction may have changed without naming rows.
+/// The tables that a transaction may have changed without row events.
 enum Reach {
     Nothing,
     Tables(Vec<TableName>),
     All,
 }
 
+/// Returns the tables that a transaction's statement affects. An unparsed or database-wide statement may
+/// affect all.
 fn reach(transaction: &Transaction) -> Reach {
     let Some(statement) = transaction.ddl.as_ref().filter(|_| !transaction.is_misread()) else {
         return if transaction.is_misread() { Reach::All } else { Reach::Nothing };
@@ -251,14 +256,15 @@ fn reach(transaction: &Transaction) -> Reach {
     if names.is_empty() { Reach::Nothing } else { Reach::Tables(names) }
 }
 
-/// Appends an event's changes; gives how many have no key.
+/// Appends the changes of a row event to `changes`, and returns how many were skipped because their image
+/// lacks the key.
 pub(super) fn read(
     rows: &RowsEvent<'_>,
     table: u32,
     finder: &RowFinder,
     changes: &mut Vec<RowChanged>,
 ) -> Result<u64, dm_binlog::DecodeError> {
-    let mut lost = 0;
+    let mut keyless = 0;
     let mut cursor = rows.cursor(finder.hints());
     while let Some(row) = cursor.advance()? {
         let (before, after) = (row.before.as_deref(), row.after.as_deref());
@@ -270,7 +276,7 @@ pub(super) fn read(
                     kind,
                     touched,
                 }),
-                Err(_) => lost += 1,
+                Err(_) => keyless += 1,
             }
         };
         match (before, after) {
@@ -286,5 +292,5 @@ pub(super) fn read(
             (None, None) => {}
         }
     }
-    Ok(lost)
+    Ok(keyless)
 }

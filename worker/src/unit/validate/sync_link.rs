@@ -1,38 +1,38 @@
-//! What the sync unit and its validation tell each other.
+//! Connects the sync unit and its validator.
 
 use dm_binlog::GtidSet;
 use dm_replication::StartAt;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
-/// Text that travels with one checkpoint, in bytes.
 const AT_ONCE: usize = 256 << 10;
 
-/// Where the sync unit began to read: nothing before it has been applied by this attempt.
+/// Where the sync unit started to read. This attempt has applied nothing before it.
 #[derive(Debug, Clone)]
 pub struct Origin {
     pub at: StartAt,
-    /// Everything before it; `None` where the source has no GTIDs.
+    /// The GTIDs before the start, or `None` if the source has no GTIDs.
     pub gtids: Option<GtidSet>,
 }
 
 #[derive(Debug, Default)]
 struct Outbox {
     statements: Vec<String>,
-    /// How far everything is dealt with; it may not be written before what stands above.
+    /// The progress update, which must not be written before `statements`.
     progress: Option<String>,
-    /// The last one that was handed in.
+    /// The last progress update that was queued.
     known: String,
-    /// Statements handed in so far.
+    /// The number of statements that have been queued so far.
     last: u64,
 }
 
-/// Belongs to one attempt of the sync unit.
+/// Passes the start position to the validator, and the validator's SQL to the checkpoints, for one attempt of
+/// the sync unit.
 #[derive(Debug)]
 pub struct SyncLink {
     origin: watch::Sender<Option<Origin>>,
     outbox: Mutex<Outbox>,
-    /// So many of the statements are committed.
+    /// The number of statements that have been committed.
     written: watch::Sender<u64>,
 }
 
@@ -43,19 +43,20 @@ impl Default for SyncLink {
 }
 
 impl SyncLink {
-    /// The sync unit begins there.
+    /// Publishes where the sync unit starts.
     pub fn begin(&self, origin: Origin) {
         self.origin.send_replace(Some(origin));
     }
 
-    /// Waits for the beginning.
+    /// Waits until the sync unit has published where it starts.
     pub async fn origin(&self) -> Option<Origin> {
         let mut origin = self.origin.subscribe();
         let known = origin.wait_for(Option::is_some).await;
         known.ok().and_then(|origin| origin.clone())
     }
 
-    /// Hands in what has to be written to the target; gives the number to wait for.
+    /// Queues statements for the next checkpoints, and returns the number to pass to
+    /// [`Self::wait_until_committed`].
     pub fn put(&self, statements: impl IntoIterator<Item = String>) -> u64 {
         let mut outbox = self.lock();
         for statement in statements {
@@ -65,7 +66,7 @@ impl SyncLink {
         outbox.last
     }
 
-    /// The same for the row that says how far everything is dealt with: the newest one counts.
+    /// Queues a progress update, which replaces any update that is not written yet.
     pub fn put_progress(&self, statement: String) {
         let mut outbox = self.lock();
         if outbox.known != statement {
@@ -74,13 +75,14 @@ impl SyncLink {
         }
     }
 
-    /// Waits until so many statements are committed at the target.
+    /// Waits until the first `number` statements are committed on the target.
     pub async fn written(&self, number: u64) {
-        // The sender lives as long as this.
+        // The wait cannot fail, because `self` owns the sender.
         let _ = self.written.subscribe().wait_for(|n| *n >= number).await;
     }
 
-    /// For the next checkpoint; [`Self::sent`] takes their number once they are committed.
+    /// Dequeues the statements for the next checkpoint, with the count to pass to [`Self::mark_committed`]
+    /// afterwards.
     pub fn take(&self) -> (Vec<String>, u64) {
         let mut outbox = self.lock();
         let (mut bytes, mut count) = (0, 0);
@@ -95,7 +97,7 @@ impl SyncLink {
         (taken, count as u64)
     }
 
-    /// So many more statements are committed.
+    /// Records that `count` more statements are committed.
     pub fn sent(&self, count: u64) {
         if count > 0 {
             self.written.send_modify(|n| *n += count);

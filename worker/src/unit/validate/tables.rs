@@ -1,4 +1,4 @@
-//! Which tables are compared, by which key their rows are known, and how both ends are asked for them.
+//! Determines which tables are validated, which key identifies their rows, and how the rows are compared.
 use std::{
     collections::HashMap,
     sync::Arc,
@@ -16,57 +16,56 @@ use crate::{
     transaction::text::charset_of,
 };
 
-/// Definitions that do not fit are read again after this time: the target's follows with the sync unit.
+/// Mismatching definitions are read again after this delay, because the sync unit may not have applied a DDL
+/// yet.
 const AGAIN: Duration = Duration::from_secs(1);
-/// Rows that can't be compared for so long are given up.
+/// Rows that cannot be compared for this long are abandoned.
 const PATIENCE: Duration = Duration::from_secs(300);
-/// Tables that are reported; those with a message come first.
+/// Tables with a message are reported first.
 const REPORTED: usize = 1000;
-/// Table maps with a known answer; forgotten whole beyond this.
+/// The cache is cleared when it reaches this size.
 const REMEMBERED: usize = 4096;
 
 /// How rows of one table are compared.
 #[derive(Debug)]
 pub struct Comparable {
     pub comparer: RowComparer,
-    /// Rows of other tables of the task may stand in the target's: one that is gone here may be theirs.
+    /// Whether other tables also write to the target table, so that an extra row there may be theirs.
     pub shared: bool,
-    /// All columns are compared.
     pub whole: bool,
     pub source: TableName,
     pub target: TableName,
 }
 
-/// What is known of one table.
+/// The validation state of one table.
 #[derive(Debug)]
 struct Known {
     source: TableName,
     target: TableName,
-    /// Why nothing of it was compared when its rows came last.
+    /// Why the table was not validated when its rows last arrived.
     stopped: Option<String>,
     comparable: Option<Arc<Comparable>>,
-    /// Since when it can't be compared, why, and when that was found last.
+    /// A temporary obstacle to comparing: when it was first seen, its reason, and when it was last seen.
     trouble: Option<(Instant, String, Instant)>,
-    /// Changes that were not compared, and why the last of them was not.
+    /// The number of changes that were not compared, and the latest reason.
     left_out: (u64, String),
 }
 
-/// The answer to a row event.
+/// How the validator handles the row events of a table.
 #[derive(Debug, Clone)]
 pub enum Answer {
-    /// Its rows are known by this key.
+    /// The rows are tracked, under this table number and key.
     Rows(u32, Arc<RowFinder>),
-    /// They are not compared, and counted where the table is one that is.
+    /// The rows are not compared. If the table is otherwise validated, they are counted under this table
+    /// number and reason.
     LeaveOut(Option<(u32, &'static str)>),
 }
 
-/// How a look at a table's rows can go on.
+/// Whether the rows of a table can be compared.
 #[derive(Debug, Clone)]
 pub enum Way {
     Compare(Arc<Comparable>),
-    /// Not now.
     Later,
-    /// Not at all.
     GiveUp,
 }
 
@@ -80,25 +79,24 @@ pub struct Tables {
     known: Vec<Known>,
     numbers: HashMap<TableName, u32>,
     by_map: HashMap<u64, (Arc<TableMap>, Answer)>,
-    /// Tables of the source, for who else feeds a target.
+    /// The cached list of the source's tables, for finding those that share a target.
     listed: Option<Vec<TableName>>,
 }
 
 fn parse(name: &TableName, create: &str) -> Result<TableModel, String> {
     TableModel::parse_create(create, SqlMode::default(), &name.schema, &TableDefaults::default())
         .map(|model| model.renamed(name.clone()))
-        .map_err(|error| format!("its definition can't be read: {error}"))
+        .map_err(|error| format!("cannot parse the table's definition: {error}"))
 }
 
 impl Tables {
-    /// `whole`: all columns are compared.
-    pub fn new(context: &SubtaskContext, whole: bool) -> Result<Self, Failure> {
+    pub fn new(context: &SubtaskContext, compares_all_columns: bool) -> Result<Self, Failure> {
         Ok(Self {
             rules: Rules::new(&context.subtask)?,
             others: context.others.iter().map(Rules::new).collect::<Result<_, _>>()?,
             source: Definitions::new(Arc::clone(&context.source)),
             target: TargetDefinitions::new(context),
-            whole,
+            whole: compares_all_columns,
             known: Vec::new(),
             numbers: HashMap::new(),
             by_map: HashMap::new(),
@@ -106,91 +104,96 @@ impl Tables {
         })
     }
 
-    /// Any definition may be another one now.
+    /// Discards all cached definitions, because any table may have changed.
     pub fn forget_all(&mut self) {
         self.by_map.clear();
         self.listed = None;
-        for known in &mut self.known {
-            known.comparable = None;
+        for state in &mut self.known {
+            state.comparable = None;
         }
     }
 
-    /// Those of these tables may be; gives their numbers.
+    /// Discards the cached definitions of the named tables, and returns their table numbers.
     pub fn forget(&mut self, names: &[TableName]) -> Vec<u32> {
         let lower = |name: &TableName| (name.schema.to_lowercase(), name.table.to_lowercase());
         let altered: Vec<_> = names.iter().map(lower).collect();
-        // One of them may be new, and feed a target that others feed.
+        // One of the tables may be new, and share its target with other tables.
         self.listed = None;
         self.by_map.clear();
         let mut numbers = Vec::new();
-        for (number, known) in self.known.iter_mut().enumerate() {
-            if altered.contains(&lower(&known.source)) {
-                known.comparable = None;
+        for (number, state) in self.known.iter_mut().enumerate() {
+            if altered.contains(&lower(&state.source)) {
+                state.comparable = None;
                 numbers.push(u32::try_from(number).unwrap_or(u32::MAX));
             }
         }
         numbers
     }
 
-    /// By which key rows with this map are known.
+    /// Returns whether the rows of a table map are tracked, and by which key. The result is cached.
     pub async fn rows(&mut self, map: &Arc<TableMap>) -> Result<Answer, Failure> {
-        if let Some((known, answer)) = self.by_map.get(&map.table_id)
-            && known == map
+        if let Some((cached, handling)) = self.by_map.get(&map.table_id)
+            && cached == map
         {
-            return Ok(answer.clone());
+            return Ok(handling.clone());
         }
-        let answer = self.resolve(map).await?;
+        let handling = self.resolve(map).await?;
         if self.by_map.len() >= REMEMBERED {
             self.by_map.clear();
         }
-        self.by_map.insert(map.table_id, (Arc::clone(map), answer.clone()));
-        Ok(answer)
+        self.by_map.insert(map.table_id, (Arc::clone(map), handling.clone()));
+        Ok(handling)
     }
 
+    /// Determines the handling of a table map from the rules and the source's current definition.
     async fn resolve(&mut self, map: &TableMap) -> Result<Answer, Failure> {
         let name = TableName::new(map.schema_lossy(), map.table_lossy());
         let Some(target) = self.rules.target_of(&name)? else { return Ok(Answer::LeaveOut(None)) };
         let number = self.number(&name, target);
-        let stop = |tables: &mut Self, why: &str| {
-            tables.known[number as usize].stopped = Some(why.to_owned());
+        let stop = |tables: &mut Self, reason: &str| {
+            tables.known[number as usize].stopped = Some(reason.to_owned());
             Ok(Answer::LeaveOut(None))
         };
         if !self.rules.keeps_all_rows(&name) {
-            return stop(self, "filters keep rows of it away: what the target should have can't be told");
+            return stop(
+                self,
+                "filters exclude some of the table's rows, so the expected contents of the target are unknown",
+            );
         }
         let Some(definition) = self.source.read(&name).await? else {
-            return Ok(Answer::LeaveOut(Some((number, "the table is gone at the source"))));
+            return Ok(Answer::LeaveOut(Some((number, "the table no longer exists on the source"))));
         };
         let model = match parse(&name, &definition.create) {
             Ok(model) => model,
-            Err(why) => return stop(self, &why),
+            Err(reason) => return stop(self, &reason),
         };
         if model.sequence {
-            // Its only row is at the target what it is at the source, or of a moment ago.
+            // The single row of a sequence on the target is the source's current or a slightly older one.
             return Ok(Answer::LeaveOut(None));
         }
         let Some(finder) = RowFinder::new(&self.target.on_server(model.clone())) else {
             return stop(self, "no primary key, and no unique key of NOT NULL columns");
         };
-        // It may have got a key, or lost a filter, since.
+        // The table may have gained a key, or lost a filter, since.
         self.known[number as usize].stopped = None;
         let finder = Arc::new(finder);
         if finder.fits(&model, map) {
             return Ok(Answer::Rows(number, finder));
         }
         if map.unreadable.is_some() {
-            return Ok(Answer::LeaveOut(Some((number, "their events can't be read"))));
+            return Ok(Answer::LeaveOut(Some((number, "their row events cannot be decoded"))));
         }
-        // Of before an ALTER; the events may tell the key themselves.
+        // The rows predate an ALTER, but the event's metadata may identify the key.
         let then = create_from_events(map, charset_of).and_then(|create| parse(&name, &create).ok());
         match then.and_then(|model| RowFinder::new(&self.target.on_server(model.clone()))) {
             Some(then) if then.key_columns().eq(finder.key_columns()) => {
                 Ok(Answer::Rows(number, Arc::new(then)))
             }
-            _ => Ok(Answer::LeaveOut(Some((number, "they are from before its key was altered")))),
+            _ => Ok(Answer::LeaveOut(Some((number, "they were logged before the table's key was altered")))),
         }
     }
 
+    /// Returns the number of a source table, and assigns one if the table is new.
     fn number(&mut self, source: &TableName, target: TableName) -> u32 {
         if let Some(number) = self.numbers.get(source) {
             self.known[*number as usize].target = target;
@@ -209,24 +212,25 @@ impl Tables {
         number
     }
 
-    /// How rows of a table are looked at now.
+    /// Returns the comparer of a table, building it if necessary, or else whether to retry or to abandon its
+    /// rows.
     pub async fn way(&mut self, number: u32) -> Result<Way, Failure> {
-        let Some(known) = self.known.get(number as usize) else { return Ok(Way::GiveUp) };
-        if known.stopped.is_some() {
+        let Some(state) = self.known.get(number as usize) else { return Ok(Way::GiveUp) };
+        if state.stopped.is_some() {
             return Ok(Way::GiveUp);
         }
-        if let Some(comparable) = &known.comparable {
+        if let Some(comparable) = &state.comparable {
             return Ok(Way::Compare(Arc::clone(comparable)));
         }
-        if known.trouble.as_ref().is_some_and(|(_, _, last)| last.elapsed() < AGAIN) {
+        if state.trouble.as_ref().is_some_and(|(_, _, last)| last.elapsed() < AGAIN) {
             return Ok(self.wait(number));
         }
-        let (source, target) = (known.source.clone(), known.target.clone());
+        let (source, target) = (state.source.clone(), state.target.clone());
         match self.comparable(&source, &target).await? {
             Ok(comparable) => {
                 let comparable = Arc::new(comparable);
-                let known = &mut self.known[number as usize];
-                known.comparable = Some(Arc::clone(&comparable));
+                let state = &mut self.known[number as usize];
+                state.comparable = Some(Arc::clone(&comparable));
                 Ok(Way::Compare(comparable))
             }
             Err(Incomparable::NoCommonKey { table, key }) => {
@@ -246,32 +250,34 @@ impl Tables {
         if since.is_some_and(|since| since >= PATIENCE) { Way::GiveUp } else { Way::Later }
     }
 
+    /// Builds a comparer from the current definitions on both servers. The inner error says why they cannot
+    /// be compared.
     async fn comparable(
         &mut self,
         name: &TableName,
         target: &TableName,
     ) -> Result<Result<Comparable, Incomparable>, Failure> {
-        let later = |why: &str| Ok(Err(Incomparable::Definitions(why.to_owned())));
+        let later = |reason: &str| Ok(Err(Incomparable::Definitions(reason.to_owned())));
         let Some(definition) = self.source.read(name).await? else {
-            return later("the table is gone at the source");
+            return later("the table no longer exists on the source");
         };
         let model = match parse(name, &definition.create) {
             Ok(model) => model,
-            Err(why) => return later(&why),
+            Err(reason) => return later(&reason),
         };
-        let Some(there) = self.target.read(target).await? else {
-            return later("the table is not there at the target");
+        let Some(on_target) = self.target.read(target).await? else {
+            return later("the table does not exist on the target");
         };
-        let there = match parse(target, &there) {
+        let on_target = match parse(target, &on_target) {
             Ok(model) => self.target.on_server(model),
-            Err(why) => return later(&why),
+            Err(reason) => return later(&reason),
         };
         let Some(finder) = RowFinder::new(&self.target.on_server(model.clone())) else {
-            return later("its key is gone");
+            return later("the table no longer has a usable key");
         };
         let extracted = self.rules.extracted(name)?;
         let shared = extracted.is_empty() && self.is_shared(name, target).await?;
-        Ok(RowComparer::new(&model, &there, &extracted, &finder, self.whole).map(|comparer| Comparable {
+        Ok(RowComparer::new(&model, &on_target, &extracted, &finder, self.whole).map(|comparer| Comparable {
             comparer,
             shared,
             whole: self.whole,
@@ -280,7 +286,7 @@ impl Tables {
         }))
     }
 
-    /// Whether other tables feed the target's.
+    /// Returns whether tables other than `name`, of any source, may write to `target`.
     async fn is_shared(&mut self, name: &TableName, target: &TableName) -> Result<bool, Failure> {
         if self.others.iter().any(|rules| rules.may_feed(target)) {
             return Ok(true);
@@ -295,51 +301,55 @@ impl Tables {
         Ok(shared)
     }
 
-    /// A server refused the question: the definitions are read again before the next one.
-    pub fn trouble(&mut self, number: u32, why: String) {
-        if let Some(known) = self.known.get_mut(number as usize) {
-            known.comparable = None;
-            let since = known.trouble.as_ref().map_or_else(Instant::now, |(since, ..)| *since);
-            known.trouble = Some((since, why, Instant::now()));
+    /// Records why a table cannot be compared at present. Its definitions are read again before the next
+    /// query.
+    pub fn trouble(&mut self, number: u32, reason: String) {
+        if let Some(state) = self.known.get_mut(number as usize) {
+            state.comparable = None;
+            let since = state.trouble.as_ref().map_or_else(Instant::now, |(since, ..)| *since);
+            state.trouble = Some((since, reason, Instant::now()));
         }
     }
 
-    /// Its rows could be read.
+    /// Records that the rows of a table could be read.
     pub fn well(&mut self, number: u32) {
-        if let Some(known) = self.known.get_mut(number as usize) {
-            known.trouble = None;
+        if let Some(state) = self.known.get_mut(number as usize) {
+            state.trouble = None;
         }
     }
 
-    /// So many changes of a table are not compared.
-    pub fn leave_out(&mut self, number: u32, changes: u64, why: &str) {
-        if let Some(known) = self.known.get_mut(number as usize).filter(|_| changes > 0) {
-            known.left_out.0 += changes;
-            if known.left_out.1 != why {
-                known.left_out.1 = why.to_owned();
+    /// Counts `changes` changes of a table as not compared, for `reason`.
+    pub fn leave_out(&mut self, number: u32, changes: u64, reason: &str) {
+        if let Some(state) = self.known.get_mut(number as usize).filter(|_| changes > 0) {
+            state.left_out.0 += changes;
+            if state.left_out.1 != reason {
+                state.left_out.1 = reason.to_owned();
             }
         }
     }
 
-    /// For the report.
+    /// Returns the state of the tables for the validation report, with stopped tables first.
     pub fn shown(&self, errors: &[RowError]) -> Vec<ValidatedTable> {
-        let mut shown: Vec<ValidatedTable> = self.known.iter().map(|known| known.shown(errors)).collect();
-        shown.sort_by_key(|table| (!table.stopped, table.message.is_empty()));
-        shown.truncate(REPORTED);
-        shown
+        let mut tables: Vec<ValidatedTable> = self.known.iter().map(|state| state.shown(errors)).collect();
+        tables.sort_by_key(|table| (!table.stopped, table.message.is_empty()));
+        tables.truncate(REPORTED);
+        tables
     }
 }
 
 impl Known {
     fn shown(&self, errors: &[RowError]) -> ValidatedTable {
-        let mut said = Vec::new();
-        said.extend(self.stopped.clone());
-        said.extend(self.trouble.as_ref().map(|(_, why, _)| format!("its rows wait: {why}")));
+        let mut messages = Vec::new();
+        messages.extend(self.stopped.clone());
+        messages.extend(
+            self.trouble.as_ref().map(|(_, reason, _)| format!("the comparison is postponed: {reason}")),
+        );
         if self.left_out.0 > 0 {
-            said.push(format!("{} changes were not compared: {}", self.left_out.0, self.left_out.1));
+            messages.push(format!("{} changes were not compared: {}", self.left_out.0, self.left_out.1));
         }
         if self.comparable.as_ref().is_some_and(|c| c.shared) {
-            said.push("rows that stay after a DELETE can't be told from those of other tables".to_owned());
+            messages.push("deletes are not validated, because a remaining row may belong to other tables with the same \
+             target".to_owned());
         }
         let source = self.source.quoted();
         let differs = self.comparable.as_ref().filter(|_| errors.iter().any(|error| error.source == source));
@@ -348,7 +358,7 @@ impl Known {
             source,
             target: self.target.quoted(),
             stopped: self.stopped.is_some(),
-            message: said.join("; "),
+            message: messages.join("; "),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The validation's life beside one attempt of the sync unit.
+//! Starts, retries and stops the validation during one attempt of the sync unit.
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dm_binlog::GtidSet;
@@ -29,19 +29,17 @@ use crate::{
     target,
 };
 
-/// Between two reports.
 const SHOW_EVERY: Duration = Duration::from_millis(500);
-/// Pause after an error; it doubles up to the greatest.
+/// The delay doubles after each failure, up to the maximum.
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const GREATEST_PAUSE: Duration = Duration::from_secs(60);
-/// A run that lasted so long starts the pauses anew.
+/// A run that lasts this long resets the retry delay.
 const LASTED: Duration = Duration::from_secs(120);
-/// A run that lasts so long has overcome the error of the one before.
+/// A run that lasts this long clears the previous run's error from the report.
 const WELL: Duration = Duration::from_secs(5);
-/// Bound on the end of its connections.
 const STOP: Duration = Duration::from_secs(5);
 
-/// Owns the validation's task. Nothing that goes wrong there reaches the sync unit.
+/// Owns the validator's async task, whose failures never affect the sync unit.
 pub struct ValidationTask {
     stop: CancellationToken,
     task: Option<JoinHandle<()>>,
@@ -62,7 +60,7 @@ impl ValidationTask {
         Self { stop, task: Some(task) }
     }
 
-    /// Ends it and waits until its connections are closed.
+    /// Stops the validation and waits until its connections are closed. Aborts it after a timeout.
     pub async fn stop(mut self) {
         self.stop.cancel();
         if let Some(mut task) = self.task.take()
@@ -82,7 +80,8 @@ impl Drop for ValidationTask {
     }
 }
 
-/// Runs what is wanted, again and again.
+/// Runs the validation as the desired state requires. Restarts it when that state changes, and with backoff
+/// after a failure.
 async fn attend(context: &SubtaskContext, sync_link: &SyncLink) {
     let Some(origin) = sync_link.origin().await else { return };
     let mut desired = context.desired.clone();
@@ -106,8 +105,8 @@ async fn attend(context: &SubtaskContext, sync_link: &SyncLink) {
         };
         let failure = tokio::select! {
             failure = Box::pin(run(context, sync_link, &wanted, &origin)) => failure,
-            goes_on = changed => {
-                if goes_on { continue } else { return }
+            still_desired = changed => {
+                if still_desired { continue } else { return }
             }
         };
         if began.elapsed() >= LASTED {
@@ -115,12 +114,13 @@ async fn attend(context: &SubtaskContext, sync_link: &SyncLink) {
         }
         let failure = match failure.error.is(Code::SourceLacksTransactions) {
             true => failure.workaround(format!(
-                "Please execute `dmctl validation stop {0}`, then `dmctl validation start {0} --start-time=TIME` with a time that the source's binlogs still have.",
+                "Run `dmctl validation stop {0}`, then `dmctl validation start {0} --start-time=TIME` \
+                 with a time that the source's binlog still covers.",
                 shell_word(&context.task)
             )),
             false => failure,
         };
-        warn!(error = %failure, ?pause, "the validation has failed and will be tried again; the task goes on");
+        warn!(error = %failure, ?pause, "the validation failed and will be retried; replication continues");
         context.status.validation_failed(&failure);
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
@@ -130,7 +130,7 @@ async fn attend(context: &SubtaskContext, sync_link: &SyncLink) {
     }
 }
 
-/// Until an error; gives it.
+/// Runs the validation until it fails, and returns the failure.
 async fn run(
     context: &SubtaskContext,
     sync_link: &SyncLink,
@@ -138,11 +138,13 @@ async fn run(
     origin: &Origin,
 ) -> Failure {
     match try_run(context, sync_link, wanted, origin).await {
-        Ok(()) => Failure::internal("the validation has ended without saying why"),
+        Ok(()) => Failure::internal("the validation exited unexpectedly"),
         Err(failure) => failure,
     }
 }
 
+/// Restores the stored progress, then reads the binlog, compares rows and reports concurrently. A stopped
+/// validation only reports and applies verdicts.
 async fn try_run(
     context: &SubtaskContext,
     sync_link: &SyncLink,
@@ -175,11 +177,11 @@ async fn try_run(
     if mark.gtids.is_none() && mark.is_known() && context.gtid_mode() {
         mark.gtids = gtids_before(context, &mark).await?;
     }
-    info!(mode = mode.as_str(), from = ?at, "validation begins");
+    info!(mode = mode.as_str(), from = ?at, "starting the validation");
     let processed = stored.map(|s| s.processed).unwrap_or_default();
     let gtids = mark.gtids.clone();
     if mark.is_known() {
-        // Known from now on, whatever happens to this process.
+        // Store the start, so that it survives a crash of this process.
         sync_link.put_progress(store.write_progress(wanted.revision, &mark, processed));
     }
     let pending = Pending::new(mark, processed);
@@ -193,7 +195,8 @@ async fn try_run(
     Ok(done)
 }
 
-/// Where the stream begins, and the mark for it.
+/// Returns where the validator's stream starts, and the matching watermark: at a newly requested start time,
+/// at the stored progress, or else at the sync unit's position.
 async fn beginning(
     context: &SubtaskContext,
     wanted: &DesiredValidation,
@@ -210,12 +213,12 @@ async fn beginning(
             let position = &stored.mark.position;
             Ok((StartAt::at_or_before(position.clone()), stored.mark.clone()))
         }
-        // Places mean nothing at another server.
+        // Positions are meaningless on another server.
         Some(Stored { mark: Watermark { gtids: Some(gtids), .. }, .. }) => {
             let mark = Watermark { gtids: Some(gtids.clone()), ..Watermark::default() };
             Ok((StartAt::Gtid(gtids.clone()), mark))
         }
-        // A person has just started it, perhaps long after the sync unit began.
+        // The user has just started the validation, perhaps long after the sync unit started.
         None if wanted.revision > 0 && !context.status.sync.places().1.file.is_empty() => {
             let position = context.status.sync.places().1;
             let applied = context.status.sync.progress().applied_binlog_gtid;
@@ -224,7 +227,8 @@ async fn beginning(
         }
         stored => {
             if let Some(stored) = stored {
-                warn!(former = %stored.server, %now, place = %stored.mark.position.text(), "another server is behind the source's address: changes since that position are not validated");
+                warn!(former = %stored.server, %now, place = %stored.mark.position.text(), "the source's address leads to a different server: changes since the stored position are \
+                 not validated");
             }
             let position = match &origin.at {
                 StartAt::Position(position) => position.clone(),
@@ -246,7 +250,7 @@ async fn gtids_before(context: &SubtaskContext, mark: &Watermark) -> Result<Opti
         text => text?,
     };
     let set = GtidSet::parse(context.identity.flavor, &text);
-    set.map(Some).map_err(|e| Failure::internal(format!("the GTID set {text:?} of the source: {e}")))
+    set.map(Some).map_err(|e| Failure::internal(format!("cannot parse the source's GTID set {text:?}: {e}")))
 }
 
 fn fill(report: &mut ValidationReport, errors: Errors) {
@@ -255,7 +259,7 @@ fn fill(report: &mut ValidationReport, errors: Errors) {
     report.rows = errors.rows;
 }
 
-/// Reports, and writes a person's verdicts to the target.
+/// Publishes the validation report periodically, and stores the user's verdicts on row errors on the target.
 async fn attend_errors(
     context: &SubtaskContext,
     sync_link: &SyncLink,
@@ -268,25 +272,25 @@ async fn attend_errors(
     let mut changes = context.desired.clone();
     let mut ticks = tokio::time::interval(SHOW_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut known: BTreeSet<u64> = BTreeSet::new();
+    let mut applied: BTreeSet<u64> = BTreeSet::new();
     let began = tokio::time::Instant::now();
     loop {
         if began.elapsed() >= WELL {
             report.error = None;
         }
         let desired = changes.borrow_and_update().clone();
-        let said: Vec<RowVerdict> = verdicts(desired.as_ref());
-        known.retain(|id| said.iter().any(|v| v.id == *id));
-        let new: Vec<&RowVerdict> = said.iter().filter(|v| !known.contains(&v.id)).collect();
+        let requested: Vec<RowVerdict> = verdicts(desired.as_ref());
+        applied.retain(|id| requested.iter().any(|v| v.id == *id));
+        let new: Vec<&RowVerdict> = requested.iter().filter(|v| !applied.contains(&v.id)).collect();
         if !new.is_empty() {
             let last = sync_link.put(new.iter().filter_map(|v| store.write_verdict(v)));
             sync_link.written(last).await;
-            known.extend(new.iter().map(|v| v.id));
+            applied.extend(new.iter().map(|v| v.id));
             fill(&mut report, store.errors(&mut conn).await?);
-            report.verdicts_done = known.iter().copied().collect();
+            report.verdicts_done = applied.iter().copied().collect();
             context.status.set_validation(Some(report.clone()));
         }
-        report.verdicts_done = known.iter().copied().collect();
+        report.verdicts_done = applied.iter().copied().collect();
         let cutover = desired.and_then(|d| d.validation).unwrap_or_default();
         if let Some(validator) = validator {
             validator.show(&mut report).await;
@@ -298,7 +302,7 @@ async fn attend_errors(
             _ = ticks.tick() => {}
             changed = changes.changed() => if changed.is_err() { return Ok(()) },
             () = found.notified() => {
-                // They are handed in already: everything up to now is written with them.
+                // The new errors are already queued, so wait for everything that has been queued so far.
                 sync_link.written(sync_link.put([])).await;
                 fill(&mut report, store.errors(&mut conn).await?);
                 context.status.set_validation(Some(report.clone()));

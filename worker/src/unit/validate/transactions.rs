@@ -1,4 +1,4 @@
-//! Whole transactions of the binlog, as the validation reads them.
+//! Configures the transaction assembler for the validator.
 use std::sync::Arc;
 
 use dm_binlog::BinlogPosition;
@@ -14,7 +14,8 @@ use crate::{
     },
 };
 
-/// Puts transactions together from there on. Its space for large ones is not the sync unit's, which is not for us to fill.
+/// Creates an assembler that starts at `begin`. It has its own spool quota, so that it cannot exhaust the
+/// sync unit's.
 pub fn assembler(context: &SubtaskContext, begin: BinlogPosition) -> Result<Assembler, Failure> {
     let settings = &context.process.settings;
     let limit = settings.spool_limit_bytes;

@@ -1,4 +1,4 @@
-//! One run of the validation: what its two halves, reading the binlog and looking at rows, share.
+//! The state that the binlog stream and the row comparison share during one run of the validation.
 use std::time::Instant;
 
 use dm_binlog::BinlogPosition;
@@ -23,7 +23,7 @@ pub(super) struct Validator<'a> {
     pub revision: u64,
     pub tables: tokio::sync::Mutex<Tables>,
     pub ends: Ends,
-    /// The stream has come here.
+    /// The position that the validator's stream has reached.
     pub read: watch::Sender<BinlogPosition>,
     pub began: Instant,
     pending: Mutex<Pending>,
@@ -56,14 +56,15 @@ impl<'a> Validator<'a> {
         self.pending.lock()
     }
 
-    /// No more rows may wait.
+    /// Returns whether the pending rows have reached `max-pending-row-count` or `max-pending-row-size`.
     pub fn is_full(&self) -> bool {
         let pending = self.pending();
         pending.len() as u64 >= self.settings.max_pending_rows
             || pending.bytes() as u64 >= self.settings.max_pending_bytes
     }
 
-    /// Hands in how far everything is dealt with; gives it, with the changes that wait and those that don't any more.
+    /// Queues the progress for the next checkpoint. Returns the watermark and the numbers of pending and
+    /// processed changes.
     pub fn write_progress(&self) -> (Watermark, RowCounts, RowCounts) {
         let (mark, (waiting, processed)) = {
             let mut pending = self.pending();
@@ -75,7 +76,7 @@ impl<'a> Validator<'a> {
         (mark, waiting, processed)
     }
 
-    /// Puts what is known now into the report, and what is done into the next checkpoint.
+    /// Updates the report and the metrics, and queues the progress for the next checkpoint.
     pub async fn show(&self, report: &mut ValidationReport) {
         let (mark, waiting, processed) = self.write_progress();
         let applied = self.context.status.sync.places().1;
@@ -84,7 +85,7 @@ impl<'a> Validator<'a> {
         report.binlog = mark.position.text();
         report.binlog_gtid = mark.gtids.as_ref().map(ToString::to_string).unwrap_or_default();
         (report.processed, report.pending) = (Some(processed), Some(waiting));
-        // The other half may be asking a server for a definition.
+        // Do not wait for the lock, whose holder may be reading a definition from a server.
         if let Ok(tables) = self.tables.try_lock() {
             report.tables = tables.shown(&report.rows);
         }

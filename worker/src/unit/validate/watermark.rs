@@ -1,4 +1,4 @@
-//! Points of the binlog, and how many rows wait that changed after each of them.
+//! Tracks the binlog position up to which all row changes are validated.
 use std::collections::VecDeque;
 
 use dm_binlog::{BinlogPosition, GtidSet};
@@ -7,22 +7,22 @@ use dm_binlog::{BinlogPosition, GtidSet};
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Watermark {
     pub position: BinlogPosition,
-    /// Everything before it; `None` where the source has no GTIDs.
+    /// The GTIDs before the position, or `None` if the source has no GTIDs.
     pub gtids: Option<GtidSet>,
 }
 
 impl Watermark {
-    /// A stream can begin there.
+    /// Returns whether the watermark has a position or GTID set at which a stream can start.
     pub fn is_known(&self) -> bool {
         !self.position.file.is_empty() || self.gtids.is_some()
     }
 }
 
-/// Watermarks in order; the first one with rows behind it is how far everything is dealt with.
+/// Watermarks in binlog order, each with the number of pending rows that pin it.
 #[derive(Debug)]
 pub(super) struct Watermarks {
     marks: VecDeque<(Watermark, usize)>,
-    /// Number of the first one.
+    /// The sequence number of the first watermark.
     first: u64,
 }
 
@@ -37,7 +37,7 @@ impl Watermarks {
         Self { marks: VecDeque::from([(mark, 0)]), first: 0 }
     }
 
-    /// A later point; the last one gives way to it where nothing waits behind that.
+    /// Appends a later watermark. It replaces the last one if that is not pinned.
     pub fn push(&mut self, mark: Watermark) {
         match self.marks.back_mut() {
             Some(last) if last.0.position == mark.position => {}
@@ -46,7 +46,7 @@ impl Watermarks {
         }
     }
 
-    /// One more waits behind the last mark; gives its number.
+    /// Pins the latest watermark and returns its sequence number.
     pub fn take(&mut self) -> u64 {
         if let Some(last) = self.marks.back_mut() {
             last.1 += 1;
@@ -61,6 +61,7 @@ impl Watermarks {
         }
     }
 
+    /// Returns the oldest pinned watermark, or the latest if none is pinned, and drops all earlier ones.
     pub fn least(&mut self) -> &Watermark {
         while self.marks.len() > 1 && self.marks[0].1 == 0 {
             self.marks.pop_front();

@@ -1,5 +1,5 @@
-//! Places in the source's binlog up to which everything is applied; and DM's form of the checkpoint, kept up to date beside
-//! ours, so that a user can go back to DM.
+//! Tracks the binlog position up to which everything is applied. Also keeps DM's checkpoint row up to date,
+//! so that a user can return to DM.
 use std::collections::VecDeque;
 
 use dm_binlog::{BinlogLocation, BinlogPosition};
@@ -10,45 +10,45 @@ use tracing::warn;
 
 use crate::{context::SubtaskContext, source::SourceProof};
 
-/// More ends than this are merged: the place that is written lags a little, memory stays bounded.
+/// Further transaction ends are merged. This bounds memory, and lets the written position lag slightly.
 const MOST_ENDS: usize = 8192;
-/// What DM's columns hold.
+/// This and the next two limits are the column sizes of DM's checkpoint table.
 const LONGEST_ID: usize = 32;
 const LONGEST_NAME: usize = 128;
 const LONGEST_GTIDS: usize = 65_535;
 
-/// Where a transaction ends.
+/// The end position of a transaction.
 #[derive(Debug)]
 struct End {
-    /// None: it was applied when the stream began.
+    /// `None` if the transaction was already applied when the stream started.
     txn: Option<TxnId>,
     position: BinlogPosition,
-    /// Later ones pass it in the set: that they are applied says nothing of it.
+    /// Whether later transactions may overtake this one, so that their being applied says nothing about it.
     hole: bool,
-    /// Ends before it are left out.
+    /// Whether this entry also stands for earlier ends that were merged into it.
     merged: bool,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// Quoted name of the table; empty: nothing is written.
+    /// The quoted name of DM's checkpoint table, or empty if no row is written.
     table: String,
     source: String,
-    /// In the source's order, from the first one that `low` lacks.
+    /// The transaction ends in binlog order, from the first unapplied transaction on.
     ends: VecDeque<End>,
-    /// Where the source's binlog ended when the stream began, and its GTIDs: until the stream has passed there, it may meet
-    /// transactions that are applied already. None: it has passed.
+    /// The end of the source's binlog when the stream started. Up to there, the stream may read transactions
+    /// that are already applied. `None` once the stream has passed it.
     until: Option<BinlogLocation>,
     /// End of the last transaction before the first hole.
     low: BinlogPosition,
-    /// That end was met in this stream; before, it is where the stream was thought to begin.
+    /// Whether `low` was read in this stream, rather than being its assumed start.
     met: bool,
     written: String,
     warned: bool,
 }
 
 impl State {
-    /// Forgets the ends below the first hole.
+    /// Drops the leading ends that are in `low`, and advances the applied position past them.
     fn trim(&mut self, low: &ExecutedSet) {
         let below = |end: &End| end.txn.as_ref().is_none_or(|txn| low.contains(txn));
         while self.ends.front().is_some_and(below) {
@@ -59,19 +59,20 @@ impl State {
     }
 }
 
-/// Knows where transactions end, and from that makes DM's row.
+/// Maps executed sets to binlog positions, and builds DM's checkpoint row from them.
 #[derive(Debug, Default)]
 pub struct DmRow {
     state: Mutex<State>,
 }
 
 impl DmRow {
-    /// Where the stream begins.
+    /// Sets the position at which the stream starts.
     pub fn start(&self, start: BinlogPosition) {
         self.lock().low = start;
     }
 
-    /// Begins to write; `until` is where the source's binlog ends, if something above the start may be applied already.
+    /// Starts maintaining DM's checkpoint row. `until` is the end of the source's binlog, if transactions
+    /// after the start may already be applied.
     pub fn begin(&self, context: &SubtaskContext, until: Option<BinlogLocation>) {
         let mut state = self.lock();
         let name = TableName::new(
@@ -83,13 +84,13 @@ impl DmRow {
         state.until = until;
     }
 
-    /// A transaction ends here; told for each one, in the source's order, before it can be applied. `known`: it was applied
-    /// when the stream began.
-    pub fn ended(&self, txn: &TxnId, end: &BinlogPosition, known: bool) {
-        self.push((!known).then(|| txn.clone()), end);
+    /// Records the end of a transaction. The caller must pass every transaction, in binlog order and before
+    /// applying it.
+    pub fn ended(&self, txn: &TxnId, end: &BinlogPosition, already_applied: bool) {
+        self.push((!already_applied).then(|| txn.clone()), end);
     }
 
-    /// The transaction, one that has just ended, is passed by what comes after it.
+    /// Marks a recorded transaction as a hole, which later transactions may overtake.
     pub fn hold(&self, txn: &TxnId) {
         let mut state = self.lock();
         if let Some(end) = state.ends.iter_mut().rev().find(|end| end.txn.as_ref() == Some(txn)) {
@@ -97,25 +98,27 @@ impl DmRow {
         }
     }
 
-    /// The end of the last transaction before the first one that the set lacks; empty where it is not known.
+    /// Returns the end of the last transaction before the first one that `low` lacks. The position is empty
+    /// if it is unknown.
     pub fn applied(&self, low: &ExecutedSet) -> BinlogPosition {
         let mut state = self.lock();
         state.trim(low);
         state.low.clone()
     }
 
-    /// Says in the proof whether everything before its event is applied, too.
-    pub fn settle(&self, mut proof: SourceProof, low: &ExecutedSet) -> SourceProof {
+    /// Records in a source fingerprint whether all transactions before its event are applied too.
+    pub fn settle(&self, mut fingerprint: SourceProof, low: &ExecutedSet) -> SourceProof {
         let mut state = self.lock();
         state.trim(low);
-        if let Some(applied) = &mut proof.applied {
-            let end = BinlogPosition::new(&proof.file, applied.end);
+        if let Some(applied) = &mut fingerprint.applied {
+            let end = BinlogPosition::new(&fingerprint.file, applied.end);
             applied.settled = state.met && state.low >= end;
         }
-        proof
+        fingerprint
     }
 
-    /// The source has sent everything up to here; what it left out (`skips`: it may) was applied when the stream began.
+    /// Records that the source has sent everything up to `position`. If the source `skips` transactions,
+    /// those that it omitted were already applied.
     pub fn passed(&self, position: &BinlogPosition, skips: bool) {
         if self.lock().until.is_none() {
             return;
@@ -127,7 +130,7 @@ impl DmRow {
         }
     }
 
-    /// The source is idle, and has nothing between the last transaction and this place.
+    /// Records that the source is idle, and has no transaction between the last recorded end and `position`.
     pub fn idle(&self, position: &BinlogPosition) {
         let state = self.lock();
         let moved = state.ends.back().map_or(&state.low, |end| &end.position) < position;
@@ -144,6 +147,7 @@ impl DmRow {
         }
     }
 
+    /// Appends a transaction end, or merges it into the last entry if the list is full.
     fn push(&self, txn: Option<TxnId>, end: &BinlogPosition) {
         self.reach(end);
         let mut state = self.lock();
@@ -152,9 +156,10 @@ impl DmRow {
         }
         let full = state.ends.len() >= MOST_ENDS;
         match state.ends.back_mut() {
-            // What is applied hides nothing: the place behind it is reached with the one before it.
+            // An applied transaction hides no hole, so its end is reached together with the previous entry.
             Some(last) if full && txn.is_none() => (last.position, last.merged) = (end.clone(), true),
-            // Once the later one is below every hole, so is the earlier one; unless it is a hole, of which there are few.
+            // Once the later end is before every hole, so is the earlier end, unless that is a hole itself.
+            // Holes are few.
             Some(last) if full && !last.hole => {
                 *last = End { txn, position: end.clone(), hole: false, merged: true };
             }
@@ -162,32 +167,35 @@ impl DmRow {
         }
     }
 
-    /// What to write beside a checkpoint of these sets; nothing when it is written already.
+    /// Returns the SQL that updates DM's checkpoint row, or nothing if the row is up to date or not
+    /// maintained.
     ///
-    /// `low` is everything below the first hole: DM goes on there. `applied` is everything: up to its highest place DM
-    /// runs in safe mode.
+    /// `low` holds the transactions before the first hole, where DM would resume. `applied` holds all applied
+    /// transactions, up to the last of which DM would run in safe mode.
     pub fn statements(&self, low: &ExecutedSet, applied: &ExecutedSet) -> Vec<String> {
         let mut state = self.lock();
         state.trim(low);
         if state.table.is_empty() || state.low.file.is_empty() {
             return Vec::new();
         }
-        let there = |end: &&End| end.merged || end.txn.as_ref().is_none_or(|txn| applied.contains(txn));
-        let highest = state.ends.iter().rev().find(there);
+        let may_be_applied =
+            |end: &&End| end.merged || end.txn.as_ref().is_none_or(|txn| applied.contains(txn));
+        let highest = state.ends.iter().rev().find(may_be_applied);
         let gtids = match low {
-            // DM would begin behind the hole where it reads of runs above it.
+            // Omit the ranges after the hole, or DM would resume after the hole.
             ExecutedSet::MariaDb(set) => set.low().to_string(),
             other => dm_gtids(other),
         };
         let (exit, exit_gtids) = match &state.until {
             None => (highest.map_or(&state.low, |end| &end.position), dm_gtids(applied)),
-            // How high is not known; not higher than this.
+            // The highest applied position is unknown, but this is an upper bound.
             Some(until) => (&until.position, until.gtids.clone()),
         };
         if !fits(&state.source, &[&state.low, exit], &[&gtids, &exit_gtids]) {
             if !state.warned {
                 warn!(
-                    "this position does not fit into DM's checkpoint table, which is not kept up to date any more"
+                    "the position does not fit into DM's checkpoint table, so that table is no longer \
+                     kept up to date"
                 );
                 state.warned = true;
             }
@@ -211,11 +219,12 @@ impl DmRow {
         let (table, id) = (&state.table, text(&state.source));
         let mut statements = Vec::new();
         if state.written.is_empty() {
-            // Definitions as of an older point, which would no longer fit. DM takes those of the target then.
+            // DM's per-table rows hold outdated definitions. Without them, DM reads the definitions from the
+            // target.
             statements
                 .push(format!("DELETE FROM {table} WHERE id = {id} AND (cp_schema <> '' OR cp_table <> '')"));
         }
-        // Both times are the same in a row that we wrote last, and DM's own writing renews one of them.
+        // Equal times mark a row that raft-dm wrote last, because a write by DM advances `update_time`.
         statements.push(format!(
             "INSERT INTO {table} SET id = {id}, cp_schema = '', cp_table = '', {values} \
              ON DUPLICATE KEY UPDATE {values}, update_time = create_time"
@@ -229,13 +238,13 @@ impl DmRow {
     }
 }
 
-fn fits(source: &str, places: &[&BinlogPosition], gtids: &[&str]) -> bool {
+fn fits(source: &str, positions: &[&BinlogPosition], gtids: &[&str]) -> bool {
     source.len() <= LONGEST_ID
-        && places.iter().all(|p| p.file.len() <= LONGEST_NAME && u32::try_from(p.pos).is_ok())
+        && positions.iter().all(|p| p.file.len() <= LONGEST_NAME && u32::try_from(p.pos).is_ok())
         && gtids.iter().all(|g| g.len() <= LONGEST_GTIDS)
 }
 
-/// A set as DM writes it: for MariaDB the last transaction of each domain.
+/// Formats an executed set as DM does. For MariaDB this is the last GTID of each domain.
 fn dm_gtids(set: &ExecutedSet) -> String {
     match set {
         ExecutedSet::MySql(set) => set.to_string(),
@@ -268,15 +277,15 @@ mod tests {
         TxnId::Position { generation: 1, end: at(pos) }
     }
 
-    fn ends(row: &DmRow, places: &[u64]) {
-        for &pos in places {
+    fn ends(row: &DmRow, positions: &[u64]) {
+        for &pos in positions {
             row.ended(&txn(pos), &at(pos), false);
         }
     }
 
-    /// DM's names and values, byte for byte.
+    /// The names and values must match DM's byte for byte.
     #[test]
-    fn the_global_row_says_where_the_first_hole_is_and_what_is_applied_above_it() {
+    fn global_row_has_the_first_hole_and_the_highest_applied_position() {
         let row = row();
         ends(&row, &[10, 20, 30, 40]);
         let low = ExecutedSet::up_to_position(1, at(10));
@@ -297,7 +306,7 @@ mod tests {
                  ON DUPLICATE KEY UPDATE {values}, update_time = create_time"
             )
         );
-        assert!(row.statements(&low, &applied).is_empty(), "no news");
+        assert!(row.statements(&low, &applied).is_empty(), "nothing has changed");
         let all = ExecutedSet::up_to_position(1, at(40));
         let written = row.statements(&all, &all);
         assert_eq!(written.len(), 1);
@@ -305,9 +314,10 @@ mod tests {
         assert!(written[0].contains("exit_safe_binlog_pos = 40"), "a clean stop: both are the same");
     }
 
-    /// After a restart nobody knows how high is applied until the stream has passed where the source ended.
+    /// After a restart, the highest applied position is unknown until the stream passes the end that the
+    /// binlog had then.
     #[test]
-    fn an_exit_point_that_is_not_known_is_the_end_of_the_source() {
+    fn unknown_exit_point_is_the_end_of_the_binlog() {
         let row = row();
         row.lock().until = Some(BinlogLocation { position: at(30), gtids: String::new() });
         ends(&row, &[10, 20]);
@@ -325,7 +335,7 @@ mod tests {
         );
     }
 
-    /// What is applied behind a hole is above the place where DM begins.
+    /// Transactions that are applied after a hole must not advance DM's start position.
     #[test]
     fn dm_begins_before_a_hole() {
         let gtid = |seq| TxnId::Gtid(dm_binlog::Gtid::MariaDb { domain: 0, server: 1, seq });
@@ -344,9 +354,10 @@ mod tests {
         }
     }
 
-    /// Neither a DDL beside rows nor a prepared XA transaction goes with what comes after it, however much that is.
+    /// A background DDL or a prepared XA transaction is never merged with later transactions, however many
+    /// follow.
     #[test]
-    fn a_hole_stays_one_where_many_ends_are_merged() {
+    fn holes_survive_the_merging_of_ends() {
         let row = row();
         let end = |n: u64| 10 * n;
         let mut low = ExecutedSet::up_to_position(1, at(end(30_000)));
@@ -367,9 +378,9 @@ mod tests {
         assert_eq!(row.lock().low.pos, end(30_000));
     }
 
-    /// Of the ends that were merged any may be applied.
+    /// Any of the merged transactions may be applied.
     #[test]
-    fn what_is_applied_among_merged_ends_is_below_the_exit_point() {
+    fn exit_point_covers_merged_ends() {
         let row = row();
         ends(&row, &(1..=20_000).map(|n| 10 * n).collect::<Vec<_>>());
         let low = ExecutedSet::up_to_position(1, at(10));
@@ -379,9 +390,9 @@ mod tests {
         assert!(written.contains("exit_safe_binlog_pos = 200000"), "{written}");
     }
 
-    /// A stream that begins before a hole meets much that is applied.
+    /// A stream that starts before a hole reads many applied transactions.
     #[test]
-    fn what_was_applied_before_hides_nothing_that_is_missing() {
+    fn already_applied_transactions_do_not_hide_a_hole() {
         let row = row();
         for pos in 10..=30_000 {
             if pos % 10 == 0 || pos > 20 {
@@ -399,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_is_settled_once_nothing_before_it_is_missing() {
+    fn fingerprint_is_settled_once_all_earlier_transactions_are_applied() {
         let proof = |file: &str, end| SourceProof {
             file: file.to_owned(),
             applied: Some(AppliedEvent { end, ..AppliedEvent::default() }),

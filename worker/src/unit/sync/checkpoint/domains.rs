@@ -1,4 +1,5 @@
-//! MariaDB: what the stream has shown of each domain, and that it holds what is applied at the target.
+//! Tracks the last GTID of each MariaDB replication domain, and checks that the stream contains the applied
+//! GTIDs.
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::Gtid;
@@ -7,12 +8,12 @@ use dm_target::ExecutedSet;
 
 use crate::failure::Failure;
 
-/// A transaction of a stream that may begin before what is applied.
+/// Whether a transaction is new, in a stream that may start before the last applied transaction.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Met {
-    /// With the one before it in its domain.
+    /// The transaction is new. The value is the previous GTID of its domain.
     New(Option<Gtid>),
-    /// It comes again: it was applied when the stream began.
+    /// The transaction was already applied when the stream started.
     Again,
 }
 
@@ -20,12 +21,13 @@ pub enum Met {
 #[derive(Debug, Default)]
 pub struct Domains {
     last: BTreeMap<u32, Gtid>,
-    /// Domains in which the stream has begun before the last transaction, and has not come to it yet.
+    /// The domains in which the stream started before the last applied transaction and has not reached it
+    /// yet.
     again: BTreeSet<u32>,
 }
 
 impl Domains {
-    /// What is applied; nothing of a source that has no domains.
+    /// Starts from the last applied GTID of each domain. Other kinds of executed set have no domains.
     pub fn new(executed: &ExecutedSet) -> Self {
         let mut domains = Self::default();
         if let ExecutedSet::MariaDb(set) = executed {
@@ -34,14 +36,14 @@ impl Domains {
         domains
     }
 
-    /// The transaction before this one in its domain, whatever their numbers are.
+    /// Records `gtid` and returns the previous GTID of its domain, without comparing their sequence numbers.
     pub fn follow(&mut self, gtid: &Gtid) -> Option<Gtid> {
         let Gtid::MariaDb { domain, .. } = *gtid else { return None };
         self.last.insert(domain, gtid.clone()).filter(|last| last != gtid)
     }
 
-    /// The same for a stream that names transactions by GTID: there numbers go up, and what begins before the last applied
-    /// transaction has to come to it. Fails where the source has another one in its place.
+    /// Records `gtid` for a stream in GTID mode, where sequence numbers increase. A stream that starts before
+    /// the last applied transaction must reach it, so this fails if the source has another GTID in its place.
     pub fn meet(&mut self, gtid: &Gtid) -> Result<Met, Failure> {
         let Gtid::MariaDb { domain, seq, .. } = *gtid else { return Ok(Met::New(None)) };
         let Some(last) = self.last.get(&domain) else { return Ok(Met::New(self.follow(gtid))) };
@@ -50,11 +52,14 @@ impl Domains {
             self.again.insert(domain);
             return Ok(Met::Again);
         }
-        let came_again = self.again.remove(&domain);
-        if if seq == last_seq { gtid != last } else { came_again } {
+        let was_replaying = self.again.remove(&domain);
+        if if seq == last_seq { gtid != last } else { was_replaying } {
             return Err(Failure::new(
                 Code::SourceLacksTransactions,
-                format!("the source has {gtid} where {last} is applied at the target"),
+                format!(
+                    "the source's binlog history has diverged: it has {gtid} in place of {last}, which is \
+                 applied on the target"
+                ),
             ));
         }
         Ok(if seq == last_seq { Met::Again } else { Met::New(self.follow(gtid)) })
@@ -76,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_again_ends_with_the_last_applied_transaction() {
+    fn replay_ends_with_the_last_applied_transaction() {
         let mut domains = applied();
         for again in ["0-2-3", "0-1-4", "1-1-9", "0-1-5"] {
             assert_eq!(domains.meet(&gtid(again)).unwrap(), Met::Again, "{again}");
@@ -88,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn another_history_is_refused() {
+    fn diverged_history_is_rejected() {
         let refused = |stream: &[&str]| {
             let mut domains = applied();
             stream.iter().map(|g| domains.meet(&gtid(g))).find_map(Result::err)
@@ -100,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_go_back_are_followed_where_places_name_transactions() {
+    fn decreasing_sequence_numbers_are_accepted_in_position_mode() {
         let mut domains = Domains::default();
         assert_eq!(domains.follow(&gtid("0-1-9")), None);
         assert_eq!(domains.follow(&gtid("0-2-3")), Some(gtid("0-1-9")));

@@ -1,4 +1,4 @@
-//! Which transaction is the proof of the next checkpoint: the newest one that is applied.
+//! Chooses the source fingerprint for the next checkpoint: that of a recently applied transaction.
 
 use dm_binlog::Gtid;
 use dm_target::{ExecutedSet, TxnId};
@@ -6,7 +6,7 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::source::{AppliedEvent, ReachedFile, SourceProof};
 
-/// A transaction that has been read whole.
+/// A completely read transaction that can become the source fingerprint once it is applied.
 #[derive(Debug, Clone)]
 pub struct ProofCandidate {
     pub txn: TxnId,
@@ -44,29 +44,31 @@ impl ProofCandidate {
 
 #[derive(Debug, Default)]
 struct Slots {
-    /// Waits until it is applied.
+    /// The candidate that becomes the fingerprint when it is applied.
     waiting: Option<ProofCandidate>,
-    /// The newest one after it.
+    /// The newest candidate, which waits next.
     newest: Option<ProofCandidate>,
-    /// The present proof.
+    /// The current fingerprint.
     last: Option<SourceProof>,
-    /// It is not stored yet.
+    /// Whether the current fingerprint has not been stored yet.
     news: bool,
 }
 
-/// Two candidates are enough: the one that waits becomes the proof, the newest one waits next.
+/// The current source fingerprint and two candidates for the next, which is enough to keep up with the
+/// stream.
 #[derive(Debug, Default)]
 pub struct LatestProof {
     slots: Mutex<Slots>,
 }
 
 impl LatestProof {
-    /// What is stored of the same server.
-    pub fn begin(&self, proof: Option<SourceProof>) {
-        self.lock().last = proof;
+    /// Sets the stored fingerprint, which must be of the same server.
+    pub fn begin(&self, fingerprint: Option<SourceProof>) {
+        self.lock().last = fingerprint;
     }
 
-    /// The source has gone on to this file, and has nothing more.
+    /// Adds to the fingerprint that an idle source has rotated to `file`, which has the creation time
+    /// `created`.
     pub fn reached(&self, file: &str, created: u32) {
         let mut slots = self.lock();
         let Some(last) = &mut slots.last else { return };
@@ -77,14 +79,18 @@ impl LatestProof {
         }
     }
 
+    /// Adds the candidate for the transaction that was read last.
     pub fn offer(&self, candidate: ProofCandidate) {
         let mut slots = self.lock();
         let slot = if slots.waiting.is_none() { &mut slots.waiting } else { &mut slots.newest };
         *slot = Some(candidate);
     }
 
-    /// The newest candidate that is in the set, or the same proof with the file that was reached since; only an applied
-    /// transaction may be a proof, since a source may lose in a crash what was read and not applied.
+    /// Promotes the candidates that are in `executed`, and returns the fingerprint if it has changed since
+    /// the last call.
+    ///
+    /// Only an applied transaction qualifies, because a source that crashes may lose transactions that were
+    /// merely read.
     pub fn applied(&self, executed: &ExecutedSet) -> Option<SourceProof> {
         let mut slots = self.lock();
         while let Some(waiting) = slots.waiting.take_if(|c| executed.contains(&c.txn)) {
@@ -92,8 +98,8 @@ impl LatestProof {
             slots.news = true;
             slots.waiting = slots.newest.take();
         }
-        let news = std::mem::take(&mut slots.news);
-        slots.last.clone().filter(|_| news)
+        let changed = std::mem::take(&mut slots.news);
+        slots.last.clone().filter(|_| changed)
     }
 
     fn lock(&self) -> MutexGuard<'_, Slots> {
@@ -123,11 +129,12 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_applied_transaction_is_the_proof_in_the_end() {
+    fn newest_applied_transaction_eventually_becomes_the_fingerprint() {
         let latest = LatestProof::default();
         let at = |pos| {
-            let proof = latest.applied(&ExecutedSet::up_to_position(1, BinlogPosition::new("b.000001", pos)));
-            proof.map(|p| p.applied.unwrap().end)
+            let fingerprint =
+                latest.applied(&ExecutedSet::up_to_position(1, BinlogPosition::new("b.000001", pos)));
+            fingerprint.map(|p| p.applied.unwrap().end)
         };
         for pos in 11..=20 {
             latest.offer(candidate(pos));
@@ -141,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn an_idle_source_adds_the_file_that_it_has_gone_on_to() {
+    fn rotation_of_an_idle_source_is_added_to_the_fingerprint() {
         let latest = LatestProof::default();
         latest.reached("b.000002", 7);
         let set = ExecutedSet::up_to_position(1, BinlogPosition::new("b.000001", 11));
@@ -152,8 +159,8 @@ mod tests {
         assert_eq!(latest.applied(&set), None);
         latest.reached("b.000002", 7);
         latest.reached("b.000002", 7);
-        let proof = latest.applied(&set).unwrap();
-        assert_eq!((proof.applied.unwrap().end, proof.reached.unwrap().created), (11, 7));
+        let fingerprint = latest.applied(&set).unwrap();
+        assert_eq!((fingerprint.applied.unwrap().end, fingerprint.reached.unwrap().created), (11, 7));
         assert_eq!(latest.applied(&set), None, "written once");
     }
 }

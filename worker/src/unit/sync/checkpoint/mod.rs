@@ -1,4 +1,4 @@
-//! What is stored at the target beside the rows.
+//! Writes the checkpoints of the sync unit.
 pub(super) mod dm_row;
 pub(super) mod domains;
 pub(super) mod latest_proof;

@@ -1,4 +1,4 @@
-//! Which transactions can prove later that the source still has the binlog that was read.
+//! Selects the transactions that can later show that the source still has the same binlog.
 use dm_binlog::{Event, EventHeader, LAST_32_BIT_POSITION};
 use dm_target::{ExecutedSet, TxnId};
 
@@ -15,17 +15,17 @@ use crate::{
     },
 };
 
-/// Makes a candidate of each transaction that the source can be asked for later.
+/// Creates a fingerprint candidate for each transaction that can be requested from the source by position.
 pub struct ProofCandidates {
-    /// Identity of the source's server.
+    /// The identity of the source server.
     server: String,
     by_position: bool,
     domains: Domains,
-    /// When the file that is being read was created.
+    /// The creation time of the current binlog file.
     created: u32,
-    /// When the transaction that is being read was committed on its first server.
+    /// The original commit time of the current transaction.
     committed: u64,
-    /// A file that may be larger than 4 GiB: where its events stand is not certain.
+    /// A file that may exceed 4 GiB, so that the positions of its events are ambiguous.
     uncertain: String,
 }
 
@@ -41,12 +41,12 @@ impl ProofCandidates {
         }
     }
 
-    /// When the file that is being read was created; 0 before its first event.
+    /// Returns the creation time of the current binlog file, or 0 before its first event.
     pub fn created(&self) -> u32 {
         self.created
     }
 
-    /// Takes what an event says of times.
+    /// Records the file creation time or the commit time that an event carries.
     pub fn event(&mut self, header: &EventHeader, event: &Event<'_>) {
         match event {
             Event::Format(_) => self.created = header.timestamp,
@@ -56,8 +56,9 @@ impl ProofCandidates {
         }
     }
 
-    /// What proves later that the source still has this transaction, which was read last; its last event begins at `begin` and has the
-    /// fingerprint `hash`. Fails where the source has another transaction in the place of an applied one.
+    /// Returns the fingerprint candidate for the transaction that was just read, if it is suitable. `begin`
+    /// and `hash` are the offset and hash of its last event. Fails if the source has another GTID in place of
+    /// an applied one.
     pub async fn of(
         &mut self,
         transaction: &Transaction,
@@ -79,7 +80,7 @@ impl ProofCandidates {
         if matches!(transaction.xa, Some(Xa::Prepare(_))) {
             return Ok(None);
         }
-        // What can't be asked for by its position is no proof: an older transaction stays it.
+        // An event that cannot be requested by position is useless, so the previous fingerprint stays.
         let whole = transaction.start.file == end.file && transaction.start.pos <= begin && begin < end.pos;
         if !whole
             || end.pos > LAST_32_BIT_POSITION
@@ -103,8 +104,8 @@ impl ProofCandidates {
         }))
     }
 
-    /// Whether events of the file stand where they seem to. They tell the lower 32 bits only: where the source has left out what we have,
-    /// the size of its file says whether that was 4 GiB; asked once for a file.
+    /// Returns whether the tracked positions in `file` are exact. Events have only the low 32 bits, so after
+    /// omitted transactions this depends on the size of the file, which is queried from the source.
     async fn is_certain(
         &mut self,
         file: &str,

@@ -19,28 +19,26 @@ use crate::{
 
 /// How often the executed set is merged into the checkpoint row.
 const EVERY: Duration = Duration::from_secs(1);
-/// How often progress and metrics are brought up to date: a person reads from them that a backlog has ended.
+/// How often progress and metrics are refreshed. Users watch them to see when a backlog has cleared.
 const OBSERVE_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 struct State {
-    /// As of the last checkpoint.
+    /// The definitions as of the last checkpoint.
     at_target: AtTarget,
     definitions: Option<StoredTables>,
     identity: Option<String>,
     tables: Option<Vec<u8>>,
 }
 
-/// What the next checkpoint has to store. The lock is held while it is written, so that an older text never follows a
-/// newer one.
+/// Collects and writes the contents of the next checkpoint. The lock is held during a write, so that older
+/// contents never overwrite newer ones.
 pub struct CheckpointWriter<'a> {
     target: Target<'a>,
     state: Mutex<State>,
-    /// That the source still has what was read.
     pub proof: LatestProof,
-    /// Gives DM's form of it.
     pub dm: DmRow,
-    /// Of the rows.
+    /// The validator's statements, which are committed with the checkpoint.
     pub validation: Arc<SyncLink>,
 }
 
@@ -55,30 +53,31 @@ impl<'a> CheckpointWriter<'a> {
         }
     }
 
-    /// Told before anything is to be stored.
-    pub async fn begin(&self, at_target: AtTarget) {
-        self.state.lock().await.at_target = at_target;
+    /// Sets the definitions that the meta schema already has. Call this before anything is stored.
+    pub async fn begin(&self, persisted: AtTarget) {
+        self.state.lock().await.at_target = persisted;
     }
 
-    /// What differs from the last ones is stored with the next checkpoint.
+    /// Queues table definitions for the next checkpoint, which writes those that have changed.
     pub async fn store_definitions(&self, definitions: StoredTables) {
         self.state.lock().await.definitions = Some(definitions);
     }
 
-    /// Stored with the next checkpoint.
+    /// Queues the identity of the source server for the next checkpoint.
     pub async fn set_identity(&self, identity: String) {
         self.state.lock().await.identity = Some(identity);
     }
 
-    /// Names tables of the source for its other readers, see [`listed`]; stored with the next checkpoint.
+    /// Queues the list of this source's tables, which the task's other sources read, for the next checkpoint.
     pub async fn store_listed<'n>(&self, names: impl Iterator<Item = &'n TableName>) {
         self.state.lock().await.tables = Some(listed(names, self.target.max_packet()));
     }
 
-    /// Writes now.
+    /// Writes a checkpoint immediately, with everything that is queued.
     pub async fn write(&self) -> Result<(), Failure> {
         let mut state = self.state.lock().await;
-        // Never ahead of the executed set that is written with it.
+        // Read the set first, so that the fingerprint is never ahead of the executed set that is written with
+        // it.
         let low = self.target.low();
         let proof = self.proof.applied(&low).map(|proof| self.dm.settle(proof, &low));
         let (validated, count) = self.validation.take();
@@ -89,7 +88,7 @@ impl<'a> CheckpointWriter<'a> {
             source_identity: state.identity.clone(),
             position_proof: proof.map(|p| p.to_text()),
             tables: state.tables.clone(),
-            // Neither is this; sets grow meanwhile.
+            // DM's row cannot be ahead either, because the sets only grow.
             beside,
             ..CheckpointUpdate::default()
         };
@@ -101,22 +100,23 @@ impl<'a> CheckpointWriter<'a> {
         Ok(())
     }
 
-    /// Waits until nothing is being written. While this is held, `run` may be dropped: a write that is cut in the middle
-    /// costs the self.target.
+    /// Waits for a running write, and blocks further writes. Drop [`Self::run`] only while holding the
+    /// returned guard, because an interrupted write loses the attachment to the target.
     pub async fn pause(&self) -> impl Drop + '_ {
         self.state.lock().await
     }
 
-    /// Writes for ever; gives the error that ends it.
+    /// Writes checkpoints and calls `observe` periodically until a write fails, and returns that failure.
+    /// Records the time between checkpoints in `intervals`.
     pub async fn run(&self, intervals: &Histogram, mut observe: impl FnMut()) -> Failure {
         let mut ticks = tokio::time::interval(EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut looks = tokio::time::interval(OBSERVE_EVERY);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut progress_ticks = tokio::time::interval(OBSERVE_EVERY);
+        progress_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut written = None;
         loop {
             tokio::select! {
-                _ = looks.tick() => observe(),
+                _ = progress_ticks.tick() => observe(),
                 _ = ticks.tick() => {
                     if let Err(error) = self.write().await {
                         return error;

@@ -1,4 +1,4 @@
-//! First start of the main stream, or a new one.
+//! Starts a new binlog stream and writes its first checkpoint.
 use std::sync::Arc;
 
 use dm_binlog::{BinlogLocation, BinlogPosition};
@@ -27,7 +27,8 @@ use crate::{
     unit::sync::rows::safe_mode::SafeMode,
 };
 
-/// Begins where a person says, or DM's checkpoint, or the task file, or else, as in DM, at the present end of the source's binlog; in this order.
+/// Starts a new stream at the first of these that exists: `--start-time`, DM's checkpoint, `meta` in the task
+/// file, or (as in DM) the current end of the binlog for an incremental task.
 pub async fn begin(
     context: &SubtaskContext,
     attachment: &Attachment,
@@ -37,7 +38,7 @@ pub async fn begin(
     if !time.is_empty() {
         let position = find_start_time(&context.source, &context.identity, &time).await?;
         let start = StartPosition { file: Some(position.file), pos: position.pos, gtid: None };
-        // As in DM: nobody knows to the transaction what the target has, so rows may come again.
+        // As in DM, a time does not say exactly which transactions the target has, so some may be replayed.
         let window = window(context, false).await?;
         return begin_at(context, attachment, &start, Some(window), dm).await;
     }
@@ -52,15 +53,15 @@ pub async fn begin(
         None if context.subtask.task_mode == TaskMode::Incremental => {
             let BinlogPosition { file, pos } =
                 Definitions::new(Arc::clone(&context.source)).end().await?.position;
-            warn!(%file, pos, "the task has no `meta`: it begins at the present end of the source's binlog");
+            warn!(%file, pos, "the task has no `meta`, so it starts at the current end of the source's binlog");
             let start = StartPosition { file: Some(file), pos, gtid: None };
             begin_at(context, attachment, &start, None, dm).await
         }
-        None => Err(Failure::new(Code::MetaMissing, "the task has no position to start from")),
+        None => Err(Failure::new(Code::MetaMissing, "the task has no binlog position to start from")),
     }
 }
 
-/// Goes on where DM has stopped.
+/// Starts a new stream at DM's checkpoint, in safe mode unless DM stopped cleanly.
 pub async fn begin_from(
     context: &SubtaskContext,
     attachment: &Attachment,
@@ -72,13 +73,13 @@ pub async fn begin_from(
     let point = &dm.global;
     info!(
         place = %point.position.text(), gtids = %point.gtids,
-        exact = dm.exact, "the stream begins at DM's checkpoint"
+        exact = dm.exact, "starting the binlog stream at DM's checkpoint"
     );
     begin_at(context, attachment, &dm.start(by_gtid), window, tables).await
 }
 
-/// Whatever is in the source's binlog now may have been applied, and nothing else: DM's own exit point may be an old one,
-/// and without one DM guesses a minute.
+/// Returns a safe-mode window up to the current end of the source's binlog, beyond which nothing can be
+/// applied. DM's own exit point may be outdated, and without one DM merely guesses a minute.
 async fn window(context: &SubtaskContext, strict: bool) -> Result<Window, Failure> {
     let mut at = Definitions::new(Arc::clone(&context.source)).end().await?;
     if !context.gtid_mode() {
@@ -87,6 +88,7 @@ async fn window(context: &SubtaskContext, strict: bool) -> Result<Window, Failur
     Ok(Window { end: ServerLocation { server: context.identity.text(), at }, strict })
 }
 
+/// Writes the first checkpoint of a stream that starts at `start`, and returns the pipeline's initial state.
 async fn begin_at(
     context: &SubtaskContext,
     attachment: &Attachment,
@@ -98,7 +100,7 @@ async fn begin_at(
     let position = BinlogPosition::new(start.file.unwrap_or_default(), start.pos.max(4));
     let gtids = match start.gtid {
         _ if !context.gtid_mode() => String::new(),
-        // A set given by a person counts as it is.
+        // A GTID set from the user is taken as it is.
         Some(set) => set,
         None => gtids_at(&context.source, &context.identity, &position).await?,
     };
@@ -107,7 +109,7 @@ async fn begin_at(
     let mut point = start_point(context, attachment, &first, none).await?;
     let before = window.map(AppliedBefore::Window);
     point.windows = before.as_ref().map(AppliedBefore::to_text).unwrap_or_default();
-    // Else the next attempt would take what is applied from now on for not applied.
+    // Otherwise the next attempt would restart at DM's checkpoint and apply transactions twice.
     point.beside = dm.mark(context);
     let fresh = before.is_none();
     let safe_mode = SafeMode::new(context, before)?;
@@ -124,7 +126,7 @@ async fn begin_at(
             StartAt::at_or_before(position.clone())
         }
     };
-    info!(start = %executed, generation, "the task begins to follow the binlog");
+    info!(start = %executed, generation, "starting binlog replication");
     let tables = Tables::new(context, StoredTables::default())?;
     let position = Some(position).filter(|p| !p.is_none());
     Ok(Start {

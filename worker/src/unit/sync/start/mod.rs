@@ -1,4 +1,4 @@
-//! Where the stream begins, and whether the source is still the one that was followed.
+//! Determines where the sync unit starts or resumes the binlog stream.
 pub(super) mod begin;
 pub(super) mod resume;
 pub(super) mod unfinished_ddl;
@@ -13,28 +13,28 @@ use crate::{
     tables::{at_target::AtTarget, registry::Tables},
 };
 
-/// Everything the pipeline starts from.
+/// The initial state of the pipeline.
 pub struct Start {
     pub at: StartAt,
-    /// Members are skipped.
+    /// The transactions to skip, because they are applied.
     pub executed: ExecutedSet,
-    /// DDL statements that ran, of transactions that are not in the set yet.
+    /// The executed DDL statements of transactions that are not in `executed` yet.
     pub done_ddl: Vec<DdlRecord>,
     pub tables: Tables,
-    /// What the target has of their definitions.
+    /// The table definitions that the meta schema already has.
     pub at_target: AtTarget,
-    /// What the source had when it was followed before.
+    /// The source fingerprint of the checkpoint.
     pub proof: Option<SourceProof>,
-    /// Up to here the server's binlog is applied, as its proof says: a stream by GTID can begin there without the server's
-    /// search for its place.
+    /// The position up to which the fingerprint shows this server's binlog to be applied. A GTID stream can
+    /// start there, which saves the server's search for the position.
     pub known: Option<BinlogPosition>,
-    /// Says what may have been applied before the stream began.
+    /// Tracks the changes that may have been applied before the stream started.
     pub safe_mode: SafeMode,
-    /// Where the stream begins, as far as it is known.
+    /// The start position, if it is known.
     pub position: Option<BinlogPosition>,
-    /// Nothing above the start is applied.
+    /// Whether no transaction after the start can already be applied.
     pub fresh: bool,
-    /// DM's form of the checkpoint is there to be kept up to date.
+    /// Whether DM's checkpoint table exists, and so has to be kept up to date.
     pub dm_table: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Where a stream goes on.
+//! Resumes a binlog stream from its checkpoint.
 use dm_binlog::{BinlogPosition, LAST_32_BIT_POSITION};
 use dm_proto::error::Code;
 use dm_replication::StartAt;
@@ -23,7 +23,8 @@ use crate::{
     },
 };
 
-/// Reads the target's rows and asks the source.
+/// Returns the pipeline's initial state from the checkpoint, after resolving any unfinished DDL and checking
+/// the source. Starts a new stream if there is no checkpoint, or if DM's checkpoint is ahead.
 pub async fn prepare(
     context: &SubtaskContext,
     attachment: &Attachment,
@@ -38,11 +39,12 @@ pub async fn prepare(
     if checkpoint.source_identity.is_empty() {
         let message = "the tables were loaded from dump files, and no binlog position is recorded for them";
         return Err(Failure::new(Code::MetaMissing, message).workaround(
-            "Please give the stream a start: execute `stop-task`, then `start-task --start-time=TIME`; or set `meta` in the task's file, then execute `start-task --remove-meta`.",
+            "Give the task a start position: run `stop-task`, then `start-task --start-time=TIME`; or set \
+             `meta` in the task file, then run `start-task --remove-meta`.",
         ));
     }
     if let Some(ahead) = dm.checkpoint.as_ref().filter(|c| c.is_ahead_of(&resume.executed)) {
-        warn!(ours = %resume.executed, "DM has replicated more than this task's checkpoint says: the task begins at DM's checkpoint");
+        warn!(ours = %resume.executed, "DM has replicated beyond this task's checkpoint, so the task starts at DM's checkpoint");
         return begin_from(context, attachment, &dm, ahead).await;
     }
     store_rules(context, attachment, resume).await?;
@@ -69,12 +71,13 @@ pub async fn prepare(
     let (stored, _) = settle_definitions(stored, &executed);
     let mut tables = Tables::new(context, stored)?;
     if was_pending {
-        // Other sources wait for the end of a statement that removes tables.
+        // Clear the pending DDL in the checkpoint, because other sources wait for a statement that removes
+        // tables.
         tables.catalog.store_again();
     }
     let proof = SourceProof::parse(&checkpoint.position_proof)?;
     let gtids = same_source(context, checkpoint, &executed).await?;
-    // Where numbers may be out of order, only the server's own search says what comes behind the set.
+    // If GTIDs may be out of order, only the server's own search finds the transactions that the set lacks.
     let sure =
         gtids.is_some_and(|source| context.identity.has_gtids() && !source.has_purged_beyond(&executed));
     let known = proof.as_ref().and_then(|p| settled(context, p)).filter(|_| sure);
@@ -105,9 +108,10 @@ pub async fn prepare(
     })
 }
 
-/// The end of what is applied without a gap in this server's binlog.
-fn settled(context: &SubtaskContext, proof: &SourceProof) -> Option<BinlogPosition> {
-    let applied = proof.applied.as_ref().filter(|a| a.settled && a.end <= LAST_32_BIT_POSITION)?;
-    (proof.server == context.identity.text())
-        .then(|| BinlogPosition { file: proof.file.clone(), pos: applied.end })
+/// Returns the position up to which the current server's binlog is applied without a gap, if the fingerprint
+/// shows it.
+fn settled(context: &SubtaskContext, fingerprint: &SourceProof) -> Option<BinlogPosition> {
+    let applied = fingerprint.applied.as_ref().filter(|a| a.settled && a.end <= LAST_32_BIT_POSITION)?;
+    (fingerprint.server == context.identity.text())
+        .then(|| BinlogPosition { file: fingerprint.file.clone(), pos: applied.end })
 }

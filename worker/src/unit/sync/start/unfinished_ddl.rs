@@ -1,4 +1,4 @@
-//! A DDL that the former attempt began, and whose outcome it did not record.
+//! Recovers from a DDL statement that the previous attempt started without recording its outcome.
 use std::sync::Arc;
 
 use dm_binlog::{BinlogPosition, Gtid};
@@ -17,15 +17,17 @@ use crate::{
     unit::sync::operators::pending::{Operators, gave},
 };
 
-/// What became of an unfinished DDL.
+/// The result of recovering an unfinished DDL statement.
 pub enum Settled {
-    /// It counts as executed.
+    /// The statement counts as executed.
     Done,
-    /// Its transaction is met again.
+    /// The record was discarded, so the stream processes the transaction again.
     Forgotten,
 }
 
-/// A DDL whose outcome the former owner did not record, with the positions of its statement and of its transaction.
+/// Resolves a DDL statement whose outcome is not recorded, from the target's definitions and any binlog
+/// operator. `start` and `head` are the positions of the statement and of its transaction. Fails if the user
+/// has to decide.
 pub async fn settle(
     context: &SubtaskContext,
     attachment: &Attachment,
@@ -39,7 +41,8 @@ pub async fn settle(
     let operator = find(pending.list(), start, gtid).or_else(|| find(pending.list(), head, gtid)).cloned();
     let kind = operator.as_ref().map(|o| o.kind());
     if kind == Some(OperatorKind::OperatorSkip) {
-        warn!(transaction = %record.txn_text, place = %start.text(), ddl = %sql, "it is not recorded whether a DDL was executed at the target: an operator skips it, and it counts as executed");
+        warn!(transaction = %record.txn_text, place = %start.text(), ddl = %sql, "the outcome of a DDL statement is not recorded; a binlog operator skips it, so it counts as \
+         executed");
         attachment.resolve_ddl(record, DdlDecision::Skip).await.map_err(target)?;
         if record.last
             && let Some(operator) = &operator
@@ -49,55 +52,67 @@ pub async fn settle(
         }
         return Ok(Settled::Done);
     }
-    // Half of an ALTER is no state from which anything could be decided anew.
-    let begun = record.is_partly_executed();
+    // A partly executed ALTER cannot be planned again from scratch.
+    let partly_executed = record.is_partly_executed();
     if record.txn.is_none() && record.class == DdlClass::Neither {
-        // Keys of added tables whose load was given up. If it is taken up again, it looks which are missing.
+        // The statement builds indexes for an abandoned load of added tables. A resumed load checks which are
+        // missing.
         attachment.forget_ddl(record).await.map_err(target)?;
         return Ok(Settled::Forgotten);
     }
-    if record.txn.is_some() && kind.is_none() && !begun && is_merged(context, record)? {
-        // Others may have changed the table since, and what of the statement is needed is decided anew anyway.
-        warn!(ddl = %sql, "the outcome of a shard's DDL is not recorded: it is looked at again");
+    if record.txn.is_some() && kind.is_none() && !partly_executed && is_merged(context, record)? {
+        // Other shards may have changed the table since, and the statement is planned again anyway.
+        warn!(ddl = %sql, "the outcome of a shard's DDL statement is not recorded; planning it again");
         attachment.forget_ddl(record).await.map_err(target)?;
         return Ok(Settled::Forgotten);
     }
-    warn!(ddl = %sql, "the outcome of a DDL is not recorded: looking at the target's definitions");
-    let refused = context.lessons.take_refused_ddl(context.epoch) && record.jobs.is_none();
-    let decision = match refused {
+    warn!(ddl = %sql, "the outcome of a DDL statement is not recorded; checking the target's table definitions");
+    let rejected = context.lessons.take_refused_ddl(context.epoch) && record.jobs.is_none();
+    let decision = match rejected {
         true => Some(DdlDecision::Run),
         false => attachment.decide_ddl(record).await.map_err(target)?,
     };
-    // The event's own statement, for which a person gives others now.
-    let void = operator.as_ref().is_some_and(|o| !gave(o, record.ordinal));
+    // The record is of the event's own statement, for which a binlog operator has since supplied other
+    // statements.
+    let superseded = operator.as_ref().is_some_and(|o| !gave(o, record.ordinal));
     let replaced = kind == Some(OperatorKind::OperatorReplace);
     let run = matches!(decision, Some(DdlDecision::Run | DdlDecision::Skip));
-    if void && begun && !replaced {
-        let message =
-            format!("nothing can be injected before a statement of which parts are executed: {sql}");
+    if superseded && partly_executed && !replaced {
+        let message = format!(
+            "cannot inject statements before a DDL statement that is partly executed on the target: {sql}"
+        );
         return Err(Failure::new(Code::DdlUndecided, message)
-            .workaround("Please replace it with your statements and the parts that are left."));
+            .workaround("Replace the statement with your own statements, followed by its remaining parts."));
     }
-    if void && (run || (replaced && decision.is_none())) {
-        warn!(transaction = %record.txn_text, ddl = %sql, "it is not recorded whether a DDL was executed at the target: an operator's statements take its place");
+    if superseded && (run || (replaced && decision.is_none())) {
+        warn!(transaction = %record.txn_text, ddl = %sql, "the outcome of a DDL statement is not recorded; a binlog operator's statements replace it");
         attachment.forget_ddl(record).await.map_err(target)?;
         return Ok(Settled::Forgotten);
     }
     let Some(decision) = decision else {
         return Err(Failure::new(
             Code::DdlUndecided,
-            format!("it is not known whether this statement was executed at the target: {sql}"),
+            format!(
+                "cannot determine whether this interrupted DDL statement was executed on the target: {sql}"
+            ),
         )
-        .workaround("Please look at the target. If it was executed, or is not wanted, skip it; if not, replace it with this statement or with one that does the rest of it."));
+        .workaround(
+            "Check the table on the target. If the statement was executed, or is not wanted, skip it. \
+         Otherwise replace it with the same statement, or with one that does the remaining work.",
+        ));
     };
-    info!(?decision, "it is decided what becomes of the DDL");
-    if decision == DdlDecision::Run && record.txn.is_some() && !begun {
-        // The stream comes to it again, and rows of other tables need not wait for it then.
+    info!(?decision, "decided how to recover the unfinished DDL statement");
+    if decision == DdlDecision::Run && record.txn.is_some() && !partly_executed {
+        // Let the stream run the statement again, so that rows of other tables need not wait for it.
         attachment.forget_ddl(record).await.map_err(target)?;
         return Ok(Settled::Forgotten);
     }
     let resolved = attachment.resolve_ddl(record, decision).await;
-    resolved.map_err(|e| target(e).context(format!("execute SQL: [{sql}]")))?;
+    resolved.map_err(|e| {
+        let mut failure = target(e);
+        failure.error.message = format!("{}, execute SQL: [{sql}]", failure.error.message);
+        failure
+    })?;
     if let Some(operator) = operator.filter(|_| record.last) {
         context.status.operator_done(operator.id);
     }
@@ -112,7 +127,8 @@ fn is_merged(context: &SubtaskContext, record: &DdlRecord) -> Result<bool, Failu
         .is_merged(&TableName::new(&object.schema, table)))
 }
 
-/// A DDL that was about to run when the definitions were stored: it has run if its transaction is in the set.
+/// Removes the pending DDL from `stored`, and applies its effects if its transaction is in `executed`. The
+/// flag says whether they were applied.
 pub fn settle_definitions(mut stored: StoredTables, executed: &ExecutedSet) -> (StoredTables, bool) {
     let Some(pending) = stored.pending.take() else { return (stored, false) };
     if !executed.contains_text(&pending.transaction) {

@@ -28,7 +28,7 @@ fn at(pending: &mut Pending) -> u64 {
 }
 
 #[test]
-fn rows_are_looked_at_once_a_change_of_theirs_is_applied() {
+fn rows_are_compared_once_their_change_is_applied() {
     let mut pending = pending();
     pending.note(update(1, 1), &position(10));
     pending.note(update(2, 1), &position(20));
@@ -44,7 +44,7 @@ fn rows_are_looked_at_once_a_change_of_theirs_is_applied() {
 }
 
 #[test]
-fn what_is_done_ends_before_the_first_row_that_waits() {
+fn progress_stops_before_the_first_pending_row() {
     let mut pending = pending();
     pending.note(update(1, 1), &position(10));
     pending.mark(mark(10));
@@ -52,7 +52,7 @@ fn what_is_done_ends_before_the_first_row_that_waits() {
     pending.mark(mark(20));
     assert_eq!(at(&mut pending), 4);
     let taken = pending.take_fresh(9, |_| true);
-    // The first one changes while it is looked at: what was seen says nothing of the new version.
+    // The first row changes during its comparison, so the result says nothing about its new version.
     pending.note(update(1, 1), &position(30));
     for (row, version) in &taken {
         pending.same(row, *version);
@@ -78,26 +78,26 @@ fn suspected(key: u8) -> Pending {
 }
 
 #[test]
-fn only_a_difference_that_stands_still_is_an_error() {
+fn only_a_stable_difference_is_an_error() {
     let mut pending = suspected(1);
-    let mut look = |touched: Option<u64>, differs: u64, now: Duration| {
+    let mut recheck = |touched: Option<u64>, differs: u64, now: Duration| {
         let (row, version) = pending.begin_proof(9).remove(0);
         if let Some(touched) = touched {
             pending.note(update(1, touched), &position(20));
         }
         pending.judge(&row, version, differs, 0, now, DELAY)
     };
-    assert_eq!(look(None, 0b10, NOW), Judgement::Open, "not yet");
-    // The column that differs was changed meanwhile: all begins anew.
-    assert_eq!(look(Some(0b10), 0b10, NOW + DELAY), Judgement::Open);
-    assert_eq!(look(None, 0b10, NOW + DELAY), Judgement::Open);
-    // Another one changes all the time.
-    assert_eq!(look(Some(0b100), 0b110, NOW + 2 * DELAY), Judgement::Error);
+    assert_eq!(recheck(None, 0b10, NOW), Judgement::Open, "not yet");
+    // The differing column has changed meanwhile, so the delay restarts.
+    assert_eq!(recheck(Some(0b10), 0b10, NOW + DELAY), Judgement::Open);
+    assert_eq!(recheck(None, 0b10, NOW + DELAY), Judgement::Open);
+    // Constant changes of another column do not hide the difference.
+    assert_eq!(recheck(Some(0b100), 0b110, NOW + 2 * DELAY), Judgement::Error);
     assert_eq!(pending.len(), 0);
 }
 
 #[test]
-fn a_row_that_never_stands_still_can_be_missing() {
+fn constantly_updated_row_can_be_reported_missing() {
     let mut pending = suspected(1);
     for (now, judgement) in [(NOW, Judgement::Open), (NOW + DELAY, Judgement::Error)] {
         let (row, version) = pending.begin_proof(9).remove(0);
@@ -106,9 +106,9 @@ fn a_row_that_never_stands_still_can_be_missing() {
     }
 }
 
-/// Foreign keys' rules change rows that the binlog does not name.
+/// Cascading foreign keys change rows without row events.
 #[test]
-fn what_the_source_itself_has_moved_is_no_error() {
+fn change_between_source_reads_is_no_error() {
     let mut pending = suspected(1);
     for now in [NOW, NOW + DELAY, NOW + 2 * DELAY] {
         let (row, version) = pending.begin_proof(9).remove(0);
@@ -141,7 +141,7 @@ fn each_suspect_has_its_turn() {
 }
 
 #[test]
-fn a_suspect_that_is_the_same_later_is_none() {
+fn suspect_that_becomes_equal_is_removed() {
     let mut pending = suspected(1);
     let (row, version) = pending.begin_proof(9).remove(0);
     pending.note(update(1, 1), &position(20));
@@ -153,7 +153,7 @@ fn a_suspect_that_is_the_same_later_is_none() {
 }
 
 #[test]
-fn what_has_no_room_is_told() {
+fn full_set_accepts_only_changes_of_pending_rows() {
     let mut pending = suspected(1);
     assert!(pending.note_if_known(update(1, 1), &position(20)));
     assert!(!pending.note_if_known(update(2, 1), &position(20)));
