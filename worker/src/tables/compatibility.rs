@@ -2,7 +2,7 @@
 //! cannot.
 use dm_binlog::TableMap;
 use dm_proto::error::{Code, Scope, shell_word};
-use dm_schema::{TableModel, TableName, WriteError, is_transactional};
+use dm_schema::{MisfitKind, TableModel, TableName, WriteError, is_transactional};
 
 use crate::failure::Failure;
 
@@ -101,7 +101,7 @@ pub fn unwritable_value(
     advice: Option<&str>,
 ) -> Failure {
     let is_charset_mismatch =
-        matches!(&error, WriteError::DoesNotFit(misfit) if misfit.why.starts_with("character set "));
+        matches!(&error, WriteError::DoesNotFit(misfit) if misfit.kind == MisfitKind::Charset);
     let failure = unwritable(name, target, error);
     match advice.filter(|_| is_charset_mismatch) {
         None => failure,
