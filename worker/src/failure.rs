@@ -32,7 +32,19 @@ pub struct Failure {
     pub at: Option<StopPoint>,
     /// The cluster that the target belongs to, where it is another one.
     pub owner: Option<String>,
+    /// Whether the workaround tells the operator to empty the target tables and copy them again.
+    pub advises_reload: bool,
 }
+
+/// The codes whose default workaround is to copy the tables again.
+const RELOAD_CODES: [Code; 6] = [
+    Code::CheckpointBroken,
+    Code::MetaMissingAtTarget,
+    Code::LoadNotRestartable,
+    Code::SourceIdentityChanged,
+    Code::SourceLacksTransactions,
+    Code::WorkerTooOld,
+];
 
 impl Failure {
     /// The table's view of `code` decides what happens next.
@@ -52,9 +64,25 @@ impl Failure {
         self
     }
 
+    /// Replaces the workaround with one that does not involve copying all tables again.
     #[must_use]
     pub fn workaround(mut self, text: impl Into<String>) -> Self {
-        self.error = self.error.with_workaround(text.into());
+        self.advises_reload = false;
+        self.edit_workaround(|_| text.into())
+    }
+
+    /// Replaces the workaround with one that tells the operator to copy the tables again.
+    #[must_use]
+    pub fn reload_workaround(mut self, text: impl Into<String>) -> Self {
+        self.advises_reload = true;
+        self.edit_workaround(|_| text.into())
+    }
+
+    /// Builds a new workaround from the current text, and keeps [`Self::advises_reload`] unchanged.
+    #[must_use]
+    pub fn edit_workaround(mut self, edit: impl FnOnce(&str) -> String) -> Self {
+        let text = edit(&self.error.workaround);
+        self.error = self.error.with_workaround(text);
         self
     }
 
@@ -116,7 +144,8 @@ impl From<Error> for Failure {
             Verdict::Retryable => Next::Retry,
             Verdict::NeedsPerson | Verdict::Fatal => Next::Person,
         };
-        Self { error, next, at: None, owner: None }
+        let advises_reload = RELOAD_CODES.iter().any(|code| error.is(*code));
+        Self { error, next, at: None, owner: None, advises_reload }
     }
 }
 

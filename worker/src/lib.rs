@@ -4,6 +4,7 @@ pub mod binding;
 pub mod catalog;
 pub mod check;
 pub mod checkpoint;
+pub mod connection;
 pub mod context;
 pub mod desired;
 pub mod dump_files;

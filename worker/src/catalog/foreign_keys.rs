@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, lex::tokenize, shown};
 use mysql_async::Conn;
 
-use super::questions::Ask;
+use super::Ask;
 
 /// The query whose rows [`foreign_key`] converts. On MariaDB it omits tables on which the account has only SELECT.
 pub const FOREIGN_KEYS: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \

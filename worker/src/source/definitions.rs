@@ -97,7 +97,7 @@ impl Definitions {
         let doing = "fail to list the source's collations";
         let work = async {
             let mut conn = self.connection().await?;
-            let listed = catalog::collations(&mut conn).await;
+            let listed = catalog::list_collations(&mut conn).await;
             let listed = listed.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?;
             self.conn = Some(conn);
             Ok(listed.into_iter().collect())

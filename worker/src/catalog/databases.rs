@@ -1,0 +1,23 @@
+//! Lists of databases.
+use dm_dial::Query as _;
+use mysql_async::{Conn, Result};
+
+use super::tables::SYSTEM_DATABASES;
+
+const DATABASES_SQL: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA";
+
+/// Lists the databases, including the system databases, sorted by name.
+pub async fn list_databases(conn: &mut Conn) -> Result<Vec<String>> {
+    // Servers list other subdirectories of the data directory, such as `lost+found`, with this prefix.
+    conn.query(format!("{DATABASES_SQL} WHERE SCHEMA_NAME NOT LIKE '#mysql50#%' ORDER BY SCHEMA_NAME")).await
+}
+
+/// Lists the databases other than the system databases, sorted by name.
+pub async fn list_user_databases(conn: &mut Conn) -> Result<Vec<String>> {
+    conn.query(format!("{DATABASES_SQL} WHERE SCHEMA_NAME NOT IN {SYSTEM_DATABASES} ORDER BY 1")).await
+}
+
+/// Lists the databases, each with its default character set.
+pub async fn list_database_charsets(conn: &mut Conn) -> Result<Vec<(String, String)>> {
+    conn.query("SELECT SCHEMA_NAME, DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA").await
+}

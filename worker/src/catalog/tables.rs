@@ -1,0 +1,187 @@
+//! Lists of tables, and facts about single tables.
+//!
+//! Names are cheap to read and wait for no table lock. For engines, sizes and collations, MariaDB and MySQL 5.7 open every
+//! table. Each function therefore selects only the columns that it returns.
+use std::collections::{BTreeSet, HashSet};
+
+use dm_dial::Query as _;
+use dm_schema::{TableName, quote_string};
+use mysql_async::{Conn, Result};
+
+use crate::connection::{Ask, Found, none_if_missing};
+
+const IS_BASE_TABLE: &str = "TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')";
+pub(super) const SYSTEM_DATABASES: &str = "('mysql', 'information_schema', 'performance_schema', 'sys')";
+const NAMES: &str = "TABLE_SCHEMA, TABLE_NAME";
+
+/// Builds a query of `information_schema.TABLES`.
+pub(super) fn tables_sql(columns: &str, condition: &str) -> String {
+    format!("SELECT {columns} FROM information_schema.TABLES WHERE {condition}")
+}
+
+/// Builds a query for one table's row of `information_schema.TABLES`.
+fn single_table_sql(columns: &str, table: &TableName) -> String {
+    let (schema, table) = (quote_string(&table.schema), quote_string(&table.table));
+    tables_sql(columns, &format!("TABLE_SCHEMA = {schema} AND TABLE_NAME = {table}"))
+}
+
+fn to_table_names(rows: Vec<(String, String)>) -> Vec<TableName> {
+    rows.into_iter().map(|(schema, table)| TableName::new(schema, table)).collect()
+}
+
+/// Lists the base tables, including those of the system databases.
+pub async fn list_base_tables(conn: &mut Conn) -> Result<Vec<TableName>> {
+    conn.query(tables_sql(NAMES, IS_BASE_TABLE)).await.map(to_table_names)
+}
+
+/// Lists the base tables outside the system databases.
+pub async fn list_user_tables(server: &mut impl Ask) -> Result<Vec<TableName>> {
+    let condition = format!("{IS_BASE_TABLE} AND TABLE_SCHEMA NOT IN {SYSTEM_DATABASES}");
+    server.rows(tables_sql(NAMES, &condition)).await.map(to_table_names)
+}
+
+/// Lists the tables, views and sequences of all databases.
+pub async fn list_all_tables(server: &mut impl Ask) -> Result<Vec<TableName>> {
+    server.rows(format!("SELECT {NAMES} FROM information_schema.TABLES")).await.map(to_table_names)
+}
+
+/// Lists the sequences of all databases.
+pub async fn list_sequences(conn: &mut Conn) -> Result<Vec<TableName>> {
+    conn.query(tables_sql(NAMES, "TABLE_TYPE = 'SEQUENCE'")).await.map(to_table_names)
+}
+
+/// The size of a table as the server's statistics estimate it. Unknown values are 0.
+pub struct TableSize {
+    pub name: TableName,
+    pub rows: u64,
+    /// The average length of a row.
+    pub row_bytes: u64,
+}
+
+/// Lists the base tables with their estimated sizes, sorted by name.
+pub async fn list_table_sizes(conn: &mut Conn) -> Result<Vec<TableSize>> {
+    let sql = tables_sql(
+        &format!("{NAMES}, TABLE_ROWS, AVG_ROW_LENGTH"),
+        &format!("{IS_BASE_TABLE} ORDER BY {NAMES}"),
+    );
+    let rows: Vec<(String, String, Option<u64>, Option<u64>)> = conn.query(sql).await?;
+    let sizes = rows.into_iter().map(|(schema, table, rows, row_bytes)| TableSize {
+        name: TableName::new(schema, table),
+        rows: rows.unwrap_or(0),
+        row_bytes: row_bytes.unwrap_or(0),
+    });
+    Ok(sizes.collect())
+}
+
+/// Lists the base tables that do not use InnoDB, each with its storage engine, sorted by name.
+pub async fn list_non_innodb_tables(conn: &mut Conn) -> Result<Vec<(TableName, String)>> {
+    list_table_engines(conn, &format!("ENGINE IS NOT NULL AND ENGINE <> 'InnoDB' ORDER BY {NAMES}")).await
+}
+
+/// Lists the base tables outside the system databases that do not use InnoDB, each with its storage engine.
+pub async fn list_non_innodb_user_tables(conn: &mut Conn) -> Result<Vec<(TableName, String)>> {
+    list_table_engines(conn, &format!("ENGINE <> 'InnoDB' AND TABLE_SCHEMA NOT IN {SYSTEM_DATABASES}")).await
+}
+
+async fn list_table_engines(conn: &mut Conn, condition: &str) -> Result<Vec<(TableName, String)>> {
+    let sql = tables_sql(&format!("{NAMES}, ENGINE"), &format!("TABLE_TYPE = 'BASE TABLE' AND {condition}"));
+    let rows: Vec<(String, String, String)> = conn.query(sql).await?;
+    Ok(rows.into_iter().map(|(schema, table, engine)| (TableName::new(schema, table), engine)).collect())
+}
+
+/// Returns the subset of `tables` that exists on the server. Set `ignore_case` if the server compares table names
+/// case-insensitively.
+pub async fn existing_tables(
+    server: &mut impl Ask,
+    tables: &[&TableName],
+    ignore_case: bool,
+) -> Result<HashSet<TableName>> {
+    if tables.is_empty() {
+        return Ok(HashSet::new());
+    }
+    let schemas: BTreeSet<String> =
+        tables.iter().map(|t| format!("LOWER({})", quote_string(&t.schema))).collect();
+    let sql = tables_sql(NAMES, &format!("LOWER(TABLE_SCHEMA) IN ({})", Vec::from_iter(schemas).join(", ")));
+    let listed = to_table_names(server.rows(sql).await?);
+    let key = |name: &TableName| match ignore_case {
+        true => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
+        false => name.clone(),
+    };
+    let listed: HashSet<TableName> = listed.iter().map(key).collect();
+    Ok(tables.iter().copied().filter(|table| listed.contains(&key(table))).cloned().collect())
+}
+
+/// Runs the query that `build_sql` returns for each table. The results are in the order of `tables`, with `None` for a table
+/// that does not exist.
+///
+/// Each missing table would cost a round trip, so the function first lists the existing tables.
+pub async fn query_each_table(
+    server: &mut impl Ask,
+    tables: &[&TableName],
+    build_sql: fn(&TableName) -> String,
+) -> Result<Vec<Found>> {
+    if tables.is_empty() {
+        return Ok(Vec::new());
+    }
+    let schemas: BTreeSet<String> =
+        tables.iter().map(|t| quote_string(&t.schema.to_ascii_lowercase())).collect();
+    let condition = format!("LOWER(TABLE_SCHEMA) IN ({})", Vec::from_iter(schemas).join(", "));
+    let sql = tables_sql("LOWER(TABLE_SCHEMA), LOWER(TABLE_NAME)", &condition);
+    let listed: HashSet<(String, String)> = server.rows(sql).await?.into_iter().collect();
+    // Only the server knows whether names are case-sensitive, and which non-ASCII letters are equal.
+    let may_exist = |t: &TableName| {
+        !(t.schema.is_ascii() && t.table.is_ascii())
+            || listed.contains(&(t.schema.to_ascii_lowercase(), t.table.to_ascii_lowercase()))
+    };
+    let queries: Vec<String> = tables.iter().filter(|t| may_exist(t)).map(|t| build_sql(t)).collect();
+    let mut results = server.each(&queries).await?.into_iter();
+    Ok(tables.iter().map(|t| if may_exist(t) { results.next().flatten() } else { None }).collect())
+}
+
+/// Returns the Unix time at which a table was created or last rebuilt, if the server knows it.
+pub async fn table_create_time(conn: &mut Conn, table: &TableName) -> Result<Option<u64>> {
+    let sql = single_table_sql("CAST(UNIX_TIMESTAMP(CREATE_TIME) AS UNSIGNED)", table);
+    Ok(conn.query_first::<Option<u64>, _>(sql).await?.flatten())
+}
+
+/// Builds the query for a table's comment.
+pub fn table_comment_sql(table: &TableName) -> String {
+    single_table_sql("TABLE_COMMENT", table)
+}
+
+/// Builds the query for the unqualified names of the tables in a database.
+pub fn table_names_sql(database: &str) -> String {
+    tables_sql("TABLE_NAME", &format!("TABLE_SCHEMA = {}", quote_string(database)))
+}
+
+/// Whether a table exists, and whether it contains rows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Occupancy {
+    Missing,
+    Empty,
+    HasRows,
+}
+
+fn any_row_sql(quoted_table: &str) -> String {
+    format!("SELECT 1 FROM {quoted_table} LIMIT 1")
+}
+
+/// Checks whether a table exists and contains rows.
+pub async fn table_occupancy(conn: &mut Conn, quoted_table: &str) -> Result<Occupancy> {
+    Ok(match none_if_missing(conn.query_first::<u8, _>(any_row_sql(quoted_table)).await)? {
+        None => Occupancy::Missing,
+        Some(None) => Occupancy::Empty,
+        Some(Some(_)) => Occupancy::HasRows,
+    })
+}
+
+/// Checks for each table whether it exists and contains rows. The results are in the order of `tables`.
+pub async fn table_occupancies(server: &mut impl Ask, tables: &[&TableName]) -> Result<Vec<Occupancy>> {
+    let results = query_each_table(server, tables, |table| any_row_sql(&table.quoted())).await?;
+    let occupancies = results.into_iter().map(|rows| match rows {
+        None => Occupancy::Missing,
+        Some(rows) if rows.is_empty() => Occupancy::Empty,
+        Some(_) => Occupancy::HasRows,
+    });
+    Ok(occupancies.collect())
+}

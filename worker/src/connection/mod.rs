@@ -1,0 +1,72 @@
+//! SQL connections that read from the source or the target. All writes to the target go through `dm-target`.
+mod batch;
+mod shared;
+mod timeout;
+
+use std::time::Duration;
+
+use dm_proto::config::{DatabaseTls, Endpoint};
+use mysql_async::{Conn, OptsBuilder};
+
+pub use self::{
+    batch::{Ask, Found, typed},
+    shared::Reading,
+    timeout::QueryTimeout,
+};
+
+/// What a reading session needs in addition to the variables that [`dm_dial::open`] pins.
+const SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = ''";
+
+/// Opens one connection without a default schema. Deadlines are the caller's.
+pub async fn open(server: &Endpoint) -> mysql_async::Result<Conn> {
+    Ok(open_session(server).await?.conn)
+}
+
+/// Does the same as [`open`], and also returns the variables that the account may not set.
+pub async fn open_session(server: &Endpoint) -> mysql_async::Result<dm_dial::Session> {
+    let opts = OptsBuilder::default()
+        .ip_or_hostname(server.host.clone())
+        .tcp_port(server.port)
+        .user(Some(server.user.clone()))
+        .pass(Some(server.password.expose().to_owned()))
+        .prefer_socket(false)
+        .tcp_keepalive(Some(Duration::from_secs(5)))
+        .stmt_cache_size(0);
+    Box::pin(dm_dial::open(opts, server.tls.as_ref().map(DatabaseTls::client), &[SETTINGS.to_owned()])).await
+}
+
+/// MySQL's `ER_BAD_DB_ERROR`.
+pub const UNKNOWN_DATABASE: u16 = 1049;
+/// MySQL's `ER_NO_SUCH_TABLE`.
+pub const NO_SUCH_TABLE: u16 = 1146;
+
+/// Returns whether a MySQL error number means that a table or its database does not exist.
+pub fn is_missing_object_code(code: u16) -> bool {
+    matches!(code, UNKNOWN_DATABASE | NO_SUCH_TABLE)
+}
+
+/// Returns whether a query failed because a table or its database does not exist.
+pub fn is_missing_object(error: &mysql_async::Error) -> bool {
+    matches!(error, mysql_async::Error::Server(e) if is_missing_object_code(e.code))
+}
+
+/// Converts the error for a missing table or database into `Ok(None)`, and keeps all other errors.
+pub fn none_if_missing<T>(result: mysql_async::Result<T>) -> mysql_async::Result<Option<T>> {
+    match result {
+        Err(error) if is_missing_object(&error) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// A test's server as a source, read with the documented privileges.
+#[cfg(test)]
+#[allow(clippy::unwrap_used)]
+pub fn source_of(server: &dm_tests::Database) -> dm_proto::config::SourceConfig {
+    dm_proto::config::SourceConfig::parse(&format!(
+        "source-id: s\nfrom: {{host: 127.0.0.1, port: {}, user: {}, password: '{}'}}\n",
+        server.port(),
+        dm_tests::SOURCE_USER,
+        server.password()
+    ))
+    .unwrap()
+}
