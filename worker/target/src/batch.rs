@@ -1,4 +1,4 @@
-//! One unit of work: a contiguous run of whole source transactions.
+//! Batches: the statements that are committed in one target transaction.
 
 use std::sync::Arc;
 
@@ -9,26 +9,27 @@ use crate::txn::TxnId;
 pub(crate) const CHECKS_ON: &str = "SET foreign_key_checks = 1";
 pub(crate) const CHECKS_OFF: &str = "SET foreign_key_checks = 0";
 
-/// What a row statement has to do.
+/// The expected result of a row statement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Expected {
-    /// How many rows it must match, if that is known.
+    /// The number of rows that the statement must match, if known.
     pub rows: Option<u64>,
-    /// A miss refuses the whole packet instead of being counted.
+    /// Whether a different row count aborts the request. Otherwise the difference is only counted.
     pub strict: bool,
-    /// How many warnings it must have, if that is known: any other number means that a value was cut, and refuses the whole packet.
+    /// The number of warnings, if known. Any other number means that a value was truncated, and aborts the
+    /// request.
     pub warnings: Option<u64>,
-    /// It runs without strict mode.
+    /// Whether the statement runs without strict SQL mode.
     pub non_strict: bool,
 }
 
 /// One row statement inside [`Batch::sql`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Statement {
-    /// End of its text in the batch's SQL (exclusive); it starts where the one before ends.
+    /// The exclusive end offset in the batch's SQL. A statement starts where the previous one ends.
     pub(crate) end: usize,
     pub(crate) expected: Expected,
-    /// The transactions whose changes it carries: first and last, as indices into [`Batch::txns`].
+    /// The first and last transaction that the statement covers, as indices into [`Batch::txns`].
     pub(crate) txns: (usize, usize),
 }
 
@@ -41,73 +42,73 @@ pub(crate) struct Check {
     pub(crate) remedy: Arc<str>,
 }
 
-/// Which piece of a load chunk a batch carries.
+/// Identifies a batch within a load chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkMark {
-    /// Id of the chunk as planned.
+    /// The chunk's id in the load plan.
     pub chunk: u64,
-    /// Number of this piece, from 0; pieces of one chunk are submitted in order and run on one lane.
+    /// The index of this batch. The batches of a chunk are submitted in order and run on one lane.
     pub piece: u32,
-    /// The chunk is complete with this piece.
+    /// Whether this batch completes the chunk.
     pub last: bool,
-    /// Rows in this piece.
+    /// The number of rows in this batch.
     pub rows: u64,
 }
 
-/// Which part of a transaction above the size bound a batch carries.
+/// Identifies a part of a transaction that is too large for one batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PartMark {
     /// The transaction.
     pub txn: TxnId,
-    /// Row changes of it, before filters, that are applied once this part is.
+    /// The number of the transaction's row changes, before filtering, up to and including this part.
     pub ordinal: u64,
-    /// Checksum over those row changes, as the caller defines it.
+    /// A caller-defined checksum of those row changes.
     pub checksum: u64,
 }
 
-/// A contiguous run of whole source transactions whose commit events have been read, or one part of a large one, or a
-/// piece of a load chunk.
+/// Consecutive committed source transactions, one part of a large transaction, or rows of a load chunk.
 ///
-/// Every source transaction has to come in some batch, in source order, also one with no rows left after filters
-/// (a batch without statements costs no packet).
+/// Every source transaction must be submitted in source order, even if filters removed all its rows. A batch
+/// without statements sends no request.
 #[derive(Debug, Clone, Default)]
 pub struct Batch {
-    /// The transactions that are complete with this batch, in source order.
+    /// The transactions that this batch completes, in source order.
     pub txns: Vec<TxnId>,
     pub(crate) sql: Vec<u8>,
     pub(crate) statements: Vec<Statement>,
     pub(crate) checks: Vec<Check>,
-    /// What its `LOAD DATA LOCAL` reads, if it has one.
+    /// The input of the batch's `LOAD DATA LOCAL` statement, if any.
     pub(crate) lines: Bytes,
     /// A statement changes the session (`foreign_key_checks`), which a ROLLBACK does not undo.
     pub(crate) changes_session: bool,
     /// A statement changes the session's time zone.
     pub(crate) changes_time_zone: bool,
-    /// Conflict tokens of all row changes; duplicates are fine.
+    /// The conflict tokens of all row changes. Duplicates are allowed.
     pub tokens: Vec<u64>,
-    /// Tables that it changes, as the caller numbers them (duplicates are fine): a DDL of one of them waits for it.
+    /// Caller-defined ids of the changed tables. DDL on one of them waits for this batch. Duplicates are
+    /// allowed.
     pub tables: Vec<u64>,
     /// Where its rows came from, in the caller's format. A reader of the target's binlog finds this text in the same
     /// transaction as the rows.
     pub origins: Vec<u8>,
-    /// Row changes, for statistics.
+    /// The number of row changes, for statistics.
     pub rows: u64,
-    /// Set for a piece of a load chunk; `txns` is empty then.
+    /// Set if the batch belongs to a load chunk. `txns` is then empty.
     pub chunk: Option<ChunkMark>,
-    /// Set for a part of a transaction that is not its last one; `txns` is empty then.
+    /// Set for each part of a split transaction except the last. `txns` is then empty.
     pub part: Option<PartMark>,
 }
 
 impl Batch {
-    /// An empty batch.
+    /// Creates an empty batch.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds one statement (no semicolon, no comment to the end of the line).
+    /// Adds a statement, which must not end in a semicolon or a line comment.
     ///
-    /// `expected` is the number of rows that it must match; None = unknown, nothing is checked or counted. `strict`
-    /// refuses the packet on a miss; otherwise misses are counted.
+    /// `expected` is the number of rows that it must match; `None` disables the check. With `strict`, a
+    /// different number aborts the request. Otherwise the difference is only counted.
     pub fn push_statement(&mut self, sql: &[u8], expected: Option<u64>, strict: bool) {
         self.sql.extend_from_slice(sql);
         self.end_statement(Expected { rows: expected, strict, ..Expected::default() });
@@ -125,33 +126,36 @@ impl Batch {
         });
     }
 
-    /// Adds a `LOAD DATA LOCAL` and the rows that it reads; a batch has one at most. The server only warns of a row or a value
-    /// that it can't take, or cuts: another number of `warnings` (where it is known), and any other number of rows, refuses the packet.
+    /// Adds a `LOAD DATA LOCAL` statement and its input. A batch can have at most one.
+    ///
+    /// The server only warns when it skips a row or truncates a value, so the request is aborted unless the
+    /// counts equal `rows` and, if set, `warnings`.
     pub fn push_lines(&mut self, sql: &[u8], lines: Bytes, rows: u64, warnings: Option<u64>) {
         self.sql.extend_from_slice(sql);
         self.end_statement(Expected { rows: Some(rows), strict: true, warnings, non_strict: false });
         self.lines = lines;
     }
 
+    /// Records the SQL that was appended since the previous statement as a new statement.
     fn end_statement(&mut self, expected: Expected) {
         let (end, txn) = (self.sql.len(), self.txns.len());
         self.statements.push(Statement { end, expected, txns: (txn, txn) });
     }
 
-    /// The statement that was added last refuses the packet if the target warns about it.
+    /// Makes any warning from the last added statement abort the request.
     pub fn refuse_warnings(&mut self) {
         self.expect_warnings(Some(0), false);
     }
 
-    /// The statement that was added last runs without strict mode where it is `non_strict`, and refuses the packet at another number
-    /// of warnings, where that is known.
+    /// Sets the exact number of warnings that the last added statement must raise, if known, and whether it
+    /// runs without strict SQL mode.
     pub fn expect_warnings(&mut self, warnings: Option<u64>, non_strict: bool) {
         if let Some(last) = self.statements.last_mut() {
             last.expected = Expected { warnings, non_strict, ..last.expected };
         }
     }
 
-    /// The name of what a statement belongs to, for messages.
+    /// Describes the transactions or the chunk that a statement belongs to, for error messages.
     pub(crate) fn owner_of(&self, statement: usize) -> String {
         match (&self.part, &self.chunk) {
             (Some(part), _) => return format!("transaction {}", part.txn),
@@ -181,35 +185,35 @@ impl Batch {
         self.push_statement(sql.as_bytes(), None, false);
     }
 
-    /// Lets `write` append the text of one statement, which saves a copy; it gives what the statement has to do. `txns` are the
-    /// first and the last transaction whose changes it carries, as indices into [`Batch::txns`].
+    /// Adds a statement without copying it: `write` appends the SQL and returns the expected result. `txns`
+    /// holds the first and last transaction that the statement covers, as indices into [`Batch::txns`].
     pub fn write_statement(&mut self, txns: (usize, usize), write: impl FnOnce(&mut Vec<u8>) -> Expected) {
         let expected = write(&mut self.sql);
         let end = self.sql.len();
         self.statements.push(Statement { end, expected, txns });
     }
 
-    /// Text of its statements so far, and of what they load, in bytes.
+    /// Returns the size of the statements and the `LOAD DATA` input.
     pub fn sql_bytes(&self) -> usize {
         self.sql.len() + self.lines.len()
     }
 
-    /// Number of statements so far.
+    /// Returns the number of statements.
     pub fn statements(&self) -> usize {
         self.statements.len()
     }
 
-    /// The statements' texts, in order.
+    /// Returns the SQL of the statements, in order.
     pub fn texts(&self) -> impl Iterator<Item = &[u8]> {
         self.iter_statements().map(|(text, _)| text)
     }
 
-    /// Nothing to execute and nothing to record in the target.
+    /// Returns whether the batch has nothing to execute or record on the target.
     pub fn has_no_statements(&self) -> bool {
         self.statements.is_empty() && self.chunk.is_none() && self.part.is_none()
     }
 
-    /// What it counts in the queue: text, tokens and names.
+    /// Estimates the batch's memory use in bytes, which counts against the queue limit.
     pub fn weight(&self) -> usize {
         self.sql_bytes()
             + self.statements.len() * 96

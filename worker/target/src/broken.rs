@@ -1,32 +1,33 @@
-//! Promises that a test can break, to prove that the checkers would notice.
+//! Switches that disable one safeguard each, to show that the tests detect the resulting damage.
 
-/// Switches of the test-only feature `broken`; everything off is the product.
+/// The switches of the test-only feature `broken`. All are off in the product.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Broken {
-    /// Swaps don't look at epoch and attempt.
+    /// The fence ignores epoch and attempt.
     pub no_epoch: bool,
-    /// Swaps don't look at seq.
+    /// The fence ignores the sequence number.
     pub no_seq: bool,
-    /// Rows are committed, but neither low nor done tell it.
+    /// Rows are committed without being recorded in `low` or `done`.
     pub done_forgotten: bool,
-    /// A take-over kills no former lane (also what a missing privilege does); nothing depends on it.
+    /// A takeover kills no previous lane, as when the privilege is missing. Correctness does not depend on
+    /// the kill.
     pub no_kill: bool,
-    /// A take-over doesn't kill the former DDL connection, it only waits.
+    /// A takeover waits for the previous DDL connection without killing it.
     pub no_ddl_kill: bool,
-    /// A take-over doesn't wait until the former owner's DDL connection is gone.
+    /// A takeover does not wait for the previous DDL connection to close.
     pub no_ddl_wait: bool,
-    /// A DDL beside rows doesn't wait for those of its own tables, nor they for it.
+    /// A concurrent DDL and the rows of its tables do not wait for each other.
     pub ddl_overtakes: bool,
-    /// A batch's transactions join the set in a packet of its own, before the rows.
+    /// A batch is recorded as applied in a separate request, before its rows are written.
     pub position_first: bool,
-    /// A DDL's transaction doesn't join the set.
+    /// A DDL transaction is not added to the executed set.
     pub ddl_missing: bool,
-    /// A DDL runs without an intent.
+    /// A DDL statement runs without an intent record.
     pub no_intent: bool,
-    /// A take-over makes a lane row that is gone anew, as if it had never been there.
+    /// A takeover silently recreates a deleted lane row.
     pub roster_ignored: bool,
-    /// A packet goes on although its BEGIN has failed: each statement commits by itself.
+    /// A request continues as if its BEGIN had failed, so each statement commits separately.
     pub begin_swallowed: bool,
-    /// A connection is used again after an error, and what was begun on it is not undone: the next BEGIN commits it.
+    /// A connection is reused after an error without ROLLBACK, so the next BEGIN commits the partial work.
     pub reused_after_error: bool,
 }

@@ -1,4 +1,4 @@
-//! Lane -1: checkpoints, DDL records and every change of lane rows.
+//! The control lane (lane -1), which writes checkpoints and DDL records, and inserts and deletes lane rows.
 
 use dm_failpoints::{Failpoint, hold};
 
@@ -14,18 +14,19 @@ use crate::spec::{MAIN_STREAM, RULES_ROW, TABLES_ROW};
 use crate::txn::TxnId;
 
 impl Shared {
-    /// One packet swapped on lane -1; `joins` enter its `done`.
+    /// Commits the statements that `fill` adds in one fenced transaction on the control lane, and records the
+    /// `applied` transactions in that lane's `done` column.
     pub(crate) async fn control_packet(
         &self,
         control: &mut ControlLane,
-        joins: &[&TxnId],
+        applied: &[&TxnId],
         fill: impl FnOnce(&mut Packet),
     ) -> Result<(), TargetError> {
         let (low, done) = {
             let state = self.state();
             let mut done = state.control_done.clone();
             done.set.prune(&state.checkpointed);
-            for txn in joins {
+            for txn in applied {
                 done.set.insert(txn)?;
             }
             (state.tracker.low().to_string(), done)
@@ -33,16 +34,17 @@ impl Shared {
         let done_text = done.text();
         let swap =
             Swap { lane: CONTROL_LANE, attempt: self.attempt, seq: control.seq, low: &low, done: &done_text };
-        let mut packet = Packet::begin(&self.spec, &self.names, swap);
-        fill(&mut packet);
-        let packet = packet.commit();
-        self.send(&mut control.link, &packet).await?;
+        let mut request = Packet::begin(&self.spec, &self.names, swap);
+        fill(&mut request);
+        let request = request.commit();
+        self.send(&mut control.link, &request).await?;
         control.seq += 1;
         self.state().control_done = done;
         Ok(())
     }
 
-    /// Writes the merged executed set where there is news.
+    /// Writes a checkpoint if anything has changed. Does nothing during a load or before the main stream has
+    /// started.
     pub(crate) async fn checkpoint(&self, update: CheckpointUpdate) -> Result<(), TargetError> {
         if self.spec.stream != MAIN_STREAM || self.state().generation == 0 {
             return Ok(());
@@ -50,6 +52,8 @@ impl Shared {
         self.with_control_lane(async |shared, control| shared.write_checkpoint(control, update).await).await
     }
 
+    /// Stores the executed set and `update`, and deletes the DDL records and surplus lane rows that the
+    /// checkpoint covers. Sends nothing if nothing has changed.
     async fn write_checkpoint(
         &self,
         control: &mut ControlLane,
@@ -83,9 +87,9 @@ impl Shared {
             sql.extend_from_slice(b", `source_identity` = ");
             literal::text(&mut sql, identity);
         }
-        if let Some(proof) = &update.position_proof {
+        if let Some(fingerprint) = &update.position_proof {
             sql.extend_from_slice(b", `position_proof` = ");
-            literal::text(&mut sql, proof);
+            literal::text(&mut sql, fingerprint);
         }
         let windows = update.schemas.as_ref().map(|_| self.state().windows.clone());
         if update.schemas.is_some() {
@@ -97,24 +101,24 @@ impl Shared {
         sql.extend_from_slice(
             format!(" WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}").as_bytes(),
         );
-        self.control_packet(control, &[], |packet| {
-            packet.record_exactly(&sql, 1);
+        self.control_packet(control, &[], |request| {
+            request.record_exactly(&sql, 1);
             if let Some(rules) = &update.rules {
-                packet.record(&rows::store_beside(&self.spec, &self.names, RULES_ROW, rules));
+                request.record(&rows::store_beside(&self.spec, &self.names, RULES_ROW, rules));
             }
             if let Some(tables) = &update.tables {
-                packet.record(&rows::store_beside(&self.spec, &self.names, TABLES_ROW, tables));
+                request.record(&rows::store_beside(&self.spec, &self.names, TABLES_ROW, tables));
             }
             if let Some((schemas, windows)) = update.schemas.as_ref().zip(windows) {
-                definitions::write_all(packet, &self.spec, &self.names, schemas, &windows);
+                definitions::write_all(request, &self.spec, &self.names, schemas, &windows);
             }
-            definitions::write(packet, &self.spec, &self.names, &update.definitions);
+            definitions::write(request, &self.spec, &self.names, &update.definitions);
             for statement in &update.beside {
-                packet.record(statement.as_bytes());
+                request.record(statement.as_bytes());
             }
             for (_, text) in &covered {
                 let txn = literal::text_string(text);
-                packet.record(
+                request.record(
                     format!(
                         "DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} AND `txn` = {txn}",
                         self.names.ddl
@@ -123,7 +127,7 @@ impl Shared {
                 );
             }
             if retire {
-                packet.record(
+                request.record(
                     format!(
                         "DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} AND `lane` >= {lanes}",
                         self.names.lane
@@ -141,7 +145,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Changes the roster that the next packet of lane -1 writes.
+    /// Sets the number of lane rows of `stream` in the roster, which the next control request stores.
     pub(crate) fn set_roster(&self, stream: u32, lanes: u32) {
         let mut state = self.state();
         let roster = &mut state.control_done.roster;

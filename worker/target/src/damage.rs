@@ -7,14 +7,15 @@ use crate::names::Names;
 use crate::rows::store_beside;
 use crate::spec::{DAMAGE_ROW, TargetSpec};
 
-/// Stores a description, which every later take-over returns in [`crate::Resume::damage`].
+/// Stores why rows on the target may be wrong. Every later takeover returns the description in
+/// [`crate::ResumeState::damage`].
 ///
-/// The write is not fenced: what a previous owner has observed still holds.
+/// The write is not fenced, because what a previous owner has observed still holds.
 pub async fn record_damage(spec: &TargetSpec, description: &[u8]) -> Result<(), TargetError> {
     run(spec, &store_beside(spec, &Names::new(spec), DAMAGE_ROW, description)).await
 }
 
-/// Removes the record.
+/// Deletes the description that [`record_damage`] stored.
 pub(crate) async fn clear_damage(spec: &TargetSpec) -> Result<(), TargetError> {
     let (table, source) = (Names::new(spec).checkpoint, text_string(&spec.source_id));
     run(

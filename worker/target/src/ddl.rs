@@ -1,19 +1,20 @@
-//! DDL with intent and done.
+//! DDL statements and their records. DDL commits implicitly, so an intent record is stored before each
+//! statement and marked as done afterwards.
 
 use dm_binlog::BinlogPosition;
 use serde::{Deserialize, Serialize};
 
 use crate::txn::TxnId;
 
-/// How an unfinished DDL can be settled.
+/// How to recover a DDL statement whose outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlClass {
-    /// Definitions before and after differ: comparing `SHOW CREATE` now with before tells.
+    /// The statement changes a definition, so `SHOW CREATE` shows whether it has run.
     Decidable,
-    /// Running it again does no harm (TRUNCATE where nothing was applied after it, DROP IF EXISTS, CREATE IF NOT
-    /// EXISTS).
+    /// The statement is safe to repeat: DROP IF EXISTS, CREATE IF NOT EXISTS, or TRUNCATE if nothing was
+    /// applied after it.
     Repeatable,
-    /// Neither: a person decides.
+    /// The operator must decide.
     Neither,
 }
 
@@ -31,95 +32,98 @@ impl DdlClass {
     }
 }
 
-/// A table or database whose definition tells whether a DDL has run.
+/// A table or database whose definition shows whether a DDL statement has run.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct DdlObject {
-    /// Database in the target.
+    /// The database on the target.
     pub schema: String,
-    /// Table; None = the database itself.
+    /// The table, or `None` for the database itself.
     pub table: Option<String>,
 }
 
 /// One DDL statement, already rewritten for the target.
 #[derive(Debug, Clone)]
 pub struct DdlStep {
-    /// The source transaction; None for the load's own DDL (creating or emptying tables).
+    /// The source transaction, or `None` for DDL of the load, such as creating or truncating tables.
     pub txn: Option<TxnId>,
-    /// Number of this statement in its transaction, from 0 (one event can become several statements).
+    /// The index of the statement in its transaction. One event can become several statements.
     pub ordinal: u32,
-    /// The transaction joins the executed set with this statement.
+    /// Whether this statement completes the transaction.
     pub last: bool,
-    /// Text for the target.
+    /// The SQL to execute.
     pub sql: Vec<u8>,
-    /// How an unknown outcome is settled.
+    /// How to recover from an unknown outcome.
     pub class: DdlClass,
     /// Objects whose definitions are read before the statement.
     pub objects: Vec<DdlObject>,
-    /// Statements that set the session up for it (`SET sql_mode=...`, `USE ...`); ours is restored after it.
+    /// Statements that prepare the session, such as `SET sql_mode=...` and `USE ...`. The usual settings are
+    /// restored afterwards.
     pub session: Vec<String>,
-    /// Nothing but the tables of its objects has anything to do with it, so that rows of others may go on meanwhile.
+    /// Whether the statement affects only the tables in `objects`, so that other tables can be written
+    /// concurrently.
     pub beside: bool,
 }
 
-/// The statements of one transaction that are executed while rows of other tables go on.
+/// The DDL statements of one transaction that run concurrently with row changes of other tables.
 #[derive(Debug, Clone)]
 pub struct DdlBeside {
-    /// The transaction; each step is of it, and the last one completes it.
+    /// The transaction of all steps. The last step completes it.
     pub txn: TxnId,
-    /// Where it begins in the source's binlog.
+    /// The transaction's start in the source's binlog.
     pub start: BinlogPosition,
-    /// The tables that wait for it, and for whose rows it waits, numbered as in [`crate::Batch::tables`].
+    /// The tables whose rows must not be written concurrently, with the ids of [`crate::Batch::tables`].
     pub tables: Vec<u64>,
-    /// In order, at least one.
+    /// The statements in order. Must not be empty.
     pub steps: Vec<DdlStep>,
 }
 
-/// A DDL found in the target at take-over.
+/// A row of the DDL meta table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DdlRecord {
-    /// Text of its transaction's name, or `load:N`.
+    /// The stored transaction id, or `load:...` for DDL of the load.
     pub txn_text: String,
-    /// The transaction; None for the load's own.
+    /// The transaction, or `None` for DDL of the load.
     pub txn: Option<TxnId>,
     /// Number of the statement in its transaction.
     pub ordinal: u32,
-    /// Whether the transaction is complete with it.
+    /// Whether this statement completes the transaction.
     pub last: bool,
     /// Hash of the statement.
     pub hash: u64,
-    /// How it can be settled.
+    /// How to recover from an unknown outcome.
     pub class: DdlClass,
     /// The statement.
     pub sql: Vec<u8>,
-    /// Session statements of it.
+    /// Statements that prepare the session.
     pub session: Vec<String>,
-    /// Definitions before: `SHOW CREATE` text, None = the object did not exist.
+    /// The `SHOW CREATE` text of each object before the statement, or `None` if the object did not exist.
     pub before: Vec<(DdlObject, Option<String>)>,
-    /// Executed; false = unfinished.
+    /// Whether the statement is recorded as executed. Otherwise its outcome is unknown.
     pub done: bool,
-    /// At a server that executes DDL as jobs.
+    /// Set if the server executes DDL as jobs.
     pub jobs: Option<DdlJobs>,
 }
 
 impl DdlRecord {
-    /// Some of its parts are executed: it must not begin anew, and [`DdlDecision::Run`] executes the others.
+    /// Returns whether only some parts of a split statement have run. Such a statement must not start over;
+    /// [`DdlDecision::Run`] executes the remaining parts.
     pub fn is_partly_executed(&self) -> bool {
         self.jobs.as_ref().is_some_and(|jobs| jobs.executed > 0 && !jobs.are_executed())
     }
 }
 
-/// How the jobs of one DDL are found. Field names are stored in targets.
+/// Identifies the server's jobs for one DDL statement. The field names are stored on targets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DdlJobs {
-    /// Stands in a comment of each part, with the part's number.
+    /// A unique text that each part carries in a comment, followed by the part's index.
     pub(crate) marker: String,
-    /// The only connection that may send them.
+    /// The id of the only connection that may send the parts.
     pub(crate) connection: u64,
-    /// Its client's address and port: ids are used again.
+    /// The client address and port of that connection, because connection ids are reused.
     pub(crate) client: String,
-    /// What is executed in place of the statement; empty: the statement itself.
+    /// The statements that replace the original one. Empty if it is not split.
     pub(crate) parts: Vec<String>,
-    /// So many are executed, as the server's list says.
+    /// The number of executed parts, according to the server's job list.
     #[serde(skip)]
     pub(crate) executed: usize,
 }
@@ -133,10 +137,10 @@ impl DdlJobs {
 /// What to do with an unfinished DDL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlDecision {
-    /// It has run: only record it.
+    /// The statement has run. Only record it.
     Executed,
-    /// It has not run, or may run again: run it, then record it.
+    /// The statement has not run or is repeatable. Run it, then record it.
     Run,
-    /// A person skips it: record it without running it.
+    /// The operator skips the statement. Record it without running it.
     Skip,
 }

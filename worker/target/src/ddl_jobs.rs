@@ -1,5 +1,5 @@
-//! DDL at a server that executes it as jobs, which outlive their connection. Each statement carries a marker, so that the server's own
-//! list says what became of it.
+//! Tracks DDL on servers such as TiDB, whose DDL jobs outlive their connection. Each statement carries a
+//! marker, so that its outcome can be read from the server's job list.
 
 use std::fmt;
 
@@ -34,40 +34,42 @@ impl PartialEq<str> for DdlJobState {
     }
 }
 
-/// What the server's list has of one DDL.
+/// The progress of one DDL statement according to the server's job list.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Listed {
-    /// So many of its parts are executed.
+    /// The number of executed parts.
     pub(crate) executed: usize,
-    /// Id and state of a job that has not ended.
+    /// The id and state of an unfinished job.
     pub(crate) running: Option<(u64, DdlJobState)>,
 }
 
 impl DdlJobs {
-    /// For a statement that has never been sent.
+    /// Splits a statement that has never been sent into parts if necessary, and assigns it a random marker.
     pub(crate) fn new(spec: &TargetSpec, sql: &[u8]) -> Self {
         let parts = std::str::from_utf8(sql).map(spec.split_ddl).unwrap_or_default();
         Self { marker: format!("raft-dm:{:032x}", rand::random::<u128>()), parts, ..Self::default() }
     }
 
-    /// The same, to be sent on this connection.
+    /// Records `link` as the only connection that may send the parts.
     pub(crate) async fn sent_by(self, link: &mut Link, spec: &TargetSpec) -> Result<Self, TargetError> {
         let own = "SELECT ID, HOST FROM information_schema.processlist WHERE ID = CONNECTION_ID()";
         let (connection, client) = link.first(own, spec.limits.packet).await?.ok_or_else(|| moved(link))?;
         Ok(Self { connection, client, ..self })
     }
 
-    /// A packet for each part that is left. A proxy may move an idle session to another connection, which no later owner would wait
-    /// for: the guard refuses the statement there.
-    pub(crate) fn packets(&self, whole: &[u8], guard: Guard) -> Vec<Vec<u8>> {
+    /// Returns a request for each remaining part, or for `unsplit` if there are no parts.
+    ///
+    /// A proxy may move an idle session to another connection, which no later owner would wait for. The guard
+    /// aborts the request on such a connection.
+    pub(crate) fn packets(&self, unsplit: &[u8], guard: Guard) -> Vec<Vec<u8>> {
         let guard = guard.text(&[("CONNECTION_ID()", self.connection)]);
         let parts = if self.parts.is_empty() {
-            vec![whole]
+            vec![unsplit]
         } else {
             self.parts.iter().map(String::as_bytes).collect()
         };
         let marked = |(number, sql): (usize, &[u8])| {
-            // Behind the first word it is part of the statement's text, wherever the server takes that to begin.
+            // The marker follows the first keyword, so that the server keeps it in the statement's text.
             let (verb, rest) = sql.split_at(sql.iter().take_while(|b| b.is_ascii_alphabetic()).count());
             [guard.as_bytes(), b";", verb, format!(" /* {}.{number} */", self.marker).as_bytes(), rest]
                 .concat()
@@ -75,7 +77,8 @@ impl DdlJobs {
         parts.into_iter().enumerate().skip(self.executed).map(marked).collect()
     }
 
-    /// Whoever skips or replaces the statement has to know what the table is like now.
+    /// Adds the executed and the remaining parts to the error of `part`. An operator who skips or replaces
+    /// the statement needs to know the table's state.
     pub(crate) fn at_part(&self, part: usize, mut error: TargetError) -> TargetError {
         if let TargetError::Sql { context, .. } = &mut error
             && let Some((done @ [_, ..], left)) = self.parts.split_at_checked(part)
@@ -85,9 +88,9 @@ impl DdlJobs {
         error
     }
 
-    /// From id, state and text of its jobs.
+    /// Computes the progress from the id, state and SQL of the statement's jobs.
     fn read(&self, mut rows: Vec<(u64, String, Vec<u8>)>) -> Listed {
-        // The steps of an ALTER with several changes follow their job, with its id and with states of their own.
+        // The subjobs of a multi-change ALTER follow their job, with the same id but their own states.
         rows.dedup_by_key(|(id, ..)| *id);
         let mut listed = Listed::default();
         for (id, state, text) in rows {
@@ -95,7 +98,7 @@ impl DdlJobs {
             let number =
                 (0..self.parts.len()).find(|number| text.contains(&format!("{}.{number} ", self.marker)));
             match state.as_str() {
-                // Parts before it have ended well, also those that needed no job.
+                // All earlier parts have succeeded, including those that needed no job.
                 "synced" => listed.executed = listed.executed.max(number.unwrap_or(0) + 1),
                 "cancelled" | "rollback done" => {}
                 "paused" => listed.running = Some((id, DdlJobState::Paused)),
@@ -106,11 +109,12 @@ impl DdlJobs {
     }
 }
 
-/// The session is not on the connection that it was on.
+/// Returns the error for a session that a proxy has moved to another connection.
 pub(crate) fn moved(link: &Link) -> TargetError {
     TargetError::connection_unusable(link.role, "the session was moved to another server")
 }
 
+/// Reads the progress of `jobs` from `information_schema.ddl_jobs`.
 pub(crate) async fn listed(
     link: &mut Link,
     spec: &TargetSpec,
@@ -122,7 +126,8 @@ pub(crate) async fn listed(
     Ok(jobs.read(link.rows(&sql, spec.limits.packet).await?))
 }
 
-/// Whether the connection that may send them is still there; `None`: a server could not be asked.
+/// Returns whether the connection that may send the parts is still open, or `None` if a server of the cluster
+/// did not respond.
 pub(crate) async fn is_connected(
     link: &mut Link,
     spec: &TargetSpec,
@@ -138,12 +143,12 @@ pub(crate) async fn is_connected(
 mod tests {
     use super::*;
 
-    /// What is stored in targets must be read for ever.
+    /// Targets store this format, so it must stay readable.
     const STORED: &str =
         r#"{"marker":"m","connection":7,"client":"h:1","parts":["ALTER a","ALTER b","ALTER c"]}"#;
 
     #[test]
-    fn only_parts_that_are_left_are_sent() {
+    fn only_remaining_parts_are_sent() {
         let jobs = DdlJobs { executed: 2, ..serde_json::from_str(STORED).unwrap() };
         let sent =
             "SET @dm = (SELECT 1 UNION ALL SELECT 2 FROM DUAL WHERE CONNECTION_ID() <> 7);ALTER /* m.2 */ c";
@@ -152,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_counts_by_its_own_state() {
+    fn subjob_states_are_ignored() {
         let jobs: DdlJobs = serde_json::from_str(STORED).unwrap();
         let row =
             |id, state: &str, part| (id, state.to_owned(), format!("ALTER /* m.{part} */").into_bytes());

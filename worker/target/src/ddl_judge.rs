@@ -1,4 +1,4 @@
-//! What became of a DDL: definitions before and now.
+//! Determines whether an unfinished DDL statement has run, by comparing definitions.
 
 use crate::ddl::{DdlClass, DdlDecision, DdlObject, DdlRecord};
 use crate::error::TargetError;
@@ -7,14 +7,14 @@ use crate::literal::{ident, text_string};
 use crate::shared::Shared;
 
 impl Shared {
-    /// `SHOW CREATE` text of an object, None when it doesn't exist. Asked first whether it exists: an error would
-    /// cost the connection.
+    /// Returns the `SHOW CREATE` text of `object` without its AUTO_INCREMENT counter, or `None` if the object
+    /// does not exist. Existence is checked first, because an error would close the connection.
     pub(crate) async fn definition(
         &self,
         link: &mut Link,
         object: &DdlObject,
     ) -> Result<Option<String>, TargetError> {
-        let deadline = self.spec.limits.packet;
+        let timeout = self.spec.limits.packet;
         let schema = text_string(&object.schema);
         let (exists, show) = match &object.table {
             Some(table) => (
@@ -29,24 +29,27 @@ impl Shared {
                 format!("SHOW CREATE DATABASE {}", ident(&object.schema)),
             ),
         };
-        if link.first::<u8>(&exists, deadline).await?.is_none() {
+        if link.first::<u8>(&exists, timeout).await?.is_none() {
             return Ok(None);
         }
-        let row: Option<mysql_async::Row> = link.first(&show, deadline).await?;
+        let row: Option<mysql_async::Row> = link.first(&show, timeout).await?;
         let text = row.and_then(|mut row| row.take_opt::<Vec<u8>, usize>(1)?.ok());
         match text {
             Some(text) => Ok(Some(without_counter(&String::from_utf8_lossy(&text)))),
-            None => {
-                Err(TargetError::Corrupt { what: show, message: "no definition in the answer".to_owned() })
-            }
+            None => Err(TargetError::Corrupt {
+                what: show,
+                message: "the result contains no definition".to_owned(),
+            }),
         }
     }
 
-    /// How an unfinished DDL has to be settled; None = a person decides.
+    /// Decides how to resolve an unfinished DDL statement. Returns `None` if the operator must decide.
     pub(crate) async fn judge_ddl(&self, record: &DdlRecord) -> Result<Option<DdlDecision>, TargetError> {
         self.with_ddl(async |shared, link| shared.judge(link, record).await).await
     }
 
+    /// Decides from the statement's jobs, its class, or the definitions read on `link` whether it must run
+    /// again. Returns `None` if the outcome is ambiguous.
     async fn judge(&self, link: &mut Link, record: &DdlRecord) -> Result<Option<DdlDecision>, TargetError> {
         if let Some(jobs) = &record.jobs {
             return Ok(Some(if jobs.are_executed() { DdlDecision::Executed } else { DdlDecision::Run }));
@@ -58,7 +61,7 @@ impl Shared {
                 let mut changed = 0;
                 for (object, before) in &record.before {
                     let now = self.definition(link, object).await?;
-                    // It was refused, for the object was there; somebody has removed that since.
+                    // The CREATE failed because the object existed, and the object has been dropped since.
                     if creates(&record.sql) && before.is_some() && now.is_none() {
                         return Ok(Some(DdlDecision::Run));
                     }
@@ -70,7 +73,8 @@ impl Shared {
                     _ if record.before.is_empty() => None,
                     0 => Some(DdlDecision::Run),
                     n if n == record.before.len() => Some(DdlDecision::Executed),
-                    // Half of it has happened: neither running nor skipping it is right.
+                    // Only some objects have changed, so both running and skipping the statement would be
+                    // wrong.
                     _ => None,
                 })
             }
@@ -78,6 +82,7 @@ impl Shared {
     }
 }
 
+/// Returns whether `sql` is a CREATE statement other than CREATE INDEX.
 fn creates(sql: &[u8]) -> bool {
     sql.get(..7).is_some_and(|head| head.eq_ignore_ascii_case(b"CREATE "))
         && !sql
@@ -85,10 +90,10 @@ fn creates(sql: &[u8]) -> bool {
             .is_some_and(|rest| rest.to_ascii_uppercase().windows(6).take(24).any(|w| w == b"INDEX "))
 }
 
-/// A definition without ` AUTO_INCREMENT=n`: every row that is written moves it.
+/// Removes the table option `AUTO_INCREMENT=n` from a definition, because inserts change it.
 pub fn without_counter(create: &str) -> String {
     let marker = " AUTO_INCREMENT=";
-    // Only in the table options, after the last closing parenthesis of the columns.
+    // Search from the end, because the table options follow the columns.
     let Some(at) = create.rfind(marker) else { return create.to_owned() };
     let rest = create.get(at + marker.len()..).unwrap_or_default();
     let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
@@ -103,7 +108,7 @@ mod tests {
     use super::{creates, without_counter};
 
     #[test]
-    fn only_what_makes_its_object_counts_as_creating() {
+    fn create_index_does_not_create_an_object() {
         assert!(creates(b"CREATE TABLE `a`.`t` (`id` int)"));
         assert!(creates(b"CREATE DATABASE IF NOT EXISTS `a`"));
         assert!(!creates(b"create unique index `i` on `a`.`t` (`id`)"));
@@ -111,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn the_counter_is_no_part_of_a_definition() {
+    fn auto_increment_counter_is_stripped() {
         assert_eq!(
             without_counter("CREATE TABLE `t` (\n) ENGINE=InnoDB AUTO_INCREMENT=77 DEFAULT CHARSET=utf8mb4"),
             "CREATE TABLE `t` (\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4"

@@ -1,4 +1,4 @@
-//! Running a DDL between intent and done.
+//! Executes a DDL statement between its intent record and its done record.
 
 use bytes::Bytes;
 use dm_failpoints::{Failpoint, hold};
@@ -19,17 +19,20 @@ use crate::spec::MAIN_STREAM;
 use crate::txn::TxnId;
 
 impl Shared {
-    /// Intent, statement, done. Everything before it that it has to do with is acknowledged, and nothing later is sent until
-    /// it is done.
+    /// Stores the intent, executes the statement and records it as done. The caller must have drained the
+    /// affected tables, and must not write to them until this function returns.
     pub(crate) async fn run_ddl(&self, step: DdlStep) -> Result<(), TargetError> {
         self.run_several(step, &[0]).await
     }
 
-    /// The same for a text of several statements, which begin at these `starts`.
+    /// Works like [`Self::run_ddl`] for SQL with several statements, which begin at the byte offsets
+    /// `starts`.
     pub(crate) async fn run_several(&self, step: DdlStep, starts: &[usize]) -> Result<(), TargetError> {
         self.with_ddl(async |shared, link| shared.intent_to_done(link, step, starts).await).await
     }
 
+    /// Stores an intent record with the current definitions, executes `step` on `link` and marks the record
+    /// as done. The last step adds its transaction to the executed set.
     async fn intent_to_done(
         &self,
         link: &mut Link,
@@ -38,7 +41,8 @@ impl Shared {
     ) -> Result<(), TargetError> {
         let txn_text = match &step.txn {
             Some(txn) => txn.to_string(),
-            // Unique: the load's own DDL belongs to no transaction, and the intent itself counts the number up.
+            // DDL of the load has no transaction. This id is unique, because storing the intent increments
+            // `seq`.
             None => {
                 let seq = self.with_control_lane(async |_, control| Ok(control.seq)).await?;
                 format!("load:{:016x}:{seq}", self.attempt)
@@ -69,7 +73,7 @@ impl Shared {
         let origins = record.txn.as_ref().and_then(|txn| self.state().ddl_origins.get(txn).cloned());
         let origins = origins.unwrap_or_default();
         hold(Failpoint::BeforeIntent);
-        // Settings change nothing that lasts: they travel beside the records.
+        // Session settings have no lasting effect, so they are sent concurrently with the records.
         let (stored, set) =
             tokio::join!(self.store_intent(&intent, &origins), self.set_session(link, &record));
         stored?;
@@ -90,16 +94,17 @@ impl Shared {
         Ok(())
     }
 
+    /// Commits the `intent` INSERT and the marker of its `origins` on the control lane.
     async fn store_intent(&self, intent: &[u8], origins: &[u8]) -> Result<(), TargetError> {
         if self.spec.breaks_intent() {
             return Ok(());
         }
         self.with_control_lane(async |shared, control| {
             let marker = store_origins(&shared.spec, &shared.names, (CONTROL_LANE, control.seq), origins);
-            let fill = |packet: &mut Packet| {
-                packet.record(intent);
+            let fill = |request: &mut Packet| {
+                request.record(intent);
                 if let Some(marker) = &marker {
-                    packet.record(marker);
+                    request.record(marker);
                 }
             };
             shared.control_packet(control, &[], fill).await
@@ -107,7 +112,7 @@ impl Shared {
         .await
     }
 
-    /// Settles an unfinished DDL.
+    /// Runs an unfinished DDL statement again if `decision` requires it, and records it as done.
     pub(crate) async fn settle_ddl(
         &self,
         record: &DdlRecord,
@@ -128,7 +133,8 @@ impl Shared {
         Ok(())
     }
 
-    /// One swap: the transaction joins the set. Its records, if it has any, go with the next checkpoint.
+    /// Adds `txn` to the executed set without running it. The next checkpoint deletes its DDL records, if
+    /// any.
     pub(crate) async fn join_skipped(
         &self,
         control: &mut ControlLane,
@@ -144,6 +150,7 @@ impl Shared {
         Ok(())
     }
 
+    /// Deletes the intent record of an unfinished DDL statement without marking its transaction as applied.
     pub(crate) async fn forget_unfinished(
         &self,
         control: &mut ControlLane,
@@ -151,12 +158,13 @@ impl Shared {
     ) -> Result<(), TargetError> {
         let sql = format!("DELETE FROM {} WHERE {}", self.names.ddl, self.intent_of(record));
         hold(Failpoint::BeforeForget);
-        self.control_packet(control, &[], |packet| packet.record_exactly(sql.as_bytes(), 1)).await?;
+        self.control_packet(control, &[], |request| request.record_exactly(sql.as_bytes(), 1)).await?;
         hold(Failpoint::AfterForget);
         self.state().unfinished = false;
         Ok(())
     }
 
+    /// Executes an unfinished DDL statement, or its remaining parts, under the existing intent record.
     async fn run_again(&self, link: &mut Link, mut record: DdlRecord) -> Result<(), TargetError> {
         if let Some(jobs) = record.jobs.take() {
             // The next owner has to wait for this connection.
@@ -169,7 +177,7 @@ impl Shared {
             );
             hold(Failpoint::BeforeIntent);
             self.with_control_lane(async |shared, control| {
-                shared.control_packet(control, &[], |packet| packet.record_exactly(sql.as_bytes(), 1)).await
+                shared.control_packet(control, &[], |request| request.record_exactly(sql.as_bytes(), 1)).await
             })
             .await?;
             hold(Failpoint::AfterIntent);
@@ -194,6 +202,7 @@ impl Shared {
         Ok(())
     }
 
+    /// Executes the SQL of `record`, part by part if the server runs DDL as jobs, and records the time taken.
     async fn run_statement(
         &self,
         link: &mut Link,
@@ -201,23 +210,25 @@ impl Shared {
         starts: &[usize],
     ) -> Result<(), TargetError> {
         hold(Failpoint::BeforeDdl);
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         match &record.jobs {
             None => self.send_ddl(link, record, &record.sql, starts).await?,
             Some(jobs) => {
-                for (part, packet) in
+                for (part, request) in
                     (jobs.executed..).zip(jobs.packets(&record.sql, self.spec.profile.guard))
                 {
-                    self.send_ddl(link, record, &packet, &[0])
+                    self.send_ddl(link, record, &request, &[0])
                         .await
                         .map_err(|error| jobs.at_part(part, error))?;
                 }
             }
         }
-        self.state().times.add_ddl(begun.elapsed());
+        self.state().times.add_ddl(started.elapsed());
         Ok(())
     }
 
+    /// Sends `sql`, whose statements begin at the offsets `starts`. After a lock conflict it retries from the
+    /// failed statement, unless the server runs DDL as jobs.
     async fn send_ddl(
         &self,
         link: &mut Link,
@@ -225,21 +236,22 @@ impl Shared {
         sql: &[u8],
         starts: &[usize],
     ) -> Result<(), TargetError> {
-        let begun = tokio::time::Instant::now();
+        let started = tokio::time::Instant::now();
         let (mut executed, mut warned_of) = (0, None);
         loop {
-            let left = &sql[starts.get(executed).copied().unwrap_or(0)..];
-            let answers = link.packet(left, &Bytes::new(), self.spec.limits.ddl).await;
-            executed += answers.as_ref().err().map_or(0, |e| e.statement);
+            let remaining = &sql[starts.get(executed).copied().unwrap_or(0)..];
+            let results = link.packet(remaining, &Bytes::new(), self.spec.limits.ddl).await;
+            executed += results.as_ref().err().map_or(0, |e| e.statement);
             self.state().refused_statement = executed;
-            match answers.map_err(|e| e.error) {
+            match results.map_err(|e| e.error) {
                 Ok(_) => return Ok(()),
                 Err(TargetError::Sql { code: 1242, .. }) if record.jobs.is_some() => return Err(moved(link)),
-                // Somebody holds a lock on the table; this statement has changed nothing. Whether there is a job only the server's list says.
+                // Another session locks the table, and the statement has changed nothing. With DDL jobs a
+                // retry is unsafe, because only the job list shows whether a job has started.
                 Err(error)
                     if error.is_conflict()
                         && record.jobs.is_none()
-                        && begun.elapsed() < self.spec.limits.retry =>
+                        && started.elapsed() < self.spec.limits.retry =>
                 {
                     self.state().stats.retries += 1;
                     if warned_of.replace(executed) != Some(executed) {
@@ -258,10 +270,11 @@ impl Shared {
         }
     }
 
-    /// The second swap: stores done, and the transaction joins the set with its last statement.
+    /// Marks the intent record as done, or deletes it for DDL of the load. The last statement also records
+    /// its transaction as applied.
     async fn ddl_done(&self, record: &DdlRecord) -> Result<(), TargetError> {
         let intent = self.intent_of(record);
-        let joins: Vec<_> =
+        let applied: Vec<_> =
             record.txn.iter().filter(|_| record.last && !self.spec.breaks_ddl_set()).collect();
         let sql = if record.txn.is_some() {
             format!("UPDATE {} SET `state` = 'done' WHERE {intent}", self.names.ddl)
@@ -271,7 +284,7 @@ impl Shared {
         let records = u64::from(!self.spec.breaks_intent());
         self.with_control_lane(async |shared, control| {
             shared
-                .control_packet(control, &joins, |packet| packet.record_exactly(sql.as_bytes(), records))
+                .control_packet(control, &applied, |request| request.record_exactly(sql.as_bytes(), records))
                 .await
         })
         .await?;
@@ -281,7 +294,7 @@ impl Shared {
         Ok(())
     }
 
-    /// The condition for its row, while that is an intent.
+    /// Returns the WHERE condition that matches the row of `record` while its state is `intent`.
     fn intent_of(&self, record: &DdlRecord) -> String {
         format!(
             "`source_id` = {} AND `stream` = {MAIN_STREAM} AND `txn` = {} AND `ordinal` = {} AND `state` = 'intent'",
@@ -291,6 +304,7 @@ impl Shared {
         )
     }
 
+    /// Returns the INSERT that stores `record` in state `intent`.
     fn intent_sql(&self, record: &DdlRecord) -> Vec<u8> {
         let mut sql = format!(
             "INSERT INTO {} (`source_id`, `stream`, `txn`, `ordinal`, `last`, `hash`, `class`, `state`, `sql_text`, \
@@ -314,7 +328,8 @@ impl Shared {
     }
 }
 
-/// A statement up to its first definition or string: enough to name its table, and no `CONNECTION = '..'` with a password.
+/// Returns a statement up to its first parenthesis, string or line break. That names the table, but cannot
+/// expose a password in `CONNECTION = '..'`.
 fn head(sql: &[u8]) -> String {
     let end = sql.iter().position(|byte| b"('\"\n".contains(byte)).unwrap_or(sql.len());
     String::from_utf8_lossy(&sql[..end.min(300)]).trim_end().to_owned()

@@ -1,5 +1,8 @@
-//! Definitions of tables, which belong to the checkpoint and have a table of their own: one text of all of them, and a row for
-//! each that has changed since. A server that logs whole rows would write them to its binlog with every checkpoint otherwise.
+//! Stores the checkpoint's table definitions: one row with all of them, and a row for each table that has
+//! changed since.
+//!
+//! They have a separate meta table, because a target that logs full row images would otherwise write them to
+//! its binlog with every checkpoint.
 
 use crate::error::TargetError;
 use crate::literal::{self, text_string};
@@ -8,11 +11,12 @@ use crate::packet::Packet;
 use crate::resume::{CheckpointRow, Definition};
 use crate::spec::TargetSpec;
 
-/// `table_name` of the rows that are no table's; the schema of these is empty.
+/// The `table_name` of the row that holds all definitions. Its `schema_name` is empty.
 pub const ALL: &str = "all";
 const WINDOWS: &str = "windows";
 
-/// Stands where versions before this table kept the definitions. They take it for a damaged list, show it, and stop.
+/// Returns the placeholder for the checkpoint column in which older versions kept the definitions. Those
+/// versions fail to parse it, show its text and stop.
 pub(crate) fn mark(spec: &TargetSpec) -> Vec<u8> {
     let place = format!(
         "{}.{}_definition has them, written by a newer dm-worker: please upgrade this one",
@@ -21,21 +25,22 @@ pub(crate) fn mark(spec: &TargetSpec) -> Vec<u8> {
     serde_json::json!({ "tables": place }).to_string().into_bytes()
 }
 
-/// Whether `table_schemas` of a checkpoint only says that the definitions are in their own table.
+/// Returns whether a checkpoint's `table_schemas` is only the placeholder that points to the definition
+/// table.
 pub fn has_moved(schemas: &[u8]) -> bool {
     schemas.starts_with(br#"{"tables":""#)
 }
 
-/// Replaces all rows of the source.
+/// Adds statements that replace all definition rows of the source with `schemas` and `windows`.
 pub(crate) fn write_all(
-    packet: &mut Packet,
+    request: &mut Packet,
     spec: &TargetSpec,
     names: &Names,
     schemas: &[u8],
     windows: &str,
 ) {
     let source = text_string(&spec.source_id);
-    packet.record(format!("DELETE FROM {} WHERE `source_id` = {source}", names.definition).as_bytes());
+    request.record(format!("DELETE FROM {} WHERE `source_id` = {source}", names.definition).as_bytes());
     let row = |table: &str, text: &[u8]| Definition {
         schema: String::new(),
         table: table.to_owned(),
@@ -45,17 +50,17 @@ pub(crate) fn write_all(
     if !windows.is_empty() {
         rows.push(row(WINDOWS, windows.as_bytes()));
     }
-    write(packet, spec, names, &rows);
+    write(request, spec, names, &rows);
 }
 
-/// Writes some rows.
-pub(crate) fn write(packet: &mut Packet, spec: &TargetSpec, names: &Names, rows: &[Definition]) {
+/// Adds statements that store `rows`, or delete those without a text.
+pub(crate) fn write(request: &mut Packet, spec: &TargetSpec, names: &Names, rows: &[Definition]) {
     let source = text_string(&spec.source_id);
     let mut sql = Vec::new();
     for Definition { schema, table, text } in rows {
         let (schema, table) = (text_string(schema), text_string(table));
         let Some(text) = text else {
-            packet.record(
+            request.record(
                 format!(
                     "DELETE FROM {} WHERE `source_id` = {source} AND `schema_name` = {schema} AND `table_name` = {table}",
                     names.definition
@@ -77,10 +82,11 @@ pub(crate) fn write(packet: &mut Packet, spec: &TargetSpec, names: &Names, rows:
         sql.push(b')');
     }
     if !sql.is_empty() {
-        packet.record(&sql);
+        request.record(&sql);
     }
 }
 
+/// Returns the query for all definition rows of the source.
 pub(crate) fn query(spec: &TargetSpec, names: &Names) -> String {
     format!(
         "SELECT `schema_name`, `table_name`, `definition` FROM {} WHERE `source_id` = {}",
@@ -89,7 +95,7 @@ pub(crate) fn query(spec: &TargetSpec, names: &Names) -> String {
     )
 }
 
-/// Adds to the checkpoint what that query has found.
+/// Fills `checkpoint` from the result of [`query`], unless an older version stored the definitions inline.
 pub(crate) fn complete(
     checkpoint: &mut CheckpointRow,
     found: Vec<(String, String, Vec<u8>)>,
@@ -107,7 +113,7 @@ pub(crate) fn complete(
         }
     }
     checkpoint.schemas = all.ok_or_else(|| TargetError::MetaMissing {
-        what: "the definitions of the source's tables".to_owned(),
+        what: "the record of the source's table definitions".to_owned(),
     })?;
     checkpoint.definitions = Some(rows);
     Ok(())
@@ -118,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lists_of_older_versions_are_no_mark() {
+    fn inline_definitions_are_not_the_placeholder() {
         for list in
             [&b""[..], br#"{"tables":[]}"#, br#"{"tables":[{"schema":"a"}],"online":[]}"#, b"\x78\x01"]
         {

@@ -1,15 +1,14 @@
-//! Which batches must wait for which.
+//! Detects conflicts between batches and assigns batches to lanes.
 
 use nohash_hasher::IntMap;
 use smallvec::SmallVec;
 
-/// What a batch was told when it was cut.
+/// The lane and the dependencies of a batch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Placement {
-    /// The lane it runs on.
     pub(crate) lane: u32,
-    /// Batches on other lanes whose commit it waits for: (lane, number). A lane acknowledges in order, so the last
-    /// conflicting one of each lane is enough.
+    /// The batches on other lanes that must commit first, as (lane, batch number). A lane commits in order,
+    /// so its last conflicting batch is enough.
     pub(crate) waits: Vec<(u32, u64)>,
 }
 
@@ -19,16 +18,18 @@ struct LaneLoad {
     bytes: usize,
 }
 
-/// (lane, number) of batches that are not acknowledged, by a hash.
+/// Maps a token or table id to unacknowledged batches, as (lane, batch number).
 type Open = IntMap<u64, SmallVec<[(u32, u64); 1]>>;
 
-/// Chooses the lane of each batch and what it waits for: every earlier cut, not yet acknowledged batch on another lane
-/// that shares a token with it. Only earlier ones, so nothing waits in a circle. Pure.
+/// Chooses each batch's lane and its dependencies: the earlier unacknowledged batches on other lanes that
+/// share a conflict token with it. Dependencies only point backwards, so they cannot form a cycle.
 #[derive(Debug)]
 pub(crate) struct Detector {
-    /// Open batches by token, at most one (the last) per lane. Tokens are hashes already, and nearly all have one batch.
+    /// The last open batch of each lane, by token. Tokens are already hashes, and nearly all have a single
+    /// batch.
     tokens: Open,
-    /// The same by table: batches of one table do not wait for each other, but a DDL waits for all of them.
+    /// The last open batch of each lane, by table. Batches of a table do not wait for each other, but DDL
+    /// waits for all of them.
     tables: Open,
     loads: Vec<LaneLoad>,
     next: usize,
@@ -44,12 +45,13 @@ impl Detector {
         }
     }
 
-    /// The last open batch of each lane that changes one of these tables, as (lane, number).
+    /// Returns each lane's last open batch that changes one of `tables`, as (lane, batch number).
     pub(crate) fn open_on(&self, tables: &[u64]) -> Vec<(u32, u64)> {
         last_of(&self.tables, tables)
     }
 
-    /// Places the batch `number`; `lane` forces it onto one (parts of a transaction, pieces of a chunk).
+    /// Registers batch `number` and returns its lane and dependencies. `lane` overrides the choice for split
+    /// transactions and load chunks.
     pub(crate) fn place(
         &mut self,
         number: u64,
@@ -58,7 +60,8 @@ impl Detector {
         lane: Option<u32>,
     ) -> Placement {
         let mut last_on = last_of(&self.tokens, tokens);
-        // Behind the last conflicting batch: there it simply follows. Without conflict: where least waits.
+        // Prefer the lane of the last conflicting batch, which saves a wait. Without a conflict, take the
+        // least loaded lane.
         let lane = lane
             .or_else(|| last_on.iter().max_by_key(|(_, n)| *n).map(|(l, _)| *l))
             .unwrap_or_else(|| self.least_loaded());
@@ -72,6 +75,7 @@ impl Detector {
         Placement { lane, waits: last_on }
     }
 
+    /// Returns the lane with the fewest open batches, then bytes. Ties are broken round-robin.
     fn least_loaded(&mut self) -> u32 {
         let count = self.loads.len().max(1);
         let best = (0..self.loads.len())
@@ -82,13 +86,13 @@ impl Detector {
         u32::try_from(best).unwrap_or(0)
     }
 
-    /// The lane with the least of something; of several the one where fewer bytes wait.
-    pub(crate) fn least(&self, of: impl Fn(u32) -> usize) -> Option<u32> {
+    /// Returns the lane with the lowest `cost`. Ties go to the lane with fewer queued bytes.
+    pub(crate) fn least(&self, cost: impl Fn(u32) -> usize) -> Option<u32> {
         let lanes = (0..).zip(&self.loads);
-        lanes.min_by_key(|(lane, load)| (of(*lane), load.bytes)).map(|(lane, _)| lane)
+        lanes.min_by_key(|(lane, load)| (cost(*lane), load.bytes)).map(|(lane, _)| lane)
     }
 
-    /// The batch is acknowledged.
+    /// Releases the tokens, tables and bytes of an acknowledged batch.
     pub(crate) fn release(
         &mut self,
         number: u64,
@@ -104,14 +108,14 @@ impl Detector {
         }
     }
 
-    /// Tokens and tables held by open batches.
+    /// Returns the number of tokens and tables that open batches hold.
     #[cfg(test)]
     pub(crate) fn held(&self) -> usize {
         self.tokens.len() + self.tables.len()
     }
 }
 
-/// Of each lane the last open batch under one of the keys.
+/// Returns each lane's last open batch that holds one of `keys`.
 fn last_of(open: &Open, keys: &[u64]) -> Vec<(u32, u64)> {
     let mut last_on: Vec<(u32, u64)> = Vec::new();
     for &(lane, number) in keys.iter().filter_map(|key| open.get(key)).flatten() {
@@ -123,6 +127,7 @@ fn last_of(open: &Open, keys: &[u64]) -> Vec<(u32, u64)> {
     last_on
 }
 
+/// Records the batch as its lane's last holder of each key.
 fn note(open: &mut Open, keys: &[u64], (lane, number): (u32, u64)) {
     for key in keys {
         let open = open.entry(*key).or_default();
@@ -151,8 +156,8 @@ mod tests {
     use super::Detector;
 
     proptest! {
-        /// Executed in any order that lanes and waits allow, batches that share a token keep their source order, and
-        /// something can always run.
+        /// In every execution order that lanes and dependencies allow, batches that share a token keep their
+        /// source order, and some batch can always run.
         #[test]
         fn conflicting_batches_keep_their_order(
             batches in prop::collection::vec(prop::collection::vec(0_u64..6, 0..4), 1..60),
@@ -173,7 +178,7 @@ mod tests {
                         })
                     })
                     .collect();
-                prop_assert!(open == 0 || !runnable.is_empty(), "a circle");
+                prop_assert!(open == 0 || !runnable.is_empty(), "dependency cycle");
                 let choice = choices.next().unwrap();
                 let cut = next < batches.len();
                 let pick = choice.index(runnable.len() + usize::from(cut));

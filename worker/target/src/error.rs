@@ -1,4 +1,4 @@
-//! What can go wrong at the target.
+//! Errors of the target protocol and their texts for users.
 
 use std::fmt;
 use std::time::Duration;
@@ -317,7 +317,9 @@ impl TargetError {
             Self::DdlJob { .. } | Self::DdlStillRunning { .. } => {
                 "a DDL statement from the task's previous run has not finished on the target"
             }
-            Self::Later { .. } => "cannot read the task's checkpoint: it was written by a later version: run that one",
+            Self::Later { .. } => {
+                "cannot read the task's checkpoint: it was written by a later version: run that one"
+            }
             Self::Corrupt { .. } => "cannot read the task's checkpoint tables on the target",
             Self::Misuse { .. } => "internal error while writing to the target",
         }
@@ -339,7 +341,7 @@ impl TargetError {
         }
     }
 
-    /// What has to happen now.
+    /// Returns whether the caller must retry, wait for the operator, or stop.
     pub fn verdict(&self) -> Verdict {
         match self {
             Self::Fenced { .. } => Verdict::Superseded,
@@ -370,12 +372,13 @@ impl TargetError {
         }
     }
 
-    /// Whether the target refused a late writer (the fence at work).
+    /// Returns whether the fence rejected a stale writer.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Fenced { .. } | Self::Refused1242 { .. })
     }
 
-    /// Whether it is for what a packet's statements are that they were not carried out.
+    /// Returns whether the request's own statements caused the error, rather than the fence or the
+    /// connection.
     pub(crate) fn is_about_statements(&self) -> bool {
         matches!(
             self,
@@ -383,27 +386,30 @@ impl TargetError {
         )
     }
 
-    /// Whether the server refused a DDL, and not a row.
+    /// Returns whether the server rejected a statement on the DDL connection.
     pub fn refuses_ddl(&self) -> bool {
         matches!(self, Self::Sql { context, .. } if context.connection == ConnectionRole::Ddl)
     }
 
-    /// The server says that nothing was carried out, and that it will do so by itself: it is read-only, full, not ready.
+    /// Returns whether the server executed nothing because of a temporary condition: a lock conflict, or
+    /// being read-only, full or not ready.
     pub fn passes(&self) -> bool {
         matches!(self, Self::Sql { code, message, .. } if matches!(outcome(*code, message), Outcome::Conflict | Outcome::Later))
     }
 
-    /// The transaction was more than the server takes at once.
+    /// Returns whether the transaction exceeded the server's size limit.
     pub fn is_too_large(&self) -> bool {
         matches!(self, Self::Sql { code, message, .. } if is_too_large(*code, message))
     }
 
-    /// The same can be sent again at once, on the same connection.
+    /// Returns whether the error is a conflict, such as a deadlock, after which the request can be retried on
+    /// the same connection.
     pub(crate) fn is_conflict(&self) -> bool {
         matches!(self, Self::Sql { code, message, .. } if outcome(*code, message) == Outcome::Conflict)
     }
 
-    /// Names what a refused statement belongs to.
+    /// Adds the transaction or chunk of the failed statement, and converts the failure of a check statement
+    /// to [`Self::CheckFailed`].
     pub(crate) fn of_batch(mut self, batch: &crate::batch::Batch) -> Self {
         if let Self::RowsMissed { statement, .. } = self
             && let Some(check) = batch.checks.iter().find(|check| check.statement == statement)
@@ -449,7 +455,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_is_not_ready_is_waited_for() {
+    fn server_not_ready_is_retryable() {
         for (code, verdict) in [
             (1047, Verdict::Retryable),
             (3032, Verdict::Retryable),

@@ -1,10 +1,11 @@
-//! Connections that serve one piece of work at a time: lane -1 and the DDL connection.
+//! Exclusive access to the control lane and the DDL connection.
 
 use crate::error::TargetError;
 use crate::link::Link;
 use crate::shared::{ControlLane, DdlLink, Shared};
 
-/// A connection, and whether something is under way on it: who finds it busy knows that somebody gave up half way.
+/// A connection with a flag that is set during an operation. If the flag is still set when the lock is
+/// acquired, the previous operation was cancelled.
 pub(crate) trait Exclusive {
     fn parts(&mut self) -> (&Link, &mut bool);
 }
@@ -22,8 +23,8 @@ impl Exclusive for DdlLink {
 }
 
 impl Shared {
-    /// Takes a connection for one piece of work. An error kills the attachment, and so does a caller that gives up in the
-    /// middle (the next one notices).
+    /// Runs `work` with exclusive access to `connection`. An error fails the attachment. So does
+    /// cancellation, which the next caller detects.
     async fn exclusively<C: Exclusive, T>(
         &self,
         connection: &tokio::sync::Mutex<C>,
@@ -55,7 +56,7 @@ impl Shared {
         outcome
     }
 
-    /// Takes lane -1 for one piece of work.
+    /// Runs `work` with exclusive access to the control lane.
     pub(crate) async fn with_control_lane<T>(
         &self,
         work: impl AsyncFnOnce(&Self, &mut ControlLane) -> Result<T, TargetError>,
@@ -63,7 +64,7 @@ impl Shared {
         self.exclusively(&self.control, work).await
     }
 
-    /// Takes the DDL connection for one piece of work, so that lane -1 stays free for checkpoints meanwhile.
+    /// Runs `work` with exclusive access to the DDL connection. The control lane stays free for checkpoints.
     pub(crate) async fn with_ddl<T>(
         &self,
         work: impl AsyncFnOnce(&Self, &mut Link) -> Result<T, TargetError>,

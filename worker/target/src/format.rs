@@ -1,8 +1,8 @@
-//! The format of a source's rows in the meta schema. One number stands for all of them: tables, columns, and the texts in these.
+//! The format version of a source's meta rows. One number covers the tables, the columns and their contents.
 //!
-//! Formats 1 and 2 store no number. Each later one puts a stamp at the beginning of `done` of the control lane's row, and of every
-//! executed set whose text it changes: `mariadb=;format 3 was written by a later version: run that one`. Versions that know no
-//! stamp take it for a bad set of MariaDB, show its words, and stop.
+//! Formats 1 and 2 store no number. Later formats put a stamp at the start of the control row's `done` column
+//! and of every executed set whose text they change: `mariadb=;format 3 was written by a later version: run
+//! that one`. Versions that predate the stamp read it as an invalid MariaDB set, show its text and stop.
 
 use crate::error::TargetError;
 
@@ -11,7 +11,7 @@ pub const FORMAT: u32 = 2;
 
 const STAMP: &str = "mariadb=;format ";
 
-/// Refuses a stored text that begins with the stamp of a later format.
+/// Fails if a stored text begins with the stamp of a later format.
 pub fn check_format(text: &str) -> Result<(), TargetError> {
     let number = text.strip_prefix(STAMP).and_then(|rest| rest.split([' ', '|']).next()?.parse().ok());
     match number {
@@ -26,7 +26,7 @@ mod tests {
     use crate::{ExecutedSet, Mode, marks::Done};
 
     #[test]
-    fn a_later_format_is_refused_whatever_follows_its_stamp() {
+    fn later_format_is_rejected_whatever_follows_the_stamp() {
         let stamped = "mariadb=;format 3 was written by a later version: run that one|anything|lanes?";
         let later = TargetError::Later { found: 3 };
         assert_eq!(ExecutedSet::parse(stamped), Err(later.clone()));

@@ -16,7 +16,7 @@ use crate::resume::CheckpointUpdate;
 use crate::rows::store_origins;
 use crate::shared::Shared;
 
-/// One batch on its way. The queue needs no bound of its own: every batch holds permits of the byte bound.
+/// A batch in a lane's queue. The queue can be unbounded, because each batch holds permits of the byte limit.
 #[derive(Debug)]
 pub(crate) struct Work {
     pub(crate) number: u64,
@@ -25,16 +25,16 @@ pub(crate) struct Work {
     pub(crate) bytes: usize,
 }
 
-/// One lane.
+/// A connection that writes batches serially, fenced by its own lane row.
 pub(crate) struct Lane {
     pub(crate) index: u32,
     pub(crate) link: Link,
-    /// seq of its row as last acknowledged or read at take-over.
+    /// The last known `seq` of the lane row.
     pub(crate) seq: u64,
 }
 
 impl Lane {
-    /// Applies its batches one after the other until the queue is closed or the attachment is dead.
+    /// Applies queued batches in order until the queue is closed or the attachment fails.
     pub(crate) async fn run(mut self, shared: Arc<Shared>, mut queue: UnboundedReceiver<Work>) {
         loop {
             let outcome = tokio::select! {
@@ -42,7 +42,7 @@ impl Lane {
                 () = shared.dead.cancelled() => break,
                 work = queue.recv() => match work {
                     None => break,
-                    // Dropping it half way closes the connection: the attachment dies together.
+                    // Cancelling `apply` closes the connection, together with all others.
                     Some(work) => tokio::select! {
                         biased;
                         () = shared.dead.cancelled() => break,
@@ -59,20 +59,22 @@ impl Lane {
         self.link.close().await;
     }
 
+    /// Waits for the batch's dependencies, then commits its rows and their progress record in one fenced
+    /// transaction.
     async fn apply(&mut self, shared: &Shared, work: Work) -> Result<(), TargetError> {
         for &(lane, number) in &work.waits {
             let Some(acked) = shared.lane_acked.get(lane as usize) else { continue };
             let mut acked = acked.subscribe();
-            // Bounded by the deadlines of that lane's own packets: it acknowledges or the attachment dies. It may take
-            // longer than this connection's `wait_timeout`.
+            // The other lane's timeouts bound this wait. It can exceed this connection's `wait_timeout`,
+            // hence the pings.
             loop {
-                let there = tokio::select! {
+                let reached = tokio::select! {
                     biased;
-                    there = acked.wait_for(|n| *n > number) => Some(there.map(drop)),
+                    reached = acked.wait_for(|n| *n > number) => Some(reached.map(drop)),
                     () = tokio::time::sleep(shared.spec.limits.ping) => None,
                 };
-                match there {
-                    Some(there) => break there.map_err(|_| TargetError::Closed)?,
+                match reached {
+                    Some(reached) => break reached.map_err(|_| TargetError::Closed)?,
                     None => self.link.ping(shared.spec.limits.packet).await?,
                 }
             }
@@ -91,13 +93,13 @@ impl Lane {
             self.seq += 1;
             swap.seq = self.seq;
         }
-        let mut packet = Packet::begin(&shared.spec, &shared.names, swap);
+        let mut request = Packet::begin(&shared.spec, &shared.names, swap);
         if let Some(marker) =
             store_origins(&shared.spec, &shared.names, (swap.lane, swap.seq), &work.batch.origins)
         {
-            packet.record(&marker);
+            request.record(&marker);
         }
-        packet.rows(&work.batch, &shared.spec);
+        request.rows(&work.batch, &shared.spec);
         if let Some(mark) = &work.batch.chunk {
             let mut sql = format!(
                 "UPDATE {} SET `pieces` = `pieces` + 1, `row_count` = `row_count` + {}, `state` = '{}' WHERE `source_id` = ",
@@ -111,9 +113,9 @@ impl Lane {
                 format!(" AND `chunk` = {} AND `pieces` = {} AND `state` <> 'done'", mark.chunk, mark.piece)
                     .as_bytes(),
             );
-            packet.record_exactly(&sql, 1);
+            request.record_exactly(&sql, 1);
         }
-        let packet = packet.commit();
+        let request = request.commit();
         hold(Failpoint::BeforeSend);
         if work.batch.part.is_some() {
             hold(Failpoint::BeforePart);
@@ -121,9 +123,9 @@ impl Lane {
         if work.batch.chunk.is_some() {
             hold(Failpoint::BeforeChunk);
         }
-        let begun = Instant::now();
-        let answers = match shared.send(&mut self.link, &packet).await {
-            Ok(answers) => answers,
+        let started = Instant::now();
+        let results = match shared.send(&mut self.link, &request).await {
+            Ok(results) => results,
             Err(error) => {
                 if error.is_about_statements() {
                     let part = work.batch.part.iter().map(|p| &p.txn);
@@ -132,7 +134,7 @@ impl Lane {
                 return Err(error.of_batch(&work.batch));
             }
         };
-        shared.state().times.add_rows(begun.elapsed());
+        shared.state().times.add_rows(started.elapsed());
         hold(Failpoint::AfterSend);
         if work.batch.part.is_some() {
             hold(Failpoint::AfterPart);
@@ -141,21 +143,20 @@ impl Lane {
             hold(Failpoint::AfterChunk);
         }
         self.seq += 1;
-        let (missed, warnings) = packet.misses(&answers);
+        let (missed, warnings) = request.misses(&results);
         self.acknowledge(shared, work, done, missed, warnings)
     }
 
-    /// What the packet will say: (low, done). Waits for a checkpoint where done would grow past its bound.
+    /// Returns the `low` and `done` values to commit with `batch`. Writes a checkpoint first if `done` would
+    /// exceed its size limit.
     async fn record(&self, shared: &Shared, batch: &Batch) -> Result<(String, Done), TargetError> {
         loop {
             {
                 let state = shared.state();
-                let mut done = state
-                    .lane_done
-                    .get(self.index as usize)
-                    .cloned()
-                    .ok_or_else(|| TargetError::Misuse { message: format!("no lane {}", self.index) })?;
-                // Only what an acknowledged checkpoint covers may go.
+                let mut done = state.lane_done.get(self.index as usize).cloned().ok_or_else(|| {
+                    TargetError::Misuse { message: format!("lane {} does not exist", self.index) }
+                })?;
+                // Only transactions that an acknowledged checkpoint covers may be dropped.
                 done.set.prune(&state.checkpointed);
                 let alone = done.set.is_empty();
                 for txn in &batch.txns {
@@ -179,6 +180,7 @@ impl Lane {
         }
     }
 
+    /// Records a committed batch, updates the counters and wakes the batches that depend on it.
     fn acknowledge(
         &self,
         shared: &Shared,
@@ -199,14 +201,15 @@ impl Lane {
         state.stats.rows += work.batch.rows;
         state.stats.rows_missed += missed;
         state.stats.warnings += warnings;
-        let left = state.in_flight.saturating_sub(1);
-        shared.set_in_flight(&mut state, left);
+        let remaining = state.in_flight.saturating_sub(1);
+        shared.set_in_flight(&mut state, remaining);
         drop(state);
         if missed > 0 {
-            tracing::warn!(source = %shared.spec.source_id, lane = self.index, missed, "changes that matched no row");
+            tracing::warn!(source = %shared.spec.source_id, lane = self.index, missed, "some row changes did not match the expected rows on the target");
         }
         if warnings > 0 {
-            // Of columns that are the same on both sides: no value can have been cut, or strict mode had refused it.
+            // These columns are identical on source and target. Strict mode would have rejected a truncated
+            // value.
             tracing::warn!(source = %shared.spec.source_id, lane = self.index, warnings, "the target warned about row changes");
         }
         if let Some(acked) = shared.lane_acked.get(self.index as usize) {

@@ -1,13 +1,14 @@
-//! Target protocol: fence, whole transactions, exactly once.
+//! The target protocol, which applies each source transaction exactly once.
 //!
-//! Every write to a target goes through an [`Attachment`]: all connections of one source, opened together by a
-//! take-over and dying together. Rows and the record that they are applied commit in one target transaction, which
-//! begins with a compare-and-swap on a *lane row* carrying epoch, attempt and sequence number: a late writer, a packet
-//! sent twice or a lost commit make the target itself refuse the packet (error 1242) before any row statement.
+//! Every write goes through an [`Attachment`]: the connections of one source, which a takeover opens together
+//! and any error closes together. Rows and the record that they are applied commit in one target transaction.
+//! That transaction begins with a compare-and-swap on a *lane row*, which holds an epoch, an attempt and a
+//! sequence number. After a takeover by another worker, a duplicate request or a lost commit, the swap fails
+//! and the target aborts the request (error 1242) before any row statement.
 //!
-//! Use: [`probe`] for the specification's profile, [`create_meta`] once per subtask (meta stage CREATING), then [`Attachment::take_over`]; on any error drop the
-//! attachment (it is dead as a whole) and take over anew; what is applied is read from the target's own rows
-//! ([`Resume::executed`]), never remembered.
+//! Call [`probe`] to get the server's profile, [`create_meta`] once per subtask (meta stage CREATING), and
+//! then [`Attachment::take_over`]. After any error, drop the attachment and take over again. The progress is
+//! always read from the target ([`ResumeState::executed`]), never kept in memory.
 
 mod attachment;
 mod batch;

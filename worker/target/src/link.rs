@@ -14,36 +14,36 @@ use crate::results::Results;
 use crate::session;
 use crate::spec::{TargetAddress, TargetSpec};
 
-/// Rows of a `LOAD DATA LOCAL` go in packets of so many bytes; none may reach the server's `max_allowed_packet`.
+/// The packet size for `LOAD DATA LOCAL` input. It must stay below the server's `max_allowed_packet`.
 const LINES_PACKET: usize = 128 << 10;
 
-/// What the server answered to one statement of a packet.
+/// The server's response to one statement of a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Answer {
     pub(crate) affected: u64,
     pub(crate) warnings: u64,
 }
 
-/// An error inside a packet: which statement, and what it was.
+/// The error of a multi-statement request.
 #[derive(Debug)]
 pub(crate) struct PacketError {
-    /// Number of the failing statement, from 0.
+    /// The index of the failed statement.
     pub(crate) statement: usize,
     pub(crate) error: TargetError,
 }
 
-/// One connection; after an error (other than deadlock and lock wait) or a wait that was given up it refuses any
-/// further use, so that nothing half done is ever continued.
+/// A connection to the target. It becomes unusable after a timeout, a cancellation or any error other than a
+/// lock conflict, so that partial work is never continued.
 pub(crate) struct Link {
     conn: Option<Wire>,
     pub(crate) role: ConnectionRole,
-    /// It tries what a server can do, and outlives what that refuses.
+    /// Whether the connection stays open after any server error.
     trying: bool,
-    /// The shortest time that questions have taken: little more than a round trip.
+    /// The shortest query time so far, which approximates a round trip.
     pub(crate) quickest: Duration,
 }
 
-/// What carries it.
+/// A real or simulated connection.
 enum Wire {
     Server(Conn),
     #[cfg(feature = "simulation")]
@@ -56,50 +56,55 @@ impl Link {
         Ok(Self::open_asking(spec, role, &[]).await?.0)
     }
 
-    /// The same, with short questions in the packet of the settings.
+    /// Connects and returns the results of short `queries`, which are sent together with the session
+    /// settings.
     pub(crate) async fn open_asking(
         spec: &TargetSpec,
         role: ConnectionRole,
-        questions: &[String],
+        queries: &[String],
     ) -> Result<(Self, Results), TargetError> {
         let settings = session::for_writing(spec);
-        let mut answered = Vec::new();
+        let mut results = Vec::new();
         let opening = async {
             let wire;
-            (wire, answered) = dial(spec, &[&settings, questions].concat()).await?;
+            (wire, results) = dial(spec, &[&settings, queries].concat()).await?;
             Ok(wire)
         };
         let link = Self::opened(Box::pin(opening), role, spec.limits.connect).await?;
-        Ok((link, Results::new(answered).after(settings.len())))
+        Ok((link, Results::new(results).after(settings.len())))
     }
 
-    /// From here on a statement that is refused leaves it open.
+    /// Makes the connection stay open when the server rejects a statement.
     pub(crate) fn trying(self) -> Self {
         Self { trying: true, ..self }
     }
 
     /// Connects for [`crate::probe`].
-    pub(crate) async fn for_trying(address: &TargetAddress, deadline: Duration) -> Result<Self, TargetError> {
+    pub(crate) async fn for_trying(
+        address: &TargetAddress,
+        time_limit: Duration,
+    ) -> Result<Self, TargetError> {
         let opening =
             async { Ok(Wire::Server(connect(address, &[session::FOR_TRYING.to_owned()]).await?.conn)) };
-        Ok(Self::opened(Box::pin(opening), ConnectionRole::Probe, deadline).await?.trying())
+        Ok(Self::opened(Box::pin(opening), ConnectionRole::Probe, time_limit).await?.trying())
     }
 
+    /// Waits up to `time_limit` for `opening` and wraps the connection.
     async fn opened(
         opening: impl Future<Output = mysql_async::Result<Wire>>,
         role: ConnectionRole,
-        deadline: Duration,
+        time_limit: Duration,
     ) -> Result<Self, TargetError> {
-        match timeout(deadline, opening).await {
+        match timeout(time_limit, opening).await {
             Ok(Ok(conn)) => Ok(Self { conn: Some(conn), role, trying: false, quickest: Duration::MAX }),
             Ok(Err(e)) => Err(TargetError::from_driver(&e, role, Operation::Connect)),
             Err(_) => {
-                Err(TargetError::Timeout { what: "connecting to the target".to_owned(), after: deadline })
+                Err(TargetError::Timeout { what: "connecting to the target".to_owned(), after: time_limit })
             }
         }
     }
 
-    /// Warnings of the last statement.
+    /// Returns the warning count of the last statement.
     pub(crate) fn warnings(&self) -> u16 {
         match &self.conn {
             Some(Wire::Server(conn)) => conn.get_warnings(),
@@ -107,37 +112,38 @@ impl Link {
         }
     }
 
-    /// The connection stays as it was.
+    /// Returns whether the connection remains usable after `error`.
     fn outlives(&self, error: &mysql_async::Error) -> bool {
         let mysql_async::Error::Server(e) = error else { return false };
         self.trying || outcome(e.code, &e.message) == Outcome::Conflict
     }
 
+    /// Takes the connection out for one operation. Fails if an earlier operation did not put it back.
     fn take(&mut self) -> Result<Wire, TargetError> {
         self.conn.take().ok_or_else(|| {
             TargetError::connection_unusable(self.role, "the connection was closed after an earlier error")
         })
     }
 
-    /// Sends a text of several statements in one packet and reads every answer; each may take as long as `deadline`. `lines` is
-    /// what a `LOAD DATA LOCAL` in it reads: the server has nothing else to ask for.
+    /// Sends a multi-statement request and returns the result of each statement. `time_limit` applies per
+    /// statement. `lines` is the input of a `LOAD DATA LOCAL`, and the only data that the server can request.
     ///
-    /// The connection is out of our hands while it waits: a caller who gives up closes it.
+    /// Cancelling the future closes the connection.
     pub(crate) async fn packet(
         &mut self,
         sql: &[u8],
         lines: &Bytes,
-        deadline: Duration,
+        time_limit: Duration,
     ) -> Result<Vec<Answer>, PacketError> {
         let mut conn = self.take().map_err(|error| PacketError { statement: 0, error })?;
-        let mut answers = Vec::new();
+        let mut results = Vec::new();
         lend(&mut conn, lines);
-        let outcome = read_answers(&mut conn, sql, deadline, &mut answers).await;
-        let statement = answers.len();
+        let outcome = read_answers(&mut conn, sql, time_limit, &mut results).await;
+        let statement = results.len();
         match outcome {
             Ok(()) => {
                 self.conn = Some(conn);
-                Ok(answers)
+                Ok(results)
             }
             Err(Some(e)) => {
                 if self.outlives(&e) {
@@ -152,32 +158,31 @@ impl Link {
             }
             Err(None) => {
                 let context = ErrorContext::new(self.role, Operation::Execute);
-                Err(PacketError { statement, error: TargetError::Unanswered { context, after: deadline } })
+                Err(PacketError { statement, error: TargetError::Unanswered { context, after: time_limit } })
             }
         }
     }
 
-    /// Runs one statement without a result.
-    pub(crate) async fn run(&mut self, sql: &[u8], deadline: Duration) -> Result<Answer, TargetError> {
-        let answers = self.packet(sql, &Bytes::new(), deadline).await.map_err(|e| e.error)?;
-        answers
-            .last()
-            .copied()
-            .ok_or_else(|| TargetError::Misuse { message: "a statement without answer".to_owned() })
+    /// Executes SQL that returns no rows, and returns the result of its last statement.
+    pub(crate) async fn run(&mut self, sql: &[u8], time_limit: Duration) -> Result<Answer, TargetError> {
+        let results = self.packet(sql, &Bytes::new(), time_limit).await.map_err(|e| e.error)?;
+        results.last().copied().ok_or_else(|| TargetError::Misuse {
+            message: "the target returned no result for a statement".to_owned(),
+        })
     }
 
-    /// Sends statements in one packet, and gives a reply to each up to the first that is refused.
+    /// Sends `statements` in one request and returns their results, up to and including the first error.
     async fn replies(
         &mut self,
         statements: &[String],
-        deadline: Duration,
+        time_limit: Duration,
     ) -> Result<Vec<Result<Vec<Row>, TargetError>>, TargetError> {
         let mut conn = self.take()?;
-        let begun = Instant::now();
-        let Ok(replies) = timeout(deadline, until_refused(&mut conn, statements)).await else {
-            return Err(TargetError::Timeout { what: "a query on the target".to_owned(), after: deadline });
+        let started = Instant::now();
+        let Ok(replies) = timeout(time_limit, until_refused(&mut conn, statements)).await else {
+            return Err(TargetError::Timeout { what: "a query on the target".to_owned(), after: time_limit });
         };
-        self.quickest = self.quickest.min(begun.elapsed());
+        self.quickest = self.quickest.min(started.elapsed());
         let replies = match replies {
             Ok(replies) => replies.into_iter().map(|reply| reply.map_err(mysql_async::Error::from)).collect(),
             Err(error) => vec![Err(error)],
@@ -193,65 +198,68 @@ impl Link {
         Ok(replies.into_iter().map(|reply| reply.map_err(failed)).collect())
     }
 
-    /// Runs statements, at least one, in one round trip; the first that is refused is the error.
+    /// Runs one or more statements in one round trip. Fails with the first error.
     pub(crate) async fn ask(
         &mut self,
         statements: &[String],
-        deadline: Duration,
+        time_limit: Duration,
     ) -> Result<Results, TargetError> {
-        self.replies(statements, deadline).await?.into_iter().collect::<Result<_, _>>().map(Results::new)
+        self.replies(statements, time_limit).await?.into_iter().collect::<Result<_, _>>().map(Results::new)
     }
 
-    /// Runs every statement, on a connection that is [`Self::trying`]. Each that is refused before the last costs a round trip.
+    /// Runs every statement, continuing after errors. Requires [`Self::tolerating_errors`]. Each error before
+    /// the last statement costs a round trip.
     pub(crate) async fn each(
         &mut self,
         statements: &[String],
-        deadline: Duration,
+        time_limit: Duration,
     ) -> Result<Vec<Result<Vec<Row>, TargetError>>, TargetError> {
         let mut all = Vec::with_capacity(statements.len());
-        while let Some(left @ [_, ..]) = statements.get(all.len()..) {
-            all.extend(self.replies(left, deadline).await?);
+        while let Some(remaining @ [_, ..]) = statements.get(all.len()..) {
+            all.extend(self.replies(remaining, time_limit).await?);
         }
         Ok(all)
     }
 
-    /// Runs one query.
+    /// Runs a query and returns all rows.
     pub(crate) async fn rows<T: FromRow>(
         &mut self,
         sql: &str,
-        deadline: Duration,
+        time_limit: Duration,
     ) -> Result<Vec<T>, TargetError> {
-        self.ask(&[sql.to_owned()], deadline).await?.rows()
+        self.ask(&[sql.to_owned()], time_limit).await?.rows()
     }
 
-    /// Runs one query and gives its first row.
+    /// Runs a query and returns its first row.
     pub(crate) async fn first<T: FromRow>(
         &mut self,
         sql: &str,
-        deadline: Duration,
+        time_limit: Duration,
     ) -> Result<Option<T>, TargetError> {
-        self.ask(&[sql.to_owned()], deadline).await?.first()
+        self.ask(&[sql.to_owned()], time_limit).await?.first()
     }
 
-    /// COM_PING: keeps the session below its `wait_timeout` and notices a dead peer.
-    pub(crate) async fn ping(&mut self, deadline: Duration) -> Result<(), TargetError> {
+    /// Sends COM_PING, which resets the session's `wait_timeout` and detects a dead peer.
+    pub(crate) async fn ping(&mut self, time_limit: Duration) -> Result<(), TargetError> {
         let mut conn = self.take()?;
-        match timeout(deadline, ping(&mut conn)).await {
+        match timeout(time_limit, ping(&mut conn)).await {
             Ok(Ok(())) => {
                 self.conn = Some(conn);
                 Ok(())
             }
             Ok(Err(e)) => Err(TargetError::from_driver(&e, self.role, Operation::Ping)),
-            Err(_) => Err(TargetError::Timeout { what: "a ping of the target".to_owned(), after: deadline }),
+            Err(_) => {
+                Err(TargetError::Timeout { what: "a ping of the target".to_owned(), after: time_limit })
+            }
         }
     }
 
-    /// Ends the session politely; its locks are released by the server.
+    /// Closes the connection gracefully, which releases its locks.
     pub(crate) async fn close(mut self) {
         self.shut().await;
     }
 
-    /// The same, leaving a link that refuses any use.
+    /// Closes the connection gracefully and leaves the link unusable.
     pub(crate) async fn shut(&mut self) {
         if let Some(conn) = self.conn.take() {
             shut(conn).await;
@@ -281,7 +289,8 @@ async fn connect(address: &TargetAddress, statements: &[String]) -> mysql_async:
         .tcp_nodelay(true)
         .tcp_keepalive(Some(Duration::from_secs(5)))
         .stmt_cache_size(0)
-        // A change must match its row even where it changes nothing: count matched rows, not changed ones.
+        // Count matched rather than changed rows, because an UPDATE that changes nothing must still find its
+        // row.
         .client_found_rows(true);
     dm_dial::open(opts, address.tls.as_ref(), statements).await
 }
@@ -294,7 +303,7 @@ async fn ping(wire: &mut Wire) -> mysql_async::Result<()> {
     }
 }
 
-/// The server asks for the rows when it comes to the statement that loads them.
+/// Registers `lines` as the data to send when the server reaches `LOAD DATA LOCAL`.
 fn lend(wire: &mut Wire, lines: &Bytes) {
     if lines.is_empty() {
         return;
@@ -309,7 +318,7 @@ fn lend(wire: &mut Wire, lines: &Bytes) {
     }
 }
 
-/// Ends a session within a second; past it the socket is simply closed.
+/// Closes a connection gracefully, or drops the socket after one second.
 async fn shut(wire: Wire) {
     #[allow(clippy::infallible_destructuring_match)] // in a build without simulations
     let conn = match wire {
@@ -318,42 +327,45 @@ async fn shut(wire: Wire) {
         Wire::Simulated(session) => return drop(session),
     };
     if let Ok(Err(e)) = timeout(Duration::from_secs(1), conn.disconnect()).await {
-        tracing::debug!(error = %e, "closing a target connection");
+        tracing::debug!(error = %e, "cannot close a target connection gracefully");
     }
 }
 
-/// Reads the answers one by one. An error inside a packet of several statements arrives in the place of the failing
-/// statement's answer, and only `next` tells it; `answers` then holds those before it. `None` is a statement without an
-/// answer within the deadline: a packet of a thousand slow statements is as good as a fast one while it gets on.
+/// Sends `sql` and appends each statement's result to `results` until one fails. The driver reports such an
+/// error only from `next`.
+///
+/// `Err(None)` means that a statement timed out. The limit is per statement, so a long request succeeds as
+/// long as it makes progress.
 async fn read_answers(
     wire: &mut Wire,
     sql: &[u8],
-    deadline: Duration,
-    answers: &mut Vec<Answer>,
+    time_limit: Duration,
+    results: &mut Vec<Answer>,
 ) -> Result<(), Option<mysql_async::Error>> {
     #[allow(clippy::infallible_destructuring_match)] // in a build without simulations
     let conn = match wire {
         Wire::Server(conn) => conn,
         #[cfg(feature = "simulation")]
         Wire::Simulated(session) => {
-            let reply = timeout(deadline, session.query(sql)).await.map_err(|_| None)?;
+            let reply = timeout(time_limit, session.query(sql)).await.map_err(|_| None)?;
             let reply = reply.map_err(|e| Some(e.into()))?;
-            answers.extend(reply.answers.iter().map(|&(affected, warnings)| Answer { affected, warnings }));
+            results.extend(reply.answers.iter().map(|&(affected, warnings)| Answer { affected, warnings }));
             return reply.refusal().map_or(Ok(()), |refusal| Err(Some(refusal.into())));
         }
     };
-    let mut result = timeout(deadline, conn.query_iter(sql)).await.map_err(|_| None)?.map_err(Some)?;
+    let mut result = timeout(time_limit, conn.query_iter(sql)).await.map_err(|_| None)?.map_err(Some)?;
     loop {
-        let answer = Answer { affected: result.affected_rows(), warnings: u64::from(result.warnings()) };
+        let counts = Answer { affected: result.affected_rows(), warnings: u64::from(result.warnings()) };
         let more = !result.is_empty();
-        while timeout(deadline, result.next()).await.map_err(|_| None)?.map_err(Some)?.is_some() {}
-        answers.push(answer);
+        while timeout(time_limit, result.next()).await.map_err(|_| None)?.map_err(Some)?.is_some() {}
+        results.push(counts);
         if !more {
             return Ok(());
         }
     }
 }
 
+/// Sends `statements` in one request and returns their replies, up to and including the first error.
 async fn until_refused(wire: &mut Wire, statements: &[String]) -> mysql_async::Result<Vec<Reply>> {
     match wire {
         Wire::Server(conn) => dm_dial::until_refused(conn, statements).await,

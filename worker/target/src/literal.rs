@@ -1,6 +1,6 @@
-//! SQL literals for sessions with binary names.
+//! SQL literals for sessions that use `SET NAMES binary`.
 
-/// Appends `_utf8mb4'...'`: comparable with the meta tables' text columns by index.
+/// Appends `_utf8mb4'...'`, which can use the indexes on the meta tables' text columns.
 pub(crate) fn text(out: &mut Vec<u8>, value: &str) {
     out.extend_from_slice(b"_utf8mb4");
     quote(out, value.as_bytes());
@@ -12,7 +12,7 @@ pub(crate) fn blob(out: &mut Vec<u8>, value: &[u8]) {
     quote(out, value);
 }
 
-/// A text literal as a string.
+/// Returns `value` as a `_utf8mb4'...'` literal.
 pub(crate) fn text_string(value: &str) -> String {
     let mut out = Vec::with_capacity(value.len() + 16);
     text(&mut out, value);
@@ -20,7 +20,7 @@ pub(crate) fn text_string(value: &str) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// An identifier in backticks.
+/// Quotes an identifier with backticks.
 pub(crate) fn ident(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }

@@ -1,6 +1,6 @@
 //! Records of the full load.
 
-/// One chunk as planned.
+/// A planned range of rows of one source table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LoadChunk {
     /// Id, unique within the source.
@@ -13,25 +13,25 @@ pub struct LoadChunk {
     pub bounds: Vec<u8>,
 }
 
-/// One chunk as found at take-over.
+/// The stored progress of a chunk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChunkState {
-    /// As planned.
+    /// The planned chunk.
     pub chunk: LoadChunk,
-    /// Pieces committed.
+    /// The number of committed batches.
     pub pieces: u32,
-    /// Rows committed.
+    /// The number of committed rows.
     pub rows: u64,
-    /// All its rows are committed.
+    /// Whether all rows of the chunk are committed.
     pub done: bool,
 }
 
-/// The load as found at take-over.
+/// The stored progress of a load.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct LoadState {
-    /// Whatever the caller stored with the plan (snapshot, tables it may empty).
+    /// The load manifest, in the caller's format: the snapshot and the tables that the load may truncate.
     pub note: Vec<u8>,
-    /// The plan was stored whole; without it no row was loaded.
+    /// Whether the plan was stored completely. No row is loaded before that.
     pub planned: bool,
     /// The main stream has started.
     pub finished: bool,

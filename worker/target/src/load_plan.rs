@@ -1,4 +1,4 @@
-//! The records of a load: which chunks there are, and what the caller has to remember of them.
+//! Stores the plan of a load: its chunks and its manifest.
 
 use std::ops::Range;
 
@@ -9,18 +9,18 @@ use crate::literal;
 use crate::load::LoadChunk;
 use crate::shared::{ControlLane, Shared};
 
-/// Text of one packet of chunk records, in bytes.
+/// The size at which an INSERT of chunk records is split.
 const PLAN_PACKET: usize = 512 << 10;
-/// Number of the row that says "the plan is whole".
+/// The chunk id of the manifest row, whose presence means that the plan is complete.
 pub(crate) const MARKER: i64 = -1;
 
 impl Shared {
-    /// All chunk records, then the row that says so.
+    /// Replaces the stored plan. The manifest row is written last, because it marks the plan as complete.
     pub(crate) async fn write_plan(
         &self,
         control: &mut ControlLane,
         chunks: &[LoadChunk],
-        note: &[u8],
+        manifest: &[u8],
     ) -> Result<(), TargetError> {
         let source = literal::text_string(&self.spec.source_id);
         let clear = format!("DELETE FROM {} WHERE `source_id` = {source}", self.names.load);
@@ -28,58 +28,60 @@ impl Shared {
         let mut statements = vec![clear.into_bytes()];
         statements.extend(self.insert_chunks(chunks));
         let (first, rest) = statements.split_at(statements.len().min(2));
-        self.control_packet(control, &[], |packet| first.iter().for_each(|sql| packet.record(sql))).await?;
+        self.control_packet(control, &[], |request| first.iter().for_each(|sql| request.record(sql))).await?;
         for sql in rest {
-            self.control_packet(control, &[], |packet| packet.record(sql)).await?;
+            self.control_packet(control, &[], |request| request.record(sql)).await?;
         }
         let mut marker = format!("{}({source}, {MARKER}, '', '', ", self.insert_into_load()).into_bytes();
-        literal::blob(&mut marker, note);
+        literal::blob(&mut marker, manifest);
         marker.extend_from_slice(b", 0, 0, 'planned')");
         hold(Failpoint::HalfPlan);
-        self.control_packet(control, &[], |packet| packet.record(&marker)).await?;
+        self.control_packet(control, &[], |request| request.record(&marker)).await?;
         hold(Failpoint::AfterPlan);
         Ok(())
     }
 
-    /// New chunks first, which nobody counts yet; then one packet with the note that names them and without those that it no
-    /// longer names.
+    /// Inserts the `added` chunks, which the old manifest ignores. Then replaces the manifest and deletes the
+    /// `removed` chunks in one transaction.
     pub(crate) async fn change_plan(
         &self,
         control: &mut ControlLane,
         added: &[LoadChunk],
         removed: &[Range<u64>],
-        note: &[u8],
+        manifest: &[u8],
     ) -> Result<(), TargetError> {
         let source = literal::text_string(&self.spec.source_id);
         let load = &self.names.load;
         hold(Failpoint::BeforePlan);
         for sql in self.insert_chunks(added) {
-            self.control_packet(control, &[], |packet| packet.record(&sql)).await?;
+            self.control_packet(control, &[], |request| request.record(&sql)).await?;
         }
-        let mut noted = format!("UPDATE {load} SET `bounds` = ").into_bytes();
-        literal::blob(&mut noted, note);
-        noted.extend_from_slice(format!(" WHERE `source_id` = {source} AND `chunk` = {MARKER}").as_bytes());
+        let mut update_manifest = format!("UPDATE {load} SET `bounds` = ").into_bytes();
+        literal::blob(&mut update_manifest, manifest);
+        update_manifest
+            .extend_from_slice(format!(" WHERE `source_id` = {source} AND `chunk` = {MARKER}").as_bytes());
         hold(Failpoint::HalfPlan);
-        self.control_packet(control, &[], |packet| {
+        self.control_packet(control, &[], |request| {
             for ids in removed {
                 let (first, end) = (ids.start, ids.end);
-                packet.record(
+                request.record(
                     format!("DELETE FROM {load} WHERE `source_id` = {source} AND `chunk` >= {first} AND `chunk` < {end}")
                         .as_bytes(),
                 );
             }
-            // The rows of a chunk that was cut come again.
-            packet.record(
+            // The rows of an interrupted chunk are loaded again.
+            request.record(
                 format!("UPDATE {load} SET `row_count` = 0 WHERE `source_id` = {source} AND `state` = 'loading'")
                     .as_bytes(),
             );
-            packet.record(&noted);
+            request.record(&update_manifest);
         })
         .await?;
         hold(Failpoint::AfterPlan);
         Ok(())
     }
 
+    /// Returns the start of an INSERT into the load table, up to `VALUES`.
     fn insert_into_load(&self) -> String {
         format!(
             "INSERT INTO {} (`source_id`, `chunk`, `schema_name`, `table_name`, `bounds`, `pieces`, `row_count`, \
@@ -88,7 +90,7 @@ impl Shared {
         )
     }
 
-    /// Statements that store the chunks, each for a packet of its own.
+    /// Returns the INSERT statements for `chunks`, each sized for one request.
     fn insert_chunks(&self, chunks: &[LoadChunk]) -> Vec<Vec<u8>> {
         let mut statements = Vec::new();
         let source = literal::text_string(&self.spec.source_id);

@@ -1,4 +1,4 @@
-//! What a lane row's `done` column holds beside transactions.
+//! The format of a lane row's `done` column.
 
 use crate::batch::PartMark;
 use crate::error::TargetError;
@@ -8,12 +8,12 @@ use crate::txn::{Mode, TxnId};
 /// Contents of a `done` column: `set[|part ORDINAL CHECKSUM TXN][|lanes STREAM:COUNT,...]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Done {
-    /// What this lane has committed above the acknowledged checkpoint.
+    /// The transactions that this lane has committed since the acknowledged checkpoint.
     pub(crate) set: ExecutedSet,
     /// The large transaction of which this lane has applied a part.
     pub(crate) part: Option<PartMark>,
-    /// Only on lane -1: how many lane rows each stream must have. A deleted row would take its `done` with it, and the
-    /// rows of those transactions would be applied twice; so it has to be noticed.
+    /// On the control lane only: the number of lane rows that each stream must have. A deleted row must be
+    /// detected, because the transactions in its `done` column would be applied twice.
     pub(crate) roster: Vec<(u32, u32)>,
 }
 
@@ -22,6 +22,7 @@ impl Done {
         Self { set: ExecutedSet::empty(mode, generation), part: None, roster: Vec::new() }
     }
 
+    /// Formats the value of the `done` column.
     pub(crate) fn text(&self) -> String {
         let mut out = if self.set.is_empty() { String::new() } else { self.set.to_string() };
         if let Some(part) = &self.part {
@@ -35,16 +36,18 @@ impl Done {
     }
 
     pub(crate) fn parse(mode: Mode, generation: u64, text: &str) -> Result<Self, TargetError> {
-        let bad =
-            |why: &str| TargetError::Corrupt { what: "column done".to_owned(), message: why.to_owned() };
+        let bad = |reason: &str| TargetError::Corrupt {
+            what: "column `done` of the `_lane` table".to_owned(),
+            message: reason.to_owned(),
+        };
         let mut done = Self::empty(mode, generation);
-        let mut pieces = text.split('|');
-        match pieces.next() {
+        let mut sections = text.split('|');
+        match sections.next() {
             None | Some("") => {}
             Some(set) => done.set = ExecutedSet::parse(set)?,
         }
-        for piece in pieces {
-            let (kind, rest) = piece.split_once(' ').ok_or_else(|| bad("a mark without value"))?;
+        for section in sections {
+            let (kind, rest) = section.split_once(' ').ok_or_else(|| bad("an entry has no value"))?;
             match kind {
                 "part" => {
                     let mut fields = rest.splitn(3, ' ');
@@ -55,16 +58,16 @@ impl Done {
                             txn: TxnId::parse(mode, fields.next()?)?,
                         })
                     })();
-                    done.part = Some(mark.ok_or_else(|| bad("a part mark that cannot be read"))?);
+                    done.part = Some(mark.ok_or_else(|| bad("the `part` entry is invalid"))?);
                 }
                 "lanes" => {
                     for entry in rest.split(',') {
                         let pair =
                             entry.split_once(':').and_then(|(s, n)| Some((s.parse().ok()?, n.parse().ok()?)));
-                        done.roster.push(pair.ok_or_else(|| bad("a lane roster that cannot be read"))?);
+                        done.roster.push(pair.ok_or_else(|| bad("the `lanes` entry is invalid"))?);
                     }
                 }
-                _ => return Err(bad("an unknown mark")),
+                _ => return Err(bad("an entry has an unknown type")),
             }
         }
         Ok(done)

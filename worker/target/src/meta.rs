@@ -1,4 +1,4 @@
-//! The meta tables: creation in stage CREATING, and the check that they exist ever after.
+//! Creates the meta tables in stage CREATING, and verifies them afterwards.
 
 use dm_failpoints::{Failpoint, hold};
 
@@ -11,18 +11,19 @@ use crate::results::Results;
 use crate::rows;
 use crate::spec::{MAIN_STREAM, TargetSpec};
 
-/// Of columns in keys: none may take more than 767 bytes, which is all that MySQL 5.6, and tables in the format COMPACT, allow.
+/// The attributes of text columns in keys. Such a column must fit into 767 bytes, the limit of MySQL 5.6 and
+/// of the COMPACT row format.
 const KEY: &str = "CHARACTER SET utf8mb4 COLLATE utf8mb4_bin NOT NULL";
 const END: &str = "ENGINE=InnoDB DEFAULT CHARACTER SET utf8mb4 COLLATE utf8mb4_bin";
 /// The comment of the lane table. A table without it comes from a release that did not check for triggers, events and
 /// lost cascades, and an upgrade must not stop such a task. Earlier releases ignore the comment.
 pub const GUARDED_TASK_COMMENT: &str = "raft-dm guards=1";
 
-/// Meta stage CREATING: creates database, tables and the bare lane -1 row (epoch 0) where they are missing; idempotent.
-/// Needs `may_create`; rows of another cluster become ours with `adopt` or `adopt_from`. They do so once: later that cluster may take them back in the
-/// same way, and two clusters never take them from each other in turn.
+/// Creates the meta schema, its tables and an unowned control row (epoch 0) if they are missing. Requires
+/// `may_create` and is idempotent. Returns whether the main stream has already started.
 ///
-/// Says whether a stream has begun in the rows that are there.
+/// With `adopt` or `adopt_from`, it claims the rows of another cluster. Only this function adopts rows, so
+/// that cluster can adopt them back later, but two clusters never keep taking them from each other.
 pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
     if !spec.may_create {
         return Err(TargetError::Misuse {
@@ -37,7 +38,7 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
     let (link, mut schemas) = Link::open_asking(spec, ConnectionRole::Meta, &[schema]).await?;
     let mut link = link.trying();
     let mut statements = Vec::new();
-    // Asked first: the privilege to create it is not needed where it exists.
+    // Check first, so that an existing schema needs no CREATE privilege.
     if schemas.first::<u8>()?.is_none() {
         statements.push(format!("CREATE DATABASE IF NOT EXISTS {}", names.schema));
     }
@@ -50,24 +51,25 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
         text_string(&spec.source_id),
         text_string(&spec.cluster_id),
     ));
-    // After the row: a DDL makes the servers write their log, also where commits are not flushed at once. The leader
-    // is about to commit "created", and a lost row would stop the task.
+    // Create these tables after the INSERT, because DDL flushes the server's log even if commits do not. The
+    // leader is about to commit stage CREATED, after which a lost row would stop the task.
     statements.extend(others);
     hold(Failpoint::BeforeMeta);
     link.run(statements.join(";").as_bytes(), spec.limits.packet).await?;
-    // DM's table last: the others are answered also where it is refused.
-    let mut asked = engine_queries(spec).to_vec();
-    asked.push(dm_table(spec, &names));
-    let mut answers = link.each(&asked, spec.limits.packet).await?;
-    match answers.pop() {
-        // sql_require_primary_key, or MySQL 5.6, which has no type JSON: DM could not keep its checkpoint here either.
+    // DM's table comes last, so that the other queries return results even if it is rejected.
+    let mut queries = engine_queries(spec).to_vec();
+    queries.push(dm_table(spec, &names));
+    let mut results = link.each(&queries, spec.limits.packet).await?;
+    match results.pop() {
+        // The target has `sql_require_primary_key`, or is MySQL 5.6 without JSON. DM could not store its
+        // checkpoint here either.
         Some(Err(TargetError::Sql { code: 1064 | 3750, message, .. })) => {
-            tracing::warn!(source = %spec.source_id, task = %spec.task, %message, "the target refuses DM's checkpoint table");
+            tracing::warn!(source = %spec.source_id, task = %spec.task, %message, "cannot create DM's checkpoint table on the target");
         }
         Some(Err(error)) => return Err(error),
         _ => {}
     }
-    check_engines(spec, &mut Results::new(answers.into_iter().collect::<Result<_, _>>()?))?;
+    check_engines(spec, &mut Results::new(results.into_iter().collect::<Result<_, _>>()?))?;
     let source = text_string(&spec.source_id);
     let mut last = Vec::new();
     if spec.adopt || spec.adopt_from.is_some() {
@@ -94,12 +96,12 @@ pub async fn create_meta(spec: &TargetSpec) -> Result<bool, TargetError> {
     Ok(control.generation > 0)
 }
 
-/// The cluster whose rows the target has for this task and source, if it is not ours. Reads only.
+/// Returns the id of the other cluster that owns this task and source on the target, if any. Writes nothing.
 pub async fn foreign_owner(spec: &TargetSpec) -> Result<Option<String>, TargetError> {
     let names = Names::new(spec);
     let [lane, ..] = engine_queries(spec);
-    let (mut link, mut there) = Link::open_asking(spec, ConnectionRole::Meta, &[lane]).await?;
-    let rows = match there.first::<Option<String>>()? {
+    let (mut link, mut engines) = Link::open_asking(spec, ConnectionRole::Meta, &[lane]).await?;
+    let rows = match engines.first::<Option<String>>()? {
         Some(_) => rows::lanes(&mut link, spec, &names, false).await?,
         None => Vec::new(),
     };
@@ -108,7 +110,7 @@ pub async fn foreign_owner(spec: &TargetSpec) -> Result<Option<String>, TargetEr
     Ok(control.filter(|cluster| spec.check_owner(cluster).is_err()))
 }
 
-/// DM's form of the checkpoint, exactly as DM makes it.
+/// Returns DM's own CREATE TABLE statement for its checkpoint table.
 fn dm_table(spec: &TargetSpec, names: &Names) -> String {
     format!(
         "CREATE TABLE IF NOT EXISTS {}.{} (id VARCHAR(32) NOT NULL, cp_schema VARCHAR(128) NOT NULL, \
@@ -123,6 +125,7 @@ fn dm_table(spec: &TargetSpec, names: &Names) -> String {
     )
 }
 
+/// Returns the CREATE TABLE statements of all meta tables, starting with the lane table.
 fn tables(names: &Names) -> [String; 5] {
     [
         format!(
@@ -168,7 +171,7 @@ fn definitions(names: &Names) -> String {
     )
 }
 
-/// Makes the table of definitions, which versions before it have not made.
+/// Creates the definition table, which tasks from older versions lack.
 pub(crate) async fn add_definitions(
     link: &mut Link,
     spec: &TargetSpec,
@@ -181,7 +184,7 @@ pub(crate) async fn add_definitions(
     }
 }
 
-/// For the engine of each table; no row where there is no such table.
+/// Returns a query for the storage engine of each meta table. A missing table yields no row.
 pub(crate) fn engine_queries(spec: &TargetSpec) -> [String; 5] {
     Names::unquoted(spec).map(|table| {
         format!(
@@ -192,21 +195,21 @@ pub(crate) fn engine_queries(spec: &TargetSpec) -> [String; 5] {
     })
 }
 
-/// The tables that every version makes exist, and all are transactional; otherwise nothing may be written. Says whether the one of
-/// definitions is there.
+/// Checks from the results of [`engine_queries`] that the required meta tables exist and that all use InnoDB.
+/// Returns whether the definition table exists.
 pub(crate) fn check_engines(spec: &TargetSpec, engines: &mut Results) -> Result<bool, TargetError> {
-    let mut is_there = |table: &str| match engines.first::<Option<String>>()? {
+    let mut exists = |table: &str| match engines.first::<Option<String>>()? {
         Some(Some(engine)) if engine.eq_ignore_ascii_case("InnoDB") => Ok(true),
         Some(engine) => Err(TargetError::FenceNotHeld {
-            what: format!("meta table {table} has engine {engine:?}, it must be InnoDB"),
+            what: format!("meta table {table} has engine {engine:?}, but must use InnoDB"),
         }),
         None => Ok(false),
     };
-    let [always @ .., definitions] = Names::unquoted(spec);
-    for table in always {
-        if !is_there(&table)? {
+    let [required @ .., definitions] = Names::unquoted(spec);
+    for table in required {
+        if !exists(&table)? {
             return Err(TargetError::MetaMissing { what: format!("table {}.{table}", spec.meta_schema) });
         }
     }
-    is_there(&definitions)
+    exists(&definitions)
 }

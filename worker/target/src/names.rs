@@ -33,30 +33,31 @@ impl Names {
         }
     }
 
-    /// Unquoted table names, for `information_schema`. Versions before the last one's have made the first four.
+    /// Returns the unquoted table names for `information_schema`. Older versions created only the first four.
     pub(crate) fn unquoted(spec: &TargetSpec) -> [String; 5] {
         ["lane", "checkpoint", "ddl", "load", "definition"].map(|suffix| format!("{}_{suffix}", spec.task))
     }
 }
 
-/// Stream of a lane's row: lane -1 serves all streams of the source and lives in the main stream.
+/// Returns the stream of a lane's row. The control lane serves all streams and is stored in the main stream.
 pub(crate) fn stream_of(spec: &TargetSpec, lane: i32) -> u32 {
     if lane == CONTROL_LANE { MAIN_STREAM } else { spec.stream }
 }
 
-/// Name of the lock (`GET_LOCK`) that a connection of an attempt holds: by it a later owner finds the connection to
-/// kill. At most 64 characters, which is what the servers allow.
+/// Returns the name of the user lock that a lane's connection holds, by which a later owner finds the
+/// connection to kill. The name fits the servers' limit of 64 characters.
 pub(crate) fn lock_name(spec: &TargetSpec, stream: u32, lane: i32, attempt: u64) -> String {
     hashed(spec, &format!("{stream}\0{lane}\0{attempt}"))
 }
 
-/// Name of the lock that the DDL connection of whichever attempt holds: who has it knows that no DDL of any
-/// earlier attempt is running, also after several take-overs that overlapped.
+/// Returns the name of the user lock for DDL, which is the same for all attempts. Its holder knows that no
+/// earlier DDL is running, even after overlapping takeovers.
 pub(crate) fn ddl_lock_name(spec: &TargetSpec) -> String {
     hashed(spec, "spine")
 }
 
-fn hashed(spec: &TargetSpec, what: &str) -> String {
-    let full = format!("{}\0{}\0{}\0{what}", spec.meta_schema, spec.task, spec.source_id);
+/// Returns a fixed-length lock name that is unique to the task, the source and `key`.
+fn hashed(spec: &TargetSpec, key: &str) -> String {
+    let full = format!("{}\0{}\0{}\0{key}", spec.meta_schema, spec.task, spec.source_id);
     format!("raft-dm.{:032x}", xxh3_128(full.as_bytes()))
 }

@@ -1,4 +1,4 @@
-//! Text of one packet: fence first, then rows, then COMMIT.
+//! Builds a multi-statement request: the fence, the row statements and COMMIT.
 
 use bytes::Bytes;
 
@@ -13,14 +13,14 @@ use crate::spec::TargetSpec;
 
 const UTC: &[u8] = b"SET time_zone = '+00:00'";
 
-/// What a statement of a packet is for, to read its answer or its error.
+/// The purpose of a statement in a request, needed to interpret its result or error.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// ROLLBACK, BEGIN, COMMIT, the swap's UPDATE, a record without expectation.
+    /// A statement whose result is not inspected: transaction control, a setting, or a write to a meta table.
     Frame,
     /// The guard after the swap.
     Fence,
-    /// Row statement `n` of the batch, counted when it has an expectation.
+    /// A row statement at `start..end` in the request's text. Deviations from `expected` rows are counted.
     Row { expected: Option<u64>, start: usize, end: usize },
     /// The guard after a row statement.
     Guard { statement: usize, expected: u64 },
@@ -30,43 +30,44 @@ pub(crate) enum Role {
     RecordGuard,
 }
 
-/// Which lane row a packet swaps.
+/// The compare-and-swap on a lane row that fences a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Swap<'a> {
     pub(crate) lane: i32,
     pub(crate) attempt: u64,
-    /// seq as last acknowledged or read at take-over.
+    /// The last known `seq` of the lane row.
     pub(crate) seq: u64,
     pub(crate) low: &'a str,
     pub(crate) done: &'a str,
 }
 
-/// The text of one packet under construction.
+/// One fenced target transaction, sent as a single multi-statement request.
 #[derive(Debug)]
 pub(crate) struct Packet {
     pub(crate) text: Vec<u8>,
-    /// What its `LOAD DATA LOCAL` reads.
+    /// The input of the request's `LOAD DATA LOCAL` statement, if any.
     pub(crate) lines: Bytes,
     roles: Vec<Role>,
     guard: Guard,
 }
 
 impl Packet {
-    /// `ROLLBACK; BEGIN;` and the swap with its guard.
+    /// Starts a request with `ROLLBACK; BEGIN;`, the compare-and-swap and the guard that aborts it if the
+    /// swap fails.
     pub(crate) fn begin(spec: &TargetSpec, names: &Names, swap: Swap<'_>) -> Self {
-        let mut packet = Self {
+        let mut request = Self {
             text: Vec::with_capacity(512),
             lines: Bytes::new(),
             roles: Vec::with_capacity(8),
             guard: spec.profile.guard,
         };
         if !spec.breaks_rollback() {
-            packet.add(Role::Frame, b"ROLLBACK");
+            request.add(Role::Frame, b"ROLLBACK");
         }
         if !spec.breaks_begin() {
-            packet.add(Role::Frame, spec.profile.begin.as_bytes());
+            request.add(Role::Frame, spec.profile.begin.as_bytes());
         }
-        let out = &mut packet.text;
+        let out = &mut request.text;
         out.extend_from_slice(format!("UPDATE {} SET `seq` = `seq` + 1, `low` = ", names.lane).as_bytes());
         literal::text(out, swap.low);
         out.extend_from_slice(b", `done` = ");
@@ -84,9 +85,9 @@ impl Packet {
             out.extend_from_slice(format!(" AND `seq` = {}", swap.seq).as_bytes());
         }
         out.push(b';');
-        packet.roles.push(Role::Frame);
-        packet.add(Role::Fence, packet.guard.rows(1).as_bytes());
-        packet
+        request.roles.push(Role::Frame);
+        request.add(Role::Fence, request.guard.rows(1).as_bytes());
+        request
     }
 
     fn add(&mut self, role: Role, sql: &[u8]) {
@@ -95,8 +96,8 @@ impl Packet {
         self.roles.push(role);
     }
 
-    /// Adds the batch's row statements with their guards. Where they change the session they begin with its usual state:
-    /// the same packet may be sent again after a deadlock in its middle.
+    /// Adds the batch's row statements with their guards. Session variables that they change are reset first,
+    /// because the request may be retried after a deadlock part way through.
     pub(crate) fn rows(&mut self, batch: &Batch, spec: &TargetSpec) {
         if batch.changes_session {
             self.add(Role::Frame, if spec.foreign_key_checks { CHECKS_ON } else { CHECKS_OFF }.as_bytes());
@@ -120,7 +121,8 @@ impl Packet {
             let start = self.text.len();
             self.add(Role::Row { expected: rows, start, end: start + sql.len() }, sql);
             if let Some(warnings) = warnings {
-                // A lost digit of a DECIMAL is a mere note, which no sql_mode turns into an error; notes count here too.
+                // A truncated DECIMAL digit raises only a note, which no `sql_mode` turns into an error.
+                // `@@warning_count` includes notes.
                 let rows = rows.filter(|_| strict).map(|rows| ("ROW_COUNT()", rows));
                 let expected: Vec<_> = rows.into_iter().chain([("@@warning_count", warnings)]).collect();
                 self.add(Role::WarningGuard { statement: n }, self.guard.text(&expected).as_bytes());
@@ -147,26 +149,26 @@ impl Packet {
         self.add(Role::RecordGuard, self.guard.rows(n).as_bytes());
     }
 
-    /// Ends it.
+    /// Appends COMMIT.
     pub(crate) fn commit(mut self) -> Self {
         self.text.extend_from_slice(b"COMMIT");
         self.roles.push(Role::Frame);
         self
     }
 
-    /// How many statements it has.
     pub(crate) fn statements(&self) -> usize {
         self.roles.len()
     }
 
-    /// Misses of the statements that were not strict: (rows missed, warnings).
-    pub(crate) fn misses(&self, answers: &[crate::link::Answer]) -> (u64, u64) {
+    /// Returns the total deviation from the expected row counts, and the total warnings, of the row
+    /// statements.
+    pub(crate) fn misses(&self, results: &[crate::link::Answer]) -> (u64, u64) {
         let mut missed = 0;
         let mut warnings = 0;
-        for (role, answer) in self.roles.iter().zip(answers) {
+        for (role, result) in self.roles.iter().zip(results) {
             if let Role::Row { expected, .. } = role {
-                missed += expected.map_or(0, |n| n.abs_diff(answer.affected));
-                warnings += answer.warnings;
+                missed += expected.map_or(0, |n| n.abs_diff(result.affected));
+                warnings += result.warnings;
             }
         }
         (missed, warnings)
@@ -254,15 +256,15 @@ mod tests {
         batch.push_statement(b"DELETE FROM `d`.`a`", Some(1), true);
         batch.push_statement(b"DELETE FROM `d`.`b`", Some(1), true);
         let swap = Swap { lane: 0, attempt: 1, seq: 0, low: "", done: "" };
-        let mut packet = Packet::begin(&spec, &Names::new(&spec), swap);
-        let first = packet.statements();
-        packet.rows(&batch, &spec);
+        let mut request = Packet::begin(&spec, &Names::new(&spec), swap);
+        let first = request.statements();
+        request.rows(&batch, &spec);
         let fail = |statement, code| {
             let lane = ConnectionRole::Lane(0);
             let context = ErrorContext::new(lane, Operation::Execute);
             let error =
                 TargetError::Sql { code, state: "23000".to_owned(), message: "text".to_owned(), context };
-            packet.classify(PacketError { statement, error }, lane)
+            request.classify(PacketError { statement, error }, lane)
         };
 
         let rejected = fail(first + 2, 1451);

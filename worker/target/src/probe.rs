@@ -1,4 +1,5 @@
-//! Finds a target's [`Profile`] by trying. Nothing stays behind: the only rows are scratch rows of the lane table.
+//! Detects a target's [`Profile`] by testing its behaviour. Only scratch rows of the lane table are written,
+//! and none remains.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,26 +15,26 @@ use crate::profile::{DdlTracking, Feature, Guard, Profile};
 use crate::results::typed;
 use crate::spec::TargetAddress;
 
-/// For each answer.
 const DEADLINE: Duration = Duration::from_secs(10);
 /// A little more than the 6 MiB that a row may have in TiDB by default.
 const LARGE_ROW: usize = 6_500_000;
-/// Variables that some servers have, with the values that writing sessions need: duplicates are found by the statement that makes
-/// them, no statement commits in pieces or warns that loading statistics timed out, and AUTO_RANDOM columns take the source's values.
+/// Variables that writing sessions set if the server has them. With these values, a duplicate key fails the
+/// statement that causes it, no statement commits in batches or warns that loading statistics timed out, and
+/// AUTO_RANDOM columns accept the source's values.
 const SETTINGS: [(&str, u8); 4] = [
     ("tidb_constraint_check_in_place_pessimistic", 1),
     ("tidb_dml_batch_size", 0),
     ("tidb_stats_load_sync_wait", 0),
     ("allow_auto_random_explicit_insert", 1),
 ];
-/// MariaDB writes a statement's text into its binlog beside the rows: for a load's INSERTs that is all data twice. Some versions
-/// want a privilege for this.
+/// MariaDB logs a statement's text together with its rows, which doubles the binlog of a load. Some versions
+/// require a privilege to disable that.
 const NO_ANNOTATIONS: &str = "SET SESSION autocommit = 1 /*M! , SESSION binlog_annotate_row_events = 0 */";
 
 /// Without this setting a `TIMESTAMP NOT NULL` column gains a default and `ON UPDATE`. MySQL 5.7 can require SUPER for it.
 const EXPLICIT_TIMESTAMPS: &str = "SET SESSION explicit_defaults_for_timestamp = 1";
 
-/// Tries what the server can do; fails where writing to it would not be safe.
+/// Detects the features of the target. Fails if writing to it would not be safe.
 pub async fn probe(address: &TargetAddress, meta_schema: &str, task: &str) -> Result<Profile, TargetError> {
     #[cfg(feature = "simulation")]
     if crate::simulation::is_installed() {
@@ -47,7 +48,7 @@ pub async fn probe(address: &TargetAddress, meta_schema: &str, task: &str) -> Re
     found
 }
 
-/// Adds what can only be tried on rows to a profile that was found before the meta tables were made.
+/// Completes a profile that was detected before the meta tables existed, with the tests that write rows.
 pub async fn probe_rows(
     address: &TargetAddress,
     meta_schema: &str,
@@ -62,47 +63,51 @@ pub async fn probe_rows(
 
 struct Probe {
     link: Link,
-    /// Of its lock and its scratch rows.
+    /// The name of the probe's user lock, and the source id of its scratch rows.
     name: String,
     /// The lane table.
     lanes: String,
 }
 
-/// What the server says to one statement.
+/// The result of one statement.
 type Answer = Result<Vec<Row>, TargetError>;
 
-/// `None` where the server refuses it for good. What may pass says nothing of its abilities, and stays an error.
-fn tried<T>(answer: Result<T, TargetError>) -> Result<Option<T>, TargetError> {
-    match answer {
+/// Maps a permanent server error to `None`. A temporary error says nothing about the server's features, and
+/// stays an error.
+fn tried<T>(result: Result<T, TargetError>) -> Result<Option<T>, TargetError> {
+    match result {
         Err(error @ TargetError::Sql { .. }) if error.verdict() == Verdict::NeedsPerson => Ok(None),
-        answer => answer.map(Some),
+        result => result.map(Some),
     }
 }
 
-fn unsafe_target(what: &str, remedy: impl Into<String>) -> TargetError {
-    TargetError::Unsupported { what: what.to_owned(), remedy: remedy.into() }
+fn unsafe_target(reason: &str, remedy: impl Into<String>) -> TargetError {
+    TargetError::Unsupported { what: reason.to_owned(), remedy: remedy.into() }
 }
 
-/// Whether the server understood the SELECT of a condition, and found it true.
-fn is_true(answer: Answer) -> Result<bool, TargetError> {
-    Ok(tried(answer)?.map(typed::<Option<u8>>).transpose()? == Some(vec![Some(1)]))
+/// Returns whether the server accepted the SELECT of a condition and evaluated it as true.
+fn is_true(result: Answer) -> Result<bool, TargetError> {
+    Ok(tried(result)?.map(typed::<Option<u8>>).transpose()? == Some(vec![Some(1)]))
 }
 
-/// Sends the statements together. Those that some servers refuse belong at the end.
+/// Runs all statements and returns each result. Those that may fail belong at the end, where an error costs
+/// no round trip.
 async fn each<const N: usize>(link: &mut Link, statements: [&str; N]) -> Result<[Answer; N], TargetError> {
-    let answers = link.each(&statements.map(str::to_owned), DEADLINE).await?;
-    answers.try_into().map_err(|_| TargetError::Misuse { message: "a statement without answer".to_owned() })
+    let results = link.each(&statements.map(str::to_owned), DEADLINE).await?;
+    results.try_into().map_err(|_| TargetError::Misuse {
+        message: "the target returned no result for a statement".to_owned(),
+    })
 }
 
-/// The first guard that lets a packet go on where it should, and stops it where it should; and the id of the connection.
+/// Returns the first form of guard that aborts a request exactly when it should, and the connection's id.
 async fn guard(link: &mut Link) -> Result<(Guard, u64), TargetError> {
     for guard in [Guard::Branch, Guard::Union] {
-        let packet =
+        let request =
             format!("SET @dm_step = 1;{};SET @dm_step = 2;{};SET @dm_step = 3", guard.rows(0), guard.rows(1));
-        let answer = link.run(packet.as_bytes(), DEADLINE).await;
-        let refused = matches!(answer, Err(TargetError::Sql { code: 1242, .. }));
-        tried(answer)?;
-        if !refused {
+        let result = link.run(request.as_bytes(), DEADLINE).await;
+        let aborted = matches!(result, Err(TargetError::Sql { code: 1242, .. }));
+        tried(result)?;
+        if !aborted {
             continue;
         }
         if let Some((Some(1), id)) =
@@ -112,8 +117,9 @@ async fn guard(link: &mut Link) -> Result<(Guard, u64), TargetError> {
         }
     }
     Err(unsafe_target(
-        "no guard statement stops a packet of several statements where it should, and only there",
-        "Please connect without a proxy that splits or rewrites statements. In TiDB, take 43817 out of `tidb_opt_fix_control`.",
+        "the target does not abort a multi-statement request exactly when a guard statement fails",
+        "Connect without a proxy that splits or rewrites statements. On TiDB, remove 43817 from \
+         `tidb_opt_fix_control`.",
     ))
 }
 
@@ -126,12 +132,13 @@ impl Probe {
         })
     }
 
-    /// The `other` connection tries the guards; then it is looked for, and killed.
+    /// Runs all tests. The `other` connection tests the guards, and is then killed to test KILL.
     async fn all(&mut self, other: &mut Link) -> Result<Profile, TargetError> {
-        let (guard, asked) = tokio::join!(guard(other), self.asked());
-        // A server that takes one statement at a time has refused the questions, too: this is why.
+        let (guard, features) = tokio::join!(guard(other), self.asked());
+        // Report the guard's error first: on a server without multi-statement support, it explains why the
+        // queries failed too.
         let (guard, id) = guard?;
-        let (mut profile, has_table) = asked?;
+        let (mut profile, has_table) = features?;
         profile.guard = guard;
         profile.kills = self.kills(profile.ddl, other, id).await?;
         if has_table {
@@ -140,7 +147,7 @@ impl Probe {
         Ok(profile)
     }
 
-    /// What questions alone find out, and whether there is a lane table.
+    /// Returns the part of the profile that needs no writes, and whether the lane table exists.
     async fn asked(&mut self) -> Result<(Profile, bool), TargetError> {
         let names: String = SETTINGS.iter().map(|(name, _)| format!(", '{name}'")).collect();
         let show = format!(
@@ -148,7 +155,7 @@ impl Probe {
              'innodb_autoinc_lock_mode', 'explicit_defaults_for_timestamp', 'tidb_txn_mode'{names})",
             ServerIdentity::VARIABLES
         );
-        let questions = [
+        let queries = [
             &show,
             "SELECT CHARACTER_SET_NAME, DEFAULT_COLLATE_NAME FROM information_schema.CHARACTER_SETS",
             "SELECT 0 /*M! + 1 */",
@@ -156,8 +163,7 @@ impl Probe {
             "SELECT _utf8mb4'a' COLLATE utf8mb4_general_ci = _utf8mb4'A'",
             &self.no_scratch_row(),
         ];
-        let [variables, defaults, mariadb, converts, collates, table] =
-            each(&mut self.link, questions).await?;
+        let [variables, defaults, mariadb, converts, collates, table] = each(&mut self.link, queries).await?;
         let variables: BTreeMap<String, String> = typed(variables?)?.into_iter().collect();
         let value = |name: &str| variables.get(name).map_or("", String::as_str);
         let settings = SETTINGS.iter().filter(|(name, _)| variables.contains_key(*name));
@@ -174,11 +180,12 @@ impl Probe {
             default_collations: typed(defaults?)?.into_iter().collect(),
             load_data: None,
             local_infile: matches!(value("local_infile"), "ON" | "1"),
-            // TiDB only shows the variable. With 0 an INSERT takes the lock, too.
+            // TiDB shows the variable but ignores it. In mode 0, INSERT takes the lock too.
             load_data_locks: !tidb && value("innodb_autoinc_lock_mode") == "1",
             ..Profile::default()
         };
-        // That a DDL outlives its connection, and what a definition loses, could only be tried with DDL.
+        // TiDB is recognised by a variable, because testing its DDL jobs and missing features would require
+        // DDL.
         let vector = if tidb {
             (profile.begin, profile.ddl) = ("BEGIN /*T! PESSIMISTIC */", DdlTracking::Jobs);
             profile.lacks = self.missing_in_tidb().await?;
@@ -196,17 +203,18 @@ impl Probe {
         } else {
             "SELECT NAME FROM information_schema.INNODB_TABLESPACES_BRIEF WHERE NAME NOT LIKE '%/%'"
         };
-        let questions = [
+        let queries = [
             "SELECT COLLATION_NAME FROM information_schema.COLLATIONS",
             tablespaces,
             if implicit_timestamps { EXPLICIT_TIMESTAMPS } else { "DO 0" },
-            // Those of MariaDB since 10.10 go with several character sets, and only here stand with their full names.
+            // Since MariaDB 10.10, a collation can apply to several character sets, and only this table has
+            // the full names.
             "SELECT FULL_COLLATION_NAME FROM information_schema.COLLATION_CHARACTER_SET_APPLICABILITY",
             NO_ANNOTATIONS,
             &format!("SELECT {vector}('[1]') IS NOT NULL"),
         ];
         let [collations, tablespaces, explicit, full_names, unannotated, vectors] =
-            each(&mut self.link, questions).await?;
+            each(&mut self.link, queries).await?;
         profile.tablespaces = typed(tried(tablespaces)?.unwrap_or_default())?;
         match tried(explicit)? {
             Some(_) if implicit_timestamps => profile.settings.push(EXPLICIT_TIMESTAMPS.to_owned()),
@@ -220,7 +228,7 @@ impl Probe {
         Ok((profile, is_true(table)?))
     }
 
-    /// What is tried on scratch rows of the lane table.
+    /// Tests the row size limit and `LOAD DATA LOCAL` on scratch rows of the lane table.
     async fn on_rows(&mut self, profile: &mut Profile) -> Result<(), TargetError> {
         if profile.ddl == DdlTracking::Jobs {
             profile.max_row = self.max_row(profile).await?;
@@ -229,19 +237,22 @@ impl Probe {
         Ok(())
     }
 
+    /// Returns a query that is true if the lane table has no scratch row of this probe.
     fn no_scratch_row(&self) -> String {
         format!("SELECT COUNT(*) = 0 FROM {} WHERE `source_id` = '{}'", self.lanes, self.name)
     }
 
+    /// Runs a query. Returns `None` if the server does not support it.
     async fn rows<T: FromRow>(&mut self, sql: &str) -> Result<Option<Vec<T>>, TargetError> {
         tried(self.link.rows(sql, DEADLINE).await)
     }
 
-    /// Whether the server understands a condition, and finds it true.
+    /// Returns whether the server accepts `condition` and evaluates it as true.
     async fn holds(&mut self, condition: &str) -> Result<bool, TargetError> {
         is_true(self.link.rows(&format!("SELECT {condition}"), DEADLINE).await)
     }
 
+    /// Returns the table features that this TiDB lacks or has disabled.
     async fn missing_in_tidb(&mut self) -> Result<Vec<Feature>, TargetError> {
         use Feature::*;
         let mut lacks = vec![
@@ -265,34 +276,40 @@ impl Probe {
         Ok(lacks)
     }
 
-    /// Looks for the other connection as a take-over looks for those of a former owner, and kills it.
+    /// Returns whether the `other` connection can be found and killed in the way that a takeover does it.
     async fn kills(&mut self, ddl: DdlTracking, other: &mut Link, id: u64) -> Result<bool, TargetError> {
         let found = match ddl {
             DdlTracking::UserLock => self.finds_by_lock(other, id).await?,
             DdlTracking::Jobs => self.finds_in_lists(id).await?,
         };
-        // Else the id may be a stranger's.
+        // The id might belong to an unrelated connection.
         if !found {
             return Ok(false);
         }
         tried(self.link.run(format!("KILL CONNECTION {id}").as_bytes(), DEADLINE).await)?;
-        // The first question may be answered while the connection ends.
+        // The first ping may succeed while the connection is closing.
         Ok(other.ping(DEADLINE).await.is_err() || other.ping(DEADLINE).await.is_err())
     }
 
+    /// Returns whether a user lock identifies `other` as connection `id`. Fails if the server has no user
+    /// locks.
     async fn finds_by_lock(&mut self, other: &mut Link, id: u64) -> Result<bool, TargetError> {
         let lock = other.first::<Option<u8>>(&format!("SELECT GET_LOCK('{}', 0)", self.name), DEADLINE).await;
         if tried(lock)? != Some(Some(Some(1))) {
             return Err(unsafe_target(
-                "it has no user locks (GET_LOCK), by which a DDL of a former worker is waited for",
-                "Please connect to a server that has them, without a proxy that refuses them.",
+                "the target does not support user locks (GET_LOCK), which are needed to wait for a \
+                 previous worker's DDL",
+                "Connect to a server that supports GET_LOCK, without a proxy that rejects it.",
             ));
         }
         self.holds(&format!("IS_USED_LOCK('{}') = {id}", self.name)).await
     }
 
+    /// Returns whether `id` is unique in the cluster's process list. Fails if the account cannot read that
+    /// list or all DDL jobs.
     async fn finds_in_lists(&mut self, id: u64) -> Result<bool, TargetError> {
-        // Without a global privilege the list of jobs has gaps, and some versions put one job's text beside another one's state.
+        // Without a global privilege the job list has gaps, and some versions pair one job's SQL with another
+        // job's state.
         let grants: Vec<String> = self.link.rows("SHOW GRANTS", DEADLINE).await?;
         let global =
             grants.iter().any(|grant| grant.contains(" ON *.* ") && !grant.starts_with("GRANT USAGE ON"));
@@ -306,48 +323,52 @@ impl Probe {
         let account: String = self.link.first("SELECT CURRENT_USER()", DEADLINE).await?.unwrap_or_default();
         let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
         Err(unsafe_target(
-            "a DDL outlives its connection there, and the account does not see all of information_schema.ddl_jobs and its own rows of cluster_processlist",
+            "cannot track DDL jobs on the target: the account cannot see all of \
+             information_schema.ddl_jobs and its own rows of cluster_processlist",
             format!(
-                "Please execute this at the target: GRANT PROCESS ON *.* TO {}@{};",
+                "Run this statement on the target: GRANT PROCESS ON *.* TO {}@{};",
                 ident(user),
                 ident(host)
             ),
         ))
     }
 
+    /// Inserts a large scratch row and returns the size limit from the error, or `None` if no limit is
+    /// reported.
     async fn max_row(&mut self, profile: &Profile) -> Result<Option<usize>, TargetError> {
         let lanes = &self.lanes;
         let row =
             format!("({}, 0, -2, '', 0, 0, 0, 0, '', REPEAT('x', {LARGE_ROW}))", text_string(&self.name));
-        let answer = self
+        let result = self
             .link
             .run(format!("{};INSERT INTO {lanes} VALUES {row}", profile.begin).as_bytes(), DEADLINE)
             .await;
         self.link.run(b"ROLLBACK", DEADLINE).await?;
-        match answer {
+        match result {
             // "entry too large, the max entry size is N, the size of data is M"
             Err(TargetError::Sql { code: 8025, message, .. }) => {
                 Ok(message.split(|c: char| !c.is_ascii_digit()).find_map(|number| number.parse().ok()))
             }
-            answer => tried(answer).map(|_| None),
+            result => tried(result).map(|_| None),
         }
     }
 
+    /// Returns whether `LOAD DATA LOCAL` reports its row count and can be rolled back.
     async fn load_data(&mut self, profile: &Profile) -> Result<bool, TargetError> {
         let lanes = &self.lanes;
         let line = Bytes::from(format!("{}\t0\t-2\t-\t0\t0\t0\t0\t-\t-\n", self.name));
-        let packet = format!(
+        let request = format!(
             "{};LOAD DATA LOCAL INFILE 'rows' INTO TABLE {lanes};{}",
             profile.begin,
             profile.guard.rows(1)
         );
-        let counts = match self.link.packet(packet.as_bytes(), &line, DEADLINE).await.map_err(|e| e.error) {
-            // Some proxies end a connection whose server asks for a file. INSERT works everywhere.
+        let counts = match self.link.packet(request.as_bytes(), &line, DEADLINE).await.map_err(|e| e.error) {
+            // Some proxies close the connection when the server requests a file. INSERT works everywhere.
             Err(TargetError::Lost { .. }) => return Ok(false),
-            answer => tried(answer)?.is_some(),
+            result => tried(result)?.is_some(),
         };
-        let look = self.no_scratch_row();
-        let [rolled_back, gone] = each(&mut self.link, ["ROLLBACK", &look]).await?;
+        let check = self.no_scratch_row();
+        let [rolled_back, gone] = each(&mut self.link, ["ROLLBACK", &check]).await?;
         rolled_back?;
         let undone = is_true(gone)?;
         if !undone {

@@ -1,19 +1,23 @@
-//! What a target server can do. [`crate::probe`] finds it out; everything that writes goes by it, and never by a server's name.
+//! The features of a target server, as detected by [`crate::probe`]. Code that writes relies on them, never
+//! on the server's name.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// The text of the statement that ends a packet with error 1242. `SET`, not `DO`: MariaDB goes on after a failing `DO`.
+/// The form of the statement that aborts a request with error 1242. It uses `SET`, because MariaDB continues
+/// after a failed `DO`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Guard {
-    /// Two rows in a branch of `IF`: the cheaper one, where the server evaluates only the branch that is taken.
+    /// A two-row subquery in a branch of `IF`. It is cheaper, but the server must evaluate only the branch
+    /// taken.
     Branch,
-    /// A union that has a second row under a condition: also for servers that execute subqueries while they plan.
+    /// A union with a conditional second row. It also works on servers that execute subqueries during
+    /// planning.
     Union,
 }
 
 impl Guard {
-    /// Fails unless each expression has its number.
+    /// Returns a statement that fails unless each expression equals its number.
     pub fn text(self, expected: &[(&str, u64)]) -> String {
         let all = |compare: &str, between: &str| {
             expected.iter().map(|(what, n)| format!("{what} {compare} {n}")).collect::<Vec<_>>().join(between)
@@ -26,13 +30,13 @@ impl Guard {
         }
     }
 
-    /// Fails unless the statement before has matched so many rows.
+    /// Returns a statement that fails unless the previous statement matched exactly `matched` rows.
     pub fn rows(self, matched: u64) -> String {
         self.text(&[("ROW_COUNT()", matched)])
     }
 }
 
-/// How a new owner learns that no DDL of a former one is running or on its way.
+/// How a new owner verifies that no DDL of a previous owner is running or in transit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DdlTracking {
     /// A DDL ends with its connection, which holds a user lock. All connections have to reach one server.
@@ -41,12 +45,12 @@ pub enum DdlTracking {
     Jobs,
 }
 
-/// Something of a table's definition that not every server has.
+/// A feature of table definitions that some servers lack.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
     /// FULLTEXT keys.
     FulltextKeys,
-    /// Parts of keys in descending order.
+    /// Descending key parts.
     DescendingKeys,
     /// CHECK constraints.
     Checks,
@@ -56,7 +60,7 @@ pub enum Feature {
     NumberFormats,
     /// Columns that `SELECT *` leaves out.
     InvisibleColumns,
-    /// Keys of any expression.
+    /// Functional key parts with arbitrary expressions.
     ExpressionKeys,
     /// `information_schema` names the database of a foreign key's parent.
     ListedParents,
@@ -64,58 +68,59 @@ pub enum Feature {
     SpatialTypes,
     /// Subpartitions.
     Subpartitions,
-    /// `ALGORITHM` and `LOCK` of an ALTER TABLE, as InnoDB means them.
+    /// `ALGORITHM` and `LOCK` in ALTER TABLE, with InnoDB's semantics.
     AlterAlgorithms,
 }
 
-/// The abilities of one target. The default is what MySQL and MariaDB have in common.
+/// The features of one target. The default is what MySQL and MariaDB have in common.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Profile {
-    /// `VERSION()`, for people.
+    /// The result of `VERSION()`, for display.
     pub version: String,
-    /// Tells this server from the sources.
+    /// Distinguishes this server from the sources.
     pub server: dm_dial::ServerIdentity,
-    /// It writes a binlog, which another task can read.
+    /// The server writes a binlog, which another task can read.
     pub has_binlog: bool,
-    /// It executes MariaDB's comments, and so has its dialect.
+    /// The server executes MariaDB's versioned comments, and so uses its dialect.
     pub mariadb: bool,
-    /// What stops a packet.
+    /// The form of guard that works on this server.
     pub guard: Guard,
     /// Begins a transaction that locks the rows which it changes or reads `FOR UPDATE`.
     pub begin: &'static str,
-    /// Statements that each writing session needs here.
+    /// Statements that every writing session needs on this server.
     pub settings: Vec<String>,
-    /// What becomes of a DDL whose connection is lost.
+    /// How a DDL statement is tracked after its connection is lost.
     pub ddl: DdlTracking,
-    /// Another connection of the account can be found, and `KILL` ends it.
+    /// The account can find and kill its other connections.
     pub kills: bool,
-    /// `LOAD DATA LOCAL` belongs to the open transaction and counts its rows; `None`: there was no table to try it on.
+    /// Whether `LOAD DATA LOCAL` is transactional and reports its row count. `None` if there was no table to
+    /// test it on.
     pub load_data: Option<bool>,
-    /// Its settings allow `LOAD DATA LOCAL`.
+    /// The server's settings allow `LOAD DATA LOCAL`.
     pub local_infile: bool,
-    /// `LOAD DATA` keeps all others out of a table with AUTO_INCREMENT while it runs, and INSERT does not.
+    /// `LOAD DATA`, unlike INSERT, holds the table's AUTO-INC lock while it runs.
     pub load_data_locks: bool,
-    /// What the load's sessions set beside [`Self::settings`].
+    /// Statements that load sessions need in addition to [`Self::settings`].
     pub load_settings: Vec<String>,
-    /// Bytes of the largest row, where there is a limit below that of a packet.
+    /// The row size limit in bytes, if it is below the packet limit.
     pub max_row: Option<usize>,
-    /// It converts literals from other character sets than UTF-8.
+    /// The server converts literals from character sets other than UTF-8.
     pub converts_text: bool,
-    /// It compares text by its collation, and not always by its bytes.
+    /// The server compares text by its collation rather than always by bytes.
     pub applies_collations: bool,
-    /// Names of tables that differ in letter case mean one table.
+    /// Table names are case-insensitive.
     pub folds_names: bool,
-    /// Names of its collations.
+    /// The names of the server's collations.
     pub collations: Vec<String>,
     /// The default collation of each character set.
     pub default_collations: BTreeMap<String, String>,
-    /// What it ignores or refuses in definitions.
+    /// The features that the server ignores or rejects in definitions.
     pub lacks: Vec<Feature>,
-    /// Its sessions have `explicit_defaults_for_timestamp=OFF`, and the account may not change that.
+    /// Sessions have `explicit_defaults_for_timestamp=OFF`, and the account may not change that.
     pub implicit_timestamps: bool,
-    /// Names of its general tablespaces, as far as the account may list them.
+    /// The general tablespaces that the account can list.
     pub tablespaces: Vec<String>,
-    /// It has the type VECTOR.
+    /// The server has the VECTOR type.
     pub vectors: bool,
 }
 

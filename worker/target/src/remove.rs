@@ -1,4 +1,4 @@
-//! Removing what a source's former life has left in the meta schema (`start-task --remove-meta`).
+//! Deletes a source's stored progress from the meta schema (`start-task --remove-meta`).
 
 use dm_failpoints::{Failpoint, hold};
 
@@ -9,7 +9,7 @@ use crate::names::{CONTROL_LANE, Names};
 use crate::rows;
 use crate::spec::{ANEW_ROW, MAIN_STREAM, TargetSpec};
 
-/// DM's tables and those of our validation, by what follows the task's name, with the column that names the source.
+/// The validation tables and DM's tables, as (suffix after the task name, column with the source id).
 const OTHERS: [(&str, &str); 11] = [
     ("validation", "source_id"),
     ("validation_error", "source_id"),
@@ -24,11 +24,11 @@ const OTHERS: [(&str, &str); 11] = [
     ("validator_table_status", "source"),
 ];
 
-/// Meta stage CREATING, after [`crate::create_meta`]: removes all rows of this source, ours and DM's, and leaves a bare lane
-/// -1 row, and one that says so. Repeating it is harmless.
+/// Deletes all meta rows of the source, including DM's. Leaves an empty control row and a row that records
+/// the removal. Must be called in stage CREATING, after [`crate::create_meta`], and is idempotent.
 ///
-/// That row carries our epoch. So an attempt of a former owner that comes late removes nothing (it finds a higher epoch),
-/// and a packet of one matches no row.
+/// The control row carries this worker's epoch. A delayed removal by a previous owner therefore fails, and
+/// its requests match no row.
 pub async fn remove_meta(spec: &TargetSpec) -> Result<(), TargetError> {
     if !spec.may_create {
         return Err(TargetError::Misuse {
@@ -48,6 +48,8 @@ pub async fn remove_meta(spec: &TargetSpec) -> Result<(), TargetError> {
     outcome
 }
 
+/// Checks the owner and deletes the source's rows in one transaction. `present` lists the tables of the meta
+/// schema.
 async fn remove(
     link: &mut Link,
     spec: &TargetSpec,
@@ -56,7 +58,7 @@ async fn remove(
 ) -> Result<(), TargetError> {
     let source = text_string(&spec.source_id);
     link.run(spec.profile.begin.as_bytes(), spec.limits.packet).await?;
-    // The rows are locked: a former owner's packet on its way commits before this, or is refused after it.
+    // The row locks make a previous owner's request either commit before the removal or fail after it.
     for row in rows::lanes(link, spec, names, true).await? {
         spec.check_owner(&row.cluster_id)?;
         if row.epoch > spec.epoch {
@@ -64,7 +66,7 @@ async fn remove(
         }
     }
     let mut statements = vec![
-        // Not one that a later owner has put in since it was looked.
+        // Keep any row that a later owner has inserted since the check.
         format!("DELETE FROM {} WHERE `source_id` = {source} AND `epoch` <= {}", names.lane, spec.epoch),
         format!(
             "INSERT INTO {} (`source_id`, `stream`, `lane`, `cluster_id`, `epoch`, `attempt`, `seq`, `generation`, \
@@ -77,7 +79,7 @@ async fn remove(
     for table in [&names.checkpoint, &names.ddl, &names.load, &names.definition] {
         statements.push(format!("DELETE FROM {table} WHERE `source_id` = {source}"));
     }
-    // What was copied in that life is still there: whoever loads it again has to know.
+    // The next load must know that the target may still hold rows from the previous run.
     statements.push(format!(
         "INSERT INTO {} (`source_id`, `stream`, `generation`, `executed`, `source_identity`, `position_proof`, \
          `table_schemas`, `windows`) VALUES ({source}, {ANEW_ROW}, 0, '', '', '', '', '')",
@@ -97,6 +99,6 @@ async fn remove(
     hold(Failpoint::BeforeRemove);
     link.run(statements.join(";").as_bytes(), spec.limits.packet).await?;
     hold(Failpoint::AfterRemove);
-    tracing::info!(source = %spec.source_id, task = %spec.task, "the stored progress of the task is removed from the target");
+    tracing::info!(source = %spec.source_id, task = %spec.task, "removed the task's checkpoint from the target");
     Ok(())
 }

@@ -4,7 +4,7 @@ use mysql_async::{Row, prelude::FromRow};
 
 use crate::error::TargetError;
 
-/// Taken in the order of their statements.
+/// Result sets, consumed in the order of their statements.
 pub(crate) struct Results(std::vec::IntoIter<Vec<Row>>);
 
 impl Results {
@@ -12,19 +12,20 @@ impl Results {
         Self(all.into_iter())
     }
 
-    /// The rows of the next statement.
+    /// Returns the rows of the next result set.
     pub(crate) fn rows<T: FromRow>(&mut self) -> Result<Vec<T>, TargetError> {
-        let unasked =
-            || TargetError::Misuse { message: "more results are read than were asked for".to_owned() };
-        typed(self.0.next().ok_or_else(unasked)?)
+        let exhausted = || TargetError::Misuse {
+            message: "more result sets were read than statements were sent".to_owned(),
+        };
+        typed(self.0.next().ok_or_else(exhausted)?)
     }
 
-    /// The first row of the next statement.
+    /// Returns the first row of the next result set.
     pub(crate) fn first<T: FromRow>(&mut self) -> Result<Option<T>, TargetError> {
         Ok(self.rows()?.into_iter().next())
     }
 
-    /// Passes over so many statements.
+    /// Skips the result sets of the next `statements` statements.
     pub(crate) fn after(mut self, statements: usize) -> Self {
         self.0.by_ref().take(statements).for_each(drop);
         self
@@ -33,7 +34,7 @@ impl Results {
 
 pub(crate) fn typed<T: FromRow>(rows: Vec<Row>) -> Result<Vec<T>, TargetError> {
     let unexpected = |_| TargetError::Corrupt {
-        what: "an answer of the target".to_owned(),
+        what: "a query result from the target".to_owned(),
         message: "a column has an unexpected type".to_owned(),
     };
     rows.into_iter().map(|row| T::from_row_opt(row).map_err(unexpected)).collect()

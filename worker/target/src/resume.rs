@@ -1,4 +1,4 @@
-//! What a take-over has found.
+//! The progress that a takeover reads and a checkpoint writes.
 
 use crate::batch::PartMark;
 use crate::ddl::DdlRecord;
@@ -8,11 +8,12 @@ use crate::load::LoadState;
 /// The definition of one source table, as the caller stores it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Definition {
-    /// Schema of the source; empty for what belongs to no table, whose names are free but for two.
+    /// The source database. It is empty for entries that describe no table, which may have any name except
+    /// `all` and `windows`.
     pub schema: String,
     /// Table of the source.
     pub table: String,
-    /// None: there is to be no row.
+    /// The stored text. `None` deletes the row.
     pub text: Option<Vec<u8>>,
 }
 
@@ -21,48 +22,49 @@ pub struct Definition {
 pub struct CheckpointRow {
     /// The executed set that the row itself holds (lanes may hold more).
     pub executed: ExecutedSet,
-    /// Counts the starts given by a person and the changes of GTID mode.
+    /// Incremented by each start from an operator's position and each change of GTID mode.
     pub generation: u64,
     /// Identity of the source as the caller stored it.
     pub source_identity: String,
-    /// Proof that the source's files are the same (position mode), as the caller stored it.
+    /// The source fingerprint, which detects replaced binlog files in position mode.
     pub position_proof: String,
     /// Table schemas as the caller stored them, all in one text.
     pub schemas: Vec<u8>,
-    /// What the caller has stored of some of them since; None: a version that knew only the text has written it.
+    /// The definitions that have changed since `schemas` was stored. `None` if an older version wrote the
+    /// checkpoint.
     pub definitions: Option<Vec<Definition>>,
-    /// What may have been applied before the start, as the caller stored it.
+    /// The binlog ranges whose changes may already be on the target, in the caller's format.
     pub windows: String,
 }
 
-/// Where to go on, read from the target's own rows.
+/// The progress of a source, as read from the target during a takeover.
 #[derive(Debug, Clone)]
 pub struct Resume {
-    /// Everything that is applied: skip its members.
+    /// The applied transactions, which the caller must skip.
     pub executed: ExecutedSet,
     /// Where to start reading: before the first hole of `executed`.
     pub resume_point: ResumePoint,
     /// Generation of the rows (0 before the first start).
     pub generation: u64,
-    /// None: the main stream has not started; call [`crate::Attachment::begin`].
+    /// `None` until [`crate::Attachment::begin`] has started the main stream.
     pub checkpoint: Option<CheckpointRow>,
-    /// By which rules the main stream has run, as the caller stored it; empty: nobody has stored it.
+    /// The rules that the main stream has used, in the caller's format. Empty if none were stored.
     pub rules: Vec<u8>,
-    /// The progress of a former life was removed: its rows may still be in the target's tables.
+    /// The progress of a previous run was removed, but its rows may still be in the target's tables.
     pub begun_anew: bool,
     /// The description that [`crate::record_damage`] has stored since the task was last started.
     pub damage: Option<Vec<u8>>,
-    /// The DDL whose outcome is unknown: settle it with [`crate::Attachment::resolve_ddl`] before anything else.
+    /// The DDL whose outcome is unknown. The caller must first pass it to [`crate::Attachment::resolve_ddl`].
     pub unfinished_ddl: Option<DdlRecord>,
     /// Executed DDL statements of transactions that are not in the set yet: skip these statements.
     pub done_ddl: Vec<DdlRecord>,
-    /// Transactions of which only a part is applied, and the lane that holds the record.
+    /// The marks of partly applied transactions.
     pub parts: Vec<PartMark>,
     /// The load, if one was planned.
     pub load: Option<LoadState>,
     /// The target's `max_allowed_packet` in bytes; a batch's text must stay below half of it.
     pub max_allowed_packet: usize,
-    /// True when the epoch in the rows was another one before.
+    /// Whether the lane rows had a different epoch before the takeover.
     pub epoch_changed: bool,
 }
 
@@ -73,52 +75,52 @@ pub struct StartPoint {
     pub executed: ExecutedSet,
     /// Identity of the source.
     pub source_identity: String,
-    /// Proof that the source's files are the same (position mode).
+    /// The source fingerprint, which detects replaced binlog files in position mode.
     pub position_proof: String,
     /// Table schemas at the start.
     pub schemas: Vec<u8>,
-    /// What may have been applied before; empty: nothing.
+    /// The binlog ranges whose changes may already be on the target. May be empty.
     pub windows: String,
-    /// By which rules the stream runs; empty: not stored.
+    /// The rules of the stream. An empty value is not stored.
     pub rules: Vec<u8>,
-    /// Statements on other tables of the meta schema, committed together with it.
+    /// Statements on other meta tables to commit in the same transaction.
     pub beside: Vec<String>,
 }
 
-/// What a load of more tables changes of a main stream that has begun.
+/// The changes to the checkpoint after added tables have been loaded.
 #[derive(Debug, Clone)]
 pub struct AddedTables {
     /// All table schemas.
     pub schemas: Vec<u8>,
-    /// What may have been applied before the stream comes to it.
+    /// The binlog ranges whose changes may already be on the target.
     pub windows: String,
-    /// By which rules the stream runs from here on.
+    /// The new rules of the stream.
     pub rules: Vec<u8>,
 }
 
-/// What a checkpoint changes beside the executed set; None leaves the stored value.
+/// The values that a checkpoint stores in addition to the executed set. `None` keeps the stored value.
 #[derive(Debug, Clone, Default)]
 pub struct CheckpointUpdate {
     /// Identity of the source.
     pub source_identity: Option<String>,
-    /// Proof that the source's files are the same (position mode).
+    /// The source fingerprint, which detects replaced binlog files in position mode.
     pub position_proof: Option<String>,
-    /// All table schemas in one text, which takes the place of all `definitions` before.
+    /// All table definitions in one text, which replaces all earlier `definitions`.
     pub schemas: Option<Vec<u8>>,
-    /// By which rules the stream runs from here on.
+    /// The new rules of the stream.
     pub rules: Option<Vec<u8>>,
-    /// Tables of the source that no definition names.
+    /// The source tables that have no stored definition.
     pub tables: Option<Vec<u8>>,
-    /// Those that have changed.
+    /// The definitions that have changed.
     pub definitions: Vec<Definition>,
-    /// Statements on other tables of the meta schema that belong to it, committed together with it.
+    /// Statements on other meta tables to commit in the same transaction.
     pub beside: Vec<String>,
 }
 
 /// Counters of one attachment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TargetStats {
-    /// Packets committed.
+    /// Requests committed.
     pub packets: u64,
     /// Source transactions committed.
     pub transactions: u64,
@@ -128,8 +130,8 @@ pub struct TargetStats {
     pub rows_missed: u64,
     /// Warnings of row statements.
     pub warnings: u64,
-    /// Packets sent again after a deadlock or lock wait.
+    /// Requests retried after a deadlock or lock wait timeout.
     pub retries: u64,
-    /// Batches submitted and not yet acknowledged, and a DDL beside them.
+    /// Unacknowledged batches, plus one if a concurrent DDL is running.
     pub in_flight: u64,
 }

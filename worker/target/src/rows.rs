@@ -1,4 +1,4 @@
-//! Reading the meta rows of a source.
+//! Queries and encodings for the meta rows of a source.
 
 use mysql_async::{Row, from_value_opt};
 
@@ -45,13 +45,13 @@ impl LaneRow {
 
 type LaneTuple = (u32, i32, String, u64, u64, u64, u64, String, String);
 
-/// Everything that the meta tables hold of a source.
+/// All meta rows of a source.
 pub(crate) struct Stored {
     pub(crate) lanes: Vec<LaneRow>,
     pub(crate) checkpoint: Option<CheckpointRow>,
-    /// By which rules the main stream has run; empty where an older build wrote the checkpoint.
+    /// The rules that the main stream has used. Empty if an older version wrote the checkpoint.
     pub(crate) rules: Vec<u8>,
-    /// The progress of a former life was removed.
+    /// The progress of a previous run was removed.
     pub(crate) begun_anew: bool,
     pub(crate) damage: Option<Vec<u8>>,
     pub(crate) ddl: Vec<DdlRecord>,
@@ -59,7 +59,8 @@ pub(crate) struct Stored {
 }
 
 impl Stored {
-    /// Reads it in one round trip. `check` sees the lane rows first: where another owner has come, the rest need not fit together.
+    /// Reads all meta rows in one round trip. `check` validates the lane rows first, because the other rows
+    /// may be inconsistent if another worker has taken over.
     pub(crate) async fn read(
         link: &mut Link,
         spec: &TargetSpec,
@@ -67,7 +68,7 @@ impl Stored {
         check: impl FnOnce(&[LaneRow]) -> Result<(), TargetError>,
     ) -> Result<Self, TargetError> {
         let source = text_string(&spec.source_id);
-        let beside = |row: u32| {
+        let extra_row = |row: u32| {
             format!(
                 "SELECT `table_schemas` FROM {} WHERE `source_id` = {source} AND `stream` = {row}",
                 names.checkpoint
@@ -76,9 +77,9 @@ impl Stored {
         let queries = [
             checkpoint_query(spec, names),
             definitions::query(spec, names),
-            beside(RULES_ROW),
-            beside(ANEW_ROW),
-            beside(DAMAGE_ROW),
+            extra_row(RULES_ROW),
+            extra_row(ANEW_ROW),
+            extra_row(DAMAGE_ROW),
             format!(
                 "SELECT `txn`, `ordinal`, `last`, `hash`, `class`, `state`, `sql_text`, `session`, `definitions` FROM {} \
                  WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM} ORDER BY `txn`, `ordinal`",
@@ -115,12 +116,12 @@ impl Stored {
     }
 }
 
-/// For the lane rows of the source in key order; it locks them when `lock` says so.
+/// Returns the query for the source's lane rows in key order. With `lock`, it uses `FOR UPDATE`.
 pub(crate) fn lanes_query(spec: &TargetSpec, names: &Names, lock: bool) -> String {
     some_lanes_query(spec, names, "", lock)
 }
 
-/// The same for the row of lane -1.
+/// Returns the query for the control lane's row. With `lock`, it uses `FOR UPDATE`.
 pub(crate) fn control_query(spec: &TargetSpec, names: &Names, lock: bool) -> String {
     some_lanes_query(spec, names, &format!(" AND `stream` = {MAIN_STREAM} AND `lane` = {CONTROL_LANE}"), lock)
 }
@@ -135,7 +136,7 @@ fn some_lanes_query(spec: &TargetSpec, names: &Names, condition: &str, lock: boo
     )
 }
 
-/// What one of these queries gave.
+/// Parses the result of [`lanes_query`] or [`control_query`].
 pub(crate) fn lane_rows(results: &mut Results) -> Result<Vec<LaneRow>, TargetError> {
     let rows: Vec<LaneTuple> = results.rows()?;
     Ok(rows
@@ -154,7 +155,7 @@ pub(crate) fn lane_rows(results: &mut Results) -> Result<Vec<LaneRow>, TargetErr
         .collect())
 }
 
-/// Reads the lane rows of the source, and locks them when `lock` says so.
+/// Reads the source's lane rows. With `lock`, it uses `FOR UPDATE`.
 pub(crate) async fn lanes(
     link: &mut Link,
     spec: &TargetSpec,
@@ -166,7 +167,7 @@ pub(crate) async fn lanes(
     )
 }
 
-/// Reads only the row of lane -1.
+/// Reads the control lane's row, and fails if it is missing.
 pub(crate) async fn control_row(
     link: &mut Link,
     spec: &TargetSpec,
@@ -179,12 +180,15 @@ pub(crate) async fn control_row(
 
 pub(crate) fn control_of(rows: &[LaneRow]) -> Result<&LaneRow, TargetError> {
     let row = rows.iter().find(|row| row.is_control());
-    row.ok_or_else(|| TargetError::MetaMissing { what: "the row of lane -1".to_owned() })
+    row.ok_or_else(|| TargetError::MetaMissing { what: "the `_lane` table's row for lane -1".to_owned() })
 }
 
+/// Converts an "unknown table" or "unknown database" error to [`TargetError::MetaMissing`].
 pub(crate) fn missing_table(error: TargetError) -> TargetError {
     match error {
-        TargetError::Sql { code: 1146 | 1049, message, .. } => TargetError::MetaMissing { what: message },
+        TargetError::Sql { code: 1146 | 1049, message, .. } => {
+            TargetError::MetaMissing { what: format!("a meta table ({message})") }
+        }
         other => other,
     }
 }
@@ -198,7 +202,7 @@ pub(crate) fn checkpoint_query(spec: &TargetSpec, names: &Names) -> String {
     )
 }
 
-/// What that query gave.
+/// Parses the result of [`checkpoint_query`].
 pub(crate) fn checkpoint(results: &mut Results, mode: Mode) -> Result<Option<CheckpointRow>, TargetError> {
     let row: Option<(u64, String, String, String, Vec<u8>, String)> = results.first()?;
     let Some((generation, executed, source_identity, position_proof, schemas, windows)) = row else {
@@ -217,7 +221,7 @@ pub(crate) fn checkpoint(results: &mut Results, mode: Mode) -> Result<Option<Che
     }))
 }
 
-/// The statement that stores a text in a row of its own beside the checkpoint.
+/// Returns the statement that stores `text` in the extra row `number` of the checkpoint table.
 pub(crate) fn store_beside(spec: &TargetSpec, names: &Names, number: u32, text: &[u8]) -> Vec<u8> {
     let mut sql = format!(
         "REPLACE INTO {} (`source_id`, `stream`, `generation`, `executed`, `source_identity`, `position_proof`, \
@@ -284,7 +288,7 @@ fn ddl_record(mut row: Row, mode: Mode) -> Result<DdlRecord, TargetError> {
     })
 }
 
-/// The session as JSON: `[statement, ...]`, or `[[statement, ...], jobs]`.
+/// Encodes the `session` column as JSON: `[statement, ...]`, or `[[statement, ...], jobs]`.
 pub(crate) fn session_text(record: &DdlRecord) -> String {
     match &record.jobs {
         None => serde_json::json!(record.session),
@@ -297,7 +301,7 @@ fn parse_session(text: &str) -> Option<(Vec<String>, Option<DdlJobs>)> {
     serde_json::from_str(text).map(|session| (session, None)).or_else(|_| serde_json::from_str(text)).ok()
 }
 
-/// Definitions as JSON: `[[schema, table or null, text or null], ...]`.
+/// Encodes the `definitions` column as JSON: `[[schema, table or null, text or null], ...]`.
 pub(crate) fn definitions_text(definitions: &[(DdlObject, Option<String>)]) -> String {
     let list: Vec<serde_json::Value> =
         definitions.iter().map(|(o, text)| serde_json::json!([o.schema, o.table, text])).collect();
@@ -334,6 +338,7 @@ impl LoadRowStatus {
 
 type ChunkTuple = (i64, String, String, Vec<u8>, u32, u64, String);
 
+/// Parses the rows of the load table. Returns `None` if there are none.
 fn load_state(rows: Vec<ChunkTuple>) -> Result<Option<LoadState>, TargetError> {
     if rows.is_empty() {
         return Ok(None);
@@ -341,7 +346,7 @@ fn load_state(rows: Vec<ChunkTuple>) -> Result<Option<LoadState>, TargetError> {
     let mut load = LoadState::default();
     for (chunk, schema, table, bounds, pieces, rows, state) in rows {
         let Some(status) = LoadRowStatus::parse(&state) else {
-            // Taken for one that is not done, its rows would be copied twice.
+            // Treating an unknown state as unfinished could copy the chunk twice.
             let what = format!("the record of chunk {chunk}");
             return Err(TargetError::Corrupt { what, message: format!("unknown state {state:?}") });
         };
@@ -367,5 +372,5 @@ fn column<T: mysql_async::prelude::FromValue>(row: &mut Row, index: usize) -> Re
         |message: String| TargetError::Corrupt { what: format!("column {index} of a meta row"), message };
     let value =
         row.take::<mysql_async::Value, usize>(index).ok_or_else(|| unreadable("missing".to_owned()))?;
-    from_value_opt(value).map_err(|_| unreadable("it has an unexpected type".to_owned()))
+    from_value_opt(value).map_err(|_| unreadable("the value has an unexpected type".to_owned()))
 }

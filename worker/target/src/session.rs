@@ -4,19 +4,20 @@ use dm_proto::config::MODES_LEFT_OUT;
 
 use crate::spec::{LOAD_STREAM, TargetAddress, TargetSpec};
 
-/// Modes that every session has, whatever the user's `session` says.
+/// The SQL modes of every session, regardless of the user's `session` settings.
 const MODES: [&str; 4] =
     ["STRICT_ALL_TABLES", "ALLOW_INVALID_DATES", "NO_AUTO_VALUE_ON_ZERO", "NO_ENGINE_SUBSTITUTION"];
 
-/// Rows of a MariaDB source may break a CHECK (`check_constraint_checks=0` there), and a MariaDB target takes them as a replica
-/// does. Other servers can't, and read a comment. The user's variables come later and win.
+/// A MariaDB source can log rows that violate a CHECK (`check_constraint_checks=0`), and a MariaDB target
+/// accepts them like a replica. Other servers ignore the comment. The user's variables are set later and
+/// override this one.
 const CHECKS: &str = "SET SESSION autocommit = 1 /*M!100201 , SESSION check_constraint_checks = 0 */";
 
-/// Of the connections that try what a server can do.
 pub(crate) const FOR_TRYING: &str = "SET NAMES utf8mb4, sql_mode = '', autocommit = 1, innodb_lock_wait_timeout = 2, \
      lock_wait_timeout = 5, wait_timeout = 10";
 
-/// The statements that set up a session: the user's variables first, so that ours win.
+/// Returns the statements that set up a session. The user's variables come first, so that the required
+/// settings override them.
 pub fn session_statements(address: &TargetAddress, foreign_key_checks: bool) -> Vec<String> {
     let others = address.session.iter().filter(|(name, _)| !name.eq_ignore_ascii_case("sql_mode"));
     let mut out = vec![CHECKS.to_owned()];
@@ -25,7 +26,7 @@ pub fn session_statements(address: &TargetAddress, foreign_key_checks: bool) -> 
     out
 }
 
-/// The same with what this server needs.
+/// Returns [`session_statements`] plus the settings that the target's profile requires.
 pub(crate) fn for_writing(spec: &TargetSpec) -> Vec<String> {
     let of_load = spec.profile.load_settings.iter().filter(|_| spec.stream == LOAD_STREAM);
     let own = spec.profile.settings.iter().chain(of_load).cloned().collect();
@@ -61,6 +62,7 @@ pub(crate) fn after_ddl(spec: &TargetSpec, settings: &[String]) -> Vec<String> {
     changed.map(restore).chain(for_writing(spec)).collect()
 }
 
+/// Returns the required SQL modes plus the permitted ones from the user's `session`.
 fn modes(address: &TargetAddress) -> Vec<String> {
     let mut modes: Vec<String> = MODES.iter().map(|m| (*m).to_owned()).collect();
     for (_, value) in address.session.iter().filter(|(name, _)| name.eq_ignore_ascii_case("sql_mode")) {
@@ -73,15 +75,16 @@ fn modes(address: &TargetAddress) -> Vec<String> {
     modes
 }
 
-/// Changes the session's sql_mode to the usual one, or to the same without strict mode.
+/// Returns the statement that sets the usual `sql_mode`, without the strict modes if `non_strict` is set.
 pub(crate) fn set_mode(address: &TargetAddress, non_strict: bool) -> String {
     let mut modes = modes(address);
-    // What TRADITIONAL stands for is strict too.
+    // TRADITIONAL implies strict mode.
     modes.retain(|mode| !non_strict || (!mode.starts_with("STRICT_") && mode != "TRADITIONAL"));
     format!("SET SESSION sql_mode = '{}'", modes.join(","))
 }
 
-/// What is the same in every session, and restored after a DDL statement with settings of its own.
+/// Returns the settings that every session needs. They are restored after a DDL statement with its own
+/// settings.
 fn fixed(sql_mode: &str, foreign_key_checks: bool) -> [String; 3] {
     [
         "SET NAMES binary".to_owned(),
@@ -95,10 +98,12 @@ fn fixed(sql_mode: &str, foreign_key_checks: bool) -> [String; 3] {
     ]
 }
 
+/// Removes the characters that cannot occur in a variable name.
 fn variable(name: &str) -> String {
     name.chars().filter(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.')).collect()
 }
 
+/// Formats a value for SET, quoting it unless it is a plain word or number.
 fn value_text(value: &str) -> String {
     let bare =
         !value.is_empty() && value.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'.'));

@@ -1,4 +1,4 @@
-//! What all connections of an attachment share.
+//! The state that all connections of an attachment share.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -26,18 +26,18 @@ use crate::times::Times;
 use crate::tracker::Tracker;
 use crate::txn::TxnId;
 
-/// A packet that conflicts for so long is worth a warning.
+/// How long a request is retried after lock conflicts before a warning is logged.
 const LONG_WAIT: Duration = Duration::from_secs(5);
 
-/// A load chunk of which pieces are on their way.
+/// A load chunk whose last batch has not been submitted yet.
 #[derive(Debug)]
 pub(crate) struct OpenChunk {
     pub(crate) lane: u32,
-    /// Numbers of its last batches, as many as may be on their way at once.
+    /// The numbers of the chunk's latest batches, as many as may be in flight.
     pub(crate) last: VecDeque<u64>,
 }
 
-/// Memory of one attachment; forgotten as a whole when it dies.
+/// The mutable state of an attachment. None of it survives a failure.
 #[derive(Debug)]
 pub(crate) struct State {
     pub(crate) tracker: Tracker,
@@ -48,27 +48,27 @@ pub(crate) struct State {
     /// The last acknowledged checkpoint.
     pub(crate) checkpointed: ExecutedSet,
     pub(crate) generation: u64,
-    /// As the checkpoint has them.
+    /// The value of [`crate::CheckpointRow::windows`].
     pub(crate) windows: String,
-    /// Executed DDL records that no checkpoint covers yet: transaction and its text in the table.
+    /// The transactions, with their stored ids, of the done DDL records that no checkpoint covers yet.
     pub(crate) ddl_done: Vec<(TxnId, String)>,
-    /// Lane rows above our number of lanes wait for the next checkpoint to be retired.
+    /// The next checkpoint must delete the lane rows beyond the current lane count.
     pub(crate) retire: bool,
     /// Lane of the large transaction that is being applied in parts.
     pub(crate) part_lane: Option<(TxnId, u32)>,
-    /// Load chunks that are being written in pieces.
+    /// The load chunks in progress, by id.
     pub(crate) open_chunks: HashMap<u64, OpenChunk>,
-    /// Tables of the DDL that is executed beside rows of others.
+    /// The tables of the running concurrent DDL.
     pub(crate) ddl_tables: Vec<u64>,
     /// The marker of origins for each DDL transaction that is not applied yet.
     pub(crate) ddl_origins: HashMap<TxnId, Vec<u8>>,
-    /// An unfinished DDL has to be settled first.
+    /// A DDL statement with an unknown outcome must be resolved first.
     pub(crate) unfinished: bool,
-    /// Transactions of the batch whose packet was refused.
+    /// The transactions of the request that the target rejected.
     pub(crate) refused: Vec<TxnId>,
-    /// Which statement it was, of a DDL that has several and was refused.
+    /// The index of the rejected statement in a multi-statement DDL.
     pub(crate) refused_statement: usize,
-    /// The load has finished: this attachment's lanes have no rows any more.
+    /// The load has finished, and this attachment's lane rows are deleted.
     pub(crate) load_finished: bool,
     pub(crate) in_flight: u64,
     pub(crate) stats: TargetStats,
@@ -78,20 +78,20 @@ pub(crate) struct State {
 /// The connection of lane -1.
 pub(crate) struct ControlLane {
     pub(crate) link: Link,
-    /// seq of its row as last acknowledged or read at take-over.
+    /// The last known `seq` of the control row.
     pub(crate) seq: u64,
     /// See [`crate::exclusive::Exclusive`].
     pub(crate) busy: bool,
 }
 
-/// The DDL connection. It holds the lock by which a taker knows that no DDL of a former attempt is running.
+/// The DDL connection. Its user lock lets the next owner verify that no earlier DDL is running.
 pub(crate) struct DdlLink {
     pub(crate) link: Link,
     /// See [`crate::exclusive::Exclusive`].
     pub(crate) busy: bool,
 }
 
-/// What all connections of an attachment share.
+/// The state that all connections of an attachment share.
 pub(crate) struct Shared {
     pub(crate) spec: TargetSpec,
     pub(crate) names: Names,
@@ -100,23 +100,23 @@ pub(crate) struct Shared {
     pub(crate) max_packet: usize,
     state: Mutex<State>,
     failure: Mutex<Option<TargetError>>,
-    /// Cancelled when the attachment is dead: every task closes its connection then.
+    /// Cancelled when the attachment fails or is closed. Every task then closes its connection.
     pub(crate) dead: CancellationToken,
     pub(crate) in_flight: watch::Sender<u64>,
     /// Per lane: number of the last acknowledged batch plus one.
     pub(crate) lane_acked: Vec<watch::Sender<u64>>,
     pub(crate) queue: Arc<Semaphore>,
-    /// All of its permits.
+    /// The total number of permits in `queue`.
     pub(crate) queue_bytes: usize,
     pub(crate) distance: Distance,
-    /// Held by whoever brings the next piece of the source's order.
+    /// Serialises the operations that must happen in source order.
     pub(crate) order: tokio::sync::Mutex<()>,
     pub(crate) control: tokio::sync::Mutex<ControlLane>,
-    /// Taken before lane -1, never after it.
+    /// Must be locked before `control`, never after it.
     pub(crate) ddl: tokio::sync::Mutex<DdlLink>,
-    /// A DDL is executed beside rows of other tables.
+    /// Whether a concurrent DDL is running.
     pub(crate) ddl_open: watch::Sender<bool>,
-    /// See [`crate::Attachment::closed_in_order`].
+    /// See [`crate::Attachment::closed_gracefully`].
     pub(crate) in_order: Arc<AtomicBool>,
 }
 
@@ -157,19 +157,19 @@ impl Shared {
         self.state.lock()
     }
 
-    /// The attachment dies as a whole; the first reason stays.
+    /// Fails the attachment, which closes all its connections. Only the first error is kept.
     pub(crate) fn fail(&self, error: TargetError) {
         let mut failure = self.failure.lock();
         if failure.is_none() {
             if error.is_refusal() {
                 tracing::warn!(
                     source = %self.spec.source_id, task = %self.spec.task, epoch = self.spec.epoch, %error,
-                    "the target's fence refused a write"
+                    "the target's fence rejected a write"
                 );
             } else if error != TargetError::Closed {
                 tracing::warn!(
                     source = %self.spec.source_id, task = %self.spec.task, epoch = self.spec.epoch, %error,
-                    "an error ends all connections to the target"
+                    "closing all connections to the target after an error"
                 );
             }
             *failure = Some(error);
@@ -183,7 +183,7 @@ impl Shared {
         self.failure.lock().clone()
     }
 
-    /// The reason of death, for those who found the attachment dead.
+    /// Returns the error that failed the attachment, or [`TargetError::Closed`] if there is none.
     pub(crate) fn reason(&self) -> TargetError {
         self.failure().unwrap_or(TargetError::Closed)
     }
@@ -192,7 +192,7 @@ impl Shared {
         if self.dead.is_cancelled() { Err(self.reason()) } else { Ok(()) }
     }
 
-    /// Waits until nothing is in flight, nor a DDL beside it.
+    /// Waits until no batch is in flight and no concurrent DDL is running.
     pub(crate) async fn drained(&self) -> Result<(), TargetError> {
         self.ddl_ended().await?;
         let mut in_flight = self.in_flight.subscribe();
@@ -208,49 +208,56 @@ impl Shared {
         self.in_flight.send_replace(count);
     }
 
-    /// A lock of somebody else's holds the task up; nothing else shows why until the retries are over.
+    /// Logs that another session's lock blocks the task. Nothing else shows the reason until the retries are
+    /// exhausted.
     pub(crate) fn warn_of_lock(&self, link: &Link, waiting: &str, error: &TargetError) {
         tracing::warn!(
             source = %self.spec.source_id, task = %self.spec.task, connection = %link.role, waiting, %error,
-            "waits for a lock at the target; SHOW PROCESSLIST there lists the sessions that may hold it"
+            "waiting for a lock on the target; run SHOW PROCESSLIST there to find the session that holds it"
         );
     }
 
-    /// Sends a packet; the same again with jitter after a deadlock or a lock wait. Any other error is the end.
-    pub(crate) async fn send(&self, link: &mut Link, packet: &Packet) -> Result<Vec<Answer>, TargetError> {
-        if packet.text.len() >= self.max_packet {
-            // The server would only close the connection, again and again.
+    /// Sends a request, retrying with jittered backoff after a deadlock or lock wait timeout. Other errors
+    /// are returned at once.
+    pub(crate) async fn send(&self, link: &mut Link, request: &Packet) -> Result<Vec<Answer>, TargetError> {
+        if request.text.len() >= self.max_packet {
+            // The server would close the connection on every retry.
             return Err(TargetError::Sql {
                 code: 1153,
                 state: "08S01".to_owned(),
                 message: format!(
-                    "a packet of {} bytes is larger than max_allowed_packet ({})",
-                    packet.text.len(),
+                    "a request of {} bytes is larger than max_allowed_packet ({})",
+                    request.text.len(),
                     self.max_packet
                 ),
                 context: ErrorContext::new(link.role, Operation::Execute),
             });
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut pause = Duration::from_millis(5);
         let mut warned = false;
         loop {
-            match link.packet(&packet.text, &packet.lines, self.spec.limits.packet).await {
-                Ok(answers) if answers.len() == packet.statements() => return Ok(answers),
-                Ok(answers) => {
+            match link.packet(&request.text, &request.lines, self.spec.limits.packet).await {
+                Ok(results) if results.len() == request.statements() => return Ok(results),
+                Ok(results) => {
                     return Err(TargetError::FenceNotHeld {
-                        what: format!("{} answers to {} statements", answers.len(), packet.statements()),
+                        what: format!(
+                            "it returned {} results for {} statements",
+                            results.len(),
+                            request.statements()
+                        ),
                     });
                 }
                 Err(e)
                     if e.error.is_conflict()
-                        // A trigger or a view of the target may lead to a table that a DDL has: its end is waited for.
-                        && (begun.elapsed() < self.spec.limits.retry || *self.ddl_open.borrow()) =>
+                        // A trigger or view on the target may use the table of a concurrent DDL, so retry
+                        // until that DDL ends.
+                        && (started.elapsed() < self.spec.limits.retry || *self.ddl_open.borrow()) =>
                 {
                     self.state().stats.retries += 1;
-                    tracing::debug!(connection = %link.role, error = %e.error, "sending the packet again");
-                    // Deadlocks come and go, and the task's own DDL is shown as such.
-                    if !warned && begun.elapsed() >= LONG_WAIT && !*self.ddl_open.borrow() {
+                    tracing::debug!(connection = %link.role, error = %e.error, "retrying the request after a lock conflict");
+                    // Brief deadlocks are normal, and the status already shows the task's own DDL.
+                    if !warned && started.elapsed() >= LONG_WAIT && !*self.ddl_open.borrow() {
                         self.warn_of_lock(link, "a batch of rows", &e.error);
                         warned = true;
                     }
@@ -259,21 +266,22 @@ impl Shared {
                     pause = (pause * 2).min(Duration::from_millis(500));
                 }
                 Err(e) => {
-                    let error = packet.classify(e, link.role);
+                    let error = request.classify(e, link.role);
                     return Err(self.explain(error).await);
                 }
             }
         }
     }
 
-    /// Looks who owns the target after a refusal.
+    /// Converts a fence rejection to [`TargetError::Fenced`] if the target has a higher epoch. Returns other
+    /// errors unchanged.
     pub(crate) async fn explain(&self, error: TargetError) -> TargetError {
         if !matches!(error, TargetError::Refused1242 { .. }) {
             return error;
         }
         tracing::warn!(
             source = %self.spec.source_id, task = %self.spec.task, epoch = self.spec.epoch, %error,
-            "packet refused by the target's fence (error 1242)"
+            "request rejected by the target's fence (error 1242)"
         );
         let Ok(mut link) = Link::open(&self.spec, ConnectionRole::OwnerCheck).await else { return error };
         let row = rows::control_row(&mut link, &self.spec, &self.names).await;

@@ -1,4 +1,4 @@
-//! A simulated target's place: it gets the protocol's own text and answers as a server would.
+//! Hooks for a simulated target, which receives the protocol's real SQL and responds like a server.
 use std::{io, sync::OnceLock};
 
 use futures::future::BoxFuture;
@@ -6,14 +6,14 @@ use mysql_async::{Row, ServerError, Value};
 
 use crate::spec::TargetSpec;
 
-/// What a server answers to one packet of text.
+/// The response to one request.
 #[derive(Debug, Default)]
 pub struct Reply {
-    /// Of each statement that succeeded: (rows matched, warnings).
+    /// The matched rows and the warning count of each successful statement.
     pub answers: Vec<(u64, u64)>,
-    /// The rows of each of them.
+    /// The result set of each successful statement.
     pub rows: Vec<Vec<Vec<Value>>>,
-    /// What ended it early: number and text.
+    /// The number and message of the error that aborted the request.
     pub error: Option<(u16, String)>,
 }
 
@@ -40,7 +40,7 @@ pub trait Session: Send + Sync {
     fn query<'a>(&'a mut self, sql: &'a [u8]) -> BoxFuture<'a, io::Result<Reply>>;
 }
 
-/// A connection being made.
+/// A connection attempt in progress.
 pub type Connecting = BoxFuture<'static, io::Result<Box<dyn Session>>>;
 
 /// What a simulation provides.
@@ -48,19 +48,19 @@ pub type Connecting = BoxFuture<'static, io::Result<Box<dyn Session>>>;
 pub struct Target {
     /// Connects to `host:port`.
     pub connect: fn(String) -> Connecting,
-    /// Changes a specification, for switches.
+    /// Modifies a specification, to set test switches.
     pub adjust: fn(&mut TargetSpec),
 }
 
 static TARGET: OnceLock<Target> = OnceLock::new();
 
-/// From now on the targets of this process are simulated.
+/// Replaces all targets of this process with the simulated `target`.
 pub fn install(target: Target) {
-    // A process simulates one world: the first stays.
+    // A process runs one simulation, so the first installation wins.
     let _ = TARGET.set(target);
 }
 
-/// Lets the simulation change what a caller has specified.
+/// Lets the installed simulation, if any, modify `spec`.
 pub fn adjust(spec: &mut TargetSpec) {
     if let Some(target) = TARGET.get() {
         (target.adjust)(spec);

@@ -1,4 +1,4 @@
-//! What a caller says about the target.
+//! The configuration of an attachment.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,15 +8,15 @@ use crate::error::TargetError;
 use crate::profile::Profile;
 use crate::txn::Mode;
 
-/// Stream of the binlog's main line.
+/// The stream id of binlog replication.
 pub const MAIN_STREAM: u32 = 0;
-/// Stream of the full load: one lane per writer, its set is the `_load` table.
+/// The stream id of the full load. It has one lane per writer, and records its progress in the `_load` table.
 pub const LOAD_STREAM: u32 = 1;
-/// No stream: the checkpoint's row of this number says by which rules the main stream has run.
+/// The `stream` value of the extra checkpoint row that holds the main stream's rules.
 pub const RULES_ROW: u32 = 1000;
-/// The same, for tables of the source that no definition names.
+/// The extra checkpoint row that lists the source tables without a stored definition.
 pub const TABLES_ROW: u32 = 1001;
-/// The same: the checkpoint has a row of this number where the source's former progress was removed.
+/// The extra checkpoint row that exists if the source's previous progress was removed.
 pub const ANEW_ROW: u32 = 1002;
 /// The checkpoint row that describes why rows on the target may be wrong.
 pub(crate) const DAMAGE_ROW: u32 = 1003;
@@ -32,7 +32,7 @@ pub struct TargetAddress {
     pub user: String,
     /// Password; never printed.
     pub password: String,
-    /// How its connections are made secure; `None` = they are in clear.
+    /// The TLS settings, or `None` for plaintext.
     pub tls: Option<dm_dial::Tls>,
     /// Session variables of the task's `target-database.session`, set before ours.
     pub session: Vec<(String, String)>,
@@ -44,7 +44,7 @@ impl fmt::Debug for TargetAddress {
     }
 }
 
-/// Everything a take-over needs to know.
+/// The parameters of a takeover.
 #[derive(Debug, Clone)]
 pub struct TargetSpec {
     /// Where the target is.
@@ -59,36 +59,38 @@ pub struct TargetSpec {
     pub stream: u32,
     /// Id of our cluster.
     pub cluster_id: String,
-    /// Clusters that ours was recovered from: their rows are ours.
+    /// The clusters that this one was recovered from. Their rows count as this cluster's.
     pub former_clusters: Vec<String>,
     /// Epoch of our binding.
     pub epoch: u64,
     /// How many lanes write rows, at least 1.
     pub lanes: u32,
-    /// Meta stage CREATING: [`crate::create_meta`] may create tables and the bare lane -1 row.
+    /// Allows [`crate::create_meta`] to create the tables and the control row (meta stage CREATING).
     pub may_create: bool,
-    /// [`crate::create_meta`] may make rows of another cluster ours (`start-task --adopt-meta`).
+    /// Allows [`crate::create_meta`] to adopt the rows of any other cluster (`start-task --adopt-meta`).
     pub adopt: bool,
-    /// The same for the rows of this cluster alone.
+    /// Allows adopting the rows of the named cluster only.
     pub adopt_from: Option<String>,
-    /// How transactions are named.
+    /// How transactions are identified.
     pub mode: Mode,
     /// Whether the sessions check foreign keys.
     pub foreign_key_checks: bool,
-    /// What the server can do.
+    /// The server's features.
     pub profile: Arc<Profile>,
-    /// Cuts a DDL that a server with jobs would refuse as a whole; gives nothing where it can stay whole.
+    /// Splits a DDL statement that a server with DDL jobs would reject. Returns no parts if no split is
+    /// needed.
     pub split_ddl: fn(&str) -> Vec<String>,
-    /// Deadlines and bounds.
+    /// Timeouts and size limits.
     pub limits: Limits,
-    /// Promises to break, for tests of the tests.
+    /// Safeguards to disable in negative controls.
     #[cfg(feature = "broken")]
     pub broken: crate::Broken,
 }
 
 impl TargetSpec {
-    /// A specification with the usual limits: stream 0, no creation, no adoption, foreign keys unchecked.
-    #[allow(clippy::too_many_arguments)] // one place that names every mandatory part
+    /// Creates a specification for the main stream with default limits, and without creation, adoption or
+    /// foreign key checks.
+    #[allow(clippy::too_many_arguments)] // every argument is mandatory
     pub fn new(
         address: TargetAddress,
         meta_schema: &str,
@@ -122,7 +124,7 @@ impl TargetSpec {
         }
     }
 
-    /// Whether rows of this cluster are ours; the error names both.
+    /// Fails unless `found` is the id of this cluster or of one that it was recovered from.
     pub(crate) fn check_owner(&self, found: &str) -> Result<(), TargetError> {
         if found == self.cluster_id || self.former_clusters.iter().any(|former| former == found) {
             return Ok(());
@@ -194,29 +196,29 @@ impl TargetSpec {
     }
 }
 
-/// Deadlines and bounds of one attachment.
+/// The timeouts and size limits of an attachment.
 #[derive(Debug, Clone)]
 pub struct Limits {
-    /// Bytes of batches that were submitted and not yet acknowledged; [`crate::Attachment::submit`] waits past it. It
-    /// grows with the [`crate::Distance`].
+    /// The total size of unacknowledged batches above which [`crate::Attachment::submit`] waits. It grows
+    /// with the [`crate::RoundTripTime`].
     pub queue_bytes: usize,
-    /// Opening one connection, with its session settings.
+    /// The timeout for opening a connection and setting up its session.
     pub connect: Duration,
-    /// One statement of a packet, from the answer before it to its own.
+    /// The timeout for each statement of a request.
     pub packet: Duration,
-    /// All retries of one packet after deadlocks and lock waits.
+    /// How long a request is retried after deadlocks and lock wait timeouts.
     pub retry: Duration,
-    /// One DDL statement.
+    /// The timeout for a DDL statement.
     pub ddl: Duration,
-    /// The take-over's transaction, with its waits for row locks of the former owner.
+    /// How long the takeover transaction waits for the previous owner's row locks.
     pub take_over: Duration,
-    /// Waiting for the former owner's DDL connection to be gone.
+    /// How long a takeover waits for the previous owner's DDL connection to close.
     pub former_ddl: Duration,
-    /// Draining in [`crate::Attachment::close`].
+    /// The timeout for draining in [`crate::Attachment::close`].
     pub close: Duration,
     /// Interval of pings on idle connections; `wait_timeout` is 10 s.
     pub ping: Duration,
-    /// Bytes of a lane's `done` text, past which it waits for a checkpoint.
+    /// The size of a lane's `done` column above which the lane waits for a checkpoint.
     pub done_bytes: usize,
 }
 
@@ -228,7 +230,8 @@ impl Default for Limits {
             packet: Duration::from_secs(60),
             retry: Duration::from_secs(120),
             ddl: Duration::from_secs(7 * 24 * 3600),
-            // Both below wait_timeout: the lanes wait without a ping. The caller tries again.
+            // Both are below `wait_timeout`, because the lanes are not pinged during a takeover. The caller
+            // retries.
             take_over: Duration::from_secs(7),
             former_ddl: Duration::from_secs(7),
             close: Duration::from_secs(30),

@@ -1,4 +1,4 @@
-//! Start of the main stream, and the records of the load.
+//! Starts the main stream and finishes the load.
 
 use dm_failpoints::{Failpoint, hold};
 
@@ -16,8 +16,8 @@ use crate::shared::{ControlLane, Shared};
 use crate::spec::{LOAD_STREAM, MAIN_STREAM, RULES_ROW};
 
 impl Shared {
-    /// One lane -1 packet: the start's set becomes the checkpoint, low and done of all lanes are cleared, the
-    /// generation grows; with `finish` the load is marked finished and its lane rows are retired.
+    /// Stores `start` as the checkpoint of a new generation and clears the progress of all lanes, in one
+    /// transaction. With `finish`, it also finishes the load. Returns the generation.
     pub(crate) async fn start_main(
         &self,
         control: &mut ControlLane,
@@ -30,7 +30,7 @@ impl Shared {
             let executed = start.executed.with_generation(generation);
             if executed.mode() != self.spec.mode {
                 return Err(TargetError::Misuse {
-                    message: "the start has another GTID mode than the task".to_owned(),
+                    message: "the start position and the task use different GTID modes".to_owned(),
                 });
             }
             let mut cleared = Done::empty(self.spec.mode, generation);
@@ -63,17 +63,17 @@ impl Shared {
             literal::text_string(&roster.text()),
         );
         hold(Failpoint::BeforeBegin);
-        self.control_packet(control, &[], |packet| {
-            packet.record(clear.as_bytes());
-            packet.record(&checkpoint);
+        self.control_packet(control, &[], |request| {
+            request.record(clear.as_bytes());
+            request.record(&checkpoint);
             if !start.rules.is_empty() {
-                packet.record(&rows::store_beside(&self.spec, names, RULES_ROW, &start.rules));
+                request.record(&rows::store_beside(&self.spec, names, RULES_ROW, &start.rules));
             }
-            definitions::write_all(packet, &self.spec, names, &start.schemas, &start.windows);
+            definitions::write_all(request, &self.spec, names, &start.schemas, &start.windows);
             for statement in &start.beside {
-                packet.record(statement.as_bytes());
+                request.record(statement.as_bytes());
             }
-            packet.record(
+            request.record(
                 format!(
                     "DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {MAIN_STREAM}",
                     names.ddl
@@ -81,7 +81,7 @@ impl Shared {
                 .as_bytes(),
             );
             if finish {
-                self.end_load(packet);
+                self.end_load(request);
             }
         })
         .await?;
@@ -101,7 +101,8 @@ impl Shared {
         Ok(generation)
     }
 
-    /// One lane -1 packet: the load is marked finished, and the main stream has its tables.
+    /// Finishes the load of added tables and stores their definitions and rules for the main stream, in one
+    /// transaction.
     pub(crate) async fn add_to_main(
         &self,
         control: &mut ControlLane,
@@ -117,11 +118,11 @@ impl Shared {
         );
         self.set_roster(LOAD_STREAM, 0);
         hold(Failpoint::BeforeBegin);
-        self.control_packet(control, &[], |packet| {
-            packet.record_exactly(&moved, 1);
-            packet.record(&rows::store_beside(spec, names, RULES_ROW, &added.rules));
-            definitions::write_all(packet, spec, names, &added.schemas, &added.windows);
-            self.end_load(packet);
+        self.control_packet(control, &[], |request| {
+            request.record_exactly(&moved, 1);
+            request.record(&rows::store_beside(spec, names, RULES_ROW, &added.rules));
+            definitions::write_all(request, spec, names, &added.schemas, &added.windows);
+            self.end_load(request);
         })
         .await?;
         hold(Failpoint::AfterBegin);
@@ -129,11 +130,11 @@ impl Shared {
         Ok(())
     }
 
-    /// Marks the load finished, and retires its lane rows.
-    fn end_load(&self, packet: &mut Packet) {
+    /// Adds the statements that mark the load as finished and delete its lane rows.
+    fn end_load(&self, request: &mut Packet) {
         let (source, names) = (literal::text_string(&self.spec.source_id), &self.names);
-        // "No more rows" is proven: every chunk is recorded as done, or the packet is refused.
-        packet.record(
+        // This guard aborts the request unless every chunk is recorded as done.
+        request.record(
             format!(
                 "SET @dm = (SELECT 1 UNION ALL SELECT 2 FROM {} WHERE `source_id` = {source} AND `chunk` >= 0 AND \
                  `state` <> 'done')",
@@ -141,7 +142,7 @@ names.load
             )
             .as_bytes(),
         );
-        packet.record_exactly(
+        request.record_exactly(
             format!(
                 "UPDATE {} SET `state` = 'finished' WHERE `source_id` = {source} AND `chunk` = {MARKER}",
                 names.load
@@ -149,7 +150,7 @@ names.load
             .as_bytes(),
             1,
         );
-        packet.record(
+        request.record(
             format!("DELETE FROM {} WHERE `source_id` = {source} AND `stream` = {LOAD_STREAM}", names.lane)
                 .as_bytes(),
         );
@@ -157,7 +158,7 @@ names.load
 }
 
 impl ExecutedSet {
-    /// The same set in another generation (only positions know theirs).
+    /// Returns a copy in `generation`. Only position sets have a generation.
     pub(crate) fn with_generation(&self, generation: u64) -> Self {
         match self {
             Self::Position(set) => Self::Position(set.with_generation(generation)),

@@ -1,11 +1,11 @@
-//! How long the target took, kept until somebody asks.
+//! Buffers execution times until the caller collects them for metrics.
 
 use std::time::Duration;
 
-/// More of one kind are left out: nobody has asked for long.
+/// Further samples of a kind are dropped until the caller collects them.
 const MOST: usize = 4096;
 
-/// What the target has executed since somebody asked last.
+/// The execution times on the target since they were last collected.
 #[derive(Debug, Default)]
 pub struct Times {
     /// Transactions of rows, retries included.
@@ -15,17 +15,17 @@ pub struct Times {
 }
 
 impl Times {
-    pub(crate) fn add_rows(&mut self, took: Duration) {
-        add(&mut self.rows, took);
+    pub(crate) fn add_rows(&mut self, elapsed: Duration) {
+        add(&mut self.rows, elapsed);
     }
 
-    pub(crate) fn add_ddl(&mut self, took: Duration) {
-        add(&mut self.ddl, took);
+    pub(crate) fn add_ddl(&mut self, elapsed: Duration) {
+        add(&mut self.ddl, elapsed);
     }
 }
 
-fn add(times: &mut Vec<Duration>, took: Duration) {
+fn add(times: &mut Vec<Duration>, elapsed: Duration) {
     if times.len() < MOST {
-        times.push(took);
+        times.push(elapsed);
     }
 }

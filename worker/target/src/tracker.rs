@@ -1,4 +1,4 @@
-//! Which batches are acknowledged, in source order.
+//! Tracks acknowledged batches in source order.
 
 use std::collections::VecDeque;
 
@@ -13,36 +13,37 @@ use crate::txn::TxnId;
 struct Slot {
     txns: Vec<TxnId>,
     acked: bool,
-    /// Its share of the queue's bytes, given back when nothing before it is open either.
+    /// The batch's share of the queue limit, released once it and all earlier batches are acknowledged.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// Batches in source order and what is acknowledged of them; pure.
+/// Derives the executed set from acknowledgements that arrive out of order.
 #[derive(Debug)]
 pub(crate) struct Tracker {
     front: u64,
     window: VecDeque<Slot>,
-    /// Everything up to the first batch that is not acknowledged; counts only commits acknowledged in this attachment
-    /// or read at its take-over.
+    /// The transactions before the first unacknowledged batch. It counts only commits that this attachment
+    /// acknowledged or read during its takeover.
     low: ExecutedSet,
-    /// Everything acknowledged.
+    /// All acknowledged transactions.
     acked: ExecutedSet,
 }
 
 impl Tracker {
-    /// Begins with what the take-over has read.
+    /// Creates a tracker from the executed set that the takeover read.
     pub(crate) fn new(executed: ExecutedSet) -> Self {
         Self { front: 0, window: VecDeque::new(), low: executed.without_explicit(), acked: executed }
     }
 
-    /// Begins anew with another set; nothing may be open.
+    /// Replaces the executed set. No batch may be open.
     pub(crate) fn restart(&mut self, executed: ExecutedSet) {
         debug_assert!(self.window.is_empty());
         self.low = executed.without_explicit();
         self.acked = executed;
     }
 
-    /// A batch enters in source order; gives its number.
+    /// Registers the next batch in source order and returns its number. Fails if a transaction is already
+    /// applied.
     pub(crate) fn push(
         &mut self,
         txns: Vec<TxnId>,
@@ -50,14 +51,14 @@ impl Tracker {
     ) -> Result<u64, TargetError> {
         if let Some(known) = txns.iter().find(|t| self.acked.contains(t)) {
             return Err(TargetError::Misuse {
-                message: format!("transaction {known} is applied already and was submitted again"),
+                message: format!("transaction {known} was submitted although it is already applied"),
             });
         }
         self.window.push_back(Slot { txns, acked: false, _permit: permit });
         Ok(self.front + self.window.len() as u64 - 1)
     }
 
-    /// The batch's commit is acknowledged; gives how many transactions it had.
+    /// Acknowledges the commit of batch `number` and returns its transaction count.
     pub(crate) fn ack(&mut self, number: u64) -> Result<u64, TargetError> {
         let index = number.checked_sub(self.front).and_then(|i| usize::try_from(i).ok());
         let slot = index.and_then(|i| self.window.get_mut(i)).filter(|s| !s.acked);
@@ -82,19 +83,21 @@ impl Tracker {
         Ok(count)
     }
 
-    /// The transaction is applied, and nothing is known of those before it: a former owner has left it unfinished.
+    /// Marks `txn` as applied without implying anything about earlier transactions. Used for a DDL that a
+    /// previous owner left unfinished.
     pub(crate) fn insert(&mut self, txn: &TxnId) -> Result<(), TargetError> {
         self.low.insert(txn)?;
         self.acked.insert(txn)
     }
 
-    /// The transaction is prepared and not decided, or a DDL beside rows; called in source order, before any later batch enters.
+    /// Marks a prepared XA transaction or a concurrent DDL as a hole. Must be called before any later batch
+    /// is pushed.
     pub(crate) fn hold(&mut self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
         self.low.hold(txn, start)?;
         self.acked.hold(txn, start)
     }
 
-    /// Everything up to this position has been handed over. Counts only if all of it is acknowledged.
+    /// Moves the watermark to `position` if all batches are acknowledged, and returns whether they are.
     pub(crate) fn pass(&mut self, position: &BinlogPosition) -> bool {
         if self.window.is_empty() {
             self.low.pass(position);
@@ -111,7 +114,7 @@ impl Tracker {
         &self.acked
     }
 
-    /// Batches that are not acknowledged, or wait for one before them.
+    /// Returns the number of batches from the first unacknowledged one onwards.
     #[cfg(test)]
     pub(crate) fn open(&self) -> usize {
         self.window.len()
@@ -136,7 +139,8 @@ mod tests {
     }
 
     proptest! {
-        /// However acknowledgements arrive, low never claims what is not acknowledged, and acked claims all that is.
+        /// In any order of acknowledgements, `low` contains only acknowledged transactions, and `acked`
+        /// contains all of them.
         #[test]
         fn low_counts_only_acknowledged_commits(
             sizes in prop::collection::vec(0_usize..4, 1..40),
@@ -172,10 +176,10 @@ mod tests {
         }
     }
 
-    /// A DDL that the former attempt left unfinished is settled before its stream is read again; a transaction before it is
-    /// prepared and not decided.
+    /// An unfinished DDL is resolved before the binlog is read again, so an earlier prepared XA transaction
+    /// is seen only afterwards.
     #[test]
-    fn what_is_settled_early_hides_no_hole() {
+    fn ddl_resolved_early_does_not_cover_a_hole() {
         let txn = |seq| TxnId::Gtid(Gtid::MariaDb { domain: 0, server: 1, seq });
         let mut tracker = Tracker::new(ExecutedSet::parse("mariadb=0-1-4;0-1-6:8").unwrap());
         tracker.insert(&txn(9)).unwrap();
@@ -190,12 +194,12 @@ mod tests {
         assert_eq!(tracker.acked().to_string(), "mariadb=0-1-11");
     }
 
-    /// The last thing in the binlog may be a transaction that waits for its decision.
+    /// The last event in the binlog may belong to a prepared XA transaction.
     #[test]
-    fn an_idle_source_moves_the_place_on_and_hides_no_hole() {
+    fn idle_source_advances_the_position_without_covering_a_hole() {
         let mut tracker = Tracker::new(ExecutedSet::up_to_position(1, at(4)));
         let number = tracker.push(vec![txn(9)], None).unwrap();
-        assert!(!tracker.pass(&at(10)), "a batch is on its way");
+        assert!(!tracker.pass(&at(10)), "a batch is in flight");
         tracker.ack(number).unwrap();
         tracker.hold(&txn(19), &at(10)).unwrap();
         let next = BinlogPosition::new("b.000002", 4);
@@ -210,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_known_transaction_is_not_taken_again() {
+    fn applied_transaction_is_rejected() {
         let mut tracker = Tracker::new(ExecutedSet::up_to_position(1, at(10)));
         assert!(tracker.push(vec![txn(3)], None).is_err());
         assert!(tracker.push(vec![txn(30)], None).is_ok());

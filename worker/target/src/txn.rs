@@ -1,10 +1,10 @@
-//! How one source transaction is named.
+//! Identifiers of source transactions.
 
 use std::fmt;
 
 use dm_binlog::{BinlogPosition, Flavor, Gtid};
 
-/// How the transactions of a source are named.
+/// How the transactions of a source are identified.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     /// MySQL GTIDs (also tagged ones).
@@ -15,14 +15,14 @@ pub enum Mode {
     Position,
 }
 
-/// The name of one source transaction.
+/// The identifier of a source transaction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum TxnId {
-    /// By GTID.
+    /// The transaction's GTID.
     Gtid(Gtid),
-    /// By the end of its commit event.
+    /// The transaction's position in the binlog.
     Position {
-        /// Counts the starts given by a person and the changes of GTID mode.
+        /// Incremented by each start from an operator's position and each change of GTID mode.
         generation: u64,
         /// End of the commit event.
         end: BinlogPosition,

@@ -1,4 +1,4 @@
-//! DDL while rows of other tables go on.
+//! Executes DDL concurrently with row changes of other tables.
 
 use std::sync::Arc;
 
@@ -10,14 +10,17 @@ use crate::error::TargetError;
 use crate::shared::Shared;
 
 impl Attachment {
-    /// Waits until every batch that was submitted so far and changes one of these tables is acknowledged.
+    /// Waits until every submitted batch that changes one of `tables` is acknowledged.
     pub async fn settled(&self, tables: &[u64]) -> Result<(), TargetError> {
         self.shared.settled(tables).await
     }
 
-    /// Waits for what was submitted of its tables, and begins to execute the statements: each between intent and done, while
-    /// batches of other tables go on. Returns once it has begun. Until [`Attachment::ddl_ended`], a batch of one of its tables
-    /// is refused. An error of it ends the attachment; [`Attachment::refused`] then gives its transaction.
+    /// Drains the tables of `ddl`, then starts its statements in the background while batches of other tables
+    /// continue. Each statement runs between its intent record and its done record.
+    ///
+    /// Batches for the DDL's tables are rejected until [`Attachment::wait_for_ddl`] returns. A failed
+    /// statement fails the attachment, and [`Attachment::rejected_transactions`] then returns its
+    /// transaction.
     pub async fn begin_ddl(&self, ddl: DdlBeside) -> Result<(), TargetError> {
         let shared = &self.shared;
         let _order = shared.order.lock().await;
@@ -29,24 +32,24 @@ impl Attachment {
         });
         if !complete {
             return Err(TargetError::Misuse {
-                message: format!("the statements of {} are no whole", ddl.txn),
+                message: format!("the DDL statements of {} do not form a complete transaction", ddl.txn),
             });
         }
-        // One at a time.
+        // Only one concurrent DDL runs at a time.
         shared.ddl_ended().await?;
         if !shared.spec.breaks_ddl_order() {
             shared.settled(&ddl.tables).await?;
         }
         let mut tasks = self.tasks.lock().await;
         shared.check_alive()?;
-        // From here on nothing waits.
+        // There is no await below, so cancellation cannot leave the state half updated.
         let mut state = shared.state();
         if state.tracker.acked().contains(&ddl.txn) {
             return Err(TargetError::Misuse {
-                message: format!("the DDL of {} is applied already", ddl.txn),
+                message: format!("the DDL of {} is already applied", ddl.txn),
             });
         }
-        // What comes after it passes it in the set.
+        // Later transactions enter the executed set first, so this one must stay a hole.
         state.tracker.hold(&ddl.txn, &ddl.start)?;
         state.ddl_tables.clone_from(&ddl.tables);
         drop(state);
@@ -55,18 +58,18 @@ impl Attachment {
         Ok(())
     }
 
-    /// Whether a DDL is executed beside rows.
+    /// Returns whether a concurrent DDL is running.
     pub fn has_ddl(&self) -> bool {
         *self.shared.ddl_open.borrow()
     }
 
-    /// Waits until no DDL is executed beside rows; its statements are recorded as done then.
+    /// Waits until no concurrent DDL is running and its statements are recorded as done.
     pub async fn ddl_ended(&self) -> Result<(), TargetError> {
         self.shared.ddl_ended().await
     }
 }
 
-/// Its errors end the attachment, which is all that anybody has to know of them.
+/// Executes the steps of `ddl` in order. An error fails the attachment, so it needs no other reporting.
 async fn run(shared: Arc<Shared>, ddl: DdlBeside) {
     for step in ddl.steps {
         if shared.run_ddl(step).await.is_err() {
@@ -78,7 +81,7 @@ async fn run(shared: Arc<Shared>, ddl: DdlBeside) {
 }
 
 impl Shared {
-    /// Bounded by the deadlines of the statement.
+    /// Waits until no concurrent DDL is running. The statement's timeout bounds the wait.
     pub(crate) async fn ddl_ended(&self) -> Result<(), TargetError> {
         let mut open = self.ddl_open.subscribe();
         tokio::select! {
@@ -88,7 +91,7 @@ impl Shared {
         }
     }
 
-    /// Bounded by the deadlines of the lanes' packets.
+    /// Waits for the batches in flight that change `tables`. The lanes' statement timeouts bound the wait.
     async fn settled(&self, tables: &[u64]) -> Result<(), TargetError> {
         let waits = self.state().detector.open_on(tables);
         for (lane, number) in waits {
@@ -97,7 +100,7 @@ impl Shared {
             tokio::select! {
                 biased;
                 () = self.dead.cancelled() => return Err(self.reason()),
-                there = acked.wait_for(|n| *n > number) => there.map(drop).map_err(|_| TargetError::Closed)?,
+                reached = acked.wait_for(|n| *n > number) => reached.map(drop).map_err(|_| TargetError::Closed)?,
             }
         }
         Ok(())

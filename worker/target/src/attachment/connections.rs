@@ -1,4 +1,5 @@
-//! Opening the connections of a take-over: side by side, to one server, each marked by its lock.
+//! Opens the connections of a takeover concurrently. Each lane's connection holds a user lock that identifies
+//! it.
 
 use std::ops::Range;
 
@@ -12,14 +13,15 @@ use crate::profile::DdlTracking;
 use crate::results::Results;
 use crate::spec::TargetSpec;
 
-/// Which server is behind the connection, and its packet limit. MariaDB has no server UUID, and reads a comment; host name, port,
-/// server id and data folder together tell servers behind one address apart.
+/// Selects the server's identity and packet limit. MariaDB has no server UUID and ignores the versioned
+/// comment. Host name, port, server id and data directory together distinguish servers behind one address.
 const IDENTITY: &str = "SELECT VERSION(), CONCAT_WS('|', @@hostname, @@port, @@server_id, @@datadir /*!50700 , @@server_uuid */), \
      @@max_allowed_packet";
-/// The same for TiDB, where connections may reach different servers. TiDB Cloud Starter hides variables such as `@@datadir`.
+/// The identity query for TiDB, where connections may reach different servers. TiDB Cloud Starter hides
+/// variables such as `@@datadir`.
 const ANY_SERVER: &str = "SELECT VERSION(), '', @@max_allowed_packet";
 
-/// A connection, and the server behind it.
+/// A connection with the identity of its server.
 pub(super) struct Opened {
     pub(super) link: Link,
     pub(super) server: String,
@@ -27,7 +29,8 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    /// The connection, which has to end at this server where user locks tell of former owners.
+    /// Returns the connection. Fails if DDL is tracked by user locks, which are local to a server, and the
+    /// connection did not reach `server`.
     pub(super) fn at(self, spec: &TargetSpec, server: &str) -> Result<Link, TargetError> {
         if spec.profile.ddl == DdlTracking::UserLock && self.server != server {
             return Err(TargetError::NotOneServer { first: server.to_owned(), second: self.server });
@@ -36,30 +39,33 @@ impl Opened {
     }
 }
 
-/// Opens one connection; that of a lane and attempt takes their lock. Gives the answers to `questions`, too.
+/// Opens a connection and returns it with the results of `queries`. If `lane_attempt` is set and the server
+/// uses user locks, the connection takes the lock of that lane and attempt.
 pub(super) async fn open(
     spec: &TargetSpec,
     role: ConnectionRole,
-    of: Option<(i32, u64)>,
-    questions: &[String],
+    lane_attempt: Option<(i32, u64)>,
+    queries: &[String],
 ) -> Result<(Opened, Results), TargetError> {
-    let of = of.filter(|_| spec.profile.ddl == DdlTracking::UserLock);
+    let lane_attempt = lane_attempt.filter(|_| spec.profile.ddl == DdlTracking::UserLock);
     let identity = if spec.profile.ddl == DdlTracking::UserLock { IDENTITY } else { ANY_SERVER };
-    let mut asked = vec![identity.to_owned()];
-    asked
-        .extend(of.map(|(lane, attempt)| lock_query(&lock_name(spec, stream_of(spec, lane), lane, attempt))));
-    asked.extend_from_slice(questions);
-    let (link, mut results) = Link::open_asking(spec, role, &asked).await?;
+    let mut statements = vec![identity.to_owned()];
+    statements.extend(
+        lane_attempt
+            .map(|(lane, attempt)| lock_query(&lock_name(spec, stream_of(spec, lane), lane, attempt))),
+    );
+    statements.extend_from_slice(queries);
+    let (link, mut results) = Link::open_asking(spec, role, &statements).await?;
     let (_, server, packet): (String, String, u64) = results.first()?.ok_or_else(|| {
         TargetError::Corrupt { what: "the server's identity".to_owned(), message: "no row".to_owned() }
     })?;
-    if of.is_some() && !is_locked(&mut results)? {
+    if lane_attempt.is_some() && !is_locked(&mut results)? {
         return Err(TargetError::connection_unusable(role, "GET_LOCK() failed on a new connection"));
     }
     Ok((Opened { link, server, max_packet: usize::try_from(packet).unwrap_or(usize::MAX) }, results))
 }
 
-/// Opens those of these lanes.
+/// Opens the connections of `lanes` concurrently.
 pub(super) async fn open_lanes(
     spec: &TargetSpec,
     lanes: Range<u32>,
@@ -67,7 +73,7 @@ pub(super) async fn open_lanes(
 ) -> Result<Vec<Opened>, TargetError> {
     try_join_all(lanes.map(|index| async move {
         let lane = i32::try_from(index)
-            .map_err(|_| TargetError::Misuse { message: format!("{index} is too high for a lane") })?;
+            .map_err(|_| TargetError::Misuse { message: format!("lane number {index} is out of range") })?;
         Ok(open(spec, ConnectionRole::Lane(index), Some((lane, attempt)), &[]).await?.0)
     }))
     .await

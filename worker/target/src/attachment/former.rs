@@ -1,4 +1,4 @@
-//! Finding and ending the connections of former owners.
+//! Finds and kills the connections of the source's previous owners.
 
 use std::time::Duration;
 
@@ -15,35 +15,36 @@ use crate::results::Results;
 use crate::rows::{self, LaneRow};
 use crate::spec::TargetSpec;
 
-/// Kills the connection of every lane row's last attempt, found by the lock it holds; doesn't wait.
+/// Kills the connection that last owned each lane row, identified by its user lock. Does not wait for it to
+/// exit.
 pub(super) async fn kill_former(
     link: &mut Link,
     spec: &TargetSpec,
-    former: &[LaneRow],
+    previous: &[LaneRow],
 ) -> Result<(), TargetError> {
     if spec.breaks_kill() || !spec.profile.kills || spec.profile.ddl != DdlTracking::UserLock {
         return Ok(());
     }
-    // A bare row has never had a connection.
-    let former: Vec<&LaneRow> = former.iter().filter(|row| row.attempt != 0).collect();
-    if former.is_empty() {
+    // A row with attempt 0 has never had a connection.
+    let previous: Vec<&LaneRow> = previous.iter().filter(|row| row.attempt != 0).collect();
+    if previous.is_empty() {
         return Ok(());
     }
     let query = |row: &&LaneRow| holder_query(&lock_name(spec, row.stream, row.lane, row.attempt));
-    let queries: Vec<String> = former.iter().map(query).collect();
+    let queries: Vec<String> = previous.iter().map(query).collect();
     let mut holders = link.ask(&queries, spec.limits.packet).await?;
     let mut ids = Vec::new();
-    for row in former {
+    for row in previous {
         if let Some(id) = holders.first::<Option<u64>>()?.flatten() {
-            tracing::info!(source = %spec.source_id, lane = row.lane, id, "killing a connection of the former owner");
+            tracing::info!(source = %spec.source_id, lane = row.lane, id, "killing a target connection of the previous owner");
             ids.push(id);
         }
     }
     kill(spec, &ids).await
 }
 
-/// Takes the lock that whoever may run a DDL holds, for the connection that asks: the former holder is killed, waited for,
-/// and gone when this returns.
+/// Takes the user lock that permits DDL on `link`. Kills the previous holder and waits for it to exit, so no
+/// earlier DDL is running when this function succeeds.
 pub(super) async fn succeed_ddl(
     link: &mut Link,
     spec: &TargetSpec,
@@ -54,14 +55,14 @@ pub(super) async fn succeed_ddl(
         return Ok(());
     }
     let name = ddl_lock_name(spec);
-    let begun = Instant::now();
+    let started = Instant::now();
     let mut pause = Duration::from_millis(5);
-    let mut shown = Instant::now();
+    let mut last_warning = Instant::now();
     loop {
         if is_locked(&mut link.ask(&[lock_query(&name)], spec.limits.packet).await?)? {
             return Ok(());
         }
-        // Whoever was overtaken meanwhile kills nobody.
+        // A worker that has been superseded must not kill its successor's connection.
         let row = rows::control_row(link, spec, names).await?;
         if row.epoch != spec.epoch || row.attempt != attempt {
             return Err(overtaken(spec, &row));
@@ -71,12 +72,12 @@ pub(super) async fn succeed_ddl(
             if !spec.breaks_ddl_kill() {
                 kill(spec, &[id]).await?;
             }
-            if begun.elapsed() > spec.limits.former_ddl {
-                return Err(TargetError::DdlStillRunning { connection_id: id, waited: begun.elapsed() });
+            if started.elapsed() > spec.limits.former_ddl {
+                return Err(TargetError::DdlStillRunning { connection_id: id, waited: started.elapsed() });
             }
-            if shown.elapsed() > Duration::from_secs(2) {
-                shown = Instant::now();
-                tracing::warn!(source = %spec.source_id, id, "waiting for the former owner's DDL connection to end");
+            if last_warning.elapsed() > Duration::from_secs(2) {
+                last_warning = Instant::now();
+                tracing::warn!(source = %spec.source_id, id, "waiting for the previous owner's DDL connection to close");
             }
         }
         tokio::time::sleep(pause).await;
@@ -84,16 +85,16 @@ pub(super) async fn succeed_ddl(
     }
 }
 
-/// Waits until the outcome of an unfinished DDL is fixed: none of its jobs runs, and no further one can come. A job that runs is left
-/// alone, since killing its connection would cancel what may have taken hours.
+/// Waits until an unfinished DDL has no running job and cannot start another one. A running job is left
+/// alone, because killing its connection could cancel hours of work.
 pub(super) async fn outlast_jobs(
     link: &mut Link,
     spec: &TargetSpec,
     jobs: &mut DdlJobs,
 ) -> Result<(), TargetError> {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
-        // In this order: a connection may begin a job just before it ends.
+        // Check the connection first, because it may start a job just before it closes.
         let connected = is_connected(link, spec, jobs).await?;
         let Listed { executed, running } = listed(link, spec, jobs).await?;
         jobs.executed = executed;
@@ -104,16 +105,17 @@ pub(super) async fn outlast_jobs(
                 if connected == Some(true) {
                     kill(spec, &[jobs.connection]).await?;
                 }
-                TargetError::DdlStillRunning { connection_id: jobs.connection, waited: begun.elapsed() }
+                TargetError::DdlStillRunning { connection_id: jobs.connection, waited: started.elapsed() }
             }
         };
-        if begun.elapsed() > spec.limits.former_ddl {
+        if started.elapsed() > spec.limits.former_ddl {
             return Err(waits_for);
         }
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
 }
 
+/// Returns the error for a control row that another attempt has claimed.
 pub(super) fn overtaken(spec: &TargetSpec, row: &LaneRow) -> TargetError {
     if row.epoch > spec.epoch {
         TargetError::Fenced { epoch: spec.epoch, epoch_found: row.epoch }
@@ -122,12 +124,12 @@ pub(super) fn overtaken(spec: &TargetSpec, row: &LaneRow) -> TargetError {
     }
 }
 
-/// `GET_LOCK` without waiting.
+/// Returns a `GET_LOCK` query that does not wait.
 pub(super) fn lock_query(name: &str) -> String {
     format!("SELECT GET_LOCK({}, 0)", text_string(name))
 }
 
-/// What that query gave.
+/// Reads the result of [`lock_query`] and returns whether the lock was acquired.
 pub(super) fn is_locked(results: &mut Results) -> Result<bool, TargetError> {
     Ok(results.first::<Option<i64>>()?.flatten() == Some(1))
 }
@@ -136,8 +138,8 @@ fn holder_query(name: &str) -> String {
     format!("SELECT IS_USED_LOCK({})", text_string(name))
 }
 
-/// Ends connections of our own user; one that is gone already is fine. On a connection of its own, because an error
-/// would cost any other.
+/// Kills the connections `ids`, ignoring those that are already closed. Uses a separate connection, because
+/// an error would close a regular one.
 async fn kill(spec: &TargetSpec, ids: &[u64]) -> Result<(), TargetError> {
     if !spec.profile.kills || ids.is_empty() {
         return Ok(());
@@ -149,9 +151,10 @@ async fn kill(spec: &TargetSpec, ids: &[u64]) -> Result<(), TargetError> {
     for (id, outcome) in ids.iter().zip(outcomes?) {
         match outcome {
             Ok(_) | Err(TargetError::Sql { code: 1094, .. }) => {}
-            // Not ours to kill: the fence holds without it, it only takes longer until its locks are free.
+            // The account may not kill this connection. The fence still holds, but the row locks are released
+            // later.
             Err(TargetError::Sql { code: 1095 | 1227, message, .. }) => {
-                tracing::warn!(source = %spec.source_id, id, %message, "cannot kill a connection of the former owner");
+                tracing::warn!(source = %spec.source_id, id, %message, "cannot kill a target connection of the previous owner");
             }
             Err(e) => return Err(e),
         }

@@ -34,8 +34,10 @@ use crate::spec::TargetSpec;
 use crate::times::Times;
 use crate::txn::TxnId;
 
-/// All target connections of one source: opened together, dead together. Methods may be called concurrently;
-/// `submit`, `ddl`, `begin` and `finish_load` are for the one caller who has the source's order.
+/// All target connections of one source. They are opened together, and an error on one closes them all.
+///
+/// Methods may be called concurrently, but `submit`, `execute_ddl`, `begin` and `finish_load` must be called
+/// in source order by a single caller.
 pub struct Attachment {
     shared: Arc<Shared>,
     lanes: Mutex<Option<Vec<UnboundedSender<Work>>>>,
@@ -59,15 +61,17 @@ impl Drop for Attachment {
 }
 
 impl Attachment {
-    /// Takes over the target: step (0) to (4) of the protocol. For a lower epoch or a foreign cluster id nothing is
-    /// written and no connection is killed.
+    /// Takes over the target (steps 0 to 4 of the protocol) and returns the stored progress. If the target
+    /// has a higher epoch or belongs to another cluster, nothing is written and no connection is killed.
     pub async fn take_over(spec: TargetSpec) -> Result<(Self, Resume), TargetError> {
         let (shared, lanes, resume) = Box::pin(take_over::take_over(spec)).await?;
         Ok((Self::start_tasks(shared, lanes), resume))
     }
 
-    /// Queues a batch: chooses its lane and what it waits for. Waits while too many bytes are in flight. Returning Ok
-    /// says nothing about its commit; errors of earlier batches come back from any later call.
+    /// Queues a batch on a lane, behind the batches that it conflicts with. Waits while too many bytes are in
+    /// flight.
+    ///
+    /// `Ok` does not mean that the batch is committed. The error of a batch is returned by a later call.
     pub async fn submit(&self, batch: Batch) -> Result<(), TargetError> {
         let shared = &self.shared;
         let _order = shared.order.lock().await;
@@ -84,24 +88,25 @@ impl Attachment {
             },
         };
         shared.check_alive()?;
-        // From here on nothing waits: a batch is either queued whole or not at all.
+        // There is no await below, so a batch is queued completely or not at all.
         let mut state = shared.state();
         check_ready(&state)?;
         if batch.tables.iter().any(|t| state.ddl_tables.contains(t)) && !shared.spec.breaks_ddl_order() {
             return Err(TargetError::Misuse {
-                message: "rows of a table were submitted while its DDL is executed".to_owned(),
+                message: "rows of a table were submitted while its DDL was running".to_owned(),
             });
         }
         let whole = batch.part.is_none() && batch.chunk.is_none();
         if !whole && !batch.txns.is_empty() {
             return Err(TargetError::Misuse {
-                message: "a part or a chunk completes no transaction".to_owned(),
+                message: "a batch with a transaction part or a load chunk must not list transactions"
+                    .to_owned(),
             });
         }
         let number = state.tracker.push(batch.txns.clone(), Some(permit))?;
-        // The end of a transaction whose parts are on their way joins with them, even if nothing is left of it.
+        // The final batch of a split transaction must follow its parts on their lane, even if it is empty.
         if batch.has_no_statements() && forced_lane(&state, &batch).is_none() {
-            // Nothing of it is in the target, so nothing can be lost: after a crash it is read and filtered again.
+            // The batch writes nothing, so nothing can be lost. After a crash it is read and filtered again.
             let count = state.tracker.ack(number)?;
             state.stats.transactions += count;
             return Ok(());
@@ -114,20 +119,20 @@ impl Attachment {
         shared.set_in_flight(&mut state, in_flight);
         let work = Work { number, batch, waits: placement.waits, bytes };
         let lanes = self.lanes.lock();
-        // Sent under the lock: a lane's queue is in source order.
+        // Sending under the state lock keeps each lane's queue in source order.
         let sent =
             lanes.as_ref().and_then(|l| l.get(placement.lane as usize)).is_some_and(|l| l.send(work).is_ok());
         if sent { Ok(()) } else { Err(shared.reason()) }
     }
 
-    /// Waits until fewer batches are in flight than there are lanes, or the attachment is dead: the time to cut the next
-    /// batch. Cut earlier, it would only wait behind others, and stay small.
+    /// Waits until fewer batches are in flight than there are lanes, or the attachment has failed. A batch
+    /// that is closed earlier would stay small and only wait behind others.
     pub async fn idle_lane(&self) {
         self.below(u64::from(self.shared.spec.lanes)).await;
     }
 
-    /// Waits until fewer than so many batches are in flight, or the attachment is dead. Parts of one transaction run one
-    /// after the other: more than a few of them would only take memory.
+    /// Waits until fewer than `batches` are in flight, or the attachment has failed. The parts of a
+    /// transaction run serially, so queueing many of them only costs memory.
     pub async fn below(&self, batches: u64) {
         let mut in_flight = self.shared.in_flight.subscribe();
         tokio::select! {
@@ -138,8 +143,8 @@ impl Attachment {
         }
     }
 
-    /// Waits until few pieces of a chunk are on their way, or the attachment is dead. They all go over one lane: more of them would
-    /// take the queue's room from the chunks that the others are waiting for.
+    /// Waits until `chunk` may submit another batch, or the attachment has failed. All batches of a chunk use
+    /// one lane, so more of them would take queue space from the chunks of other lanes.
     pub async fn room_for_piece(&self, chunk: u64) {
         let before = {
             let state = self.shared.state();
@@ -157,25 +162,26 @@ impl Attachment {
         }
     }
 
-    /// A transaction that is prepared and not decided has been read: it stays a hole in the executed set until it joins
-    /// with the batch of the one that decides it. Called in source order. `start` is where it begins in the binlog.
+    /// Keeps a prepared XA transaction, which begins at `start` in the binlog, as a hole in the executed set.
+    /// The batch of its commit or rollback fills the hole. Must be called in source order.
     pub fn hold(&self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
         self.shared.check_alive()?;
         self.shared.state().tracker.hold(txn, start)
     }
 
-    /// Everything up to this position of the source's binlog has been handed over, and no transaction ends there. Moves on the position
-    /// from which a stream by position is read again; false while something before it is on its way.
+    /// Advances the resume position of a position-based stream to `position`, where no transaction ends.
+    /// Everything before it must have been submitted. Returns false and does nothing while a batch is in
+    /// flight.
     pub fn pass(&self, position: &BinlogPosition) -> bool {
         self.shared.state().tracker.pass(position)
     }
 
-    /// Waits until every batch is acknowledged, and a DDL beside them is done.
+    /// Waits until every batch is acknowledged and no concurrent DDL is running.
     pub async fn drain(&self) -> Result<(), TargetError> {
         self.shared.drained().await
     }
 
-    /// Drains, then runs one DDL statement between intent and done.
+    /// Drains all batches, then executes one DDL statement between its intent record and its done record.
     pub async fn ddl(&self, step: DdlStep) -> Result<(), TargetError> {
         let _order = self.shared.order.lock().await;
         check_ready(&self.shared.state())?;
@@ -183,13 +189,15 @@ impl Attachment {
         if let Some(txn) = &step.txn
             && self.shared.state().tracker.acked().contains(txn)
         {
-            return Err(TargetError::Misuse { message: format!("the DDL of {txn} is applied already") });
+            return Err(TargetError::Misuse { message: format!("the DDL of {txn} is already applied") });
         }
         self.shared.run_ddl(step).await
     }
 
-    /// Runs a statement of the load, and `more`, between one intent and one done while batches of other tables go on; those of
-    /// their own are acknowledged, see [`Self::settled`]. One call at a time: a second one waits. Where DDL is a job, it takes one statement.
+    /// Executes a DDL statement of the load, followed by `more`, under one intent record while batches of
+    /// other tables continue. The caller must first drain the affected tables with [`Self::drain_tables`].
+    ///
+    /// Concurrent calls run one at a time. `more` must be empty if the server executes DDL as jobs.
     pub async fn ddl_beside(&self, step: DdlStep, more: &[String]) -> Result<(), TargetError> {
         let (mut sql, mut starts) = (step.sql, vec![0]);
         for statement in more {
@@ -201,49 +209,50 @@ impl Attachment {
         self.shared.run_several(DdlStep { sql, ..step }, &starts).await
     }
 
-    /// The names of the target's databases.
+    /// Returns the names of the target's databases.
     pub async fn databases(&self) -> Result<Vec<String>, TargetError> {
         let sql = "SELECT schema_name FROM information_schema.schemata";
         self.shared.with_ddl(async |shared, link| link.rows(sql, shared.spec.limits.packet).await).await
     }
 
-    /// Compares `SHOW CREATE` now with before; None = a person has to decide.
+    /// Determines whether an unfinished DDL has run, from its jobs or by comparing `SHOW CREATE` with the
+    /// recorded definitions. Returns `None` if the operator must decide.
     pub async fn decide_ddl(&self, record: &DdlRecord) -> Result<Option<DdlDecision>, TargetError> {
         self.shared.judge_ddl(record).await
     }
 
-    /// Settles the unfinished DDL that the take-over has found.
+    /// Applies `decision` to the unfinished DDL that the takeover found, and records the DDL as done.
     pub async fn resolve_ddl(&self, record: &DdlRecord, decision: DdlDecision) -> Result<(), TargetError> {
         self.shared.settle_ddl(record, decision).await
     }
 
-    /// Drains, then lets a transaction join the executed set without running anything of it: a person skips it. Also
-    /// where statements of it have run, and where one of them is unfinished.
+    /// Drains all batches, then adds `txn` to the executed set without running it, because the operator skips
+    /// it. Some of its statements may already have run or been attempted.
     pub async fn skip(&self, txn: &TxnId) -> Result<(), TargetError> {
         let _order = self.shared.order.lock().await;
         check_ready(&self.shared.state())?;
         self.shared.drained().await?;
         if self.shared.state().tracker.acked().contains(txn) {
-            return Err(TargetError::Misuse { message: format!("{txn} is applied already") });
+            return Err(TargetError::Misuse { message: format!("transaction {txn} is already applied") });
         }
         self.shared.with_control_lane(async |shared, control| shared.join_skipped(control, txn).await).await
     }
 
-    /// Removes the record of the unfinished DDL that the take-over has found: a person has other statements run in its
-    /// place. Its transaction does not join the set.
+    /// Deletes the record of the unfinished DDL that the takeover found, so that other statements can replace
+    /// it. Its transaction is not added to the executed set.
     pub async fn forget_ddl(&self, record: &DdlRecord) -> Result<(), TargetError> {
         self.shared
             .with_control_lane(async |shared, control| shared.forget_unfinished(control, record).await)
             .await
     }
 
-    /// The transactions of the batch whose packet the target refused, if that is why the attachment is dead: one of
-    /// them can't be applied.
+    /// Returns the transactions of the batch or concurrent DDL that the target rejected, at least one of
+    /// which cannot be applied. The list is empty if the attachment failed for another reason.
     pub fn refused(&self) -> Vec<TxnId> {
         self.shared.state().refused.clone()
     }
 
-    /// Which statement of [`Self::ddl_beside`] was refused, from 0.
+    /// Returns the index of the statement of [`Self::execute_load_ddl`] that the target rejected.
     pub fn refused_statement(&self) -> usize {
         self.shared.state().refused_statement
     }
@@ -257,25 +266,30 @@ impl Attachment {
         }
     }
 
-    /// How far away the target is.
+    /// Returns the round-trip time to the target, as measured during the takeover.
     pub fn distance(&self) -> Distance {
         self.shared.distance
     }
 
-    /// Starts the main stream (first start, or a new generation): one lane -1 packet that stores the start's executed
-    /// set as checkpoint and clears low and done of all lanes. Gives the new generation, which the names of positions
-    /// have to carry. What was unfinished is forgotten with everything else that was before.
+    /// Starts a new generation of the main stream, and returns its number, which position-based transaction
+    /// ids must carry.
+    ///
+    /// One transaction on the control lane stores `start` as the checkpoint, clears the progress of all lanes
+    /// and deletes all DDL records, including an unfinished one.
     pub async fn begin(&self, start: StartPoint) -> Result<u64, TargetError> {
         self.start(start, false).await
     }
 
-    /// "Load finished, main stream starts at this set" in one lane -1 packet; refused unless every chunk is recorded
-    /// as done. Gives the generation. Close this attachment then, and take over with [`crate::MAIN_STREAM`].
+    /// Atomically marks the load as finished and starts the main stream at `start`. Fails unless every chunk
+    /// is recorded as done. Returns the new generation.
+    ///
+    /// The caller must then close this attachment and take over with [`crate::MAIN_STREAM`].
     pub async fn finish_load(&self, start: StartPoint) -> Result<u64, TargetError> {
         self.start(start, true).await
     }
 
-    /// As [`Self::finish_load`] for tables that are added to a main stream: what that has applied stays as it is.
+    /// Finishes the load of tables that were added to a running task. Unlike [`Self::finish_load`], it keeps
+    /// the main stream's executed set.
     pub async fn finish_added_load(&self, added: AddedTables) -> Result<(), TargetError> {
         let _order = self.shared.order.lock().await;
         check_ready(&self.shared.state())?;
@@ -283,9 +297,11 @@ impl Attachment {
         self.shared.with_control_lane(async |shared, control| shared.add_to_main(control, added).await).await
     }
 
+    /// Drains all batches and starts a new generation of the main stream. With `finish`, it also finishes the
+    /// load.
     async fn start(&self, start: StartPoint, finish: bool) -> Result<u64, TargetError> {
         let _order = self.shared.order.lock().await;
-        // To a start anew an unfinished DDL does not matter: its record goes with all that was before.
+        // An unfinished DDL does not block a restart, which deletes its record.
         let check = if finish { check_ready } else { check_loading };
         check(&self.shared.state())?;
         self.shared.drained().await?;
@@ -294,33 +310,35 @@ impl Attachment {
             .await
     }
 
-    /// Stores all chunk records of a load, before the first read; replaces an earlier plan.
-    pub async fn plan_load(&self, chunks: &[LoadChunk], note: &[u8]) -> Result<(), TargetError> {
+    /// Stores the chunks and the manifest of a load, replacing an earlier plan. Must be called before any row
+    /// is read.
+    pub async fn plan_load(&self, chunks: &[LoadChunk], manifest: &[u8]) -> Result<(), TargetError> {
         let _order = self.shared.order.lock().await;
         self.shared.drained().await?;
         self.shared
-            .with_control_lane(async |shared, control| shared.write_plan(control, chunks, note).await)
+            .with_control_lane(async |shared, control| shared.write_plan(control, chunks, manifest).await)
             .await
     }
 
-    /// A load that was cut goes on: `added` chunks, whose numbers are new, the numbers of those that go, and what the caller
-    /// remembers from now on. Whichever way a crash goes, the old note fits the chunks that it names, or the new one does.
+    /// Updates the plan of an interrupted load: inserts the `added` chunks, whose ids must be new, deletes
+    /// the `removed` ids and replaces the manifest. After a crash, the stored manifest matches the chunks
+    /// that it names.
     pub async fn change_load(
         &self,
         added: &[LoadChunk],
         removed: &[Range<u64>],
-        note: &[u8],
+        manifest: &[u8],
     ) -> Result<(), TargetError> {
         let _order = self.shared.order.lock().await;
         self.shared.drained().await?;
         self.shared
             .with_control_lane(async |shared, control| {
-                shared.change_plan(control, added, removed, note).await
+                shared.change_plan(control, added, removed, manifest).await
             })
             .await
     }
 
-    /// Empties a table under the fence (restart of a cut load).
+    /// Truncates a table under the fence, to restart its interrupted load.
     pub async fn empty_table(&self, schema: &str, table: &str) -> Result<(), TargetError> {
         self.ddl(DdlStep {
             txn: None,
@@ -335,65 +353,68 @@ impl Attachment {
         .await
     }
 
-    /// Writes the merged executed set, and what else changed. Call it every second; without news it sends nothing.
+    /// Stores the executed set together with `update`. Meant to be called every second; sends nothing if
+    /// nothing has changed.
     pub async fn checkpoint(&self, update: CheckpointUpdate) -> Result<(), TargetError> {
         self.shared.checkpoint(update).await
     }
 
-    /// Everything acknowledged so far, also above holes: where to go on after losing only the source (drain first).
+    /// Returns all acknowledged transactions, including those above holes. After a drain, a lost source
+    /// connection can resume from this set.
     pub fn executed(&self) -> ExecutedSet {
         self.shared.state().tracker.acked().clone()
     }
 
-    /// Everything up to the oldest batch that is not acknowledged.
+    /// Returns the transactions before the oldest unacknowledged batch.
     pub fn low(&self) -> ExecutedSet {
         self.shared.state().tracker.low().clone()
     }
 
-    /// The generation of the rows.
+    /// Returns the generation of the main stream, or 0 before its first start.
     pub fn generation(&self) -> u64 {
         self.shared.state().generation
     }
 
-    /// The target's `max_allowed_packet`, or its limit for a row: each text that is stored has to fit in, quoted.
+    /// Returns the size limit for a stored text after quoting: the smaller of `max_allowed_packet` and the
+    /// target's row size limit.
     pub fn max_packet(&self) -> usize {
         self.shared.max_packet.min(self.shared.spec.profile.max_row.unwrap_or(usize::MAX))
     }
 
-    /// Counters.
+    /// Returns a snapshot of the attachment's counters.
     pub fn stats(&self) -> TargetStats {
         let state = self.shared.state();
         let ddl = u64::from(*self.shared.ddl_open.borrow());
         TargetStats { in_flight: state.in_flight + ddl, ..state.stats.clone() }
     }
 
-    /// How long the target took for what it has executed since the last call.
+    /// Returns the execution times that were recorded since the last call.
     pub fn take_times(&self) -> Times {
         std::mem::take(&mut self.shared.state().times)
     }
 
-    /// Becomes true once the attachment was closed in order: all that it sent was answered, and nothing of it can still arrive
-    /// at the target.
+    /// Returns a flag that becomes true after a graceful close: every request got a response, so none can
+    /// still reach the target.
     pub fn closed_in_order(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.shared.in_order)
     }
 
-    /// The error that killed the attachment, if it is dead.
+    /// Returns the error that failed the attachment, if any.
     pub fn failure(&self) -> Option<TargetError> {
         self.shared.failure()
     }
 
-    /// Waits until the attachment is dead, and says why.
+    /// Waits until the attachment fails or is closed, and returns the reason.
     pub async fn failed(&self) -> TargetError {
         self.shared.dead.cancelled().await;
         self.shared.reason()
     }
 
-    /// Drains, writes a last checkpoint, releases the locks and closes every connection. On an error everything is
-    /// closed all the same.
+    /// Drains all batches, writes a final checkpoint and closes every connection, which releases the locks.
+    /// The connections are closed even after an error.
     pub async fn close(&self) -> Result<(), TargetError> {
-        let deadline = self.shared.spec.limits.close;
-        let late = |what: &str| TargetError::Timeout { what: what.to_owned(), after: deadline };
+        let time_limit = self.shared.spec.limits.close;
+        let timed_out = |what: &str| TargetError::Timeout { what: what.to_owned(), after: time_limit };
         let ending = async {
             let _order = self.shared.order.lock().await;
             self.shared.drained().await?;
@@ -402,22 +423,22 @@ impl Attachment {
             }
             Ok(())
         };
-        let outcome = match timeout(deadline, ending).await {
+        let outcome = match timeout(time_limit, ending).await {
             Ok(outcome) => outcome,
-            Err(_) => Err(late("draining before the end")),
+            Err(_) => Err(timed_out("waiting for pending writes before closing the target connections")),
         };
-        // Without senders the lanes end by themselves and close politely.
+        // Without senders, the lanes exit and close their connections gracefully.
         self.lanes.lock().take();
         self.shared.fail(outcome.clone().err().unwrap_or(TargetError::Closed));
         let mut tasks = self.tasks.lock().await;
-        let joined = timeout(deadline, async { while tasks.join_next().await.is_some() {} }).await;
+        let joined = timeout(time_limit, async { while tasks.join_next().await.is_some() {} }).await;
         if joined.is_err() {
             tasks.shutdown().await;
         }
-        // In this order, as everybody takes them.
+        // The lock order is the DDL connection, then the control lane.
         let mut ddl = self.shared.ddl.lock().await;
         let mut control = self.shared.control.lock().await;
-        // What a caller gave up half way may still be executed.
+        // The request of a cancelled operation may still be executed.
         self.shared.in_order.store(outcome.is_ok() && !ddl.busy && !control.busy, Ordering::Release);
         ddl.link.shut().await;
         control.link.shut().await;
@@ -425,9 +446,10 @@ impl Attachment {
     }
 }
 
+/// Fails if an unfinished DDL is unresolved or this attachment has finished its load.
 fn check_ready(state: &State) -> Result<(), TargetError> {
     if state.unfinished {
-        let message = "a DDL whose outcome is unknown has to be settled first".to_owned();
+        let message = "a DDL statement with an unknown outcome must be resolved first".to_owned();
         return Err(TargetError::Misuse { message });
     }
     check_loading(state)

@@ -1,4 +1,4 @@
-//! Which lane has to write a batch.
+//! Pins the batches of a split transaction or a load chunk to one lane.
 
 use std::collections::VecDeque;
 
@@ -6,14 +6,14 @@ use crate::batch::Batch;
 use crate::shared::{OpenChunk, State};
 use crate::txn::TxnId;
 
-/// Pieces of one load chunk that are on their way at once.
 pub(super) const PIECES_AT_ONCE: usize = 3;
 
-/// Parts of one transaction and pieces of one chunk run one after another on one lane.
+/// Returns the lane that `batch` must use, or `None` if any lane will do. The parts of a transaction and the
+/// batches of a chunk run serially on one lane.
 pub(super) fn forced_lane(state: &State, batch: &Batch) -> Option<u32> {
     if let Some(mark) = &batch.chunk {
         let open = state.open_chunks.get(&mark.chunk).map(|open| open.lane);
-        // A new one where no other is being written: its pieces would wait for each other's.
+        // A new chunk takes the lane with the fewest open chunks, so that chunks do not wait for each other.
         let others = |lane: u32| state.open_chunks.values().filter(|open| open.lane == lane).count();
         return open.or_else(|| state.detector.least(others));
     }
@@ -24,10 +24,11 @@ pub(super) fn forced_lane(state: &State, batch: &Batch) -> Option<u32> {
     {
         return Some(*lane);
     }
-    // A part that an earlier attachment has applied: its mark is on this lane.
+    // If an earlier attachment applied a part, use the lane that holds its mark.
     let marked = state.lane_done.iter().position(|d| d.part.as_ref().is_some_and(|p| concerns(&p.txn)));
-    // A new large transaction must not write over the mark of another one, which an earlier attachment has left (a
-    // switched source may log them in another order); a take-over opens one lane more than there are marks.
+    // A new large transaction must not overwrite the mark that an earlier attachment left for another one:
+    // after a source switchover they can arrive in a different order. A takeover opens one lane more than
+    // there are marks.
     let free = || state.lane_done.iter().position(|d| d.part.is_none());
     let lane = match marked {
         None if batch.part.is_some() && state.lane_done.iter().any(|d| d.part.is_some()) => free(),
@@ -36,7 +37,7 @@ pub(super) fn forced_lane(state: &State, batch: &Batch) -> Option<u32> {
     u32::try_from(lane?).ok()
 }
 
-/// Remembers the lane for what comes later of the same transaction or chunk.
+/// Records `lane` for later batches of the same transaction or chunk.
 pub(super) fn remember_lane(state: &mut State, batch: &Batch, lane: u32, number: u64) {
     if let Some(mark) = &batch.chunk {
         if mark.last {

@@ -1,4 +1,4 @@
-//! Proof that this target stops a packet after a failed swap.
+//! Verifies that the target aborts a request after a failed compare-and-swap.
 
 use bytes::Bytes;
 
@@ -8,8 +8,8 @@ use crate::literal::text_string;
 use crate::names::Names;
 use crate::spec::TargetSpec;
 
-/// Runs a packet on a scratch row that is never committed: a matching swap must pass its guard, a second one with the
-/// same seq must end the packet with error 1242 before the next statement. The connection is used up by it.
+/// Tests the fence on a scratch row that is never committed. A matching swap must pass its guard, and a
+/// second swap with the same `seq` must abort the request with error 1242. That error closes the connection.
 pub(super) async fn prove_fence(mut link: Link, spec: &TargetSpec, names: &Names) -> Result<(), TargetError> {
     let not_held = |what: String| TargetError::FenceNotHeld { what };
     let key = u32::MAX - (rand::random::<u32>() >> 2);
@@ -28,11 +28,17 @@ pub(super) async fn prove_fence(mut link: Link, spec: &TargetSpec, names: &Names
     );
     // ROLLBACK, BEGIN, INSERT, swap, guard, SET, swap, guard: the guard of the second swap is statement 7.
     match link.packet(text.as_bytes(), &Bytes::new(), spec.limits.packet).await {
-        Ok(_) => return Err(not_held("a packet went on after a swap that matched no row".to_owned())),
+        Ok(_) => {
+            return Err(not_held("the self-test continued after a statement that had to fail".to_owned()));
+        }
         Err(e) => match e.error {
             TargetError::Sql { code: 1242, .. } if e.statement == 7 => {}
             TargetError::Sql { .. } if e.statement >= 3 => {
-                return Err(not_held(format!("statement {} of the proof failed: {}", e.statement, e.error)));
+                return Err(not_held(format!(
+                    "statement {} of the self-test failed: {}",
+                    e.statement,
+                    e.error.user_cause()
+                )));
             }
             other => return Err(other),
         },

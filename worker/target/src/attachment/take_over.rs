@@ -1,4 +1,4 @@
-//! Taking over a target.
+//! The takeover: claims a source's lane rows on the target and reads the stored progress.
 
 use std::time::Duration;
 
@@ -28,17 +28,19 @@ use crate::spec::{MAIN_STREAM, TargetSpec};
 use crate::tracker::Tracker;
 use crate::txn::Mode;
 
-/// Steps (0) to (4) of "Taking over". The connections of the lanes are open, and nothing uses them yet.
+/// Runs steps 0 to 4 of the takeover (see `docs/target-protocol.md`). Returns the shared state, the connected
+/// but idle lanes, and the stored progress.
 pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>, Resume), TargetError> {
     if spec.lanes == 0 || spec.epoch == 0 {
         return Err(TargetError::Misuse {
-            message: "a take-over needs an epoch and at least one lane".to_owned(),
+            message: "a takeover needs an epoch and at least one lane".to_owned(),
         });
     }
     let names = Names::new(&spec);
     let attempt: u64 = rand::random::<u64>() | 1;
 
-    // (0) Look, before anything is touched. The other connections are opened meanwhile; what is seen here is told first.
+    // (0) Check the owner before changing anything. The other connections are opened concurrently, but an
+    // error of the check takes precedence.
     let opening = async {
         tokio::try_join!(
             open_lanes(&spec, 0..spec.lanes, attempt),
@@ -46,35 +48,36 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
             Link::open(&spec, ConnectionRole::FenceTest)
         )
     };
-    let (looked, opened) = tokio::join!(Box::pin(look(&spec, &names, attempt)), Box::pin(opening));
-    let (Opened { link: mut control, server, max_packet: max_allowed_packet }, former, mode) = looked?;
-    let (mut opened, (ddl_link, _), proof) = opened?;
-    // A stream goes on naming transactions as it began; the caller sees in the set how.
+    let (inspected, opened) = tokio::join!(Box::pin(look(&spec, &names, attempt)), Box::pin(opening));
+    let (Opened { link: mut control, server, max_packet: max_allowed_packet }, previous, mode) = inspected?;
+    let (mut opened, (ddl_link, _), test_link) = opened?;
+    // A stream keeps the transaction id mode that it started with. The caller reads the mode from the
+    // executed set.
     spec.mode = mode;
-    let more = spec.lanes..lanes_with_parts(&spec, &former)?;
+    let more = spec.lanes..lanes_with_parts(&spec, &previous)?;
     spec.lanes = spec.lanes.max(more.end);
     opened.extend(open_lanes(&spec, more, attempt).await?);
     let lane = |(index, opened): (u32, Opened)| Ok(Lane { index, link: opened.at(&spec, &server)?, seq: 0 });
     let mut lanes = (0..).zip(opened).map(lane).collect::<Result<Vec<_>, TargetError>>()?;
     let mut ddl_link = ddl_link.at(&spec, &server)?;
-    prove_fence(proof, &spec, &names).await?;
+    prove_fence(test_link, &spec, &names).await?;
 
-    // (1) Free the locks of the former connections.
+    // (1) Kill the previous connections to release their row locks.
     hold(Failpoint::BeforeKill);
-    kill_former(&mut control, &spec, &former).await?;
-    // (2) Own the rows.
-    let (former, pinged) = tokio::join!(
-        Box::pin(own_rows(&mut control, &spec, &names, attempt, &former)),
+    kill_former(&mut control, &spec, &previous).await?;
+    // (2) Claim the lane rows.
+    let (previous, pinged) = tokio::join!(
+        Box::pin(own_rows(&mut control, &spec, &names, attempt, &previous)),
         Distance::measure(&mut ddl_link, spec.limits.packet)
     );
-    let (former, pinged) = (former?, pinged?);
+    let (previous, pinged) = (previous?, pinged?);
     hold(Failpoint::AfterTakeOver);
-    // (3) What is left of the former attempt; its DDL connection must be gone.
-    kill_former(&mut control, &spec, &former).await?;
+    // (3) Kill what remains of the previous attempt, and wait for its DDL connection to close.
+    kill_former(&mut control, &spec, &previous).await?;
     if spec.profile.ddl == DdlTracking::UserLock {
         succeed_ddl(&mut ddl_link, &spec, &names, attempt).await?;
     }
-    // (4) Read. Nobody else can commit any more.
+    // (4) Read the progress. No previous owner can commit any more.
     let is_ours = |found: &[LaneRow]| match rows::control_of(found)? {
         own if own.epoch == spec.epoch && own.attempt == attempt => Ok(()),
         other => Err(overtaken(&spec, other)),
@@ -99,7 +102,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     for row in found.iter().filter(|r| r.stream == MAIN_STREAM) {
         if row.generation != generation {
             return Err(TargetError::Corrupt {
-                what: format!("row of lane {}", row.lane),
+                what: format!("row {} of the `_lane` table", row.lane),
                 message: format!("generation {} instead of {generation}", row.generation),
             });
         }
@@ -111,15 +114,15 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     parts.retain(|part| !executed.contains(&part.txn));
     let mut unfinished = ddl.iter().find(|r| !r.done).cloned();
     if let Some(jobs) = unfinished.as_mut().and_then(|record| record.jobs.as_mut()) {
-        // A later owner's statement is not ours to end.
+        // A superseded worker must not kill its successor's statement.
         let row = rows::control_row(&mut control, &spec, &names).await?;
         if row.attempt != attempt {
             return Err(overtaken(&spec, &row));
         }
-        // A long list of jobs takes longer to read than the others may be idle.
-        let patient = format!("SET SESSION wait_timeout = {}", 3 * spec.limits.packet.as_secs());
+        // Reading a long job list can exceed the `wait_timeout` of the idle connections.
+        let raise_timeout = format!("SET SESSION wait_timeout = {}", 3 * spec.limits.packet.as_secs());
         let idle = lanes.iter_mut().map(|lane| &mut lane.link).chain([&mut control]);
-        try_join_all(idle.map(|link| link.run(patient.as_bytes(), spec.limits.packet))).await?;
+        try_join_all(idle.map(|link| link.run(raise_timeout.as_bytes(), spec.limits.packet))).await?;
         outlast_jobs(&mut ddl_link, &spec, jobs).await?;
     }
     let done_ddl: Vec<_> = ddl.iter().filter(|r| r.done).cloned().collect();
@@ -154,7 +157,7 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
         times: crate::Times::default(),
     };
     let seq = own.seq;
-    let epoch_changed = former.iter().any(|r| r.epoch != spec.epoch);
+    let epoch_changed = previous.iter().any(|r| r.epoch != spec.epoch);
     let shared = Shared::new(
         spec,
         names,
@@ -189,7 +192,8 @@ pub(super) async fn take_over(mut spec: TargetSpec) -> Result<(Shared, Vec<Lane>
     Ok((shared, lanes, resume))
 }
 
-/// Opens lane -1, and reads the lane rows and how their stream names transactions.
+/// Opens the control lane and checks the meta tables and their owner. Returns the connection, the lane rows
+/// and the stream's transaction id mode. Creates the definition table if it is missing.
 async fn look(
     spec: &TargetSpec,
     names: &Names,
@@ -200,20 +204,22 @@ async fn look(
     let has_definitions = check_engines(spec, &mut engines)?;
     let queries = [rows::lanes_query(spec, names, false), rows::checkpoint_query(spec, names)];
     let mut results = control.link.ask(&queries, spec.limits.packet).await.map_err(rows::missing_table)?;
-    let former = rows::lane_rows(&mut results)?;
-    check_owner(spec, &former)?;
+    let previous = rows::lane_rows(&mut results)?;
+    check_owner(spec, &previous)?;
     if !has_definitions {
         add_definitions(&mut control.link, spec, names).await?;
     }
-    let mode = rows::checkpoint(&mut results, spec.mode)?.map_or(spec.mode, |begun| begun.executed.mode());
-    Ok((control, former, mode))
+    let mode =
+        rows::checkpoint(&mut results, spec.mode)?.map_or(spec.mode, |started| started.executed.mode());
+    Ok((control, previous, mode))
 }
 
+/// Returns whether `row` belongs to lane `index` of the stream in `spec`.
 fn is_lane(row: &LaneRow, spec: &TargetSpec, index: u32) -> bool {
     row.stream == spec.stream && i64::from(row.lane) == i64::from(index)
 }
 
-/// A higher epoch, a foreign cluster or a later format: stop, kill nothing.
+/// Fails if the control row is missing, or a row has a higher epoch, another cluster's id or a later format.
 fn check_owner(spec: &TargetSpec, found: &[LaneRow]) -> Result<(), TargetError> {
     rows::control_of(found)?;
     for row in found {
@@ -225,7 +231,8 @@ fn check_owner(spec: &TargetSpec, found: &[LaneRow]) -> Result<(), TargetError> 
     found.iter().try_for_each(|row| check_format(&row.done))
 }
 
-/// A lane with a part of an unfinished transaction must stay, whatever the number of lanes is now.
+/// Returns the minimum number of lanes needed to keep every lane with a partly applied transaction, plus a
+/// free one.
 fn lanes_with_parts(spec: &TargetSpec, found: &[LaneRow]) -> Result<u32, TargetError> {
     let (mut lanes, mut marks) = (0, 0);
     for row in found.iter().filter(|r| r.stream == spec.stream && r.lane >= 0) {
@@ -237,22 +244,21 @@ fn lanes_with_parts(spec: &TargetSpec, found: &[LaneRow]) -> Result<u32, TargetE
     Ok(if marks > 0 { lanes.max(marks + 1) } else { lanes })
 }
 
-/// Step (2): lock lane -1 first, then all rows in key order; check again; write epoch and attempt to all. Gives the
-/// rows as they were.
+/// Claims the lane rows (step 2), retrying after lock conflicts. Returns the rows as they were before.
 async fn own_rows(
     link: &mut Link,
     spec: &TargetSpec,
     names: &Names,
     attempt: u64,
-    former: &[LaneRow],
+    previous: &[LaneRow],
 ) -> Result<Vec<LaneRow>, TargetError> {
-    let begun = Instant::now();
+    let started = Instant::now();
     loop {
         match try_own_rows(link, spec, names, attempt).await {
             Ok(rows) => return Ok(rows),
-            // A former connection still holds a row: its packet ends, or its kill arrives.
-            Err(error) if error.is_conflict() && begun.elapsed() < spec.limits.take_over => {
-                kill_former(link, spec, former).await?;
+            // A previous connection holds a row lock until its request finishes or the kill takes effect.
+            Err(error) if error.is_conflict() && started.elapsed() < spec.limits.take_over => {
+                kill_former(link, spec, previous).await?;
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
             Err(error) => return Err(error),
@@ -260,20 +266,22 @@ async fn own_rows(
     }
 }
 
+/// Locks the control row and then all lane rows in key order, checks the owner again, and commits this epoch
+/// and attempt to every row. Returns the rows as they were before.
 async fn try_own_rows(
     link: &mut Link,
     spec: &TargetSpec,
     names: &Names,
     attempt: u64,
 ) -> Result<Vec<LaneRow>, TargetError> {
-    let deadline = spec.limits.packet;
+    let timeout = spec.limits.packet;
     let locking = [
         "ROLLBACK".to_owned(),
         spec.profile.begin.to_owned(),
         rows::control_query(spec, names, true),
         rows::lanes_query(spec, names, true),
     ];
-    let locked = link.ask(&locking, deadline).await.map_err(rows::missing_table)?;
+    let locked = link.ask(&locking, timeout).await.map_err(rows::missing_table)?;
     let rows = rows::lane_rows(&mut locked.after(locking.len() - 1))?;
     check_owner(spec, &rows)?;
     let update = format!(
@@ -283,25 +291,25 @@ async fn try_own_rows(
         text_string(&spec.cluster_id),
         text_string(&spec.source_id)
     );
-    let answer = link.run(update.as_bytes(), deadline).await?;
-    if answer.affected != rows.len() as u64 {
+    let result = link.run(update.as_bytes(), timeout).await?;
+    if result.affected != rows.len() as u64 {
         return Err(TargetError::Corrupt {
-            what: "the lane rows".to_owned(),
-            message: format!("{} of {} rows were taken over", answer.affected, rows.len()),
+            what: "the `_lane` table".to_owned(),
+            message: format!("{} of {} rows were taken over", result.affected, rows.len()),
         });
     }
     hold(Failpoint::BeforeTakeOver);
-    link.run(b"COMMIT", deadline).await?;
+    link.run(b"COMMIT", timeout).await?;
     Ok(rows)
 }
 
-/// Every lane row that was ever inserted and not retired must be there.
+/// Fails if a lane row that the control lane's roster lists is missing.
 fn check_roster(control: &Done, found: &[LaneRow]) -> Result<(), TargetError> {
     for &(stream, count) in &control.roster {
         for lane in 0..count {
             if !found.iter().any(|r| r.stream == stream && i64::from(r.lane) == i64::from(lane)) {
                 return Err(TargetError::MetaMissing {
-                    what: format!("the row of lane {lane} of stream {stream}"),
+                    what: format!("the `_lane` table's row for lane {lane} of stream {stream}"),
                 });
             }
         }
@@ -309,7 +317,8 @@ fn check_roster(control: &Done, found: &[LaneRow]) -> Result<(), TargetError> {
     Ok(())
 }
 
-/// Lane rows that are missing for our number of lanes, in one packet swapped on lane -1.
+/// Inserts the lane rows that `spec.lanes` requires and `found` lacks, in one transaction on the control
+/// lane.
 async fn insert_missing(shared: &Shared, found: &[LaneRow]) -> Result<(), TargetError> {
     let spec = &shared.spec;
     let missing: Vec<u32> =

@@ -27,7 +27,8 @@ impl Attachment {
     }
 }
 
-/// Pings lane -1 and the DDL connection while nobody uses them, and closes them when the attachment is dead.
+/// Pings the control lane and the DDL connection while they are idle, and closes them when the attachment
+/// ends.
 async fn keep_control_alive(shared: Arc<Shared>) {
     loop {
         tokio::select! {
@@ -35,7 +36,7 @@ async fn keep_control_alive(shared: Arc<Shared>) {
             () = shared.dead.cancelled() => break,
             () = tokio::time::sleep(shared.spec.limits.ping) => {}
         }
-        // Somebody at work on it needs no ping.
+        // A connection that is in use needs no ping.
         if let Ok(mut control) = shared.control.try_lock()
             && !control.busy
             && let Err(error) = control.link.ping(shared.spec.limits.packet).await
@@ -49,7 +50,7 @@ async fn keep_control_alive(shared: Arc<Shared>) {
             shared.fail(error);
         }
     }
-    // Whoever is at work on it sees the end as well and lets go of it.
+    // A running operation is cancelled too, and releases its lock.
     shared.ddl.lock().await.link.shut().await;
     shared.control.lock().await.link.shut().await;
 }

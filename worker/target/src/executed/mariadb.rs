@@ -5,38 +5,39 @@ use std::fmt;
 
 use dm_binlog::{Gtid, MariaDbGtidPos};
 
-/// A run of explicit members of one domain: `first..=last`, all of one server.
+/// Consecutive sequence numbers of one domain and server. The first number is the key in the map.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Run {
     last: u64,
     server: u32,
 }
 
-/// Per domain everything up to `low`, and explicit members above it.
+/// The applied MariaDB GTIDs: a low watermark for each domain, and explicit members above it.
 ///
-/// Order between domains is never used. Sequence numbers of a domain only grow (`gtid_strict_mode`), so only numbers
-/// that follow each other directly join into a run.
+/// The order between domains is never used. Sequence numbers of a domain only increase (`gtid_strict_mode`),
+/// and only consecutive numbers are merged into a run.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct MariaDbExecuted {
     low: MariaDbGtidPos,
     done: BTreeMap<u32, BTreeMap<u64, Run>>,
-    /// Prepared and not decided: domain and number. The `low` of the domain stays below them, which is all that has to
-    /// be stored of them.
+    /// The domain and sequence number of pending transactions. They need not be stored, because the domain's
+    /// watermark stays below them.
     holes: BTreeSet<(u32, u64)>,
 }
 
 impl MariaDbExecuted {
-    /// Everything up to the position of each domain.
+    /// Creates the set of all transactions up to each domain's position in `low`.
     pub fn up_to(low: MariaDbGtidPos) -> Self {
         Self { low, ..Self::default() }
     }
 
-    /// Per domain, everything up to here is applied.
+    /// Returns the position of each domain up to which all transactions are applied.
     pub fn low(&self) -> &MariaDbGtidPos {
         &self.low
     }
 
-    /// The last member of each server in each domain, as far as it is known: of each domain's `low`, and of each run.
+    /// Returns the GTID at each domain's watermark and at the end of each run. These include each server's
+    /// last known member.
     pub fn last(&self) -> impl Iterator<Item = Gtid> + '_ {
         let runs = self.done.iter().flat_map(|(&domain, runs)| {
             runs.values().map(move |r| Gtid::MariaDb { domain, server: r.server, seq: r.last })
@@ -44,6 +45,7 @@ impl MariaDbExecuted {
         self.low.iter().chain(runs)
     }
 
+    /// Returns a copy without the members above the watermarks.
     pub(super) fn low_only(&self) -> Self {
         Self::up_to(self.low.clone())
     }
@@ -66,6 +68,7 @@ impl MariaDbExecuted {
         self.insert_run(domain, server, seq, seq);
     }
 
+    /// Adds the sequence numbers `first..=last`, except those that the domain's watermark covers.
     fn insert_run(&mut self, domain: u32, server: u32, first: u64, last: u64) {
         let low = self.low.last_of(domain).map_or(0, seq_of);
         let (mut first, mut last) = (first.max(low.saturating_add(1)), last);
@@ -73,7 +76,7 @@ impl MariaDbExecuted {
             return;
         }
         let runs = self.done.entry(domain).or_default();
-        // Join with the runs of the same server that touch or overlap.
+        // Merge adjacent or overlapping runs of the same server.
         if let Some((&f, run)) = runs.range(..=first).next_back()
             && run.server == server
             && run.last.saturating_add(1) >= first
@@ -94,11 +97,12 @@ impl MariaDbExecuted {
         runs.insert(first, Run { last, server });
     }
 
-    /// The transaction is not decided yet: the `low` of its domain does not pass it.
+    /// Marks a pending transaction, which the domain's watermark must not pass.
     pub(super) fn hold(&mut self, domain: u32, seq: u64) {
         self.holes.insert((domain, seq));
     }
 
+    /// Adds a transaction and moves the domain's watermark to it, unless a hole precedes it.
     pub(super) fn advance(&mut self, domain: u32, server: u32, seq: u64) {
         if self.low.contains(domain, seq) {
             return;
@@ -110,7 +114,7 @@ impl MariaDbExecuted {
             self.low.add(domain, server, seq);
             self.drop_below_low(domain);
         }
-        // What stood behind a hole that is filled now.
+        // Absorb the run that followed a filled hole.
         let next = self.low.last_of(domain).map_or(0, seq_of).saturating_add(1);
         if let Some(run) = self.done.get(&domain).and_then(|runs| runs.get(&next)).copied() {
             self.low.add(domain, run.server, run.last);
@@ -118,6 +122,7 @@ impl MariaDbExecuted {
         }
     }
 
+    /// Drops the explicit members that the domain's watermark covers.
     fn drop_below_low(&mut self, domain: u32) {
         let low = self.low.last_of(domain).map_or(0, seq_of);
         let Some(runs) = self.done.get_mut(&domain) else { return };
@@ -153,7 +158,7 @@ impl MariaDbExecuted {
             let low = covered.low.last_of(domain).map_or(0, seq_of);
             for (&first, run) in runs {
                 let mut at = first.max(low.saturating_add(1));
-                // Cut out what the explicit members of `covered` hold.
+                // Remove the ranges that are explicit members of `covered`.
                 if let Some(theirs) = covered.done.get(&domain) {
                     for (&f, r) in theirs.iter().filter(|(_, r)| r.server == run.server) {
                         if r.last < at || f > run.last {
@@ -173,12 +178,12 @@ impl MariaDbExecuted {
         self.done = kept.done;
     }
 
-    /// `low text;domain-server-first:last,...`
+    /// Parses the stored form, `watermarks;domain-server-first:last,...`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let (low, done) = text.split_once(';').unwrap_or((text, ""));
         let mut set = Self::up_to(MariaDbGtidPos::parse(low).map_err(|e| e.to_string())?);
         for part in done.split(',').filter(|p| !p.is_empty()) {
-            let bad = || format!("bad run {part:?}");
+            let bad = || format!("invalid GTID range {part:?}");
             let mut fields = part.splitn(3, '-');
             let domain = fields.next().and_then(|x| x.parse().ok()).ok_or_else(bad)?;
             let server = fields.next().and_then(|x| x.parse().ok()).ok_or_else(bad)?;

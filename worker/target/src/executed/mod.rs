@@ -14,10 +14,10 @@ use crate::error::TargetError;
 use crate::format::check_format;
 use crate::txn::{Mode, TxnId};
 
-/// Which source transactions are applied: *membership, never order*.
+/// The set of applied source transactions. It records membership, never order.
 ///
-/// MySQL GTIDs: exactly the members. MariaDB: per domain everything up to a `low`, and explicit members above it.
-/// Positions: everything up to a `low` and explicit members above it, within one generation.
+/// MySQL GTIDs are stored exactly. MariaDB GTIDs have a low watermark per domain and explicit members above
+/// it. Positions have one low watermark and explicit members above it, within one generation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ExecutedSet {
     /// MySQL GTIDs.
@@ -31,14 +31,14 @@ pub enum ExecutedSet {
 /// Where to start reading the source: before the first hole of the set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ResumePoint {
-    /// Ask the server for everything that is not in this set.
+    /// Request every transaction that is not in this set.
     Gtid(GtidSet),
-    /// Read from here; None = nothing is executed, the caller knows where the start is.
+    /// Read from this position. `None` means that nothing is applied, and the caller chooses the start.
     Position(Option<BinlogPosition>),
 }
 
 impl ExecutedSet {
-    /// The empty set.
+    /// Creates an empty set.
     pub fn empty(mode: Mode, generation: u64) -> Self {
         match mode {
             Mode::MySqlGtid => Self::MySql(GtidSet::new(Flavor::MySql)),
@@ -47,7 +47,7 @@ impl ExecutedSet {
         }
     }
 
-    /// Everything in the server's own set (a snapshot's GTID set, a start given by a person).
+    /// Creates a set from a server's GTID set, such as that of a snapshot or a configured start.
     pub fn from_gtid_set(set: GtidSet) -> Self {
         match set {
             GtidSet::MySql(_) => Self::MySql(set),
@@ -55,12 +55,12 @@ impl ExecutedSet {
         }
     }
 
-    /// Everything up to a position, in the given generation.
+    /// Creates the set of all transactions of `generation` up to `position`.
     pub fn up_to_position(generation: u64, position: BinlogPosition) -> Self {
         Self::Position(PositionExecuted::up_to(generation, position))
     }
 
-    /// How its members are named.
+    /// Returns how the set identifies transactions.
     pub fn mode(&self) -> Mode {
         match self {
             Self::MySql(_) => Mode::MySqlGtid,
@@ -69,7 +69,7 @@ impl ExecutedSet {
         }
     }
 
-    /// Whether nothing is in it.
+    /// Returns whether the set has no members.
     pub fn is_empty(&self) -> bool {
         match self {
             Self::MySql(set) => set.is_empty(),
@@ -78,7 +78,7 @@ impl ExecutedSet {
         }
     }
 
-    /// Whether the transaction is applied. A name of another mode or generation never is.
+    /// Returns whether `txn` is applied. An id of another mode or generation is never a member.
     pub fn contains(&self, txn: &TxnId) -> bool {
         match (self, txn) {
             (Self::MySql(set), TxnId::Gtid(gtid)) => set.contains(gtid),
@@ -92,7 +92,7 @@ impl ExecutedSet {
         }
     }
 
-    /// The same for the text of a transaction's name, see [`TxnId::parse`].
+    /// Returns whether `txn` parses as a transaction id (see [`TxnId::parse`]) that is in the set.
     pub fn contains_text(&self, txn: &str) -> bool {
         TxnId::parse(self.mode(), txn).is_some_and(|txn| self.contains(&txn))
     }
@@ -112,8 +112,8 @@ impl ExecutedSet {
         Ok(())
     }
 
-    /// Adds this transaction when it and everything before it in the source's order is applied, so that the explicit
-    /// list can be short.
+    /// Adds `txn` and moves the watermark to it, which keeps the explicit list short. All earlier
+    /// transactions, except holes, must be applied.
     pub fn advance(&mut self, txn: &TxnId) -> Result<(), TargetError> {
         match (self, txn) {
             (Self::MariaDb(set), TxnId::Gtid(Gtid::MariaDb { domain, server, seq })) => {
@@ -127,18 +127,19 @@ impl ExecutedSet {
         Ok(())
     }
 
-    /// The source has nothing up to this position that is not in the set, but for its holes. GTIDs need no position.
+    /// Moves the watermark to `position`. All earlier transactions, except holes, must be applied. Does
+    /// nothing for GTID sets.
     pub fn pass(&mut self, position: &BinlogPosition) {
         if let Self::Position(set) = self {
             set.pass(position);
         }
     }
 
-    /// The transaction is prepared and not decided, or a DDL that later ones pass: it is a hole, which the set's low mark does
-    /// not hide until the transaction joins. `start` is where it begins in the binlog.
+    /// Marks a prepared XA transaction or a concurrent DDL, which begins at `start`, as a hole. The watermark
+    /// does not cover a hole until its transaction is added.
     pub fn hold(&mut self, txn: &TxnId, start: &BinlogPosition) -> Result<(), TargetError> {
         match (self, txn) {
-            // Exactly the members: a hole is one by itself.
+            // A MySQL set has no watermark that could cover the hole.
             (Self::MySql(_), TxnId::Gtid(Gtid::MySql { .. })) => {}
             (Self::MariaDb(set), TxnId::Gtid(Gtid::MariaDb { domain, seq, .. })) => set.hold(*domain, *seq),
             (Self::Position(set), TxnId::Position { generation, end }) if *generation == set.generation() => {
@@ -149,7 +150,7 @@ impl ExecutedSet {
         Ok(())
     }
 
-    /// Adds everything of another set. Of two generations the younger one stays alone.
+    /// Adds all members of `other`. If the generations differ, only the newer set is kept.
     pub fn merge(&mut self, other: &Self) -> Result<(), TargetError> {
         match (self, other) {
             (Self::MySql(a), Self::MySql(b)) => a.union(b),
@@ -179,7 +180,7 @@ impl ExecutedSet {
         }
     }
 
-    /// The part without explicit members above a hole: what may be the base of a watermark.
+    /// Returns a copy without the explicit members above the watermark. A MySQL set is returned unchanged.
     pub fn without_explicit(&self) -> Self {
         match self {
             Self::MySql(_) => self.clone(),
@@ -188,7 +189,7 @@ impl ExecutedSet {
         }
     }
 
-    /// Where to start reading.
+    /// Returns where to resume reading so that no missing transaction is skipped.
     pub fn resume_point(&self) -> ResumePoint {
         match self {
             Self::MySql(set) => ResumePoint::Gtid(set.clone()),
@@ -199,15 +200,17 @@ impl ExecutedSet {
 
     /// Parses the text that [`fmt::Display`] writes.
     pub fn parse(text: &str) -> Result<Self, TargetError> {
-        let bad =
-            |why: &str| TargetError::Corrupt { what: "an executed set".to_owned(), message: why.to_owned() };
+        let bad = |reason: &str| TargetError::Corrupt {
+            what: "an executed set".to_owned(),
+            message: reason.to_owned(),
+        };
         check_format(text)?;
-        let (kind, rest) = text.split_once('=').ok_or_else(|| bad("it has no kind"))?;
+        let (kind, rest) = text.split_once('=').ok_or_else(|| bad("the type prefix is missing"))?;
         match kind {
             "mysql" => GtidSet::parse(Flavor::MySql, rest).map(Self::MySql).map_err(|e| bad(&format!("{e}"))),
             "mariadb" => MariaDbExecuted::parse(rest).map(Self::MariaDb).map_err(|e| bad(&e)),
             "position" => PositionExecuted::parse(rest).map(Self::Position).map_err(|e| bad(&e)),
-            _ => Err(bad("its kind is unknown")),
+            _ => Err(bad("the type prefix is unknown")),
         }
     }
 }

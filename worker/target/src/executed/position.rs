@@ -6,45 +6,46 @@ use std::fmt;
 
 use dm_binlog::BinlogPosition;
 
-/// Everything up to `low` but the holes, and explicit members above it, within one generation.
+/// The applied transactions of one generation: all up to the watermark `low` except holes, and explicit
+/// members above it.
 ///
-/// A transaction is known by the end of its commit event.
+/// A transaction is identified by the end position of its commit event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PositionExecuted {
     generation: u64,
     low: Option<BinlogPosition>,
     done: BTreeSet<BinlogPosition>,
-    /// Transactions that are prepared and not decided, with where they begin; no members, also where `low` is past them.
+    /// Maps the end of each pending transaction to its start. A hole is not a member, even below `low`.
     holes: BTreeMap<BinlogPosition, BinlogPosition>,
 }
 
 impl PositionExecuted {
-    /// The empty set of a generation.
+    /// Creates an empty set.
     pub fn new(generation: u64) -> Self {
         Self { generation, low: None, done: BTreeSet::new(), holes: BTreeMap::new() }
     }
 
-    /// Everything up to a position.
+    /// Creates the set of all transactions up to `position`.
     pub fn up_to(generation: u64, position: BinlogPosition) -> Self {
         Self { low: Some(position), ..Self::new(generation) }
     }
 
-    /// Its generation.
+    /// Returns the generation that the positions belong to.
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Everything up to here is applied, but for the holes.
+    /// Returns the position up to which all transactions are applied, except holes.
     pub fn low(&self) -> Option<&BinlogPosition> {
         self.low.as_ref()
     }
 
-    /// Where reading has to begin: nothing before it is missing.
+    /// Returns the position before which no transaction is missing.
     pub(super) fn first_missing(&self) -> Option<&BinlogPosition> {
         self.holes.values().chain(&self.low).min()
     }
 
-    /// The transaction that begins and ends there is not decided yet.
+    /// Marks the transaction from `start` to `end` as pending.
     pub(super) fn hold(&mut self, end: BinlogPosition, start: BinlogPosition) {
         self.holes.insert(end, start);
     }
@@ -53,6 +54,7 @@ impl PositionExecuted {
         Self { generation, ..self.clone() }
     }
 
+    /// Returns a copy without the members above the watermark.
     pub(super) fn low_only(&self) -> Self {
         Self { done: BTreeSet::new(), ..self.clone() }
     }
@@ -69,7 +71,7 @@ impl PositionExecuted {
         self.done.contains(end) || (self.below_low(end) && !self.holes.contains_key(end))
     }
 
-    /// Whether anything that ends behind this position is applied.
+    /// Returns whether a transaction that ends after `position` is applied.
     pub fn reaches_past(&self, position: &BinlogPosition) -> bool {
         self.low.iter().chain(self.done.last()).any(|end| end > position)
     }
@@ -81,12 +83,13 @@ impl PositionExecuted {
         }
     }
 
+    /// Adds the transaction that ends at `end` and moves the watermark to it.
     pub(super) fn advance(&mut self, end: &BinlogPosition) {
         self.holes.remove(end);
         self.pass(end);
     }
 
-    /// Nothing is missing up to there but the holes, one of which may end at this very position.
+    /// Moves the watermark to `position`. Holes remain, including one that ends exactly there.
     pub(super) fn pass(&mut self, position: &BinlogPosition) {
         if !self.below_low(position) {
             self.low = Some(position.clone());
@@ -119,33 +122,34 @@ impl PositionExecuted {
         }
     }
 
+    /// Drops the explicit members that `covered` contains.
     pub(super) fn prune(&mut self, covered: &Self) {
         if covered.generation == self.generation {
             self.done.retain(|end| !covered.contains(end));
         }
     }
 
-    /// `generation;low file:pos;file:pos,pos,...;file:...;!file:pos=file:pos`, holes with their starts last; file names hold
-    /// none of `;`, `:`, `=`, and begin with no `!`.
+    /// Parses the stored form, `generation;low file:pos;file:pos,pos,...;file:...;!file:pos=file:pos`. Holes
+    /// come last, as `!end=start`. File names must not contain `;`, `:` or `=`, or begin with `!`.
     pub(super) fn parse(text: &str) -> Result<Self, String> {
         let mut parts = text.split(';');
-        let generation = parts.next().and_then(|x| x.parse().ok()).ok_or("bad generation")?;
+        let generation = parts.next().and_then(|x| x.parse().ok()).ok_or("invalid generation")?;
         let mut set = Self::new(generation);
         let low = parts.next().unwrap_or_default();
         if !low.is_empty() {
-            set.low = Some(BinlogPosition::parse(low).ok_or("bad low")?);
+            set.low = Some(BinlogPosition::parse(low).ok_or("invalid low watermark")?);
         }
         for part in parts {
             if let Some(hole) = part.strip_prefix('!') {
-                let (end, start) = hole.split_once('=').ok_or("bad hole")?;
+                let (end, start) = hole.split_once('=').ok_or("invalid hole")?;
                 let hole = BinlogPosition::parse(end).zip(BinlogPosition::parse(start));
-                let (end, start) = hole.ok_or("bad hole")?;
+                let (end, start) = hole.ok_or("invalid hole")?;
                 set.hold(end, start);
                 continue;
             }
-            let (file, positions) = part.rsplit_once(':').ok_or("bad file")?;
+            let (file, positions) = part.rsplit_once(':').ok_or("invalid file")?;
             for pos in positions.split(',') {
-                set.insert(&BinlogPosition::new(file, pos.parse().map_err(|_| "bad position")?));
+                set.insert(&BinlogPosition::new(file, pos.parse().map_err(|_| "invalid position")?));
             }
         }
         Ok(set)

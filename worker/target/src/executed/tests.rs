@@ -1,4 +1,4 @@
-//! Executed sets against a plain set of members.
+//! Compares executed sets with a plain set of members.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::txn::{Mode, TxnId};
 const MODES: [Mode; 3] = [Mode::MySqlGtid, Mode::MariaDbGtid, Mode::Position];
 const COUNT: u64 = 60;
 
-/// Transaction `i` of a source; in MariaDB of one of two domains.
+/// Returns the id of transaction `i`. MariaDB ids alternate between two domains.
 fn txn(mode: Mode, i: u64) -> TxnId {
     match mode {
         Mode::MySqlGtid => {
@@ -36,7 +36,7 @@ fn set(mode: Mode, upto: u64, members: &BTreeSet<u64>) -> ExecutedSet {
     set
 }
 
-fn is(set: &ExecutedSet, wanted: impl Fn(u64) -> bool) -> Result<(), TestCaseError> {
+fn assert_members(set: &ExecutedSet, wanted: impl Fn(u64) -> bool) -> Result<(), TestCaseError> {
     for i in 0..COUNT {
         prop_assert_eq!(set.contains(&txn(set.mode(), i)), wanted(i), "{} in {}", i, set);
     }
@@ -52,38 +52,38 @@ proptest! {
     ) {
         for mode in MODES {
             let (first, second) = (set(mode, a_low, &a), set(mode, b_low, &b));
-            is(&first, |i| i < a_low || a.contains(&i))?;
+            assert_members(&first, |i| i < a_low || a.contains(&i))?;
             for i in 0..COUNT {
                 if let (ExecutedSet::Position(set), TxnId::Position { end, .. }) = (&first, txn(mode, i)) {
                     let later = (i + 1..COUNT).any(|i| i < a_low || a.contains(&i));
                     prop_assert_eq!(set.reaches_past(&end), later, "{} in {}", i, set);
                 }
             }
-            // Text.
+            // The stored form round-trips.
             let again = ExecutedSet::parse(&first.to_string()).unwrap();
             prop_assert_eq!(&again, &first);
-            // Merge.
+            // Merging yields the union.
             let mut both = first.clone();
             both.merge(&second).unwrap();
-            is(&both, |i| i < a_low || a.contains(&i) || i < b_low || b.contains(&i))?;
-            // Explicit members, less those that a checkpoint covers.
+            assert_members(&both, |i| i < a_low || a.contains(&i) || i < b_low || b.contains(&i))?;
+            // Pruning removes the members that a checkpoint covers.
             let mut done = set(mode, 0, &a);
             done.prune(&second);
-            is(&done, |i| a.contains(&i) && !(i < b_low || b.contains(&i)))?;
+            assert_members(&done, |i| a.contains(&i) && !(i < b_low || b.contains(&i)))?;
             // Advancing the low past members keeps the others.
             let mut moved = first.clone();
             for i in 0..advance {
                 moved.advance(&txn(mode, i)).unwrap();
             }
-            is(&moved, |i| i < a_low || i < advance || a.contains(&i))?;
+            assert_members(&moved, |i| i < a_low || i < advance || a.contains(&i))?;
             // The base of a watermark claims nothing above the first hole, except in MySQL's exact sets.
             if mode != Mode::MySqlGtid {
-                is(&first.without_explicit(), |i| i < a_low)?;
+                assert_members(&first.without_explicit(), |i| i < a_low)?;
             }
         }
     }
 
-    /// Whatever is applied around them, holes are no members until they are filled, and reading begins before them.
+    /// A hole is not a member until it is filled, and reading resumes before it.
     #[test]
     fn holes_stay_until_they_are_filled(
         held in prop::collection::btree_set(0..COUNT, 1..6),
@@ -107,7 +107,7 @@ proptest! {
                     early = set.clone();
                 }
             }
-            // A lane that has filled them, not yet at the front of its queue.
+            // A lane has filled the holes, but earlier batches are still unacknowledged.
             let mut lane = ExecutedSet::empty(mode, 3);
             let mut ahead = set.clone();
             for i in &filled {
@@ -116,22 +116,22 @@ proptest! {
                 set.advance(&txn(mode, *i)).unwrap();
             }
             let wanted = |i| i < upto && (!held.contains(&i) || filled.contains(&i));
-            is(&set, wanted)?;
-            is(&ahead, wanted)?;
+            assert_members(&set, wanted)?;
+            assert_members(&ahead, wanted)?;
             let stored = ExecutedSet::parse(&set.to_string()).unwrap();
-            is(&stored, wanted)?;
-            // Rows of several lanes, in any order.
+            assert_members(&stored, wanted)?;
+            // Lane rows can be merged in any order.
             let mut merged = early.clone();
             merged.merge(&stored).unwrap();
-            is(&merged, wanted)?;
+            assert_members(&merged, wanted)?;
             merged = lane.clone();
             merged.merge(&early).unwrap();
             merged.merge(&stored).unwrap();
-            is(&merged, wanted)?;
-            // A checkpoint from before covers nothing of the lane's.
+            assert_members(&merged, wanted)?;
+            // An earlier checkpoint covers none of the lane's members.
             let mut kept = lane.clone();
             kept.prune(&early);
-            is(&kept, |i| filled.contains(&i))?;
+            assert_members(&kept, |i| filled.contains(&i))?;
             // Reading begins before every hole that is left.
             let missing: Vec<u64> = held.iter().copied().filter(|i| !filled.contains(i)).collect();
             match stored.resume_point() {
@@ -161,7 +161,7 @@ proptest! {
 }
 
 #[test]
-fn another_generation_is_another_world() {
+fn positions_of_another_generation_are_not_members() {
     let old = ExecutedSet::up_to_position(1, BinlogPosition::new("b.000009", 500));
     let txn = |generation| TxnId::Position { generation, end: BinlogPosition::new("b.000001", 4) };
     assert!(old.contains(&txn(1)) && !old.contains(&txn(2)));
@@ -170,7 +170,7 @@ fn another_generation_is_another_world() {
     assert!(merged.is_empty());
 }
 
-/// What targets have stored must be read for ever.
+/// Targets store this format, so it must stay readable.
 #[test]
 fn stored_positions_are_read() {
     let golden = "position=3;b.000009:500;b.000009:700,900;b.000010:4;!b.000008:90=b.000008:40";

@@ -20,8 +20,8 @@ fn var(name: &str) -> String {
     std::env::var(format!("APPLIER_{name}")).unwrap()
 }
 
-/// `name:nth:action`: at the nth time the process kills or stops itself; stopped, it goes on once it is thawed and the
-/// file `APPLIER_GO` exists.
+/// Arms a failpoint from `name:nth:action`. At the nth hit, the process kills or stops itself. A stopped
+/// process continues once it is thawed and the file `APPLIER_GO` exists.
 fn arm(hold: &str) {
     let mut fields = hold.rsplitn(3, ':');
     let (Some(action), Some(nth), Some(name)) = (fields.next(), fields.next(), fields.next()) else { return };
@@ -33,7 +33,7 @@ fn arm(hold: &str) {
         if seen.fetch_add(1, Ordering::SeqCst) + 1 == nth {
             println!("HELD {label}");
             kill_process(getpid(), signal).unwrap();
-            // The signal stops the threads one after another; this one has to stay here whenever its turn comes.
+            // The signal stops the threads one by one, so this thread must wait here until it is stopped.
             while action_is_stop && !std::path::Path::new(&go).exists() {
                 std::thread::sleep(Duration::from_micros(200));
             }
@@ -76,7 +76,8 @@ fn applier_process() {
         ..Broken::default()
     };
     if broken.contains("noping") {
-        // A frozen process must not notice by a ping that its lane -1 connection is gone, before its lanes have sent.
+        // The lanes of a thawed process must send before a ping reveals that the control connection is
+        // closed.
         spec.limits.ping = Duration::from_secs(3600);
     }
     let history = History::new(7, var("COUNT").parse().unwrap(), var("DDL").parse().unwrap());
@@ -106,7 +107,7 @@ fn applier_process() {
     println!("RESULT {result}");
 }
 
-/// One attachment: from what the target says to the end of the history, or to transaction `until`.
+/// Takes over and applies the missing transactions of `history`, up to number `until`.
 pub async fn apply(
     spec: &TargetSpec,
     schema: &str,
@@ -131,17 +132,17 @@ pub async fn apply(
         let decision = attachment.decide_ddl(record).await?;
         println!("UNDECIDED {} -> {decision:?}", String::from_utf8_lossy(&record.sql));
         match decision {
-            // By turns: run here, or met again below.
+            // Alternate between running the DDL here and forgetting it, so that the loop below runs it.
             Some(DdlDecision::Run) if spec.epoch.is_multiple_of(2) => attachment.forget_ddl(record).await?,
             decision => attachment.resolve_ddl(record, decision.unwrap_or(DdlDecision::Skip)).await?,
         }
     }
-    // What the set says after settling.
+    // Resolving the DDL may have changed the executed set.
     let executed = attachment.executed();
     let mut batch = Batch::new();
     let mut size = 1 + spec.epoch % 3;
     let mut batches = 0_u64;
-    // The table of the DDL that is executed beside rows.
+    // The table of the running concurrent DDL.
     let mut busy = None;
     for (change, i) in history.changes.iter().zip(1..=until) {
         let txn = History::txn(spec.mode, generation, i);
@@ -181,8 +182,8 @@ pub async fn apply(
                 match busy {
                     Some(table) => {
                         let start = History::start(&txn);
-                        let beside = DdlBeside { txn, start, tables: vec![table], steps: vec![step] };
-                        attachment.begin_ddl(beside).await?;
+                        let concurrent = DdlBeside { txn, start, tables: vec![table], steps: vec![step] };
+                        attachment.begin_ddl(concurrent).await?;
                     }
                     None => attachment.ddl(step).await?,
                 }

@@ -1,4 +1,4 @@
-//! DDL while rows of other tables go on.
+//! Tests DDL that runs concurrently with row changes of other tables.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::history::{History, TMP};
 use crate::lanes::{account, start};
 use crate::support::{DEADLINE, gtid_mode, prepare, read, server, spec};
 
-/// Transaction `i` does something to `tmp`.
+/// Returns transaction `i` as a DDL statement on table `tmp`.
 fn on_tmp(mode: Mode, i: u64, sql: &str, class: DdlClass) -> DdlBeside {
     let txn = History::txn(mode, 1, i);
     let step = DdlStep {
@@ -33,7 +33,7 @@ fn add_column(mode: Mode, i: u64) -> DdlBeside {
     on_tmp(mode, i, "ALTER TABLE beside.tmp ADD COLUMN w INT NOT NULL DEFAULT 5", DdlClass::Decidable)
 }
 
-/// Transaction `i` adds a row to `tmp`.
+/// Returns transaction `i` as a batch that inserts into table `tmp`.
 fn tmp_row(mode: Mode, i: u64, sql: &str) -> Batch {
     let mut batch = Batch::new();
     batch.txns.push(History::txn(mode, 1, i));
@@ -77,10 +77,10 @@ async fn others_go_on(flavor: Flavor, mode: Mode) {
     let (hole, last) = (History::txn(mode, 1, 2), History::txn(mode, 1, 40));
     assert!(!attachment.executed().contains(&hole) && attachment.executed().contains(&last));
     assert!(!attachment.low().contains(&hole));
-    // It has not read the definition after it.
-    let refused = attachment.submit(tmp_row(mode, 41, "INSERT INTO beside.tmp (v) VALUES (1)")).await;
-    assert!(matches!(refused, Err(TargetError::Misuse { .. })), "{refused:?}");
-    // A crash.
+    // Rows of the DDL's own table must wait for the new definition.
+    let rejected = attachment.submit(tmp_row(mode, 41, "INSERT INTO beside.tmp (v) VALUES (1)")).await;
+    assert!(matches!(rejected, Err(TargetError::Misuse { .. })), "{rejected:?}");
+    // Simulate a crash.
     drop(attachment);
 
     spec.epoch = 2;
@@ -111,21 +111,22 @@ async fn others_go_on(flavor: Flavor, mode: Mode) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_tables_go_on_and_a_crash_keeps_them_on_mysql() {
+async fn rows_written_during_ddl_survive_a_crash_on_mysql() {
     others_go_on(Flavor::MySql, Mode::MySqlGtid).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_tables_go_on_and_a_crash_keeps_them_on_mariadb() {
+async fn rows_written_during_ddl_survive_a_crash_on_mariadb() {
     others_go_on(Flavor::MariaDb, Mode::MariaDbGtid).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn other_tables_go_on_and_a_crash_keeps_them_with_positions() {
+async fn rows_written_during_ddl_survive_a_crash_with_positions() {
     others_go_on(Flavor::MariaDb, Mode::Position).await;
 }
 
-/// A row of `tmp` waits for a lock on another table, and TRUNCATE comes after it. Gives what is left of `tmp`.
+/// Submits a row for `tmp` that is blocked by a lock on another table, followed by TRUNCATE. Returns how many
+/// values remain in `tmp`.
 async fn truncate_after_a_slow_row(overtakes: bool) -> usize {
     let db = server(Flavor::MySql).await;
     let mode = gtid_mode(Flavor::MySql);
@@ -156,19 +157,19 @@ async fn truncate_after_a_slow_row(overtakes: bool) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn it_waits_for_the_rows_of_its_own_table() {
+async fn ddl_waits_for_rows_of_its_own_table() {
     assert_eq!(truncate_after_a_slow_row(false).await, 0);
 }
 
-/// The checker must be able to fail.
+/// Negative control for the previous test.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ddl_that_overtakes_rows_is_caught() {
     assert_eq!(truncate_after_a_slow_row(true).await, 1);
 }
 
-/// The error ends the attachment and names the transaction; what came after it is kept.
+/// A DDL error fails the attachment and names its transaction. Later transactions stay applied.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_error_of_it_names_its_transaction() {
+async fn ddl_error_names_its_transaction() {
     for flavor in Flavor::ALL {
         let db = server(flavor).await;
         let mode = gtid_mode(flavor);
@@ -192,16 +193,16 @@ async fn an_error_of_it_names_its_transaction() {
         let (attachment, resume) = Attachment::take_over(spec).await.unwrap();
         assert!(resume.executed.contains(&History::txn(mode, 1, 2)));
         let record = resume.unfinished_ddl.unwrap();
-        // A person skips it: the column is there.
+        // The operator skips the statement, because the column exists.
         attachment.resolve_ddl(&record, DdlDecision::Skip).await.unwrap();
         assert!(attachment.executed().contains(&History::txn(mode, 1, 1)));
         attachment.close().await.unwrap();
     }
 }
 
-/// A person begins anew while the outcome of a DDL is unknown: what was before does not count any more.
+/// The operator restarts the stream while the outcome of a DDL statement is unknown.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_start_forgets_what_was_undecided() {
+async fn restart_discards_unfinished_ddl() {
     let db = server(Flavor::MySql).await;
     let mode = gtid_mode(Flavor::MySql);
     prepare(&db, "beside", mode).await;

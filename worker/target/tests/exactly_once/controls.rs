@@ -1,4 +1,4 @@
-//! Negative controls: promises that are broken one at a time, and what is noticed then.
+//! Disables one safeguard at a time, and checks that the damage is detected.
 
 use std::time::Duration;
 
@@ -10,8 +10,8 @@ use crate::history::{History, NO_KEYS};
 use crate::lanes::start;
 use crate::support::{Child, gtid_mode, prepare, read, server, spec};
 
-/// One transaction of two statements, whose second one waits for a row until the server gives up, and until it is sent
-/// again. Whoever takes over applies what is not in the set. Gives what both statements should have counted up by one.
+/// Applies a transaction whose second statement hits a lock wait timeout and is retried, then takes over and
+/// applies it again if it is not in the executed set. Returns how often each statement took effect.
 async fn a_lock_wait_in_the_middle(broken: Broken) -> (u64, u64) {
     let db = server(Flavor::MariaDb).await;
     let mode = gtid_mode(Flavor::MariaDb);
@@ -43,7 +43,7 @@ async fn a_lock_wait_in_the_middle(broken: Broken) -> (u64, u64) {
     .await
     .unwrap();
     other.query_drop("ROLLBACK").await.unwrap();
-    // It is refused where a part of it is committed already.
+    // The fence rejects the retry if a part of the transaction was committed.
     let first = attachment.drain().await;
     drop(attachment);
     let (attachment, resume) = Attachment::take_over(spec).await.unwrap();
@@ -57,7 +57,7 @@ async fn a_lock_wait_in_the_middle(broken: Broken) -> (u64, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_packet_that_waits_in_its_middle_is_applied_once() {
+async fn request_retried_after_a_lock_wait_is_applied_once() {
     assert_eq!(a_lock_wait_in_the_middle(Broken::default()).await, (1, 1));
 }
 
@@ -73,8 +73,8 @@ async fn a_connection_that_is_reused_after_an_error_is_caught() {
     assert_eq!(a_lock_wait_in_the_middle(broken).await, (1, 0), "the second half should be lost");
 }
 
-/// Somebody deletes the rows of lanes, which alone say what was applied since the last checkpoint. Gives what the next
-/// owner says, and whether the tables are right in the end.
+/// Deletes the lane rows, which are the only record of progress since the last checkpoint. Returns the next
+/// owner's output and whether the tables end up correct.
 async fn lane_rows_deleted(broken: &str) -> (String, bool) {
     let db = server(Flavor::MariaDb).await;
     prepare(&db, "deleted", gtid_mode(Flavor::MariaDb)).await;
@@ -100,12 +100,13 @@ async fn a_deleted_lane_row_stops_the_next_owner() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_lane_row_that_is_made_anew_is_caught() {
+async fn recreating_a_deleted_lane_row_is_caught() {
     let (output, right) = lane_rows_deleted("roster").await;
     assert!(output.contains("RESULT done epoch=2") && !right, "{output}");
 }
 
-/// Killed at this step of the third DDL, an ALTER: the next owner must not run it again. Gives what it says.
+/// Kills the applier at failpoint `step` of the third DDL, an ALTER that must not run twice. Returns the
+/// output after the next owner has run.
 async fn killed_at_an_alter(step: &str, broken: &str) -> String {
     let db = server(Flavor::MariaDb).await;
     prepare(&db, "again", gtid_mode(Flavor::MariaDb)).await;
@@ -129,6 +130,6 @@ async fn a_ddl_without_an_intent_is_caught() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ddl_that_is_missing_from_the_set_is_caught() {
     let output = killed_at_an_alter("target::after_done", "ddl").await;
-    // It would run again, and its own record is in the way.
+    // The DDL is attempted again, and its intent collides with the existing record.
     assert!(output.contains("code: 1062") && output.contains("RESULT stopped"), "{output}");
 }

@@ -29,7 +29,7 @@ const STEPS: [(&str, u64); 17] = [
     ("target::after_statement", 3),
 ];
 
-/// Kills one applier after the other, each a new owner, and compares what the last one leaves.
+/// Kills one applier at each failpoint, lets a final applier finish, and verifies the tables.
 async fn killed_at_every_step(flavor: Flavor, mode: Mode) {
     let db = server(flavor).await;
     prepare(&db, "steps", mode).await;
@@ -40,7 +40,7 @@ async fn killed_at_every_step(flavor: Flavor, mode: Mode) {
         child.run(&db).await;
         assert!(child.output().contains(&format!("HELD {}", child.hold)), "{step} {nth}: {}", child.output());
     }
-    // Also one that is not finished when the next one takes over: its connections are killed under it.
+    // This applier is still running when its successor takes over and kills its connections.
     child.hold.clear();
     child.epoch += 1;
     let mut running = child.start(&db);
@@ -99,7 +99,7 @@ async fn killed_at_random_moments_on_mysql() {
     killed_at_random(Flavor::MySql).await;
 }
 
-/// The checker must be able to fail: an applier that commits rows without saying so is caught.
+/// Negative control: an applier that commits rows without recording them is detected.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_without_record_are_caught() {
     let db = server(Flavor::MariaDb).await;

@@ -1,4 +1,4 @@
-//! Late writers are refused by the target itself.
+//! Tests that the target itself rejects stale writers.
 
 use std::time::Duration;
 
@@ -21,8 +21,8 @@ async fn stopped_at(db: &Database, child: &mut Child, hold: &str) -> Running {
     running
 }
 
-/// A worker frozen before it sends, thawed after another one has taken over; `broken` breaks the old one, `successor` the
-/// new one. Gives the output and whether the tables are right.
+/// Freezes an applier at failpoint `hold`, and thaws it after another one has taken over. `broken` and
+/// `successor` name the safeguards to disable in each. Returns the output and whether the tables are correct.
 async fn frozen(flavor: Flavor, hold: &str, broken: &str, successor: &str) -> (String, bool) {
     let db = server(flavor).await;
     let mode = gtid_mode(flavor);
@@ -49,32 +49,33 @@ async fn frozen(flavor: Flavor, hold: &str, broken: &str, successor: &str) -> (S
 async fn frozen_worker(flavor: Flavor) {
     let mut tries = 0;
     let (output, first) = loop {
-        // The new owner can't kill lanes (as without the privilege): only the fence is between the old one and the rows.
+        // The new owner cannot kill lanes, as without the privilege, so only the fence protects the rows.
         let (output, right) = frozen(flavor, "target::before_send:40", "", "kill").await;
         assert!(right, "{output}");
         let first = output.lines().find(|l| l.starts_with("ERROR")).unwrap_or_default().to_owned();
         tries += 1;
-        // On a slow machine the servers' `wait_timeout` (10 s) has closed the connection before the thaw: it shows nothing.
+        // On a slow machine, `wait_timeout` (10 s) closes the connection before the thaw. Such a run does not
+        // test the fence.
         if !first.starts_with("ERROR epoch=2 Lost") || tries == 5 {
             break (output, first);
         }
     };
-    // The first thing it hears is the refusal of the packet itself, on a connection that is alive.
+    // The first error must come from the fence, on a live connection.
     assert_eq!(first, "ERROR epoch=2 Fenced { epoch: 2, epoch_found: 3 }", "{output}");
     assert!(output.contains("RESULT superseded epoch=2"), "{output}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_worker_is_refused_on_mariadb() {
+async fn a_frozen_worker_is_rejected_on_mariadb() {
     frozen_worker(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_frozen_worker_is_refused_on_mysql() {
+async fn a_frozen_worker_is_rejected_on_mysql() {
     frozen_worker(Flavor::MySql).await;
 }
 
-/// The same with the fence off must corrupt the target, or this file proves nothing.
+/// Negative control: without the fence, the thawed worker must corrupt the target.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_fence_a_frozen_worker_corrupts() {
     let (output, right) = frozen(Flavor::MariaDb, "target::before_send:40", "fence", "kill").await;
@@ -98,8 +99,8 @@ async fn a_worker_frozen_before_a_ddl_cannot_send_it_late_on_mysql() {
     frozen_before_ddl(Flavor::MySql).await;
 }
 
-/// A successor that neither kills the former DDL connection nor waits for its end must lose rows, or the two tests above
-/// prove nothing.
+/// Negative control: rows must be lost if the successor neither kills nor waits for the previous DDL
+/// connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_kill_a_late_truncate_corrupts() {
     let (output, right) = frozen(Flavor::MariaDb, "target::before_ddl:1", "", "kill nowait").await;
@@ -113,12 +114,14 @@ async fn raw_refusal(flavor: Flavor) {
     let old = spec(&db, "raw", 3, mode);
     let (first, _) = Attachment::take_over(old.clone()).await.unwrap();
     first.begin(start(&old)).await.unwrap();
-    // Oneself anew, with the same epoch, but unable to kill: the attempt alone refuses the former one.
+    // Take over again with the same epoch and without KILL, so that only the attempt id fences the first
+    // attachment.
     let mut again = old.clone();
     again.broken.no_kill = true;
     again.broken.no_ddl_kill = true;
     again.limits.former_ddl = Duration::from_millis(300);
-    // Its lane -1 connection is still there, so the new one can't go on, but the rows are its own already.
+    // The previous DDL connection is still open, so the takeover fails, but only after it has claimed the
+    // lane rows.
     let error = Attachment::take_over(again).await.unwrap_err();
     assert!(matches!(error, TargetError::DdlStillRunning { .. }), "{error:?}");
     let mut batch = dm_target::Batch::new();
@@ -128,7 +131,7 @@ async fn raw_refusal(flavor: Flavor) {
     let error = first.drain().await.unwrap_err();
     assert!(matches!(error, TargetError::Refused1242 { .. }), "{error:?}");
     assert_eq!(read(&db, "raw").await.accounts[&1], 1);
-    // A lower epoch is told who owns it, and kills nobody.
+    // A takeover with a lower epoch learns the owner's epoch and kills no connection.
     let (owner, resume) = Attachment::take_over(spec(&db, "raw", 5, mode)).await.unwrap();
     assert!(resume.epoch_changed && resume.executed.is_empty());
     let error = Attachment::take_over(old).await.unwrap_err();
@@ -138,12 +141,12 @@ async fn raw_refusal(flavor: Flavor) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_packet_gets_1242_and_a_lower_epoch_is_fenced_on_mariadb() {
+async fn a_stale_request_gets_1242_and_a_lower_epoch_is_fenced_on_mariadb() {
     raw_refusal(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_late_packet_gets_1242_and_a_lower_epoch_is_fenced_on_mysql() {
+async fn a_stale_request_gets_1242_and_a_lower_epoch_is_fenced_on_mysql() {
     raw_refusal(Flavor::MySql).await;
 }
 
@@ -154,7 +157,7 @@ async fn races(flavor: Flavor) {
     for round in 0..6_u64 {
         let (a, b) = (spec(&db, "races", 10 + round * 2, mode), spec(&db, "races", 11 + round * 2, mode));
         let (older, newer) = tokio::join!(Attachment::take_over(a.clone()), Attachment::take_over(b.clone()));
-        // The newer may lose a connection to the older one's kill; it takes over anew then, and ends up as owner.
+        // The lower epoch may kill a connection of the higher one, which then retries and wins.
         let mut newer = newer;
         let mut tries = 0;
         let owner = loop {
@@ -170,10 +173,10 @@ async fn races(flavor: Flavor) {
             assert!(tries < 20, "the higher epoch never owns the target: {error:?}");
             newer = Attachment::take_over(b.clone()).await;
         };
-        // Whatever the older one believes, it can't write any more.
+        // The lower epoch cannot write, even if its takeover succeeded.
         if let Ok((attachment, _)) = older {
-            let refused = attachment.begin(start(&a)).await;
-            assert!(refused.is_err(), "epoch {} wrote after epoch {} owned the target", a.epoch, b.epoch);
+            let rejected = attachment.begin(start(&a)).await;
+            assert!(rejected.is_err(), "epoch {} wrote after epoch {} owned the target", a.epoch, b.epoch);
         }
         owner.close().await.unwrap();
     }
@@ -186,12 +189,12 @@ async fn races(flavor: Flavor) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_take_overs_at_once_the_higher_epoch_wins_on_mariadb() {
+async fn higher_epoch_wins_concurrent_takeovers_on_mariadb() {
     races(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn of_two_take_overs_at_once_the_higher_epoch_wins_on_mysql() {
+async fn higher_epoch_wins_concurrent_takeovers_on_mysql() {
     races(Flavor::MySql).await;
 }
 
@@ -210,13 +213,13 @@ async fn waiting_packet(flavor: Flavor) {
     batch.push_statement(b"UPDATE waiting.acc SET n = 77 WHERE id = 1", Some(1), true);
     first.submit(batch.clone()).await.unwrap();
     let waiting = "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE '%SET n = 77%' AND id <> CONNECTION_ID()";
-    wait_until(DEADLINE, "the packet to wait for the lock", async || {
+    wait_until(DEADLINE, "the request to wait for the lock", async || {
         let mut conn = db.conn().await?;
         Ok(conn.query_first::<u64, _>(waiting).await? == Some(1))
     })
     .await
     .unwrap();
-    // The former packet waits for a lock inside its transaction: the taker frees the lane row by killing it.
+    // The blocked request holds its lane row's lock, which the new owner frees by killing the connection.
     let new = spec(&db, "waiting", 2, mode);
     let (second, resume) = Attachment::take_over(new).await.unwrap();
     assert!(!resume.executed.contains(&History::txn(mode, 1, 1)));
@@ -228,11 +231,11 @@ async fn waiting_packet(flavor: Flavor) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_packet_that_waits_for_a_lock_is_killed_and_applied_once_on_mariadb() {
+async fn a_request_that_waits_for_a_lock_is_killed_and_applied_once_on_mariadb() {
     waiting_packet(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_packet_that_waits_for_a_lock_is_killed_and_applied_once_on_mysql() {
+async fn a_request_that_waits_for_a_lock_is_killed_and_applied_once_on_mysql() {
     waiting_packet(Flavor::MySql).await;
 }

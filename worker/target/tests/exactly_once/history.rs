@@ -8,13 +8,14 @@ use dm_target::{Batch, DdlClass, DdlObject, DdlStep, Mode, TxnId};
 /// Accounts whose value depends on the order of their updates.
 pub const ACCOUNTS: u64 = 12;
 
-/// Value of `ddl_every` for a history in which nothing but the protocol prevents a second copy.
+/// The `ddl_every` value for a history without DDL in which no unique key would reject a duplicate.
 pub const NO_KEYS: u64 = u64::MAX;
 
 /// One row change.
 #[derive(Debug, Clone, Copy)]
 pub enum Op {
-    /// `acc`: n = (n * 31 + d) % 1000003: twice or in another order gives another value.
+    /// Updates `acc` with n = (n * 31 + d) % 1000003, so that a repeated or reordered update changes the
+    /// result.
     Account { id: u64, d: u64 },
     /// `log`: a new row.
     Log { id: u64 },
@@ -73,8 +74,8 @@ impl Random {
 }
 
 impl History {
-    /// `count` transactions; every `ddl_every`th is a DDL (0 = none). [`NO_KEYS`]: none, and no row whose key would
-    /// make the target itself refuse a second copy.
+    /// Generates `count` transactions, of which every `ddl_every`th is DDL. There is no DDL with 0 or
+    /// [`NO_KEYS`].
     pub fn new(seed: u64, count: u64, ddl_every: u64) -> Self {
         let mut random = Random(seed);
         let mut tables = Tables::default();
@@ -109,9 +110,9 @@ impl History {
                         }
                         Op::BagRemove { v } => {
                             let n = bag.entry(*v).or_default();
-                            let there = *n > 0;
+                            let present = *n > 0;
                             *n = n.saturating_sub(1);
-                            there
+                            present
                         }
                         _ => true,
                     });
@@ -143,7 +144,7 @@ impl History {
         }
     }
 
-    /// Name of transaction `i`, from 1.
+    /// Returns the id of transaction `i`, counted from 1.
     pub fn txn(mode: Mode, generation: u64, i: u64) -> TxnId {
         match mode {
             Mode::MySqlGtid => {
@@ -157,7 +158,7 @@ impl History {
         }
     }
 
-    /// Where a transaction begins: where the one before it may have ended.
+    /// Returns a start position for `txn` that is not before the previous transaction's end.
     pub fn start(txn: &TxnId) -> BinlogPosition {
         match txn {
             TxnId::Gtid(_) => BinlogPosition::default(),
@@ -185,7 +186,7 @@ impl History {
         }
     }
 
-    /// The DDL of a transaction, for the target.
+    /// Returns the DDL step for `change`, or `None` for row changes.
     pub fn ddl(change: &Change, schema: &str, txn: TxnId) -> Option<DdlStep> {
         let object = |table: &str| DdlObject { schema: schema.to_owned(), table: Some(table.to_owned()) };
         let (sql, class, objects) = match change {
@@ -214,7 +215,7 @@ impl History {
         })
     }
 
-    /// The table of a DDL that may be executed beside rows.
+    /// Returns the table id if `change` is DDL that may run concurrently with row changes.
     pub fn ddl_table(change: &Change) -> Option<u64> {
         match change {
             Change::AddColumn(_) => Some(LOG),
@@ -224,12 +225,12 @@ impl History {
     }
 }
 
-/// Numbers of the tables `log` and `tmp`.
+/// The ids of the tables `log` and `tmp`.
 pub const LOG: u64 = 2;
 pub const TMP: u64 = 4;
 
 impl Op {
-    /// The number of its table.
+    /// Returns the id of the changed table.
     pub fn table(&self) -> u64 {
         match self {
             Self::Account { .. } => 1,

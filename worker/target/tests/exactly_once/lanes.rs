@@ -1,4 +1,4 @@
-//! Four lanes give what one lane would.
+//! Tests that concurrent lanes produce the same result as serial execution.
 
 use std::time::Duration;
 
@@ -33,12 +33,12 @@ async fn serial_equality(flavor: Flavor) {
         prepare(&db, &schema, mode).await;
         let history = History::new(40 + n as u64, 1500, ddl_every);
         let spec = spec(&db, &schema, 5, mode);
-        // In three legs, so that each begins from what the one before left.
+        // Use three attachments, so that each resumes from the previous one's progress.
         for until in [400, 1100, u64::MAX] {
             apply(&spec, &schema, &history, until).await.unwrap();
         }
         assert_eq!(read(&db, &schema).await, history.expected);
-        // Nothing is left to do, and it is seen as such.
+        // A further run must apply nothing.
         apply(&spec, &schema, &history, u64::MAX).await.unwrap();
         assert_eq!(read(&db, &schema).await, history.expected);
     }
@@ -54,7 +54,7 @@ async fn four_lanes_equal_serial_execution_on_mysql() {
     serial_equality(Flavor::MySql).await;
 }
 
-/// A batch of account `id`, transaction `i`.
+/// Returns transaction `i` as a batch that increments account `id`.
 pub fn account(mode: Mode, schema: &str, i: u64, id: u64) -> Batch {
     let mut batch = Batch::new();
     batch.txns.push(History::txn(mode, 1, i));
@@ -81,7 +81,7 @@ async fn lock_wait_is_retried(flavor: Flavor) {
     })
     .await
     .unwrap();
-    // The one after it is not held up, and low doesn't pass the hole.
+    // The second batch is not blocked, and the watermark does not pass the hole.
     let executed = attachment.executed();
     assert!(executed.contains(&History::txn(mode, 1, 2)) && !executed.contains(&History::txn(mode, 1, 1)));
     assert!(!attachment.low().contains(&History::txn(mode, 1, 1)));
@@ -95,16 +95,16 @@ async fn lock_wait_is_retried(flavor: Flavor) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_wait_retries_the_same_packet_on_mariadb() {
+async fn a_lock_wait_retries_the_same_request_on_mariadb() {
     lock_wait_is_retried(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lock_wait_retries_the_same_packet_on_mysql() {
+async fn a_lock_wait_retries_the_same_request_on_mysql() {
     lock_wait_is_retried(Flavor::MySql).await;
 }
 
-/// No sql_mode turns the lost digit of a DECIMAL into an error.
+/// Checks that a truncated DECIMAL aborts the request, although no `sql_mode` makes it an error.
 async fn warnings(flavor: Flavor) {
     let db = server(flavor).await;
     let mode = gtid_mode(flavor);
@@ -118,25 +118,25 @@ async fn warnings(flavor: Flavor) {
     let spec = spec(&db, "warned", 1, mode);
     let (attachment, _) = Attachment::take_over(spec.clone()).await.unwrap();
     attachment.begin(start(&spec)).await.unwrap();
-    let mut whole = account(mode, "warned", 1, 1);
-    whole.push_statement(b"INSERT INTO warned.d VALUES (1, 1.25), (2, 2)", Some(2), true);
-    whole.refuse_warnings();
-    whole.push_statement(b"UPDATE warned.d SET d = 3.5 WHERE id = 9", Some(1), false);
-    whole.refuse_warnings();
-    // What only a server without strict mode takes, and what is warned of; then strict mode again.
-    whole.push_statement(b"INSERT INTO warned.e VALUES (0), (1), (0)", Some(3), true);
-    whole.expect_warnings(Some(2), true);
-    whole.push_statement(
+    let mut exact = account(mode, "warned", 1, 1);
+    exact.push_statement(b"INSERT INTO warned.d VALUES (1, 1.25), (2, 2)", Some(2), true);
+    exact.refuse_warnings();
+    exact.push_statement(b"UPDATE warned.d SET d = 3.5 WHERE id = 9", Some(1), false);
+    exact.refuse_warnings();
+    // These values need non-strict mode and raise two warnings. The next statement must be strict again.
+    exact.push_statement(b"INSERT INTO warned.e VALUES (0), (1), (0)", Some(3), true);
+    exact.expect_warnings(Some(2), true);
+    exact.push_statement(
         b"INSERT INTO warned.d VALUES (3, (SELECT @@sql_mode LIKE '%STRICT%'))",
         Some(1),
         true,
     );
-    attachment.submit(whole).await.unwrap();
+    attachment.submit(exact).await.unwrap();
     attachment.drain().await.unwrap();
-    let mut cut = account(mode, "warned", 2, 2);
-    cut.push_statement(b"UPDATE warned.d SET d = 1.999 WHERE id = 1", Some(1), false);
-    cut.refuse_warnings();
-    attachment.submit(cut).await.unwrap();
+    let mut truncated = account(mode, "warned", 2, 2);
+    truncated.push_statement(b"UPDATE warned.d SET d = 1.999 WHERE id = 1", Some(1), false);
+    truncated.refuse_warnings();
+    attachment.submit(truncated).await.unwrap();
     let error = attachment.drain().await.unwrap_err();
     let TargetError::Warned { statement: 1, at, .. } = &error else { panic!("{error:?}") };
     assert_eq!(*at, format!("transaction {}", History::txn(mode, 1, 2)));
@@ -145,16 +145,16 @@ async fn warnings(flavor: Flavor) {
     let kept: Vec<String> = conn.query("SELECT d FROM warned.d ORDER BY id").await.unwrap();
     conn.disconnect().await.unwrap();
     assert_eq!(kept, ["1.25", "2.00", "1.00"]);
-    assert_eq!(read(&db, "warned").await.accounts[&2], 2, "the packet's first statement is gone too");
+    assert_eq!(read(&db, "warned").await.accounts[&2], 2, "the first statement is rolled back too");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_value_refuses_the_packet_on_mariadb() {
+async fn a_truncated_value_aborts_the_request_on_mariadb() {
     warnings(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_value_refuses_the_packet_on_mysql() {
+async fn a_truncated_value_aborts_the_request_on_mysql() {
     warnings(Flavor::MySql).await;
 }
 
@@ -181,7 +181,7 @@ async fn misses(flavor: Flavor) {
     assert!(error.to_string().contains(&at), "{error}");
     assert_eq!(attachment.submit(account(mode, "misses", 3, 3)).await.unwrap_err(), error);
     assert_eq!(attachment.close().await.unwrap_err(), error);
-    // The whole packet is gone, also its first statement, and the set doesn't know it.
+    // The whole request is rolled back, and its transaction is not in the executed set.
     assert_eq!(read(&db, "misses").await.accounts[&2], 2);
     let (attachment, resume) = Attachment::take_over(spec).await.unwrap();
     assert!(resume.executed.contains(&History::txn(mode, 1, 1)));
@@ -190,17 +190,17 @@ async fn misses(flavor: Flavor) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_miss_is_counted_or_refuses_the_packet_on_mariadb() {
+async fn a_miss_is_counted_or_aborts_the_request_on_mariadb() {
     misses(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_miss_is_counted_or_refuses_the_packet_on_mysql() {
+async fn a_miss_is_counted_or_aborts_the_request_on_mysql() {
     misses(Flavor::MySql).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn done_is_bounded_and_fewer_lanes_keep_what_more_lanes_did() {
+async fn done_column_is_bounded_and_survives_fewer_lanes() {
     let db = server(Flavor::MariaDb).await;
     prepare(&db, "bounded", Mode::Position).await;
     let mut spec = spec(&db, "bounded", 1, Mode::Position);
@@ -216,7 +216,7 @@ async fn done_is_bounded_and_fewer_lanes_keep_what_more_lanes_did() {
     let longest: u64 =
         conn.query_first("SELECT MAX(LENGTH(done)) FROM dm_meta.bounded_lane").await.unwrap().unwrap();
     assert!(longest <= 200, "{longest}");
-    // Dies without a checkpoint; comes back with two lanes.
+    // Crash without a checkpoint, then take over with two lanes.
     drop(attachment);
     spec.lanes = 2;
     let (attachment, resume) = Attachment::take_over(spec).await.unwrap();
@@ -229,7 +229,7 @@ async fn done_is_bounded_and_fewer_lanes_keep_what_more_lanes_did() {
     assert_eq!(rows, [-1, 0, 1]);
 }
 
-/// The last rows of a large transaction left with a part: what completes it has no statement of its own.
+/// The last part holds all remaining rows, so the batch that completes the transaction has no statements.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_is_not_complete_before_its_parts() {
     let db = server(Flavor::MariaDb).await;

@@ -50,12 +50,12 @@ async fn load(flavor: Flavor) {
         attachment.submit(piece(chunk, 1, true)).await.unwrap();
     }
     attachment.drain().await.unwrap();
-    // Not all chunks are there: the main stream can't start.
+    // The main stream cannot start while chunks are missing.
     let error = attachment.finish_load(start(&spec)).await.unwrap_err();
     assert!(matches!(error, TargetError::Sql { code: 1242, .. }), "{error:?}");
     drop(attachment);
 
-    // A second owner sees what is there, and starts over.
+    // A second owner reads the progress and starts over.
     spec.epoch = 2;
     let (attachment, resume) = Attachment::take_over(spec.clone()).await.unwrap();
     let found = resume.load.unwrap();
@@ -100,7 +100,8 @@ async fn load(flavor: Flavor) {
     assert_eq!(read(&db, "loading").await.log, [10, 20, 30, 40, 50, 1010, 1020, 1030, 1040, 1050]);
 }
 
-/// The server only warns of a row that it leaves out; the packet that commits must not pass.
+/// Checks that a request is aborted when `LOAD DATA` skips or truncates a row, of which the server only
+/// warns.
 async fn lines(flavor: Flavor) {
     let db = server(flavor).await;
     db.run(&["SET GLOBAL local_infile = ON"]).await.unwrap();
@@ -121,9 +122,9 @@ async fn lines(flavor: Flavor) {
     attachment.drain().await.unwrap();
     attachment.close().await.unwrap();
     for (what, text, rows) in [
-        ("a row that is there", "1003\t3\n1001\t9\n", 2),
+        ("a duplicate row", "1003\t3\n1001\t9\n", 2),
         ("a value that does not fit", "1004\t99999999999999999999\n", 1),
-        ("a row that did not come", "1005\t5\n", 2),
+        ("a missing row", "1005\t5\n", 2),
     ] {
         spec.epoch += 1;
         let (attachment, _) = Attachment::take_over(spec.clone()).await.unwrap();
@@ -131,33 +132,33 @@ async fn lines(flavor: Flavor) {
         let error = attachment.drain().await.unwrap_err();
         assert!(matches!(error, TargetError::Warned { statement: 0, .. }), "{what}: {error:?}");
     }
-    let there = read(&db, "lined").await.accounts;
-    assert_eq!(there.range(1000..).collect::<Vec<_>>(), [(&1001, &1), (&1002, &2)]);
+    let accounts = read(&db, "lined").await.accounts;
+    assert_eq!(accounts.range(1000..).collect::<Vec<_>>(), [(&1001, &1), (&1002, &2)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lines_come_whole_or_not_at_all_on_mariadb() {
+async fn load_data_is_atomic_on_mariadb() {
     lines(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lines_come_whole_or_not_at_all_on_mysql() {
+async fn load_data_is_atomic_on_mysql() {
     lines(Flavor::MySql).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_load_starts_over_and_finishes_on_mariadb() {
+async fn an_interrupted_load_starts_over_and_finishes_on_mariadb() {
     load(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cut_load_starts_over_and_finishes_on_mysql() {
+async fn an_interrupted_load_starts_over_and_finishes_on_mysql() {
     load(Flavor::MySql).await;
 }
 
-/// The first of them could not be executed twice.
+/// The first statement is not repeatable, so the retry must not include it.
 #[tokio::test]
-async fn statements_under_one_intent_go_on_where_a_lock_has_stopped_them() {
+async fn multi_statement_ddl_resumes_at_the_blocked_statement() {
     let db = server(Flavor::MariaDb).await;
     let mode = gtid_mode(Flavor::MariaDb);
     prepare(&db, "several", mode).await;
@@ -179,12 +180,12 @@ async fn statements_under_one_intent_go_on_where_a_lock_has_stopped_them() {
         session: Vec::new(),
         beside: true,
     };
-    let letting_go = async {
+    let release_lock = async {
         let retried = async || Ok(attachment.stats().retries > 0);
         wait_until(Duration::from_secs(60), "a lock wait to be retried", retried).await.unwrap();
         reader.disconnect().await.unwrap();
     };
-    let (executed, ()) = tokio::join!(attachment.ddl_beside(step, &more), letting_go);
+    let (executed, ()) = tokio::join!(attachment.ddl_beside(step, &more), release_lock);
     assert!(matches!(executed, Err(TargetError::Sql { code: 1146, .. })), "{executed:?}");
     assert_eq!(attachment.refused_statement(), 2);
 }

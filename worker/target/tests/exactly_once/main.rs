@@ -1,4 +1,5 @@
-//! The promise of the target protocol, on real servers: every source transaction exactly once, late writers refused.
+//! Tests on real servers that each source transaction is applied exactly once and that stale writers are
+//! rejected.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod applier;

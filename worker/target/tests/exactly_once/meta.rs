@@ -1,4 +1,4 @@
-//! What is missing or foreign stops the take-over; nothing is created silently.
+//! Tests that missing meta rows, or those of another cluster, stop a takeover.
 
 use dm_target::{Attachment, TargetError, TargetSpec, create_meta, remove_meta};
 use dm_tests::{Database, DatabaseOptions, Flavor};
@@ -12,7 +12,7 @@ async fn meta_stages(flavor: Flavor) {
     let mode = gtid_mode(flavor);
     let mut plain = spec(&db, "stages", 1, mode);
     assert!(matches!(create_meta(&plain).await, Err(TargetError::Misuse { .. })));
-    // Nothing there: stage CREATED says it must be.
+    // In stage CREATED, the meta tables must exist.
     let error = Attachment::take_over(plain.clone()).await.unwrap_err();
     assert!(matches!(error, TargetError::MetaMissing { .. }), "{error:?}");
     prepare(&db, "stages", mode).await;
@@ -42,7 +42,7 @@ async fn meta_stages(flavor: Flavor) {
     plain.epoch = 10;
     plain.adopt = true;
     assert!(matches!(Attachment::take_over(plain).await, Err(TargetError::Foreign { .. })), "only once");
-    // A cluster that was recovered from it owns what it owned.
+    // A recovered cluster owns the rows of the cluster that it was recovered from.
     foreign.former_clusters = vec!["cluster-0".to_owned(), foreign.cluster_id];
     foreign.cluster_id = "cluster-c".to_owned();
     foreign.epoch = 10;
@@ -51,7 +51,7 @@ async fn meta_stages(flavor: Flavor) {
     attachment.close().await.unwrap();
     foreign.former_clusters.clear();
 
-    // A deleted lane row would take its done with it.
+    // Deleting a lane row loses the progress in its `done` column.
     foreign.epoch = 11;
     let mut conn = db.conn().await.unwrap();
     for (sql, missing) in [
@@ -79,7 +79,7 @@ async fn missing_or_foreign_meta_stops_on_mysql() {
 
 /// MySQL 5.6, and tables in the format COMPACT, allow keys of 767 bytes a column.
 #[tokio::test(flavor = "multi_thread")]
-async fn short_keys_are_enough() {
+async fn meta_tables_fit_the_767_byte_key_limit() {
     let options = DatabaseOptions::default().line("innodb-default-row-format=compact");
     let db = Database::start(Flavor::MariaDb, options).await.unwrap();
     let mode = gtid_mode(Flavor::MariaDb);
@@ -90,7 +90,8 @@ async fn short_keys_are_enough() {
     attachment.close().await.unwrap();
 }
 
-/// What a former life left is gone, also DM's; whoever still writes for it is refused, and a late removal removes nothing.
+/// Checks that `remove_meta` deletes the previous run's rows, including DM's, and that the previous owner can
+/// neither write nor remove anything afterwards.
 async fn removal(flavor: Flavor) {
     let db = server(flavor).await;
     let mode = gtid_mode(flavor);
@@ -114,14 +115,14 @@ async fn removal(flavor: Flavor) {
     let definitions: Option<u64> =
         conn.query_first("SELECT COUNT(*) FROM dm_meta.gone_definition").await.unwrap();
     assert_eq!(definitions, Some(0));
-    // The former life writes nothing more.
-    let refused = zombie.checkpoint(dm_target::CheckpointUpdate {
+    // The previous owner cannot write.
+    let rejected = zombie.checkpoint(dm_target::CheckpointUpdate {
         source_identity: Some("late".to_owned()),
         ..Default::default()
     });
-    let error = refused.await.unwrap_err();
+    let error = rejected.await.unwrap_err();
     assert!(matches!(error, TargetError::Fenced { .. } | TargetError::Refused1242 { .. }), "{error:?}");
-    // Nor does it remove what the new one has.
+    // The previous owner cannot remove the new owner's rows.
     let (attachment, resume) = Attachment::take_over(second.clone()).await.unwrap();
     assert!(resume.checkpoint.is_none() && resume.generation == 0);
     attachment.begin(start(&second)).await.unwrap();
@@ -131,18 +132,18 @@ async fn removal(flavor: Flavor) {
     assert!(matches!(remove_meta(&foreign).await, Err(TargetError::Foreign { .. })));
     attachment.checkpoint(dm_target::CheckpointUpdate::default()).await.unwrap();
     attachment.close().await.unwrap();
-    // `--adopt-meta` makes it ours first.
+    // `--adopt-meta` adopts the rows before they are removed.
     foreign.adopt = true;
     create_meta(&foreign).await.unwrap();
     remove_meta(&foreign).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_former_life_is_removed_on_mariadb() {
+async fn previous_progress_is_removed_on_mariadb() {
     removal(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_former_life_is_removed_on_mysql() {
+async fn previous_progress_is_removed_on_mysql() {
     removal(Flavor::MySql).await;
 }

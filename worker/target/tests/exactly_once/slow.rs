@@ -1,4 +1,4 @@
-//! Packets that take long, or are sent again.
+//! Tests slow and retried requests.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +10,7 @@ use crate::history::History;
 use crate::lanes::{account, start};
 use crate::support::{DEADLINE, gtid_mode, prepare, read, server, spec};
 
-/// A batch waits for another lane's for longer than the server lets a connection be idle.
+/// A batch waits for another lane for longer than `wait_timeout`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lane_that_waits_for_another_stays_connected() {
     let db = server(Flavor::MariaDb).await;
@@ -26,7 +26,7 @@ async fn a_lane_that_waits_for_another_stays_connected() {
     }
     attachment.submit(account(mode, "idle", 1, 1)).await.unwrap();
     attachment.submit(account(mode, "idle", 2, 2)).await.unwrap();
-    // Behind the second on its lane, and after the first, which is on another.
+    // This batch shares the second batch's lane, and depends on the first batch on another lane.
     let mut both = account(mode, "idle", 3, 2);
     both.tokens.push(1);
     attachment.submit(both).await.unwrap();
@@ -47,9 +47,8 @@ async fn a_lane_that_waits_for_another_stays_connected() {
     assert_eq!((tables.accounts[&1], tables.accounts[&2]), (2, 4));
 }
 
-/// The deadline is for each statement: many slow ones are no reason to give up, one that never ends is.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_packet_may_take_long_and_a_statement_may_not() {
+async fn timeout_applies_per_statement_not_per_request() {
     for flavor in Flavor::ALL {
         let db = server(flavor).await;
         let mode = gtid_mode(flavor);
@@ -73,10 +72,10 @@ async fn a_packet_may_take_long_and_a_statement_may_not() {
     }
 }
 
-/// `SET foreign_key_checks` survives the ROLLBACK of a packet that is sent again after a lock wait: what stands before it in
-/// the packet must not cascade then.
+/// `SET foreign_key_checks` survives the ROLLBACK before a retry. The statements that precede it in the
+/// request must still not cascade.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_packet_sent_again_cascades_no_more_than_the_first_time() {
+async fn retried_request_resets_foreign_key_checks() {
     for flavor in Flavor::ALL {
         let db = server(flavor).await;
         let mode = gtid_mode(flavor);
@@ -113,10 +112,10 @@ async fn a_packet_sent_again_cascades_no_more_than_the_first_time() {
     }
 }
 
-/// Two large transactions are cut by crashes, in an order that another server of the source has chosen: the mark of the
-/// first must outlive the parts of the second, also where there is only one lane.
+/// Crashes interrupt two large transactions, which a switched source delivers in a different order. The parts
+/// of the second must not overwrite the mark of the first, even with one lane.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_mark_of_a_cut_transaction_outlives_another_ones_parts() {
+async fn part_mark_survives_parts_of_another_transaction() {
     let db = server(Flavor::MariaDb).await;
     let mode = gtid_mode(Flavor::MariaDb);
     prepare(&db, "marks", mode).await;
@@ -135,7 +134,7 @@ async fn the_mark_of_a_cut_transaction_outlives_another_ones_parts() {
         }
         attachment.submit(part(i)).await.unwrap();
         attachment.drain().await.unwrap();
-        // A crash: nothing is drained or recorded any more.
+        // Simulate a crash, which writes no checkpoint.
         drop(attachment);
     }
     let (attachment, resume) = Attachment::take_over(spec.clone()).await.unwrap();

@@ -15,7 +15,7 @@ pub async fn server(flavor: Flavor) -> Database {
     Database::start_target(flavor, DatabaseOptions::default()).await.unwrap()
 }
 
-/// The usual GTID mode of a source of this flavor (the target's flavor doesn't matter for it).
+/// Returns the GTID mode of a source of this flavour. The mode does not depend on the target.
 pub fn gtid_mode(flavor: Flavor) -> Mode {
     match flavor {
         Flavor::MySql => Mode::MySqlGtid,
@@ -56,7 +56,7 @@ pub async fn prepare(db: &Database, schema: &str, mode: Mode) {
     create_meta(&creating).await.unwrap();
 }
 
-/// What the target holds.
+/// Reads the contents of the history's tables from the target.
 pub async fn read(db: &Database, schema: &str) -> Tables {
     let mut conn = db.conn().await.unwrap();
     let pairs = |rows: Vec<(u64, u64)>| rows.into_iter().collect();
@@ -129,7 +129,7 @@ impl Child {
             .unwrap()
     }
 
-    /// Once this file exists, a process that has stopped itself may go on.
+    /// Returns the path of the file whose creation lets a stopped applier continue.
     pub fn go(&self) -> PathBuf {
         self.log.with_extension("go")
     }
@@ -138,12 +138,12 @@ impl Child {
         std::fs::read_to_string(&self.log).unwrap_or_default()
     }
 
-    /// Runs it to its end.
+    /// Runs the applier until it exits.
     pub async fn run(&self, db: &Database) {
         self.start(db).wait_ended(DEADLINE).await.unwrap();
     }
 
-    /// Runs it to its end with the next epoch and wants the whole history applied.
+    /// Runs the applier with the next epoch, and asserts that it applies the whole history.
     pub async fn finish(&mut self, db: &Database) {
         self.hold.clear();
         self.epoch += 1;

@@ -25,7 +25,7 @@ async fn loses_commits(flavor: Flavor) {
     let mut db = Database::start_target(flavor, options).await.unwrap();
     let mode = gtid_mode(flavor);
     prepare(&db, "lossy", mode).await;
-    // The tables themselves are no part of what this test loses.
+    // A clean restart makes the tables durable, so that the crashes lose only rows.
     db.stop().await.unwrap();
     db.restart().await.unwrap();
     let mut child = Child::new(&db, "lossy", mode, COUNT, 0);
@@ -43,12 +43,12 @@ async fn loses_commits(flavor: Flavor) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_killed_with_relaxed_flush_is_filled_up_on_mariadb() {
+async fn a_target_killed_with_relaxed_flush_catches_up_on_mariadb() {
     loses_commits(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_killed_with_relaxed_flush_is_filled_up_on_mysql() {
+async fn a_target_killed_with_relaxed_flush_catches_up_on_mysql() {
     loses_commits(Flavor::MySql).await;
 }
 
@@ -64,7 +64,7 @@ async fn put_back(flavor: Flavor) {
     let copy = db.copy_datadir().unwrap();
     db.restart().await.unwrap();
     applied(&db, 400).await;
-    // Back to the older copy under the applier's feet.
+    // Restore the older copy while the applier is running.
     db.kill9().unwrap();
     db.restore_datadir(&copy).unwrap();
     db.restart().await.unwrap();
@@ -75,11 +75,11 @@ async fn put_back(flavor: Flavor) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_put_back_to_an_older_copy_is_filled_up_on_mariadb() {
+async fn a_target_put_back_to_an_older_copy_catches_up_on_mariadb() {
     put_back(Flavor::MariaDb).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_target_put_back_to_an_older_copy_is_filled_up_on_mysql() {
+async fn a_target_put_back_to_an_older_copy_catches_up_on_mysql() {
     put_back(Flavor::MySql).await;
 }
