@@ -1,4 +1,4 @@
-//! Asks a source where its binlog ends, once for all its subtasks.
+//! Polls the end position of a source's binlog, once for all its subtasks.
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -16,100 +16,105 @@ use crate::{
     status::{BinlogEndQuestions, SubtaskStatus},
 };
 
-/// Without a question: metrics of a paused task tell how far it is behind.
+/// The interval of polls that nobody requested. They keep the lag metric of a paused task current.
 const EVERY: Duration = Duration::from_secs(30);
-/// How often is looked whether a subtask follows the source by now, or none any more.
+/// How often the poller checks whether any subtask replicates from the source.
 const LOOK: Duration = Duration::from_secs(1);
-/// Whoever watches a paused task asks again soon.
+/// How long the connection stays open after a request while all tasks are paused. Such requests tend to
+/// repeat.
 const KEEP: Duration = Duration::from_secs(10);
-/// A source that does not answer for so long is dialled anew. Whoever has asked does not wait for it.
+/// After this timeout the poller reconnects. Requesters do not wait that long.
 const DEADLINE: Duration = Duration::from_secs(5);
-/// Subtasks that follow closely may take so long to apply what the source had when it was asked.
+/// How long a response waits for subtasks with little lag to reach the polled position.
 const CATCH_UP: Duration = Duration::from_millis(120);
-/// An answer waits for the guards as long as their last check took, up to this limit, plus the slack.
+/// A response waits for the guards as long as their last check took, up to this limit, plus the slack.
 const MAX_GUARD_TIME: Duration = Duration::from_secs(1);
 const GUARD_SLACK: Duration = Duration::from_millis(100);
 const STEP: Duration = Duration::from_millis(5);
 
-/// Asks while the source is bound here and a subtask follows it, or has followed it.
+/// Polls the end of the source's binlog, periodically and on request, while a subtask is in the sync unit.
+/// Runs until `cancel` fires or the process shuts down.
 pub async fn watch_binlog_end(
     process: Arc<Process>,
     source_id: String,
     mut config: watch::Receiver<Arc<str>>,
-    questions: Arc<BinlogEndQuestions>,
-    end: CancellationToken,
+    requests: Arc<BinlogEndQuestions>,
+    cancel: CancellationToken,
 ) {
     let shutdown = process.shutdown.clone();
     tokio::select! {
         () = shutdown.cancelled() => {}
-        () = end.cancelled() => {}
-        () = ask_for_ever(&process, &source_id, &mut config, &questions) => {}
+        () = cancel.cancelled() => {}
+        () = ask_for_ever(&process, &source_id, &mut config, &requests) => {}
     }
 }
 
+/// Reads the binlog's end whenever a poll is due or requested, publishes it, and requests a guard check from
+/// the subtasks that have reached it. Never returns.
 async fn ask_for_ever(
     process: &Process,
     source_id: &str,
     config: &mut watch::Receiver<Arc<str>>,
-    questions: &BinlogEndQuestions,
+    requests: &BinlogEndQuestions,
 ) {
-    let mut asked = questions.subscribe();
-    let (mut reader, mut next, mut last) = (None, Instant::now(), Instant::now());
+    let mut new_requests = requests.subscribe();
+    let (mut reader, mut next_poll, mut last_request) = (None, Instant::now(), Instant::now());
     loop {
-        asked.mark_unchanged();
-        let question = questions.begin();
-        let wanted = !questions.has_answered(question);
+        new_requests.mark_unchanged();
+        let request = requests.begin();
+        let requested = !requests.has_answered(request);
         let mut subtasks = process.statuses.subtasks(source_id);
         subtasks.retain(|s| s.unit() == "Sync" && s.stage() != Stage::Stopped);
-        if !subtasks.is_empty() && (wanted || Instant::now() >= next) {
+        if !subtasks.is_empty() && (requested || Instant::now() >= next_poll) {
             let changed = config.has_changed().unwrap_or(false);
             let kept = reader.take().filter(|_| !changed);
-            let begun = Instant::now();
-            let answer = match kept.map_or_else(|| open(&config.borrow_and_update()), Ok) {
+            let started = Instant::now();
+            let result = match kept.map_or_else(|| open(&config.borrow_and_update()), Ok) {
                 Ok(mut opened) => match timeout(DEADLINE, opened.read()).await {
-                    Ok(answer) => {
+                    Ok(result) => {
                         reader = Some(opened);
-                        answer.map_err(|failure| failure.to_string())
+                        result.map_err(|failure| failure.to_string())
                     }
-                    Err(_) => Err(format!("no answer within {DEADLINE:?}")),
+                    Err(_) => Err(format!("the query timed out after {DEADLINE:?}")),
                 },
                 Err(failure) => Err(failure.to_string()),
             };
-            // The master waits according to the duration of the last answer, so that duration includes the guards.
+            // The master bases its wait on the duration of the last response, so that duration includes the
+            // guards.
             let guard_time = subtasks.iter().map(|s| s.guards.check_duration()).max().unwrap_or_default();
             let guard_time = guard_time.min(MAX_GUARD_TIME);
-            tell(questions, &subtasks, answer, begun.elapsed() + guard_time);
+            tell(requests, &subtasks, result, started.elapsed() + guard_time);
             for subtask in &subtasks {
-                // The units of paused tasks do not show it.
+                // A paused task has no running unit to update these gauges.
                 process.metrics.sync.of(subtask.task(), source_id).show(&subtask.sync);
             }
-            if wanted {
-                last = Instant::now();
+            if requested {
+                last_request = Instant::now();
                 caught_up(&subtasks).await;
             }
-            let asked_at = Instant::now();
+            let requested_at = Instant::now();
             let at_end: Vec<&SubtaskStatus> = subtasks
                 .iter()
                 .map(Arc::as_ref)
                 .filter(|s| s.stage() == Stage::Running && s.sync.has_reached_end())
                 .collect();
             at_end.iter().for_each(|s| s.guards.request_check());
-            if wanted {
-                guards_checked(&at_end, asked_at, guard_time).await;
+            if requested {
+                guards_checked(&at_end, requested_at, guard_time).await;
             }
-            next = Instant::now() + EVERY;
+            next_poll = Instant::now() + EVERY;
         }
-        let asking = !subtasks.is_empty() && last.elapsed() < KEEP;
-        if !asking && !subtasks.iter().any(|s| s.stage() == Stage::Running) {
-            // A paused task has no connection of its own.
+        let recently_requested = !subtasks.is_empty() && last_request.elapsed() < KEEP;
+        if !recently_requested && !subtasks.iter().any(|s| s.stage() == Stage::Running) {
+            // Paused tasks must not keep a connection to the source.
             reader = None;
         }
-        questions.end(question);
-        if wanted {
+        requests.end(request);
+        if requested {
             process.statuses.notify();
         }
-        // Who asks is there as long as this is: only the time or a question ends the wait.
-        let _ = timeout(LOOK, asked.changed()).await;
+        // The sender outlives this loop, so only the timeout or a request ends the wait.
+        let _ = timeout(LOOK, new_requests.changed()).await;
     }
 }
 
@@ -117,35 +122,37 @@ fn open(config: &str) -> Result<EndReader, Failure> {
     Ok(EndReader::new(Arc::new(SourceConfig::parse(config)?)))
 }
 
+/// Stores the result of a poll in the subtasks' statuses and for the reports.
 fn tell(
-    questions: &BinlogEndQuestions,
+    requests: &BinlogEndQuestions,
     subtasks: &[Arc<SubtaskStatus>],
-    answer: Result<SourceEnd, String>,
-    took: Duration,
+    result: Result<SourceEnd, String>,
+    elapsed: Duration,
 ) {
-    let answer = answer.map(Arc::new);
-    match &answer {
+    let result = result.map(Arc::new);
+    match &result {
         Ok(end) => subtasks.iter().for_each(|s| s.sync.set_end(Arc::clone(end))),
-        Err(error) => debug!(%error, "the source can't be asked where its binlog ends"),
+        Err(error) => debug!(%error, "cannot read the source's binlog position"),
     }
-    questions.set_answer(answer.map(|end| end.read_at), took);
+    requests.set_answer(result.map(|end| end.read_at), elapsed);
 }
 
-/// Waits a little for those that are only a moment behind: a source that is written to all the time would never seem reached.
+/// Briefly waits for subtasks with at most one second of lag to reach the polled position. Otherwise a busy
+/// source would never appear synced.
 async fn caught_up(subtasks: &[Arc<SubtaskStatus>]) {
-    let until = Instant::now() + CATCH_UP;
+    let deadline = Instant::now() + CATCH_UP;
     let close = |s: &&Arc<SubtaskStatus>| s.stage() == Stage::Running && s.sync.lag_seconds() <= 1;
-    while Instant::now() < until && subtasks.iter().filter(close).any(|s| !s.sync.has_reached_end()) {
+    while Instant::now() < deadline && subtasks.iter().filter(close).any(|s| !s.sync.has_reached_end()) {
         tokio::time::sleep(STEP).await;
     }
 }
 
-/// Waits for the checks that were requested at `asked_at`. If the binlog has not grown since an earlier check, a slow
-/// target does not delay the answer beyond the slack.
-async fn guards_checked(subtasks: &[&SubtaskStatus], asked_at: Instant, guard_time: Duration) {
+/// Waits for the guard checks that were requested at `requested_at`. If the binlog has not grown since an
+/// earlier check, a slow target delays the response only by the slack.
+async fn guards_checked(subtasks: &[&SubtaskStatus], requested_at: Instant, guard_time: Duration) {
     let is_pending = |s: &&SubtaskStatus| {
         let limit = if s.sync.awaits_guard_check() { GUARD_SLACK + guard_time } else { GUARD_SLACK };
-        asked_at.elapsed() < limit && !s.guards.has_checked_since(asked_at)
+        requested_at.elapsed() < limit && !s.guards.has_checked_since(requested_at)
     };
     while subtasks.iter().any(is_pending) {
         tokio::time::sleep(STEP).await;

@@ -1,4 +1,4 @@
-//! One bound source, and what runs for it.
+//! The actors that run for one bound source.
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::worker::{BoundSource, Stage};
@@ -18,26 +18,26 @@ use crate::{
     unit::relay::{DesiredRelay, RelayActor},
 };
 
-/// Requests for table definitions that wait for their subtask's actor; more are refused.
+/// The number of table definition requests that can wait for a subtask's actor. Further ones are rejected.
 const DEFINITION_CALLS: usize = 4;
 
-/// A task of the runtime, and how it hears what is wanted.
+/// A spawned actor and the channel that carries its desired state.
 struct Actor<T> {
     desired: watch::Sender<T>,
     join: JoinHandle<()>,
 }
 
 impl<T: PartialEq> Actor<T> {
-    /// False where the actor has ended.
+    /// Sends `desired` to the actor if it has changed. Returns false if the actor has exited.
     fn update(&self, desired: &T) -> bool
     where
         T: Clone,
     {
         let runs = !self.join.is_finished();
         if runs {
-            self.desired.send_if_modified(|former| {
-                let differs = former != desired;
-                former.clone_from(desired);
+            self.desired.send_if_modified(|current| {
+                let differs = current != desired;
+                current.clone_from(desired);
                 differs
             });
         }
@@ -46,19 +46,19 @@ impl<T: PartialEq> Actor<T> {
 }
 
 impl<T> Actor<Option<T>> {
-    /// Nothing is wanted any more.
+    /// Clears the desired state, which makes the actor exit.
     fn withdraw(&self) {
         self.desired.send_if_modified(|desired| desired.take().is_some());
     }
 }
 
-/// Hands each subtask of the source, and its relay log, their parts of the assignment.
+/// Distributes a source's assignment to its subtasks, its relay log and its binlog poller.
 pub struct Bound {
     process: Arc<Process>,
     source_id: String,
     subtasks: BTreeMap<String, Actor<Option<Desired>>>,
     relay: Option<Actor<Option<DesiredRelay>>>,
-    /// Asks where the source's binlog ends, until it is cancelled.
+    /// The poller of the binlog's end position, and the token that stops it.
     binlog_end: Option<(Actor<Arc<str>>, CancellationToken)>,
 }
 
@@ -73,7 +73,7 @@ impl Bound {
         }
     }
 
-    /// Takes over what is wanted now; actors that are gone are forgotten.
+    /// Applies the source's assignment: starts, updates and stops actors, and removes those that have exited.
     pub fn update(&mut self, wanted: &BoundSource) {
         self.process.statuses.set_source(&self.source_id, wanted.epoch);
         for subtask in &wanted.subtasks {
@@ -84,10 +84,11 @@ impl Bound {
         }
         let is_wanted = |task: &str| wanted.subtasks.iter().any(|s| s.task == task);
         for (_, actor) in self.subtasks.iter().filter(|(task, _)| !is_wanted(task)) {
-            // The task is stopped: nobody else takes over its target.
+            // Send `Stopped` instead of withdrawing, because no other worker will take over a stopped task's
+            // target.
             actor.desired.send_if_modified(|desired| {
-                let goes_on = desired.as_mut().filter(|d| d.stage != Stage::Stopped);
-                goes_on.map(|d| d.stage = Stage::Stopped).is_some()
+                let active = desired.as_mut().filter(|d| d.stage != Stage::Stopped);
+                active.map(|d| d.stage = Stage::Stopped).is_some()
             });
         }
         let statuses = &self.process.statuses;
@@ -98,7 +99,7 @@ impl Bound {
             }
             !gone
         });
-        // After the subtasks: the relay log begins with what they need.
+        // The relay log comes after the subtasks, because its start position depends on theirs.
         self.update_relay(DesiredRelay::of(wanted));
         self.update_binlog_end(wanted.config.as_str().into());
     }
@@ -111,12 +112,13 @@ impl Bound {
         let (desired, changes) = watch::channel(desired);
         let actor =
             SubtaskActor::new(Arc::clone(&self.process), &self.source_id, task, changes, called, status);
-        // Every line that is logged for the subtask names both.
+        // The span adds the task and the source to each of the subtask's log lines.
         let span = error_span!("subtask", task, source = self.source_id);
         let join = tokio::spawn(actor.run().instrument(span));
         self.subtasks.insert(task.to_owned(), Actor { desired, join });
     }
 
+    /// Sends `desired` to the relay actor, or spawns the actor if it is not running.
     fn update_relay(&mut self, desired: DesiredRelay) {
         let desired = Some(desired);
         if self.relay.as_ref().is_some_and(|actor| actor.update(&desired)) {
@@ -131,6 +133,7 @@ impl Bound {
         self.relay = Some(Actor { desired, join: tokio::spawn(actor.run().instrument(span)) });
     }
 
+    /// Sends the source's configuration to the binlog poller, or spawns the poller if it is not running.
     fn update_binlog_end(&mut self, config: Arc<str>) {
         #[cfg(feature = "simulation")]
         if crate::simulation::upstream().is_some() {
@@ -139,17 +142,17 @@ impl Bound {
         if self.binlog_end.as_ref().is_some_and(|(actor, _)| actor.update(&config)) {
             return;
         }
-        let (process, questions) = (Arc::clone(&self.process), Arc::new(BinlogEndQuestions::default()));
-        process.statuses.add_questions(&self.source_id, Arc::clone(&questions));
+        let (process, requests) = (Arc::clone(&self.process), Arc::new(BinlogEndQuestions::default()));
+        process.statuses.add_questions(&self.source_id, Arc::clone(&requests));
         let (desired, changes) = watch::channel(config);
         let end = CancellationToken::new();
-        let watching = watch_binlog_end(process, self.source_id.clone(), changes, questions, end.clone());
+        let watching = watch_binlog_end(process, self.source_id.clone(), changes, requests, end.clone());
         let span = error_span!("binlog_end", source = self.source_id);
         let join = tokio::spawn(watching.instrument(span));
         self.binlog_end = Some((Actor { desired, join }, end));
     }
 
-    /// The source is no longer ours.
+    /// Tells all actors to exit, because the source is no longer bound to this worker.
     pub fn withdraw(&self) {
         self.subtasks.values().for_each(Actor::withdraw);
         if let Some(relay) = &self.relay {
@@ -160,20 +163,20 @@ impl Bound {
         }
     }
 
-    /// True when every actor has ended and released its connections.
+    /// Returns whether every actor has exited and closed its connections.
     pub fn released(&self) -> bool {
         self.subtasks.values().all(|actor| actor.join.is_finished())
             && self.relay.as_ref().is_none_or(|actor| actor.join.is_finished())
             && self.binlog_end.as_ref().is_none_or(|(actor, _)| actor.join.is_finished())
     }
 
-    /// Waits for the end of every actor; they bound their own stops.
+    /// Waits for every actor to exit. Each actor applies its own stop timeout.
     pub async fn join(self) {
         let subtasks = self.subtasks.into_values().map(|actor| actor.join);
         let relay = self.relay.map(|actor| actor.join);
         let binlog_end = self.binlog_end.map(|(actor, _)| actor.join);
         for join in subtasks.chain(relay).chain(binlog_end) {
-            // A panic of an actor has been logged by the runtime; there is nothing left to release.
+            // A panic is already logged, and leaves nothing to release.
             let _ = join.await;
         }
     }

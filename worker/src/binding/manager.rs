@@ -1,4 +1,4 @@
-//! Reconciles the assignment with what runs here.
+//! Reconciles the running sources with the leader's assignment.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_proto::worker::Assignment;
@@ -8,7 +8,7 @@ use tracing::{info, warn};
 use super::bound::Bound;
 use crate::context::Process;
 
-/// How often the loss of all masters, and the end of released sources, are looked at.
+/// How often the manager checks for lost masters and for unbound sources that have finished stopping.
 const TICK: Duration = Duration::from_millis(200);
 
 /// Owns every bound source of this process.
@@ -25,7 +25,7 @@ impl SourceManager {
         Self { process, assignment, bound: BTreeMap::new(), leaving: BTreeMap::new(), lost: false }
     }
 
-    /// Runs until the process stops; everything is drained and released at its end.
+    /// Reconciles until the process shuts down, then waits for all sources to drain.
     pub async fn run(mut self) {
         let mut tick = tokio::time::interval(TICK);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -46,18 +46,21 @@ impl SourceManager {
         }
     }
 
+    /// Updates whether `master-loss-grace` has expired, and logs each change.
     fn watch_masters(&mut self) {
         let lost = self.process.contact.lost();
         if lost != self.lost {
             if lost {
-                warn!("no master was heard for longer than master-loss-grace: all subtasks stop");
+                warn!("stopping all subtasks: no contact with a master for longer than master-loss-grace");
             } else {
-                info!("a master is heard again");
+                info!("contact with a master is restored");
             }
         }
         self.lost = lost;
     }
 
+    /// Starts, updates and stops sources to match the assignment. Stops all of them while the masters are
+    /// lost.
     fn reconcile(&mut self) {
         let Some(wanted) = self.assignment.borrow_and_update().clone() else { return };
         let sources: &[_] = if self.lost { &[] } else { &wanted.sources };
@@ -65,7 +68,7 @@ impl SourceManager {
             self.bound.keys().filter(|id| !sources.iter().any(|s| s.source_id == **id)).cloned().collect();
         for source_id in gone {
             if let Some(bound) = self.bound.remove(&source_id) {
-                info!(source = %source_id, "source is no longer bound here");
+                info!(source = %source_id, "source is no longer bound to this worker");
                 bound.withdraw();
                 self.leaving.insert(source_id, bound);
             }
@@ -80,7 +83,7 @@ impl SourceManager {
             !released
         });
         for source in sources {
-            // Bound anew while its former subtasks still end: they go first. The next tick looks again.
+            // The subtasks of the source's previous binding must exit first. The next tick retries.
             if self.leaving.contains_key(&source.source_id) {
                 continue;
             }

@@ -1,4 +1,5 @@
-//! What this worker has obeyed: the greatest (term, revision) of one cluster, kept over restarts.
+//! Persists the highest (term, revision) that this worker has accepted from its cluster, so that it rejects
+//! stale leaders even after a restart.
 use std::{
     fs::{self, DirBuilder, File, OpenOptions, Permissions},
     io::{self, Write},
@@ -16,25 +17,26 @@ const FILE_NAME: &str = "authority.json";
 /// The file's format. A file without the field `format` has this one.
 const FORMAT: u64 = 1;
 
-/// Breaks a promise, to prove that a simulation notices: a leader of an earlier term is obeyed.
+/// Makes the worker accept leaders of earlier terms, to show that the simulation detects it.
 #[cfg(feature = "simulation")]
 pub static OBEY_STALE_LEADERS: std::sync::atomic::AtomicBool = std::sync::atomic::AtomicBool::new(false);
 
-/// Why a message of a master was not obeyed.
+/// The reason why a master's message was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum Refused {
     #[error(
-        "this worker belongs to cluster {ours}, the message came from cluster {theirs}; a worker changes its \
-         cluster only with an empty data-dir"
+        "this worker belongs to cluster {ours}, but the message came from cluster {theirs}; to move the \
+         worker to another cluster, start it with an empty data-dir"
     )]
     ForeignCluster { ours: String, theirs: String },
     #[error(
-        "stale authority: term {term} revision {revision} is smaller than the obeyed term {seen_term} revision {seen_revision}"
+        "stale authority: the master sent term {term} revision {revision}, but this worker has already \
+         accepted term {seen_term} revision {seen_revision}"
     )]
     Stale { term: u64, revision: u64, seen_term: u64, seen_revision: u64 },
-    #[error("the message carries no authority")]
+    #[error("the master's message carries no authority (cluster id, term and revision)")]
     Missing,
-    #[error("cannot store the authority in the data-dir: {0}")]
+    #[error("cannot write authority.json in the worker's data-dir: {0}")]
     Disk(#[from] io::Error),
 }
 
@@ -50,7 +52,7 @@ struct Stored {
 }
 
 impl Stored {
-    /// The format is looked at first: any other field of a later one may have changed.
+    /// Parses the file. The format is checked first, because a later format may have changed any other field.
     fn parse(bytes: &[u8]) -> Result<Self, String> {
         let damaged = |e: serde_json::Error| format!("is damaged: {e}");
         let fields: serde_json::Value = serde_json::from_slice(bytes).map_err(damaged)?;
@@ -63,7 +65,8 @@ impl Stored {
     }
 }
 
-/// The authority file of a data-dir. Nothing is obeyed before it is on disk here.
+/// The authority file in the data directory. A leader's message takes effect only after its authority is
+/// stored here.
 #[derive(Debug)]
 pub struct AuthorityStore {
     path: PathBuf,
@@ -71,13 +74,13 @@ pub struct AuthorityStore {
 }
 
 impl AuthorityStore {
-    /// Reads the store of a data-dir, which is created when absent.
+    /// Reads the authority file in `data_dir`, and creates the directory if it is missing.
     pub fn open(data_dir: &Path) -> io::Result<Self> {
         make_private(data_dir)?;
         let path = data_dir.join(FILE_NAME);
         let state = match fs::read(&path) {
-            Ok(bytes) => Stored::parse(&bytes).map_err(|why| {
-                io::Error::new(io::ErrorKind::InvalidData, format!("{} {why}", path.display()))
+            Ok(bytes) => Stored::parse(&bytes).map_err(|reason| {
+                io::Error::new(io::ErrorKind::InvalidData, format!("{} {reason}", path.display()))
             })?,
             Err(e) if e.kind() == io::ErrorKind::NotFound => Stored::default(),
             Err(e) => return Err(e),
@@ -85,7 +88,7 @@ impl AuthorityStore {
         Ok(Self { path, state: Mutex::new(state) })
     }
 
-    /// The greatest authority seen, `None` before the first one.
+    /// Returns the highest accepted authority, or `None` before the first one.
     pub fn seen(&self) -> Option<Authority> {
         let state = self.lock();
         (!state.cluster_id.is_empty()).then(|| Authority {
@@ -96,8 +99,8 @@ impl AuthorityStore {
         })
     }
 
-    /// Accepts an authority that is at least as great as everything obeyed so far, and makes it durable first. One of a
-    /// cluster that was recovered from ours is greater than all of ours.
+    /// Accepts and durably stores an authority unless it is stale or from another cluster. A cluster that was
+    /// recovered from the current one supersedes it, whatever its term.
     pub fn admit(&self, authority: Option<&Authority>) -> Result<(), Refused> {
         let Some(new) = authority.filter(|a| !a.cluster_id.is_empty()) else { return Err(Refused::Missing) };
         let mut state = self.lock();
@@ -122,7 +125,7 @@ impl AuthorityStore {
         }
         if greatest > old || !ours {
             if !ours && !state.cluster_id.is_empty() {
-                info!(former = %state.cluster_id, cluster = %new.cluster_id, "following the recovered cluster");
+                info!(former = %state.cluster_id, cluster = %new.cluster_id, "switching to the recovered cluster");
             }
             let next = Stored {
                 cluster_id: new.cluster_id.clone(),
@@ -139,12 +142,11 @@ impl AuthorityStore {
     }
 
     fn lock(&self) -> parking_lot::MutexGuard<'_, Stored> {
-        // A panic while holding the lock can't leave a half-written value: it is assigned whole.
         self.state.lock()
     }
 }
 
-/// Makes a data-dir that is closed to other users, or closes one that is there.
+/// Creates the data directory with mode 0700, or tries to restrict an existing one to that mode.
 fn make_private(data_dir: &Path) -> io::Result<()> {
     const PRIVATE: u32 = 0o700;
     if !data_dir.is_dir() {
@@ -156,21 +158,21 @@ fn make_private(data_dir: &Path) -> io::Result<()> {
     if fs::metadata(data_dir)?.permissions().mode() & 0o077 != 0
         && let Err(error) = fs::set_permissions(data_dir, Permissions::from_mode(PRIVATE))
     {
-        // A mounted volume may belong to somebody else.
-        warn!(path = %data_dir.display(), %error, "the data-dir stays open to other users");
+        // A mounted volume may belong to another user.
+        warn!(path = %data_dir.display(), %error, "cannot restrict the data-dir's permissions; other users can access it");
     }
     Ok(())
 }
 
-/// Writes beside, syncs, renames, syncs the folder: after a crash the file is the old or the new one, whole.
+/// Replaces the file atomically and durably, so that a crash leaves either the old or the new content.
 fn store(path: &Path, value: &Stored) -> io::Result<()> {
-    let beside = path.with_extension("json.new");
-    let mut file = OpenOptions::new().create(true).write(true).truncate(true).open(&beside)?;
+    let temporary = path.with_extension("json.new");
+    let mut file = OpenOptions::new().create(true).write(true).truncate(true).open(&temporary)?;
     file.write_all(&serde_json::to_vec(value).map_err(io::Error::other)?)?;
     file.sync_all()?;
-    fs::rename(&beside, path)?;
+    fs::rename(&temporary, path)?;
     match path.parent() {
-        Some(folder) => File::open(folder)?.sync_all(),
+        Some(directory) => File::open(directory)?.sync_all(),
         None => Ok(()),
     }
 }
@@ -184,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn smaller_and_foreign_authorities_are_refused_also_after_a_restart() {
+    fn stale_and_foreign_authorities_are_rejected_after_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let store = AuthorityStore::open(dir.path()).unwrap();
         assert!(store.seen().is_none());
@@ -201,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovered_cluster_is_followed_and_the_lost_one_no_more() {
+    fn recovered_cluster_supersedes_the_lost_one() {
         let dir = tempfile::tempdir().unwrap();
         let store = AuthorityStore::open(dir.path()).unwrap();
         store.admit(Some(&authority("lost", 9, 900))).unwrap();
@@ -217,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_data_dir_is_closed_to_other_users() {
+    fn data_directory_is_private() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("new").join("w1");
         let mode = || fs::metadata(&path).unwrap().permissions().mode() & 0o777;

@@ -1,19 +1,18 @@
-//! Pauses between attempts.
+//! Exponential backoff between attempts.
 use std::time::Duration;
 
 const FIRST: Duration = Duration::from_millis(200);
-/// What a server that is back may have to wait for us at most.
+/// Limits the time until a recovered server is used again.
 const LONGEST: Duration = Duration::from_secs(5);
 
-/// Each pause is twice as long as the one before. They begin anew after an attempt that lasted longer than the longest of them: it was
-/// worth its start.
+/// Doubles the delay after each attempt. An attempt that lasts at least the maximum delay resets it.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Backoff {
     attempts: u32,
 }
 
 impl Backoff {
-    /// The pause after an attempt that ran for this time.
+    /// Returns the delay before the next attempt, given how long the failed one ran.
     pub fn pause(&mut self, ran_for: Duration) -> Duration {
         if ran_for >= LONGEST {
             self.attempts = 0;
@@ -29,11 +28,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_grow_only_while_nothing_runs() {
+    fn delay_grows_until_an_attempt_lasts() {
         let mut backoff = Backoff::default();
         let pauses: Vec<u128> = (0..8).map(|_| backoff.pause(Duration::ZERO).as_millis()).collect();
         assert_eq!(pauses, [200, 400, 800, 1600, 3200, 5000, 5000, 5000]);
-        // Lost again, half a minute later: it is tried at once.
+        // A failure after half a minute is retried promptly.
         assert_eq!(backoff.pause(Duration::from_secs(30)), FIRST);
         assert_eq!(backoff.pause(Duration::from_secs(1)), 2 * FIRST);
     }

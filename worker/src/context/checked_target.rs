@@ -1,18 +1,18 @@
-//! What a pre-check has just found out about a target: the start that follows need not try it all again.
+//! Caches the target's profile from a pre-check, so that the task's start need not probe again.
 use std::time::{Duration, Instant};
 
 use dm_proto::config::{Endpoint, SubtaskConfig};
 use dm_target::Profile;
 use parking_lot::Mutex;
 
-/// A server that is replaced takes longer.
+/// Shorter than the time that it takes to replace a server.
 const FRESH: Duration = Duration::from_secs(5);
 
 /// The profile of the last pre-check.
 #[derive(Default)]
 pub struct CheckedTarget(Mutex<Option<(Key, Instant, Profile)>>);
 
-/// The server, and the lane table on which it was tried.
+/// The server, the meta schema and the task, which together identify the probed lane table.
 type Key = (Endpoint, String, String);
 
 fn key(subtask: &SubtaskConfig) -> Key {
@@ -20,13 +20,14 @@ fn key(subtask: &SubtaskConfig) -> Key {
 }
 
 impl CheckedTarget {
-    /// `None`: the pre-check has found none.
+    /// Stores the profile that a pre-check detected. `None` clears the cache.
     pub fn set(&self, subtask: &SubtaskConfig, profile: Option<Profile>) {
         let found = profile.map(|profile| (key(subtask), Instant::now(), profile));
         *self.0.lock() = found;
     }
 
-    /// Once: a second attempt has a reason to look again.
+    /// Removes and returns the cached profile if it is recent and belongs to the subtask's target. A retry
+    /// therefore probes again.
     pub fn take(&self, subtask: &SubtaskConfig) -> Option<Profile> {
         let mut last = self.0.lock();
         let (_, at, profile) = last.take_if(|(of, ..)| *of == key(subtask))?;
@@ -42,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_profile_serves_one_start_at_its_own_target_unless_a_later_check_has_failed() {
+    fn profile_is_used_once_and_only_for_its_target() {
         let at = |port: u16| {
             let target = format!("target-database: {{host: h, port: {port}, user: u}}");
             let file = format!("name: t\ntask-mode: all\n{target}\nmysql-instances: [{{source-id: s}}]\n");

@@ -1,17 +1,17 @@
-//! When a leader was last heard, on the monotonic clock of this process.
+//! Tracks the time of the last message from a leader, on the monotonic clock.
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
 #[derive(Debug, Clone, Copy)]
 struct State {
-    /// Messages of a leader accepted so far.
+    /// The number of accepted messages.
     heard: u64,
     last: Instant,
     grace: Duration,
 }
 
-/// Counts accepted messages of leaders; decides when the worker stops for want of a master.
+/// Counts the accepted messages of leaders, and detects when the worker has lost all masters.
 #[derive(Debug)]
 pub struct Contact {
     state: watch::Sender<State>,
@@ -25,7 +25,7 @@ impl Default for Contact {
 }
 
 impl Contact {
-    /// A message of an admitted leader has come.
+    /// Records a message from an accepted leader.
     pub fn heard(&self) {
         self.state.send_modify(|s| {
             s.heard += 1;
@@ -33,13 +33,13 @@ impl Contact {
         });
     }
 
-    /// `master_loss_grace_ms` of an assignment; 0 = never stop for want of a master.
+    /// Sets how long the worker runs without a leader (`master_loss_grace_ms`). 0 means forever.
     pub fn set_grace(&self, grace_ms: u64) {
         self.state.send_modify(|s| s.grace = Duration::from_millis(grace_ms));
     }
 
-    /// Returns when at least two more messages than now have come from a leader. One could have been on its way
-    /// already; after the second the binding that stands is the one the leader means.
+    /// Waits for two more messages from a leader, which confirms that the current binding is still valid. The
+    /// first message may have been in transit already.
     pub async fn confirmed(&self) {
         let mut seen = self.state.subscribe();
         let from = seen.borrow().heard;
@@ -49,19 +49,19 @@ impl Contact {
         }
     }
 
-    /// Returns once no leader has been heard for so long, counted from now at the earliest.
-    pub async fn silent_for(&self, bound: Duration) {
+    /// Waits until no leader has sent a message for `duration`, counted from this call at the earliest.
+    pub async fn silent_for(&self, duration: Duration) {
         let from = Instant::now();
         loop {
             let silence = self.state.borrow().last.max(from).elapsed();
-            if silence >= bound {
+            if silence >= duration {
                 return;
             }
-            tokio::time::sleep(bound - silence).await;
+            tokio::time::sleep(duration - silence).await;
         }
     }
 
-    /// True when no leader was heard for longer than the grace.
+    /// Returns whether the last message from a leader is older than the grace period.
     pub fn lost(&self) -> bool {
         let state = *self.state.borrow();
         !state.grace.is_zero() && state.last.elapsed() > state.grace
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn silence_counts_from_the_last_message_and_from_the_question() {
+    async fn silence_counts_from_the_last_message_or_the_call() {
         let contact = Contact::default();
         let bound = Duration::from_millis(200);
         let begun = Instant::now();
@@ -82,7 +82,7 @@ mod tests {
         silence.await;
         let first = begun.elapsed();
         assert!(first >= bound, "{first:?}");
-        // Asked again, it does not return at once: a worker that is not dialled does not register in a loop.
+        // A second call waits again, so that a worker without a session does not register in a tight loop.
         contact.silent_for(bound).await;
         assert!(begun.elapsed() >= first + bound);
     }

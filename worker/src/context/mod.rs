@@ -1,4 +1,4 @@
-//! What a unit may know and use: the process that it runs in, its subtask, and what former attempts have learnt.
+//! The context of a unit: the process, its subtask and the hints from previous attempts.
 mod authority;
 mod backoff;
 mod checked_target;

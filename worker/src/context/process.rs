@@ -1,4 +1,4 @@
-//! What every part of the process shares.
+//! State that the whole worker process shares.
 use std::{
     sync::{Arc, atomic::AtomicU64},
     time::Instant,
@@ -18,13 +18,14 @@ use tracing::info;
 use super::{AuthorityStore, CheckedTarget, Contact, Refused};
 use crate::{metrics::Metrics, status::Statuses};
 
-/// Why an assignment was not taken up.
+/// The reason why an assignment was rejected.
 #[derive(Debug, thiserror::Error)]
 pub enum NotTaken {
     #[error(transparent)]
     Refused(#[from] Refused),
     #[error(
-        "the assignment is for incarnation {theirs} of worker {worker:?}; this process is {ours} of {name:?}"
+        "the assignment is for incarnation {theirs} of worker {worker:?}, but this process is incarnation \
+         {ours} of {name:?}"
     )]
     OtherProcess { worker: String, name: String, theirs: u64, ours: u64 },
 }
@@ -32,28 +33,28 @@ pub enum NotTaken {
 /// One running worker process.
 pub struct Process {
     pub settings: WorkerConfig,
-    /// Random and new with every start: a binding names the worker and this.
+    /// A random id for this run of the process. A binding names both the worker and its incarnation.
     pub incarnation: u64,
     pub authority: AuthorityStore,
-    /// Its certificates, and who is let in.
+    /// The certificates and access rules.
     pub security: Security,
     pub statuses: Statuses,
     pub contact: Contact,
     pub checked_target: CheckedTarget,
     pub metrics: Metrics,
-    /// Cancelled once, at a planned stop.
+    /// Cancelled when a graceful shutdown begins.
     pub shutdown: CancellationToken,
-    /// Cancelled last: sessions and the server end.
+    /// Cancelled at the end of the shutdown, to close the sessions and the server.
     pub closed: CancellationToken,
-    /// Sessions that are open now.
+    /// The number of open sessions.
     pub sessions: watch::Sender<usize>,
     assignment: watch::Sender<Option<Arc<Assignment>>>,
-    /// One assignment at a time is compared with what was obeyed and taken up.
+    /// Makes admitting and applying an assignment atomic.
     taking: Mutex<()>,
     /// Bytes on disk of transactions whose commit was not read yet.
     pub spool_bytes: Arc<AtomicU64>,
     pub started: Instant,
-    /// Seconds after the start when relay logs of sources that have moved away were last looked for.
+    /// The uptime in seconds at the last search for abandoned relay logs.
     pub relays_tidied: AtomicU64,
 }
 
@@ -88,12 +89,14 @@ impl Process {
         self.shutdown.is_cancelled()
     }
 
-    /// The fuller one of the disks that it writes to. A folder that is not made yet has none; nor has a simulation, which has to be repeatable.
+    /// Returns the capacity and free space of the data or relay disk, whichever has less free. Ignores
+    /// missing directories, and returns `None` in a simulation, which must be deterministic.
     pub fn disk(&self) -> Option<Disk> {
-        let folders = [Some(&self.settings.data_dir), self.settings.relay_dir.as_ref()];
-        let folders = folders.into_iter().flatten().filter(|_| !cfg!(feature = "simulation"));
-        let space =
-            folders.filter_map(|folder| Space::of(folder).ok()).min_by_key(|space| space.available)?;
+        let directories = [Some(&self.settings.data_dir), self.settings.relay_dir.as_ref()];
+        let directories = directories.into_iter().flatten().filter(|_| !cfg!(feature = "simulation"));
+        let space = directories
+            .filter_map(|directory| Space::of(directory).ok())
+            .min_by_key(|space| space.available)?;
         Some(Disk { bytes: space.capacity, free_bytes: space.available })
     }
 
@@ -101,20 +104,22 @@ impl Process {
         self.assignment.subscribe()
     }
 
-    /// The cluster that this worker obeys, empty before the first message, and those that it was recovered from.
+    /// Returns the id of this worker's cluster, which is empty before the first message, and the ids of the
+    /// clusters that it was recovered from.
     pub fn clusters(&self) -> (String, Vec<String>) {
         let seen = self.authority.seen().unwrap_or_default();
         (seen.cluster_id, seen.former_clusters)
     }
 
-    /// Any message of a leader but an assignment: it is admitted, or the session ends.
+    /// Checks the authority of a leader's message and records the contact. The caller must end the session on
+    /// an error.
     pub fn admit(&self, authority: Option<&Authority>) -> Result<(), Refused> {
         self.authority.admit(authority)?;
         self.contact.heard();
         Ok(())
     }
 
-    /// Admits and takes up what a leader wants of this very process.
+    /// Admits and applies an assignment. Fails if it is stale or addressed to another worker or incarnation.
     pub fn obey(&self, authority: Authority, assignment: Assignment) -> Result<(), NotTaken> {
         if assignment.incarnation != self.incarnation || assignment.worker != self.settings.name {
             return Err(NotTaken::OtherProcess {
@@ -124,8 +129,8 @@ impl Process {
                 ours: self.incarnation,
             });
         }
-        // Sessions of a former and a present leader may be open at once: what one brings must not be admitted first and take
-        // the place of what the other one has brought since.
+        // Sessions of the previous and the current leader can be open concurrently. Without the lock, an
+        // older assignment could be admitted first and applied last.
         let _one = self.taking.lock();
         self.admit(Some(&authority))?;
         self.contact.set_grace(assignment.master_loss_grace_ms);
@@ -136,7 +141,7 @@ impl Process {
                     term = authority.term,
                     revision = authority.revision,
                     sources = assignment.sources.len(),
-                    "assignment taken up"
+                    "assignment applied"
                 );
                 *current = Some(Arc::new(assignment));
             }
@@ -154,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_assignment_that_was_overtaken_between_admission_and_taking_up_is_refused() {
+    fn assignment_superseded_after_admission_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let file = WorkerFile {
             name: Some("w".into()),
@@ -178,6 +183,6 @@ mod tests {
         process.obey(at(6), assignment(6)).unwrap();
         assert!(matches!(process.obey(at(5), assignment(5)), Err(NotTaken::Refused(_))));
         let taken = process.assignments().borrow().clone().unwrap();
-        assert_eq!(taken.master_loss_grace_ms, 6, "the later leader's stays");
+        assert_eq!(taken.master_loss_grace_ms, 6, "the later leader's assignment stays");
     }
 }

@@ -1,4 +1,4 @@
-//! What a unit may know and use of its subtask.
+//! The context that a subtask passes to its units.
 use std::sync::Arc;
 
 use dm_proto::config::{SourceConfig, SubtaskConfig};
@@ -9,12 +9,12 @@ use tokio_util::sync::CancellationToken;
 use super::{Lessons, Process};
 use crate::{catalog::Reading, desired::Desired, source::SourceIdentity, status::SubtaskStatus};
 
-/// One attempt's surroundings; everything in it stays the same while the attempt lives.
+/// The configuration and shared handles of one attempt. They are fixed while its units run.
 #[derive(Clone)]
 pub struct SubtaskContext {
     pub process: Arc<Process>,
     pub cluster_id: String,
-    /// Whose rows at the target are ours as well.
+    /// The clusters that this one was recovered from. Their meta rows count as this cluster's.
     pub former_clusters: Vec<String>,
     /// Epoch of the binding.
     pub epoch: u64,
@@ -24,11 +24,11 @@ pub struct SubtaskContext {
     pub subtask: Arc<SubtaskConfig>,
     /// The server behind the source's address, as seen at the beginning of the attempt.
     pub identity: SourceIdentity,
-    /// What the target can do, as found at the beginning of the attempt.
+    /// The target's features, as detected at the start of the attempt.
     pub profile: Arc<Profile>,
-    /// For questions to the target.
+    /// The shared connection for queries on the target.
     pub reading: Reading,
-    /// The task's parts for its other sources, which may feed the same target tables.
+    /// The subtasks of the task's other sources, which may write to the same target tables.
     pub others: Vec<SubtaskConfig>,
     pub status: Arc<SubtaskStatus>,
     pub lessons: Arc<Lessons>,
@@ -39,7 +39,7 @@ pub struct SubtaskContext {
 }
 
 impl SubtaskContext {
-    /// Whether transactions are named by GTID: the default wherever the source has them.
+    /// Returns whether transactions are identified by GTID, which is the default if the source has GTIDs.
     pub fn gtid_mode(&self) -> bool {
         self.identity.names_by_gtid(&self.source)
     }

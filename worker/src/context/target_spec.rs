@@ -1,16 +1,16 @@
-//! What the target protocol has to know of a subtask.
+//! Builds the target protocol's configuration for a subtask.
 use dm_binlog::Flavor;
 use dm_proto::config::{DatabaseTls, SubtaskConfig};
 use dm_target::{Mode, TargetAddress, TargetSpec};
 
 use super::SubtaskContext;
 
-/// Whether the user wants foreign keys to be checked at the target.
+/// Returns whether the task's `session` enables foreign key checks on the target.
 pub fn foreign_key_checks(subtask: &SubtaskConfig) -> bool {
     dm_proto::config::foreign_key_checks(&subtask.session)
 }
 
-/// Where and as whom to write, with the user's session.
+/// Returns the target's address and credentials with the task's session variables.
 pub fn target_address(subtask: &SubtaskConfig) -> TargetAddress {
     let target = &subtask.target;
     TargetAddress {
@@ -23,12 +23,12 @@ pub fn target_address(subtask: &SubtaskConfig) -> TargetAddress {
     }
 }
 
-/// Connections that write at a time, where so many are asked for.
-pub fn lanes(asked: u32) -> u32 {
-    asked.clamp(1, 64)
+/// Clamps the configured number of concurrent writer connections to the supported range.
+pub fn lanes(configured: u32) -> u32 {
+    configured.clamp(1, 64)
 }
 
-/// The main stream's specification; GTIDs name the transactions where the source has them.
+/// Returns the takeover parameters for the subtask's main stream.
 pub fn target_spec(context: &SubtaskContext) -> TargetSpec {
     let mode = match (context.gtid_mode(), context.identity.flavor) {
         (false, _) => Mode::Position,

@@ -1,14 +1,14 @@
-//! When a subtask that is behind will have caught up, by how fast its lag shrinks.
+//! Estimates when a subtask will catch up, from the rate at which its lag shrinks.
 use std::time::{Duration, Instant};
 
-/// Lag is known in whole seconds: over a shorter time its change says little.
+/// Lag has a resolution of one second, so a shorter window would be too noisy.
 const WINDOW: Duration = Duration::from_secs(10);
 
 /// The trend of one subtask's lag.
 pub(super) struct CatchingUp {
     since: Instant,
     lag_then: u64,
-    /// Seconds of lag that go in a second; `None` while it does not shrink.
+    /// The decrease of the lag per second, or `None` if it is not decreasing.
     speed: Option<f64>,
 }
 
@@ -17,14 +17,15 @@ impl CatchingUp {
         Self { since: now, lag_then: lag, speed: None }
     }
 
-    /// Seconds that are left; `None` while no end is in sight.
+    /// Records the current lag and returns the estimated seconds to catch up, or `None` if the lag is not
+    /// decreasing.
     pub(super) fn remaining(&mut self, lag: u64, now: Instant) -> Option<f64> {
         let passed = now.duration_since(self.since);
         if passed >= WINDOW {
             let speed = (lag < self.lag_then).then(|| (self.lag_then - lag) as f64 / passed.as_secs_f64());
             *self = Self { speed, ..Self::new(lag, now) };
         }
-        // A second is what the rounding of the binlog's times makes of no lag at all.
+        // Binlog timestamps are rounded, so a lag of one second can mean none.
         if lag <= 1 { Some(0.0) } else { self.speed.map(|speed| lag as f64 / speed) }
     }
 }
@@ -34,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_lag_that_shrinks_has_an_end() {
+    fn only_shrinking_lag_has_an_estimate() {
         let start = Instant::now();
         let mut trend = CatchingUp::new(100, start);
         let mut after = |seconds, lag| trend.remaining(lag, start + Duration::from_secs(seconds));

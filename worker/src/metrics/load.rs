@@ -1,9 +1,8 @@
-//! How far the copy of the tables is.
+//! Metrics of the full load.
 use dm_process::metrics::Metrics;
 use dm_proto::{status::percent, worker::LoadProgress};
 use prometheus::{GaugeVec, Opts};
 
-/// The families.
 pub(super) struct LoadMetrics {
     rows_done: GaugeVec,
     rows_total: GaugeVec,
@@ -21,32 +20,34 @@ impl LoadMetrics {
             metrics.add(GaugeVec::new(Opts::new(name, help), &[&["task", "source_id"], more].concat())?)
         };
         Ok(Self {
-            rows_done: gauge("dumpling_dump_finished_rows", "Rows that are copied so far", &[])?,
+            rows_done: gauge("dumpling_dump_finished_rows", "Rows copied so far", &[])?,
             rows_total: gauge(
                 "dumpling_dump_estimate_total_rows",
-                "Rows that are to be copied, an estimate",
+                "Estimated total number of rows to copy",
                 &[],
             )?,
-            bytes_done: gauge("dumpling_dump_finished_size", "Bytes that are copied so far", &[])?,
+            bytes_done: gauge("dumpling_dump_finished_size", "Bytes copied so far", &[])?,
             chunks: gauge(
                 "lightning_chunks",
-                "Thousandths of the copy: those that are done (`state=\"finished\"`), and all of them (`state=\"estimated\"`)",
+                "Load progress in thousandths: completed (`state=\"finished\"`) and total \
+                 (`state=\"estimated\"`)",
                 &["state"],
             )?,
             progress: gauge(
                 "dm_loader_progress",
-                "Part of the rows that is copied, from 0 to 1; there until the copy has ended, as the other gauges `dm_loader_*`",
+                "Fraction of rows copied, from 0 to 1; like the other `dm_loader_*` gauges, absent after \
+                 the load",
                 &[],
             )?,
             remaining: gauge(
                 "dm_loader_remaining_time",
-                "Seconds until the copy is expected to end; not there while no rows come",
+                "Estimated seconds until the load finishes; absent while no rows are being copied",
                 &[],
             )?,
-            tables_left: gauge("dm_loader_tables_left", "Tables that are not copied whole yet", &[])?,
+            tables_left: gauge("dm_loader_tables_left", "Tables that are not completely copied yet", &[])?,
             table_progress: gauge(
                 "dm_loader_table_progress",
-                "Part of a table's rows that is copied, from 0 to 1; only of tables that are begun and not finished",
+                "Fraction of a table's rows copied, from 0 to 1; only for tables in progress",
                 &["source_schema", "source_table"],
             )?,
         })
@@ -70,15 +71,16 @@ impl LoadMetrics {
         }
     }
 
-    /// `under_way`: the copy has not ended.
-    pub(super) fn set(&self, labels: [&str; 2], load: &LoadProgress, under_way: bool) {
+    /// Sets the load gauges of a task and source. The `dm_loader_*` gauges are set only while the load is
+    /// `in_progress`.
+    pub(super) fn set(&self, labels: [&str; 2], load: &LoadProgress, in_progress: bool) {
         let [task, source] = labels;
         self.rows_done.with_label_values(&labels).set(load.rows_done as f64);
         self.rows_total.with_label_values(&labels).set(load.rows_total as f64);
         self.bytes_done.with_label_values(&labels).set(load.bytes_done as f64);
         self.chunks.with_label_values(&[task, source, "finished"]).set((percent(load) * 10.0).floor());
         self.chunks.with_label_values(&[task, source, "estimated"]).set(1000.0);
-        if !under_way {
+        if !in_progress {
             return;
         }
         self.progress.with_label_values(&labels).set(percent(load) / 100.0);

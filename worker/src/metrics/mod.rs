@@ -1,4 +1,4 @@
-//! Metrics under the names that DM's dashboards and alerts use, and our own beside them.
+//! Prometheus metrics. Those that DM's dashboards and alerts use have DM's names.
 mod catching_up;
 mod load;
 mod relay;

@@ -1,4 +1,5 @@
-//! Metrics of relay logs, under DM's names. DM's worker has one source and so no label for it.
+//! Metrics of relay logs, under DM's names. They add a source label, which DM's single-source worker does not
+//! need.
 use std::sync::Arc;
 
 use dm_binlog::BinlogPosition;
@@ -10,7 +11,7 @@ use prometheus::{
 
 use crate::failure::Failure;
 
-/// The families; one source's samples come from [`RelayMetrics::of`].
+/// The relay metric families. [`RelayMetrics::for_source`] returns the series of one source.
 pub struct RelayMetrics {
     file: IntGaugeVec,
     pos: IntGaugeVec,
@@ -24,21 +25,21 @@ pub struct RelayMetrics {
     read_duration: HistogramVec,
 }
 
-/// The samples of one source.
+/// The relay metric series of one source.
 pub struct SourceRelayMetrics {
     source: String,
     file: IntGaugeVec,
     pos: IntGaugeVec,
-    /// Events that can't be right.
+    /// Corrupt events.
     pub corruption: IntCounter,
     pub write_errors: IntCounter,
-    /// Ends of the source's stream.
+    /// Interruptions of the source's binlog stream.
     pub read_errors: IntCounter,
     /// Bytes of each event.
     pub write_size: Histogram,
     /// Seconds of each write with its flush.
     pub write_duration: Histogram,
-    /// Seconds until something came.
+    /// Seconds spent waiting for events.
     pub read_duration: Histogram,
 }
 
@@ -56,7 +57,7 @@ impl RelayMetrics {
         Ok(Self {
             file: metrics.add(gauge(
                 "dm_relay_binlog_file",
-                "Number of the binlog file that the source writes (`node=\"master\"`), and of the one that the relay log has reached \
+                "Number of the current binlog file of the source (`node=\"master\"`) and of the relay log \
                  (`node=\"relay\"`)",
                 &["node", "source_id"],
             )?)?,
@@ -67,48 +68,48 @@ impl RelayMetrics {
             )?)?,
             space: metrics.add(gauge(
                 "dm_relay_space",
-                "Bytes of the disk that holds the relay logs: `type` is `capacity` or `available`",
+                "Space in bytes on the relay log's disk; `type` is `capacity` or `available`",
                 &["type"],
             )?)?,
             corruption: metrics.add(counter(
                 "dm_relay_data_corruption",
-                "Damaged events that a source has sent",
+                "Corrupt binlog events received from the source",
                 "source_id",
             )?)?,
             write_errors: metrics.add(counter(
                 "dm_relay_write_error_count",
-                "Failed writes of a relay log",
+                "Failed writes to the relay log",
                 "source_id",
             )?)?,
             read_errors: metrics.add(counter(
                 "dm_relay_read_error_count",
-                "Binlog streams from a source to its relay log that have ended",
+                "Interruptions of the binlog stream from the source to the relay log",
                 "source_id",
             )?)?,
             exits: metrics.add(counter(
                 "dm_relay_exit_with_error_count",
-                "Errors that have stopped a relay log; `resumable_err`: it tries again by itself",
+                "Errors that stopped a relay log; `resumable_err` is true if it retries automatically",
                 "resumable_err",
             )?)?,
             write_size: metrics.add(histogram(
                 "dm_relay_write_size",
-                "Bytes of each event that is written to a relay log",
+                "Size in bytes of each event written to the relay log",
                 exponential_buckets(16.0, 2.0, 20)?,
             )?)?,
             write_duration: metrics.add(histogram(
                 "dm_relay_write_duration",
-                "Seconds of each write to a relay log",
+                "Duration in seconds of each write to the relay log",
                 seconds()?,
             )?)?,
             read_duration: metrics.add(histogram(
                 "dm_relay_read_binlog_duration",
-                "Seconds until the source has sent the next events",
+                "Seconds spent waiting for the next events from the source",
                 seconds()?,
             )?)?,
         })
     }
 
-    /// Samples exist with value 0 before the first event.
+    /// Returns the series of `source`, creating counters with value 0 before the first event.
     pub fn of(&self, source: &str) -> Arc<SourceRelayMetrics> {
         for resumable in ["true", "false"] {
             self.exits.with_label_values(&[resumable]);
@@ -132,7 +133,7 @@ impl RelayMetrics {
         self.space.with_label_values(&["available"]).set(bytes(space.available));
     }
 
-    /// No relay log is kept here, so nobody looks at the disk any more.
+    /// Removes the disk space gauges, which are not updated while this worker has no relay log.
     pub(super) fn forget_space(&self) {
         self.space.reset();
     }
@@ -142,10 +143,10 @@ impl RelayMetrics {
         self.exits.with_label_values(&[resumable]).inc();
     }
 
-    /// The source is gone from this worker: its gauges must not go on claiming something.
+    /// Removes the position gauges of a source that has left this worker, because they would be stale.
     pub fn forget(&self, source: &str) {
         for node in NODES {
-            // They may never have existed.
+            // The series may not exist.
             let _ = self.file.remove_label_values(&[node, source]);
             let _ = self.pos.remove_label_values(&[node, source]);
         }
@@ -153,12 +154,12 @@ impl RelayMetrics {
 }
 
 impl SourceRelayMetrics {
-    /// How far the source and its relay log are.
+    /// Sets the binlog file and position gauges of the source and its relay log.
     pub fn places(&self, source: &BinlogPosition, relay: &BinlogPosition) {
-        for (node, place) in NODES.into_iter().zip([source, relay]) {
+        for (node, position) in NODES.into_iter().zip([source, relay]) {
             let labels = [node, self.source.as_str()];
-            self.file.with_label_values(&labels).set(place.file_number().cast_signed());
-            self.pos.with_label_values(&labels).set(i64::try_from(place.pos).unwrap_or(i64::MAX));
+            self.file.with_label_values(&labels).set(position.file_number().cast_signed());
+            self.pos.with_label_values(&labels).set(i64::try_from(position.pos).unwrap_or(i64::MAX));
         }
     }
 }

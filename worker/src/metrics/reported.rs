@@ -1,4 +1,4 @@
-//! What reports say anyway, as of when it is asked for.
+//! Gauges that are derived from the worker's report at each scrape.
 use std::{collections::HashMap, time::Instant};
 
 use dm_process::metrics::Metrics;
@@ -7,10 +7,9 @@ use prometheus::{GaugeVec, Opts};
 
 use super::{catching_up::CatchingUp, load::LoadMetrics};
 
-/// By task and source.
+/// Lag trends by task and source.
 type Trends = HashMap<[String; 2], CatchingUp>;
 
-/// The families.
 pub(super) struct ReportedMetrics {
     worker: String,
     load: LoadMetrics,
@@ -33,12 +32,13 @@ impl ReportedMetrics {
             load,
             lag: gauge(
                 "dm_syncer_replication_lag_gauge",
-                "Seconds that the target is behind the source",
+                "Replication lag of the target in seconds",
                 &["task", "source_id", "worker"],
             )?,
             remaining: gauge(
                 "dm_syncer_remaining_time",
-                "Seconds until the task is expected to have caught up with the source; not there while its lag does not shrink",
+                "Estimated seconds until the task catches up with the source; absent while the lag is not \
+                 decreasing",
                 &["task", "source_id", "worker"],
             )?,
             shard_waits: gauge(
@@ -48,18 +48,20 @@ impl ReportedMetrics {
             )?,
             task_error: gauge(
                 "dm_worker_task_error",
-                "1 while the task has an error, and not there otherwise; `unit` is `Check`, `Dump`, `Load` or `Sync`",
+                "1 while the task has an error, otherwise absent; `unit` is `Check`, `Dump`, `Load` or \
+                 `Sync`",
                 &["task", "source_id", "worker", "unit", "code"],
             )?,
             relay_error: gauge(
                 "dm_relay_error",
-                "1 while the relay log has an error, and not there otherwise",
+                "1 while the relay log has an error, otherwise absent",
                 &["source_id", "code"],
             )?,
             trends: Trends::new(),
         })
     }
 
+    /// Replaces all gauges with the values in `report`.
     pub(super) fn set(&mut self, report: &Report) {
         self.load.reset();
         for family in [&self.lag, &self.remaining, &self.shard_waits, &self.task_error, &self.relay_error] {
@@ -71,13 +73,14 @@ impl ReportedMetrics {
             if let Some(error) = source.relay.as_ref().and_then(|relay| relay.errors.first()) {
                 self.relay_error.with_label_values(&[id, &error.code.to_string()]).set(1.0);
             }
-            // One that has moved to another worker stays in the report for a while.
+            // A subtask that has moved to another worker stays in the report for a while.
             for subtask in source.subtasks.iter().filter(|subtask| subtask.stage() != Stage::Stopped) {
                 self.subtask(id, subtask, &mut trends);
             }
         }
     }
 
+    /// Sets the gauges of one subtask, and carries its lag trend over from `trends`.
     fn subtask(&mut self, source: &str, subtask: &SubtaskReport, trends: &mut Trends) {
         let (task, worker, unit) = (subtask.task.as_str(), self.worker.as_str(), subtask.unit.as_str());
         if let Some(error) = subtask.errors.first() {
@@ -86,8 +89,8 @@ impl ReportedMetrics {
                 .set(1.0);
         }
         if let Some(load) = &subtask.load {
-            let under_way = matches!(unit, "Dump" | "Load") && subtask.stage() != Stage::Finished;
-            self.load.set([task, source], load, under_way);
+            let in_progress = matches!(unit, "Dump" | "Load") && subtask.stage() != Stage::Finished;
+            self.load.set([task, source], load, in_progress);
         }
         if let Some(shards) = &subtask.shards {
             let waits = shards.ddl.as_ref().is_some_and(|ddl| ddl.waits);

@@ -1,4 +1,4 @@
-//! Row changes by table of the target: counted when they are read, and again when they are applied.
+//! Counts row changes per target table, once when they are read and again when they are applied.
 use std::collections::HashMap;
 
 use dm_binlog::RowsKind;
@@ -7,9 +7,10 @@ use dm_target::{ExecutedSet, TxnId};
 use parking_lot::{Mutex, MutexGuard};
 use prometheus::{IntCounter, IntCounterVec};
 
-/// The counts of one attempt. What it has read and not applied ends with it: the next attempt reads that again.
+/// The row counters of one attempt. Rows that it read but did not apply are dropped, because the next attempt
+/// reads them again.
 pub struct RowMetrics {
-    /// Of rows that are read, and of those that are applied.
+    /// The families for read rows and for applied rows.
     families: [IntCounterVec; 2],
     /// Task, source and worker.
     labels: [String; 3],
@@ -18,15 +19,15 @@ pub struct RowMetrics {
 
 #[derive(Default)]
 struct State {
-    /// Places in `counts`, for each kind of change.
+    /// Each table's indices into `counts`, for inserts, updates and deletes.
     places: HashMap<TableName, [Option<usize>; 3]>,
     counts: Vec<Count>,
-    /// Places of those that have fresh rows.
+    /// The indices of the counts with rows read since the mark.
     fresh: Vec<usize>,
-    /// The transaction that was begun last.
+    /// The current transaction.
     last: Option<TxnId>,
-    /// Rows, by place, that are applied once everything up to this transaction is. One such mark, and none for each transaction,
-    /// keeps the way of a row free of allocations.
+    /// A transaction, and the rows per index that are applied once the watermark contains it. Keeping one
+    /// mark instead of one per transaction avoids allocations on the hot path.
     mark: Option<(TxnId, Vec<(usize, u64)>)>,
 }
 
@@ -42,12 +43,12 @@ impl RowMetrics {
         Self { families, labels: labels.map(str::to_owned), state: Mutex::default() }
     }
 
-    /// The rows that follow are of this transaction.
+    /// Attributes the following rows to `txn`.
     pub fn begin(&self, txn: &TxnId) {
         self.lock().last = Some(txn.clone());
     }
 
-    /// They go to the target.
+    /// Counts row changes that were read from the binlog and will be applied to `table`.
     pub fn read(&self, table: &TableName, kind: RowsKind, rows: u64) {
         let (slot, kind) = match kind {
             RowsKind::Write => (0, "insert"),
@@ -55,30 +56,30 @@ impl RowMetrics {
             RowsKind::Delete => (2, "delete"),
         };
         let state = &mut *self.lock();
-        let place = state.places.get(table).and_then(|places| places[slot]).unwrap_or_else(|| {
+        let index = state.places.get(table).and_then(|indices| indices[slot]).unwrap_or_else(|| {
             let [task, source, worker] = self.labels.each_ref().map(String::as_str);
             let labels = [kind, task, "0", source, worker, &table.schema, &table.table];
             let [read, applied] = self.families.each_ref().map(|family| family.with_label_values(&labels));
-            let place = state.counts.len();
+            let index = state.counts.len();
             state.counts.push(Count { read, applied, fresh: 0 });
-            state.places.entry(table.clone()).or_default()[slot] = Some(place);
-            place
+            state.places.entry(table.clone()).or_default()[slot] = Some(index);
+            index
         });
-        let count = &mut state.counts[place];
+        let count = &mut state.counts[index];
         count.read.inc_by(rows);
         if count.fresh == 0 && rows > 0 {
-            state.fresh.push(place);
+            state.fresh.push(index);
         }
         count.fresh += rows;
     }
 
-    /// The target has these transactions, and none is missing before any of them.
+    /// Counts the rows that the low watermark `low` covers as applied.
     pub fn applied(&self, low: &ExecutedSet) {
         let state = &mut *self.lock();
         state.pass_mark(low);
         if state.mark.is_none() && !state.fresh.is_empty() {
             let rows =
-                state.fresh.drain(..).map(|place| (place, std::mem::take(&mut state.counts[place].fresh)));
+                state.fresh.drain(..).map(|index| (index, std::mem::take(&mut state.counts[index].fresh)));
             state.mark = state.last.clone().zip(Some(rows.collect()));
             state.pass_mark(low);
         }
@@ -90,9 +91,10 @@ impl RowMetrics {
 }
 
 impl State {
+    /// Counts the mark's rows as applied and clears the mark, if `low` contains its transaction.
     fn pass_mark(&mut self, low: &ExecutedSet) {
         if let Some((_, rows)) = self.mark.take_if(|(txn, _)| low.contains(txn)) {
-            rows.into_iter().for_each(|(place, rows)| self.counts[place].applied.inc_by(rows));
+            rows.into_iter().for_each(|(index, rows)| self.counts[index].applied.inc_by(rows));
         }
     }
 }

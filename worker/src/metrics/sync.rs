@@ -9,7 +9,7 @@ use prometheus::{
 use super::RowMetrics;
 use crate::status::SyncStats;
 
-/// The families; one subtask's samples come from [`SyncMetrics::of`].
+/// The sync metric families. [`SyncMetrics::for_subtask`] returns the series of one subtask.
 pub struct SyncMetrics {
     worker: String,
     lag: HistogramVec,
@@ -31,7 +31,7 @@ pub struct SyncMetrics {
     skipped_object_ddl: IntCounterVec,
 }
 
-/// The samples of one subtask.
+/// The sync metric series of one subtask.
 pub struct SubtaskSyncMetrics {
     pub lag: Histogram,
     pub rows: RowMetrics,
@@ -55,7 +55,7 @@ pub struct SubtaskSyncMetrics {
 }
 
 impl SubtaskSyncMetrics {
-    /// How far the source and the subtask are.
+    /// Sets the gauges of the source's binlog position and the applied position.
     pub fn show(&self, sync: &SyncStats) {
         let (source, applied) = sync.places();
         let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
@@ -83,19 +83,19 @@ impl SyncMetrics {
             worker: worker.to_owned(),
             lag: metrics.add(histogram(
                 "dm_syncer_replication_lag",
-                "Seconds between a commit at the source and at the target",
+                "Seconds between a commit on the source and on the target",
                 &["task", "source_id", "worker"],
                 vec![0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0, 1024.0],
             )?)?,
             finished_transactions: metrics.add(counter(
                 "dm_syncer_finished_transaction_total",
-                "Transactions that are applied at the target",
+                "Transactions applied to the target",
                 &["task", "worker", "source_id"],
             )?)?,
             binlog_file: metrics.add(int_gauge(
                 "dm_syncer_binlog_file",
-                "Number of the binlog file that the source writes (`node=\"master\"`), and of the one up to which the task has applied \
-                 everything (`node=\"syncer\"`)",
+                "Number of the source's current binlog file (`node=\"master\"`) and of the file with the \
+                 task's applied position (`node=\"syncer\"`)",
                 &["node", "task", "source_id"],
             )?)?,
             binlog_pos: metrics.add(int_gauge(
@@ -105,48 +105,48 @@ impl SyncMetrics {
             )?)?,
             event_size: metrics.add(histogram(
                 "dm_syncer_binlog_event_size",
-                "Bytes of each binlog event",
+                "Size in bytes of each binlog event",
                 &["task", "worker", "source_id"],
                 exponential_buckets(16.0, 2.0, 20)?,
             )?)?,
             event_rows: metrics.add(histogram(
                 "dm_syncer_binlog_event_row",
-                "Rows of each binlog event",
+                "Rows per binlog event",
                 &["worker", "task", "source_id"],
                 linear_buckets(0.0, 100.0, 101)?,
             )?)?,
             batch: metrics.add(histogram(
                 "dm_syncer_replication_transaction_batch",
-                "Rows that each transaction of the source changes at the target; `type` is `rows`",
+                "Rows changed on the target per source transaction; `type` is `rows`",
                 &["worker", "task", "source_id", "queueNo", "type"],
                 batches.clone(),
             )?)?,
             read_duration: metrics.add(histogram(
                 "dm_syncer_read_binlog_duration",
-                "Seconds for which the task had nothing to do until the next binlog event came",
+                "Seconds spent idle, waiting for the next binlog event",
                 &["task", "source_id"],
                 durations.clone(),
             )?)?,
             transaction_duration: metrics.add(histogram(
                 "dm_syncer_txn_duration_time",
-                "Seconds of each transaction at the target",
+                "Duration in seconds of each transaction on the target",
                 &["task", "worker", "source_id"],
                 durations.clone(),
             )?)?,
             ddl_duration: metrics.add(histogram(
                 "dm_syncer_query_duration_time",
-                "Seconds of each DDL statement at the target",
+                "Duration in seconds of each DDL statement on the target",
                 &["task", "worker", "source_id"],
                 durations,
             )?)?,
             finished_jobs: metrics.add(counter(
                 "dm_syncer_finished_jobs_total",
-                "Row changes that are applied at the target, by table; `type` is `insert`, `update` or `delete`",
+                "Row changes applied to the target, by table; `type` is `insert`, `update` or `delete`",
                 JOB,
             )?)?,
             added_jobs: metrics.add(counter(
                 "dm_syncer_added_jobs_total",
-                "Row changes that were read from the binlog and are to be applied, by table",
+                "Row changes read from the binlog for the target, by table",
                 JOB,
             )?)?,
             flush_interval: metrics.add(histogram(
@@ -167,18 +167,18 @@ impl SyncMetrics {
             )?)?,
             rows_missed: metrics.add(int_gauge(
                 "dm_syncer_rows_missed",
-                "Changes that did not hit exactly one row at the target",
+                "Row changes that did not match exactly one row on the target",
                 &["worker", "task", "source_id"],
             )?)?,
             spool_bytes: metrics.add(int_gauge(
                 "dm_syncer_spool_bytes",
-                "Bytes on the worker's disk of transactions whose commit is not read yet",
+                "Bytes spooled to the worker's disk for transactions whose commit has not been read yet",
                 &["worker", "task", "source_id"],
             )?)?,
         })
     }
 
-    /// The samples of one subtask, which exist from here on.
+    /// Returns the series of one subtask, creating them if necessary.
     pub fn of(&self, task: &str, source: &str) -> SubtaskSyncMetrics {
         let worker = self.worker.as_str();
         SubtaskSyncMetrics {
@@ -208,9 +208,10 @@ impl SyncMetrics {
         }
     }
 
+    /// Removes the gauges of a subtask that has left this worker.
     pub(super) fn forget(&self, task: &str, source: &str) {
         let worker = self.worker.as_str();
-        // Absent label sets are no error here: the subtask may never have synced.
+        // The series do not exist if the subtask never reached the sync unit.
         for family in [&self.rows_missed, &self.spool_bytes, &self.rows_filtered] {
             let _ = family.remove_label_values(&[worker, task, source]);
         }

@@ -4,7 +4,6 @@ use dm_process::metrics::Metrics;
 use dm_proto::worker::ValidationReport;
 use prometheus::{IntGaugeVec, Opts};
 
-/// The families.
 pub struct ValidationMetrics {
     errors: IntGaugeVec,
     behind_bytes: IntGaugeVec,
@@ -23,14 +22,14 @@ impl ValidationMetrics {
         Ok(Self {
             errors: gauge(
                 "error_count",
-                "Rows that differ between source and target, without those that a user has ignored or resolved",
+                "Rows that differ between source and target, excluding ignored and resolved ones",
             )?,
             behind_bytes: gauge(
                 "logpos_latency",
-                "Bytes of the binlog that are applied and not compared yet; 0 while whole files are behind",
+                "Binlog bytes applied but not yet validated; 0 while validation is in an earlier file",
             )?,
-            behind_files: gauge("logfile_latency", "Binlog files that are applied and not compared yet")?,
-            pos: gauge("binlog_pos", "Position in the binlog before which every change is compared")?,
+            behind_files: gauge("logfile_latency", "Binlog files applied but not yet validated")?,
+            pos: gauge("binlog_pos", "Binlog position up to which all changes are validated")?,
             file: gauge(
                 "binlog_file",
                 "Number of the binlog file that `dm_validator_validator_binlog_pos` belongs to",
@@ -38,29 +37,30 @@ impl ValidationMetrics {
         })
     }
 
-    /// What is known of one subtask; `done`: every change before it is compared, `applied`: and is at the target.
+    /// Sets a subtask's validation gauges from its report and the binlog positions up to which changes are
+    /// `validated` and `applied`.
     pub fn set(
         &self,
         task: &str,
         source: &str,
         report: &ValidationReport,
-        (done, applied): (&BinlogPosition, &BinlogPosition),
+        (validated, applied): (&BinlogPosition, &BinlogPosition),
     ) {
         let labels = [task, source];
         let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
-        let files = applied.file_number().saturating_sub(done.file_number());
-        let bytes = if files == 0 { applied.pos.saturating_sub(done.pos) } else { 0 };
+        let files = applied.file_number().saturating_sub(validated.file_number());
+        let bytes = if files == 0 { applied.pos.saturating_sub(validated.pos) } else { 0 };
         self.errors.with_label_values(&labels).set(number(report.errors_new));
         self.behind_files.with_label_values(&labels).set(number(files));
         self.behind_bytes.with_label_values(&labels).set(number(bytes));
-        self.file.with_label_values(&labels).set(done.file_number().cast_signed());
-        self.pos.with_label_values(&labels).set(number(done.pos));
+        self.file.with_label_values(&labels).set(validated.file_number().cast_signed());
+        self.pos.with_label_values(&labels).set(number(validated.pos));
     }
 
-    /// The subtask validates no more.
+    /// Removes the gauges of a subtask that has stopped validating.
     pub fn forget(&self, task: &str, source: &str) {
         for family in [&self.errors, &self.behind_bytes, &self.behind_files, &self.pos, &self.file] {
-            // It may never have validated.
+            // The series may not exist.
             let _ = family.remove_label_values(&[task, source]);
         }
     }

@@ -15,7 +15,7 @@ pub struct Metrics {
     worker: String,
     task_state: IntGaugeVec,
     exits: [(&'static str, IntCounterVec); 3],
-    /// Fence refusals by the target: packets of a former owner, stopped by the target itself.
+    /// Requests that the target's fence rejected.
     refused_packets: IntCounterVec,
     operate_error: IntCounterVec,
     goroutines: GaugeVec,
@@ -25,78 +25,83 @@ pub struct Metrics {
     pub sync: SyncMetrics,
     pub validation: ValidationMetrics,
     pub relay: RelayMetrics,
-    /// Its gauges are emptied and filled for each answer: another answer must not see them in between.
+    /// Each scrape resets and refills these gauges. The lock hides that from concurrent scrapes.
     reported: Mutex<ReportedMetrics>,
 }
 
 impl Metrics {
     pub fn new(worker: &str, security: Security) -> prometheus::Result<Self> {
-        let mut shown = dm_process::metrics::Metrics::of_process()?;
+        let mut registry = dm_process::metrics::Metrics::of_process()?;
         let exit = |name: &str, what: &str| {
-            let help =
-                format!("Errors that have stopped {what}; `resumable_err`: the task tries again by itself");
+            let help = format!(
+                "Errors that stopped {what}; `resumable_err` is true if the task retries automatically"
+            );
             IntCounterVec::new(Opts::new(name, help), &["task", "source_id", "resumable_err"])
         };
-        let info = Opts::new("dm_worker_info", "Always 1; the labels say which worker this is");
-        let info = shown.add(IntGaugeVec::new(info, &["worker", "version"])?)?;
+        let info = Opts::new("dm_worker_info", "Always 1; the labels identify the worker and its version");
+        let info = registry.add(IntGaugeVec::new(info, &["worker", "version"])?)?;
         info.with_label_values(&[worker, env!("CARGO_PKG_VERSION")]).set(1);
         let metrics = Self {
-            task_state: shown.add(IntGaugeVec::new(
+            task_state: registry.add(IntGaugeVec::new(
                 Opts::new(
                     "dm_worker_task_state",
-                    "State of the task: 1 new, 2 running, 3 paused; a task that is stopped or finished is not there",
+                    "State of the task: 1 new, 2 running, 3 paused; absent for a stopped or finished task",
                 ),
                 &["task", "source_id", "worker"],
             )?)?,
             exits: [
-                ("Sync", shown.add(exit("dm_syncer_exit_with_error_count", "following the binlog")?)?),
-                ("Load", shown.add(exit("dm_loader_exit_with_error_count", "the copy of the tables")?)?),
-                ("Dump", shown.add(exit("dm_dumpling_exit_with_error_count", "writing dump files")?)?),
+                ("Sync", registry.add(exit("dm_syncer_exit_with_error_count", "binlog replication")?)?),
+                ("Load", registry.add(exit("dm_loader_exit_with_error_count", "the full load")?)?),
+                ("Dump", registry.add(exit("dm_dumpling_exit_with_error_count", "the dump")?)?),
             ],
-            refused_packets: shown.add(IntCounterVec::new(
+            refused_packets: registry.add(IntCounterVec::new(
                 Opts::new(
                     "dm_target_refused_packets_total",
-                    "Writes that the target has refused because another worker has taken the source over",
+                    "Writes that the target rejected because another worker took over the source",
                 ),
                 &["task", "source_id", "worker"],
             )?)?,
-            operate_error: shown.add(IntCounterVec::new(
-                Opts::new("dm_worker_operate_error", "Always 0: what the leader asks for is tried again until it is done. DM's alerts name this metric"),
+            operate_error: registry.add(IntCounterVec::new(
+                Opts::new(
+                    "dm_worker_operate_error",
+                    "Always 0, because the leader's requests are retried until they succeed. DM's alerts use \
+                 this metric",
+                ),
                 &["worker", "type"],
             )?)?,
-            goroutines: shown.add(GaugeVec::new(
+            goroutines: registry.add(GaugeVec::new(
                 Opts::new(
                     "go_goroutines",
                     "Asynchronous tasks of the process, under the name by which DM's dashboards find workers",
                 ),
                 &[],
             )?)?,
-            certificate_expires: shown.add(IntGauge::new(
+            certificate_expires: registry.add(IntGauge::new(
                 "dm_worker_certificate_expires",
-                "When the certificate in use expires, in seconds since 1970; 0 without TLS",
+                "Expiry time of the certificate in use, as a Unix timestamp; 0 without TLS",
             )?)?,
-            certificate_stale: shown.add(IntGauge::new(
+            certificate_stale: registry.add(IntGauge::new(
                 "dm_worker_certificate_stale",
-                "1 while changed certificate files can't be used, and the former ones stay in use",
+                "1 while changed certificate files cannot be loaded and the previous ones stay in use",
             )?)?,
-            sync: SyncMetrics::new(worker, &mut shown)?,
-            validation: ValidationMetrics::new(&mut shown)?,
-            relay: RelayMetrics::new(&mut shown)?,
-            reported: Mutex::new(ReportedMetrics::new(worker, &mut shown)?),
+            sync: SyncMetrics::new(worker, &mut registry)?,
+            validation: ValidationMetrics::new(&mut registry)?,
+            relay: RelayMetrics::new(&mut registry)?,
+            reported: Mutex::new(ReportedMetrics::new(worker, &mut registry)?),
             worker: worker.to_owned(),
             security,
-            shown,
+            shown: registry,
         };
         metrics.operate_error.with_label_values(&[worker, "SourceBound"]);
         Ok(metrics)
     }
 
-    /// What each metric means.
+    /// Returns the description of each metric.
     pub fn described(&self) -> &[Description] {
         self.shown.described()
     }
 
-    /// The text form for Prometheus; the report is that of now.
+    /// Updates the gauges from the current `report` and returns all metrics in Prometheus's text format.
     pub fn render(&self, report: &Report) -> prometheus::Result<Vec<u8>> {
         let mut reported = self.reported.lock();
         reported.set(report);
@@ -117,15 +122,16 @@ impl Metrics {
         self.shown.text()
     }
 
+    /// Sets a subtask's `dm_worker_task_state`, or removes it if the subtask is stopped or finished.
     pub fn task_state(&self, task: &str, source: &str, stage: Stage) {
-        // Shown as running while it changes; DM has no other number for it.
+        // DM has no numbers for transitional stages, so they count as running.
         let number = match stage {
             Stage::Pausing | Stage::Resuming | Stage::Stopping => Stage::Running as i64,
             other => other as i64,
         };
         let labels = [task, source, self.worker.as_str()];
         if matches!(stage, Stage::Stopped | Stage::Finished) {
-            // An absent label set is no error: the series may never have existed.
+            // The series may not exist.
             let _ = self.task_state.remove_label_values(&labels);
         } else {
             self.task_state.with_label_values(&labels).set(number);
@@ -150,7 +156,7 @@ impl Metrics {
         self.refused_packets.with_label_values(&[task, source, &self.worker]).inc();
     }
 
-    /// The subtask is gone from this worker: its gauges must not go on claiming something.
+    /// Removes the gauges of a subtask that has left this worker, because they would be stale.
     pub fn forget_subtask(&self, task: &str, source: &str) {
         let _ = self.task_state.remove_label_values(&[task, source, &self.worker]);
         self.sync.forget(task, source);

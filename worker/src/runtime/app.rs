@@ -1,4 +1,4 @@
-//! Start and end of the process.
+//! Startup and shutdown of the process.
 use std::{net::ToSocketAddrs, sync::Arc, time::Duration};
 
 use anyhow::{Context, anyhow};
@@ -18,19 +18,19 @@ use crate::{
     server,
 };
 
-/// Everything is drained within this at a planned stop; the port is free at most this much later.
+/// How long a graceful shutdown waits for the subtasks to drain.
 const STOP_DEADLINE: Duration = Duration::from_secs(15);
-/// A planned stop takes no longer than this, whatever hangs: more than all its steps.
+/// The hard limit for a graceful shutdown, even if a step hangs. It exceeds the sum of the steps' timeouts.
 pub const LAST_RESORT: Duration = Duration::from_secs(20);
-/// The last report has this long to reach the leader.
+/// How long the final report may take to reach the leader.
 const LEAVE_DEADLINE: Duration = Duration::from_secs(1);
 
-/// Runs the worker until it is told to stop.
+/// Opens the data directory and the port, and runs the worker until `stop` is cancelled.
 pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Result<()> {
     let security = Security::of_node(settings.tls.as_ref())?.with_join_token(settings.join_token.as_ref())?;
     let authority = AuthorityStore::open(&settings.data_dir)
-        .with_context(|| format!("data-dir {}", settings.data_dir.display()))?;
-    // An empty host listens everywhere.
+        .with_context(|| format!("cannot open data-dir {}", settings.data_dir.display()))?;
+    // An empty host means all interfaces.
     let listen = match settings.worker_addr.strip_prefix(':') {
         Some(port) => format!("0.0.0.0:{port}"),
         None => settings.worker_addr.clone(),
@@ -39,7 +39,7 @@ pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Res
         .to_socket_addrs()
         .ok()
         .and_then(|mut found| found.next())
-        .with_context(|| format!("worker-addr {listen:?} can't be resolved"))?;
+        .with_context(|| format!("cannot resolve worker-addr {listen:?}"))?;
     let listener = TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address}"))?;
     announce_data(&settings.data_dir);
     let port = Port {
@@ -54,7 +54,8 @@ pub async fn run(settings: WorkerConfig, stop: CancellationToken) -> anyhow::Res
     run_on(settings, authority, security, listener, stop).await
 }
 
-/// The same on a port that is open and with what was obeyed before.
+/// Runs the worker on an open listener until `stop` is cancelled or the masters reject it, then shuts down
+/// gracefully.
 pub async fn run_on<L>(
     settings: WorkerConfig,
     authority: AuthorityStore,
@@ -73,7 +74,7 @@ where
         name = %process.settings.name,
         incarnation = process.incarnation,
         address = %process.settings.worker_addr,
-        "dm-worker starts"
+        "dm-worker is starting"
     );
     let mut serving = tokio::spawn(server::serve(Arc::clone(&process), listener));
     let mut manager = tokio::spawn(SourceManager::new(Arc::clone(&process), process.assignments()).run());
@@ -82,28 +83,29 @@ where
         async move { stay_registered(&process).await }
     });
 
-    // A process that reports and does nothing would keep its sources from everybody else.
+    // Exit if a component fails. A process that still reports but does no work would keep its sources from
+    // other workers.
     let result = tokio::select! {
         () = stop.cancelled() => Ok(()),
         never = process.security.follow() => match never {},
-        // It ends only when the masters refuse this worker.
-        refused = &mut registering => refused.map_err(Into::into).and_then(|refused| refused.map_err(Into::into)),
-        ended = &mut manager => return Err(anyhow!("the source manager broke: {ended:?}")),
-        ended = &mut serving => return Err(anyhow!("the port was lost: {ended:?}")),
+        // Registration ends only if the masters reject this worker.
+        rejected = &mut registering => rejected.map_err(Into::into).and_then(|rejected| rejected.map_err(Into::into)),
+        ended = &mut manager => return Err(anyhow!("internal error: the source manager exited unexpectedly: {ended:?}")),
+        ended = &mut serving => return Err(anyhow!("the server on worker-addr exited unexpectedly: {ended:?}")),
     };
 
     info!("stopping");
     process.shutdown.cancel();
     registering.abort();
     if timeout(STOP_DEADLINE, manager).await.is_err() {
-        warn!("subtasks did not end in time");
+        warn!("timed out waiting for the subtasks to stop");
     }
     process.statuses.set_leaving();
     server::said_goodbye(&process, LEAVE_DEADLINE).await;
     process.closed.cancel();
     if let Ok(Err(error)) = timeout(LEAVE_DEADLINE, serving).await {
-        warn!(%error, "the server broke");
+        warn!(%error, "the server failed during shutdown");
     }
-    info!("dm-worker has ended");
+    info!("dm-worker has stopped");
     result
 }

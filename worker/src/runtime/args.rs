@@ -1,4 +1,4 @@
-//! Flags of `dm-worker`; the file and what both mean are `dm_proto::config::worker`.
+//! The flags of `dm-worker`. `dm_proto::config::worker` defines the settings and the configuration file.
 use std::{ffi::OsString, path::PathBuf};
 
 use anyhow::Context;
@@ -6,7 +6,7 @@ use clap::{CommandFactory, Parser};
 use dm_process::Manual;
 use dm_proto::config::{WorkerConfig, WorkerFile, two_dashes};
 
-/// Copies the tables of its sources into the targets, and follows their binlogs
+/// Copies tables from sources to targets and replicates their binlogs
 #[derive(Debug, Parser, Default)]
 #[command(
     name = "dm-worker",
@@ -15,38 +15,38 @@ use dm_proto::config::{WorkerConfig, WorkerFile, two_dashes};
     args_conflicts_with_subcommands = true
 )]
 pub struct Args {
-    /// Keys of the file that are flags as well.
+    /// Configuration keys that are also flags.
     #[command(flatten)]
     pub keys: WorkerFile,
-    /// Configuration file (TOML); flags win over it
+    /// Configuration file (TOML); flags override it
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Print the version and exit
     #[arg(short = 'V', long)]
     pub version: bool,
-    /// Print the configuration that results from file and flags, and exit
+    /// Print the effective configuration and exit
     #[arg(long)]
     pub print_config: bool,
-    /// Print a configuration file to begin with, with comments, and exit
+    /// Print a commented sample configuration file and exit
     #[arg(long)]
     pub print_sample_config: bool,
-    /// Check the configuration and the files with certificates and keys that it names, and exit
+    /// Check the configuration and its certificate and key files, and exit
     #[arg(long)]
     pub check_config: bool,
-    /// Something else than to run.
+    /// A subcommand that prints documentation instead of running the worker.
     #[command(subcommand)]
     pub manual: Option<Manual>,
 }
 
 impl Args {
-    /// The command line; ends the program where it is wrong.
+    /// Parses the command line, accepting long flags with one dash as DM does. Exits the process on an error.
     pub fn of(words: impl IntoIterator<Item = OsString>) -> Self {
         let command = Self::command();
         let is_long_flag = |flag: &str| command.get_arguments().any(|a| a.get_long() == Some(flag));
         Self::parse_from(two_dashes(words, is_long_flag))
     }
 
-    /// Merges flags over the file and validates; nothing is opened or bound before this succeeded.
+    /// Reads the configuration file, applies the flags and validates the result.
     pub fn settings(&self) -> anyhow::Result<WorkerConfig> {
         let mut file = match &self.config {
             None => WorkerFile::default(),
@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_script_of_dm() {
+    fn accepts_the_flags_of_a_dm_start_script() {
         let words = "dm-worker -name=w1 --worker-addr :8262 -advertise-addr=10.0.0.2:8262 -join 10.0.0.1:8261 -L info \
                      -keepalive-ttl=60 --relay-keepalive-ttl 1800 -redact-info-log";
         let settings = Args::of(words.split_whitespace().map(Into::into)).settings().unwrap();
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_win_over_the_file_and_unknown_keys_are_refused() {
+    fn flags_override_the_file_and_unknown_keys_are_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("w.toml");
         std::fs::write(&file, "name = \"a\"\nworker-addr = \"127.0.0.1:1\"\njoin = \"m:1, n:2\"\n").unwrap();

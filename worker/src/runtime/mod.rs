@@ -1,4 +1,4 @@
-//! How the process starts and ends: arguments, registration at the masters, signals.
+//! Process startup and shutdown: arguments, registration with the masters and signals.
 mod app;
 mod args;
 mod driver_memory;

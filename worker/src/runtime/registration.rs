@@ -1,4 +1,4 @@
-//! Makes this process known to the masters.
+//! Registers this process with the masters.
 use std::{sync::Arc, time::Duration};
 
 use dm_proto::{
@@ -14,28 +14,30 @@ use crate::context::Process;
 const ATTEMPT_DEADLINE: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// A master has answered and refuses this worker for good.
+/// A master has permanently rejected this worker.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "[code=40077:class=dm-worker:scope=internal:level=high], Message: the masters refuse worker {name:?}: {answer}, \
-     Workaround: Please check that the name and the advertise-addr of this worker are used by no other worker."
+    "[code=40077:class=dm-worker:scope=internal:level=high], Message: the masters rejected the \
+     registration of worker {name:?}: {answer}, Workaround: Check that no other worker uses this worker's \
+     name or advertise-addr."
 )]
 pub struct Rejected {
     name: String,
     answer: String,
 }
 
-/// Without a word of a leader for so long the registration is repeated: the worker may have been removed while it was
-/// cut off (`offline-member`), and nobody would ever dial it again. The masters take a repetition for what it is.
+/// The worker registers again after this long without a message from a leader. It may have been removed
+/// (`offline-member`) during a partition, and no leader would connect to it. Registration is idempotent.
 const AGAIN_AFTER: Duration = Duration::from_secs(10);
 
-/// Registers, and registers again whenever no leader is heard; returns when the process stops or is refused.
+/// Registers the worker, and again whenever the leader is silent. Returns at shutdown, or with an error if
+/// the worker is rejected.
 pub async fn stay_registered(process: &Arc<Process>) -> Result<(), Rejected> {
     loop {
         register(process).await?;
         tokio::select! {
             () = process.contact.silent_for(AGAIN_AFTER) => {
-                warn!(silence_s = AGAIN_AFTER.as_secs(), "no leader is heard: registering again");
+                warn!(silence_s = AGAIN_AFTER.as_secs(), "no message from a leader; registering again");
             }
             () = process.shutdown.cancelled() => return Ok(()),
         }
@@ -56,11 +58,11 @@ async fn register(process: &Arc<Process>) -> Result<(), Rejected> {
                     info!(master = %address, name = %process.settings.name, "registered");
                     return Ok(());
                 }
-                Ok(Err(Attempt::Rejected(answer))) => {
-                    return Err(Rejected { name: process.settings.name.clone(), answer });
+                Ok(Err(Attempt::Rejected(response))) => {
+                    return Err(Rejected { name: process.settings.name.clone(), answer: response });
                 }
                 Ok(Err(Attempt::Failed(reason))) => log_failure(failures, address, &reason),
-                Err(_) => log_failure(failures, address, "no answer in time"),
+                Err(_) => log_failure(failures, address, "the request timed out"),
             }
         }
         failures += 1;
@@ -76,6 +78,7 @@ enum Attempt {
     Rejected(String),
 }
 
+/// Sends one registration request to the master at `address`.
 async fn register_at(process: &Process, address: &str) -> Result<(), Attempt> {
     let failed = |e: &dyn std::fmt::Display| Attempt::Failed(e.to_string());
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
@@ -92,9 +95,9 @@ async fn register_at(process: &Process, address: &str) -> Result<(), Attempt> {
         request.metadata_mut().insert(CLUSTER, seen.cluster_id.parse().map_err(|e| failed(&e))?);
     }
     match MasterClient::new(channel).register_worker(request).await {
-        Ok(answer) if answer.get_ref().result => Ok(()),
-        Ok(answer) => {
-            let text = answer.into_inner().msg;
+        Ok(response) if response.get_ref().result => Ok(()),
+        Ok(response) => {
+            let text = response.into_inner().msg;
             if is_passing(&text) { Err(Attempt::Failed(text)) } else { Err(Attempt::Rejected(text)) }
         }
         Err(status) => match status.code() {
@@ -106,18 +109,19 @@ async fn register_at(process: &Process, address: &str) -> Result<(), Attempt> {
     }
 }
 
-/// Whether the answer may be another one in a moment, or at the next address: a group without a leader, with one that does not
-/// know yet whether the former process of this name still runs, or another cluster than ours.
-fn is_passing(answer: &str) -> bool {
-    let has = |code: Code| answer.contains(&format!("code={}:", code.entry().number));
+/// Returns whether a retry or another master may accept the worker: there is no leader, the leader does not
+/// know yet whether the previous process of this name has exited, or the master belongs to another cluster.
+fn is_passing(response: &str) -> bool {
+    let has = |code: Code| response.contains(&format!("code={}:", code.entry().number));
     let passing = [Code::NotLeader, Code::WorkerNameInDoubt, Code::WorkerOfOtherCluster];
-    passing.into_iter().any(has) || answer.to_lowercase().contains("leader")
+    passing.into_iter().any(has) || response.to_lowercase().contains("leader")
 }
 
-/// The first failures one by one, later ones seldom: a cluster that starts is no reason to fill the log.
+/// Logs the first few failed registrations and then every 30th, so that a starting cluster does not flood the
+/// log.
 fn log_failure(failures: u32, address: &str, reason: &str) {
     if failures < 3 || failures.is_multiple_of(30) {
-        warn!(master = %address, reason, "registration did not succeed yet");
+        warn!(master = %address, reason, "cannot register with the master; retrying");
     }
 }
 
@@ -126,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_refusal_for_good_ends_the_worker() {
+    fn only_a_permanent_rejection_stops_the_worker() {
         assert!(is_passing(&Code::WorkerNameInDoubt.error("x").to_string()));
         assert!(is_passing(&Code::NotLeader.error("x").to_string()));
         assert!(is_passing(&Code::WorkerOfOtherCluster.error("x").to_string()));

@@ -12,7 +12,7 @@ use serde_json::json;
 
 use crate::context::Process;
 
-/// The HTTP half of the port.
+/// Returns the worker's HTTP routes.
 pub fn router(process: Arc<Process>) -> Router {
     Router::new()
         .route("/metrics", get(metrics))
@@ -21,6 +21,7 @@ pub fn router(process: Arc<Process>) -> Router {
         .with_state(process)
 }
 
+/// Handles `/metrics`.
 async fn metrics(State(process): State<Arc<Process>>) -> Response {
     match process.metrics.render(&process.statuses.report()) {
         Ok(text) => ([(header::CONTENT_TYPE, prometheus::TEXT_FORMAT)], text).into_response(),
@@ -28,7 +29,8 @@ async fn metrics(State(process): State<Arc<Process>>) -> Response {
     }
 }
 
-/// What the process is and observes; no configuration, hence no secret.
+/// Handles `/status`: returns the worker's identity and its subtasks' stages. The configuration is omitted,
+/// because it holds secrets.
 async fn status(State(process): State<Arc<Process>>) -> Json<serde_json::Value> {
     let report = process.statuses.report();
     let authority = process.authority.seen();

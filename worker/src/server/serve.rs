@@ -11,10 +11,10 @@ use tonic::service::Routes;
 use super::{http, session::SessionService, worker_api::WorkerService};
 use crate::context::Process;
 
-/// Largest message of a master: assignments are whole, with the files of every task.
+/// The size limit for a master's message. An assignment can contain the configuration of every task.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// Serves both protocols on the listener; ends when `process.closed` is cancelled.
+/// Serves gRPC and HTTP on `listener` until `process.closed` is cancelled.
 pub async fn serve<L>(process: Arc<Process>, listener: L)
 where
     L: Listener,
@@ -28,20 +28,21 @@ where
         advertised: process.settings.advertise_addr.clone(),
         allowed_origins: process.settings.allowed_origins.clone(),
     });
-    let authentication = Authentication { security: process.security.clone(), names, needs };
+    let authentication = Authentication { security: process.security.clone(), names, needs: required_role };
     let app = Routes::new(service).add_service(worker_api).into_axum_router().merge(http::router(process));
     let app = app.fallback(unknown_path).layer(from_fn_with_state(authentication, Authentication::check));
     dm_net::serve(listener, app, closed).await;
 }
 
-/// A leader's orders carry the passwords of databases; everything else only shows what is going on.
-fn needs(path: &str) -> Role {
+/// Returns the role that a request for `path` requires. The leader's calls carry database passwords; all
+/// others are read-only.
+fn required_role(path: &str) -> Role {
     if path.starts_with("/raftdm.worker.") { Role::Node } else { Role::Viewer }
 }
 
-/// Gives open sessions time to send the last report; without sessions there is nothing to wait for.
-pub async fn said_goodbye(process: &Process, deadline: Duration) {
+/// Waits up to `time_limit` for all sessions to send their final report and close.
+pub async fn said_goodbye(process: &Process, time_limit: Duration) {
     let mut sessions = process.sessions.subscribe();
-    // Past the deadline the leader sees the closed stream instead, and a refused connect.
-    let _ = tokio::time::timeout(deadline, sessions.wait_for(|open| *open == 0)).await;
+    // After a timeout, the leader sees a closed stream and a refused connection instead.
+    let _ = tokio::time::timeout(time_limit, sessions.wait_for(|open| *open == 0)).await;
 }

@@ -1,4 +1,4 @@
-//! The session that a leader opens.
+//! The gRPC service through which the leader controls this worker.
 use std::{collections::BTreeMap, pin::Pin, sync::Arc, time::Duration};
 
 use dm_proto::worker::{
@@ -14,13 +14,14 @@ use tracing::{info, warn};
 
 use crate::{check, context::Process, failure::Failure, status::DefinitionCall, unit::relay::purge_by_hand};
 
-/// Reports are made at least this often.
+/// The longest time between reports.
 const REPORT_EVERY: Duration = Duration::from_secs(1);
-/// And this often while a full load runs here: a person watches how it gets on.
+/// The report interval during a full load, whose progress operators watch.
 const REPORT_LOAD_EVERY: Duration = Duration::from_millis(250);
-/// Changes closer together than this travel in one report.
+/// Changes within this time are combined into one report.
 const REPORT_GAP: Duration = Duration::from_millis(20);
-/// Messages that wait for a slow leader; a full queue ends the session, it will open a new one.
+/// The number of messages that can wait for a slow leader. A full queue ends the session, and the leader
+/// reconnects.
 const QUEUE: usize = 64;
 
 pub struct SessionService {
@@ -35,14 +36,15 @@ impl SessionService {
 
 type Out = mpsc::Sender<Result<Up, Status>>;
 
-/// Questions of this session's leader where binlogs end, by source.
+/// The leader's requests for binlog end positions in this session, by source.
 type Questions = BTreeMap<String, SourceQuestions>;
 
 #[derive(Default)]
 struct SourceQuestions {
-    /// Under which number the source is asked, and the last id that the leader gave: one that is being answered, and the next.
+    /// Maps the number of each pending poll, at most the running one and the next, to the leader's latest
+    /// request id.
     open: BTreeMap<u64, u64>,
-    /// The last id that is answered.
+    /// The highest completed request id.
     answered: u64,
 }
 
@@ -64,8 +66,8 @@ impl WorkerSession for SessionService {
             match ended {
                 Ok(()) => info!(?peer, "session ended"),
                 Err(status) => {
-                    warn!(?peer, reason = status.message(), "session refused");
-                    // A leader that is already gone, or does not read, doesn't need the reason.
+                    warn!(?peer, reason = status.message(), "session closed with an error");
+                    // The error is dropped if the leader has disconnected or is not reading.
                     let _ = out.try_send(Err(status));
                 }
             }
@@ -126,7 +128,8 @@ impl WorkerSession for SessionService {
     }
 }
 
-/// Until the leader closes, the process ends, or a message is refused.
+/// Handles the leader's messages and sends reports until the leader disconnects, the process exits or a
+/// message is rejected.
 async fn run(process: &Process, mut down: Streaming<Down>, out: &Out) -> Result<(), Status> {
     let mut changed = process.statuses.subscribe();
     let mut ticks = tokio::time::interval(REPORT_EVERY);
@@ -144,26 +147,26 @@ async fn run(process: &Process, mut down: Streaming<Down>, out: &Out) -> Result<
         checkpoint_format: dm_target::FORMAT,
     };
     send(process, out, up::Body::Hello(hello))?;
-    // A leader that was never admitted here is told nothing of what runs.
+    // A leader gets no report before one of its messages is admitted.
     let mut admitted = false;
     let mut kept = KeptConfigs::default();
-    let mut questions = Questions::new();
+    let mut requests = Questions::new();
     loop {
         tokio::select! {
             message = down.message() => {
                 let Some(message) = message? else { return Ok(()) };
-                obey(process, message, &mut kept, &mut questions, out)?;
+                obey(process, message, &mut kept, &mut requests, out)?;
                 if !admitted {
                     admitted = true;
                     changed.mark_changed();
                 }
             }
             _ = ticks.tick(), if admitted => {
-                send_report(process, &mut questions, out)?;
+                send_report(process, &mut requests, out)?;
             }
-            // Whether a load runs is asked anew after every change.
+            // The condition is evaluated again after every change.
             _ = load_ticks.tick(), if admitted && process.statuses.loads() => {
-                send_report(process, &mut questions, out)?;
+                send_report(process, &mut requests, out)?;
             }
             seen = changed.changed(), if admitted => {
                 if seen.is_err() {
@@ -171,8 +174,9 @@ async fn run(process: &Process, mut down: Streaming<Down>, out: &Out) -> Result<
                 }
                 tokio::time::sleep(REPORT_GAP).await;
                 changed.mark_unchanged();
-                if send_report(process, &mut questions, out)? {
-                    // The last report is out; dropping the stream tells the leader the rest.
+                if send_report(process, &mut requests, out)? {
+                    // That was the final report. Closing the stream tells the leader that the worker has
+                    // left.
                     return Ok(());
                 }
             }
@@ -181,49 +185,52 @@ async fn run(process: &Process, mut down: Streaming<Down>, out: &Out) -> Result<
     }
 }
 
-/// Admits and does what one message says. An assignment says whom it is for, and is admitted only by that process: a leader may
-/// dial the address of a worker that is no more, and the one that is there now must not take its cluster for ours.
+/// Checks the authority of a leader's message and handles it.
+///
+/// An assignment is admitted only if it names this process. A leader may connect to the address of a removed
+/// worker, and a new worker at that address must not join the leader's cluster.
 fn obey(
     process: &Process,
     message: Down,
     kept: &mut KeptConfigs,
-    questions: &mut Questions,
+    requests: &mut Questions,
     out: &Out,
 ) -> Result<(), Status> {
-    let refused = |e: &dyn std::fmt::Display| Status::failed_precondition(e.to_string());
-    let admit = || process.admit(message.authority.as_ref()).map_err(|e| refused(&e));
+    let rejected = |e: &dyn std::fmt::Display| Status::failed_precondition(e.to_string());
+    let admit = || process.admit(message.authority.as_ref()).map_err(|e| rejected(&e));
     match message.body {
         Some(down::Body::Ping(ping)) => {
             admit()?;
             send(process, out, up::Body::Pong(Pong { id: ping.id }))
         }
         Some(down::Body::Assignment(mut assignment)) => {
-            kept.complete(&mut assignment).map_err(|e| refused(&e))?;
-            process.obey(message.authority.unwrap_or_default(), assignment).map_err(|e| refused(&e))
+            kept.complete(&mut assignment).map_err(|e| rejected(&e))?;
+            process.obey(message.authority.unwrap_or_default(), assignment).map_err(|e| rejected(&e))
         }
         Some(down::Body::Question(Question { id, sources })) => {
             admit()?;
             for source in sources {
                 if let Some(end) = process.statuses.questions(&source) {
-                    questions.entry(source).or_default().open.insert(end.ask(), id);
+                    requests.entry(source).or_default().open.insert(end.ask(), id);
                 }
             }
             Ok(())
         }
-        // A later version's message: nothing that we could do is asked.
+        // Ignore a message type of a later version.
         None => admit(),
     }
 }
 
-/// True when this report said that the process leaves.
-fn send_report(process: &Process, questions: &mut Questions, out: &Out) -> Result<bool, Status> {
-    // Before the report is made: what it says of the subtasks has to be as young as the answer.
-    questions.retain(|source, of_source| {
+/// Sends the current report. Returns true if it announced that the process is exiting.
+fn send_report(process: &Process, requests: &mut Questions, out: &Out) -> Result<bool, Status> {
+    // Collect the completed requests first, so that the subtasks' statuses are at least as recent as the
+    // polls.
+    requests.retain(|source, source_requests| {
         let end = process.statuses.questions(source);
-        of_source.open.retain(|number, id| {
+        source_requests.open.retain(|number, id| {
             let answered = end.as_ref().is_some_and(|end| end.has_answered(*number));
             if answered {
-                of_source.answered = of_source.answered.max(*id);
+                source_requests.answered = source_requests.answered.max(*id);
             }
             !answered
         });
@@ -231,8 +238,8 @@ fn send_report(process: &Process, questions: &mut Questions, out: &Out) -> Resul
     });
     let mut report = process.statuses.report();
     for source in &mut report.sources {
-        if let (Some(end), Some(of_source)) = (&mut source.end, questions.get(&source.source_id)) {
-            end.question = of_source.answered;
+        if let (Some(end), Some(source_requests)) = (&mut source.end, requests.get(&source.source_id)) {
+            end.question = source_requests.answered;
         }
     }
     report.disk = process.disk();
@@ -241,9 +248,12 @@ fn send_report(process: &Process, questions: &mut Questions, out: &Out) -> Resul
     Ok(leaving)
 }
 
+/// Queues a message for the leader. Fails if the queue is full or the session is closed.
 fn send(process: &Process, out: &Out, body: up::Body) -> Result<(), Status> {
     out.try_send(Ok(Up { incarnation: process.incarnation, body: Some(body) })).map_err(|e| match e {
-        mpsc::error::TrySendError::Full(_) => Status::resource_exhausted("the leader does not read"),
-        mpsc::error::TrySendError::Closed(_) => Status::cancelled("the leader has gone"),
+        mpsc::error::TrySendError::Full(_) => {
+            Status::resource_exhausted("the worker's send queue is full because the leader is not reading")
+        }
+        mpsc::error::TrySendError::Closed(_) => Status::cancelled("the leader has closed the session"),
     })
 }

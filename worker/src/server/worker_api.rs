@@ -1,4 +1,4 @@
-//! What people and their tools ask a worker itself, in DM's words.
+//! DM's `Worker` gRPC service, which operators and tools can call directly.
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dm_proto::{
@@ -12,43 +12,42 @@ use tonic::{Request, Response, Status, async_trait};
 
 use crate::context::Process;
 
-/// Sources that do not say in time where their binlogs end are not waited for.
+/// How long a status query waits for the sources' binlog positions.
 const BINLOG_END: Duration = Duration::from_millis(250);
 
-/// Reads only: commands go to the masters.
+/// A read-only service. Commands go to the masters.
 pub struct WorkerService {
     pub process: Arc<Process>,
 }
 
 impl WorkerService {
-    /// The sources that have said where their binlogs end now.
+    /// Requests a poll of each source's binlog position, and returns the sources that responded in time.
     async fn ask_binlog_ends(&self) -> BTreeSet<String> {
         let statuses = &self.process.statuses;
         let mut changed = statuses.subscribe();
-        let asked = statuses.sources().into_iter().filter_map(|id| {
+        let requests = statuses.sources().into_iter().filter_map(|id| {
             let end = statuses.questions(&id)?;
             Some((id, end.ask(), end))
         });
-        let asked: Vec<_> = asked.collect();
-        let answered = async {
-            while asked.iter().any(|(_, question, end)| !end.has_answered(*question)) {
+        let requests: Vec<_> = requests.collect();
+        let completed = async {
+            while requests.iter().any(|(_, request, end)| !end.has_answered(*request)) {
                 if changed.changed().await.is_err() {
                     break;
                 }
             }
         };
-        // Who has not answered by then is left out.
-        let _ = tokio::time::timeout(BINLOG_END, answered).await;
-        let said = asked
+        let _ = tokio::time::timeout(BINLOG_END, completed).await;
+        let refreshed = requests
             .into_iter()
-            .filter(|(_, question, end)| end.has_answered(*question) && end.report().error.is_empty());
-        said.map(|(id, ..)| id).collect()
+            .filter(|(_, request, end)| end.has_answered(*request) && end.report().error.is_empty());
+        refreshed.map(|(id, ..)| id).collect()
     }
 }
 
 #[async_trait]
 impl Worker for WorkerService {
-    /// Subtasks of all sources that are served here; `name` of one task, empty for all.
+    /// Returns the status of this worker's subtasks for the task `name`, or for all tasks if it is empty.
     async fn query_status(
         &self,
         request: Request<QueryStatusRequest>,

@@ -1,4 +1,4 @@
-//! Questions where a source's binlog ends, and the answers.
+//! Requests to poll the end position of a source's binlog, and their outcome.
 use std::time::{Duration, Instant};
 
 use dm_proto::worker::SourceEnd;
@@ -7,16 +7,16 @@ use tokio::sync::watch;
 
 #[derive(Default)]
 struct State {
-    /// Number of the last question for which the source is being asked, or was.
+    /// The number of the latest request whose poll has started.
     begun: u64,
-    /// Number of the last question that is answered.
+    /// The number of the latest completed request.
     answered: u64,
     took: Duration,
     read_at: Option<Instant>,
     error: String,
 }
 
-/// Between the sessions and reports that ask, and the one who asks the source for all of them.
+/// Coalesces the requests of sessions and status queries for a source's single poller.
 #[derive(Default)]
 pub struct BinlogEndQuestions {
     asked: watch::Sender<u64>,
@@ -24,7 +24,8 @@ pub struct BinlogEndQuestions {
 }
 
 impl BinlogEndQuestions {
-    /// Asks the source; gives the number of the question, which is that of another one that still waits.
+    /// Requests a poll and returns the request's number. Requests whose poll has not started share one
+    /// number.
     pub fn ask(&self) -> u64 {
         let state = self.lock();
         if *self.asked.borrow() == state.begun {
@@ -33,22 +34,22 @@ impl BinlogEndQuestions {
         *self.asked.borrow()
     }
 
-    /// Wakes whoever asks the source.
+    /// Returns a receiver that wakes the poller for each new request.
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.asked.subscribe()
     }
 
-    /// What is asked up to here is answered by what the source says after this.
+    /// Marks the start of a poll, and returns the number of the latest request that it serves.
     pub fn begin(&self) -> u64 {
         let mut state = self.lock();
         state.begun = *self.asked.borrow();
         state.begun
     }
 
-    /// What the source said, and how long that took; or why it said nothing.
-    pub fn set_answer(&self, answer: Result<Instant, String>, took: Duration) {
+    /// Stores the time and duration of a successful poll, or its error.
+    pub fn set_answer(&self, result: Result<Instant, String>, took: Duration) {
         let mut state = self.lock();
-        match answer {
+        match result {
             Ok(read_at) => {
                 (state.took, state.read_at) = (took, Some(read_at));
                 state.error.clear();
@@ -57,16 +58,17 @@ impl BinlogEndQuestions {
         }
     }
 
-    /// All questions up to this one are answered.
-    pub fn end(&self, question: u64) {
-        self.lock().answered = question;
+    /// Marks all requests up to `request` as completed.
+    pub fn end(&self, request: u64) {
+        self.lock().answered = request;
     }
 
-    /// Whether the source was asked after this question came.
-    pub fn has_answered(&self, question: u64) -> bool {
-        self.lock().answered >= question
+    /// Returns whether a poll that started after `request` has completed.
+    pub fn has_answered(&self, request: u64) -> bool {
+        self.lock().answered >= request
     }
 
+    /// Returns the duration, age and error of the last poll for a report.
     pub fn report(&self) -> SourceEnd {
         let state = self.lock();
         SourceEnd {
@@ -92,14 +94,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn questions_wait_together_and_none_is_answered_by_what_was_said_before() {
-        let questions = BinlogEndQuestions::default();
-        let first = questions.ask();
-        assert_eq!(questions.ask(), first);
-        assert_eq!(questions.begin(), first);
-        let second = questions.ask();
-        assert!(second > first && questions.ask() == second);
-        questions.end(first);
-        assert!(questions.has_answered(first) && !questions.has_answered(second));
+    fn requests_are_coalesced_but_never_served_by_an_earlier_poll() {
+        let requests = BinlogEndQuestions::default();
+        let first = requests.ask();
+        assert_eq!(requests.ask(), first);
+        assert_eq!(requests.begin(), first);
+        let second = requests.ask();
+        assert!(second > first && requests.ask() == second);
+        requests.end(first);
+        assert!(requests.has_answered(first) && !requests.has_answered(second));
     }
 }

@@ -1,9 +1,9 @@
-//! Wakes those who report.
+//! Notifies sessions of status changes.
 use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// Shared by all statuses of a process; each tells it of its changes.
+/// A change notification that all statuses of the process share.
 #[derive(Clone, Default)]
 pub struct ChangeSignal(Arc<watch::Sender<()>>);
 
@@ -12,7 +12,7 @@ impl ChangeSignal {
         self.0.send_replace(());
     }
 
-    /// Wakes on every change.
+    /// Returns a receiver that wakes on every change.
     pub fn subscribe(&self) -> watch::Receiver<()> {
         self.0.subscribe()
     }

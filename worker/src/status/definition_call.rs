@@ -1,4 +1,4 @@
-//! A request to show or change a table definition of a subtask, and who waits for the answer.
+//! Passes a request to show or change a table definition to a subtask's actor.
 use std::time::Duration;
 
 use dm_proto::{
@@ -10,50 +10,55 @@ use tracing::info;
 
 use crate::failure::Failure;
 
-/// The leader waits longer than this.
+/// Shorter than the leader's timeout for the call.
 const DEADLINE: Duration = Duration::from_secs(20);
 
-/// Answered by the subtask's actor, which is the only one that may connect to the target for it.
+/// A request with its reply channel. Only the subtask's actor may handle it, because that requires a
+/// takeover.
 pub struct DefinitionCall {
     pub request: DefinitionRequest,
     answer: oneshot::Sender<Result<String, Failure>>,
 }
 
 impl DefinitionCall {
-    /// Hands the request to the subtask's actor and waits for the answer.
+    /// Sends `request` to the subtask's actor and waits for the result.
     pub async fn make(actor: &mpsc::Sender<Self>, request: DefinitionRequest) -> Result<String, Failure> {
-        let (answer, answered) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         let busy = |what: &str| Failure::new(Code::WorkerStage, what.to_owned());
         actor
-            .try_send(Self { request, answer })
-            .map_err(|_| busy("the subtask is ending, or has too many requests for table definitions"))?;
-        match tokio::time::timeout(DEADLINE, answered).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(_)) => Err(busy("the subtask has ended")),
-            Err(_) => Err(busy("the subtask did not answer in time")),
+            .try_send(Self { request, answer: reply })
+            .map_err(|_| busy("cannot access the table definition: the subtask is stopping or has too many pending requests"))?;
+        match tokio::time::timeout(DEADLINE, receiver).await {
+            Ok(Ok(reply)) => reply,
+            Ok(Err(_)) => Err(busy("cannot access the table definition: the subtask has stopped")),
+            Err(_) => Err(busy("cannot access the table definition: timed out waiting for the subtask")),
         }
     }
 
+    /// Replies with an error that asks the operator to pause the task.
     pub fn refuse_running(self) {
         let task = &self.request.task;
         let failure = Failure::new(
             Code::WorkerStage,
-            format!("task {task} is not paused; its table definitions are in use"),
+            format!("cannot access the table definition: task {task} is not paused"),
         )
-        .workaround(format!("Please execute `dmctl pause-task {}` first.", shell_word(task)));
-        // Who asked may have gone.
+        .workaround(format!("Run `dmctl pause-task {}` first.", shell_word(task)));
+        // The caller may have timed out.
         let _ = self.answer.send(Err(failure));
     }
 
-    /// Gives what `work` makes of the request, within the time that is waited for it.
+    /// Runs `work` with a timeout and sends its result to the caller.
     pub async fn answer(self, work: impl Future<Output = Result<String, Failure>>) {
         let request = self.request;
-        info!(op = ?request.op(), schema = %request.schema, table = %request.table, "a table definition is shown or changed");
+        info!(op = ?request.op(), schema = %request.schema, table = %request.table, "handling a table definition request");
         let done = match tokio::time::timeout(DEADLINE, work).await {
             Ok(done) => done,
-            Err(_) => Err(Failure::new(Code::WorkerStage, "the servers did not answer in time")),
+            Err(_) => Err(Failure::new(
+                Code::WorkerStage,
+                "cannot access the table definition: timed out waiting for the source or the target",
+            )),
         };
-        // Who asked may have gone.
+        // The caller may have timed out.
         let _ = self.answer.send(done);
     }
 }

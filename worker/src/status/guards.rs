@@ -1,4 +1,4 @@
-//! What the guards of a subtask remember across attempts, and how other parts wake them.
+//! The state that a subtask's guards keep across attempts, and requests for their checks.
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::{Duration, Instant},
@@ -34,7 +34,8 @@ pub struct GuardState {
 }
 
 impl GuardState {
-    /// Whether the task was first started by a release without guards. An upgrade must not stop such a task.
+    /// Returns whether the task was first started by a release without guards. An upgrade must not stop such
+    /// a task.
     pub fn is_legacy(&self) -> bool {
         !self.lock().guarded_task
     }
@@ -64,25 +65,27 @@ impl GuardState {
         self.lock().ddl
     }
 
-    /// Asks the watch for a check that starts after this call.
+    /// Requests a guard check that starts after this call.
     pub fn request_check(&self) {
         self.requests.notify_one();
     }
 
+    /// Waits until a check is requested.
     pub async fn check_requested(&self) {
         self.requests.notified().await;
     }
 
-    /// How long the last check took.
+    /// Returns how long the last check took.
     pub fn check_duration(&self) -> Duration {
         self.lock().check_duration
     }
 
-    /// Whether a check that began at or after this time has ended.
+    /// Returns whether a check that began at or after `time` has finished.
     pub fn has_checked_since(&self, time: Instant) -> bool {
         self.lock().last_check_began >= Some(time)
     }
 
+    /// Records the start time and the duration of a finished check.
     pub fn end_check(&self, began: Instant) {
         let mut state = self.lock();
         (state.last_check_began, state.check_duration) = (Some(began), began.elapsed());

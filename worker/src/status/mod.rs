@@ -1,4 +1,4 @@
-//! What this process observes of its sources and subtasks, for the units, the reports to the leader and the metrics.
+//! The observed state of this worker's sources and subtasks, used by units, reports and metrics.
 mod binlog_end;
 mod change_signal;
 mod definition_call;

@@ -1,26 +1,26 @@
-//! What a subtask will ask of the source's binlog when it starts again.
+//! The part of the source's binlog that a subtask needs in order to resume.
 use dm_replication::StartAt;
 use dm_target::{ExecutedSet, ResumePoint};
 
-/// A relay log keeps what the subtasks of its source need.
+/// The binlog that the relay log must retain for a subtask.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum NeededBinlog {
-    /// The subtask has not read its checkpoint yet, or copies tables.
+    /// The subtask has not read its checkpoint yet, or is loading.
     #[default]
     Unknown,
     /// The subtask has finished.
     Nothing,
-    /// From there on.
+    /// The subtask needs the binlog from `at` onwards.
     From {
-        /// Identity of the server whose binlog positions these are.
+        /// The identity of the server that the position belongs to.
         server: String,
-        /// The first transaction that may be missing at the target.
+        /// The first transaction that may be missing on the target.
         at: StartAt,
     },
 }
 
 impl NeededBinlog {
-    /// What is not applied at the target yet.
+    /// Returns the need for all transactions of `server` that are not in `executed`.
     pub fn after(executed: &ExecutedSet, server: &str) -> Self {
         let at = match executed.resume_point() {
             ResumePoint::Gtid(set) => StartAt::Gtid(set),

@@ -1,19 +1,19 @@
-//! How fast a counter grows.
+//! Measures the rate of a counter.
 use std::time::{Duration, Instant};
 
 /// Shortest time over which a rate is measured.
 const WINDOW: Duration = Duration::from_secs(1);
 
-/// Measured when it is asked for, so that it falls to 0 when nothing happens.
+/// A rate that is computed on demand, so that it drops to 0 when the counter stops.
 #[derive(Debug, Default)]
 pub struct Rate {
-    /// Beginning of the window, and the counter then.
+    /// The start of the window and the counter's value at that time.
     since: Option<(Instant, u64)>,
     last: u64,
 }
 
 impl Rate {
-    /// Growth in a second, during the last window that has ended.
+    /// Returns the counter's increase per second in the last completed window.
     pub fn per_second(&mut self, now: Instant, counter: u64) -> u64 {
         let (since, before) = *self.since.get_or_insert((now, counter));
         let elapsed = now.duration_since(since);
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_counter_that_stands_or_begins_anew_has_no_rate() {
+    fn stalled_or_reset_counter_has_rate_zero() {
         let (mut rate, start) = (Rate::default(), Instant::now());
         let seen = [(0, 100), (500, 300), (2000, 500), (2100, 500), (3000, 500), (4000, 7), (5000, 17)]
             .map(|(ms, counter)| rate.per_second(start + Duration::from_millis(ms), counter));

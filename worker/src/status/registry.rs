@@ -1,4 +1,4 @@
-//! All statuses of this process. Reports to the leader and metrics are made from them.
+//! The statuses of all sources and subtasks, from which reports and metrics are built.
 use std::{
     collections::BTreeMap,
     sync::Arc,
@@ -12,17 +12,17 @@ use tokio::sync::{mpsc, watch};
 
 use super::{BinlogEndQuestions, ChangeSignal, DefinitionCall, RelayStatus, SubtaskStatus};
 
-/// A source that is no longer ours stays in the reports for this long, so that the leader sees it released.
+/// How long an unbound source stays in the reports, so that the leader sees that it was released.
 const KEEP_RELEASED: Duration = Duration::from_secs(30);
 
-/// What one report may hold of rows that differ between source and target.
+/// The size limit for validation row errors in one report.
 const ROW_ERROR_BYTES: usize = 256 << 10;
-/// And of tables that are validated.
+/// The size limit for validated tables in one report.
 const TABLE_BYTES: usize = 512 << 10;
 
 struct SubtaskEntry {
     status: Arc<SubtaskStatus>,
-    /// To the subtask's actor.
+    /// The channel to the subtask's actor.
     calls: mpsc::Sender<DefinitionCall>,
 }
 
@@ -42,7 +42,7 @@ struct Inner {
     sources: BTreeMap<String, SourceEntry>,
 }
 
-/// Every change wakes the sessions.
+/// The statuses of this process. Every change wakes the sessions.
 #[derive(Default)]
 pub struct Statuses {
     inner: Mutex<Inner>,
@@ -50,31 +50,34 @@ pub struct Statuses {
 }
 
 impl Statuses {
-    /// Wakes on every change.
+    /// Returns a receiver that wakes on every change.
     pub fn subscribe(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
     }
 
-    /// What a status tells of its changes.
+    /// Returns the signal through which a status announces its changes.
     pub fn changes(&self) -> ChangeSignal {
         self.changes.clone()
     }
 
-    /// There is something new to report.
+    /// Wakes the sessions so that they send a report.
     pub fn notify(&self) {
         self.changes.notify();
     }
 
+    /// Records the authority of the last applied assignment.
     pub fn set_obeyed(&self, authority: Authority) {
         self.change(|inner| inner.obeyed = Some(authority));
     }
 
+    /// Makes reports announce that the process is exiting.
     pub fn set_leaving(&self) {
         self.change(|inner| inner.leaving = true);
     }
 
+    /// Records that the source is bound to this worker in `epoch`.
     pub fn set_source(&self, source_id: &str, epoch: u64) {
-        // Called at every look at the assignment: only a difference is a change.
+        // Every reconciliation calls this, so notify only after a real change.
         let mut inner = self.lock();
         let entry = inner.sources.entry(source_id.to_owned()).or_default();
         let same = entry.epoch == epoch && entry.released_at.is_none();
@@ -86,7 +89,7 @@ impl Statuses {
         }
     }
 
-    /// A subtask, and where its actor takes requests for table definitions.
+    /// Registers a subtask's status and the channel for its table definition requests.
     pub fn add_subtask(
         &self,
         source_id: &str,
@@ -105,35 +108,35 @@ impl Statuses {
         });
     }
 
-    pub fn add_questions(&self, source_id: &str, questions: Arc<BinlogEndQuestions>) {
+    pub fn add_questions(&self, source_id: &str, requests: Arc<BinlogEndQuestions>) {
         self.change(|inner| {
-            inner.sources.entry(source_id.to_owned()).or_default().questions = Some(questions);
+            inner.sources.entry(source_id.to_owned()).or_default().questions = Some(requests);
         });
     }
 
-    /// Where to ask a source that is bound here for the end of its binlog.
+    /// Returns the handle for requesting polls of a bound source's binlog position.
     pub fn questions(&self, source_id: &str) -> Option<Arc<BinlogEndQuestions>> {
         self.lock().sources.get(source_id)?.questions.clone()
     }
 
-    /// The relay log of a source that is bound here.
+    /// Returns the relay log status of a bound source.
     pub fn relay(&self, source_id: &str) -> Option<Arc<RelayStatus>> {
         self.lock().sources.get(source_id)?.relay.clone()
     }
 
-    /// Sources that are bound here.
+    /// Returns the ids of the bound and the recently released sources.
     pub fn sources(&self) -> Vec<String> {
         self.lock().sources.keys().cloned().collect()
     }
 
-    /// Those of all subtasks of a source here.
+    /// Returns the statuses of the source's subtasks.
     pub fn subtasks(&self, source_id: &str) -> Vec<Arc<SubtaskStatus>> {
         let inner = self.lock();
         let subtasks = inner.sources.get(source_id).into_iter().flat_map(|e| e.subtasks.values());
         subtasks.map(|subtask| Arc::clone(&subtask.status)).collect()
     }
 
-    /// Where a subtask's actor takes requests for table definitions.
+    /// Returns the channel for a subtask's table definition requests.
     pub fn definition_calls(&self, source_id: &str, task: &str) -> Option<mpsc::Sender<DefinitionCall>> {
         Some(self.lock().sources.get(source_id)?.subtasks.get(task)?.calls.clone())
     }
@@ -146,14 +149,14 @@ impl Statuses {
         });
     }
 
-    /// Forgets what a former binding of this source has left.
+    /// Removes the statuses of the source's previous binding.
     pub fn forget_source(&self, source_id: &str) {
         self.change(|inner| {
             inner.sources.remove(source_id);
         });
     }
 
-    /// The source is unbound here and everything of it has ended.
+    /// Records that the source is unbound and all its actors have exited.
     pub fn release_source(&self, source_id: &str) {
         self.change(|inner| {
             if let Some(entry) = inner.sources.get_mut(source_id) {
@@ -162,13 +165,13 @@ impl Statuses {
         });
     }
 
-    /// Whether a full load runs here.
+    /// Returns whether any subtask is running a load or a dump.
     pub fn loads(&self) -> bool {
         let inner = self.lock();
         inner.sources.values().flat_map(|e| e.subtasks.values()).any(|s| s.status.loads())
     }
 
-    /// Everything observed, whole.
+    /// Builds the complete report for the leader, and drops sources that were released long enough ago.
     pub fn report(&self) -> Report {
         let mut inner = self.lock();
         inner.sources.retain(|_, e| e.released_at.is_none_or(|at| at.elapsed() < KEEP_RELEASED));
@@ -189,7 +192,7 @@ impl Statuses {
                         .or_else(|| entry.relay.as_ref()?.source_unreachable()),
                     subtasks: entry.subtasks.values().map(|s| s.status.report()).collect(),
                     relay: entry.relay.as_ref().and_then(|relay| relay.report()),
-                    end: entry.questions.as_ref().map(|questions| questions.report()),
+                    end: entry.questions.as_ref().map(|requests| requests.report()),
                 })
                 .collect(),
         };
@@ -197,8 +200,8 @@ impl Statuses {
         report
     }
 
-    fn change(&self, with: impl FnOnce(&mut Inner)) {
-        with(&mut self.lock());
+    fn change(&self, update: impl FnOnce(&mut Inner)) {
+        update(&mut self.lock());
         self.notify();
     }
 
@@ -207,28 +210,29 @@ impl Statuses {
     }
 }
 
-/// Tables and rows of the validation may be many, and the leader has to hear of everything else.
+/// Truncates the validation's table and row lists, so that they cannot make the report too large to deliver.
 fn shorten(report: &mut Report) {
     let (mut tables, mut rows) = (TABLE_BYTES, ROW_ERROR_BYTES);
     let subtasks = report.sources.iter_mut().flat_map(|s| &mut s.subtasks);
     for validation in subtasks.filter_map(|s| s.validation.as_mut()) {
-        // Those with a message stand first.
+        // Tables with a message are sorted first, so they are kept.
         let size = |table: &ValidatedTable| 4 + table.encoded_len();
         let kept = fitting(validation.tables.iter().map(size), &mut tables);
         validation.tables.truncate(kept);
-        // The newest ones stay.
+        // Keep the newest row errors.
         let size = |e: &RowError| 64 + e.source_data.len() + e.target_data.len() + 2 * e.source.len();
         let kept = fitting(validation.rows.iter().rev().map(size), &mut rows);
         validation.rows.drain(..validation.rows.len() - kept);
     }
 }
 
-/// How many of these sizes fit into what is left.
-fn fitting(sizes: impl Iterator<Item = usize>, left: &mut usize) -> usize {
+/// Returns how many leading `sizes` fit into `budget`, and deducts them. A size that does not fit exhausts
+/// the budget.
+fn fitting(sizes: impl Iterator<Item = usize>, budget: &mut usize) -> usize {
     sizes
         .take_while(|size| {
-            let rest = left.checked_sub(*size);
-            *left = rest.unwrap_or(0);
+            let rest = budget.checked_sub(*size);
+            *budget = rest.unwrap_or(0);
             rest.is_some()
         })
         .count()

@@ -1,4 +1,4 @@
-//! What is observed of a source's relay log.
+//! The observed state of a source's relay log.
 use std::sync::{
     Arc,
     atomic::{AtomicU64, Ordering},
@@ -19,7 +19,7 @@ struct State {
     errors: Vec<ProcessError>,
     log: Option<Arc<RelayLog>>,
     gtids: String,
-    /// Where the source's binlog ended when it was last asked, and with which transactions.
+    /// The source's binlog position at the last poll.
     source: BinlogPosition,
     source_gtids: String,
 }
@@ -27,7 +27,7 @@ struct State {
 /// Shared between the relay unit, the subtasks that read what it writes, and the reports.
 pub struct RelayStatus {
     state: Mutex<State>,
-    /// How often the source has said that it has nothing to send.
+    /// The number of heartbeats, which the source sends when it has no events.
     heartbeats: AtomicU64,
     changes: ChangeSignal,
 }
@@ -37,7 +37,7 @@ impl RelayStatus {
         Self { state: Mutex::default(), heartbeats: AtomicU64::new(0), changes }
     }
 
-    /// The log, once it was opened; readers ask it whether it has what they need.
+    /// Returns the relay log if it has been opened.
     pub fn log(&self) -> Option<Arc<RelayLog>> {
         self.lock().log.clone()
     }
@@ -46,7 +46,7 @@ impl RelayStatus {
         self.lock().log = log;
     }
 
-    /// Stage and the last error, which stays while the relay log is paused.
+    /// Sets the stage and the last error, and wakes the sessions if anything changed.
     pub fn set_stage(&self, stage: Stage, resume_serial: u64, failure: Option<&Failure>) {
         let errors: Vec<ProcessError> = failure.iter().map(|f| (&f.error).into()).collect();
         let mut state = self.lock();
@@ -58,11 +58,12 @@ impl RelayStatus {
         }
     }
 
-    /// Why the source is not reached, while the tasks live on what there is.
+    /// Returns the connection error while the source is unreachable and tasks read what the relay log already
+    /// has.
     pub fn source_unreachable(&self) -> Option<ProcessError> {
         let state = self.lock();
-        let away = state.log.as_ref().is_some_and(|log| log.head().flow == Flow::Away);
-        state.errors.first().filter(|_| away).cloned()
+        let unreachable = state.log.as_ref().is_some_and(|log| log.head().flow == Flow::Away);
+        state.errors.first().filter(|_| unreachable).cloned()
     }
 
     pub fn heartbeat(&self) {
@@ -73,24 +74,24 @@ impl RelayStatus {
         self.heartbeats.load(Ordering::Relaxed)
     }
 
-    /// What was written last.
+    /// Records the GTID set that has been written to the relay log.
     pub fn set_gtids(&self, gtids: String) {
         self.lock().gtids = gtids;
     }
 
-    /// What the source says of its end.
+    /// Records the source's current binlog position and GTID set.
     pub fn set_source(&self, end: BinlogPosition, gtids: String) {
         let mut state = self.lock();
         (state.source, state.source_gtids) = (end, gtids);
     }
 
-    /// Up to where the log is durable.
+    /// Returns the position up to which the relay log is durable.
     pub fn position(&self) -> BinlogPosition {
         let head = self.log().map(|log| log.head()).unwrap_or_default();
         head.end
     }
 
-    /// `None` where no relay log is wanted.
+    /// Returns the relay log's report, or `None` if it is disabled.
     pub fn report(&self) -> Option<RelayReport> {
         let position = self.position();
         let state = self.lock();
@@ -106,7 +107,7 @@ impl RelayStatus {
             folder,
             relay_binlog: position.text(),
             relay_binlog_gtid: state.gtids.clone(),
-            // Nothing is known before the source has said where its binlog ends.
+            // The source's position is unknown before the first poll.
             caught_up: !state.source.file.is_empty() && position >= state.source,
             resume_serial: state.resume_serial,
         })

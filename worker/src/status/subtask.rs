@@ -1,4 +1,4 @@
-//! What is observed of one subtask.
+//! The observed state of one subtask.
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::error::{Error, Scope, with_task};
@@ -24,9 +24,9 @@ struct State {
     errors: Vec<ProcessError>,
     /// Risks that do not stop the task, by the name of the check that reported them.
     findings: BTreeMap<&'static str, Vec<ProcessError>>,
-    /// The errors say that the source is not reached from here.
+    /// The last error means that this worker cannot reach the source.
     source_unreachable: bool,
-    /// The same of source or target.
+    /// The last error means that the source or the target is unreachable.
     waits_for_server: bool,
     meta_wanted: MetaStage,
     epoch_found: u64,
@@ -37,12 +37,12 @@ struct State {
     load: Option<LoadProgress>,
     stopped_at: Option<StopPoint>,
     needed_binlog: NeededBinlog,
-    /// Those that the leader has not forgotten yet.
+    /// The ids of the binlog operators that the leader still has.
     operators: BTreeSet<u64>,
     operators_done: BTreeSet<u64>,
-    /// Whole.
+    /// The complete shard report.
     shards: Option<ShardReport>,
-    /// Digest of those that the leader holds.
+    /// The digest of the shard report that the leader has.
     shards_held: u64,
     validation: Option<ValidationReport>,
 }
@@ -77,20 +77,21 @@ impl SubtaskStatus {
         self.lock().stage
     }
 
-    /// What it will ask of the binlog when it starts again.
+    /// Returns the part of the binlog that the subtask needs in order to resume.
     pub fn needed_binlog(&self) -> NeededBinlog {
         let s = self.lock();
         if s.stage == Stage::Finished { NeededBinlog::Nothing } else { s.needed_binlog.clone() }
     }
 
     pub fn set_needed_binlog(&self, needed: NeededBinlog) {
-        let former = std::mem::replace(&mut self.lock().needed_binlog, needed);
-        if former == NeededBinlog::Unknown {
+        let previous = std::mem::replace(&mut self.lock().needed_binlog, needed);
+        if previous == NeededBinlog::Unknown {
             self.changes.notify();
         }
     }
 
-    /// It is about to follow the binlog, and will say from where.
+    /// Returns whether the subtask is active and not loading, so that its needed binlog is or will soon be
+    /// known.
     pub fn begins(&self) -> bool {
         let s = self.lock();
         matches!(s.stage, Stage::New | Stage::Resuming | Stage::Running) && !matches!(s.unit, "Load" | "Dump")
@@ -100,7 +101,6 @@ impl SubtaskStatus {
         self.change(|s| s.stage = stage);
     }
 
-    /// Name of the running unit as DM shows it: `Check`, `Load`, `Sync`.
     pub fn set_unit(&self, unit: &'static str) {
         self.change(|s| s.unit = unit);
     }
@@ -109,17 +109,18 @@ impl SubtaskStatus {
         self.lock().unit
     }
 
-    /// Whether tables are read.
+    /// Returns whether the subtask is running a load or a dump.
     pub fn loads(&self) -> bool {
         let s = self.lock();
         matches!(s.unit, "Load" | "Dump") && s.stage == Stage::Running
     }
 
-    /// The desired state that the following observations answer.
+    /// Records the desired state that later reports acknowledge.
     pub fn set_desired(&self, desired: &Desired) {
         self.change(|s| {
             if s.resume_serial != desired.resume_serial {
-                // Of the attempt before; what it says would be meant for the present one.
+                // The stop position belongs to the previous attempt, and would be mistaken for the current
+                // one's.
                 s.stopped_at = None;
             }
             s.operators = desired.operators.iter().map(|o| o.id).collect();
@@ -131,6 +132,7 @@ impl SubtaskStatus {
         });
     }
 
+    /// Sets or clears the reported error, along with its stop position and the flags derived from it.
     pub fn set_failure(&self, failure: Option<&Failure>) {
         self.change(|s| {
             s.stopped_at = failure.and_then(|f| f.at.clone());
@@ -161,12 +163,12 @@ impl SubtaskStatus {
         self.lock().findings.get(check).is_some_and(|findings| !findings.is_empty())
     }
 
-    /// With commands that can be typed as they stand.
+    /// Converts an error for a report, and inserts the task's name into the commands of its workaround.
     fn shown(&self, error: &Error) -> ProcessError {
         ProcessError { workaround: with_task(&error.workaround, &self.task), ..error.into() }
     }
 
-    /// Nothing runs and nothing is tried any more; the errors stay.
+    /// Marks the subtask as released in `stage`, with no retry pending. Its errors stay visible.
     pub fn set_idle(&self, stage: Stage) {
         self.change(|s| {
             s.stage = stage;
@@ -176,13 +178,13 @@ impl SubtaskStatus {
         });
     }
 
-    /// Why the source is not reached, while that keeps the subtask from running.
+    /// Returns the connection error while an unreachable source blocks the subtask.
     pub fn source_unreachable(&self) -> Option<ProcessError> {
         let state = self.lock();
         state.errors.first().filter(|_| state.source_unreachable).cloned()
     }
 
-    /// The operator's event is in the executed set: the leader may forget it.
+    /// Reports that the event of binlog operator `id` is applied, so that the leader can delete the operator.
     pub fn operator_done(&self, id: u64) {
         self.change(|s| {
             s.operators_done.insert(id);
@@ -193,12 +195,13 @@ impl SubtaskStatus {
         self.lock().operators_done.contains(&id)
     }
 
-    /// Asks the leader to commit a meta stage; `None` ends the asking.
+    /// Asks the leader to commit a meta stage. `MetaNone` withdraws the request.
     pub fn set_meta_wanted(&self, wanted: MetaStage) {
         self.change(|s| s.meta_wanted = wanted);
     }
 
-    /// The other cluster whose rows the target has; told with the desired state for the first meta stage.
+    /// Records the other cluster that owns the target's meta rows. It is reported with the request for the
+    /// first meta stage.
     pub fn set_meta_owner(&self, cluster: Option<String>) {
         self.lock().meta_owner = cluster.unwrap_or_default();
     }
@@ -207,56 +210,59 @@ impl SubtaskStatus {
         self.lock().target_profile = text;
     }
 
+    /// Records whether the subtask has stopped writing, with no commit still in flight.
     pub fn set_released(&self, released: bool) {
         self.change(|s| s.released = released);
     }
 
-    /// Progress of the load unit, whole.
+    /// Replaces the progress of the load.
     pub fn set_load(&self, progress: LoadProgress) {
-        // Nobody is woken: the sessions look often enough while a load runs.
+        // No notification is needed, because sessions report frequently during a load.
         self.lock().load = Some(progress);
     }
 
-    /// Merged tables and the DDL at which the subtask stands, whole.
+    /// Replaces the report of the merged tables and the DDL statement that the subtask has reached.
     pub fn set_shards(&self, shards: ShardReport) {
         if self.lock().shards.as_ref() != Some(&shards) {
             self.change(|s| s.shards = Some(shards));
         }
     }
 
-    /// The DDL at which it stands, as it was told last.
+    /// Returns the shard DDL statement that the subtask last reported.
     pub fn shard_ddl(&self) -> Option<ShardDdl> {
         self.lock().shards.as_ref().and_then(|shards| shards.ddl.clone())
     }
 
-    /// It stands there until a person has done something: others go first.
-    pub fn give_back_turn(&self, why: &str) {
+    /// Marks the subtask's shard DDL as waiting because of `reason`, so that other shards can go first until
+    /// the operator intervenes.
+    pub fn give_back_turn(&self, reason: &str) {
         self.change(|s| {
             let ddl = s.shards.as_mut().and_then(|shards| shards.ddl.as_mut());
             if let Some(ddl) = ddl.filter(|ddl| !ddl.waits) {
-                (ddl.waits, ddl.reason) = (true, why.to_owned());
+                (ddl.waits, ddl.reason) = (true, reason.to_owned());
             }
         });
     }
 
-    /// What the validation has seen; `None`: nobody wants one.
+    /// Replaces the validation report and wakes the sessions if it changed. `None` means that validation is
+    /// disabled.
     pub fn set_validation(&self, report: Option<ValidationReport>) {
         if self.lock().validation != report {
             self.change(|s| s.validation = report);
         }
     }
 
-    /// The same for counts, which wake nobody.
+    /// Replaces the validation report without waking the sessions.
     pub fn show_validation(&self, report: &ValidationReport) {
         self.lock().validation = Some(report.clone());
     }
 
-    /// Why its last run has ended.
+    /// Returns the error that ended the last validation run.
     pub fn validation_error(&self) -> Option<ProcessError> {
         self.lock().validation.as_ref().and_then(|v| v.error.clone())
     }
 
-    /// It does not get on, and will try again.
+    /// Reports an error after which the validation retries.
     pub fn validation_failed(&self, failure: &Failure) {
         self.change(|s| s.validation.get_or_insert_default().error = Some((&failure.error).into()));
     }
@@ -280,10 +286,10 @@ impl SubtaskStatus {
             sync: (s.unit == "Sync").then(|| self.sync.progress()),
             released: s.released,
             stopped_at: s.stopped_at.clone(),
-            // The unit may hear of the leader's forgetting later than this, and tell it again.
+            // The unit may report an operator again before it learns that the leader has deleted it.
             operators_done: s.operators_done.intersection(&s.operators).copied().collect(),
             shards: s.shards.as_ref().map(|shards| match shards.digest == s.shards_held {
-                // What is known need not travel each second.
+                // Omit the tables that the leader already has.
                 true => {
                     ShardReport { digest: shards.digest, ddl: shards.ddl.clone(), ..ShardReport::default() }
                 }
@@ -293,8 +299,8 @@ impl SubtaskStatus {
         }
     }
 
-    fn change(&self, with: impl FnOnce(&mut State)) {
-        with(&mut self.lock());
+    fn change(&self, update: impl FnOnce(&mut State)) {
+        update(&mut self.lock());
         self.changes.notify();
     }
 
@@ -310,14 +316,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_leader_has_forgotten_is_not_reported_again() {
+    fn deleted_operators_are_not_reported_again() {
         let status = SubtaskStatus::new("t", ChangeSignal::default());
         let desired = |ids: &[u64]| {
             let operators = ids.iter().map(|&id| ErrorOperator { id, ..ErrorOperator::default() });
             let subtask = Subtask { operators: operators.collect(), ..Subtask::default() };
             Desired::of(&BoundSource::default(), &subtask)
         };
-        // The unit may hear of an operator before this does.
+        // The unit may learn of an operator before the status does.
         status.operator_done(7);
         assert!(status.report().operators_done.is_empty());
         status.operator_done(8);
@@ -325,7 +331,7 @@ mod tests {
         status.operator_done(9);
         assert_eq!(status.report().operators_done, [8, 9]);
         status.set_desired(&desired(&[9]));
-        // It has not heard of the forgetting yet.
+        // The unit has not seen the deletion yet.
         status.operator_done(8);
         assert_eq!(status.report().operators_done, [9]);
     }

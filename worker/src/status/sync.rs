@@ -16,13 +16,13 @@ use parking_lot::{Mutex, MutexGuard};
 use super::rate::Rate;
 use crate::source::SourceEnd;
 
-/// More marks than this are merged: lag gets coarser, memory stays bounded.
+/// Further entries are merged into the last one, which bounds memory but makes the lag coarser.
 const MAX_MARKS: usize = 4096;
 
-/// A batch, or a DDL beside rows, that is handed over and not known to be applied.
+/// A submitted batch or concurrent DDL that is not acknowledged yet.
 #[derive(Debug)]
 struct Mark {
-    /// One of its transactions: they are applied together.
+    /// Any of its transactions, since they commit together.
     txn: TxnId,
     /// Source time of its oldest transaction.
     timestamp: u32,
@@ -33,11 +33,11 @@ struct Mark {
 struct State {
     source: BinlogPosition,
     applied: BinlogPosition,
-    /// Everything below the first hole; None: not known.
+    /// The applied transactions before the first hole, if known.
     low: Option<ExecutedSet>,
-    /// Identity of the server whose places these are.
+    /// The identity of the server that the positions belong to.
     server: String,
-    /// Where the source's binlog ended when it was asked last.
+    /// The end of the source's binlog at the last poll.
     end: Option<Arc<SourceEnd>>,
     /// `synced` needs a guard check that began after the end of the binlog was applied.
     needs_guard_check: bool,
@@ -45,11 +45,11 @@ struct State {
     guarded_end: Option<Arc<SourceEnd>>,
     /// The target may have wrong rows, so the task is never `synced`.
     synced_withheld: bool,
-    /// When nothing was left to apply, as far as was known.
+    /// The last time that the subtask was known to be caught up.
     level_at: Option<Instant>,
     events: u64,
     rows: u64,
-    /// Of the batch that grows.
+    /// The rows in the batch that is being built.
     batch_rows: u64,
     rows_applied: u64,
     rows_missed: u64,
@@ -57,16 +57,18 @@ struct State {
     /// Transactions committed in this attachment.
     transactions: u64,
     received_timestamp: u32,
-    /// In the source's order. They are applied in any order: a DDL may take hours while rows of other tables go on.
+    /// Entries are in source order but complete in any order: DDL can take hours while other tables continue.
     marks: VecDeque<Mark>,
-    /// Source time of the oldest transaction of the batch that grows.
+    /// The source timestamp of the oldest transaction in the batch that is being built.
     batch: Option<u32>,
-    /// Source time of the transaction that is on its way into the batch, or to its DDL.
+    /// The source timestamp of the transaction that is being processed.
     open: Option<u32>,
-    /// The reader has nothing more at hand.
+    /// The reader has no buffered events.
     drained: bool,
-    /// Whether the applied place and the source's are of this attempt: before, they may be another server's.
-    known: [bool; 2],
+    /// Whether `applied` was set in this attempt. An older value may belong to another server.
+    applied_is_current: bool,
+    /// Whether `source` was set in this attempt.
+    source_is_current: bool,
     blocking_ddl: String,
     prepared_xa: String,
     started: Option<Instant>,
@@ -74,7 +76,7 @@ struct State {
     row_rate: Rate,
 }
 
-/// Written by the unit, read by reports and metrics; lag is computed when asked.
+/// The progress of a sync unit, which reports and metrics read. The lag is computed on demand.
 #[derive(Debug, Default)]
 pub struct SyncStats {
     state: Mutex<State>,
@@ -83,7 +85,7 @@ pub struct SyncStats {
 }
 
 impl SyncStats {
-    /// Whether events come from the relay log.
+    /// Records whether events are read from the relay log.
     pub fn set_relayed(&self, relayed: bool) {
         self.relayed.store(relayed, Ordering::Relaxed);
     }
@@ -92,7 +94,7 @@ impl SyncStats {
         self.relayed.load(Ordering::Relaxed)
     }
 
-    /// Counts the bytes on disk of transactions that are held until their commit is read.
+    /// Returns the shared counter of bytes spooled to disk for transactions whose commit has not been read.
     pub fn spool_counter(&self) -> Arc<AtomicU64> {
         Arc::clone(&self.spool_bytes)
     }
@@ -101,7 +103,8 @@ impl SyncStats {
         self.spool_bytes.load(Ordering::Relaxed)
     }
 
-    /// A new attachment, and a stream of this server: totals go on, what was in flight is forgotten.
+    /// Resets the in-flight state for a new attempt that reads from `server`. The event and row totals are
+    /// kept.
     pub fn restart(&self, server: String) {
         let mut s = self.lock();
         s.server = server;
@@ -111,16 +114,16 @@ impl SyncStats {
         s.transactions = 0;
         s.open = None;
         s.drained = false;
-        s.known = [false; 2];
+        (s.applied_is_current, s.source_is_current) = (false, false);
         s.blocking_ddl.clear();
         s.prepared_xa.clear();
         s.started.get_or_insert_with(Instant::now);
     }
 
-    /// An event has come; `place` is its end, where it tells one.
+    /// Records a received binlog event and the position after it.
     pub fn event(&self, timestamp: u32, position: &BinlogPosition) {
         let mut s = self.lock();
-        s.known[1] = true;
+        s.source_is_current = true;
         s.events += 1;
         if timestamp > 0 {
             s.received_timestamp = timestamp;
@@ -130,12 +133,12 @@ impl SyncStats {
         }
     }
 
-    /// A transaction is read whole.
+    /// Records that a completely read transaction with this source `timestamp` is being processed.
     pub fn opened(&self, timestamp: u32) {
         self.lock().open = Some(timestamp);
     }
 
-    /// It is in the batch that grows.
+    /// Records that the current transaction and its `rows` were added to the batch that is being built.
     pub fn added(&self, rows: u64) {
         let mut s = self.lock();
         s.rows += rows;
@@ -144,26 +147,27 @@ impl SyncStats {
         s.batch = s.batch.or(open);
     }
 
-    /// The batch, of which this is one transaction, is handed to the target protocol.
+    /// Records that the batch that contains `txn` was submitted to the target.
     pub fn submitted(&self, txn: &TxnId) {
         let mut s = self.lock();
         let (batch, rows) = (s.batch.take(), std::mem::take(&mut s.batch_rows));
         s.mark(txn, batch, rows);
     }
 
-    /// Its DDL is executed while later transactions go on.
+    /// Records that the current transaction, `txn`, has started as a concurrent DDL.
     pub fn begun(&self, txn: &TxnId) {
         let mut s = self.lock();
         let open = s.open.take();
         s.mark(txn, open, 0);
     }
 
-    /// Nothing is left to do for the transaction that was read last, unless it is in a batch or a DDL that goes on.
+    /// Ends the processing of the current transaction. It still counts as lag while its batch or DDL is
+    /// pending.
     pub fn closed(&self) {
         self.lock().open = None;
     }
 
-    /// What the attachment says of all that was handed to it.
+    /// Removes the in-flight entries that `executed` contains, and stores the attachment's counters.
     pub fn acknowledged(&self, executed: &ExecutedSet, transactions: u64, rows_missed: u64) {
         let mut s = self.lock();
         let mut rows = 0;
@@ -177,30 +181,30 @@ impl SyncStats {
         s.rows_missed = rows_missed;
     }
 
-    /// Everything up to this place is applied; empty: that is not known.
+    /// Records that everything up to `position` is applied. An empty position is ignored.
     pub fn applied(&self, position: BinlogPosition) {
         if !position.file.is_empty() {
             let mut s = self.lock();
-            (s.applied, s.known[0]) = (position, true);
+            (s.applied, s.applied_is_current) = (position, true);
         }
     }
 
-    /// Rows that event filters and expression filters skipped.
+    /// Counts rows that event filters or expression filters skipped.
     pub fn filtered(&self, rows: u64) {
         self.lock().rows_filtered += rows;
     }
 
-    /// Their number so far.
+    /// Returns the number of rows that filters have skipped.
     pub fn rows_filtered(&self) -> u64 {
         self.lock().rows_filtered
     }
 
-    /// What is executed at the target below the first hole.
+    /// Records the applied transactions before the first hole.
     pub fn set_low(&self, low: ExecutedSet) {
         self.lock().low = Some(low);
     }
 
-    /// Whether everything that has been received is also handed on.
+    /// Records whether all received events have been processed.
     pub fn set_drained(&self, drained: bool) {
         let mut s = self.lock();
         s.drained = drained;
@@ -209,7 +213,7 @@ impl SyncStats {
         }
     }
 
-    /// The source was asked where its binlog ends.
+    /// Records the polled end of the source's binlog.
     pub fn set_end(&self, end: Arc<SourceEnd>) {
         let mut s = self.lock();
         s.end = Some(end);
@@ -218,7 +222,7 @@ impl SyncStats {
         }
     }
 
-    /// Whether everything is applied that the source had when it was asked last.
+    /// Returns whether everything up to the last polled end of the binlog is applied.
     pub fn has_reached_end(&self) -> bool {
         self.lock().has_reached_end()
     }
@@ -229,6 +233,7 @@ impl SyncStats {
         s.end.clone().filter(|_| s.has_reached_end())
     }
 
+    /// Sets whether `synced` requires a guard check after the end of the binlog is applied.
     pub fn require_guard_checks(&self, required: bool) {
         self.lock().needs_guard_check = required;
     }
@@ -240,22 +245,23 @@ impl SyncStats {
         }
     }
 
-    /// Whether only a guard check keeps the task from being `synced`.
+    /// Returns whether only a pending guard check keeps the task from being `synced`.
     pub fn awaits_guard_check(&self) -> bool {
         let s = self.lock();
         s.has_reached_end() && !s.is_end_guarded()
     }
 
+    /// Stops the task from reporting `synced`, because the target may have wrong rows.
     pub fn withhold_synced(&self) {
         self.lock().synced_withheld = true;
     }
 
-    /// The number of row changes that the stream has read for the target.
+    /// Returns the number of row changes that the stream has read for the target.
     pub fn rows_read(&self) -> u64 {
         self.lock().rows
     }
 
-    /// The same number, if all of these changes are applied.
+    /// Returns the number of row changes read, or `None` while some are not applied.
     pub fn rows_read_if_idle(&self) -> Option<u64> {
         let s = self.lock();
         (s.marks.is_empty() && s.batch.is_none() && s.open.is_none()).then_some(s.rows)
@@ -265,29 +271,30 @@ impl SyncStats {
         self.lock().blocking_ddl = sql.to_owned();
     }
 
-    /// XA transactions that are prepared at the source and not decided.
+    /// Sets the description of the XA transactions that are still prepared on the source.
     pub fn set_prepared_xa(&self, text: String) {
         self.lock().prepared_xa = text;
     }
 
-    /// Seconds between now and the oldest transaction that is not applied; 0 when all are. Of what was not read, the most that
-    /// it can be.
+    /// Returns the age in seconds of the oldest unapplied transaction, or 0 if there is none. For
+    /// transactions that have not been read yet, the result is an upper bound.
     pub fn lag_seconds(&self) -> u64 {
         self.lock().behind()
     }
 
-    /// Whether everything up to this place of the source's binlog is applied. Where nothing is left to apply, what was read says so:
-    /// events that hold no transaction end no transaction either.
+    /// Returns whether everything up to `position` in the source's binlog is applied. While the unit is idle,
+    /// the read position counts too, because events outside transactions do not move the applied position.
     pub fn has_applied(&self, position: &BinlogPosition) -> bool {
         self.lock().has_applied(position)
     }
 
-    /// Source and applied place, for metrics.
+    /// Returns the source's latest known position and the applied position.
     pub fn places(&self) -> (BinlogPosition, BinlogPosition) {
         let s = self.lock();
         (s.source_end().clone(), s.applied.clone())
     }
 
+    /// Builds the sync progress for a report, including the lag and whether the task is `synced`.
     pub fn progress(&self) -> SyncProgress {
         let mut s = self.lock();
         let (now, transactions, rows) = (Instant::now(), s.transactions, s.rows_applied);
@@ -302,12 +309,12 @@ impl SyncStats {
         SyncProgress {
             source_binlog: source.text(),
             source_binlog_gtid: match &s.end {
-                // In position mode none are known to be applied.
+                // In position mode, the applied GTIDs are unknown.
                 _ if synced && !applied_gtids.is_empty() => applied_gtids.clone(),
                 Some(end) => end.gtids.to_string(),
                 None => String::new(),
             },
-            // Behind the last transaction there may be events that need nothing done.
+            // Events that need no action may follow the last transaction.
             applied_binlog: match &s.end {
                 Some(end) if reached_end && end.server == s.server && s.applied < end.position => {
                     end.position.text()
@@ -345,39 +352,44 @@ impl SyncStats {
 }
 
 impl State {
+    /// Adds an in-flight entry, or merges it into the last one at the limit. Does nothing without a
+    /// `timestamp`.
     fn mark(&mut self, txn: &TxnId, timestamp: Option<u32>, rows: u64) {
         let Some(timestamp) = timestamp else { return };
         let txn = txn.clone();
         if self.marks.len() < MAX_MARKS {
             self.marks.push_back(Mark { txn, timestamp, rows });
         } else if let Some(last) = self.marks.back_mut() {
-            // The older timestamp of the two is the one that lag is measured by.
+            // Keep the older timestamp, because it determines the lag.
             last.txn = txn;
             last.rows += rows;
         }
     }
 
-    /// By the oldest transaction that is not applied.
+    /// Returns the age in seconds of the oldest transaction that is read but not applied.
     fn lag(&self) -> u64 {
         self.marks.front().map(|m| m.timestamp).or(self.batch).or(self.open).map_or(0, age)
     }
 
-    /// Of what was not read yet only the time is known since which it may be there.
+    /// Returns the apply lag or, if only unread transactions remain, the time since the subtask was last
+    /// caught up.
     fn behind(&self) -> u64 {
         match (self.lag(), self.level_at) {
-            (0, Some(level)) if self.end.is_some() && !self.has_reached_end() => level.elapsed().as_secs(),
+            (0, Some(caught_up)) if self.end.is_some() && !self.has_reached_end() => {
+                caught_up.elapsed().as_secs()
+            }
             (lag, _) => lag,
         }
     }
 
-    /// Nothing of what was read is left to do.
+    /// Returns whether every received event is applied.
     fn idle(&self) -> bool {
         self.drained && self.marks.is_empty() && self.batch.is_none() && self.open.is_none()
     }
 
     fn has_applied(&self, position: &BinlogPosition) -> bool {
-        (self.known[0] && self.applied >= *position)
-            || (self.known[1] && self.idle() && self.source >= *position)
+        (self.applied_is_current && self.applied >= *position)
+            || (self.source_is_current && self.idle() && self.source >= *position)
     }
 
     fn has_reached_end(&self) -> bool {
@@ -385,6 +397,7 @@ impl State {
         (end.server == self.server && self.has_applied(&end.position)) || self.has_executed(&end.gtids)
     }
 
+    /// Returns whether the polled end of the binlog has passed a guard check, or needs none.
     fn is_end_guarded(&self) -> bool {
         let Some(end) = self.end.as_ref().filter(|_| self.needs_guard_check) else { return true };
         self.guarded_end
@@ -392,7 +405,8 @@ impl State {
             .is_some_and(|guarded| guarded.server == end.server && guarded.position == end.position)
     }
 
-    /// Also what another server of the same transactions has.
+    /// Returns whether `gtids` is non-empty and completely applied. Unlike a position, this holds across
+    /// servers.
     fn has_executed(&self, gtids: &GtidSet) -> bool {
         !gtids.is_empty()
             && match (&self.low, gtids) {
@@ -402,7 +416,7 @@ impl State {
             }
     }
 
-    /// The last place of the source's binlog that is known.
+    /// Returns the latest known position of the source's binlog.
     fn source_end(&self) -> &BinlogPosition {
         match &self.end {
             Some(end) if end.server == self.server && end.position > self.source => &end.position,
@@ -411,17 +425,17 @@ impl State {
     }
 }
 
-/// As the server writes them; none in position mode.
+/// Formats the applied GTIDs as the server does. The result is empty in position mode.
 fn gtids(low: &ExecutedSet) -> String {
     match low {
         ExecutedSet::MySql(set) => set.to_string(),
-        // Without what is applied behind a hole.
+        // Exclude the transactions after a hole.
         ExecutedSet::MariaDb(set) => set.low().to_string(),
         ExecutedSet::Position(_) => String::new(),
     }
 }
 
-/// Seconds since a time of the source's clock.
+/// Returns the seconds since a Unix `timestamp` from the source's clock.
 fn age(timestamp: u32) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |d| d.as_secs());
     now.saturating_sub(u64::from(timestamp))

@@ -1,4 +1,4 @@
-//! Moves what runs of one subtask towards what is wanted of it. What comes next is decided in [`State`].
+//! Reconciles one subtask with its desired state. [`State`] makes the decisions.
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -27,13 +27,12 @@ use crate::{
     unit::UnitEnd,
 };
 
-/// Bound on draining and checkpointing when an attempt is asked to end; then it is dropped, which closes its connections.
-/// Nothing is lost by that: the target's own rows say what was applied.
+/// How long an attempt may drain and write its checkpoint before it is aborted. Aborting loses nothing,
+/// because the target records what was applied.
 const STOP_DEADLINE: Duration = Duration::from_secs(10);
 
 type Ended = Result<UnitEnd, Failure>;
 
-/// An attempt that runs.
 struct Running {
     plan: Plan,
     drain: CancellationToken,
@@ -41,7 +40,7 @@ struct Running {
     started: Instant,
 }
 
-/// Owns the attempts of one (source, task), one after another, never two at a time.
+/// Runs the attempts of one subtask, one at a time.
 pub struct SubtaskActor {
     process: Arc<Process>,
     source_id: String,
@@ -76,7 +75,8 @@ impl SubtaskActor {
         }
     }
 
-    /// Reconciles until the task is stopped, the desired state is withdrawn or the process ends; everything is released then.
+    /// Reconciles until the task is stopped, the desired state is withdrawn or the process shuts down, and
+    /// then releases the subtask.
     pub async fn run(mut self) {
         loop {
             let desired = self.desired.borrow_and_update().clone();
@@ -109,17 +109,18 @@ impl SubtaskActor {
         self.process.metrics.forget_subtask(&self.task, &self.source_id);
     }
 
+    /// Returns the kind of attempt that `desired` requires, if any.
     fn purpose(&self, desired: &Desired) -> Option<Purpose> {
         Purpose::of(desired, self.take_overs.epoch(), self.take_overs.unsettled().is_some())
     }
 
-    /// Nothing runs and nothing has to. The last error stays visible.
+    /// Enters `stage` with no attempt running or pending. The last error stays visible.
     fn rest(&mut self, stage: Stage) {
         self.state.rest();
         self.status.set_idle(stage);
     }
 
-    /// Begins the next attempt, if it is time for one.
+    /// Starts an attempt unless one is running, a retry is not due yet, or the work is finished.
     fn attempt(&mut self, desired: &Desired, purpose: Purpose) {
         let Some(plan) = self.state.plan(desired, purpose, tokio::time::Instant::now()) else {
             if let State::Finished { paused, .. } = &mut self.state
@@ -131,7 +132,7 @@ impl SubtaskActor {
         };
         self.status.set_released(false);
         if plan.stage == Stage::Stopping && !plan.failures.any() {
-            // From here on an error says that the target could not be taken over.
+            // Clear the old error, because an error in this stage means that the takeover failed.
             self.status.set_failure(None);
         }
         self.status.set_stage(plan.stage);
@@ -159,7 +160,7 @@ impl SubtaskActor {
         }
     }
 
-    /// Drain, checkpoint, release; past the deadline the attempt is dropped.
+    /// Makes the running attempt drain, write its checkpoint and close. Aborts it after a timeout.
     async fn stop(&mut self, desired: Option<&Desired>) {
         let State::Attempting(mut running) = std::mem::replace(&mut self.state, State::New) else { return };
         self.status.set_stage(match desired.map(|d| d.stage) {
@@ -182,14 +183,15 @@ impl SubtaskActor {
             Ok(Err(panic)) => warn!(error = %panic, "subtask panicked while stopping"),
             Err(_) => {
                 running.handle.abort();
-                // Joining is what proves that its connections are closed.
+                // The connections are certain to be closed only after the join.
                 let _ = running.handle.await;
-                warn!("subtask did not drain in time and was dropped");
+                warn!("subtask timed out while draining and was aborted");
             }
         }
     }
 
-    /// Until something changes: the desired state, the attempt, what it waits for, the process.
+    /// Waits for and handles the next event: a new desired state, the end of the attempt or of its retry
+    /// delay, a table definition request, or shutdown.
     async fn wait(&mut self) {
         let shutdown = self.process.shutdown.clone();
         if let State::Attempting(running) = &mut self.state {
@@ -198,13 +200,13 @@ impl SubtaskActor {
                 () = shutdown.cancelled() => {}
                 Some(call) = self.calls.recv() => call.refuse_running(),
                 ended = &mut running.handle => {
-                    let ended = ended.unwrap_or_else(|e| Err(Failure::new(Code::Internal, format!("the unit broke: {e}"))));
+                    let ended = ended.unwrap_or_else(|e| Err(Failure::new(Code::Internal, format!("internal error: the subtask ended unexpectedly: {e}"))));
                     self.ended(ended);
                 }
             }
             return;
         }
-        let over = async {
+        let retry_due = async {
             match &self.state {
                 State::Waiting(waiting) => match waiting.until {
                     Until::Time(at) => tokio::time::sleep_until(at).await,
@@ -218,7 +220,7 @@ impl SubtaskActor {
             _ = self.desired.changed() => None,
             () = shutdown.cancelled() => None,
             Some(call) = self.calls.recv() => Some(call),
-            () = over => {
+            () = retry_due => {
                 if let State::Waiting(waiting) = &mut self.state {
                     waiting.until = Until::Time(tokio::time::Instant::now());
                 }
@@ -230,7 +232,8 @@ impl SubtaskActor {
         }
     }
 
-    /// Shows or changes a table definition: while the subtask is paused, nothing else writes to the target for it.
+    /// Shows or changes a table definition. Rejects the request unless the subtask is paused, when nothing
+    /// else writes its checkpoint.
     async fn answer(&self, call: DefinitionCall) {
         let desired = self.desired.borrow().clone();
         let Some(desired) = desired.filter(|_| self.status.stage() == Stage::Paused) else {
@@ -238,18 +241,19 @@ impl SubtaskActor {
         };
         let attempt = self.prepare(&desired, CancellationToken::new());
         let request = call.request.clone();
-        // Large, and seldom needed: every wait would hold a place for it.
+        // This future is large and rarely needed. Unboxed, it would enlarge every wait.
         call.answer(Box::pin(attempt.definition(request))).await;
     }
 
+    /// Updates the state and the status from the result of the attempt that has ended.
     fn ended(&mut self, ended: Ended) {
         let State::Attempting(running) = std::mem::replace(&mut self.state, State::New) else { return };
         let Running { plan, started, .. } = running;
         let epoch = plan.desired.epoch;
         match ended {
             Ok(_) if plan.purpose == Purpose::Fence => {
-                info!(epoch, "no former owner can write any more");
-                // An error of the units, from before the pause, stays visible.
+                info!(epoch, "previous owners are fenced and can no longer write to the target");
+                // An error from before the pause stays visible.
                 if plan.failures.any() {
                     self.status.set_failure(None);
                 }
@@ -266,15 +270,17 @@ impl SubtaskActor {
         self.status.set_released(self.take_overs.unsettled().is_none());
     }
 
+    /// Reports a failed attempt and schedules its retry, or gives up if the task is being stopped.
     fn failed(&mut self, plan: Plan, failure: &Failure, ran_for: Duration) {
         warn!(epoch = plan.desired.epoch, error = %failure, "subtask failed");
         self.process.metrics.exited_with_error(&self.task, &self.source_id, self.status.unit(), failure);
-        let stops = self.desired.borrow().as_ref().is_some_and(|d| d.stage == Stage::Stopped);
-        match plan.failed(failure, ran_for, stops, tokio::time::Instant::now()) {
+        let is_stopping = self.desired.borrow().as_ref().is_some_and(|d| d.stage == Stage::Stopped);
+        match plan.failed(failure, ran_for, is_stopping, tokio::time::Instant::now()) {
             Some(waiting) => {
-                // As it came: also where a person is waited for, another worker may reach the source.
-                let shown = if waiting.resumes() { failure.clone().waits() } else { failure.clone() };
-                self.show(&shown);
+                // Report the original retry policy. Even if this worker waits for the operator, another one
+                // may reach the source.
+                let reported = if waiting.resumes() { failure.clone().waits() } else { failure.clone() };
+                self.show(&reported);
                 self.status.set_stage(waiting.stage);
                 self.state = State::Waiting(waiting);
             }
@@ -286,6 +292,7 @@ impl SubtaskActor {
         }
     }
 
+    /// Publishes `failure` in the status, and records if another cluster has taken over the target.
     fn show(&self, failure: &Failure) {
         self.status.set_failure(Some(failure));
         if let Some(cluster) = &failure.owner {

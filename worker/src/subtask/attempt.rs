@@ -1,4 +1,4 @@
-//! One attempt: from the files and the servers to a running unit.
+//! One attempt of a subtask: reads the configuration, takes over the target and runs the units.
 use std::{future::pending, sync::Arc, time::Duration};
 
 use dm_proto::{
@@ -37,7 +37,7 @@ use crate::{
 /// A pause waits at most this long for the last check of the guards.
 const FINAL_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Everything one attempt starts from.
+/// The inputs of one attempt.
 pub struct Attempt {
     pub process: Arc<Process>,
     pub source_id: String,
@@ -63,7 +63,7 @@ impl Attempt {
         let Some(chosen) = self.until_drained(Box::pin(self.choose(&mut context))).await? else {
             return Ok(UnitEnd::Drained);
         };
-        // A full copy has no second life: whoever comes after its end only sees that it is done.
+        // A finished load-only task is not repeated by later attempts.
         let Some((unit, attachment, resume)) = chosen else { return Ok(UnitEnd::Finished) };
         let was_load = unit.name() == "Load";
         let end = self.run_unit(&context, unit, attachment, resume).await?;
@@ -76,7 +76,8 @@ impl Attempt {
         self.run_unit(&context, Box::new(SyncUnit), attachment, resume).await
     }
 
-    /// The masters remember that a dump is done: whoever gets the source later does not make it again.
+    /// Runs a dump-only task and has the masters record its completion, so that a later owner does not repeat
+    /// it.
     async fn dump(&self, context: &SubtaskContext) -> Result<UnitEnd, Failure> {
         self.status.set_unit("Dump");
         if self.desired.meta == MetaStage::MetaNone {
@@ -90,25 +91,25 @@ impl Attempt {
         Ok(UnitEnd::Finished)
     }
 
-    /// Only takes over, so that no former owner can write any more, and lets go again.
+    /// Takes over the target only to fence earlier writers, then closes the connections.
     ///
-    /// A paused subtask runs nothing that would do it: a former owner, cut off from the masters and not from the
-    /// databases, would write on behind an answer that says that it is paused.
-    ///
-    /// The same holds for a commit of our own that was on its way when the target was lost.
+    /// A paused subtask runs no unit that would do so. A previous owner that is partitioned from the masters
+    /// could keep writing while the task is reported as paused. So could a commit of this worker that was in
+    /// flight when its connection was lost.
     pub async fn fence(self) -> Result<UnitEnd, Failure> {
         let Some(attachment) = self.until_drained(self.take_over_again()).await? else {
             return Ok(UnitEnd::Drained);
         };
-        // It has sent nothing that could arrive late.
+        // This attachment has sent nothing that could arrive late.
         self.take_overs.settle();
         if let Err(error) = attachment.close().await {
-            warn!(%error, "closing the connections of a take-over");
+            warn!(%error, "cannot close the target connections after a takeover");
         }
         Ok(UnitEnd::Drained)
     }
 
-    /// Where this binding has taken over before, the source does not have to be there for it.
+    /// Takes over the target for fencing. Reuses the parameters of an unsettled takeover in this epoch, so
+    /// that the source need not be reachable.
     async fn take_over_again(&self) -> Result<Attachment, Failure> {
         let known = self.take_overs.unsettled().filter(|spec| spec.epoch == self.desired.epoch);
         let taken = match known {
@@ -118,8 +119,8 @@ impl Attempt {
         Ok(taken?.0)
     }
 
-    /// What happens before a unit runs may be dropped at any point: it leaves nothing behind that a take-over
-    /// would not clean up.
+    /// Runs `work`, or cancels it and returns `None` if the attempt must drain. The preparation of a unit is
+    /// safe to cancel, because the next takeover cleans up after it.
     async fn until_drained<T>(
         &self,
         work: impl Future<Output = Result<T, Failure>>,
@@ -130,7 +131,7 @@ impl Attempt {
         }
     }
 
-    /// Files, the source's identity and the target's profile.
+    /// Builds the context from the configuration, the source's identity and the target's profile.
     async fn prepare(&self) -> Result<SubtaskContext, Failure> {
         self.status.set_unit("Check");
         let source = Arc::new(SourceConfig::parse(&self.desired.source_config)?);
@@ -161,9 +162,10 @@ impl Attempt {
         })
     }
 
+    /// Probes the target's features. A first start reuses the result of its pre-check.
     async fn profile(&self, subtask: &SubtaskConfig) -> Result<Arc<Profile>, Failure> {
         if subtask.task_mode == TaskMode::Dump {
-            // Its target may not be there.
+            // The target of a dump-only task may not exist.
             return Ok(Arc::default());
         }
         let checked = self.process.checked_target.take(subtask);
@@ -183,16 +185,20 @@ impl Attempt {
         }
         let mut conn = source::connect(source).await?;
         let identity = SourceIdentity::read(&mut conn).await?;
-        // Read-only connection: how it is closed changes nothing.
+        // The connection only read, so a failure to close it is harmless.
         let _ = conn.disconnect().await;
         Ok(identity)
     }
 
-    /// Nothing is written to the target before the leader has committed that it will be; a missing row afterwards
-    /// is a loss and not a first start. Says whether it is known that no stream has begun there.
+    /// Creates the meta tables unless the leader has recorded them as created. Returns true if the main
+    /// stream is known not to have started.
+    ///
+    /// Nothing is written before the leader commits stage CREATING. After stage CREATED, a missing row means
+    /// data loss rather than a first start.
     async fn meta(&self, context: &SubtaskContext) -> Result<bool, Failure> {
         if self.desired.meta == MetaStage::MetaNone {
-            // Whoever starts a task takes over what a cluster that was lost has left. From that one, once: what is committed now names it.
+            // Starting a task adopts the rows that a lost cluster left. The leader commits that cluster's id,
+            // so only its rows are adopted, and only once.
             let owner = foreign_owner(&target_spec(context)).await.map_err(|e| self.target_error(&e))?;
             self.status.set_meta_owner(owner);
             self.wait_for_meta(MetaStage::MetaCreating).await?;
@@ -206,29 +212,30 @@ impl Attempt {
         spec.adopt = self.desired.adopt_meta;
         let adopts = desired.map(|d| d.adopts).filter(|cluster| !cluster.is_empty());
         spec.adopt_from = self.may_take_from().or(adopts);
-        let begun = create_meta(&spec).await.map_err(|e| self.target_error(&e))?;
-        // Once the stage is CREATED, an earlier life's rows are no longer meant; a start time overrides them, too.
+        let has_started = create_meta(&spec).await.map_err(|e| self.target_error(&e))?;
+        // The previous run's rows must be removed before stage CREATED. A start time overrides them too.
         let removes = self.desired.remove_meta || !self.desired.start_time.is_empty();
         if removes {
             remove_meta(&spec).await.map_err(|e| self.target_error(&e))?;
         }
-        info!("progress tables exist at the target");
+        info!("the checkpoint tables on the target are ready");
         self.wait_for_meta(MetaStage::MetaCreated).await?;
-        Ok(removes || !begun)
+        Ok(removes || !has_started)
     }
 
-    /// The profile with what is tried on scratch rows, now that there is a table for them.
+    /// Returns the target's profile, completed with the probes that need the meta tables.
     async fn whole_profile(&self, context: &SubtaskContext) -> Result<Arc<Profile>, Failure> {
         let mut profile = Arc::clone(&context.profile);
         if profile.load_data.is_none() {
             let (address, schema) = (target_address(&context.subtask), &context.subtask.meta_schema);
-            let tried = probe_rows(&address, schema, &self.task, Arc::make_mut(&mut profile)).await;
-            tried.map_err(|e| self.target_error(&e))?;
+            let probed = probe_rows(&address, schema, &self.task, Arc::make_mut(&mut profile)).await;
+            probed.map_err(|e| self.target_error(&e))?;
             self.status.set_target_profile(profile.to_string());
         }
         Ok(profile)
     }
 
+    /// Asks the leader to commit meta `stage`, and waits until the desired state has reached it.
     async fn wait_for_meta(&self, stage: MetaStage) -> Result<(), Failure> {
         self.status.set_meta_wanted(stage);
         let mut desired = self.changes.clone();
@@ -236,19 +243,21 @@ impl Attempt {
         self.status.set_meta_wanted(MetaStage::MetaNone);
         match seen {
             Ok(_) => Ok(()),
-            Err(_) => {
-                Err(Failure::internal("the subtask's desired state was withdrawn before its meta stage came"))
-            }
+            Err(_) => Err(Failure::internal(
+                "the subtask was unassigned while it waited for the leader to record the state of its \
+                 checkpoint tables",
+            )),
         }
     }
 
-    /// Makes the meta tables where it may, takes over and sees in the target's rows what comes next; `None` when nothing does.
+    /// Creates the meta tables if necessary, takes over the target and selects the next unit from the stored
+    /// progress. Returns `None` if the task is finished.
     async fn choose(
         &self,
         context: &mut SubtaskContext,
     ) -> Result<Option<(Box<dyn Unit>, Attachment, Resume)>, Failure> {
         let may_load = context.subtask.task_mode != TaskMode::Incremental;
-        let beside = async {
+        let connect_early = async {
             if may_load {
                 context.reading.prepare().await;
             }
@@ -257,17 +266,17 @@ impl Attempt {
         let is_first = tokio::select! {
             biased;
             is_first = Box::pin(self.meta(context)) => is_first? && may_load,
-            never = Box::pin(beside) => never,
+            never = Box::pin(connect_early) => never,
         };
         if context.profile.ddl == DdlTracking::Jobs {
-            // A take-over has to know how large a row may be there.
+            // The takeover needs this server's row size limit.
             context.profile = self.whole_profile(context).await?;
         }
         let first_load = async {
             if !is_first || DmTables::read(context, true).await?.checkpoint.is_some() {
                 return Ok(None);
             }
-            // No need to look into the main stream first.
+            // On a first start, the main stream has no progress to read.
             self.load_stream(context).await.map(Some)
         };
         let (profile, first_load) = tokio::join!(Box::pin(self.whole_profile(context)), Box::pin(first_load));
@@ -275,7 +284,7 @@ impl Attempt {
         let context = &*context;
         if let Some((attachment, resume)) = first_load? {
             if resume.checkpoint.is_some() {
-                return Err(Failure::internal("a stream has begun at the target meanwhile").next(Next::Retry));
+                return Err(Failure::internal("cannot start the load: a checkpoint for this source was written to the target concurrently").next(Next::Retry));
             }
             return Ok(Some((Box::new(LoadUnit { added: None }), attachment, resume)));
         }
@@ -294,17 +303,18 @@ impl Attempt {
         if follows && added.is_none() {
             return Ok(Some((sync_unit(), attachment, resume)));
         }
-        // DM has loaded it and has synced it up to here.
+        // A checkpoint of DM means that DM has already loaded this source.
         if !follows && DmTables::read(context, true).await?.checkpoint.is_some() {
             if !context.subtask.task_mode.syncs() {
-                let message = "DM has loaded and synced this source in a task of this name; a full copy would load it again";
+                let message = "cannot run a full load: DM has already loaded and replicated this source in a task with \
+                 the same name";
                 return Err(Failure::new(Code::DmCheckpointUnusable, message));
             }
             return Ok(Some((Box::new(SyncUnit), attachment, resume)));
         }
         // The load comes first, on its own lanes.
         if let Err(error) = attachment.close().await {
-            warn!(%error, "closing the main stream's connections");
+            warn!(%error, "cannot close the target connections before the load");
         }
         let (attachment, resume) = self.load_stream(context).await?;
         Ok(Some((Box::new(LoadUnit { added }), attachment, resume)))
@@ -314,11 +324,12 @@ impl Attempt {
         let mut spec = target_spec(context);
         spec.stream = LOAD_STREAM;
         spec.lanes = lanes(context.subtask.loader.pool_size);
-        // Tables come in any order; the snapshot's rows belong together.
+        // Tables are loaded in any order, and the snapshot is already consistent.
         spec.foreign_key_checks = false;
         self.take_over(spec).await
     }
 
+    /// Takes over the main stream and publishes the part of the binlog that it still needs.
     async fn main_stream(&self, context: &SubtaskContext) -> Result<(Attachment, Resume), Failure> {
         let taken = self.take_over(target_spec(context)).await?;
         if let Some(checkpoint) = &taken.1.checkpoint {
@@ -328,8 +339,9 @@ impl Attempt {
         Ok(taken)
     }
 
+    /// Takes over the target, records the takeover and reports any stored damage record.
     async fn take_over(&self, spec: TargetSpec) -> Result<(Attachment, Resume), Failure> {
-        // Once: what is kept for later take-overs does not allow it.
+        // The permission applies once, so it is not part of the `spec` that is kept for later takeovers.
         let mut allowed = spec.clone();
         allowed.former_clusters.extend(self.may_take_from());
         let taken = Attachment::take_over(allowed).await.map_err(|e| self.target_error(&e))?;
@@ -340,13 +352,13 @@ impl Attempt {
         Ok(taken)
     }
 
-    /// Another cluster that has taken the target, where a person has resumed the task since.
+    /// Returns the other cluster that took over the target, if the operator has resumed the task since.
     fn may_take_from(&self) -> Option<String> {
         let serial = self.changes.borrow().as_ref().map_or(self.desired.resume_serial, |d| d.resume_serial);
         self.take_overs.may_take_from(serial)
     }
 
-    /// Shows or changes a stored table definition, while nothing runs.
+    /// Shows or changes a stored table definition. No unit may be running.
     pub async fn definition(self, request: DefinitionRequest) -> Result<String, Failure> {
         let unit = self.status.unit();
         let context = self.prepare().await;
@@ -359,6 +371,7 @@ impl Attempt {
         closed.map(|()| text)
     }
 
+    /// Reports the subtask as running, and runs `unit` under the guards until it ends.
     async fn run_unit(
         &self,
         context: &SubtaskContext,
@@ -375,7 +388,7 @@ impl Attempt {
             Ok(watch) => watch.flatten(),
             Err(failure) => {
                 if let Err(error) = attachment.close().await {
-                    warn!(%error, "closing the connections of a unit that did not start");
+                    warn!(%error, "cannot close the target connections after the unit failed to start");
                 }
                 return Err(failure);
             }
@@ -399,7 +412,7 @@ impl Attempt {
     }
 }
 
-/// Returns `None` in a simulation, whose servers have no catalog.
+/// Starts the guards' watch. Returns `None` in a simulation, whose servers have no catalog.
 async fn start_watch(context: &SubtaskContext, streams: bool) -> Result<Option<Watch<'_>>, Failure> {
     #[cfg(feature = "simulation")]
     if crate::simulation::upstream().is_some() {
@@ -443,8 +456,9 @@ fn sync_unit() -> Box<dyn Unit> {
     Box::new(SyncUnit)
 }
 
-/// This source's part of a task file, with all rules resolved.
+/// Returns the task's configuration for one source, with all rules resolved.
 fn subtask_of(task: &TaskConfig, source_id: &str) -> Result<SubtaskConfig, Error> {
-    task.subtask(source_id)
-        .ok_or_else(|| Code::SubtaskNotFound.error(format!("the task does not name source {source_id}")))
+    task.subtask(source_id).ok_or_else(|| {
+        Code::SubtaskNotFound.error(format!("source {source_id} is not in the task's `mysql-instances`"))
+    })
 }

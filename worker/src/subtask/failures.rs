@@ -1,4 +1,4 @@
-//! Failures in a row, and what they make a subtask wait for.
+//! Decides from consecutive failures when a subtask retries.
 use std::time::Duration;
 
 use dm_proto::worker::Stage;
@@ -10,37 +10,40 @@ use crate::{
     failure::{Failure, Next},
 };
 
-/// This many identical failures in a row end the quick retrying.
+/// After this many identical consecutive failures, the subtask is reported as paused.
 const IDENTICAL_FAILURES: u32 = 5;
-/// An attempt that was healthy for this long starts the count of identical failures anew.
+/// An attempt that runs this long resets the failure count.
 const HEALTHY: Duration = Duration::from_secs(60);
 
-/// What has to come before the next attempt.
+/// The condition for the next attempt.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Until {
-    /// The end of a pause.
+    /// The backoff ends at this time.
     Time(Instant),
-    /// A resume, or another configuration than this one.
+    /// The operator resumes the task, or the configuration differs from this one.
     Person(Box<Desired>),
-    /// A binding with a higher epoch than this one, which the target knows.
+    /// The binding gets a higher epoch than this one, which was found on the target.
     Epoch(u64),
     /// Two more messages of a leader under the same binding.
     Confirmation,
 }
 
 impl Until {
-    /// Whether the time and the desired state alone end the wait.
+    /// Returns whether the condition is met. It never is for `Confirmation`, which the actor awaits
+    /// separately.
     pub fn is_over(&self, desired: &Desired, now: Instant) -> bool {
         match self {
             Self::Time(at) => now >= *at,
-            Self::Person(then) => !then.same_run(desired) || then.resume_serial != desired.resume_serial,
+            Self::Person(previous) => {
+                !previous.same_run(desired) || previous.resume_serial != desired.resume_serial
+            }
             Self::Epoch(found) => desired.epoch > *found,
             Self::Confirmation => false,
         }
     }
 }
 
-/// Counts failures in a row.
+/// Counts consecutive failures.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Failures {
     last: Option<Failure>,
@@ -49,11 +52,12 @@ pub struct Failures {
 }
 
 impl Failures {
+    /// Returns whether a failure has been recorded.
     pub fn any(&self) -> bool {
         self.last.is_some()
     }
 
-    /// What to wait for after one more failure, and the stage to show meanwhile.
+    /// Records a failure. Returns the condition for the retry and the stage to report until then.
     pub fn add(
         &mut self,
         failure: &Failure,
@@ -64,20 +68,21 @@ impl Failures {
         if ran_for >= HEALTHY {
             *self = Self::default();
         }
-        // A server that is not there is found so by one connection or another, each with its own words.
-        let away = |f: &Failure| f.next == Next::Unreachable;
-        let again = |last: &Failure| last.same_as(failure) || (away(last) && away(failure));
-        self.identical = if self.last.as_ref().is_some_and(again) { self.identical + 1 } else { 1 };
+        // An unreachable server yields different messages, depending on which connection notices first.
+        let is_unreachable = |f: &Failure| f.next == Next::Unreachable;
+        let is_repeat =
+            |last: &Failure| last.same_as(failure) || (is_unreachable(last) && is_unreachable(failure));
+        self.identical = if self.last.as_ref().is_some_and(is_repeat) { self.identical + 1 } else { 1 };
         self.last = Some(failure.clone());
         let pause = Until::Time(now + self.backoff.pause(ran_for));
-        let person = || Until::Person(Box::new(desired.clone()));
+        let manual = || Until::Person(Box::new(desired.clone()));
         let stuck = self.identical >= IDENTICAL_FAILURES;
         match failure.next {
-            Next::Person => (person(), Stage::Paused),
+            Next::Person => (manual(), Stage::Paused),
             Next::Fenced(epoch) => (Until::Epoch(epoch), Stage::New),
             Next::Kicked => (Until::Confirmation, Stage::Running),
-            Next::Retry if stuck => (person(), Stage::Paused),
-            // Shown as paused, but it resumes by itself when the other side is back.
+            Next::Retry if stuck => (manual(), Stage::Paused),
+            // The subtask is reported as paused, but resumes automatically when the server is back.
             Next::Unreachable if stuck => (pause, Stage::Paused),
             Next::Retry | Next::Unreachable => (pause, Stage::Running),
         }
@@ -114,20 +119,20 @@ mod tests {
     }
 
     #[test]
-    fn an_unreachable_server_is_tried_for_ever() {
+    fn unreachable_server_is_retried_forever() {
         let mut failures = Failures::default();
         for n in 0..100 {
             let failure =
                 Failure::new(Code::DatabaseOpen, format!("lane {n} is gone")).next(Next::Unreachable);
             let (until, stage) = add(&mut failures, &failure, 0);
             assert!(matches!(until, Until::Time(_)));
-            // People see what it waits for.
+            // The paused stage makes the outage visible to operators.
             assert_eq!(stage, if n < 4 { Stage::Running } else { Stage::Paused });
         }
     }
 
     #[test]
-    fn a_failure_that_takes_long_to_come_back_is_counted_all_the_same() {
+    fn slowly_recurring_failure_is_counted() {
         let mut failures = Failures::default();
         let poison = Failure::new(Code::BinlogRead, "again").next(Next::Retry);
         for _ in 1..IDENTICAL_FAILURES {

@@ -1,4 +1,4 @@
-//! One subtask, that is one task's part for one source: its attempts, one after another.
+//! Runs a subtask, which is the part of a task for one source, as a sequence of attempts.
 mod actor;
 mod attempt;
 mod failures;

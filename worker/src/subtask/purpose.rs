@@ -1,24 +1,25 @@
-//! What an attempt is made for.
+//! The purpose of an attempt.
 use dm_proto::worker::{MetaStage, Stage};
 
 use crate::{desired::Desired, failure::Next};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Purpose {
-    /// To run the units: load, sync.
+    /// Run the load and sync units.
     Units,
-    /// Only to take over the target, so that no former owner can write any more.
+    /// Only take over the target, so that no previous owner can write.
     Fence,
 }
 
 impl Purpose {
-    /// What this desired state needs from an owner who has taken over up to the epoch `taken_over`; `unsettled`: commits of the last
-    /// attempt may still be on their way to the target. `None`: nothing has to run.
+    /// Returns the kind of attempt that `desired` requires, or `None` if nothing needs to run. `taken_over`
+    /// is the epoch of this worker's last takeover, and `unsettled` means that its commits may still be in
+    /// flight.
     pub fn of(desired: &Desired, taken_over: u64, unsettled: bool) -> Option<Self> {
         match desired.stage {
             Stage::Running => Some(Self::Units),
             Stage::Paused | Stage::Stopped if unsettled => Some(Self::Fence),
-            // Before the progress tables exist nobody has been allowed to write anything.
+            // No worker can have written before the meta tables exist.
             Stage::Paused if desired.meta == MetaStage::MetaCreated && taken_over < desired.epoch => {
                 Some(Self::Fence)
             }
@@ -26,14 +27,15 @@ impl Purpose {
         }
     }
 
-    /// What comes after a failure that asks for `next`; `stops`: the task is being stopped.
-    pub fn after(self, next: Next, stops: bool, desired: &Desired) -> Next {
-        match next {
-            // Nobody will mend it; the masters hear of it while it is tried a few times more.
-            Next::Person if stops && self == Self::Fence => Next::Retry,
-            // After the quick tries it waits for a person, as after any other failure.
+    /// Adjusts a failure's retry `policy` for this kind of attempt. The fencing of a stopping task never
+    /// waits for the operator, and units do not retry forever if automatic resume is disabled.
+    pub fn after(self, policy: Next, is_stopping: bool, desired: &Desired) -> Next {
+        match policy {
+            // No operator will fix a stopped task. A few retries give the masters time to see the error.
+            Next::Person if is_stopping && self == Self::Fence => Next::Retry,
+            // After a few retries the subtask waits for the operator, as after any other failure.
             Next::Unreachable if self == Self::Units && !desired.resumes() => Next::Retry,
-            next => next,
+            policy => policy,
         }
     }
 }
@@ -47,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn a_paused_subtask_takes_over_once_per_binding_and_only_where_somebody_may_have_written() {
+    fn paused_subtask_fences_once_per_binding_if_meta_tables_exist() {
         let (paused, created) = (Stage::Paused, MetaStage::MetaCreated);
         let of = |stage, meta, taken_over| Purpose::of(&desired(stage, meta), taken_over, false);
         assert_eq!(of(paused, created, 4), Some(Purpose::Fence));
@@ -55,14 +57,14 @@ mod tests {
         assert_eq!(of(paused, MetaStage::MetaCreating, 0), None);
         assert_eq!(of(Stage::Running, created, 5), Some(Purpose::Units));
         assert_eq!(of(Stage::Stopped, created, 0), None);
-        // The last attempt has lost the target.
+        // The last attempt lost its connection to the target.
         let after_loss = |stage| Purpose::of(&desired(stage, created), 5, true);
         assert_eq!(after_loss(paused), Some(Purpose::Fence));
         assert_eq!(after_loss(Stage::Stopped), Some(Purpose::Fence));
     }
 
     #[test]
-    fn whether_a_task_resumes_by_itself_is_said_by_its_source() {
+    fn source_configuration_controls_automatic_resume() {
         let source = |checker: &str| Desired {
             source_config: format!("source-id: s\nfrom: {{host: h, port: 1, user: u}}\n{checker}").into(),
             ..desired(Stage::Running, MetaStage::MetaCreated)
@@ -70,7 +72,7 @@ mod tests {
         let (on, off) = (source(""), source("checker: {check-enable: false}\n"));
         assert_eq!(Purpose::Units.after(Next::Unreachable, false, &on), Next::Unreachable);
         assert_eq!(Purpose::Units.after(Next::Unreachable, false, &off), Next::Retry);
-        // Until a former owner can no longer write, nobody may give up.
+        // Fencing must keep retrying while a previous owner can still write.
         assert_eq!(Purpose::Fence.after(Next::Unreachable, false, &off), Next::Unreachable);
     }
 }

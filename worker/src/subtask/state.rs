@@ -1,4 +1,4 @@
-//! The life of a subtask on this worker, decided from values alone; the actor executes it.
+//! The pure state machine of a subtask. The actor executes its decisions.
 use std::time::Duration;
 
 use dm_proto::worker::Stage;
@@ -10,31 +10,31 @@ use super::{
 };
 use crate::{desired::Desired, failure::Failure};
 
-/// `A` is an attempt that runs.
+/// The state of a subtask on this worker. `A` is the handle of a running attempt.
 #[derive(Debug, PartialEq)]
 pub enum State<A> {
-    /// No attempt has been made for what is wanted.
+    /// No attempt has been made for the desired state.
     New,
     /// Nothing has to run.
     Paused,
     Attempting(A),
     /// The last attempt has failed.
     Waiting(Waiting),
-    /// The units have done all that this desired state asks for; `paused`: the task was paused afterwards.
+    /// The units have completed the work for `desired`. `paused` is set if the task was paused afterwards.
     Finished {
         desired: Box<Desired>,
         paused: bool,
     },
 }
 
-/// What an attempt is made for.
+/// The parameters of an attempt.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
     pub purpose: Purpose,
     pub desired: Desired,
-    /// Those of the attempts before it.
+    /// The failures of the preceding attempts.
     pub failures: Failures,
-    /// Shown until the attempt itself shows another stage.
+    /// The stage to report until the attempt sets another one.
     pub stage: Stage,
 }
 
@@ -43,47 +43,49 @@ pub struct Waiting {
     purpose: Purpose,
     failures: Failures,
     pub until: Until,
-    /// Shown meanwhile.
+    /// The stage to report while waiting.
     pub stage: Stage,
 }
 
 impl<A> State<A> {
-    /// The attempt to make under this desired state, which needs one; `None`: there is one, or it has to wait, or all is done.
+    /// Plans the next attempt. Returns `None` if one is running, the retry condition is not met, or the work
+    /// is finished.
     pub fn plan(&self, desired: &Desired, purpose: Purpose, now: Instant) -> Option<Plan> {
-        let stops = desired.stage == Stage::Stopped;
+        let is_stopping = desired.stage == Stage::Stopped;
         let failures = match self {
             Self::New | Self::Paused => Failures::default(),
             Self::Attempting(_) => return None,
-            Self::Finished { desired: then, .. } => {
-                if purpose == Purpose::Units && then.same_run(desired) {
+            Self::Finished { desired: previous, .. } => {
+                if purpose == Purpose::Units && previous.same_run(desired) {
                     return None;
                 }
                 Failures::default()
             }
             Self::Waiting(waiting) if waiting.purpose != purpose => Failures::default(),
-            // Whoever stops the task does not come back to mend what kept it from taking over.
-            Self::Waiting(Waiting { until: Until::Person(_) | Until::Epoch(_), .. }) if stops => {
+            // An operator who stops the task will not fix the failed takeover, so do not wait.
+            Self::Waiting(Waiting { until: Until::Person(_) | Until::Epoch(_), .. }) if is_stopping => {
                 Failures::default()
             }
             Self::Waiting(waiting) if !waiting.until.is_over(desired, now) => return None,
             Self::Waiting(Waiting { until: Until::Person(_), .. }) => Failures::default(),
             Self::Waiting(waiting) => waiting.failures.clone(),
         };
-        let stage = self.stage_of_next(purpose, stops, &failures);
+        let stage = self.stage_of_next(purpose, is_stopping, &failures);
         Some(Plan { purpose, desired: desired.clone(), failures, stage })
     }
 
-    /// An attempt is shown as running once its unit runs. While attempts repeat, the stage stays with the error that it shows.
-    fn stage_of_next(&self, purpose: Purpose, stops: bool, failures: &Failures) -> Stage {
-        let shown = match self {
+    /// Returns the stage to report when the next attempt starts. `Running` is reported only once a unit runs,
+    /// but is kept, with its error, across retries.
+    fn stage_of_next(&self, purpose: Purpose, is_stopping: bool, failures: &Failures) -> Stage {
+        let current = match self {
             Self::Paused | Self::Finished { paused: true, .. } => Stage::Paused,
             Self::Waiting(waiting) => waiting.stage,
             Self::New | Self::Attempting(_) | Self::Finished { .. } => Stage::New,
         };
-        match (purpose, shown) {
-            // Paused is shown once nobody else can write, or the other side is away for long.
+        match (purpose, current) {
+            // `Paused` is reported only after fencing, or after repeated failures to fence.
             (Purpose::Fence, Stage::Paused) if failures.any() => Stage::Paused,
-            (Purpose::Fence, _) if stops => Stage::Stopping,
+            (Purpose::Fence, _) if is_stopping => Stage::Stopping,
             (Purpose::Fence, _) => Stage::Pausing,
             (Purpose::Units, Stage::Running) => Stage::Running,
             (Purpose::Units, Stage::Paused) => Stage::Resuming,
@@ -91,7 +93,7 @@ impl<A> State<A> {
         }
     }
 
-    /// Nothing has to run.
+    /// Enters the paused state, but remembers if the subtask has finished.
     pub fn rest(&mut self) {
         match self {
             Self::Finished { paused, .. } => *paused = true,
@@ -101,28 +103,28 @@ impl<A> State<A> {
 }
 
 impl Plan {
-    /// Whether the attempt goes on as it is under another desired state.
+    /// Returns whether the attempt can continue unchanged under a new desired state and purpose.
     pub fn serves(&self, desired: &Desired, purpose: Option<Purpose>) -> bool {
         purpose == Some(self.purpose) && desired.same_run(&self.desired)
     }
 
-    /// What the subtask waits for once the attempt has failed; `stops`: the task is being stopped by now. `None`: nothing is tried any
-    /// more, since nobody looks after a stopped task whose target can't be taken over.
+    /// Returns the waiting state after this attempt has failed. Returns `None` to give up, if the task is
+    /// being stopped and its target cannot be taken over.
     pub fn failed(
         mut self,
         failure: &Failure,
         ran_for: Duration,
-        stops: bool,
+        is_stopping: bool,
         now: Instant,
     ) -> Option<Waiting> {
-        let next = self.purpose.after(failure.next, stops, &self.desired);
+        let next = self.purpose.after(failure.next, is_stopping, &self.desired);
         let (until, stage) = self.failures.add(&failure.clone().next(next), ran_for, &self.desired, now);
         let stage = match self.purpose {
-            Purpose::Fence if stops && (stage == Stage::Paused || matches!(until, Until::Epoch(_))) => {
+            Purpose::Fence if is_stopping && (stage == Stage::Paused || matches!(until, Until::Epoch(_))) => {
                 return None;
             }
-            Purpose::Fence if stops => Stage::Stopping,
-            // Paused with an error is for a person; until a take-over has succeeded a former owner may still write.
+            Purpose::Fence if is_stopping => Stage::Stopping,
+            // Stay in `Pausing` while retrying, because a previous owner can write until a takeover succeeds.
             Purpose::Fence if stage != Stage::Paused => Stage::Pausing,
             _ => stage,
         };
@@ -131,7 +133,7 @@ impl Plan {
 }
 
 impl Waiting {
-    /// It is shown as paused, and goes on by itself all the same.
+    /// Returns whether the subtask is reported as paused but retries automatically.
     pub fn resumes(&self) -> bool {
         self.stage == Stage::Paused && matches!(self.until, Until::Time(_))
     }
@@ -148,7 +150,7 @@ mod tests {
         Desired { stage, epoch, resume_serial, ..Desired::default() }
     }
 
-    /// After an attempt under epoch 1 that has failed so.
+    /// Returns the state after an attempt in epoch 1 has failed with the retry policy `next`.
     fn waiting(purpose: Purpose, next: Next, now: Instant) -> State<()> {
         let desired = desired(Stage::Running, 1, 0);
         let plan = Plan { purpose, desired, failures: Failures::default(), stage: Stage::New };
@@ -157,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn each_state_knows_whether_an_attempt_follows_and_as_what_it_is_shown() {
+    fn each_state_plans_the_expected_attempt_and_stage() {
         use Purpose::{Fence, Units};
         let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(9));
         let finished = |paused| State::Finished { desired: Box::new(desired(Stage::Running, 1, 0)), paused };
@@ -172,18 +174,18 @@ mod tests {
             (finished(false), (running, 1, 0), Units, None),
             (finished(false), (running, 2, 0), Units, Some(Stage::New)),
             (finished(true), (running, 2, 0), Units, Some(Stage::Resuming)),
-            // A failure that a person has to look at, until a resume, another binding or a stop.
+            // A failure that needs the operator waits for a resume, a new binding or a stop.
             (waiting(Units, Next::Person, now), (running, 1, 0), Units, None),
             (waiting(Units, Next::Person, now), (running, 1, 1), Units, Some(Stage::Resuming)),
             (waiting(Units, Next::Person, now), (running, 2, 0), Units, Some(Stage::Resuming)),
             (waiting(Fence, Next::Person, now), (paused, 1, 0), Fence, None),
             (waiting(Fence, Next::Person, now), (stopped, 1, 0), Fence, Some(Stage::Stopping)),
-            // Another owner at the target.
+            // The target has another owner.
             (waiting(Units, Next::Fenced(7), now), (running, 7, 1), Units, None),
             (waiting(Units, Next::Fenced(7), now), (running, 8, 0), Units, Some(Stage::New)),
-            // Something else is wanted by now.
+            // The purpose has changed.
             (waiting(Units, Next::Fenced(7), now), (paused, 1, 0), Fence, Some(Stage::Pausing)),
-            // Pauses end by themselves.
+            // A backoff ends without intervention.
             (waiting(Units, Next::Unreachable, later), (running, 1, 0), Units, None),
             (
                 waiting(Units, Next::Unreachable, now - Duration::from_secs(1)),
@@ -191,7 +193,7 @@ mod tests {
                 Units,
                 Some(Stage::Running),
             ),
-            // Only a leader's messages end this.
+            // Only the leader's confirmation ends this wait.
             (waiting(Units, Next::Kicked, now - Duration::from_secs(9)), (running, 1, 0), Units, None),
         ];
         for (state, (stage, epoch, serial), purpose, expected) in table {
@@ -216,7 +218,7 @@ mod tests {
         assert_eq!(
             failed(Next::Person).map(|w| w.stage),
             Some(Stage::Stopping),
-            "it is tried a few times more"
+            "the takeover is retried a few times"
         );
     }
 

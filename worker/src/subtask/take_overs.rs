@@ -1,4 +1,4 @@
-//! What a subtask's attempts have done to the ownership of its target.
+//! Tracks the ownership of a subtask's target across attempts.
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
@@ -9,26 +9,25 @@ use parking_lot::{Mutex, MutexGuard};
 
 #[derive(Default)]
 struct State {
-    /// Highest epoch under which this process has taken over; 0 = none.
+    /// The highest epoch in which this process has taken over, or 0.
     epoch: u64,
     last: Option<Last>,
-    /// The cluster that has taken the target over from this one, and the resume serial under which that was found.
+    /// The other cluster that has taken over the target, and the resume serial when that was detected.
     lost_to: Option<(String, u64)>,
 }
 
-/// The newest take-over by this process.
 struct Last {
     spec: TargetSpec,
-    /// See [`Attachment::closed_in_order`].
+    /// See [`Attachment::closed_gracefully`].
     in_order: Arc<AtomicBool>,
 }
 
-/// Outlives the attempts: the subtask's actor has it, and each attempt adds to it.
+/// The takeovers of a subtask. The actor owns the history, and each attempt adds to it.
 #[derive(Default)]
 pub struct TakeOvers(Mutex<State>);
 
 impl TakeOvers {
-    /// The target has been taken over: no former owner, and no former attempt of ours, can write any more.
+    /// Records a successful takeover, which has fenced all previous owners and attempts.
     pub fn add(&self, spec: TargetSpec, attachment: &Attachment) {
         let mut state = self.lock();
         state.epoch = state.epoch.max(spec.epoch);
@@ -36,34 +35,36 @@ impl TakeOvers {
         state.last = Some(Last { spec, in_order: attachment.closed_in_order() });
     }
 
-    /// Highest epoch under which this process has taken over; 0 = none.
+    /// Returns the highest epoch in which this process has taken over, or 0.
     pub fn epoch(&self) -> u64 {
         self.lock().epoch
     }
 
-    /// How to take over the target once more, where a commit of the last attempt may still be on its way there: its connections
-    /// were not closed in order.
+    /// Returns the parameters of the last takeover if its connections were not closed gracefully. A commit
+    /// may then still be in flight, and another takeover must fence it.
     pub fn unsettled(&self) -> Option<TargetSpec> {
         let state = self.lock();
         let last = state.last.as_ref().filter(|last| !last.in_order.load(Ordering::Acquire));
         last.map(|last| last.spec.clone())
     }
 
-    /// Nothing was sent since the last take-over, or nobody can be asked about it any more.
+    /// Records that no further fencing is needed, because nothing was sent since the last takeover or the
+    /// worker has given up.
     pub fn settle(&self) {
         self.lock().last = None;
     }
 
-    /// Another cluster has taken the target.
+    /// Records that another cluster has taken over the target.
     pub fn lose_to(&self, cluster: &str, resume_serial: u64) {
         let mut state = self.lock();
         state.lost_to = Some((cluster.to_owned(), resume_serial));
-        // Nothing that is still on its way can be committed any more.
+        // That takeover has fenced every commit in flight.
         state.last = None;
     }
 
-    /// The cluster from which the target may be taken back: a person has resumed the task since it was found there. No retry and no
-    /// restart is one, or two clusters would take a target from each other for ever.
+    /// Returns the cluster from which the target may be taken back, if the operator has resumed the task
+    /// since it was lost. Retries and restarts do not count, or two clusters would keep taking the target
+    /// from each other.
     pub fn may_take_from(&self, resume_serial: u64) -> Option<String> {
         let state = self.lock();
         let (cluster, serial) = state.lost_to.as_ref()?;
@@ -85,7 +86,7 @@ mod tests {
         take_overs.lose_to("b", 3);
         assert_eq!(take_overs.may_take_from(3), None);
         assert_eq!(take_overs.may_take_from(4).as_deref(), Some("b"));
-        // Somebody there has taken it again.
+        // The other cluster takes the target again.
         take_overs.lose_to("b", 4);
         assert_eq!(take_overs.may_take_from(4), None);
     }

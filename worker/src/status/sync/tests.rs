@@ -8,7 +8,7 @@ fn now() -> u32 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() as u32
 }
 
-/// A transaction that is a batch of its own.
+/// Submits a single-row transaction that is `age` seconds old as its own batch.
 fn row(stats: &SyncStats, pos: u64, age: u32) {
     stats.opened(now() - age);
     stats.added(1);
@@ -46,10 +46,10 @@ fn lag_is_measured_by_the_oldest_unapplied_transaction() {
 
 /// Lanes are not equally fast, and a DDL may take hours.
 #[test]
-fn what_is_applied_out_of_order_hides_nothing_older() {
+fn out_of_order_commits_do_not_hide_older_lag() {
     let stats = SyncStats::default();
     let mut executed = ExecutedSet::up_to_position(1, BinlogPosition::new("b.000001", 4));
-    // A batch grows when the DDL comes, and leaves before it.
+    // The DDL arrives while a batch is being built, and that batch is submitted first.
     stats.opened(now() - 9000);
     stats.added(1);
     stats.closed();
@@ -72,22 +72,22 @@ fn what_is_applied_out_of_order_hides_nothing_older() {
     assert!(stats.lag_seconds() == 0 && stats.progress().synced);
 }
 
-/// What was read is applied once nothing of it is left; what an earlier attempt has read says nothing.
+/// A read position counts as applied once the unit is idle, unless an earlier attempt read it.
 #[test]
-fn a_place_is_applied_when_nothing_before_it_is_left() {
-    let place = |pos| BinlogPosition { file: "b.000001".to_owned(), pos };
+fn position_is_applied_when_nothing_before_it_is_pending() {
+    let position = |pos| BinlogPosition { file: "b.000001".to_owned(), pos };
     let stats = SyncStats::default();
-    stats.event(now(), &place(100));
+    stats.event(now(), &position(100));
     stats.set_drained(true);
-    assert!(stats.has_applied(&place(100)) && !stats.has_applied(&place(101)));
+    assert!(stats.has_applied(&position(100)) && !stats.has_applied(&position(101)));
     stats.restart("s".to_owned());
     stats.set_drained(true);
-    assert!(!stats.has_applied(&place(4)), "nothing was read yet");
-    stats.applied(place(50));
-    assert!(stats.has_applied(&place(50)) && !stats.has_applied(&place(51)));
+    assert!(!stats.has_applied(&position(4)), "nothing was read yet");
+    stats.applied(position(50));
+    assert!(stats.has_applied(&position(50)) && !stats.has_applied(&position(51)));
     row(&stats, 120, 0);
-    stats.event(now(), &place(120));
-    assert!(!stats.has_applied(&place(120)), "it is on its way");
+    stats.event(now(), &position(120));
+    assert!(!stats.has_applied(&position(120)), "the transaction is in flight");
 }
 
 fn end(server: &str, pos: u64, gtids: &str) -> Arc<SourceEnd> {
@@ -99,13 +99,13 @@ fn end(server: &str, pos: u64, gtids: &str) -> Arc<SourceEnd> {
     })
 }
 
-/// A stream that is idle, or was stopped, knows nothing of what came later.
+/// An idle or stopped stream does not know about newer transactions.
 #[test]
-fn synced_holds_against_the_end_that_the_source_has_told() {
-    let place = |pos| BinlogPosition { file: "b.000001".to_owned(), pos };
+fn synced_requires_reaching_the_polled_binlog_end() {
+    let position = |pos| BinlogPosition { file: "b.000001".to_owned(), pos };
     let stats = SyncStats::default();
     stats.restart("s".to_owned());
-    stats.event(now(), &place(100));
+    stats.event(now(), &position(100));
     stats.set_drained(true);
     stats.set_end(end("s", 100, "0-1-5"));
     let progress = stats.progress();
@@ -118,7 +118,7 @@ fn synced_holds_against_the_end_that_the_source_has_told() {
         (progress.source_binlog.as_str(), progress.source_binlog_gtid.as_str()),
         ("(b.000001, 300)", "0-1-9")
     );
-    // Places of another server say nothing, its transactions do.
+    // Another server's position is not comparable, but its GTIDs are.
     stats.set_end(end("other", 50, "0-1-9"));
     assert!(!stats.has_reached_end());
     stats.set_low(ExecutedSet::parse("mariadb=0-1-9").unwrap());
@@ -128,7 +128,7 @@ fn synced_holds_against_the_end_that_the_source_has_told() {
 }
 
 #[test]
-fn what_is_not_read_is_behind_since_all_was_applied() {
+fn unread_transactions_lag_since_the_last_catch_up() {
     let stats = SyncStats::default();
     stats.restart("s".to_owned());
     stats.event(now(), &BinlogPosition { file: "b.000001".to_owned(), pos: 100 });
@@ -142,7 +142,7 @@ fn what_is_not_read_is_behind_since_all_was_applied() {
 }
 
 #[test]
-fn what_needs_nothing_done_leaves_no_lag() {
+fn skipped_transaction_leaves_no_lag() {
     let stats = SyncStats::default();
     stats.opened(now() - 9000);
     stats.closed();

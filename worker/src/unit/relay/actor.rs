@@ -1,4 +1,4 @@
-//! The life of a source's relay log on this worker.
+//! Reconciles a source's relay log with its desired state.
 use std::{sync::Arc, time::Duration};
 
 use dm_proto::{config::SourceConfig, worker::Stage};
@@ -18,7 +18,7 @@ use crate::{
     status::RelayStatus,
 };
 
-/// A full disk is looked at so often: finding the end of the log again reads a whole file.
+/// The retry delay on a full disk. It is long because reopening the log reads a whole file.
 const FULL: Duration = Duration::from_secs(10);
 
 /// Owns the only writer of the log.
@@ -27,7 +27,7 @@ pub struct RelayActor {
     pub(super) source_id: String,
     pub(super) status: Arc<RelayStatus>,
     desired: watch::Receiver<Option<DesiredRelay>>,
-    /// Kept while only the connection was lost.
+    /// The writer is kept across reconnects to the source.
     pub(super) writer: Option<SharedWriter>,
 }
 
@@ -41,7 +41,8 @@ impl RelayActor {
         Self { process, source_id: source_id.to_owned(), status, desired, writer: None }
     }
 
-    /// Until the desired state is withdrawn or the process ends; then nothing writes any more.
+    /// Writes and purges the relay log until the desired state is withdrawn or the process shuts down. No
+    /// write is in progress afterwards.
     pub async fn run(mut self) {
         let (process, source_id, status, desired) = (
             Arc::clone(&self.process),
@@ -56,6 +57,8 @@ impl RelayActor {
         self.process.metrics.relay.forget(&self.source_id);
     }
 
+    /// Starts, stops and retries the relay stream according to the desired state, until it is withdrawn or
+    /// the process shuts down.
     async fn live(&mut self) {
         let mut backoff = Backoff::default();
         let mut tried = None;
@@ -63,9 +66,9 @@ impl RelayActor {
         loop {
             let desired = self.desired.borrow_and_update().clone();
             let Some(desired) = desired.filter(|_| !shutdown.is_cancelled()) else { break };
-            let (ending, ran_for) = match desired.read() {
+            let (interruption, ran_for) = match desired.read() {
                 Ok((Stage::Running, source)) => {
-                    // An error stays visible while the same is tried again.
+                    // An error stays visible during retries with the same desired state.
                     if tried.replace(desired.clone()) != Some(desired.clone()) {
                         self.status.set_stage(Stage::New, desired.resume_serial, None);
                         backoff = Backoff::default();
@@ -80,14 +83,14 @@ impl RelayActor {
                 }
                 Err(error) => (Some(Failure::from(error).into()), Duration::ZERO),
             };
-            let again = match ending {
-                // Something else is wanted by now, or nothing runs.
+            let retry_delay = match interruption {
+                // The desired state has changed, or the process is shutting down.
                 None if self.desired.has_changed().unwrap_or(true) || shutdown.is_cancelled() => continue,
                 None => None,
-                Some(ending) => self.failed(&desired, ending, backoff.pause(ran_for)).await,
+                Some(interruption) => self.failed(&desired, interruption, backoff.pause(ran_for)).await,
             };
             let pause = async {
-                match again {
+                match retry_delay {
                     Some(pause) => tokio::time::sleep(pause).await,
                     None => std::future::pending().await,
                 }
@@ -101,39 +104,45 @@ impl RelayActor {
         self.rest(Stage::Stopped, 0, None).await;
     }
 
-    /// Follows the source until that fails or something else is wanted.
+    /// Relays the source's binlog and returns the error that ends it, or `None` if the desired state changes
+    /// or the process shuts down.
     async fn attempt(&mut self, desired: &DesiredRelay, source: Arc<SourceConfig>) -> Option<Ending> {
         let (mut changes, shutdown) = (self.desired.clone(), self.process.shutdown.clone());
         tokio::select! {
-            ending = self.follow(source, desired.resume_serial) => Some(ending),
+            interruption = self.follow(source, desired.resume_serial) => Some(interruption),
             _ = changes.changed() => None,
             () = shutdown.cancelled() => None,
         }
     }
 
-    /// Nothing writes any more when this returns.
+    /// Closes the writer, tells readers that the log has stopped growing, and reports `stage`.
     async fn rest(&mut self, stage: Stage, resume_serial: u64, failure: Option<&Failure>) {
         let stop_readers = || self.status.log().inspect(|log| log.set_flow(Flow::Off));
         // Readers need not wait for a slow disk.
         stop_readers();
         if let Some(writer) = self.writer.take()
-            && let Err(ending) = writer.close().await
+            && let Err(interruption) = writer.close().await
         {
-            warn!(error = %ending.failure, "relay.meta is not up to date");
+            warn!(error = %interruption.failure, "cannot update relay.meta");
         }
         // A write that was in progress has switched the flow on again, and readers would wait for more events forever.
         stop_readers();
         self.status.set_stage(stage, resume_serial, failure);
     }
 
-    /// How long to wait, if trying again can help.
-    async fn failed(&mut self, desired: &DesiredRelay, ending: Ending, pause: Duration) -> Option<Duration> {
-        let (failure, full) = (&ending.failure, ending.kind == Kind::DiskFull);
-        let away = failure.next == Next::Unreachable && self.writer.is_some();
-        warn!(error = %failure, "the relay log has been interrupted");
+    /// Reports an interruption and returns the retry delay, or `None` if the operator must intervene.
+    async fn failed(
+        &mut self,
+        desired: &DesiredRelay,
+        interruption: Ending,
+        pause: Duration,
+    ) -> Option<Duration> {
+        let (failure, full) = (&interruption.failure, interruption.kind == Kind::DiskFull);
+        let unreachable = failure.next == Next::Unreachable && self.writer.is_some();
+        warn!(error = %failure, "relay log interrupted");
         self.process.metrics.relay.exited(failure);
-        if away {
-            // What is there can be read on.
+        if unreachable {
+            // Readers can continue with the events that are already stored.
             if let Some(log) = self.status.log() {
                 log.set_flow(Flow::Away);
             }

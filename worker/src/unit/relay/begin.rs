@@ -1,4 +1,4 @@
-//! Where a new history of the relay log begins: with the oldest file that a task needs.
+//! Chooses where a new relay log starts.
 use std::{sync::Arc, time::Duration};
 
 use dm_binlog::{Decoder, Event, GtidSet, file_number};
@@ -17,12 +17,13 @@ use crate::{
     status::NeededBinlog,
 };
 
-/// Subtasks that start together with the relay log say within moments where they stand.
+/// How long to wait for subtasks that start together with the relay log to read their checkpoints.
 const FIRST_NEEDS: Duration = Duration::from_secs(5);
-/// The server may have to look through its files for a GTID set.
+/// The server may have to scan its binlog files for a GTID set.
 const FIND: Duration = Duration::from_secs(30);
 
-/// The beginning of a file.
+/// Returns the start of the oldest existing binlog file that a subtask needs. Falls back to the configured
+/// relay start, and then to the source's newest file.
 pub async fn place(
     process: &Process,
     source_id: &str,
@@ -33,19 +34,22 @@ pub async fn place(
     let mut files = Vec::new();
     for need in needs(process, source_id).await {
         match need {
-            NeededBinlog::From { server: of, at: StartAt::Position(at) } if of == server => {
+            NeededBinlog::From { server: needed_server, at: StartAt::Position(at) }
+                if needed_server == server =>
+            {
                 files.push(at.file)
             }
-            // GTIDs mean the same everywhere.
+            // GTIDs are valid on every server.
             NeededBinlog::From { at: at @ StartAt::Gtid(_), .. } => {
                 files.extend(file_of(source, identity, at).await)
             }
             _ => {}
         }
     }
-    let given = StartPosition { file: source.relay.file.clone(), pos: 4, gtid: source.relay.gtids.clone() };
-    // Where nothing of it counts the log begins with the newest file.
-    let gtids = effective_start(&given, source, identity).ok().and_then(|start| start.gtid);
+    let configured =
+        StartPosition { file: source.relay.file.clone(), pos: 4, gtid: source.relay.gtids.clone() };
+    // Without a usable configured start, the log begins with the newest file.
+    let gtids = effective_start(&configured, source, identity).ok().and_then(|start| start.gtid);
     if gtids.as_deref() == Some("") && files.is_empty() {
         let oldest = Definitions::new(Arc::clone(source)).binlogs().await?.into_iter().next();
         files.extend(oldest.map(|(file, _)| file));
@@ -63,7 +67,7 @@ pub async fn place(
     files.sort_by_key(|file| file_number(file));
     let mut definitions = Definitions::new(Arc::clone(source));
     for file in files {
-        // A task that stands still for want of a purged file keeps the others from nothing.
+        // A task that needs a purged file must not block the relay log for the others.
         if definitions.file_bytes(&file).await?.is_some() {
             return Ok(StartAt::file(&file));
         }
@@ -71,22 +75,24 @@ pub async fn place(
     Ok(StartAt::file(&definitions.end().await?.position.file))
 }
 
+/// Returns the binlog that each subtask needs, after waiting briefly for subtasks that are starting.
 async fn needs(process: &Process, source_id: &str) -> Vec<NeededBinlog> {
-    let until = Instant::now() + FIRST_NEEDS;
+    let deadline = Instant::now() + FIRST_NEEDS;
     let mut changes = process.statuses.subscribe();
     loop {
         changes.mark_unchanged();
         let subtasks = process.statuses.subtasks(source_id);
         let waits = subtasks.iter().any(|s| s.begins() && s.needed_binlog() == NeededBinlog::Unknown);
-        if !waits || timeout_at(until, changes.changed()).await.is_err() {
+        if !waits || timeout_at(deadline, changes.changed()).await.is_err() {
             return subtasks.iter().map(|s| s.needed_binlog()).collect();
         }
     }
 }
 
-/// The file in which the source begins to send what the set lacks; `None` where it can't.
+/// Returns the binlog file in which the source starts a stream from `at`, or `None` after an error or
+/// timeout.
 async fn file_of(source: &SourceConfig, identity: &SourceIdentity, at: StartAt) -> Option<String> {
-    let asking = async {
+    let lookup = async {
         let mut client = connect_binlog(source, identity, at).await?;
         let first = next_event(&mut client).await?;
         client.close().await;
@@ -96,10 +102,10 @@ async fn file_of(source: &SourceConfig, identity: &SourceIdentity, at: StartAt) 
             _ => None,
         })
     };
-    match timeout(FIND, asking).await {
+    match timeout(FIND, lookup).await {
         Ok(Ok(file)) => file,
         Ok(Err(failure)) => {
-            tracing::warn!(%failure, "the source does not say in which binlog file a task goes on: the relay log may begin behind it");
+            tracing::warn!(%failure, "cannot find the binlog file that a task resumes from; the relay log may start after it");
             None
         }
         Err(_) => None,

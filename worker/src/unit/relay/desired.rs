@@ -1,4 +1,4 @@
-//! What the leader wants of a source's relay log.
+//! The desired state of a source's relay log.
 use std::sync::Arc;
 
 use dm_proto::{
@@ -7,11 +7,10 @@ use dm_proto::{
     worker::{BoundSource, Stage},
 };
 
-/// What is wanted of the relay log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DesiredRelay {
     config: Arc<str>,
-    /// `None`: as the source's file says.
+    /// `None` means that the source's configuration decides.
     stage: Option<Stage>,
     pub resume_serial: u64,
 }
@@ -30,9 +29,10 @@ impl DesiredRelay {
         &self.config
     }
 
+    /// Parses the source's configuration and returns it with the effective stage of the relay log.
     pub fn read(&self) -> Result<(Stage, Arc<SourceConfig>), Error> {
         let source = SourceConfig::parse(&self.config)?;
-        let by_file = if source.relay.enable { Stage::Running } else { Stage::Stopped };
-        Ok((self.stage.unwrap_or(by_file), Arc::new(source)))
+        let configured = if source.relay.enable { Stage::Running } else { Stage::Stopped };
+        Ok((self.stage.unwrap_or(configured), Arc::new(source)))
     }
 }

@@ -1,13 +1,13 @@
-//! Where relay logs are on this worker's disk.
+//! The directories of the relay logs on this worker.
 use std::{path::PathBuf, time::Duration};
 
 use dm_proto::config::{RelayConfig, WorkerConfig};
 use dm_relay::{RelayError, remove_abandoned};
 
-/// A source that has moved away may come back within this.
+/// How long the relay log of an unbound source is kept, in case the source returns.
 const UNTOUCHED: Duration = Duration::from_secs(24 * 3600);
 
-/// The relay log of one source.
+/// Returns the directory of a source's relay log. The worker's `relay-dir` overrides the source's.
 pub fn folder_of(settings: &WorkerConfig, relay: &RelayConfig, source_id: &str) -> PathBuf {
     let base = match (&settings.relay_dir, &relay.dir) {
         (None, Some(dir)) => dir.join(as_file_name(&settings.name)),
@@ -16,7 +16,8 @@ pub fn folder_of(settings: &WorkerConfig, relay: &RelayConfig, source_id: &str) 
     base.join(as_file_name(source_id))
 }
 
-/// Where they are unless a source names a folder. Workers of one machine may share `relay-dir`.
+/// Returns the worker's default parent directory for relay logs. It includes the worker's name if `relay-dir`
+/// is set, because workers may share that.
 fn own(settings: &WorkerConfig) -> PathBuf {
     match &settings.relay_dir {
         Some(dir) => dir.join(as_file_name(&settings.name)),
@@ -24,13 +25,14 @@ fn own(settings: &WorkerConfig) -> PathBuf {
     }
 }
 
-/// Removes those of sources that this worker has not had for long. Blocks.
+/// Deletes the relay logs of sources that are not in `bound`, once their retention has expired. Performs
+/// blocking I/O.
 pub fn tidy(settings: &WorkerConfig, bound: &[String]) -> Result<(), RelayError> {
     let names: Vec<String> = bound.iter().map(|id| as_file_name(id)).collect();
     remove_abandoned(&own(settings), &names, UNTOUCHED)
 }
 
-/// A name that people gave, without what means something in a path.
+/// Percent-encodes a user-defined name so that it is safe as one path component.
 fn as_file_name(name: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_' | '@');
     name.chars().map(|c| if plain(c) { c.to_string() } else { format!("%{:02x}", u32::from(c)) }).collect()
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stay_in_their_folder() {
+    fn names_cannot_escape_their_directory() {
         assert_eq!(as_file_name("mysql-replica-01"), "mysql-replica-01");
         assert_eq!(as_file_name("../a b:1"), "%2e%2e%2fa%20b%3a1");
     }

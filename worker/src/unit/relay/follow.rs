@@ -1,4 +1,4 @@
-//! The stream of the source into the relay log.
+//! Streams the source's binlog into the relay log.
 use std::{sync::Arc, time::Instant};
 
 use dm_binlog::{EventHeader, Flavor, type_code};
@@ -25,14 +25,16 @@ use crate::{
 const BATCH: usize = 4 << 20;
 
 impl RelayActor {
-    /// Writes what the source sends, until that fails. May be dropped at any point.
+    /// Writes the source's binlog to the relay log until an error occurs, and returns it. Safe to cancel.
     pub(super) async fn follow(&mut self, source: Arc<SourceConfig>, serial: u64) -> Ending {
         match self.connect(&source, serial).await {
             Ok(never) => match never {},
-            Err(ending) => ending,
+            Err(interruption) => interruption,
         }
     }
 
+    /// Connects to the source and relays its binlog until an error occurs. Restarts the log if the binlog
+    /// does not continue the stored events.
     async fn connect(
         &mut self,
         source: &Arc<SourceConfig>,
@@ -41,28 +43,28 @@ impl RelayActor {
         let metrics = self.process.metrics.relay.of(&self.source_id);
         let mut conn = source::connect(source).await?;
         let identity = SourceIdentity::read(&mut conn).await?;
-        // It was only read from.
+        // The connection only read, so a failure to close it is harmless.
         let _ = conn.disconnect().await;
         let writer = self.writer(source, &identity, &metrics).await?;
         loop {
             let resumed = writer.with(Writer::resume).await?;
-            let goes_on = resumed.is_some();
+            let resuming = resumed.is_some();
             let at = match resumed {
                 Some(at) => at,
                 None => begin::place(&self.process, &self.source_id, source, &identity).await?,
             };
             let client = connect_binlog(source, &identity, at.clone()).await?;
-            let proven = prove(&writer, client, goes_on).await;
-            let client = match proven {
+            let verified = prove(&writer, client, resuming).await;
+            let client = match verified {
                 Ok(client) => client,
-                Err(ending) if ending.kind == Kind::AnotherHistory => {
-                    warn!(reason = %ending.failure, "the relay log begins anew");
+                Err(interruption) if interruption.kind == Kind::AnotherHistory => {
+                    warn!(reason = %interruption.failure, "restarting the relay log");
                     writer.with(Writer::begin_anew).await?;
                     continue;
                 }
-                Err(ending) => return Err(ending),
+                Err(interruption) => return Err(interruption),
             };
-            info!(?at, "the relay log follows the source");
+            info!(?at, "writing the source's binlog to the relay log");
             self.status.set_stage(Stage::Running, serial, None);
             return tokio::select! {
                 ended = self.write_on(&writer, client, &metrics) => ended,
@@ -71,7 +73,8 @@ impl RelayActor {
         }
     }
 
-    /// The writer of the last stream, where it was only the connection that failed.
+    /// Returns the previous writer if it is intact and belongs to the same server, and otherwise opens a new
+    /// one.
     async fn writer(
         &mut self,
         source: &SourceConfig,
@@ -80,34 +83,38 @@ impl RelayActor {
     ) -> Result<SharedWriter, Ending> {
         let server = identity.text();
         if let Some(writer) = &self.writer {
-            let asked = server.clone();
-            if writer.with(move |writer| writer.server() == asked && !writer.is_broken()).await? {
+            let expected = server.clone();
+            if writer.with(move |writer| writer.server() == expected && !writer.is_broken()).await? {
                 return Ok(writer.clone());
             }
             self.writer = None;
         }
-        let folder = folder_of(&self.process.settings, &source.relay, &self.source_id);
-        let log =
-            match self.status.log().filter(|log| log.path() == folder && log.flavor() == identity.flavor) {
-                Some(log) => log,
-                None => {
-                    // The former one keeps its folder until nobody reads there any more.
-                    if let Some(former) = self.status.log() {
-                        former.set_flow(Flow::Off);
-                    }
-                    self.status.set_log(None);
-                    let opened = RelayLog::open(&folder, identity.flavor);
-                    let log = opened.map_err(|e| Ending::of_log(&e, metrics))?;
-                    info!(folder = %folder.display(), "the relay log is kept here");
-                    self.status.set_log(Some(Arc::clone(&log)));
-                    log
+        let directory = folder_of(&self.process.settings, &source.relay, &self.source_id);
+        let log = match self
+            .status
+            .log()
+            .filter(|log| log.path() == directory && log.flavor() == identity.flavor)
+        {
+            Some(log) => log,
+            None => {
+                // The previous log holds its directory until its last reader is gone.
+                if let Some(previous) = self.status.log() {
+                    previous.set_flow(Flow::Off);
                 }
-            };
+                self.status.set_log(None);
+                let opened = RelayLog::open(&directory, identity.flavor);
+                let log = opened.map_err(|e| Ending::of_log(&e, metrics))?;
+                info!(folder = %directory.display(), "opened the relay log");
+                self.status.set_log(Some(Arc::clone(&log)));
+                log
+            }
+        };
         let writer = SharedWriter::open(log, server, uuid(identity), Arc::clone(metrics)).await?;
         self.writer = Some(writer.clone());
         Ok(writer)
     }
 
+    /// Writes the events from `client` in batches until the stream or a write fails.
     async fn write_on(
         &self,
         writer: &SharedWriter,
@@ -115,7 +122,7 @@ impl RelayActor {
         metrics: &SourceRelayMetrics,
     ) -> Result<std::convert::Infallible, Ending> {
         let mut reader = Reader::start(Feed::of(client));
-        let mut told = Instant::now();
+        let mut last_report = Instant::now();
         loop {
             let waiting = Instant::now();
             let mut next = Some(reader.next().await);
@@ -140,8 +147,8 @@ impl RelayActor {
                 metrics.read_errors.inc();
                 return Err(failure.into());
             }
-            if told.elapsed().as_secs() >= 1 {
-                told = Instant::now();
+            if last_report.elapsed().as_secs() >= 1 {
+                last_report = Instant::now();
                 self.status.set_gtids(writer.with(|writer| writer.gtids().to_string()).await?);
             }
         }
@@ -153,18 +160,19 @@ fn is_heartbeat(event: &[u8]) -> bool {
     matches!(kind, type_code::HEARTBEAT | type_code::HEARTBEAT_V2)
 }
 
-/// Reads until the source has shown the last event that is kept, or a new file has begun.
+/// Feeds events to the writer until the source has repeated the last stored event or started a new file. When
+/// `resuming`, a missing event means that the binlog has diverged.
 async fn prove(
     writer: &SharedWriter,
     mut client: BinlogClient,
-    goes_on: bool,
+    resuming: bool,
 ) -> Result<BinlogClient, Ending> {
     loop {
         let event = match client.next().await {
             Ok(event) => event,
-            // The place is not there any more, or never was.
+            // The position was purged or never existed on this server.
             Err(error)
-                if goes_on
+                if resuming
                     && (error.kind == ReplicationErrorKind::Purged || error.code == Some(1236))
                     && error.kind != ReplicationErrorKind::DuplicateServerId =>
             {
@@ -172,9 +180,9 @@ async fn prove(
             }
             Err(error) => return Err(binlog_failure(&error).into()),
         };
-        if goes_on && is_heartbeat(&event) {
+        if resuming && is_heartbeat(&event) {
             return Err(Ending::another_history(
-                "there is no event at the position of the last one that is kept",
+                "the source has no event at the position of the last stored event",
             ));
         }
         if writer.write(vec![event]).await? {
@@ -183,7 +191,7 @@ async fn prove(
     }
 }
 
-/// After what DM names the folders of a server.
+/// Returns the server id that DM uses in the names of relay log subdirectories.
 fn uuid(identity: &SourceIdentity) -> String {
     match identity.flavor {
         Flavor::MySql => identity.variable("server_uuid").to_owned(),

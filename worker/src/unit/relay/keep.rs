@@ -1,4 +1,4 @@
-//! Which files of the relay log stay, and which go.
+//! Purges relay log files that no subtask needs.
 use std::{
     convert::Infallible,
     sync::{Arc, atomic::Ordering},
@@ -22,55 +22,59 @@ use crate::{
     status::{NeededBinlog, RelayStatus},
 };
 
-/// How often the disk is looked at.
 const LOOK: Duration = Duration::from_secs(10);
-/// How often relay logs are looked for that nobody needs.
+/// How often the worker searches for abandoned relay logs.
 const TIDY: Duration = Duration::from_secs(3600);
 
-/// What subtasks of the source will ask for in the present history; an error names one that does not know it yet.
+/// Returns the positions in `log` from which the source's subtasks would resume. Fails if a subtask's
+/// position is not known yet.
 fn needed(process: &Process, source_id: &str, log: &RelayLog) -> Result<Vec<StartAt>, Failure> {
     let server = log.head().server;
-    let mut places = Vec::new();
+    let mut positions = Vec::new();
     for subtask in process.statuses.subtasks(source_id) {
         match subtask.needed_binlog() {
-            NeededBinlog::From { at: at @ StartAt::Gtid(_), .. } => places.push(at),
-            NeededBinlog::From { server: of, at } if of == server => places.push(at),
-            // Positions of another server: it can't go on here.
+            NeededBinlog::From { at: at @ StartAt::Gtid(_), .. } => positions.push(at),
+            NeededBinlog::From { server: needed_server, at } if needed_server == server => positions.push(at),
+            // A subtask with another server's position cannot resume from this log.
             NeededBinlog::From { .. } | NeededBinlog::Nothing => {}
             NeededBinlog::Unknown => {
                 let message = format!(
-                    "task {} of source {source_id} does not say yet from where on it needs the relay log",
+                    "cannot purge the relay log of source {source_id}: the position that task {} needs is \
+                     not known yet",
                     subtask.task()
                 );
                 return Err(Failure::new(Code::RelayPurgeForbidden, message));
             }
         }
     }
-    Ok(places)
+    Ok(positions)
 }
 
-/// `purge-relay`: everything before a file.
+/// Handles `purge-relay`: deletes the relay log files before the requested one that no subtask needs.
 pub async fn purge_by_hand(process: &Process, order: &PurgeRelayOrder) -> Result<Purged, Failure> {
     let source = &order.source_id;
     let log = process.statuses.relay(source).and_then(|relay| relay.log()).ok_or_else(|| {
-        Failure::new(Code::RelayAbsent, format!("this worker has not written a relay log of source {source}"))
+        Failure::new(
+            Code::RelayAbsent,
+            format!("cannot purge the relay log of source {source}: this worker has not written one"),
+        )
     })?;
     let needed = needed(process, source, &log)?;
     let purge = Purge::Before { folder: order.folder.clone(), file: order.file.clone() };
     log.purge(purge, needed).await.map_err(|error| match error {
         RelayError::Absent(_) => Failure::new(Code::RelayAbsent, error.to_string()),
-        error => Failure::new(Code::RelayWrite, "purge the relay log").cause(error),
+        error => Failure::new(Code::RelayWrite, "cannot purge the relay log").cause(error),
     })
 }
 
-/// Removes what is old, and as much as it takes to leave room on the disk.
+/// Periodically deletes expired relay log files, and more if the disk is low on space. Never returns.
 pub async fn keep_room(
     process: &Process,
     source_id: &str,
     status: &RelayStatus,
     desired: watch::Receiver<Option<DesiredRelay>>,
 ) -> Infallible {
-    let mut looked = Instant::now();
+    let mut last_expiry = Instant::now();
     loop {
         tokio::time::sleep(LOOK).await;
         tidy_up(process).await;
@@ -79,17 +83,17 @@ pub async fn keep_room(
         if let Ok(space) = log.space() {
             process.metrics.relay.space(space);
         }
-        let due = looked.elapsed() >= source.relay.purge_interval;
+        let due = last_expiry.elapsed() >= source.relay.purge_interval;
         if due {
-            looked = Instant::now();
+            last_expiry = Instant::now();
         }
         if let Err(failure) = purge(process, source_id, &log, &source.relay, due).await {
-            warn!(%failure, "the relay log is not purged");
+            warn!(%failure, "automatic purge of the relay log failed");
         }
     }
 }
 
-/// Once an hour, whichever source comes first.
+/// Deletes abandoned relay logs, at most once an hour across all sources of the process.
 async fn tidy_up(process: &Process) {
     let before = process.relays_tidied.load(Ordering::Relaxed);
     let now = process.started.elapsed().as_secs();
@@ -101,35 +105,38 @@ async fn tidy_up(process: &Process) {
     }
     let (settings, bound) = (process.settings.clone(), process.statuses.sources());
     if let Ok(Err(error)) = tokio::task::spawn_blocking(move || tidy(&settings, &bound)).await {
-        warn!(%error, "relay logs of sources that are on other workers can't be removed");
+        warn!(%error, "cannot delete the relay logs of sources that have left this worker");
     }
 }
 
+/// Deletes unneeded files if free space is below the configured minimum and, if `expiry_due`, those that have
+/// expired. Does nothing if purging is disabled.
 async fn purge(
     process: &Process,
     source_id: &str,
     log: &Arc<RelayLog>,
     relay: &RelayConfig,
-    due: bool,
+    expiry_due: bool,
 ) -> Result<(), Failure> {
     if relay.purge_interval.is_zero() {
         return Ok(());
     }
-    let broken = |error: RelayError| Failure::new(Code::RelayWrite, "purge the relay log").cause(error);
-    let free = log.space().map_err(broken)?.available;
+    let purge_failed =
+        |error: RelayError| Failure::new(Code::RelayWrite, "cannot purge the relay log").cause(error);
+    let free = log.space().map_err(purge_failed)?.available;
     let full = free < relay.purge_remain_bytes;
-    let old = relay.purge_expires.filter(|_| due).map(Purge::OlderThan);
-    for what in [full.then_some(Purge::KeepFree(relay.purge_remain_bytes)), old].into_iter().flatten() {
-        let purged = log.purge(what, needed(process, source_id, log)?).await.map_err(broken)?;
+    let old = relay.purge_expires.filter(|_| expiry_due).map(Purge::OlderThan);
+    for rule in [full.then_some(Purge::KeepFree(relay.purge_remain_bytes)), old].into_iter().flatten() {
+        let purged = log.purge(rule, needed(process, source_id, log)?).await.map_err(purge_failed)?;
         if purged.files > 0 {
-            info!(files = purged.files, bytes = purged.bytes, "the relay log is purged");
+            info!(files = purged.files, bytes = purged.bytes, "purged relay log files");
         }
     }
     Ok(())
 }
 
-/// The source's file, if it can be read.
 impl DesiredRelay {
+    /// Returns the source's configuration, or `None` if it cannot be parsed.
     fn source(&self) -> Option<SourceConfig> {
         SourceConfig::parse(self.config()).ok()
     }

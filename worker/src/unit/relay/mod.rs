@@ -1,7 +1,7 @@
-//! DM's relay unit: one stream feeds all subtasks of a source, from the worker's disk.
+//! The relay unit: stores a source's binlog on the worker's disk, so that one stream serves all its subtasks.
 //!
-//! It belongs to the source, not to a subtask, and nothing waits for it: where it has not got what a subtask needs, the subtask reads
-//! from the source, and changes over when the relay log has come up to it.
+//! The unit belongs to the source, and no subtask waits for it. If the relay log lacks the events that a
+//! subtask needs, the subtask reads from the source and switches over once the log has caught up.
 mod actor;
 mod begin;
 mod desired;

@@ -1,4 +1,4 @@
-//! The log's only writer, used from tasks that must not wait for a disk.
+//! Runs the relay log's writer on blocking threads, so that disk I/O does not stall async tasks.
 use std::{sync::Arc, time::Instant};
 
 use bytes::Bytes;
@@ -9,7 +9,8 @@ use tracing::Span;
 use super::ending::Ending;
 use crate::{failure::Failure, metrics::SourceRelayMetrics};
 
-/// What was begun with it is done to its end, also when nobody waits for it any more; whoever comes next waits.
+/// A handle to the relay log's only writer. A started operation runs to completion even if its caller is
+/// cancelled, and later operations wait for it.
 #[derive(Clone)]
 pub struct SharedWriter {
     /// `None` after [`Self::close`].
@@ -18,7 +19,7 @@ pub struct SharedWriter {
 }
 
 impl SharedWriter {
-    /// Finds the end of what this server has sent before.
+    /// Opens the writer at the end of the events that are stored for `server`.
     pub async fn open(
         log: Arc<RelayLog>,
         server: String,
@@ -30,13 +31,16 @@ impl SharedWriter {
         Ok(Self { writer: Arc::new(Mutex::new(Some(writer))), metrics })
     }
 
+    /// Runs `work` on a blocking thread with exclusive access to the writer. Fails if the writer is closed.
     pub async fn with<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Writer) -> T + Send + 'static,
     ) -> Result<T, Ending> {
         let writer = Arc::clone(&self.writer);
         let done = blocking(move || writer.lock().as_mut().map(work)).await?;
-        done.ok_or_else(|| Failure::internal("the writer of the relay log is closed").into())
+        done.ok_or_else(|| {
+            Failure::internal("cannot write the relay log: its writer is already closed").into()
+        })
     }
 
     /// Waits for a write in progress, updates `relay.meta`, and rejects all later work. That includes a write that was
@@ -48,7 +52,7 @@ impl SharedWriter {
         written.map_err(|e| Ending::of_log(&e, &self.metrics))
     }
 
-    /// Writes events and makes them durable. Gives whether the source has shown by now that it goes on from what was kept.
+    /// Writes `events` durably. Returns whether the stream is confirmed to continue the stored events.
     pub async fn write(&self, events: Vec<Bytes>) -> Result<bool, Ending> {
         let metrics = Arc::clone(&self.metrics);
         let written = self.with(move |writer| {
@@ -65,10 +69,11 @@ impl SharedWriter {
     }
 }
 
+/// Runs `work` on a blocking thread in the current span, and converts a panic to an error.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Ending> {
     let span = Span::current();
     let done = tokio::task::spawn_blocking(move || span.in_scope(work)).await;
-    done.map_err(|e| Failure::internal(format!("writing the relay log broke: {e}")).into())
+    done.map_err(|e| Failure::internal(format!("the relay log's writer thread failed: {e}")).into())
 }
 
 #[cfg(test)]

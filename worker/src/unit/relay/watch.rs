@@ -1,4 +1,4 @@
-//! Where the source is, and whether its stream has come to a stand without an error.
+//! Polls the source's binlog position and detects a stream that has silently stalled.
 use std::{sync::Arc, time::Duration};
 
 use dm_binlog::{BinlogLocation, BinlogPosition};
@@ -12,33 +12,38 @@ use crate::{
 };
 
 const EVERY: Duration = Duration::from_secs(3);
-/// So often the source may be ahead and say that it has nothing to send.
+/// The number of consecutive polls in which the source may be ahead while it sends only heartbeats.
 const STILL: u32 = 5;
 
-/// Ends when the stream has to be asked for anew: a dump thread may go on with a file that was reset under it.
+/// Publishes the source's binlog position until the stream stalls or the position moves backwards, and then
+/// returns an error. A dump thread can keep reading a file after the binlog was reset.
 pub async fn watch_source(
     source: &Arc<SourceConfig>,
     status: &RelayStatus,
     metrics: &SourceRelayMetrics,
 ) -> Failure {
     let mut definitions = Definitions::new(Arc::clone(source));
-    let (mut before, mut beats, mut still) = (BinlogPosition::default(), 0, 0);
+    let (mut previous, mut beats, mut stalled_polls) = (BinlogPosition::default(), 0, 0);
     loop {
-        let here = status.position();
-        // Where it can't be asked, the stream itself will tell.
+        let written = status.position();
+        // If the source is unreachable, the stream reports the error.
         if let Ok(BinlogLocation { position: end, gtids }) = definitions.end().await {
-            metrics.places(&end, &here);
+            metrics.places(&end, &written);
             status.set_source(end.clone(), gtids);
             let idle = std::mem::replace(&mut beats, status.heartbeats()) != beats;
-            still = if end > here && here == before && idle { still + 1 } else { 0 };
-            // An end that was asked for after `here` was read is never before it.
-            if end < here || still >= STILL {
-                let message =
-                    format!("the source's binlog ends at {}, the relay log at {}", end.text(), here.text());
+            stalled_polls = if end > written && written == previous && idle { stalled_polls + 1 } else { 0 };
+            // The source's end was read after `written`, so it can be lower only after a reset.
+            if end < written || stalled_polls >= STILL {
+                let message = format!(
+                    "the relay log has stalled or the source's binlog was reset: the binlog ends at {}, \
+                     the relay log at {}",
+                    end.text(),
+                    written.text()
+                );
                 return Failure::new(Code::RelayRead, message).next(Next::Retry);
             }
         }
-        before = here;
+        previous = written;
         tokio::time::sleep(EVERY).await;
     }
 }
