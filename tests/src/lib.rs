@@ -10,6 +10,7 @@ mod compare;
 mod database;
 mod disk;
 mod earlier;
+mod fixture;
 mod network;
 pub mod pairs;
 mod ports;
@@ -32,6 +33,7 @@ pub use database::{
 };
 pub use disk::Disk;
 pub use earlier::{Installed, earlier_programs};
+pub use fixture::{Fixture, FixtureOptions, ServerSpec, start_source_and_target};
 pub use network::{HOST, Link, Network};
 pub use pairs::Pair;
 pub use ports::free_port;

@@ -346,6 +346,13 @@ impl Cluster {
         self.members.iter().map(|m| format!("--- {}\n{}\n", m.name(), m.log_tail(15))).collect()
     }
 
+    /// Returns `outcome`. If it is an error, keeps the scratch directory and adds the members' last log lines.
+    pub fn attach_logs<T>(&self, outcome: Result<T>) -> Result<T> {
+        outcome
+            .inspect_err(|_| self.keep())
+            .with_context(|| format!("logs in {}\n{}", self.dir().display(), self.last_words()))
+    }
+
     /// The words that give a program the certificate with this name; none without TLS.
     pub fn certificate(&self, name: &str) -> Vec<String> {
         let dir = self.options.certificates.as_ref().map(|dir| dir.display());

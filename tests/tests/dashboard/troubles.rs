@@ -1,41 +1,38 @@
 //! Errors, shard locks and lost processes, as a page at a follower shows them and as its buttons mend them.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{Cluster, Database, DatabaseOptions, Flavor, SourceFile, TaskFile, wait_until};
+use dm_tests::{
+    ClusterOptions, Database, DatabaseOptions, Fixture, FixtureOptions, Server, SourceFile, wait_until,
+};
 use mysql_async::prelude::Queryable as _;
 
 use crate::browser::{Browser, ENTER, ESCAPE, LONG};
 
-struct Scene {
-    east: Database,
-    west: Database,
-    target: Database,
-    cluster: Cluster,
-    /// The follower that serves the page.
-    master: String,
-}
-
 #[tokio::test]
 async fn what_needs_a_person_is_shown_and_mended() -> Result<()> {
-    let database = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
-    let (east, west, target, cluster, browser) =
-        tokio::try_join!(database(), database(), database(), Cluster::start(3, 2), Browser::start())?;
-    let leader = cluster.leader().await?;
-    let master = cluster.names(true).into_iter().find(|name| *name != leader).context("no follower")?;
-    let mut scene = Scene { east, west, target, cluster, master };
+    // Source `east` is the first source server, and `west` is the extra one.
+    let options = FixtureOptions {
+        extra_sources: vec![(Server::MariaDb, DatabaseOptions::default())],
+        ..FixtureOptions::new(ClusterOptions { masters: 3, workers: 2, ..ClusterOptions::default() })
+    };
+    let (mut fixture, browser) = tokio::try_join!(Fixture::start_with(options), Browser::start())?;
+    let leader = fixture.cluster.leader().await?;
+    // This master serves the page.
+    let follower =
+        fixture.cluster.names(true).into_iter().find(|name| *name != leader).context("no follower")?;
     let journey = async {
-        start(&scene, &browser).await?;
-        errors(&scene, &browser).await?;
-        lock(&scene, &browser).await?;
-        moves(&mut scene, &browser).await?;
-        lost_masters(&mut scene, &browser).await
+        start(&fixture, &browser, &follower).await?;
+        errors(&fixture, &browser).await?;
+        lock(&fixture, &browser).await?;
+        moves(&mut fixture, &browser).await?;
+        lost_masters(&mut fixture, &browser, follower).await
     };
     let outcome = journey.await;
-    browser.finish("troubles", outcome).await.inspect_err(|_| scene.cluster.keep())
+    browser.finish("troubles", outcome).await.inspect_err(|_| fixture.cluster.keep())
 }
 
-async fn start(scene: &Scene, browser: &Browser) -> Result<()> {
-    for (id, source, key) in [("east", &scene.east, 1), ("west", &scene.west, 2)] {
+async fn start(fixture: &Fixture, browser: &Browser, follower: &str) -> Result<()> {
+    for (id, source, key) in [("east", &fixture.source, 1), ("west", &fixture.extra_sources[0], 2)] {
         let row = format!("INSERT INTO shop.orders_1 VALUES ({key}, 0)");
         source
             .run(&[
@@ -44,18 +41,18 @@ async fn start(scene: &Scene, browser: &Browser) -> Result<()> {
                 &row,
             ])
             .await?;
-        scene.cluster.create_source(&SourceFile::new(id, source)).await?;
+        fixture.cluster.create_source(&SourceFile::new(id, source)).await?;
     }
-    scene.east.run(&["CREATE DATABASE crm", "CREATE TABLE crm.people (id INT PRIMARY KEY)"]).await?;
-    let mut merged = TaskFile::new("orders", "east", &scene.target, &["shop"]);
+    fixture.source.run(&["CREATE DATABASE crm", "CREATE TABLE crm.people (id INT PRIMARY KEY)"]).await?;
+    let mut merged = fixture.task_file("orders", "east", &["shop"]);
     merged.sources.push("west".to_owned());
     merged.instance.push("route-rules: [all]".to_owned());
     let route =
         "{schema-pattern: shop, table-pattern: 'orders_*', target-schema: shop, target-table: orders}";
     merged.extra.push(format!("shard-mode: pessimistic\nroutes:\n  all: {route}"));
-    scene.cluster.start_task(&merged).await?;
-    scene.cluster.start_task(&TaskFile::new("crm", "east", &scene.target, &["crm"])).await?;
-    browser.open(&format!("http://{}/dashboard", scene.cluster.member(&scene.master)?.addr())).await?;
+    fixture.cluster.start_task(&merged).await?;
+    fixture.start_task("crm", "east", &["crm"]).await?;
+    browser.open(&format!("http://{}/dashboard", fixture.cluster.member(follower)?.addr())).await?;
     all_replicate(browser).await
 }
 
@@ -74,11 +71,11 @@ async fn has_columns(target: &Database, table: &str, columns: &str) -> Result<()
 }
 
 /// A statement that the target refuses, for rows of its own.
-async fn refused(scene: &Scene, browser: &Browser, column: &str) -> Result<()> {
+async fn refused(fixture: &Fixture, browser: &Browser, column: &str) -> Result<()> {
     let own_rows = if column == "a" { "(id) VALUES (1), (2)" } else { "(id, a) VALUES (1, 1), (2, 2)" };
-    scene.target.run(&[&format!("INSERT IGNORE INTO crm.people {own_rows}")]).await?;
-    scene
-        .east
+    fixture.target.run(&[&format!("INSERT IGNORE INTO crm.people {own_rows}")]).await?;
+    fixture
+        .source
         .run(&[&format!("ALTER TABLE crm.people ADD {column} INT DEFAULT 0, ADD UNIQUE ({column})")])
         .await?;
     let cause = format!("Duplicate entry '0' for key '{column}'");
@@ -88,9 +85,9 @@ async fn refused(scene: &Scene, browser: &Browser, column: &str) -> Result<()> {
         .map(drop)
 }
 
-async fn errors(scene: &Scene, browser: &Browser) -> Result<()> {
-    scene.cluster.dmctl(&["pause-task", "orders", "-s", "west"]).await?.success()?;
-    refused(scene, browser, "a").await?;
+async fn errors(fixture: &Fixture, browser: &Browser) -> Result<()> {
+    fixture.cluster.dmctl(&["pause-task", "orders", "-s", "west"]).await?.success()?;
+    refused(fixture, browser, "a").await?;
     let order = browser.text(".finding .badge").await?;
     ensure!(order == "Critical Notice", "the worst is first, although it is the newer one: {order}");
     browser.screenshot("overview").await?;
@@ -103,14 +100,15 @@ async fn errors(scene: &Scene, browser: &Browser) -> Result<()> {
 
     // The command beside a button works as it is written.
     let command = browser.text(".finding.idle .command code").await?;
-    scene.cluster.dmctl(&command.split(' ').skip(1).collect::<Vec<_>>()).await?.success()?;
+    let words = shlex::split(&command).context("the command has invalid quoting")?;
+    fixture.cluster.dmctl(&words[1..]).await?.success()?;
 
-    scene.target.run(&["DELETE FROM crm.people"]).await?;
+    fixture.target.run(&["DELETE FROM crm.people"]).await?;
     browser.click(".finding.bad", "Resume").await?;
-    has_columns(&scene.target, "people", "id,a").await?;
+    has_columns(&fixture.target, "people", "id,a").await?;
     all_replicate(browser).await?;
 
-    refused(scene, browser, "b").await?;
+    refused(fixture, browser, "b").await?;
     browser.click(".finding", "Replace").await?;
     browser.fill("Statements", "ALTER TABLE crm.people ADD b INT").await?;
     browser
@@ -121,11 +119,11 @@ async fn errors(scene: &Scene, browser: &Browser) -> Result<()> {
         .await?;
     browser.screenshot("replace").await?;
     browser.confirm("Replace").await?;
-    has_columns(&scene.target, "people", "id,a,b").await?;
+    has_columns(&fixture.target, "people", "id,a,b").await?;
     all_replicate(browser).await?;
 
     // With the keyboard alone. The focus is back where it was when a dialog has closed.
-    refused(scene, browser, "c").await?;
+    refused(fixture, browser, "c").await?;
     browser.tab_to("Skip…").await?;
     browser.press(ENTER).await?;
     browser.sees("dialog :focus", &["Cancel"]).await?;
@@ -135,12 +133,12 @@ async fn errors(scene: &Scene, browser: &Browser) -> Result<()> {
     browser.tab_to("Skip").await?;
     browser.press(ENTER).await?;
     all_replicate(browser).await?;
-    has_columns(&scene.target, "people", "id,a,b").await
+    has_columns(&fixture.target, "people", "id,a,b").await
 }
 
-async fn lock(scene: &Scene, browser: &Browser) -> Result<()> {
+async fn lock(fixture: &Fixture, browser: &Browser) -> Result<()> {
     let rename = "ALTER TABLE shop.orders_1 CHANGE amount total INT";
-    scene.east.run(&[rename]).await?;
+    fixture.source.run(&[rename]).await?;
     browser.sees(".tasks", &["Waits at a shard lock"]).await?;
     browser.click(".finding", "Execute").await?;
     browser
@@ -163,13 +161,13 @@ async fn lock(scene: &Scene, browser: &Browser) -> Result<()> {
     browser.screenshot("locks").await?;
     browser.click(".lock", "Execute").await?;
     browser.confirm("Execute").await?;
-    has_columns(&scene.target, "orders", "id,total").await?;
-    scene.west.run(&[rename]).await?;
+    has_columns(&fixture.target, "orders", "id,total").await?;
+    fixture.extra_sources[0].run(&[rename]).await?;
     browser.click("nav", "Overview").await?;
     all_replicate(browser).await
 }
 
-async fn moves(scene: &mut Scene, browser: &Browser) -> Result<()> {
+async fn moves(fixture: &mut Fixture, browser: &Browser) -> Result<()> {
     browser.click("nav", "Sources").await?;
     browser.click("tbody tr:first-child", "Transfer").await?;
     browser.sees("dialog", &["dmctl transfer-source east w"]).await?;
@@ -185,9 +183,9 @@ async fn moves(scene: &mut Scene, browser: &Browser) -> Result<()> {
     browser.confirm("Balance").await?;
     browser.sees("main", &["The sources are spread evenly"]).await?;
 
-    let lost = scene.cluster.bound_worker("west").await?.context("no worker")?;
-    let other = scene.cluster.bound_worker("east").await?.context("no worker")?;
-    scene.cluster.kill9(&lost)?;
+    let lost = fixture.cluster.bound_worker("west").await?.context("no worker")?;
+    let other = fixture.cluster.bound_worker("east").await?.context("no worker")?;
+    fixture.cluster.kill9(&lost)?;
     browser.sees(".worker", &[&format!("{lost} Offline")]).await?;
     browser.screenshot("cluster").await?;
     browser.click("nav", "Activity").await?;
@@ -201,15 +199,15 @@ async fn moves(scene: &mut Scene, browser: &Browser) -> Result<()> {
         .sees(".audit", &["binlog skip crm on east", "shard-ddl-lock unlock", "transfer-source east"])
         .await?;
 
-    scene.cluster.stop(&other).await?;
+    fixture.cluster.stop(&other).await?;
     browser.click("nav", "Overview").await?;
     browser
         .sees("main", &["Source east has no worker", "No worker for", &format!("Worker {lost} is offline")])
         .await?;
-    scene.cluster.restart(&lost)?;
+    fixture.cluster.restart(&lost)?;
     all_replicate(browser).await?;
 
-    scene.cluster.dmctl(&["pause-task", "orders", "-s", "west"]).await?.success()?;
+    fixture.cluster.dmctl(&["pause-task", "orders", "-s", "west"]).await?.success()?;
     browser.click("nav", "Sources").await?;
     browser.click("main", "west").await?;
     browser.until("return document.querySelector('textarea')?.value.includes('******')").await?;
@@ -221,16 +219,16 @@ async fn moves(scene: &mut Scene, browser: &Browser) -> Result<()> {
     browser.sees(".tasks", &["Source disabled"]).await.map(drop)
 }
 
-async fn lost_masters(scene: &mut Scene, browser: &Browser) -> Result<()> {
-    let mut leader = scene.cluster.leader().await?;
-    if leader == scene.master {
+async fn lost_masters(fixture: &mut Fixture, browser: &Browser, mut follower: String) -> Result<()> {
+    let mut leader = fixture.cluster.leader().await?;
+    if leader == follower {
         // On a busy machine leadership may have changed since the start.
-        scene.master =
-            scene.cluster.names(true).into_iter().find(|name| *name != leader).context("no follower")?;
-        browser.open(&format!("http://{}/dashboard/", scene.cluster.member(&scene.master)?.addr())).await?;
-        leader = scene.cluster.leader().await?;
+        follower =
+            fixture.cluster.names(true).into_iter().find(|name| *name != leader).context("no follower")?;
+        browser.open(&format!("http://{}/dashboard/", fixture.cluster.member(&follower)?.addr())).await?;
+        leader = fixture.cluster.leader().await?;
     }
-    scene.cluster.kill9(&leader)?;
+    fixture.cluster.kill9(&leader)?;
     browser.sees(".finding", &[&format!("Master {leader} is offline")]).await?;
     // The next leader has what the former one has seen.
     browser.click("nav", "Activity").await?;
@@ -242,10 +240,10 @@ async fn lost_masters(scene: &mut Scene, browser: &Browser) -> Result<()> {
         .then(answer => answer.json()).then(h => h.series[0].atMs[0] < h.events.find(e => e.cause == 'Transferred').atMs)";
     browser.until(copied).await?;
 
-    scene.cluster.kill9(&scene.master.clone())?;
+    fixture.cluster.kill9(&follower)?;
     browser.sees(".banner", &["out of date", "does not answer", &leader]).await?;
     browser.until("return Number(document.querySelector('.age.late').innerText.match(/\\d+/)) >= 3").await?;
     browser.screenshot("out-of-date").await?;
-    scene.cluster.restart(&scene.master.clone())?;
+    fixture.cluster.restart(&follower)?;
     browser.until("return !document.querySelector('.banner, .stale')").await
 }

@@ -72,10 +72,7 @@ async fn roles_audit_failover_and_a_new_authority() -> Result<()> {
         follows(&source, &target, 3).await
     };
     let outcome = outcome.await;
-    if outcome.is_err() {
-        cluster.keep();
-    }
-    outcome.with_context(|| format!("logs in {}\n{}", cluster.dir().display(), cluster.last_words()))
+    cluster.attach_logs(outcome)
 }
 
 /// Everybody does what they may, and nobody more.

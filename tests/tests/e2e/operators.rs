@@ -18,7 +18,8 @@ fn told(text: &str, verb: &str) -> Result<Vec<String>> {
     let start =
         text.find(&format!("dmctl binlog {verb} ")).with_context(|| format!("no command in {text}"))?;
     let command = text[start..].split('`').next().unwrap_or_default();
-    Ok(command.split_whitespace().skip(1).map(str::to_owned).collect())
+    let words = shlex::split(command).with_context(|| format!("invalid quoting in {command}"))?;
+    Ok(words[1..].to_vec())
 }
 
 async fn stopped(cluster: &Cluster) -> Result<String> {
@@ -67,7 +68,7 @@ async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database) -
         .await?;
     let told_replace = told(&stopped(cluster).await?, "replace")?;
     cluster.kill9("w1")?;
-    let mut replace: Vec<String> = told_replace.iter().take_while(|w| !w.starts_with('"')).cloned().collect();
+    let mut replace: Vec<String> = told_replace.iter().take_while(|w| *w != "SQL;").cloned().collect();
     replace.push("ALTER TABLE shop.t ADD COLUMN c INT;".to_owned());
     cluster.dmctl(&replace).await?.success()?;
     let before = pending(cluster).await?;
@@ -127,8 +128,5 @@ async fn operators_outlive_the_leader_and_the_worker() -> Result<()> {
         .await?;
     let mut cluster = Cluster::start(3, 1).await?;
     let outcome = scenario(&mut cluster, &source, &target).await;
-    if outcome.is_err() {
-        cluster.keep();
-    }
-    outcome.with_context(|| format!("logs in {}\n{}", cluster.dir().display(), cluster.last_words()))
+    cluster.attach_logs(outcome)
 }

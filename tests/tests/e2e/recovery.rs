@@ -23,10 +23,7 @@ async fn a_new_cluster_goes_on_where_the_target_stands() -> Result<()> {
     let load = Workload::start(source.opts(), WorkloadOptions::default()).await?;
     let mut cluster = Cluster::start(3, 2).await?;
     let outcome = scenario(&mut cluster, &source, &target, load).await;
-    if outcome.is_err() {
-        cluster.keep();
-    }
-    outcome.with_context(|| format!("logs in {}\n{}", cluster.dir().display(), cluster.last_words()))
+    cluster.attach_logs(outcome)
 }
 
 /// Rows that are committed at the source now come to the target.

@@ -23,10 +23,7 @@ async fn a_relay_log_is_operated_while_the_source_is_written() -> Result<()> {
     let load = Workload::start(source.opts(), WorkloadOptions::default()).await?;
     let cluster = Cluster::start(3, 2).await?;
     let outcome = scenario(&cluster, &source, &target, load).await;
-    if outcome.is_err() {
-        cluster.keep();
-    }
-    outcome.with_context(|| format!("logs in {}\n{}", cluster.dir().display(), cluster.last_words()))
+    cluster.attach_logs(outcome)
 }
 
 async fn relay(cluster: &Cluster) -> Result<Value> {

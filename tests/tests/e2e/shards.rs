@@ -76,12 +76,7 @@ impl System {
     /// Runs a scenario, and keeps the logs of one that fails.
     pub async fn run(mut self, scenario: impl AsyncFnOnce(&mut Self) -> Result<()>) -> Result<()> {
         let outcome = scenario(&mut self).await;
-        if outcome.is_err() {
-            self.cluster.keep();
-        }
-        outcome.with_context(|| {
-            format!("logs in {}\n{}", self.cluster.dir().display(), self.cluster.last_words())
-        })
+        self.cluster.attach_logs(outcome)
     }
 
     /// Whichever worker comes to the failpoint next stays there.

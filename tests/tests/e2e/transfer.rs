@@ -44,10 +44,7 @@ async fn a_source_moves_to_and_fro_under_writes() -> Result<()> {
     let load = Workload::start(source.opts(), WorkloadOptions::default()).await?;
     let cluster = Cluster::start(3, 2).await?;
     let outcome = scenario(&cluster, &source, &target, load).await;
-    if outcome.is_err() {
-        cluster.keep();
-    }
-    outcome.with_context(|| format!("logs in {}\n{}", cluster.dir().display(), cluster.last_words()))
+    cluster.attach_logs(outcome)
 }
 
 async fn scenario(cluster: &Cluster, source: &Database, target: &Database, load: Workload) -> Result<()> {

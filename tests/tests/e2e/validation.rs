@@ -134,8 +134,5 @@ async fn validation_is_started_asked_and_stopped_by_dmctl() -> Result<()> {
         .await?;
     let mut cluster = Cluster::start(3, 1).await?;
     let outcome = scenario(&mut cluster, &source, &target).await;
-    if outcome.is_err() {
-        cluster.keep();
-    }
-    outcome.with_context(|| format!("logs in {}\n{}", cluster.dir().display(), cluster.last_words()))
+    cluster.attach_logs(outcome)
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use dm_tests::{
     Cluster, Database, DatabaseOptions, Flavor, SourceFile, TaskFile, Workload, WorkloadOptions,
     check_workload, compare_databases, wait_until, wait_until_value,
@@ -40,10 +40,7 @@ async fn control(source_flavor: Flavor, target_flavor: Flavor) -> Result<()> {
 
     let mut cluster = Cluster::start(3, 2).await?;
     let outcome = scenario(&mut cluster, &source, &target, load).await;
-    if outcome.is_err() {
-        cluster.keep();
-    }
-    outcome.with_context(|| format!("logs in {}\n{}", cluster.dir().display(), cluster.last_words()))
+    cluster.attach_logs(outcome)
 }
 
 async fn scenario(cluster: &mut Cluster, source: &Database, target: &Database, load: Workload) -> Result<()> {

@@ -50,12 +50,7 @@ async fn tasks_of_dm_move_here_and_back_without_a_load() -> Result<()> {
     )?;
     let mut moving = Move { cluster, sources: [one, two], target, dir, returned: 0 };
     let outcome = moving.follow_the_document().await;
-    if outcome.is_err() {
-        moving.cluster.keep();
-    }
-    outcome.with_context(|| {
-        format!("logs in {}\n{}", moving.cluster.dir().display(), moving.cluster.last_words())
-    })
+    moving.cluster.attach_logs(outcome)
 }
 
 /// Also for masters without a key. DM writes every key that it knows: only one that says something is worth a warning.
@@ -91,7 +86,7 @@ impl Move {
         for line in commands::shell_lines(text) {
             for (task, sources) in if line.contains("shop") { &TASKS[..] } else { &TASKS[..1] } {
                 let line = line.replace("shop", task);
-                let words = commands::words(&line);
+                let words = commands::words(&line)?;
                 match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
                     ["tiup", "dmctl", "--master-addr", _, ref command @ ..] => {
                         self.as_dm(command, task, sources).await

@@ -18,24 +18,13 @@ pub fn shell_lines(document: &str) -> Vec<&str> {
     blocks.flat_map(str::lines).map(str::trim).filter(|line| !line.is_empty()).collect()
 }
 
-/// As a shell splits them, with both kinds of quotes and comments.
-pub fn words(command: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), None::<String>, None);
-    for c in command.chars() {
-        match (quote, c) {
-            (None, '#') if word.is_none() => break,
-            (None, ' ') => words.extend(word.take()),
-            (None, '\'' | '"') => quote = Some(c),
-            (Some(open), _) if open == c => quote = None,
-            _ => word.get_or_insert_default().push(c),
-        }
-    }
-    words.extend(word);
-    words
+/// Splits a command line into words, as a POSIX shell does.
+pub fn words(command: &str) -> Result<Vec<String>> {
+    shlex::split(command).ok_or_else(|| anyhow!("{command}: invalid quoting"))
 }
 
 pub fn accepted(command: &str) -> Result<()> {
-    Root::try_parse_from(words(command)).map(drop).map_err(|error| anyhow!("{command}: {}", error.kind()))
+    Root::try_parse_from(words(command)?).map(drop).map_err(|error| anyhow!("{command}: {}", error.kind()))
 }
 
 #[test]

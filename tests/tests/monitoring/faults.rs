@@ -26,12 +26,7 @@ async fn every_alert_fires_and_ends_and_every_panel_has_data() -> Result<()> {
     prometheus::check_files()?;
     let mut watched = Watched::start().await?;
     let outcome = scenario(&mut watched).await;
-    if outcome.is_err() {
-        watched.cluster.keep();
-    }
-    outcome.with_context(|| {
-        format!("logs in {}\n{}", watched.cluster.dir().display(), watched.cluster.last_words())
-    })
+    watched.cluster.attach_logs(outcome)
 }
 
 async fn scenario(w: &mut Watched) -> Result<()> {

@@ -109,7 +109,7 @@ impl Watched {
             .iter()
             .find(|c| c.contains(word))
             .with_context(|| format!("{name} does not name {word}"))?;
-        let output = self.cluster.dmctl(&commands::words(command)[1..]).await?;
+        let output = self.cluster.dmctl(&commands::words(command)?[1..]).await?;
         ensure!(output.json()?["result"] == true, "{command}: {output:?}");
         Ok(output.stdout)
     }

@@ -7,15 +7,15 @@ use std::{
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Disk, Flavor, Flush, Scratch, SourceFile, TaskFile,
-    clocks_can_move, replace, wait_until_value,
+    Cluster, ClusterOptions, Database, DatabaseOptions, Disk, Fixture, FixtureOptions, Flavor, Flush,
+    Scratch, Server, SourceFile, clocks_can_move, replace, wait_until_value,
 };
 use mysql_async::prelude::Queryable as _;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use serde_json::Value as Json;
 
 use crate::{
-    scene::Scene,
+    tasks::start_shop,
     tmux::{LONG, Terminal, cells, line},
 };
 
@@ -100,15 +100,14 @@ async fn a_sound_cluster_has_no_finding_and_each_fault_has_its_own() -> Result<(
         clocks: clocks_can_move(),
         ..ClusterOptions::default()
     };
-    let durable =
-        || Database::start(Flavor::MariaDb, DatabaseOptions { flush: Flush::Durable, ..Default::default() });
-    let (cluster, source, target) = tokio::try_join!(Cluster::start_with(options), durable(), durable())?;
-    let mut scene = Scene { cluster, source, target };
-    scene
+    let durable = (Server::MariaDb, DatabaseOptions { flush: Flush::Durable, ..Default::default() });
+    let options = FixtureOptions { source: durable.clone(), target: durable, ..FixtureOptions::new(options) };
+    let mut fixture = Fixture::start_with(options).await?;
+    fixture
         .source
         .create_user("dm", PASSWORD, "SELECT, TRIGGER, EVENT, RELOAD, REPLICATION SLAVE, BINLOG MONITOR")
         .await?;
-    scene
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -117,24 +116,24 @@ async fn a_sound_cluster_has_no_finding_and_each_fault_has_its_own() -> Result<(
         ])
         .await?;
     let user = ("dm".to_owned(), PASSWORD.to_owned());
-    scene.cluster.create_source(&SourceFile { user, ..SourceFile::new("s1", &scene.source) }).await?;
-    scene.cluster.start_task(&TaskFile::new("shop", "s1", &scene.target, &["shop"])).await?;
-    scene.cluster.wait_subtask(LONG, ("shop", "s1"), ("Running", "Sync")).await?;
+    fixture.cluster.create_source(&SourceFile { user, ..fixture.source_file("s1") }).await?;
+    fixture.start_task("shop", "s1", &["shop"]).await?;
+    fixture.wait_replicating(LONG, "shop", "s1").await?;
 
-    let sound = finds_only(&scene.cluster, &[]).await?;
+    let sound = finds_only(&fixture.cluster, &[]).await?;
     let examined = sound["examined"].to_string();
     ensure!(
         ["m1, m2, m3", "w1, w2", "source s1 at", "target 127.0.0.1"].iter().all(|it| examined.contains(it)),
         "{examined}"
     );
 
-    changed_since_the_start(&scene).await?;
-    retention(&mut scene).await?;
-    members(&mut scene.cluster, &authority, files.path()).await
+    changed_since_the_start(&fixture).await?;
+    retention(&mut fixture).await?;
+    members(&mut fixture.cluster, &authority, files.path()).await
 }
 
-async fn changed_since_the_start(scene: &Scene) -> Result<()> {
-    let Scene { cluster, source, target } = scene;
+async fn changed_since_the_start(fixture: &Fixture) -> Result<()> {
+    let Fixture { cluster, source, target, .. } = fixture;
     source
         .run(&[
             "CREATE TABLE shop.log (a INT, b INT NOT NULL, UNIQUE (a, b))",
@@ -176,8 +175,8 @@ async fn changed_since_the_start(scene: &Scene) -> Result<()> {
     finds_only(cluster, &["table-keys"]).await.map(drop)
 }
 
-async fn retention(scene: &mut Scene) -> Result<()> {
-    let Scene { cluster, source, target } = scene;
+async fn retention(fixture: &mut Fixture) -> Result<()> {
+    let Fixture { cluster, source, target, .. } = fixture;
     let keep = |seconds: u64| format!("SET GLOBAL binlog_expire_logs_seconds = {seconds}");
     source.run(&[&keep(5 * 3600 + 1800)]).await?;
     let running = finds(cluster, &[("Warning", "binlog-expiry", "only 5 h")]).await?;
@@ -246,8 +245,8 @@ async fn members(cluster: &mut Cluster, authority: &Authority, dir: &Path) -> Re
 #[tokio::test]
 async fn a_first_cluster_is_told_what_it_lacks_and_a_hung_database_hides_nothing() -> Result<()> {
     let without_gtids = DatabaseOptions { gtid: false, ..Default::default() };
-    let (mut scene, mysql) =
-        tokio::try_join!(Scene::start(1, 1), Database::start(Flavor::MySql, without_gtids))?;
+    let (mut fixture, mysql) =
+        tokio::try_join!(Fixture::start(1, 1), Database::start(Flavor::MySql, without_gtids))?;
     mysql
         .run(&[
             "CREATE DATABASE old",
@@ -255,10 +254,10 @@ async fn a_first_cluster_is_told_what_it_lacks_and_a_hung_database_hides_nothing
             "CREATE TABLE old.t (a INT PRIMARY KEY)",
         ])
         .await?;
-    scene.start_shop().await?;
-    scene.cluster.create_source(&SourceFile { gtid: false, ..SourceFile::new("s2", &mysql) }).await?;
-    scene.cluster.start_task(&TaskFile::new("old", "s2", &scene.target, &["old"])).await?;
-    scene.cluster.wait_subtask(LONG, ("old", "s2"), ("Running", "Sync")).await?;
+    start_shop(&fixture).await?;
+    fixture.cluster.create_source(&SourceFile { gtid: false, ..SourceFile::new("s2", &mysql) }).await?;
+    fixture.start_task("old", "s2", &["old"]).await?;
+    fixture.wait_replicating(LONG, "old", "s2").await?;
     let of_s2 = [
         ("Warning", "source-durability", "source s2"),
         ("Warning", "gtid-off", "source s2"),
@@ -266,12 +265,12 @@ async fn a_first_cluster_is_told_what_it_lacks_and_a_hung_database_hides_nothing
     ];
     let shared = ("Warning", "target-durability", "target");
     let alone = [("Warning", "no-spare-master", "one master"), ("Warning", "no-secret-key", "m1"), shared];
-    finds(&scene.cluster, &[&of_s2[..], &alone].concat()).await?;
+    finds(&fixture.cluster, &[&of_s2[..], &alone].concat()).await?;
 
-    scene.source.freeze()?;
+    fixture.source.freeze()?;
     let hung = ("Critical", "source-connection", "source s1");
-    finds(&scene.cluster, &[&of_s2[..], &[hung, shared]].concat()).await?;
-    let terminal = Terminal::open(&scene.cluster.master_addrs(), 80, 24).await?;
+    finds(&fixture.cluster, &[&of_s2[..], &[hung, shared]].concat()).await?;
+    let terminal = Terminal::open(&fixture.cluster.master_addrs(), 80, 24).await?;
     terminal.begin("dmctl doctor").await?;
     let (text, code) = terminal.end().await?;
     ensure!(
@@ -279,17 +278,17 @@ async fn a_first_cluster_is_told_what_it_lacks_and_a_hung_database_hides_nothing
         "{text}"
     );
     line(text.lines().last().unwrap_or_default(), &["Found: ", " critical, ", " warnings"])?;
-    scene.source.thaw()?;
+    fixture.source.thaw()?;
 
-    scene.cluster.kill9("w1")?;
-    finds(&scene.cluster, &[("Warning", "not-examined", "source s1, s2"), ("Critical", "no-worker", "s1")])
+    fixture.cluster.kill9("w1")?;
+    finds(&fixture.cluster, &[("Warning", "not-examined", "source s1, s2"), ("Critical", "no-worker", "s1")])
         .await?;
     if Disk::check().is_ok() {
-        let disk = Disk::mount(&scene.cluster.dir().join("w2"), 32)?;
-        scene.cluster.add_worker("w2", &[]).await?;
+        let disk = Disk::mount(&fixture.cluster.dir().join("w2"), 32)?;
+        fixture.cluster.add_worker("w2", &[]).await?;
         disk.fill()?;
-        finds(&scene.cluster, &[("Warning", "disk-low", "worker w2")]).await?;
-        scene.cluster.kill9("w2")?;
+        finds(&fixture.cluster, &[("Warning", "disk-low", "worker w2")]).await?;
+        fixture.cluster.kill9("w2")?;
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! `query-status`, and progress on long waits.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::SourceFile;
+use dm_tests::{Fixture, SourceFile};
 use serde_json::Value as Json;
 
 use crate::{
-    scene::Scene,
+    tasks::{start_shop, start_slow_load},
     tmux::{Terminal, cells, line},
 };
 
@@ -14,26 +14,26 @@ const HINT: &str = "DMCTL_OUTPUT=auto";
 
 #[tokio::test]
 async fn a_person_sees_what_is_wrong_and_scripts_see_what_they_know() -> Result<()> {
-    let mut scene = Scene::start(1, 1).await?;
-    let terminal = Terminal::open(&scene.cluster.master_addrs(), 100, 40).await?;
+    let mut fixture = Fixture::start(1, 1).await?;
+    let terminal = Terminal::open(&fixture.cluster.master_addrs(), 100, 40).await?;
     line(&terminal.run(TABLE).await?, &["No sources", "dmctl operate-source create"])?;
-    scene.start_shop().await?;
-    json_stays(&scene, &terminal).await?;
-    scene.start_slow_load("订单迁移").await?;
+    start_shop(&fixture).await?;
+    json_stays(&fixture, &terminal).await?;
+    start_slow_load(&fixture, "订单迁移").await?;
     loads_and_widths(&terminal).await?;
-    an_error(&scene, &terminal).await?;
-    long_waits(&mut scene, &terminal).await?;
+    an_error(&fixture, &terminal).await?;
+    long_waits(&mut fixture, &terminal).await?;
 
     terminal.run("dmctl pause-task shop").await?;
-    scene.cluster.kill9("w1")?;
-    scene.cluster.kill9("w2")?;
+    fixture.cluster.kill9("w1")?;
+    fixture.cluster.kill9("w2")?;
     let text = terminal.run_until(TABLE, &["订单迁移", "no worker"]).await?;
     line(&text, &["shop", "s1", "paused"])?;
     line(text.lines().next().unwrap_or_default(), &["CRITICAL", "source s1 has no worker"]).map(drop)
 }
 
-async fn json_stays(scene: &Scene, terminal: &Terminal) -> Result<()> {
-    let piped = scene.cluster.dmctl(&["query-status"]).await?;
+async fn json_stays(fixture: &Fixture, terminal: &Terminal) -> Result<()> {
+    let piped = fixture.cluster.dmctl(&["query-status"]).await?;
     ensure!(piped.stderr.is_empty(), "{piped:?}");
     let json = piped.success()?;
     let text = terminal.run("dmctl query-status").await?;
@@ -52,7 +52,7 @@ async fn json_stays(scene: &Scene, terminal: &Terminal) -> Result<()> {
     }
     let text = terminal.run("DMCTL_OUTPUT=auto dmctl query-status").await?;
     line(&text, &["shop", "s1", "replicating", "w1"])?;
-    let piped = scene.cluster.dmctl(&["--output", "table", "query-status"]).await?.stdout;
+    let piped = fixture.cluster.dmctl(&["--output", "table", "query-status"]).await?.stdout;
     ensure!(
         piped.starts_with(
             "TASK  SOURCE  WORKER  STAGE    UNIT  RATE      BEHIND\nshop  s1      w1      Running  Sync"
@@ -79,11 +79,11 @@ async fn loads_and_widths(terminal: &Terminal) -> Result<()> {
     line(&terminal.run(&format!("LANG=C {TABLE}")).await?, &["`big`.`t`", "....", "%"]).map(drop)
 }
 
-async fn an_error(scene: &Scene, terminal: &Terminal) -> Result<()> {
+async fn an_error(fixture: &Fixture, terminal: &Terminal) -> Result<()> {
     // Obeyed, this would give the window another title. The server's message quotes a DDL as it is.
     let sql = "ALTER TABLE shop.t ADD c INT COMMENT '\u{1b}]2;obeyed\u{7}'";
-    scene.target.run(&["ALTER TABLE shop.t ADD c TEXT"]).await?;
-    scene.source.run(&[sql]).await?;
+    fixture.target.run(&["ALTER TABLE shop.t ADD c TEXT"]).await?;
+    fixture.source.run(&[sql]).await?;
     let text = terminal.run_until(TABLE, &["shop", "s1", "failed"]).await?;
     line(
         text.lines().next().unwrap_or_default(),
@@ -101,7 +101,7 @@ async fn an_error(scene: &Scene, terminal: &Terminal) -> Result<()> {
         let screen = terminal.coloured().await?;
         ensure!(!screen.contains('\u{1b}'), "{plain}: {screen:?}");
     }
-    let piped = scene.cluster.dmctl(&["--output", "table", "query-status", "shop"]).await?.stdout;
+    let piped = fixture.cluster.dmctl(&["--output", "table", "query-status", "shop"]).await?.stdout;
     ensure!(piped.starts_with("TASK  SOURCE  WORKER  STAGE"), "{piped}");
     line(&piped, &["shop  s1      w1      Paused  Sync"])?;
     line(&piped, &["$ dmctl resume-task shop"])?;
@@ -112,7 +112,7 @@ async fn an_error(scene: &Scene, terminal: &Terminal) -> Result<()> {
     // Commands stay whole, so that they can be copied.
     ensure!(text.lines().all(|line| cells(line) <= 44 || line.contains("$ dmctl")), "{text}");
     terminal.resize(100, 40).await?;
-    scene.target.run(&["ALTER TABLE shop.t MODIFY c INT"]).await?;
+    fixture.target.run(&["ALTER TABLE shop.t MODIFY c INT"]).await?;
     terminal.run(line(&text, &["$ dmctl binlog skip"])?.trim().trim_start_matches("$ ")).await?;
     let text = terminal.run_until(TABLE, &["shop", "s1", "replicating"]).await?;
     ensure!(!text.contains("CRITICAL"), "{text}");
@@ -120,34 +120,34 @@ async fn an_error(scene: &Scene, terminal: &Terminal) -> Result<()> {
 }
 
 /// A database that does not answer holds the commands up.
-async fn long_waits(scene: &mut Scene, terminal: &Terminal) -> Result<()> {
+async fn long_waits(fixture: &mut Fixture, terminal: &Terminal) -> Result<()> {
     let spins = |screen: &str, words: &[&str]| {
         line(screen, words).is_ok_and(|line| line.contains(|c| "⠋⠙⠹⠸⠼⠴⠦⠧⠇⠏".contains(c)))
     };
-    let dir = scene.cluster.dir().display();
-    scene.target.freeze()?;
+    let dir = fixture.cluster.dir().display();
+    fixture.target.freeze()?;
     terminal.begin(&format!("dmctl --output table check-task {dir}/shop.yaml")).await?;
     terminal.until("a spinner", |screen| spins(screen, &["s checking the databases"])).await?;
-    scene.target.thaw()?;
+    fixture.target.thaw()?;
     let (text, _) = terminal.end().await?;
     ensure!(text.contains("check") && !text.contains("checking the databases"), "{text}");
 
-    std::fs::create_dir_all(scene.cluster.dir().join("export/sources"))?;
-    scene.cluster.write("export/sources/a.yaml", &SourceFile::new("a", &scene.source).yaml())?;
-    scene.cluster.write("export/sources/b.yaml", &SourceFile::new("b", &scene.target).yaml())?;
-    scene.target.freeze()?;
+    std::fs::create_dir_all(fixture.cluster.dir().join("export/sources"))?;
+    fixture.cluster.write("export/sources/a.yaml", &fixture.source_file("a").yaml())?;
+    fixture.cluster.write("export/sources/b.yaml", &SourceFile::new("b", &fixture.target).yaml())?;
+    fixture.target.freeze()?;
     terminal.begin(&format!("dmctl config import --path {dir}/export")).await?;
     terminal.until("a bar", |screen| spins(screen, &["██████████░░░░░░░░░░ 1/2 creating source b"])).await?;
-    scene.target.thaw()?;
+    fixture.target.thaw()?;
     let (text, _) = terminal.end().await?;
     ensure!(text.contains("a.yaml: done") && !text.contains('█'), "{text}");
 
-    scene.cluster.add_worker("w2", &[]).await?;
+    fixture.cluster.add_worker("w2", &[]).await?;
     line(&terminal.run("dmctl doctor").await?, &["$ dmctl balance-sources"])?;
-    scene.source.freeze()?;
+    fixture.source.freeze()?;
     terminal.begin("dmctl balance-sources").await?;
     terminal.until("a bar", |screen| spins(screen, &["░ 0/1 moving s1 from w1 to w2"])).await?;
-    scene.source.thaw()?;
+    fixture.source.thaw()?;
     serde_json::from_str::<Json>(&terminal.end().await?.0)?;
     Ok(())
 }

@@ -1,20 +1,21 @@
 //! `dmctl top`.
 
 use anyhow::{Context as _, Result, ensure};
+use dm_tests::Fixture;
 
 use crate::{
-    scene::Scene,
+    tasks::{break_shop, start_shop, start_slow_load},
     tmux::{Terminal, cells, line},
 };
 
 #[tokio::test]
 async fn the_live_view_follows_faults_and_gives_the_terminal_back() -> Result<()> {
-    let mut scene = Scene::start(3, 2).await?;
-    scene.start_shop().await?;
-    scene.start_slow_load("copy").await?;
-    let leader = scene.cluster.leader().await?;
+    let mut fixture = Fixture::start(3, 2).await?;
+    start_shop(&fixture).await?;
+    start_slow_load(&fixture, "copy").await?;
+    let leader = fixture.cluster.leader().await?;
     // It is told of no other master.
-    let terminal = Terminal::open(&scene.cluster.member(&leader)?.addr(), 110, 40).await?;
+    let terminal = Terminal::open(&fixture.cluster.member(&leader)?.addr(), 110, 40).await?;
     the_terminal_comes_back(&terminal).await?;
 
     terminal.begin("dmctl top").await?;
@@ -22,11 +23,11 @@ async fn the_live_view_follows_faults_and_gives_the_terminal_back() -> Result<()
     line(&terminal.until_line(&["PROGRESS", "LEFT"]).await?, &["copy on s1", "█", "%"])?;
     terminal.until_line(&["3/3 masters, 2/2 workers"]).await?;
 
-    let worker = scene.cluster.bound_worker("s1").await?.context("a worker")?;
-    scene.cluster.kill9(&worker)?;
+    let worker = fixture.cluster.bound_worker("s1").await?.context("a worker")?;
+    fixture.cluster.kill9(&worker)?;
     terminal.until_line(&["s1", &worker, "worker lost"]).await?;
     terminal.until_line(&["shop", "s1", "replicating"]).await?;
-    scene.break_shop("twice").await?;
+    break_shop(&fixture, "twice").await?;
     let screen = terminal.until_line(&["CRITICAL", "task shop on source s1"]).await?;
     ensure!(
         screen.find("CRITICAL") < screen.find("WARNING") && screen.find("WARNING") < screen.find("TASK"),
@@ -35,13 +36,13 @@ async fn the_live_view_follows_faults_and_gives_the_terminal_back() -> Result<()
 
     line(&screen, &["Duplicate"])?;
 
-    scene.cluster.kill9(&leader)?;
+    fixture.cluster.kill9(&leader)?;
     terminal.until_line(&["2/3 masters"]).await?;
     follows_the_size(&terminal).await?;
 
     // The last master has no majority.
-    let second = scene.cluster.leader().await?;
-    scene.cluster.freeze(&second)?;
+    let second = fixture.cluster.leader().await?;
+    fixture.cluster.freeze(&second)?;
     let age = |screen: &str| {
         let said = line(screen, &["NO ANSWER"]).ok()?.strip_suffix(" s ago")?;
         said.rsplit(' ').next()?.parse::<u64>().ok()
@@ -50,12 +51,12 @@ async fn the_live_view_follows_faults_and_gives_the_terminal_back() -> Result<()
     let screen = terminal.until("a greater age", |screen| age(screen) > first).await?;
     ensure!(screen.contains("TASK") && screen.contains("MASTER"), "the last picture stays:\n{screen}");
     ensure!(!terminal.coloured().await?.contains("\u{1b}[32m"), "nothing old looks well");
-    scene.cluster.thaw(&second)?;
+    fixture.cluster.thaw(&second)?;
     terminal.until_line(&["2/3 masters"]).await?;
     terminal.press("q").await?;
     ensure!(terminal.end().await?.1 == 0);
 
-    let piped = scene.cluster.dmctl(&["top"]).await?;
+    let piped = fixture.cluster.dmctl(&["top"]).await?;
     ensure!(piped.code == 0 && !piped.stdout.contains('\u{1b}'), "{piped:?}");
     line(&piped.stdout, &["shop", "s1"]).map(drop)
 }

@@ -7,10 +7,10 @@ use dm_consensus::SurvivingState;
 use dm_master::machine::ClusterMachine;
 use dm_proto::worker::Stage;
 use dm_state::State;
-use dm_tests::{Cluster, Scratch, compare_databases, wait_until};
+use dm_tests::{Cluster, Fixture, Scratch, wait_until};
 use serde_json::Value as Json;
 
-use super::scene::{ACCOUNT, LONG, ROUNDS, Scene, answers, archive, ask, tar};
+use super::archive::{ACCOUNT, ArchiveEnvironment, LONG, ROUNDS, answers, archive, ask, tar};
 
 fn unpack(into: &Path) -> Result<()> {
     let archive = archive()?;
@@ -80,35 +80,31 @@ fn files(export: &Path) -> Result<BTreeMap<String, String>> {
 }
 
 /// The cluster's export is the fixture's, byte for byte.
-async fn exports_the_same(scene: &Scene, cluster: &Cluster) -> Result<()> {
+async fn exports_the_same(cluster: &Cluster, unpacked: &Path) -> Result<()> {
     let export = cluster.dir().join("export");
     let exported = cluster.dmctl(&["config", "export", "--path", &export.display().to_string()]).await?;
     ensure!(exported.code == 0, "{exported:?}");
-    let (then, now) = (files(&scene.scratch.path().join("export"))?, files(&export)?);
+    let (then, now) = (files(&unpacked.join("export"))?, files(&export)?);
     assert_eq!(then.len(), 10);
     assert_eq!(then, now);
     Ok(())
 }
 
 /// The schemas come to the target, and so does a new row in each.
-async fn migrated(scene: &Scene, schemas: &[&str], id: u32) -> Result<()> {
-    let equal = async || {
-        let diff = compare_databases(&scene.source, &scene.target, schemas).await?;
-        ensure!(diff.is_equal(), "{diff}");
-        Ok(true)
-    };
-    wait_until(LONG, "the tables at the target", equal).await?;
+async fn migrated(fixture: &Fixture, schemas: &[&str], id: u32) -> Result<()> {
+    fixture.wait_equal(LONG, schemas).await.context("the tables at the target")?;
     for schema in schemas {
-        scene.source.run(&[&format!("INSERT INTO {schema}.t_1 VALUES ({id})")]).await?;
+        fixture.source.run(&[&format!("INSERT INTO {schema}.t_1 VALUES ({id})")]).await?;
     }
-    wait_until(LONG, "new rows at the target", equal).await
+    fixture.wait_equal(LONG, schemas).await.context("new rows at the target")
 }
 
-async fn data_directory(scene: &Scene, cluster: &mut Cluster) -> Result<()> {
+async fn data_directory(fixture: &mut Fixture, unpacked: &Path) -> Result<()> {
+    let cluster = &mut fixture.cluster;
     let dir = cluster.dir().join("m1");
     cluster.kill9("m1")?;
     fs::remove_dir_all(&dir)?;
-    fs::rename(scene.scratch.path().join("m1"), &dir)?;
+    fs::rename(unpacked.join("m1"), &dir)?;
     assert_whole(&stored(&dir)?);
     // Today's program writes a snapshot of all this.
     cluster.member_mut("m1")?.set_env("RAFT_DM_SNAPSHOT_EVERY", "3");
@@ -116,9 +112,9 @@ async fn data_directory(scene: &Scene, cluster: &mut Cluster) -> Result<()> {
     let earlier = newest()?;
     cluster.restart("m1")?;
     cluster.wait_ready().await?;
-    let then = serde_json::from_str(&fs::read_to_string(scene.scratch.path().join("answers.json"))?)?;
+    let then = serde_json::from_str(&fs::read_to_string(unpacked.join("answers.json"))?)?;
     assert_kept(&then, &answers(cluster).await?, "answers");
-    exports_the_same(scene, cluster).await?;
+    exports_the_same(cluster, unpacked).await?;
     let is_new = |file: &std::path::PathBuf| {
         file.extension().is_some_and(|e| e == "snapshot") && !earlier.contains(file)
     };
@@ -134,28 +130,29 @@ async fn data_directory(scene: &Scene, cluster: &mut Cluster) -> Result<()> {
             .await?;
         ask(cluster, "POST", &format!("/tasks/{task}/start"), Json::Null).await?;
     }
-    migrated(scene, &["kept1", "kept2"], 10).await
+    migrated(fixture, &["kept1", "kept2"], 10).await
 }
 
-async fn export(scene: &Scene, cluster: &mut Cluster) -> Result<()> {
-    scene.target.run(&["DROP DATABASE dm_meta", "DROP DATABASE kept1", "DROP DATABASE kept2"]).await?;
+async fn export(fixture: &mut Fixture, unpacked: &Path) -> Result<()> {
+    let cluster = &mut fixture.cluster;
+    fixture.target.run(&["DROP DATABASE dm_meta", "DROP DATABASE kept1", "DROP DATABASE kept2"]).await?;
     cluster.add_worker("w1", &[]).await?;
-    let export = scene.scratch.path().join("export").display().to_string();
+    let export = unpacked.join("export").display().to_string();
     let imported = cluster.dmctl(&["config", "import", "--path", &export]).await?;
     ensure!(imported.code == 0 && imported.stdout.matches(": done").count() == 10, "{imported:?}");
-    exports_the_same(scene, cluster).await?;
-    migrated(scene, &["running1", "running2", "paused1", "paused2", "kept1", "kept2"], 20).await
+    exports_the_same(cluster, unpacked).await?;
+    migrated(fixture, &["running1", "running2", "paused1", "paused2", "kept1", "kept2"], 20).await
 }
 
 #[tokio::test]
 async fn a_masters_directory_and_its_export_open_whole_and_work_goes_on() -> Result<()> {
-    let scene = Scene::start().await?;
-    unpack(scene.scratch.path())?;
-    scene.give_key()?;
-    // One after the other: both need the fixture's ports.
-    let mut cluster = scene.cluster(None).await?;
-    data_directory(&scene, &mut cluster).await.with_context(|| cluster.last_words())?;
-    drop(cluster);
-    let mut cluster = scene.cluster(None).await?;
-    export(&scene, &mut cluster).await.with_context(|| cluster.last_words())
+    let (environment, source, target) = ArchiveEnvironment::start().await?;
+    let unpacked = environment.scratch.path();
+    unpack(unpacked)?;
+    environment.give_key()?;
+    // The two clusters run one after the other, because both need the archive's ports.
+    let mut fixture = Fixture::start_between(source, target, environment.cluster_options(None)).await?;
+    data_directory(&mut fixture, unpacked).await.with_context(|| fixture.cluster.last_words())?;
+    let mut fixture = fixture.replace_cluster(environment.cluster_options(None)).await?;
+    export(&mut fixture, unpacked).await.with_context(|| fixture.cluster.last_words())
 }

@@ -1,28 +1,34 @@
 //! Makes the fixture with the programs of the earliest release: a master's data directory, its export, and its answers.
 
 use anyhow::{Context as _, Result, ensure};
-use dm_tests::{Cluster, SourceFile, TaskFile, earlier_programs, wait_until};
+use dm_tests::{Cluster, Fixture, SourceFile, TaskFile, earlier_programs, wait_until};
 use futures::future::try_join_all;
 use serde_json::{Value as Json, json};
 
-use super::scene::{ACCOUNT, LONG, SOURCE_PORT, Scene, TARGET_PORT, answers, archive, ask, tar};
+use super::archive::{
+    ACCOUNT, ArchiveEnvironment, LONG, SOURCE_PORT, TARGET_PORT, answers, archive, ask, tar,
+};
 
 fn account() -> (String, String) {
     (ACCOUNT.0.to_owned(), ACCOUNT.1.to_owned())
 }
 
-async fn create_source(scene: &Scene, cluster: &Cluster, id: &str) -> Result<()> {
-    let file = SourceFile { port: SOURCE_PORT, user: account(), ..SourceFile::new(id, &scene.source) };
-    cluster.create_source(&file).await
+async fn create_source(fixture: &Fixture, id: &str) -> Result<()> {
+    let file = SourceFile { port: SOURCE_PORT, user: account(), ..fixture.source_file(id) };
+    fixture.cluster.create_source(&file).await
 }
 
 /// One task of each kind, with everything that a master keeps about tasks.
-async fn round(scene: &Scene, cluster: &Cluster, round: u8) -> Result<()> {
+async fn round(fixture: &Fixture, round: u8) -> Result<()> {
+    let cluster = &fixture.cluster;
     let source = format!("source{round}");
-    let dmctl = async |line: String| cluster.dmctl(&line.split(' ').collect::<Vec<_>>()).await?.success();
+    let dmctl = async |line: String| {
+        let words = shlex::split(&line).context("the command has invalid quoting")?;
+        cluster.dmctl(&words).await?.success()
+    };
     for kind in ["running", "paused", "merged"] {
         let name = format!("{kind}{round}");
-        let task = TaskFile::new(&name, &source, &scene.target, &[&name]);
+        let task = fixture.task_file(&name, &source, &[&name]);
         let mut task = TaskFile { target_port: TARGET_PORT, target_user: account(), ..task };
         match kind {
             // An entry of several parts.
@@ -47,7 +53,7 @@ async fn round(scene: &Scene, cluster: &Cluster, round: u8) -> Result<()> {
     cluster.dmctl(&cutover).await?.success()?;
     dmctl(format!("binlog skip running{round} --binlog-pos=mysql-bin.999990:{round}00")).await?;
     dmctl(format!("pause-task paused{round}")).await?;
-    scene.source.run(&[&format!("ALTER TABLE merged{round}.t_1 ADD COLUMN v INT")]).await?;
+    fixture.source.run(&[&format!("ALTER TABLE merged{round}.t_1 ADD COLUMN v INT")]).await?;
     wait_until(LONG, "a shard that waits", async || {
         let locks = dmctl(format!("shard-ddl-lock merged{round}")).await?;
         ensure!(locks["locks"][0].is_object(), "{locks}");
@@ -92,24 +98,26 @@ async fn fill(cluster: &Cluster) -> Result<()> {
 #[ignore = "rewrites the fixture"]
 async fn make_fixture() -> Result<()> {
     let programs = earlier_programs()?.context("no programs")?;
-    let scene = Scene::start().await?;
-    let mut cluster = scene.cluster(Some(programs)).await?;
-    cluster.add_worker("w1", &[]).await?;
+    let (environment, source, target) = ArchiveEnvironment::start().await?;
+    let mut fixture =
+        Fixture::start_between(source, target, environment.cluster_options(Some(programs))).await?;
+    fixture.cluster.add_worker("w1", &[]).await?;
     // Without a key: this source is stored in clear.
-    create_source(&scene, &cluster, "source1").await?;
-    scene.give_key()?;
+    create_source(&fixture, "source1").await?;
+    environment.give_key()?;
     // The state gets a former cluster.
-    cluster.recover_from("m1").await?;
-    cluster.wait_ready().await?;
-    round(&scene, &cluster, 1).await?;
-    fill(&cluster).await?;
-    create_source(&scene, &cluster, "source2").await?;
-    round(&scene, &cluster, 2).await?;
+    fixture.cluster.recover_from("m1").await?;
+    fixture.cluster.wait_ready().await?;
+    round(&fixture, 1).await?;
+    fill(&fixture.cluster).await?;
+    create_source(&fixture, "source2").await?;
+    round(&fixture, 2).await?;
 
+    let cluster = &mut fixture.cluster;
     let export = cluster.dir().join("export").display().to_string();
     let exported = cluster.dmctl(&["config", "export", "--path", &export]).await?;
     ensure!(exported.code == 0, "{exported:?}");
-    cluster.write("answers.json", &format!("{:#}\n", answers(&cluster).await?))?;
+    cluster.write("answers.json", &format!("{:#}\n", answers(cluster).await?))?;
     cluster.kill9("m1")?;
     let archive = archive()?;
     tar(|tar| {

@@ -4,8 +4,8 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Installed, SourceFile, TaskFile, Workload,
-    WorkloadOptions, bin_dir, call_http, check_workload, compare_databases, earlier_programs, wait_until,
+    ClusterOptions, Fixture, FixtureOptions, Installed, Workload, WorkloadOptions, bin_dir, call_http,
+    check_workload, earlier_programs, wait_until,
 };
 use mysql_async::prelude::Queryable as _;
 use serde_json::Value as Json;
@@ -22,18 +22,17 @@ enum Build {
     Today,
 }
 
-struct Scene {
-    cluster: Cluster,
+/// A cluster under write load whose programs can be replaced.
+struct RollingUpgrade {
+    fixture: Fixture,
     installed: Installed,
     earliest: PathBuf,
-    source: Database,
-    target: Database,
     loads: Vec<Workload>,
     /// Tables that were created since the tasks began.
     tables: u32,
 }
 
-impl Scene {
+impl RollingUpgrade {
     fn install(&self, program: &str, build: Build) -> Result<()> {
         match build {
             Build::Earliest => self.installed.install(program, &self.earliest),
@@ -44,16 +43,16 @@ impl Scene {
     /// As docs/operating.md says it: SIGTERM, the other program with the same arguments.
     async fn replace(&mut self, member: &str, build: Build) -> Result<()> {
         println!("{member} becomes {build:?}");
-        let master = self.cluster.member(member)?.is_master();
-        self.cluster.stop(member).await?;
+        let master = self.fixture.cluster.member(member)?.is_master();
+        self.fixture.cluster.stop(member).await?;
         self.install(if master { "dm-master" } else { "dm-worker" }, build)?;
-        self.cluster.restart(member)?;
+        self.fixture.cluster.restart(member)?;
         if master {
-            let addr = self.cluster.member(member)?.addr();
+            let addr = self.fixture.cluster.member(member)?.addr();
             let healthy = async || Ok(call_http(&addr, "GET", "/health", &Json::Null).await?.0 == 200);
             wait_until(LONG, &format!("{member} to be healthy"), healthy).await?;
         }
-        self.cluster.wait_ready().await?;
+        self.fixture.cluster.wait_ready().await?;
         self.goes_on().await.with_context(|| format!("after {member} became {build:?}"))
     }
 
@@ -66,10 +65,10 @@ impl Scene {
                 format!("CREATE TABLE {table} (id INT PRIMARY KEY)"),
                 format!("INSERT INTO {table} VALUES (1)"),
             );
-            self.source.run(&[&create, &insert]).await?;
+            self.fixture.source.run(&[&create, &insert]).await?;
             let (committed, sql) = (load.committed(), format!("SELECT COUNT(*) FROM {name}.ledger, {table}"));
             wait_until(LONG, &format!("new rows of {name} at the target"), async || {
-                let there: Option<u64> = self.target.conn().await?.query_first(&sql).await?;
+                let there: Option<u64> = self.fixture.target.conn().await?.query_first(&sql).await?;
                 Ok(there.unwrap_or_default() > committed)
             })
             .await?;
@@ -80,32 +79,33 @@ impl Scene {
     /// Commands that are stored, and commands that read, by the `dmctl` that is installed.
     async fn obeys(&mut self) -> Result<()> {
         for (command, stage) in [("pause-task", "Paused"), ("resume-task", "Running")] {
-            self.cluster.dmctl(&[command, NAMES[0]]).await?.success()?;
-            self.cluster.wait_subtask(LONG, (NAMES[0], NAMES[0]), (stage, "Sync")).await?;
+            self.fixture.cluster.dmctl(&[command, NAMES[0]]).await?.success()?;
+            self.fixture.cluster.wait_subtask(LONG, (NAMES[0], NAMES[0]), (stage, "Sync")).await?;
         }
         for words in [&["audit"][..], &["config", "task", NAMES[0]], &["operate-source", "show"]] {
-            let answer = self.cluster.dmctl(words).await?.success()?;
+            let answer = self.fixture.cluster.dmctl(words).await?.success()?;
             ensure!(answer.to_string().contains(NAMES[0]), "{words:?}: {answer}");
         }
         self.goes_on().await
     }
 
     async fn serve(&self, source: &str, worker: &str) -> Result<()> {
-        if self.cluster.bound_worker(source).await?.as_deref() != Some(worker) {
-            self.cluster.dmctl(&["transfer-source", source, worker]).await?.success()?;
+        if self.fixture.cluster.bound_worker(source).await?.as_deref() != Some(worker) {
+            self.fixture.cluster.dmctl(&["transfer-source", source, worker]).await?.success()?;
         }
-        let bound = async || Ok(self.cluster.bound_worker(source).await?.as_deref() == Some(worker));
+        let bound = async || Ok(self.fixture.cluster.bound_worker(source).await?.as_deref() == Some(worker));
         wait_until(LONG, &format!("{worker} to serve {source}"), bound).await
     }
 
     /// The others are evicted until it leads.
     async fn lead(&self, master: &str) -> Result<()> {
-        let others: Vec<String> = self.cluster.names(true).into_iter().filter(|m| m != master).collect();
+        let others: Vec<String> =
+            self.fixture.cluster.names(true).into_iter().filter(|m| m != master).collect();
         for verb in ["evict", "cancel-evict"] {
             for other in &others {
-                self.cluster.dmctl_at(other, &["operate-leader", verb]).await?.success()?;
+                self.fixture.cluster.dmctl_at(other, &["operate-leader", verb]).await?.success()?;
             }
-            let leads = async || Ok(self.cluster.leader().await? == master);
+            let leads = async || Ok(self.fixture.cluster.leader().await? == master);
             wait_until(LONG, &format!("{master} to lead"), leads).await?;
         }
         Ok(())
@@ -113,18 +113,18 @@ impl Scene {
 
     async fn version(&self, master: &str) -> Result<u64> {
         let (_, status) =
-            call_http(&self.cluster.member(master)?.addr(), "GET", "/status", &Json::Null).await?;
+            call_http(&self.fixture.cluster.member(master)?.addr(), "GET", "/status", &Json::Null).await?;
         status["cluster_version"].as_u64().with_context(|| format!("no version in {status}"))
     }
 
     async fn upgrade(&mut self) -> Result<()> {
         for (name, worker) in NAMES.into_iter().zip(["w1", "w2"]) {
-            self.cluster.create_source(&SourceFile::new(name, &self.source)).await?;
+            self.fixture.create_source(name).await?;
             self.serve(name, worker).await?;
-            self.cluster.start_task(&TaskFile::new(name, name, &self.target, &[name])).await?;
+            self.fixture.start_task(name, name, &[name]).await?;
         }
         for name in NAMES {
-            self.cluster.wait_subtask(LONG, (name, name), ("Running", "Sync")).await?;
+            self.fixture.wait_replicating(LONG, name, name).await?;
         }
         // From here on each kind of worker has a source, whichever kind of master leads.
         self.replace("w1", Build::Today).await?;
@@ -134,8 +134,9 @@ impl Scene {
         self.obeys().await.context("today's dmctl and worker with the earliest masters")?;
         self.install("dmctl", Build::Earliest)?;
 
-        let leader = self.cluster.leader().await?;
-        let followers: Vec<String> = self.cluster.names(true).into_iter().filter(|m| *m != leader).collect();
+        let leader = self.fixture.cluster.leader().await?;
+        let followers: Vec<String> =
+            self.fixture.cluster.names(true).into_iter().filter(|m| *m != leader).collect();
         let first = &followers[0];
         self.replace(first, Build::Today).await?;
         self.lead(first).await?;
@@ -152,10 +153,10 @@ impl Scene {
         self.replace("w2", Build::Today).await?;
 
         // Now it is closed, and the attempt does no harm.
-        self.cluster.stop(first).await?;
+        self.fixture.cluster.stop(first).await?;
         self.install("dm-master", Build::Earliest)?;
-        self.cluster.restart(first)?;
-        let member = self.cluster.member_mut(first)?;
+        self.fixture.cluster.restart(first)?;
+        let member = self.fixture.cluster.member_mut(first)?;
         wait_until(LONG, "the earliest master to end", || {
             std::future::ready(member.ended().map(|e| e.is_some()))
         })
@@ -166,21 +167,16 @@ impl Scene {
             "{said}"
         );
         self.install("dm-master", Build::Today)?;
-        self.cluster.restart(first)?;
-        self.cluster.wait_ready().await?;
+        self.fixture.cluster.restart(first)?;
+        self.fixture.cluster.wait_ready().await?;
         self.goes_on().await?;
 
         for load in self.loads.drain(..) {
             load.stop().await?;
         }
-        wait_until(LONG, "target equal to source", async || {
-            let diff = compare_databases(&self.source, &self.target, &NAMES).await?;
-            ensure!(diff.is_equal(), "{diff}");
-            Ok(true)
-        })
-        .await?;
+        self.fixture.wait_equal(LONG, &NAMES).await?;
         for name in NAMES {
-            let wrong = check_workload(self.target.opts(), name).await?;
+            let wrong = check_workload(self.fixture.target.opts(), name).await?;
             ensure!(wrong.is_empty(), "{name}: {wrong:?}");
         }
         Ok(())
@@ -190,22 +186,16 @@ impl Scene {
 #[tokio::test]
 async fn a_cluster_of_the_earliest_release_is_upgraded_under_load() -> Result<()> {
     let Some(earliest) = earlier_programs()? else { return Ok(()) };
-    let start = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
-    let (source, target) = tokio::try_join!(start(), start())?;
-    let mut loads = Vec::new();
-    for name in NAMES {
-        let options = WorkloadOptions { schema: name.into(), tps: 40, connections: 2, ..Default::default() };
-        loads.push(Workload::start(source.opts(), options).await?);
-    }
     let installed = Installed::new(&earliest)?;
     let programs = Some(installed.path().to_owned());
     let options = ClusterOptions { masters: 3, workers: 2, programs, ..ClusterOptions::default() };
-    let cluster = Cluster::start_with(options).await?;
-    let mut scene = Scene { cluster, installed, earliest, source, target, loads, tables: 0 };
-    let outcome = scene.upgrade().await;
-    if outcome.is_err() {
-        scene.cluster.keep();
+    let fixture = Fixture::start_with(FixtureOptions::new(options)).await?;
+    let mut loads = Vec::new();
+    for name in NAMES {
+        let options = WorkloadOptions { schema: name.into(), tps: 40, connections: 2, ..Default::default() };
+        loads.push(Workload::start(fixture.source.opts(), options).await?);
     }
-    outcome
-        .with_context(|| format!("logs in {}\n{}", scene.cluster.dir().display(), scene.cluster.last_words()))
+    let mut rolling = RollingUpgrade { fixture, installed, earliest, loads, tables: 0 };
+    let outcome = rolling.upgrade().await;
+    rolling.fixture.cluster.attach_logs(outcome)
 }

@@ -1,4 +1,4 @@
-//! The databases and addresses of the fixture: the same when it is made and when it is opened.
+//! The servers and addresses that the archived data directory refers to, both when it is created and when it is opened.
 
 use std::{
     net::{Ipv4Addr, TcpListener},
@@ -9,7 +9,8 @@ use std::{
 
 use anyhow::{Result, ensure};
 use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Flavor, Proxy, Scratch, call_api, wait_until_value,
+    Cluster, ClusterOptions, Database, DatabaseOptions, Proxy, Scratch, Server, call_api,
+    start_source_and_target, wait_until_value,
 };
 use serde_json::{Value as Json, json};
 
@@ -25,19 +26,18 @@ pub const ROUNDS: [u8; 2] = [1, 2];
 /// With the round, each is the name of a task and of its schema.
 pub const KINDS: [&str; 5] = ["running", "paused", "merged", "kept", "deleted"];
 
-/// A source and a target behind the fixture's ports.
-pub struct Scene {
-    pub source: Database,
-    pub target: Database,
+/// What the archived master needs besides a `Fixture`: proxies on its fixed ports, and its configuration.
+pub struct ArchiveEnvironment {
+    /// Holds the master's configuration and key, and the unpacked archive.
     pub scratch: Scratch,
     _proxies: [Proxy; 2],
 }
 
-impl Scene {
-    /// Waits while another run has the ports.
-    pub async fn start() -> Result<Self> {
-        let start = || Database::start(Flavor::MariaDb, DatabaseOptions::default());
-        let (source, target) = tokio::try_join!(start(), start())?;
+impl ArchiveEnvironment {
+    /// Starts and populates a source and a target, and returns them in that order. Waits while another run holds the ports.
+    pub async fn start() -> Result<(Self, Database, Database)> {
+        let mariadb = || (Server::MariaDb, DatabaseOptions::default());
+        let (source, target) = start_source_and_target(mariadb(), mariadb()).await?;
         for database in [&source, &target] {
             database.create_user(ACCOUNT.0, ACCOUNT.1, "ALL").await?;
         }
@@ -57,9 +57,9 @@ impl Scene {
             Ok(Some([to_source, to_target]))
         })
         .await?;
-        let scene = Self { source, target, scratch: Scratch::new("fixture")?, _proxies: proxies };
-        std::fs::write(scene.scratch.path().join("master.toml"), "")?;
-        Ok(scene)
+        let scratch = Scratch::new("fixture")?;
+        std::fs::write(scratch.path().join("master.toml"), "")?;
+        Ok((Self { scratch, _proxies: proxies }, source, target))
     }
 
     /// From its next start on the master has the key.
@@ -71,17 +71,16 @@ impl Scene {
     }
 
     /// A master `m1`, of today unless `programs` says otherwise. The first worker that is added has the fixture's port.
-    pub async fn cluster(&self, programs: Option<PathBuf>) -> Result<Cluster> {
+    pub fn cluster_options(&self, programs: Option<PathBuf>) -> ClusterOptions {
         let config = format!("--config={}", self.scratch.path().join("master.toml").display());
-        Cluster::start_with(ClusterOptions {
+        ClusterOptions {
             masters: 1,
             master_ports: vec![MASTER_PORTS],
             worker_ports: vec![(WORKER_PORT, WORKER_PORT)],
             master_args: vec!["--openapi".into(), config],
             programs,
             ..ClusterOptions::default()
-        })
-        .await
+        }
     }
 }
 
