@@ -8,7 +8,7 @@ use dm_chaos::{
 };
 use dm_tests::{Authority, ClusterOptions, DatabaseOptions, Program, Scratch, pairs, replace};
 
-use crate::scene::{LONG, dm_chaos};
+use crate::fixture::{LONG, dm_chaos};
 
 const SCHEMA: &str = "dm_chaos";
 const FAULTS: Duration = Duration::from_secs(20);

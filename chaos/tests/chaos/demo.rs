@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Program, Running, Scratch, wait_until_value};
 
-use crate::scene::dm_chaos;
+use crate::fixture::dm_chaos;
 
 /// It takes half a minute; the machine may be slow.
 const DEADLINE: Duration = Duration::from_secs(8 * 60);

@@ -7,7 +7,7 @@ use dm_chaos::deployment::TASK;
 use dm_failpoints::Failpoint;
 use dm_tests::wait_until_value;
 
-use crate::scene::{LONG, Scene};
+use crate::fixture::{ChaosFixture, LONG};
 
 /// Where a process was killed so far.
 #[derive(Default)]
@@ -30,11 +30,11 @@ impl Killed {
 }
 
 /// Lets things go on as they do.
-pub async fn nothing(_: &Scene) -> Result<()> {
+pub async fn nothing(_: &ChaosFixture) -> Result<()> {
     Ok(())
 }
 
-impl Scene {
+impl ChaosFixture {
     /// Arms a failpoint for several members, lets `cause` run until one of them stays there, and kills it there. It is down
     /// then; the others go on, and may come to `next` at once: it is armed before.
     pub async fn killed_at(

@@ -6,12 +6,12 @@ use dm_failpoints::Failpoint::{self, *};
 use dm_tests::wait_until;
 
 use crate::failpoints::{Killed, nothing};
-use crate::scene::{LONG, Scene, Setup, bounded};
+use crate::fixture::{ChaosFixture, LONG, Setup, bounded};
 
 const MASTERS: &[&str] = &["m1", "m2", "m3"];
 
 struct Masters {
-    scene: Scene,
+    fixture: ChaosFixture,
     killed: Killed,
     /// The newest change that a master has acknowledged.
     acknowledged: u64,
@@ -23,16 +23,16 @@ impl Masters {
         &mut self,
         masters: &[&str],
         at: Failpoint,
-        cause: impl AsyncFnOnce(&Scene) -> Result<()>,
+        cause: impl AsyncFnOnce(&ChaosFixture) -> Result<()>,
     ) -> Result<String> {
-        let dead = self.scene.killed_at(masters, at, None, cause).await?;
+        let dead = self.fixture.killed_at(masters, at, None, cause).await?;
         self.killed.at(at);
         Ok(dead)
     }
 
     async fn restart(&mut self, masters: &[&str]) -> Result<()> {
         for master in masters {
-            self.scene.deployment.cluster.restart(master)?;
+            self.fixture.deployment.cluster.restart(master)?;
         }
         self.whole().await
     }
@@ -40,33 +40,35 @@ impl Masters {
     /// All masters serve, a leader is there, what was acknowledged is known, the next change is acknowledged, and the
     /// target has what is committed now.
     async fn whole(&mut self) -> Result<()> {
-        self.scene.deployment.cluster.wait_ready().await?;
-        for master in self.scene.deployment.cluster.names(true) {
-            let member = self.scene.deployment.cluster.member(&master)?;
+        self.fixture.deployment.cluster.wait_ready().await?;
+        for master in self.fixture.deployment.cluster.names(true) {
+            let member = self.fixture.deployment.cluster.member(&master)?;
             wait_until(LONG, &format!("{master} to serve"), async || {
                 member.metric("dm_master_is_leader", "").await.map(|_| true)
             })
             .await?;
         }
-        self.scene.deployment.cluster.wait_ready().await?;
+        self.fixture.deployment.cluster.wait_ready().await?;
         let (before, next) = (self.acknowledged, self.acknowledged + 1);
         ensure!(before == 0 || self.lists(before).await?, "the acknowledged change {before} is gone");
-        wait_until(LONG, "a change to be acknowledged", async || self.scene.far_operator("skip", next).await)
-            .await?;
+        wait_until(LONG, "a change to be acknowledged", async || {
+            self.fixture.far_operator("skip", next).await
+        })
+        .await?;
         self.acknowledged = next;
         ensure!(self.lists(next).await?, "the acknowledged change {next} is not there");
         if before > 0 {
             wait_until(LONG, "the former change to be undone", async || {
-                self.scene.far_operator("revert", before).await?;
+                self.fixture.far_operator("revert", before).await?;
                 Ok(!self.lists(before).await?)
             })
             .await?;
         }
-        self.scene.flow(20).await
+        self.fixture.flow(20).await
     }
 
     async fn lists(&self, change: u64) -> Result<bool> {
-        let listed = self.scene.deployment.cluster.dmctl(&["binlog", "list", TASK]).await?.success()?;
+        let listed = self.fixture.deployment.cluster.dmctl(&["binlog", "list", TASK]).await?.success()?;
         Ok(listed.to_string().contains(&format!("(mysql-bin.999990, {change})")))
     }
 
@@ -100,10 +102,10 @@ impl Masters {
             AfterPurge,
         ];
         for at in steps {
-            let leader = self.scene.deployment.cluster.leader().await?;
+            let leader = self.fixture.deployment.cluster.leader().await?;
             let dead = self.kill(&[leader.as_str()], at, changes).await?;
             self.restart(&[&dead]).await?;
-            let leader = self.scene.deployment.cluster.leader().await?;
+            let leader = self.fixture.deployment.cluster.leader().await?;
             let dead = self.kill(&others(&leader), at, changes).await?;
             self.restart(&[&dead]).await?;
         }
@@ -114,9 +116,9 @@ impl Masters {
     async fn votes(&mut self) -> Result<()> {
         for at in [BeforeVote, HalfVote, AfterVote] {
             for voter in 0..2 {
-                let leader = self.scene.deployment.cluster.leader().await?;
+                let leader = self.fixture.deployment.cluster.leader().await?;
                 let voter = others(&leader)[voter];
-                self.scene.deployment.cluster.kill9(&leader)?;
+                self.fixture.deployment.cluster.kill9(&leader)?;
                 self.kill(&[voter], at, nothing).await?;
                 self.restart(&[&leader, voter]).await?;
             }
@@ -126,17 +128,17 @@ impl Masters {
 
     /// A follower comes back when the others' logs begin later.
     async fn installs(&mut self) -> Result<()> {
-        let leader = self.scene.deployment.cluster.leader().await?;
+        let leader = self.fixture.deployment.cluster.leader().await?;
         let late = others(&leader)[0];
-        self.scene.deployment.cluster.kill9(late)?;
+        self.fixture.deployment.cluster.kill9(late)?;
         // More than a snapshot's worth, and what is kept of the log.
         for _ in 0..12 {
-            change(&self.scene).await?;
+            change(&self.fixture).await?;
         }
         for at in [BeforeInstall, HalfInstall, AfterInstall] {
             // Armed before it starts.
-            self.scene.arm(late, at.place())?;
-            self.scene.deployment.cluster.restart(late)?;
+            self.fixture.arm(late, at.place())?;
+            self.fixture.deployment.cluster.restart(late)?;
             self.kill(&[late], at, nothing).await?;
         }
         self.restart(&[late]).await
@@ -144,38 +146,38 @@ impl Masters {
 
     /// A leader has entries that nobody else has got; the others go on with other ones.
     async fn truncates(&mut self) -> Result<()> {
-        let leader = self.scene.deployment.cluster.leader().await?;
+        let leader = self.fixture.deployment.cluster.leader().await?;
         let others = others(&leader);
         for master in others.iter().copied() {
-            self.scene.arm(master, BeforeAppend.place())?;
+            self.fixture.arm(master, BeforeAppend.place())?;
         }
-        self.scene.arm(&leader, AfterAppend.place())?;
+        self.fixture.arm(&leader, AfterAppend.place())?;
         {
-            let scene = &self.scene;
+            let fixture = &self.fixture;
             let held = async {
-                scene.held(&leader, AfterAppend.place()).await?;
+                fixture.held(&leader, AfterAppend.place()).await?;
                 for master in others.iter().copied() {
-                    scene.held(master, BeforeAppend.place()).await?;
+                    fixture.held(master, BeforeAppend.place()).await?;
                 }
                 anyhow::Ok(())
             };
             tokio::select! {
                 held = held => held?,
-                caused = changes(scene) => caused.context("nobody was held")?,
+                caused = changes(fixture) => caused.context("nobody was held")?,
             }
         }
         for master in MASTERS {
-            self.scene.deployment.cluster.kill9(master)?;
-            self.scene.disarm(master, BeforeAppend.place())?;
-            self.scene.disarm(master, AfterAppend.place())?;
+            self.fixture.deployment.cluster.kill9(master)?;
+            self.fixture.disarm(master, BeforeAppend.place())?;
+            self.fixture.disarm(master, AfterAppend.place())?;
         }
         for master in others.iter().copied() {
-            self.scene.deployment.cluster.restart(master)?;
+            self.fixture.deployment.cluster.restart(master)?;
         }
-        self.scene.deployment.cluster.leader().await?;
+        self.fixture.deployment.cluster.leader().await?;
         for at in [BeforeTruncate, HalfTruncate, PartTruncate, AfterTruncate] {
-            self.scene.arm(&leader, at.place())?;
-            self.scene.deployment.cluster.restart(&leader)?;
+            self.fixture.arm(&leader, at.place())?;
+            self.fixture.deployment.cluster.restart(&leader)?;
             self.kill(&[leader.as_str()], at, nothing).await?;
         }
         self.restart(&[&leader]).await
@@ -184,36 +186,36 @@ impl Masters {
     /// A new member, killed at every step of making its folder and of becoming a voter.
     async fn joins(&mut self) -> Result<()> {
         let new = "m4";
-        self.scene.arm(new, BeforeMemberFile.place())?;
-        self.scene.deployment.cluster.add_master(new)?;
+        self.fixture.arm(new, BeforeMemberFile.place())?;
+        self.fixture.deployment.cluster.add_master(new)?;
         self.kill(&[new], BeforeMemberFile, nothing).await?;
         for at in [AfterMemberFile, BeforeRename, HalfMade] {
-            self.scene.arm(new, at.place())?;
-            self.scene.deployment.cluster.restart(new)?;
+            self.fixture.arm(new, at.place())?;
+            self.fixture.deployment.cluster.restart(new)?;
             self.kill(&[new], at, nothing).await?;
         }
         // The folder gets ready, and then: the cluster is about to be noted; it is noted in one file of two; the member is
         // a voter and does not know it.
-        self.scene.arm(new, HalfMade.place())?;
-        self.scene.deployment.cluster.restart(new)?;
-        self.scene.held(new, HalfMade.place()).await?;
+        self.fixture.arm(new, HalfMade.place())?;
+        self.fixture.deployment.cluster.restart(new)?;
+        self.fixture.held(new, HalfMade.place()).await?;
         for (from, to) in [
             (HalfMade, BeforeMemberFile),
             (BeforeMemberFile, AfterMemberFile),
             (AfterMemberFile, BeforeMemberFile),
         ] {
-            self.scene.arm(new, to.place())?;
-            self.scene.release(new, from.place())?;
-            self.scene.held(new, to.place()).await?;
+            self.fixture.arm(new, to.place())?;
+            self.fixture.release(new, from.place())?;
+            self.fixture.held(new, to.place()).await?;
         }
         self.kill(&[new], BeforeMemberFile, nothing).await?;
         for at in [AfterMemberFile, BeforeMemberFile] {
-            self.scene.arm(new, at.place())?;
-            self.scene.deployment.cluster.restart(new)?;
+            self.fixture.arm(new, at.place())?;
+            self.fixture.deployment.cluster.restart(new)?;
             self.kill(&[new], at, nothing).await?;
         }
         self.restart(&[new]).await?;
-        let members = self.scene.deployment.cluster.list_member().await?.to_string();
+        let members = self.fixture.deployment.cluster.list_member().await?.to_string();
         ensure!(members.contains("\"m4\""), "{members}");
         Ok(())
     }
@@ -224,26 +226,26 @@ fn others(leader: &str) -> Vec<&'static str> {
 }
 
 /// One change of the masters' state and back, acknowledged or not.
-async fn change(scene: &Scene) -> Result<()> {
+async fn change(fixture: &ChaosFixture) -> Result<()> {
     for verb in ["skip", "revert"] {
-        scene.far_operator(verb, 1 << 30).await?;
+        fixture.far_operator(verb, 1 << 30).await?;
     }
     Ok(())
 }
 
 /// Changes without end.
-async fn changes(scene: &Scene) -> Result<()> {
+async fn changes(fixture: &ChaosFixture) -> Result<()> {
     loop {
-        change(scene).await?;
+        change(fixture).await?;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_master_is_killed_at_each_failpoint() -> Result<()> {
     let setup = Setup { masters: 3, snapshot_every: 10, ..Setup::default() };
-    let scene = Scene::start(setup).await?;
-    let mut masters = Masters { scene, killed: Killed::default(), acknowledged: 0 };
-    let outcome = bounded(masters.scene.left(), masters.all()).await;
-    masters.scene.explained(outcome)?;
-    masters.scene.finish("a master killed at each failpoint").await
+    let fixture = ChaosFixture::start(setup).await?;
+    let mut masters = Masters { fixture, killed: Killed::default(), acknowledged: 0 };
+    let outcome = bounded(masters.fixture.left(), masters.all()).await;
+    masters.fixture.explained(outcome)?;
+    masters.fixture.finish("a master killed at each failpoint").await
 }

@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 use dm_chaos::deployment::{Deployment, SOURCE, TASK};
 use dm_tests::{
-    Cluster, ClusterOptions, Database, DatabaseOptions, Flush, Network, Pair, Proxy, Scratch, SourceFile,
-    TaskFile, Workload, WorkloadOptions, check_workload, free_port, pairs, wait_until, wait_until_value,
-    within,
+    ClusterOptions, DatabaseOptions, Fixture, FixtureOptions, Flush, Network, Pair, Proxy, Scratch,
+    SourceFile, TaskFile, Workload, WorkloadOptions, check_workload, free_port, pairs, wait_until,
+    wait_until_value, within,
 };
 use mysql_async::prelude::Queryable as _;
 
@@ -18,11 +18,11 @@ use mysql_async::prelude::Queryable as _;
 pub const SCHEMA: &str = "work";
 /// Bound on everything that is waited for.
 pub const LONG: Duration = Duration::from_secs(90);
-/// Bound on a whole scene, which takes less than a minute: a scene that hangs says what its processes said last.
-const SCENE: Duration = Duration::from_secs(8 * 60);
+/// Bound on a whole test, which takes less than a minute: a test that hangs says what its processes said last.
+const TEST_TIMEOUT: Duration = Duration::from_secs(8 * 60);
 /// The writers' full rate, over four connections.
 const TPS: u32 = 600;
-/// The transactions that are written at the full rate when a step of a scene ends, so that the next fault meets them.
+/// The transactions that are written at the full rate when a step of a test ends, so that the next fault meets them.
 const BURST: u64 = 100;
 /// Newest serial of each writer.
 const SERIALS: &str = "SELECT writer, MAX(serial) FROM work.ledger GROUP BY writer ORDER BY writer";
@@ -31,7 +31,7 @@ pub fn dm_chaos() -> PathBuf {
     dm_tests::program_path!("dm-chaos")
 }
 
-/// What a scene consists of.
+/// What a test consists of.
 pub struct Setup {
     pub servers: Pair,
     pub masters: usize,
@@ -61,14 +61,14 @@ impl Default for Setup {
     }
 }
 
-/// What happens in a scene, for no longer than it may still take ([`Scene::left`]).
+/// What happens in a test, for no longer than it may still take ([`ChaosFixture::left`]).
 pub async fn bounded<T>(left: Duration, happens: impl Future<Output = Result<T>>) -> Result<T> {
-    within(left, "the scene", happens).await
+    within(left, "the test", happens).await
 }
 
 /// Everything that runs. Two workers, `w1` and `w2`; one of them serves the source. The worker talks to the target
 /// through a proxy, everybody else directly.
-pub struct Scene {
+pub struct ChaosFixture {
     pub deployment: Deployment,
     pub proxy: Proxy,
     /// The way from the masters to `w1` and to `w2`.
@@ -82,10 +82,10 @@ pub struct Scene {
     holds: Scratch,
 }
 
-impl Scene {
+impl ChaosFixture {
     /// Starts everything, and returns when the load is done, the binlog is followed and all four lanes are at work.
     pub async fn start(setup: Setup) -> Result<Self> {
-        let end = Instant::now() + SCENE;
+        let end = Instant::now() + TEST_TIMEOUT;
         let holds = Scratch::new("holds")?;
         let lease = holds.path().join("master.toml");
         std::fs::write(&lease, format!("lease-ttl = \"{}\"\n", setup.lease))?;
@@ -114,19 +114,17 @@ impl Scene {
             ],
             ..ClusterOptions::default()
         };
-        let at_target = DatabaseOptions { flush: setup.flush, ..DatabaseOptions::default() };
-        let starting = async {
-            tokio::try_join!(
-                Database::start(setup.servers.0, DatabaseOptions::default()),
-                Database::start(setup.servers.1, at_target),
-                Cluster::start_with(cluster),
-            )
+        let options = FixtureOptions {
+            source: (setup.servers.0, DatabaseOptions::default()),
+            target: (setup.servers.1, DatabaseOptions { flush: setup.flush, ..DatabaseOptions::default() }),
+            ..FixtureOptions::new(cluster)
         };
-        let (source, target, cluster) = within(SCENE, "servers and cluster to start", starting).await?;
+        let Fixture { cluster, source, target, .. } =
+            within(TEST_TIMEOUT, "servers and cluster to start", Fixture::start_with(options)).await?;
         source.run(&["CREATE DATABASE work", "CREATE TABLE work.proof (a INT, b VARCHAR(32))"]).await?;
         let proxy = Proxy::start(target.port()).await?;
         let deployment = Deployment { cluster, source, target };
-        let mut scene = Self {
+        let mut fixture = Self {
             deployment,
             proxy,
             sessions,
@@ -136,9 +134,9 @@ impl Scene {
             end,
             holds,
         };
-        let begun = within(scene.left(), "the beginning of the scene", scene.begin()).await;
-        scene.explained(begun)?;
-        Ok(scene)
+        let begun = within(fixture.left(), "the beginning of the test", fixture.begin()).await;
+        fixture.explained(begun)?;
+        Ok(fixture)
     }
 
     async fn begin(&mut self) -> Result<()> {
@@ -165,7 +163,7 @@ impl Scene {
         .await
     }
 
-    /// How long the scene may still take.
+    /// How long the test may still take.
     pub fn left(&self) -> Duration {
         self.end.saturating_duration_since(Instant::now())
     }
@@ -278,7 +276,7 @@ impl Scene {
 
     /// Stops the writers, waits until every table is equal and checks what the writers promise.
     pub async fn finish(mut self, what: &str) -> Result<()> {
-        let checked = within(self.left(), "the end of the scene", self.check(what)).await;
+        let checked = within(self.left(), "the end of the test", self.check(what)).await;
         self.explained(checked)
     }
 
@@ -304,10 +302,6 @@ impl Scene {
 
     /// Keeps the folders and adds the last log lines to an error.
     pub fn explained<T>(&self, outcome: Result<T>) -> Result<T> {
-        if outcome.is_err() {
-            self.deployment.cluster.keep();
-        }
-        let cluster = &self.deployment.cluster;
-        outcome.with_context(|| format!("logs in {}\n{}", cluster.dir().display(), cluster.last_words()))
+        self.deployment.cluster.attach_logs(outcome)
     }
 }

@@ -6,8 +6,8 @@ use anyhow::{Context as _, Result, bail, ensure};
 use dm_chaos::deployment::TASK;
 use dm_tests::{Database, Flavor, Pair, compare_databases, pairs};
 
+use crate::fixture::{ChaosFixture, SCHEMA, Setup, bounded};
 use crate::pause::{FENCED, REFUSED};
-use crate::scene::{SCHEMA, Scene, Setup, bounded};
 
 /// Nobody kills the former owner's connections, as where the privilege is missing: the fence stands alone.
 pub const FENCE_ALONE: &str = "no_kill,no_ddl_wait";
@@ -52,7 +52,7 @@ pub fn setup(broken: &'static str) -> Setup {
     Setup { broken, lease: "1500ms", ..Setup::default() }
 }
 
-impl Scene {
+impl ChaosFixture {
     /// Holds the packet with three rows for `work.proof` until another owner has applied them, then lets it go.
     async fn late_packet(&mut self) -> Result<Thawed> {
         // The writers rest for a moment, so that this very packet is the one that is held.
@@ -120,24 +120,24 @@ impl Scene {
 }
 
 async fn refused(servers: Pair) -> Result<bool> {
-    let mut scene = Scene::start(Setup { servers, ..setup(FENCE_ALONE) }).await?;
-    let outcome = bounded(scene.left(), async {
-        let thawed = scene.late_packet().await?;
+    let mut fixture = ChaosFixture::start(Setup { servers, ..setup(FENCE_ALONE) }).await?;
+    let outcome = bounded(fixture.left(), async {
+        let thawed = fixture.late_packet().await?;
         if thawed.too_late() {
             return Ok(false);
         }
-        scene.refused(&thawed.worker, thawed.log_from, REFUSED).await?;
-        ensure!(scene.arrived(&thawed).await? > 0, "the late packet never came to the target");
-        scene.flow(600).await?;
-        let found = scene.proofs().await?;
+        fixture.refused(&thawed.worker, thawed.log_from, REFUSED).await?;
+        ensure!(fixture.arrived(&thawed).await? > 0, "the late packet never came to the target");
+        fixture.flow(600).await?;
+        let found = fixture.proofs().await?;
         ensure!(found == 3, "{found} rows of the packet that was sent late");
         Ok(true)
     })
     .await;
-    if !scene.explained(outcome)? {
+    if !fixture.explained(outcome)? {
         return Ok(false);
     }
-    scene.finish("late packet, the fence alone").await?;
+    fixture.finish("late packet, the fence alone").await?;
     Ok(true)
 }
 
@@ -154,37 +154,37 @@ async fn late_packet_is_refused_from_mysql_84_to_80() -> Result<()> {
 /// The product as it is: the packet meets a connection that the new owner has killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn late_packet_meets_a_killed_connection() -> Result<()> {
-    let mut scene = Scene::start(setup("")).await?;
-    let outcome = bounded(scene.left(), async {
-        let thawed = scene.late_packet().await?;
-        scene.refused(&thawed.worker, thawed.log_from, FENCED).await?;
-        scene.flow(600).await?;
-        let found = scene.proofs().await?;
+    let mut fixture = ChaosFixture::start(setup("")).await?;
+    let outcome = bounded(fixture.left(), async {
+        let thawed = fixture.late_packet().await?;
+        fixture.refused(&thawed.worker, thawed.log_from, FENCED).await?;
+        fixture.flow(600).await?;
+        let found = fixture.proofs().await?;
         ensure!(found == 3, "{found} rows of the packet that was sent late");
         Ok(())
     })
     .await;
-    scene.explained(outcome)?;
-    scene.finish("late packet, killed connection").await
+    fixture.explained(outcome)?;
+    fixture.finish("late packet, killed connection").await
 }
 
 /// Negative control.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_fence_a_late_packet_is_noticed() -> Result<()> {
     in_time(async || {
-        let mut scene = Scene::start(setup(NOTHING)).await?;
-        let outcome = bounded(scene.left(), async {
-            if scene.late_packet().await?.too_late() {
+        let mut fixture = ChaosFixture::start(setup(NOTHING)).await?;
+        let outcome = bounded(fixture.left(), async {
+            if fixture.late_packet().await?.too_late() {
                 return Ok(false);
             }
-            scene.proofs_are(6).await?;
+            fixture.proofs_are(6).await?;
             Ok(true)
         })
         .await;
-        if !scene.explained(outcome)? {
+        if !fixture.explained(outcome)? {
             return Ok(false);
         }
-        scene.must_differ("fence off, late packet").await?;
+        fixture.must_differ("fence off, late packet").await?;
         Ok(true)
     })
     .await

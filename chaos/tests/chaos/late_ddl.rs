@@ -6,11 +6,11 @@ use anyhow::{Result, ensure};
 use dm_chaos::deployment::TASK;
 use dm_tests::wait_until;
 
+use crate::fixture::{ChaosFixture, LONG, bounded};
 use crate::late::{FENCE_ALONE, NOTHING, Thawed, in_time, setup};
 use crate::pause::{FENCED, REFUSED};
-use crate::scene::{LONG, Scene, bounded};
 
-impl Scene {
+impl ChaosFixture {
     async fn late_truncate(&mut self, failpoint: &str) -> Result<Thawed> {
         self.prove(3).await?;
         // The writers rest for a moment: the former owner must be thawed before its idle connections end.
@@ -49,21 +49,21 @@ impl Scene {
 #[tokio::test(flavor = "multi_thread")]
 async fn late_truncate_is_refused() -> Result<()> {
     in_time(async || {
-        let mut scene = Scene::start(setup(FENCE_ALONE)).await?;
-        let outcome = bounded(scene.left(), async {
-            let thawed = scene.late_truncate("before_intent").await?;
+        let mut fixture = ChaosFixture::start(setup(FENCE_ALONE)).await?;
+        let outcome = bounded(fixture.left(), async {
+            let thawed = fixture.late_truncate("before_intent").await?;
             if thawed.too_late() {
                 return Ok(false);
             }
-            scene.refused(&thawed.worker, thawed.log_from, REFUSED).await?;
-            scene.new_rows_stand().await?;
+            fixture.refused(&thawed.worker, thawed.log_from, REFUSED).await?;
+            fixture.new_rows_stand().await?;
             Ok(true)
         })
         .await;
-        if !scene.explained(outcome)? {
+        if !fixture.explained(outcome)? {
             return Ok(false);
         }
-        scene.finish("late TRUNCATE, the fence alone").await?;
+        fixture.finish("late TRUNCATE, the fence alone").await?;
         Ok(true)
     })
     .await
@@ -72,32 +72,32 @@ async fn late_truncate_is_refused() -> Result<()> {
 /// Held between the intent and the statement: its connection is gone before the new owner looks.
 #[tokio::test(flavor = "multi_thread")]
 async fn late_truncate_meets_a_killed_connection() -> Result<()> {
-    let mut scene = Scene::start(setup("")).await?;
-    let outcome = bounded(scene.left(), async {
-        let thawed = scene.late_truncate("before_ddl").await?;
-        scene.refused(&thawed.worker, thawed.log_from, FENCED).await?;
-        scene.new_rows_stand().await
+    let mut fixture = ChaosFixture::start(setup("")).await?;
+    let outcome = bounded(fixture.left(), async {
+        let thawed = fixture.late_truncate("before_ddl").await?;
+        fixture.refused(&thawed.worker, thawed.log_from, FENCED).await?;
+        fixture.new_rows_stand().await
     })
     .await;
-    scene.explained(outcome)?;
-    scene.finish("late TRUNCATE, killed connection").await
+    fixture.explained(outcome)?;
+    fixture.finish("late TRUNCATE, killed connection").await
 }
 
 async fn noticed(failpoint: &str, broken: &'static str, what: &str) -> Result<()> {
     in_time(async || {
-        let mut scene = Scene::start(setup(broken)).await?;
-        let outcome = bounded(scene.left(), async {
-            if scene.late_truncate(failpoint).await?.too_late() {
+        let mut fixture = ChaosFixture::start(setup(broken)).await?;
+        let outcome = bounded(fixture.left(), async {
+            if fixture.late_truncate(failpoint).await?.too_late() {
                 return Ok(false);
             }
-            scene.proofs_are(0).await?;
+            fixture.proofs_are(0).await?;
             Ok(true)
         })
         .await;
-        if !scene.explained(outcome)? {
+        if !fixture.explained(outcome)? {
             return Ok(false);
         }
-        scene.must_differ(what).await?;
+        fixture.must_differ(what).await?;
         Ok(true)
     })
     .await

@@ -2,59 +2,59 @@
 
 use anyhow::{Result, ensure};
 
-use crate::scene::{Scene, Setup, bounded};
+use crate::fixture::{ChaosFixture, Setup, bounded};
 
 /// The worker's half is reset; the server still believes in its own and goes on waiting.
 #[tokio::test(flavor = "multi_thread")]
 async fn connection_cut_while_a_packet_waits() -> Result<()> {
-    let scene = Scene::start(Setup::default()).await?;
-    let outcome = bounded(scene.left(), async {
+    let fixture = ChaosFixture::start(Setup::default()).await?;
+    let outcome = bounded(fixture.left(), async {
         for both_sides in [false, true] {
-            let owner = scene.owner().await?;
-            let lock = scene.lock_rows().await?;
+            let owner = fixture.owner().await?;
+            let lock = fixture.lock_rows().await?;
             if both_sides {
-                scene.proxy.reset_connections();
+                fixture.proxy.reset_connections();
             } else {
-                scene.proxy.abandon_server_side();
+                fixture.proxy.abandon_server_side();
             }
-            let (epoch, _) = scene.taken_over(owner).await?;
+            let (epoch, _) = fixture.taken_over(owner).await?;
             ensure!(epoch == owner.0, "the binding has changed");
             lock.release().await?;
-            scene.flow(600).await?;
-            scene.proxy.heal();
+            fixture.flow(600).await?;
+            fixture.proxy.heal();
         }
-        scene.flow(300).await
+        fixture.flow(300).await
     })
     .await;
-    scene.explained(outcome)?;
-    scene.finish("connection cut while a packet waits for a lock").await
+    fixture.explained(outcome)?;
+    fixture.finish("connection cut while a packet waits for a lock").await
 }
 
 /// A supervisor starts the killed worker again at once; what it sent before is still waiting at the target.
 #[tokio::test(flavor = "multi_thread")]
 async fn worker_restarted_while_its_packet_waits() -> Result<()> {
-    let mut scene = Scene::start(Setup::default()).await?;
-    let outcome = bounded(scene.left(), async {
+    let mut fixture = ChaosFixture::start(Setup::default()).await?;
+    let outcome = bounded(fixture.left(), async {
         let mut waited = 0;
         for _ in 0..3 {
-            let (worker, owner) = (scene.deployment.worker().await?, scene.owner().await?);
-            let lock = scene.lock_rows().await?;
-            scene.deployment.cluster.kill9(&worker)?;
-            let waiting = scene.waiting().await?;
+            let (worker, owner) = (fixture.deployment.worker().await?, fixture.owner().await?);
+            let lock = fixture.lock_rows().await?;
+            fixture.deployment.cluster.kill9(&worker)?;
+            let waiting = fixture.waiting().await?;
             println!("{waiting} packets of the dead worker wait");
             waited += waiting;
-            scene.deployment.cluster.restart(&worker)?;
-            let (epoch, _) = scene.taken_over(owner).await?;
+            fixture.deployment.cluster.restart(&worker)?;
+            let (epoch, _) = fixture.taken_over(owner).await?;
             ensure!(epoch > owner.0, "a new incarnation has the epoch {epoch} of the old one");
             lock.release().await?;
-            scene.flow(600).await?;
-            scene.deployment.cluster.wait_ready().await?;
+            fixture.flow(600).await?;
+            fixture.deployment.cluster.wait_ready().await?;
         }
         // The server itself ends a wait after two seconds, so that a slow machine may miss one or two of them.
         ensure!(waited > 0, "no packet of a dead worker was ever seen waiting");
         Ok(())
     })
     .await;
-    scene.explained(outcome)?;
-    scene.finish("worker restarted while its packet waits for a lock").await
+    fixture.explained(outcome)?;
+    fixture.finish("worker restarted while its packet waits for a lock").await
 }

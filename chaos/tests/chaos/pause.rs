@@ -3,14 +3,14 @@
 use anyhow::Result;
 use dm_tests::wait_until;
 
-use crate::scene::{LONG, Scene};
+use crate::fixture::{ChaosFixture, LONG};
 
 /// What a worker logs when the target refuses a packet.
 pub const REFUSED: &[&str] = &["packet refused by the target's fence (error 1242)", "of lane "];
 /// What a worker logs when it finds another owner at the target.
 pub const FENCED: &[&str] = &["another owner has taken over"];
 
-impl Scene {
+impl ChaosFixture {
     /// From now on the first one of this worker to reach the failpoint stays there.
     pub fn arm(&self, worker: &str, failpoint: &str) -> Result<()> {
         Ok(std::fs::write(self.hold_files(worker, failpoint).0, b"")?)

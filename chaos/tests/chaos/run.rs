@@ -7,7 +7,7 @@ use anyhow::{Context as _, Result, ensure};
 use dm_tests::{Program, Scratch};
 use serde_json::Value as Json;
 
-use crate::scene::dm_chaos;
+use crate::fixture::dm_chaos;
 
 const RUN_TIMEOUT: Duration = Duration::from_secs(9 * 60);
 

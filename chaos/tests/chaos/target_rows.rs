@@ -5,7 +5,7 @@ use dm_tests::{wait_until, within};
 use mysql_async::Conn;
 use mysql_async::prelude::Queryable as _;
 
-use crate::scene::{LONG, Scene};
+use crate::fixture::{ChaosFixture, LONG};
 
 /// Locks on all rows of `accounts`, until released.
 pub struct RowLock {
@@ -20,7 +20,7 @@ impl RowLock {
     }
 }
 
-impl Scene {
+impl ChaosFixture {
     /// Locks all rows of `accounts` at the target, and waits until a packet waits for one of them.
     pub async fn lock_rows(&self) -> Result<RowLock> {
         let mut conn = self.deployment.target.conn().await?;
