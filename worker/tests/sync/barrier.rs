@@ -6,27 +6,27 @@ use dm_tests::{Flavor, Pair, ServerChoice, pairs, wait_until};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{
+    fixture::{CAUGHT_UP, WorkerFixture, same},
     leader::Leader,
     operators::{operator, set},
-    scene::{CAUGHT_UP, Scene, same},
 };
 
 pub const A: &str = "SELECT * FROM shop.a";
 pub const B: &str = "SELECT * FROM shop.b";
 
 /// Tables `a` and `b` at both ends; somebody holds `a` at the target.
-pub async fn scene(
+pub async fn fixture(
     source: impl ServerChoice,
     target: impl ServerChoice,
     gtid: bool,
-) -> Result<(Scene, Leader, Conn)> {
-    held(Scene::start(source, target, gtid).await?).await
+) -> Result<(WorkerFixture, Leader, Conn)> {
+    held(WorkerFixture::start(source, target, gtid).await?).await
 }
 
-/// The same of a scene that is not followed yet.
-pub async fn held(scene: Scene) -> Result<(Scene, Leader, Conn)> {
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+/// The same of a fixture that is not followed yet.
+pub async fn held(fixture: WorkerFixture) -> Result<(WorkerFixture, Leader, Conn)> {
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -35,15 +35,15 @@ pub async fn held(scene: Scene) -> Result<(Scene, Leader, Conn)> {
             "INSERT INTO shop.a VALUES (1, 1)",
         ])
         .await?;
-    scene.caught_up().await?;
-    let mut holder = scene.target.conn().await?;
+    fixture.caught_up().await?;
+    let mut holder = fixture.target.conn().await?;
     holder.query_drop("LOCK TABLES shop.a WRITE").await?;
-    Ok((scene, leader, holder))
+    Ok((fixture, leader, holder))
 }
 
 /// Rows of `b` at the source.
-async fn write_b(scene: &Scene, ids: std::ops::Range<u32>) -> Result<()> {
-    let mut conn = scene.source.conn().await?;
+async fn write_b(fixture: &WorkerFixture, ids: std::ops::Range<u32>) -> Result<()> {
+    let mut conn = fixture.source.conn().await?;
     for id in ids {
         conn.query_drop(format!("INSERT INTO shop.b VALUES ({id}, {id})")).await?;
         conn.query_drop(format!("UPDATE shop.b SET v = v + 1 WHERE id = {}", id / 2)).await?;
@@ -52,16 +52,16 @@ async fn write_b(scene: &Scene, ids: std::ops::Range<u32>) -> Result<()> {
 }
 
 /// Rows of `b` get to the target.
-pub async fn b_goes_on(scene: &Scene, ids: std::ops::Range<u32>) -> Result<()> {
-    write_b(scene, ids.clone()).await?;
+pub async fn b_goes_on(fixture: &WorkerFixture, ids: std::ops::Range<u32>) -> Result<()> {
+    write_b(fixture, ids.clone()).await?;
     wait_until(CAUGHT_UP, "rows of the other table", async || {
-        let mut conn = scene.target.conn().await?;
+        let mut conn = fixture.target.conn().await?;
         let last: Option<u32> = conn.query_first("SELECT MAX(id) FROM shop.b").await?.flatten();
         conn.disconnect().await?;
         Ok(last == Some(ids.end - 1))
     })
     .await
-    .with_context(|| std::fs::read_to_string(scene.log()).unwrap_or_default())
+    .with_context(|| std::fs::read_to_string(fixture.log()).unwrap_or_default())
 }
 
 pub async fn blocked(leader: &Leader, text: &str) -> Result<()> {
@@ -76,12 +76,12 @@ pub async fn blocked(leader: &Leader, text: &str) -> Result<()> {
 
 /// Rows of `b` go on while `a` is altered, also after a kill in the middle and by another owner, and rows of `a` come after it.
 async fn others_go_on((source, target): Pair, gtid: bool) -> Result<()> {
-    let (mut scene, leader, mut holder) = scene(source, target, gtid).await?;
-    let (file, pos) = scene.end().await?;
-    scene.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7, DROP COLUMN v"]).await?;
+    let (mut fixture, leader, mut holder) = fixture(source, target, gtid).await?;
+    let (file, pos) = fixture.end().await?;
+    fixture.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7, DROP COLUMN v"]).await?;
     // Nobody is concerned by these.
-    scene.source.run(&["CREATE VIEW shop.see AS SELECT id FROM shop.b", "DROP VIEW shop.see"]).await?;
-    b_goes_on(&scene, 1..20).await?;
+    fixture.source.run(&["CREATE VIEW shop.see AS SELECT id FROM shop.b", "DROP VIEW shop.see"]).await?;
+    b_goes_on(&fixture, 1..20).await?;
     // A start at the place that is shown would not leave it out.
     let before = format!("({file}, {pos})");
     leader
@@ -91,15 +91,15 @@ async fn others_go_on((source, target): Pair, gtid: bool) -> Result<()> {
             })
         })
         .await?;
-    scene.worker().kill9()?;
-    scene.start_worker()?;
+    fixture.worker().kill9()?;
+    fixture.start_worker()?;
     drop(leader);
-    let leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
-    b_goes_on(&scene, 20..40).await?;
+    let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
+    b_goes_on(&fixture, 20..40).await?;
     let synced = leader.until("a report", CAUGHT_UP, |s| s.sync.as_ref().is_some_and(|p| !p.synced)).await?;
     assert!(synced.errors.is_empty(), "{synced:?}");
     // The table is altered again, and has new rows between and after.
-    scene
+    fixture
         .source
         .run(&[
             "INSERT INTO shop.a VALUES (2, 70)",
@@ -111,9 +111,9 @@ async fn others_go_on((source, target): Pair, gtid: bool) -> Result<()> {
         ])
         .await?;
     holder.query_drop("UNLOCK TABLES").await?;
-    scene.caught_up().await?;
-    same(&scene, A, A).await?;
-    same(&scene, B, B).await?;
+    fixture.caught_up().await?;
+    same(&fixture, A, A).await?;
+    same(&fixture, B, B).await?;
     blocked(&leader, "").await?;
     let report = leader.until("it runs", CAUGHT_UP, |s| s.stage() == Stage::Running).await?;
     assert_eq!(report.sync.context("no progress")?.rows_missed, 0);
@@ -143,31 +143,31 @@ async fn mariadb_to_80_position_rows_of_other_tables_continue() -> Result<()> {
 /// Whoever reads the target misses what the DDL changes, however new the rows of other tables are.
 #[tokio::test(flavor = "multi_thread")]
 async fn lag_is_measured_by_the_ddl_while_later_rows_are_applied() -> Result<()> {
-    let (scene, leader, mut holder) = scene(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let (fixture, leader, mut holder) = fixture(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let before = leader.until("a report", CAUGHT_UP, |s| s.sync.is_some()).await?;
     let before = before.sync.context("no progress")?.transactions;
-    scene
+    fixture
         .source
         .run(&["SET timestamp = UNIX_TIMESTAMP() - 5000", "ALTER TABLE shop.a ADD COLUMN w INT NOT NULL"])
         .await?;
     blocked(&leader, "ADD COLUMN").await?;
-    b_goes_on(&scene, 1..20).await?;
+    b_goes_on(&fixture, 1..20).await?;
     let applied = |s: &SubtaskReport| s.sync.as_ref().is_some_and(|p| p.transactions >= before + 38);
     let report = leader.until("later rows are counted", CAUGHT_UP, applied).await?;
     let progress = report.sync.context("no progress")?;
     assert!(progress.seconds_behind >= 5000 && !progress.synced, "{progress:?}");
     holder.query_drop("UNLOCK TABLES").await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     let caught_up = |s: &SubtaskReport| s.sync.as_ref().is_some_and(|p| p.synced && p.seconds_behind == 0);
     leader.until("no lag is left", CAUGHT_UP, caught_up).await.map(drop)
 }
 
 /// The DDL fails after later transactions were applied: the task stops at its place, and a person's word counts.
 async fn an_error_stops_at_its_place((source, target): Pair, gtid: bool) -> Result<()> {
-    let (scene, leader, mut holder) = scene(source, target, gtid).await?;
-    let (file, pos) = scene.end().await?;
-    scene.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
-    b_goes_on(&scene, 1..20).await?;
+    let (fixture, leader, mut holder) = fixture(source, target, gtid).await?;
+    let (file, pos) = fixture.end().await?;
+    fixture.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
+    b_goes_on(&fixture, 1..20).await?;
     blocked(&leader, "ADD COLUMN").await?;
     holder.query_drop("ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 8").await?;
     holder.query_drop("UNLOCK TABLES").await?;
@@ -175,9 +175,11 @@ async fn an_error_stops_at_its_place((source, target): Pair, gtid: bool) -> Resu
         leader.until("a stop", CAUGHT_UP, |s| s.stage() == Stage::Paused && s.stopped_at.is_some()).await?;
     let (error, at) = (&report.errors[0], report.stopped_at.clone().context("no place")?);
     assert_eq!(error.code, 10006, "{error:?}");
-    let behind_gtid =
-        crate::scene::rows(&scene.source, &format!("SHOW BINLOG EVENTS IN '{file}' FROM {pos} LIMIT 1, 1"))
-            .await?;
+    let behind_gtid = crate::fixture::rows(
+        &fixture.source,
+        &format!("SHOW BINLOG EVENTS IN '{file}' FROM {pos} LIMIT 1, 1"),
+    )
+    .await?;
     assert!(
         behind_gtid[0].starts_with(&format!("'{}', '{}', 'Query'", at.file, at.pos)),
         "{behind_gtid:?} {error:?}"
@@ -188,14 +190,14 @@ async fn an_error_stops_at_its_place((source, target): Pair, gtid: bool) -> Resu
     assert!(error.workaround.contains("dmctl binlog skip"), "{error:?}");
     set(&leader, operator(3, OperatorKind::OperatorSkip, &at, &[])).await?;
     leader.until("the operator is consumed", CAUGHT_UP, |s| s.operators_done.contains(&3)).await?;
-    scene
+    fixture
         .source
         .run(&["INSERT INTO shop.a VALUES (2, 2, 2)", "INSERT INTO shop.b VALUES (100, 100)"])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     let a = "SELECT id, v FROM shop.a";
-    same(&scene, a, a).await?;
-    same(&scene, B, B).await
+    same(&fixture, a, a).await?;
+    same(&fixture, B, B).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -210,28 +212,31 @@ async fn mariadb_to_mariadb_position_an_error_stops_at_its_position() -> Result<
 
 /// Killed at each step of the DDL while rows of another table come; then paused and resumed while it waits.
 async fn killed_at_each_step((source, target): Pair, gtid: bool) -> Result<()> {
-    let (mut scene, leader, mut holder) = scene(source, target, gtid).await?;
+    let (mut fixture, leader, mut holder) = fixture(source, target, gtid).await?;
     holder.query_drop("UNLOCK TABLES").await?;
-    scene.pause(&leader).await?;
-    scene.worker().kill9()?;
+    fixture.pause(&leader).await?;
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.holds = true;
-    scene.start_worker()?;
+    fixture.holds = true;
+    fixture.start_worker()?;
     let steps = ["before_intent", "after_intent", "before_ddl", "after_statement", "after_done"];
-    let mut leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
+    let mut leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
     let mut next = 1;
     for (step, n) in steps.into_iter().zip(3..) {
-        scene.hold(step)?;
-        scene.source.run(&[&format!("ALTER TABLE shop.a ADD COLUMN c{n} INT NOT NULL DEFAULT {n}")]).await?;
+        fixture.hold(step)?;
+        fixture
+            .source
+            .run(&[&format!("ALTER TABLE shop.a ADD COLUMN c{n} INT NOT NULL DEFAULT {n}")])
+            .await?;
         // On their way, perhaps: a failpoint takes a thread away.
-        write_b(&scene, next..next + 10).await?;
+        write_b(&fixture, next..next + 10).await?;
         next += 10;
-        scene.kill_at(step).await?;
+        fixture.kill_at(step).await?;
         drop(leader);
-        leader = scene.sync(n, n, MetaStage::MetaCreated).await?;
-        b_goes_on(&scene, next..next + 10).await?;
+        leader = fixture.sync(n, n, MetaStage::MetaCreated).await?;
+        b_goes_on(&fixture, next..next + 10).await?;
         next += 10;
-        scene
+        fixture
             .source
             .run(&[&format!(
                 "INSERT INTO shop.a SELECT MAX(id) + 1, {n}{} FROM shop.a",
@@ -239,18 +244,18 @@ async fn killed_at_each_step((source, target): Pair, gtid: bool) -> Result<()> {
             )])
             .await?;
     }
-    scene.caught_up().await?;
-    same(&scene, A, A).await?;
+    fixture.caught_up().await?;
+    same(&fixture, A, A).await?;
     holder.query_drop("LOCK TABLES shop.a WRITE").await?;
-    scene.source.run(&["ALTER TABLE shop.a DROP COLUMN v"]).await?;
-    b_goes_on(&scene, next..next + 10).await?;
-    scene.pause(&leader).await?;
-    scene.resume(&leader).await?;
-    b_goes_on(&scene, next + 10..next + 20).await?;
+    fixture.source.run(&["ALTER TABLE shop.a DROP COLUMN v"]).await?;
+    b_goes_on(&fixture, next..next + 10).await?;
+    fixture.pause(&leader).await?;
+    fixture.resume(&leader).await?;
+    b_goes_on(&fixture, next + 10..next + 20).await?;
     holder.query_drop("UNLOCK TABLES").await?;
-    scene.caught_up().await?;
-    same(&scene, A, A).await?;
-    same(&scene, B, B).await
+    fixture.caught_up().await?;
+    same(&fixture, A, A).await?;
+    same(&fixture, B, B).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -265,21 +270,21 @@ async fn mariadb_to_mariadb_position_killed_at_each_step() -> Result<()> {
 
 /// Killed between intent and done of statements whose names the server makes up, or that swap columns: the definition tells.
 async fn settled_by_the_definition(flavor: Flavor) -> Result<()> {
-    let (mut scene, leader, mut holder) = scene(flavor, flavor, true).await?;
+    let (mut fixture, leader, mut holder) = fixture(flavor, flavor, true).await?;
     holder.query_drop("UNLOCK TABLES").await?;
-    scene
+    fixture
         .source
         .run(&[
             "CREATE TABLE shop.s (id INT PRIMARY KEY, a INT, b INT)",
             "INSERT INTO shop.s VALUES (1, 1, 10)",
         ])
         .await?;
-    scene.caught_up().await?;
-    scene.worker().kill9()?;
+    fixture.caught_up().await?;
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.holds = true;
-    scene.start_worker()?;
-    let mut leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture.holds = true;
+    fixture.start_worker()?;
+    let mut leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
     let mut term = 2;
     for sql in [
         "ALTER TABLE shop.s ADD INDEX (a), ADD INDEX (a)",
@@ -287,26 +292,29 @@ async fn settled_by_the_definition(flavor: Flavor) -> Result<()> {
         "ALTER TABLE shop.s CHANGE a b INT, CHANGE b a INT",
     ] {
         for step in ["after_intent", "after_statement"] {
-            scene.hold(step)?;
-            scene.source.run(&[sql]).await?;
-            scene.kill_at(step).await?;
+            fixture.hold(step)?;
+            fixture.source.run(&[sql]).await?;
+            fixture.kill_at(step).await?;
             drop(leader);
             term += 1;
-            leader = scene.sync(term, term, MetaStage::MetaCreated).await?;
+            leader = fixture.sync(term, term, MetaStage::MetaCreated).await?;
             let (a, b) = (term * 2, term * 2 + 1);
-            scene.source.run(&[&format!("INSERT INTO shop.s (id, a, b) VALUES ({term}, {a}, {b})")]).await?;
-            scene.caught_up().await?;
-            same(&scene, "SELECT * FROM shop.s", "SELECT * FROM shop.s").await?;
-            same(&scene, "SHOW CREATE TABLE shop.s", "SHOW CREATE TABLE shop.s").await?;
+            fixture
+                .source
+                .run(&[&format!("INSERT INTO shop.s (id, a, b) VALUES ({term}, {a}, {b})")])
+                .await?;
+            fixture.caught_up().await?;
+            same(&fixture, "SELECT * FROM shop.s", "SELECT * FROM shop.s").await?;
+            same(&fixture, "SHOW CREATE TABLE shop.s", "SHOW CREATE TABLE shop.s").await?;
         }
     }
     // Nobody can see whether this one was executed.
-    scene.hold("after_statement")?;
-    scene.source.run(&["ALTER TABLE shop.s CHANGE a b INT, CHANGE b a INT AFTER id"]).await?;
-    scene.kill_at("after_statement").await?;
+    fixture.hold("after_statement")?;
+    fixture.source.run(&["ALTER TABLE shop.s CHANGE a b INT, CHANGE b a INT AFTER id"]).await?;
+    fixture.kill_at("after_statement").await?;
     drop(leader);
-    let leader = scene.leader(term + 1).await?;
-    leader.assign(scene.bound(term + 1, MetaStage::MetaCreated)).await?;
+    let leader = fixture.leader(term + 1).await?;
+    leader.assign(fixture.bound(term + 1, MetaStage::MetaCreated)).await?;
     let stopped = leader.until("a stop", CAUGHT_UP, |s| s.stopped_at.is_some()).await?;
     assert_eq!(stopped.errors[0].code, 51011, "{stopped:?}");
     assert!(stopped.errors[0].workaround.contains("dmctl binlog skip"), "{stopped:?}");
@@ -326,28 +334,28 @@ async fn mariadb_settled_by_the_definition() -> Result<()> {
 /// A child's rows wait for the DDL of its parent: it has a lock on both.
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_joined_by_foreign_keys_wait() -> Result<()> {
-    let (scene, _leader, mut holder) = scene(Flavor::MySql, Flavor::MySql, true).await?;
-    scene
+    let (fixture, _leader, mut holder) = fixture(Flavor::MySql, Flavor::MySql, true).await?;
+    fixture
         .source
         .run(&["CREATE TABLE shop.c (id INT PRIMARY KEY, a INT, FOREIGN KEY (a) REFERENCES shop.a (id))"])
         .await?;
     holder.query_drop("UNLOCK TABLES").await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     holder.query_drop("LOCK TABLES shop.a WRITE").await?;
-    scene.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
-    b_goes_on(&scene, 1..5).await?;
-    scene.source.run(&["INSERT INTO shop.c VALUES (1, 1)", "INSERT INTO shop.b VALUES (100, 100)"]).await?;
+    fixture.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
+    b_goes_on(&fixture, 1..5).await?;
+    fixture.source.run(&["INSERT INTO shop.c VALUES (1, 1)", "INSERT INTO shop.b VALUES (100, 100)"]).await?;
     wait_until(CAUGHT_UP, "the child's row to wait", async || {
-        Ok(std::fs::read_to_string(scene.log())?.contains("rows wait for a DDL of their table"))
+        Ok(std::fs::read_to_string(fixture.log())?.contains("rows wait for a DDL of their table"))
     })
     .await?;
-    let mut conn = scene.target.conn().await?;
+    let mut conn = fixture.target.conn().await?;
     assert_eq!(conn.query_first::<u32, _>("SELECT COUNT(*) FROM shop.c").await?, Some(0));
     conn.disconnect().await?;
     holder.query_drop("UNLOCK TABLES").await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     for table in [A, B, "SELECT * FROM shop.c"] {
-        same(&scene, table, table).await?;
+        same(&fixture, table, table).await?;
     }
     Ok(())
 }
@@ -356,13 +364,13 @@ async fn tables_joined_by_foreign_keys_wait() -> Result<()> {
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_overtake_their_tables_ddl_are_noticed() -> Result<()> {
-    let (mut scene, leader, mut holder) = scene(Flavor::MySql, Flavor::MySql, true).await?;
-    scene.worker().kill9()?;
+    let (mut fixture, leader, mut holder) = fixture(Flavor::MySql, Flavor::MySql, true).await?;
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.broken = "ddl_overtakes";
-    scene.start_worker()?;
-    let leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
-    scene.source.run(&["ALTER TABLE shop.a DROP COLUMN v", "INSERT INTO shop.a VALUES (2)"]).await?;
+    fixture.broken = "ddl_overtakes";
+    fixture.start_worker()?;
+    let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture.source.run(&["ALTER TABLE shop.a DROP COLUMN v", "INSERT INTO shop.a VALUES (2)"]).await?;
     let failed =
         leader.until("an error", std::time::Duration::from_secs(30), |s| !s.errors.is_empty()).await?;
     assert_eq!(failed.errors[0].code, 36027, "{failed:?}");

@@ -6,10 +6,10 @@ use dm_tests::{Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    barrier::{A, B, b_goes_on, blocked, scene},
+    barrier::{A, B, b_goes_on, blocked, fixture},
+    fixture::{CAUGHT_UP, WorkerFixture, same},
     leader::Leader,
     operators::{consumed, operator},
-    scene::{CAUGHT_UP, Scene, same},
 };
 
 /// What the worker knows by now is told to the leader.
@@ -24,12 +24,12 @@ async fn told(leader: &Leader) -> Result<bool> {
 }
 
 /// Another owner, which gets the operator again.
-async fn taken_over(scene: &mut Scene, leader: Leader, operator: ErrorOperator) -> Result<Leader> {
-    scene.worker().kill9()?;
+async fn taken_over(fixture: &mut WorkerFixture, leader: Leader, operator: ErrorOperator) -> Result<Leader> {
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.start_worker()?;
-    let leader = scene.leader(2).await?;
-    let mut bound = scene.bound(2, MetaStage::MetaCreated);
+    fixture.start_worker()?;
+    let leader = fixture.leader(2).await?;
+    let mut bound = fixture.bound(2, MetaStage::MetaCreated);
     bound[0].subtasks[0].operators = vec![operator];
     leader.assign(bound).await?;
     Ok(leader)
@@ -41,18 +41,18 @@ async fn a_replacement_is_executed_before_its_operator_is_done_with(
     flavor: Flavor,
     gtid: bool,
 ) -> Result<()> {
-    let (mut scene, leader, mut holder) = scene(flavor, flavor, gtid).await?;
-    let (file, pos) = scene.end().await?;
+    let (mut fixture, leader, mut holder) = fixture(flavor, flavor, gtid).await?;
+    let (file, pos) = fixture.end().await?;
     let at = StopPoint { file, pos, gtid: String::new() };
     let other = "ALTER TABLE shop.a ADD COLUMN x INT NOT NULL DEFAULT 9";
     let replace = operator(3, OperatorKind::OperatorReplace, &at, &[other]);
-    scene.pause(&leader).await?;
+    fixture.pause(&leader).await?;
     leader.change(|s| s.operators = vec![replace.clone()]).await?;
-    scene.resume(&leader).await?;
-    scene.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
+    fixture.resume(&leader).await?;
+    fixture.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
     blocked(&leader, "ADD COLUMN").await?;
     wait_until(CAUGHT_UP, "the replacement at the target", async || {
-        let mut conn = scene.target.conn().await?;
+        let mut conn = fixture.target.conn().await?;
         let sql =
             "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'ALTER TABLE%COLUMN%x%'";
         let there: Option<u32> = conn.query_first(sql).await?;
@@ -61,11 +61,11 @@ async fn a_replacement_is_executed_before_its_operator_is_done_with(
     })
     .await?;
     assert!(!told(&leader).await?, "the operator is done with, and nothing is executed");
-    let leader = taken_over(&mut scene, leader, replace).await?;
+    let leader = taken_over(&mut fixture, leader, replace).await?;
     holder.query_drop("UNLOCK TABLES").await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     consumed(&leader, 3).await?;
-    same(&scene, "SELECT id, v, 9 FROM shop.a", A).await
+    same(&fixture, "SELECT id, v, 9 FROM shop.a", A).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -80,23 +80,23 @@ async fn mariadb_position_a_replacement_is_executed_before_its_operator_is_done_
 
 /// A person skips a DDL that is being executed: the stream is past its place, and after a new start it counts.
 async fn a_skip_waits_for_the_ddl_that_is_executed(flavor: Flavor, gtid: bool) -> Result<()> {
-    let (mut scene, leader, mut holder) = scene(flavor, flavor, gtid).await?;
-    let (file, pos) = scene.end().await?;
-    scene.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
-    b_goes_on(&scene, 1..5).await?;
+    let (mut fixture, leader, mut holder) = fixture(flavor, flavor, gtid).await?;
+    let (file, pos) = fixture.end().await?;
+    fixture.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
+    b_goes_on(&fixture, 1..5).await?;
     blocked(&leader, "ADD COLUMN").await?;
     let skip = operator(3, OperatorKind::OperatorSkip, &StopPoint { file, pos, gtid: String::new() }, &[]);
     leader.change(|s| s.operators = vec![skip.clone()]).await?;
     told(&leader).await?;
-    b_goes_on(&scene, 5..20).await?;
+    b_goes_on(&fixture, 5..20).await?;
     assert!(!told(&leader).await?, "the operator is forgotten, and its event is met again");
-    let leader = taken_over(&mut scene, leader, skip).await?;
-    b_goes_on(&scene, 20..25).await?;
+    let leader = taken_over(&mut fixture, leader, skip).await?;
+    b_goes_on(&fixture, 20..25).await?;
     consumed(&leader, 3).await?;
     holder.query_drop("UNLOCK TABLES").await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT id, v FROM shop.a", A).await?;
-    same(&scene, B, B).await
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT id, v FROM shop.a", A).await?;
+    same(&fixture, B, B).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

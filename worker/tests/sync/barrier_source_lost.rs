@@ -6,13 +6,13 @@ use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{
     barrier::{A, B, b_goes_on, held},
+    fixture::{CAUGHT_UP, WorkerFixture, rows, same},
     leader::Leader,
-    scene::{CAUGHT_UP, Scene, rows, same},
 };
 
 /// An ALTER that waits at the target, and the way to the source.
 struct Altering {
-    scene: Scene,
+    fixture: WorkerFixture,
     _leader: Leader,
     holder: Conn,
     way: Proxy,
@@ -21,32 +21,33 @@ struct Altering {
 
 impl Altering {
     async fn start(source: Flavor, gtid: bool) -> Result<Self> {
-        let mut scene = Scene::start(source, Flavor::MariaDb, gtid).await?;
-        let way = Proxy::start(scene.source.port()).await?;
-        scene.source_port = Some(way.port());
-        let (scene, leader, mut holder) = held(scene).await?;
+        let mut fixture = WorkerFixture::start(source, Flavor::MariaDb, gtid).await?;
+        let way = Proxy::start(fixture.source.port()).await?;
+        fixture.source_port = Some(way.port());
+        let (fixture, leader, mut holder) = held(fixture).await?;
         // Unlike a table lock, an open transaction lets the worker read the definition, and holds up only the ALTER itself.
         holder.query_drop("UNLOCK TABLES; BEGIN; SELECT * FROM shop.a").await?;
-        scene.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
-        let connection = wait_until_value(CAUGHT_UP, "the ALTER at the target", || altering(&scene)).await?;
-        Ok(Self { scene, _leader: leader, holder, way, connection })
+        fixture.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
+        let connection =
+            wait_until_value(CAUGHT_UP, "the ALTER at the target", || altering(&fixture)).await?;
+        Ok(Self { fixture, _leader: leader, holder, way, connection })
     }
 
     async fn logged(&self, text: &str, times: usize) -> Result<()> {
-        let log = || std::fs::read_to_string(self.scene.log());
+        let log = || std::fs::read_to_string(self.fixture.log());
         let logged = wait_until(CAUGHT_UP, text, async || Ok(log()?.matches(text).count() >= times));
         logged.await.with_context(|| log().unwrap_or_default())
     }
 
     /// Lets the ALTER end; it has never been begun anew.
     async fn end(mut self) -> Result<()> {
-        assert_eq!(altering(&self.scene).await?, Some(self.connection));
+        assert_eq!(altering(&self.fixture).await?, Some(self.connection));
         self.holder.query_drop("COMMIT").await?;
-        self.scene.source.run(&["INSERT INTO shop.a VALUES (2, 2, 2)"]).await?;
-        self.scene.caught_up().await?;
-        same(&self.scene, A, A).await?;
-        same(&self.scene, B, B).await?;
-        let log = std::fs::read_to_string(self.scene.log())?;
+        self.fixture.source.run(&["INSERT INTO shop.a VALUES (2, 2, 2)"]).await?;
+        self.fixture.caught_up().await?;
+        same(&self.fixture, A, A).await?;
+        same(&self.fixture, B, B).await?;
+        let log = std::fs::read_to_string(self.fixture.log())?;
         let begun =
             log.lines().filter(|line| line.contains("DDL is executed") && line.contains("ADD COLUMN"));
         assert_eq!(begun.count(), 1, "{log}");
@@ -55,9 +56,9 @@ impl Altering {
 }
 
 /// The connection that executes the ALTER.
-async fn altering(scene: &Scene) -> Result<Option<u64>> {
+async fn altering(fixture: &WorkerFixture) -> Result<Option<u64>> {
     let sql = "SELECT id FROM information_schema.processlist WHERE info LIKE '%ALTER TABLE%' AND info NOT LIKE '%processlist%'";
-    Ok(scene.target.conn().await?.query_first(sql).await?)
+    Ok(fixture.target.conn().await?.query_first(sql).await?)
 }
 
 const LOST: &str = "the DDL at the target goes on";
@@ -66,11 +67,11 @@ async fn rows_of_other_tables_go_on_too(source: Flavor, gtid: bool) -> Result<()
     let mut altering = Altering::start(source, gtid).await?;
     altering.way.cut();
     altering.logged(LOST, 1).await?;
-    altering.scene.source.run(&["INSERT INTO shop.b VALUES (0, 0)", "FLUSH BINARY LOGS"]).await?;
+    altering.fixture.source.run(&["INSERT INTO shop.b VALUES (0, 0)", "FLUSH BINARY LOGS"]).await?;
     altering.way.heal();
-    b_goes_on(&altering.scene, 1..10).await?;
-    altering.scene.source.restart().await?;
-    b_goes_on(&altering.scene, 10..20).await?;
+    b_goes_on(&altering.fixture, 1..10).await?;
+    altering.fixture.source.restart().await?;
+    b_goes_on(&altering.fixture, 10..20).await?;
     altering.logged(LOST, 2).await?;
     altering.end().await
 }
@@ -97,10 +98,10 @@ async fn the_ddl_ends_while_the_source_is_away() -> Result<()> {
     altering.logged(LOST, 1).await?;
     altering.holder.query_drop("COMMIT").await?;
     altering.logged("subtask failed", 1).await?;
-    let columns = rows(&altering.scene.target, "SHOW COLUMNS FROM shop.a").await?;
+    let columns = rows(&altering.fixture.target, "SHOW COLUMNS FROM shop.a").await?;
     assert_eq!(columns.len(), 3, "{columns:?}");
     altering.way.heal();
-    b_goes_on(&altering.scene, 1..3).await
+    b_goes_on(&altering.fixture, 1..3).await
 }
 
 #[tokio::test]
@@ -109,7 +110,7 @@ async fn a_binlog_that_was_reset_meanwhile_is_not_followed() -> Result<()> {
     altering.way.cut();
     altering.logged(LOST, 1).await?;
     altering
-        .scene
+        .fixture
         .source
         .run(&["RESET MASTER", "INSERT INTO shop.b SELECT seq, seq FROM shop.seq_1_to_9000"])
         .await?;
@@ -117,6 +118,6 @@ async fn a_binlog_that_was_reset_meanwhile_is_not_followed() -> Result<()> {
     altering.logged("the next attempt waits for the end of the DDL", 1).await?;
     altering.holder.query_drop("COMMIT").await?;
     altering.logged("its binlogs were reset", 1).await?;
-    assert_eq!(rows(&altering.scene.target, B).await?, [""; 0]);
+    assert_eq!(rows(&altering.fixture.target, B).await?, [""; 0]);
     Ok(())
 }

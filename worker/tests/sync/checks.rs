@@ -7,31 +7,31 @@ use dm_tests::{DatabaseOptions, Flavor, Proxy, TARGET_USER};
 use mysql_async::prelude::Queryable;
 
 use crate::{
+    fixture::{WorkerFixture, checked},
     leader::check,
-    scene::{Scene, checked},
     start_time::next_second,
 };
 
-async fn item(scene: &Scene, name: &str, words: &str) -> Result<CheckItem> {
-    let items = checked(scene).await?.items;
+async fn item(fixture: &WorkerFixture, name: &str, words: &str) -> Result<CheckItem> {
+    let items = checked(fixture).await?.items;
     let found = items.iter().find(|i| i.name == name && i.message.contains(words));
     found.cloned().with_context(|| format!("no {name} with {words}: {items:?}"))
 }
 
 async fn source(flavor: Flavor) -> Result<()> {
     let options = DatabaseOptions::default().line("binlog-ignore-db=shop").line("max-connections=20");
-    let mut scene = Scene::start_with(flavor, options, Flavor::MariaDb).await?;
-    scene.load_first();
-    scene.source.run(&["CREATE DATABASE kept", "CREATE TABLE kept.t (id INT PRIMARY KEY)"]).await?;
-    assert_eq!(item(&scene, "binlog_db", "").await?.state, "success");
-    assert_eq!(item(&scene, "conn_number", "").await?.state, "success");
-    scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT UNIQUE)"]).await?;
-    let left_out = item(&scene, "binlog_db", "`shop`").await?;
+    let mut fixture = WorkerFixture::start_with(flavor, options, Flavor::MariaDb).await?;
+    fixture.load_first();
+    fixture.source.run(&["CREATE DATABASE kept", "CREATE TABLE kept.t (id INT PRIMARY KEY)"]).await?;
+    assert_eq!(item(&fixture, "binlog_db", "").await?.state, "success");
+    assert_eq!(item(&fixture, "conn_number", "").await?.state, "success");
+    fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT UNIQUE)"]).await?;
+    let left_out = item(&fixture, "binlog_db", "`shop`").await?;
     assert_eq!(left_out.state, "failure", "{left_out:?}");
-    let keyless = item(&scene, "table_keys", "`shop`.`t`").await?;
+    let keyless = item(&fixture, "table_keys", "`shop`.`t`").await?;
     assert_eq!(keyless.state, "warning", "{keyless:?}");
-    scene.with_more_rules("    mydumper-thread: 30\n", "");
-    let few = item(&scene, "conn_number", "max_connections of the source is 20").await?;
+    fixture.with_more_rules("    mydumper-thread: 30\n", "");
+    let few = item(&fixture, "conn_number", "max_connections of the source is 20").await?;
     assert_eq!(few.state, "failure", "{few:?}");
     Ok(())
 }
@@ -49,41 +49,41 @@ async fn a_mariadb_source_that_can_not_serve_the_task() -> Result<()> {
 /// The connection for the binlog is another one than those for SQL; what refuses it is said before a load, and not after it.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_account_that_gets_no_binlog() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    assert_eq!(item(&scene, "replication_privilege", "").await?.state, "success");
-    scene.source.create_user("narrow", scene.source.password(), "ALL").await?;
-    scene.source.run(&["ALTER USER narrow WITH MAX_USER_CONNECTIONS 1"]).await?;
-    scene.source_user = "narrow";
-    let refused = item(&scene, "replication_privilege", "log in for the binlog").await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    assert_eq!(item(&fixture, "replication_privilege", "").await?.state, "success");
+    fixture.source.create_user("narrow", fixture.source.password(), "ALL").await?;
+    fixture.source.run(&["ALTER USER narrow WITH MAX_USER_CONNECTIONS 1"]).await?;
+    fixture.source_user = "narrow";
+    let refused = item(&fixture, "replication_privilege", "log in for the binlog").await?;
     assert_eq!(refused.state, "failure", "{refused:?}");
     Ok(())
 }
 
-async fn gtids(scene: &Scene) -> Result<String> {
-    let sql = match scene.source.flavor() {
+async fn gtids(fixture: &WorkerFixture) -> Result<String> {
+    let sql = match fixture.source.flavor() {
         Flavor::MySql => "SELECT @@GLOBAL.gtid_executed",
         Flavor::MariaDb => "SELECT @@GLOBAL.gtid_binlog_pos",
     };
-    scene.source.conn().await?.query_first(sql).await?.context("no GTIDs")
+    fixture.source.conn().await?.query_first(sql).await?.context("no GTIDs")
 }
 
 /// Where the stream would begin: a place that is there, one that is not, a moment that has come, and one that has not.
 async fn start(flavor: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, Flavor::MariaDb, false).await?;
-    let (file, pos) = scene.end().await?;
-    scene.follow_from(&file, &pos.to_string())?;
-    assert_eq!(item(&scene, "meta_position", "").await?.state, "success");
+    let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, false).await?;
+    let (file, pos) = fixture.end().await?;
+    fixture.follow_from(&file, &pos.to_string())?;
+    assert_eq!(item(&fixture, "meta_position", "").await?.state, "success");
     for (file, pos) in [(file.clone(), pos + 1_000_000), ("binlog.999999".to_owned(), 4)] {
-        scene.follow_from(&file, &pos.to_string())?;
-        let beyond = item(&scene, "meta_position", "").await?;
+        fixture.follow_from(&file, &pos.to_string())?;
+        let beyond = item(&fixture, "meta_position", "").await?;
         assert_eq!(beyond.state, "failure", "{beyond:?}");
     }
     // Without GTIDs at the source a set says nothing.
-    scene.start = "    meta:\n      binlog-gtid: '0-1-2'\n".to_owned();
-    let nowhere = item(&scene, "meta_position", "only a GTID set").await?;
+    fixture.start = "    meta:\n      binlog-gtid: '0-1-2'\n".to_owned();
+    let nowhere = item(&fixture, "meta_position", "only a GTID set").await?;
     assert_eq!(nowhere.state, "failure", "{nowhere:?}");
-    scene.follow_from(&file, "4")?;
-    let now = next_second(&scene, "SELECT CAST(NOW() AS CHAR)").await?;
+    fixture.follow_from(&file, "4")?;
+    let now = next_second(&fixture, "SELECT CAST(NOW() AS CHAR)").await?;
     for (time, state) in [
         (now.as_str(), "success"),
         ("2126-01-01 00:00:00", "failure"),
@@ -94,12 +94,12 @@ async fn start(flavor: Flavor) -> Result<()> {
         let request = CheckRequest {
             begins_anew: true,
             source_id: "s1".to_owned(),
-            source_config: scene.source_config(),
-            task_config: scene.task_config(),
+            source_config: fixture.source_config(),
+            task_config: fixture.task_config(),
             start_time: time.to_owned(),
             ..CheckRequest::default()
         };
-        let items = check(&scene.address, request).await?.items;
+        let items = check(&fixture.address, request).await?.items;
         let found = items.iter().find(|i| i.name == "start_time").context("no start_time")?;
         assert_eq!(found.state, state, "{time}: {found:?}");
     }
@@ -118,11 +118,11 @@ async fn a_start_point_that_a_mariadb_source_does_not_have() -> Result<()> {
 
 /// The files of a standby may have other names than those of the server that the position is from.
 async fn start_by_gtid(flavor: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, Flavor::MariaDb, true).await?;
-    scene.source_lines = "enable-gtid: true\n";
-    scene.follow_from("binlog.000001", "4")?;
-    scene.source.run(&["CREATE DATABASE one", "CREATE DATABASE two"]).await?;
-    let gtids = gtids(&scene).await?;
+    let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
+    fixture.source_lines = "enable-gtid: true\n";
+    fixture.follow_from("binlog.000001", "4")?;
+    fixture.source.run(&["CREATE DATABASE one", "CREATE DATABASE two"]).await?;
+    let gtids = gtids(&fixture).await?;
     let (before, _) = gtids.rsplit_once('-').context("no GTIDs")?;
     let beyond = format!("{before}-99999999");
     let named = |set: &str| {
@@ -135,15 +135,15 @@ async fn start_by_gtid(flavor: Flavor) -> Result<()> {
         (named(&beyond), "failure"),
         (only(&beyond), "failure"),
     ] {
-        scene.start = format!("    meta:\n{meta}");
-        let found = item(&scene, "meta_position", "").await?;
+        fixture.start = format!("    meta:\n{meta}");
+        let found = item(&fixture, "meta_position", "").await?;
         assert_eq!(found.state, state, "{meta}: {found:?}");
     }
     // What the check lets pass does begin.
-    scene.start = format!("    meta:\n{}", named(&gtids));
-    scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE three"]).await?;
-    scene.caught_up().await
+    fixture.start = format!("    meta:\n{}", named(&gtids));
+    fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE three"]).await?;
+    fixture.caught_up().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -158,16 +158,16 @@ async fn a_start_by_gtid_at_a_mariadb_source() -> Result<()> {
 
 /// As in DM: without `enable-gtid` of the source a GTID set beside a file says nothing.
 async fn start_by_file(flavor: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, Flavor::MariaDb, true).await?;
-    scene.source.run(&["CREATE DATABASE one"]).await?;
-    let before = scene.gtids().await?;
-    scene.source.run(&["CREATE DATABASE two"]).await?;
-    scene.mark_start().await?;
-    scene.start.push_str(&format!("      binlog-gtid: '{before}'\n"));
-    assert_eq!(item(&scene, "meta_position", "").await?.state, "success");
-    scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.caught_up().await?;
-    let mut conn = scene.target.conn().await?;
+    let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
+    fixture.source.run(&["CREATE DATABASE one"]).await?;
+    let before = fixture.gtids().await?;
+    fixture.source.run(&["CREATE DATABASE two"]).await?;
+    fixture.mark_start().await?;
+    fixture.start.push_str(&format!("      binlog-gtid: '{before}'\n"));
+    assert_eq!(item(&fixture, "meta_position", "").await?.state, "success");
+    fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.caught_up().await?;
+    let mut conn = fixture.target.conn().await?;
     let two: Option<String> = conn.query_first("SHOW DATABASES LIKE 'two'").await?;
     assert_eq!(two, None, "it stands before the file's offset");
     Ok(())
@@ -185,17 +185,17 @@ async fn a_start_by_file_beside_gtids_of_a_mariadb_source() -> Result<()> {
 
 /// As in DM: where the source's binlog ends.
 async fn start_without_meta(flavor: Flavor, gtid: bool) -> Result<()> {
-    let mut scene = Scene::start(flavor, Flavor::MariaDb, gtid).await?;
-    scene.source.run(&["CREATE DATABASE one"]).await?;
-    scene.start.clear();
-    assert_eq!(item(&scene, "meta_position", "no `meta`").await?.state, "warning");
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, gtid).await?;
+    fixture.source.run(&["CREATE DATABASE one"]).await?;
+    fixture.start.clear();
+    assert_eq!(item(&fixture, "meta_position", "no `meta`").await?.state, "warning");
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     // The unit runs before it has asked where that is.
     let begun = |s: &SubtaskReport| s.sync.as_ref().is_some_and(|p| p.total_events > 0);
     leader.until("the stream to begin", Duration::from_secs(60), begun).await?;
-    scene.source.run(&["CREATE DATABASE two"]).await?;
-    scene.caught_up().await?;
-    let mut conn = scene.target.conn().await?;
+    fixture.source.run(&["CREATE DATABASE two"]).await?;
+    fixture.caught_up().await?;
+    let mut conn = fixture.target.conn().await?;
     let found: Vec<String> = conn.query("SHOW DATABASES WHERE `Database` IN ('one', 'two')").await?;
     assert_eq!(found, ["two"]);
     Ok(())
@@ -214,24 +214,24 @@ async fn a_start_without_meta_at_a_mariadb_source() -> Result<()> {
 /// The target is asked for all of them at once. Of a slow source as many are compared as there is time for.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_tables_over_a_slow_link_do_not_fail_the_check() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
-    let proxy = Proxy::start(scene.target.port()).await?;
-    scene.target_port = Some(proxy.port());
-    scene.load_first();
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
+    let proxy = Proxy::start(fixture.target.port()).await?;
+    fixture.target_port = Some(proxy.port());
+    fixture.load_first();
     let tables: String = (0..300).map(|n| format!("CREATE TABLE many.t{n} (id INT PRIMARY KEY);")).collect();
-    scene.source.run(&["CREATE DATABASE many", &tables]).await?;
+    fixture.source.run(&["CREATE DATABASE many", &tables]).await?;
     proxy.delay(Duration::from_millis(50));
-    let told = async |scene: &Scene| {
-        let items = checked(scene).await?.items;
+    let told = async |fixture: &WorkerFixture| {
+        let items = checked(fixture).await?.items;
         let bad: Vec<_> = items.iter().filter(|i| i.state == "failure").collect();
         assert!(bad.is_empty(), "{bad:?}");
         anyhow::Ok(items.into_iter().find(|i| i.message.contains("of 300 tables were compared")))
     };
-    assert_eq!(told(&scene).await?, None);
-    let proxy = Proxy::start(scene.source.port()).await?;
-    (scene.source_port, scene.target_port) = (Some(proxy.port()), None);
+    assert_eq!(told(&fixture).await?, None);
+    let proxy = Proxy::start(fixture.source.port()).await?;
+    (fixture.source_port, fixture.target_port) = (Some(proxy.port()), None);
     proxy.delay(Duration::from_millis(25));
-    assert_eq!(told(&scene).await?.context("nothing is said")?.state, "warning");
+    assert_eq!(told(&fixture).await?.context("nothing is said")?.state, "warning");
     Ok(())
 }
 
@@ -239,13 +239,13 @@ async fn many_tables_over_a_slow_link_do_not_fail_the_check() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mysql_target_account_without_references_is_reported() -> Result<()> {
     for (target, state) in [(Flavor::MySql, "warning"), (Flavor::MariaDb, "success")] {
-        let scene = Scene::start(Flavor::MariaDb, target, true).await?;
+        let fixture = WorkerFixture::start(Flavor::MariaDb, target, true).await?;
         let privilege_check = async || {
-            let items = checked(&scene).await?.items;
+            let items = checked(&fixture).await?.items;
             items.into_iter().find(|item| item.name == "target_privilege").context("no such check")
         };
         assert_eq!(privilege_check().await?.state, "success", "the documented privileges on {target:?}");
-        scene.target.run(&[&format!("REVOKE REFERENCES ON `%`.* FROM {TARGET_USER}")]).await?;
+        fixture.target.run(&[&format!("REVOKE REFERENCES ON `%`.* FROM {TARGET_USER}")]).await?;
         let item = privilege_check().await?;
         assert_eq!(item.state, state, "{item:?}");
         assert_eq!(item.message.contains("lacks REFERENCES"), target == Flavor::MySql, "{item:?}");

@@ -13,21 +13,21 @@ use dm_tests::{Pair, pairs};
 use mysql_async::prelude::Queryable;
 
 use crate::{
+    fixture::{WorkerFixture, same},
     leader::Leader,
-    scene::{Scene, same},
 };
 
 const KILLS: u64 = 5;
 
 async fn killed_while_writing((source, target): Pair, gtid: bool) -> Result<()> {
-    let scene = Scene::start(source, target, gtid).await?;
-    writing_and_killed(scene).await.map(drop)
+    let fixture = WorkerFixture::start(source, target, gtid).await?;
+    writing_and_killed(fixture).await.map(drop)
 }
 
 /// The worker is killed again and again while the source is written to; gives who leads the last one.
-pub async fn writing_and_killed(mut scene: Scene) -> Result<(Scene, Leader)> {
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+pub async fn writing_and_killed(mut fixture: WorkerFixture) -> Result<(WorkerFixture, Leader)> {
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -35,12 +35,12 @@ pub async fn writing_and_killed(mut scene: Scene) -> Result<(Scene, Leader)> {
             "CREATE TABLE shop.n (w INT, v INT)",
         ])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     drop(leader);
     let stop = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (0..3)
         .map(|w| {
-            let (stop, opts) = (Arc::clone(&stop), scene.source.opts());
+            let (stop, opts) = (Arc::clone(&stop), fixture.source.opts());
             tokio::spawn(async move {
                 let mut conn = mysql_async::Conn::new(opts).await?;
                 let mut n = 0;
@@ -64,27 +64,27 @@ pub async fn writing_and_killed(mut scene: Scene) -> Result<(Scene, Leader)> {
         })
         .collect();
     for round in 1..=KILLS {
-        let leader = scene.sync(1 + round, 1 + round, MetaStage::MetaCreated).await?;
+        let leader = fixture.sync(1 + round, 1 + round, MetaStage::MetaCreated).await?;
         leader
             .until("rows flow", Duration::from_secs(30), |s| {
                 s.sync.as_ref().is_some_and(|p| p.transactions > 20)
             })
             .await?;
-        scene.worker().kill9()?;
+        fixture.worker().kill9()?;
         drop(leader);
-        scene.start_worker()?;
+        fixture.start_worker()?;
     }
     stop.store(true, Ordering::Relaxed);
     for writer in writers {
         assert!(tokio::time::timeout(Duration::from_secs(60), writer).await??? > 0);
     }
-    let leader = scene.sync(20, 20, MetaStage::MetaCreated).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.k", "SELECT * FROM shop.k").await?;
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    let leader = fixture.sync(20, 20, MetaStage::MetaCreated).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.k", "SELECT * FROM shop.k").await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
     let report = leader.reports.borrow().clone();
     assert_eq!(report.sources[0].subtasks[0].sync.as_ref().unwrap().rows_missed, 0);
-    Ok((scene, leader))
+    Ok((fixture, leader))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,10 +104,10 @@ async fn mariadb_to_80_position_killed_while_writing() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_planned_stop_leaves_explicitly() -> Result<()> {
-    let (mut scene, leader) = Scene::following().await?;
+    let (mut fixture, leader) = WorkerFixture::following().await?;
     let mut reports = leader.reports.clone();
     let (stopped, last) = tokio::join!(
-        scene.worker().stop(Duration::from_secs(20)),
+        fixture.worker().stop(Duration::from_secs(20)),
         tokio::time::timeout(Duration::from_secs(20), reports.wait_for(|r| r.leaving))
     );
     let last = last??.clone();

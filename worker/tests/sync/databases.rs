@@ -4,31 +4,31 @@ use dm_proto::worker::{MetaStage, OperatorKind};
 use dm_tests::{Flavor, Pair, TARGET_USER, pairs};
 
 use crate::{
+    fixture::{WorkerFixture, rows},
     operators::{consumed, operator, set, stopped},
-    scene::{Scene, rows},
 };
 
 /// The databases of the target that are nobody's own.
-async fn databases(scene: &Scene) -> Result<Vec<String>> {
+async fn databases(fixture: &WorkerFixture) -> Result<Vec<String>> {
     rows(
-        &scene.target,
+        &fixture.target,
         "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME NOT IN ('mysql', 'sys', 'test', 'marker', \
          'information_schema', 'performance_schema', 'dm_meta')",
     )
     .await
 }
 
-async fn charset(scene: &Scene, schema: &str) -> Result<Vec<String>> {
+async fn charset(fixture: &WorkerFixture, schema: &str) -> Result<Vec<String>> {
     let sql = format!(
         "SELECT DEFAULT_CHARACTER_SET_NAME, DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = '{schema}'"
     );
-    rows(&scene.target, &sql).await
+    rows(&fixture.target, &sql).await
 }
 
 /// The target has databases of its own, with the names of others at the source.
 async fn rules_are_followed((source, target): Pair) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    fixture
         .target
         .run(&[
             "CREATE DATABASE a_billing",
@@ -39,7 +39,7 @@ async fn rules_are_followed((source, target): Pair) -> Result<()> {
             "CREATE TABLE plain.own (id INT PRIMARY KEY)",
         ])
         .await?;
-    scene.with_rules(
+    fixture.with_rules(
         "    block-allow-list: b\n    route-rules: [zoo, cats]\n    filter-rules: [keep, rows]\n",
         "block-allow-list:\n  b:\n    do-tables:\n    - {db-name: a, tbl-name: t}\n    - {db-name: marker, tbl-name: '*'}\n    \
          - {db-name: '~^(zoo|parted|kept|frozen|plain)$', tbl-name: '*'}\n\
@@ -48,8 +48,8 @@ async fn rules_are_followed((source, target): Pair) -> Result<()> {
          filters:\n  keep: {schema-pattern: kept, table-pattern: '*', events: [drop database], action: Ignore}\n  \
          rows: {schema-pattern: frozen, table-pattern: '*', events: [all dml, create table], action: Do}\n",
     );
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE a_billing",
@@ -71,20 +71,20 @@ async fn rules_are_followed((source, target): Pair) -> Result<()> {
             "ALTER DATABASE plain CHARACTER SET latin2",
         ])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     let own = ["'a_billing'", "'plain'", "'zoo'"];
     let mut all = vec!["'a'", "'felines'", "'frozen'", "'kept'", "'parted'", "'zoo_copy'"];
     all.extend(own);
     all.sort_unstable();
-    assert_eq!(databases(&scene).await?, all);
-    assert_eq!(charset(&scene, "zoo_copy").await?, ["'latin2', 'latin2_general_ci'"]);
-    assert_eq!(charset(&scene, "zoo").await?, ["'latin1', 'latin1_swedish_ci'"]);
+    assert_eq!(databases(&fixture).await?, all);
+    assert_eq!(charset(&fixture, "zoo_copy").await?, ["'latin2', 'latin2_general_ci'"]);
+    assert_eq!(charset(&fixture, "zoo").await?, ["'latin1', 'latin1_swedish_ci'"]);
     assert_eq!(
-        charset(&scene, "plain").await?,
+        charset(&fixture, "plain").await?,
         ["'latin1', 'latin1_swedish_ci'"],
         "nothing there is the task's"
     );
-    scene
+    fixture
         .source
         .run(&[
             "DROP DATABASE a_billing",
@@ -95,11 +95,11 @@ async fn rules_are_followed((source, target): Pair) -> Result<()> {
             "DROP DATABASE frozen",
         ])
         .await?;
-    scene.caught_up().await?;
-    assert_eq!(databases(&scene).await?, ["'a_billing'", "'frozen'", "'kept'", "'plain'", "'zoo'"]);
-    assert_eq!(rows(&scene.target, "SHOW TABLES FROM a_billing").await?, ["'invoices'"]);
-    assert_eq!(rows(&scene.target, "SHOW TABLES FROM zoo").await?, ["'visitors'"]);
-    assert_eq!(rows(&scene.target, "SHOW TABLES FROM kept").await?, ["'t'"]);
+    fixture.caught_up().await?;
+    assert_eq!(databases(&fixture).await?, ["'a_billing'", "'frozen'", "'kept'", "'plain'", "'zoo'"]);
+    assert_eq!(rows(&fixture.target, "SHOW TABLES FROM a_billing").await?, ["'invoices'"]);
+    assert_eq!(rows(&fixture.target, "SHOW TABLES FROM zoo").await?, ["'visitors'"]);
+    assert_eq!(rows(&fixture.target, "SHOW TABLES FROM kept").await?, ["'t'"]);
     drop(leader);
     Ok(())
 }
@@ -118,16 +118,16 @@ async fn statements_on_databases_follow_the_rules_of_their_tables_from_mariadb_t
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drop_takes_nothing_that_the_task_has_not_brought() -> Result<()> {
     for flavor in [Flavor::MariaDb, Flavor::MySql] {
-        let mut scene = Scene::start(flavor, flavor, true).await?;
+        let mut fixture = WorkerFixture::start(flavor, flavor, true).await?;
         // Only with these optional privileges does the account see routines and events.
-        scene.target.run(&[&format!("GRANT ALTER ROUTINE, EVENT ON `%`.* TO {TARGET_USER}")]).await?;
-        for database in [&scene.source, &scene.target] {
+        fixture.target.run(&[&format!("GRANT ALTER ROUTINE, EVENT ON `%`.* TO {TARGET_USER}")]).await?;
+        for database in [&fixture.source, &fixture.target] {
             // Neither of its tables has a row that the stream brings.
             database.run(&["CREATE DATABASE shop", "CREATE TABLE shop.older (id INT PRIMARY KEY)"]).await?;
         }
-        scene.mark_start().await?;
-        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene
+        fixture.mark_start().await?;
+        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture
             .source
             .run(&[
                 "CREATE TABLE IF NOT EXISTS shop.t (id INT PRIMARY KEY)",
@@ -135,8 +135,8 @@ async fn a_drop_takes_nothing_that_the_task_has_not_brought() -> Result<()> {
                 "CREATE TABLE alone.t (id INT PRIMARY KEY)",
             ])
             .await?;
-        scene.caught_up().await?;
-        scene
+        fixture.caught_up().await?;
+        fixture
             .target
             .run(&[
                 "CREATE TABLE shop.of_others (id INT PRIMARY KEY)",
@@ -145,7 +145,7 @@ async fn a_drop_takes_nothing_that_the_task_has_not_brought() -> Result<()> {
                 "CREATE EVENT shop.nightly ON SCHEDULE EVERY 1 DAY DISABLE DO SELECT 1",
             ])
             .await?;
-        scene.source.run(&["DROP DATABASE alone", "DROP DATABASE shop"]).await?;
+        fixture.source.run(&["DROP DATABASE alone", "DROP DATABASE shop"]).await?;
         let at = stopped(&leader, 36067).await?;
         let report = leader.until_stage(dm_proto::worker::Stage::Paused).await?;
         let error = &report.errors[0];
@@ -155,26 +155,26 @@ async fn a_drop_takes_nothing_that_the_task_has_not_brought() -> Result<()> {
         assert!(!error.message.contains("`older`") && !error.message.contains("`t`"), "{error:?}");
         let advised = "DROP TABLE `shop`.`older`, `shop`.`t`";
         assert!(error.workaround.contains(advised), "{error:?}");
-        assert_eq!(databases(&scene).await?, ["'shop'"]);
+        assert_eq!(databases(&fixture).await?, ["'shop'"]);
         set(&leader, operator(1, OperatorKind::OperatorReplace, &at, &[advised])).await?;
         consumed(&leader, 1).await?;
-        scene.caught_up().await?;
-        assert_eq!(rows(&scene.target, "SHOW TABLES FROM shop").await?, ["'of_others'", "'seen'"]);
+        fixture.caught_up().await?;
+        assert_eq!(rows(&fixture.target, "SHOW TABLES FROM shop").await?, ["'of_others'", "'seen'"]);
         // A person may have all of it go.
-        scene.source.run(&["CREATE DATABASE shop", "DROP DATABASE shop"]).await?;
+        fixture.source.run(&["CREATE DATABASE shop", "DROP DATABASE shop"]).await?;
         let at = stopped(&leader, 36067).await?;
         set(&leader, operator(2, OperatorKind::OperatorReplace, &at, &["DROP DATABASE shop"])).await?;
         consumed(&leader, 2).await?;
-        scene.caught_up().await?;
-        assert!(databases(&scene).await?.is_empty());
+        fixture.caught_up().await?;
+        assert!(databases(&fixture).await?.is_empty());
     }
     Ok(())
 }
 
 /// The first table of a database that had none comes with the stream.
 async fn empty_ones_are_loaded(source: Flavor, target: Flavor) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE bare CHARACTER SET latin1 COLLATE latin1_bin",
@@ -185,16 +185,16 @@ async fn empty_ones_are_loaded(source: Flavor, target: Flavor) -> Result<()> {
             "CREATE DATABASE other",
         ])
         .await?;
-    scene.with_rules(
+    fixture.with_rules(
         "    block-allow-list: b\n    route-rules: [r]\n",
         "block-allow-list:\n  b: {ignore-dbs: [other]}\nroutes:\n  r: {schema-pattern: views, table-pattern: '*', target-schema: seen}\n",
     );
-    scene.load_first();
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    assert_eq!(databases(&scene).await?, ["'bare'", "'seen'", "'shop'"]);
-    assert_eq!(charset(&scene, "bare").await?, ["'latin1', 'latin1_bin'"]);
-    assert_eq!(charset(&scene, "seen").await?, ["'utf8mb4', 'utf8mb4_bin'"]);
-    scene
+    fixture.load_first();
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    assert_eq!(databases(&fixture).await?, ["'bare'", "'seen'", "'shop'"]);
+    assert_eq!(charset(&fixture, "bare").await?, ["'latin1', 'latin1_bin'"]);
+    assert_eq!(charset(&fixture, "seen").await?, ["'utf8mb4', 'utf8mb4_bin'"]);
+    fixture
         .source
         .run(&[
             "CREATE TABLE bare.t (id INT PRIMARY KEY)",
@@ -203,9 +203,9 @@ async fn empty_ones_are_loaded(source: Flavor, target: Flavor) -> Result<()> {
             "INSERT INTO views.t VALUES (2)",
         ])
         .await?;
-    scene.caught_up().await?;
-    assert_eq!(rows(&scene.target, "SELECT id FROM bare.t").await?, ["'1'"]);
-    assert_eq!(rows(&scene.target, "SELECT id FROM seen.t").await?, ["'2'"]);
+    fixture.caught_up().await?;
+    assert_eq!(rows(&fixture.target, "SELECT id FROM bare.t").await?, ["'1'"]);
+    assert_eq!(rows(&fixture.target, "SELECT id FROM seen.t").await?, ["'2'"]);
     drop(leader);
     Ok(())
 }

@@ -4,46 +4,51 @@ use dm_proto::worker::{MetaStage, OperatorKind, Stage, StopPoint};
 use dm_tests::{Database, Pair, Server, pairs};
 
 use crate::{
+    fixture::{CAUGHT_UP, WorkerFixture, rows, same},
     leader::Leader,
     operators::{consumed, operator, set, stopped},
-    scene::{CAUGHT_UP, Scene, rows, same},
 };
 
 pub const DDL_CONTEXT: i32 = 51101;
 
 /// Starts a task that follows the database `d`.
-pub async fn follow(scene: &Scene) -> Result<Leader> {
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE d CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"]).await?;
+pub async fn follow(fixture: &WorkerFixture) -> Result<Leader> {
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE d CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci"]).await?;
     Ok(leader)
 }
 
-async fn start((source, target): Pair) -> Result<(Scene, Leader)> {
-    let scene = Scene::start(source, target, true).await?;
-    let leader = follow(&scene).await?;
-    Ok((scene, leader))
+async fn start((source, target): Pair) -> Result<(WorkerFixture, Leader)> {
+    let fixture = WorkerFixture::start(source, target, true).await?;
+    let leader = follow(&fixture).await?;
+    Ok((fixture, leader))
 }
 
 /// Runs the statements in one session in `d`, and waits until the target has them. Fails at once if the task stops.
-pub async fn replicate(scene: &Scene, leader: &Leader, statements: &[&str]) -> Result<()> {
-    scene.source.run(&[&["USE d"], statements].concat()).await?;
+pub async fn replicate(fixture: &WorkerFixture, leader: &Leader, statements: &[&str]) -> Result<()> {
+    fixture.source.run(&[&["USE d"], statements].concat()).await?;
     let stop = leader.until("a stop", 2 * CAUGHT_UP, |report| report.stage() == Stage::Paused);
     tokio::select! {
-        caught_up = scene.caught_up() => caught_up,
+        caught_up = fixture.caught_up() => caught_up,
         report = stop => anyhow::bail!("the task has stopped: {:?}", report?.errors),
     }
 }
 
-pub async fn assert_same(scene: &Scene, queries: &[&str]) -> Result<()> {
+pub async fn assert_same(fixture: &WorkerFixture, queries: &[&str]) -> Result<()> {
     for query in queries {
-        same(scene, query, query).await?;
+        same(fixture, query, query).await?;
     }
     Ok(())
 }
 
 /// Runs the statements in `d` and expects a stop with 51101 whose message has these words.
-pub async fn refused(scene: &Scene, leader: &Leader, statements: &[&str], words: &str) -> Result<StopPoint> {
-    scene.source.run(&[&["USE d"], statements].concat()).await?;
+pub async fn refused(
+    fixture: &WorkerFixture,
+    leader: &Leader,
+    statements: &[&str],
+    words: &str,
+) -> Result<StopPoint> {
+    fixture.source.run(&[&["USE d"], statements].concat()).await?;
     let at = stopped(leader, DDL_CONTEXT).await?;
     let report = leader.until_stage(Stage::Paused).await?;
     let error = report.errors.first().context("no error")?;
@@ -51,9 +56,9 @@ pub async fn refused(scene: &Scene, leader: &Leader, statements: &[&str], words:
     Ok(at)
 }
 
-async fn resume(scene: &Scene, leader: &Leader) -> Result<()> {
-    scene.resume(leader).await?;
-    scene.caught_up().await
+async fn resume(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
+    fixture.resume(leader).await?;
+    fixture.caught_up().await
 }
 
 /// Adds a named zone that is five hours behind UTC, and four from 2025-03-09 07:00 to 2025-11-02 06:00 UTC. With
@@ -97,7 +102,7 @@ const LITERAL_RESULTS: [&str; 2] = [
 
 /// Both servers have the same system time zone, with daylight saving time.
 async fn system_zones_convert_alike(pair: Pair) -> Result<()> {
-    let (scene, leader) = start(pair).await?;
+    let (fixture, leader) = start(pair).await?;
     let conversions = [
         "CREATE TABLE t (id INT PRIMARY KEY, d DATETIME)",
         WINTER_AND_SUMMER,
@@ -110,9 +115,9 @@ async fn system_zones_convert_alike(pair: Pair) -> Result<()> {
         "INSERT INTO back SELECT * FROM t",
         "ALTER TABLE back CHANGE d text VARCHAR(30)",
     ];
-    replicate(&scene, &leader, &[&conversions[..], &LITERALS].concat()).await?;
-    assert_same(&scene, &[INSTANTS, "SELECT id, local_hour FROM d.g", "SELECT * FROM d.back"]).await?;
-    assert_same(&scene, &LITERAL_RESULTS).await
+    replicate(&fixture, &leader, &[&conversions[..], &LITERALS].concat()).await?;
+    assert_same(&fixture, &[INSTANTS, "SELECT id, local_hour FROM d.g", "SELECT * FROM d.back"]).await?;
+    assert_same(&fixture, &LITERAL_RESULTS).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -127,8 +132,8 @@ async fn ddl_runs_in_the_system_zone_from_mysql_80_to_mariadb() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_zone_that_the_target_lacks_stops_only_conversions_across_seasons() -> Result<()> {
-    let (scene, leader) = start(pairs::MYSQL_57_TO_80).await?;
-    load_zone(&scene.source, true).await?;
+    let (fixture, leader) = start(pairs::MYSQL_57_TO_80).await?;
+    load_zone(&fixture.source, true).await?;
     let possible = [
         "ALTER TABLE l ADD plain INT, ALGORITHM=COPY",
         "CREATE TABLE winters (id INT PRIMARY KEY, d DATETIME)",
@@ -138,24 +143,29 @@ async fn a_zone_that_the_target_lacks_stops_only_conversions_across_seasons() ->
         "CREATE TABLE t (id INT PRIMARY KEY, d DATETIME)",
         WINTER_AND_SUMMER,
     ];
-    replicate(&scene, &leader, &[&[IN_WEST], &LITERALS[..], &possible].concat()).await?;
-    assert_same(&scene, &LITERAL_RESULTS).await?;
+    replicate(&fixture, &leader, &[&[IN_WEST], &LITERALS[..], &possible].concat()).await?;
+    assert_same(&fixture, &LITERAL_RESULTS).await?;
     let winters = "SELECT id, UNIX_TIMESTAMP(d), UNIX_TIMESTAMP(DEFAULT(d)) FROM d.winters";
-    assert_same(&scene, &[winters, "SELECT added FROM d.l"]).await?;
+    assert_same(&fixture, &[winters, "SELECT added FROM d.l"]).await?;
 
-    refused(&scene, &leader, &[IN_WEST, TO_TIMESTAMP], "`d`.`t` depends on the source's time zone Test/West")
-        .await?;
+    refused(
+        &fixture,
+        &leader,
+        &[IN_WEST, TO_TIMESTAMP],
+        "`d`.`t` depends on the source's time zone Test/West",
+    )
+    .await?;
     let kind =
         "SELECT DATA_TYPE FROM information_schema.COLUMNS WHERE TABLE_NAME = 't' AND COLUMN_NAME = 'd'";
-    assert_eq!(rows(&scene.target, kind).await?, ["'datetime'"]);
+    assert_eq!(rows(&fixture.target, kind).await?, ["'datetime'"]);
     // The target's tables differ from the source's, but not in the year of the rows.
-    load_zone(&scene.target, false).await?;
-    resume(&scene, &leader).await?;
-    assert_same(&scene, &[INSTANTS]).await?;
+    load_zone(&fixture.target, false).await?;
+    resume(&fixture, &leader).await?;
+    assert_same(&fixture, &[INSTANTS]).await?;
 
     let generated = "ALTER TABLE t ADD local_hour INT AS (HOUR(d)) STORED";
     let at = refused(
-        &scene,
+        &fixture,
         &leader,
         &[IN_WEST, "INSERT INTO t VALUES (3, '2001-07-15')", generated],
         "Test/West",
@@ -163,14 +173,14 @@ async fn a_zone_that_the_target_lacks_stops_only_conversions_across_seasons() ->
     .await?;
     set(&leader, operator(1, OperatorKind::OperatorReplace, &at, &[generated])).await?;
     consumed(&leader, 1).await?;
-    assert_eq!(rows(&scene.target, "SELECT local_hour FROM d.t").await?.len(), 3);
+    assert_eq!(rows(&fixture.target, "SELECT local_hour FROM d.t").await?.len(), 3);
     Ok(())
 }
 
 /// The shadow table is empty when it is altered, so that event carries no time zone.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_online_schema_change_converts_in_the_source_zone() -> Result<()> {
-    let (scene, leader) = start(pairs::MARIADB_TO_MARIADB).await?;
+    let (fixture, leader) = start(pairs::MARIADB_TO_MARIADB).await?;
     let change = [
         "CREATE TABLE t (id INT PRIMARY KEY, d DATETIME)",
         WINTER_AND_SUMMER,
@@ -179,14 +189,14 @@ async fn an_online_schema_change_converts_in_the_source_zone() -> Result<()> {
         "INSERT INTO _t_new SELECT * FROM t",
         "RENAME TABLE t TO _t_old, _t_new TO t",
     ];
-    replicate(&scene, &leader, &change).await?;
-    assert_same(&scene, &[INSTANTS]).await
+    replicate(&fixture, &leader, &change).await?;
+    assert_same(&fixture, &[INSTANTS]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn session_variables_of_the_event_are_replayed() -> Result<()> {
-    let (scene, leader) = start((Server::MySql80, Server::MySql84)).await?;
-    scene.source.run(&["SET GLOBAL div_precision_increment = 12, GLOBAL default_week_format = 3"]).await?;
+    let (fixture, leader) = start((Server::MySql80, Server::MySql84)).await?;
+    fixture.source.run(&["SET GLOBAL div_precision_increment = 12, GLOBAL default_week_format = 3"]).await?;
     let statements = [
         "CREATE TABLE t (k INT PRIMARY KEY, d DATE, c CHAR(5))",
         "INSERT INTO t VALUES (1, '2023-01-01', 'a'), (2, '2025-07-15', 'b')",
@@ -199,22 +209,22 @@ async fn session_variables_of_the_event_are_replayed() -> Result<()> {
         "ALTER TABLE t ADD name VARCHAR(20) DEFAULT (MONTHNAME(d)), ADD third DECIMAL(30, 20) DEFAULT (k / 3), \
          ADD w INT DEFAULT (WEEK(d)), ADD equal INT DEFAULT ('a' = 'A')",
     ];
-    replicate(&scene, &leader, &statements).await?;
-    assert_same(&scene, &["SELECT *, COLLATION(c) FROM d.t"]).await?;
+    replicate(&fixture, &leader, &statements).await?;
+    assert_same(&fixture, &["SELECT *, COLLATION(c) FROM d.t"]).await?;
     // The next statement has a session of its own.
-    scene
+    fixture
         .source
         .run(&["SET GLOBAL div_precision_increment = DEFAULT, GLOBAL default_week_format = DEFAULT"])
         .await?;
     let plain = "ALTER TABLE later ADD id INT AUTO_INCREMENT UNIQUE, ADD name VARCHAR(20) DEFAULT (MONTHNAME(d)), \
                  ADD third DECIMAL(30, 20) DEFAULT (k / 3), ADD w INT DEFAULT (WEEK(d))";
-    replicate(&scene, &leader, &[plain]).await?;
-    assert_same(&scene, &["SELECT * FROM d.later"]).await
+    replicate(&fixture, &leader, &[plain]).await?;
+    assert_same(&fixture, &["SELECT * FROM d.later"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn strings_of_a_latin1_session_keep_their_bytes() -> Result<()> {
-    let (scene, leader) = start(pairs::MYSQL_57_TO_80).await?;
+    let (fixture, leader) = start(pairs::MYSQL_57_TO_80).await?;
     // The server reads the two UTF-8 bytes of each letter as two latin1 characters.
     let statements = [
         "CREATE TABLE t (id INT PRIMARY KEY)",
@@ -222,8 +232,8 @@ async fn strings_of_a_latin1_session_keep_their_bytes() -> Result<()> {
         "SET NAMES latin1",
         "ALTER TABLE t ADD b VARBINARY(9) DEFAULT 'é', ADD i VARCHAR(9) DEFAULT _utf8mb4'é', ADD v VARCHAR(9) DEFAULT 'é'",
     ];
-    replicate(&scene, &leader, &statements).await?;
-    assert_same(&scene, &["SELECT HEX(b), HEX(i), HEX(v) FROM d.t"]).await
+    replicate(&fixture, &leader, &statements).await?;
+    assert_same(&fixture, &["SELECT HEX(b), HEX(i), HEX(v) FROM d.t"]).await
 }
 
 const FRACTIONS: [&str; 2] = [
@@ -234,51 +244,51 @@ const SHORTEN: &str = "ALTER TABLE t MODIFY d DATETIME, MODIFY tm TIME(2), MODIF
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_truncates_fractional_seconds_as_mariadb_did() -> Result<()> {
-    let (scene, leader) = start(pairs::MARIADB_TO_80).await?;
+    let (fixture, leader) = start(pairs::MARIADB_TO_80).await?;
     let empty = "ALTER TABLE t ADD e VARCHAR(3) DEFAULT '' COMMENT '', ADD m ENUM('', 'a') NOT NULL";
     let statements =
         [SHORTEN, "ALTER TABLE t MODIFY last DATE", "SET sql_mode = 'EMPTY_STRING_IS_NULL'", empty];
-    replicate(&scene, &leader, &[&FRACTIONS[..], &statements].concat()).await?;
-    assert_eq!(rows(&scene.target, "SELECT d FROM d.t").await?, ["'2025-12-31 23:59:59'"]);
-    assert_same(&scene, &["SELECT * FROM d.t"]).await
+    replicate(&fixture, &leader, &[&FRACTIONS[..], &statements].concat()).await?;
+    assert_eq!(rows(&fixture.target, "SELECT d FROM d.t").await?, ["'2025-12-31 23:59:59'"]);
+    assert_same(&fixture, &["SELECT * FROM d.t"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_rounds_fractional_seconds_as_mysql_did() -> Result<()> {
-    let (scene, leader) = start(pairs::MYSQL_80_TO_MARIADB).await?;
+    let (fixture, leader) = start(pairs::MYSQL_80_TO_MARIADB).await?;
     let now = [
         "SET timestamp = FLOOR(@@timestamp) + 0.9",
         "ALTER TABLE t ADD at DATETIME DEFAULT CURRENT_TIMESTAMP",
     ];
-    replicate(&scene, &leader, &[&FRACTIONS[..], &[SHORTEN], &now].concat()).await?;
-    assert_same(&scene, &["SELECT * FROM d.t"]).await?;
+    replicate(&fixture, &leader, &[&FRACTIONS[..], &[SHORTEN], &now].concat()).await?;
+    assert_same(&fixture, &["SELECT * FROM d.t"]).await?;
     // No mode makes MariaDB round to the next DATE.
-    refused(&scene, &leader, &["ALTER TABLE t MODIFY last DATE"], "column `last` of `d`.`t`").await?;
-    scene.target.run(&["UPDATE d.t SET last = '2026-01-01'"]).await?;
-    resume(&scene, &leader).await?;
-    assert_same(&scene, &["SELECT * FROM d.t"]).await
+    refused(&fixture, &leader, &["ALTER TABLE t MODIFY last DATE"], "column `last` of `d`.`t`").await?;
+    fixture.target.run(&["UPDATE d.t SET last = '2026-01-01'"]).await?;
+    resume(&fixture, &leader).await?;
+    assert_same(&fixture, &["SELECT * FROM d.t"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_57_stops_only_where_it_would_round_up() -> Result<()> {
-    let (scene, leader) = start(pairs::MYSQL_80_TO_57).await?;
+    let (fixture, leader) = start(pairs::MYSQL_80_TO_57).await?;
     let truncate = "SET sql_mode = 'TIME_TRUNCATE_FRACTIONAL'";
     let harmless = [
         truncate,
         "UPDATE t SET tm = '10:00:59.994'",
         "ALTER TABLE t MODIFY tm TIME(2), MODIFY last DATETIME(3)",
     ];
-    replicate(&scene, &leader, &[&FRACTIONS[..], &harmless].concat()).await?;
-    refused(&scene, &leader, &[truncate, "ALTER TABLE t MODIFY d DATETIME"], "the target would round them")
+    replicate(&fixture, &leader, &[&FRACTIONS[..], &harmless].concat()).await?;
+    refused(&fixture, &leader, &[truncate, "ALTER TABLE t MODIFY d DATETIME"], "the target would round them")
         .await?;
-    scene.target.run(&["UPDATE d.t SET d = '2025-12-31 23:59:59'"]).await?;
-    resume(&scene, &leader).await?;
-    assert_same(&scene, &["SELECT * FROM d.t"]).await
+    fixture.target.run(&["UPDATE d.t SET d = '2025-12-31 23:59:59'"]).await?;
+    resume(&fixture, &leader).await?;
+    assert_same(&fixture, &["SELECT * FROM d.t"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn alter_ignore_deletes_the_rows_that_the_source_deleted() -> Result<()> {
-    let (scene, leader) = start(pairs::MARIADB_TO_MARIADB).await?;
+    let (fixture, leader) = start(pairs::MARIADB_TO_MARIADB).await?;
     let statements = [
         "CREATE TABLE t (id INT PRIMARY KEY)",
         "INSERT INTO t VALUES (-1), (1), (100)",
@@ -286,14 +296,14 @@ async fn alter_ignore_deletes_the_rows_that_the_source_deleted() -> Result<()> {
         "SET check_constraint_checks = 0",
         "ALTER IGNORE TABLE t ADD CHECK (id < 10)",
     ];
-    replicate(&scene, &leader, &statements).await?;
-    assert_eq!(rows(&scene.source, "SELECT id FROM d.t").await?, ["'1'", "'100'"]);
-    assert_same(&scene, &["SELECT id FROM d.t"]).await
+    replicate(&fixture, &leader, &statements).await?;
+    assert_eq!(rows(&fixture.source, "SELECT id FROM d.t").await?, ["'1'", "'100'"]);
+    assert_same(&fixture, &["SELECT id FROM d.t"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn statements_that_depend_on_the_order_of_rows_stop_without_a_key() -> Result<()> {
-    let (scene, leader) = start(pairs::MARIADB_TO_MARIADB).await?;
+    let (fixture, leader) = start(pairs::MARIADB_TO_MARIADB).await?;
     let unambiguous = [
         "CREATE TABLE u (a INT, b INT)",
         "INSERT INTO u VALUES (1, 1), (2, 2), (3, NULL), (4, NULL)",
@@ -302,26 +312,26 @@ async fn statements_that_depend_on_the_order_of_rows_stop_without_a_key() -> Res
         "CREATE TABLE t (a INT, b INT, c INT)",
         "INSERT INTO t VALUES (NULL, 1, 1), (NULL, 2, 1)",
     ];
-    replicate(&scene, &leader, &unambiguous).await?;
-    assert_same(&scene, &["SELECT * FROM d.u"]).await?;
+    replicate(&fixture, &leader, &unambiguous).await?;
+    assert_same(&fixture, &["SELECT * FROM d.u"]).await?;
     let ambiguous = [
         "ALTER TABLE t MODIFY a INT NULL AUTO_INCREMENT, ADD KEY (a)",
         "ALTER IGNORE TABLE t ADD UNIQUE (c)",
     ];
     for (id, sql) in (1..).zip(ambiguous) {
-        let at = refused(&scene, &leader, &[sql], "`d`.`t` has no key").await?;
+        let at = refused(&fixture, &leader, &[sql], "`d`.`t` has no key").await?;
         set(&leader, operator(id, OperatorKind::OperatorReplace, &at, &[sql])).await?;
         consumed(&leader, id).await?;
-        scene.caught_up().await?;
+        fixture.caught_up().await?;
     }
-    assert_eq!(rows(&scene.target, "SELECT c FROM d.t").await?, ["'1'"]);
+    assert_eq!(rows(&fixture.target, "SELECT c FROM d.t").await?, ["'1'"]);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_default_character_set_is_that_of_the_source() -> Result<()> {
     for pair in [pairs::MYSQL_57_TO_84, pairs::MARIADB_TO_80] {
-        let (scene, leader) = start(pair).await?;
+        let (fixture, leader) = start(pair).await?;
         let statements = [
             "CREATE DATABASE e COLLATE latin2_bin",
             "CREATE TABLE e.converted (c CHAR(1)) CHARSET ascii",
@@ -332,9 +342,9 @@ async fn the_default_character_set_is_that_of_the_source() -> Result<()> {
             "ALTER DATABASE e CHARACTER SET DEFAULT",
             "CREATE TABLE e.later (c CHAR(1))",
         ];
-        replicate(&scene, &leader, &statements).await?;
+        replicate(&fixture, &leader, &statements).await?;
         assert_same(
-            &scene,
+            &fixture,
             &["SELECT TABLE_NAME, TABLE_COLLATION FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'e'"],
         )
         .await?;
@@ -344,7 +354,7 @@ async fn the_default_character_set_is_that_of_the_source() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rebuild_accepts_old_dates_and_stops_before_it_cuts_text_differently() -> Result<()> {
-    let (scene, leader) = start(pairs::MYSQL_80_TO_57).await?;
+    let (fixture, leader) = start(pairs::MYSQL_80_TO_57).await?;
     let statements = [
         "SET sql_mode = 'ALLOW_INVALID_DATES'",
         "CREATE TABLE t (id INT PRIMARY KEY, d DATE, short TEXT, wide TEXT)",
@@ -353,10 +363,10 @@ async fn a_rebuild_accepts_old_dates_and_stops_before_it_cuts_text_differently()
         "SET sql_mode = DEFAULT",
         "ALTER TABLE t ADD instant INT",
     ];
-    replicate(&scene, &leader, &statements).await?;
+    replicate(&fixture, &leader, &statements).await?;
     let cut = ["SET sql_mode = 'ALLOW_INVALID_DATES'", "ALTER TABLE t MODIFY wide TINYTEXT"];
-    refused(&scene, &leader, &cut, "column `wide`").await?;
-    scene.target.run(&["UPDATE d.t SET wide = LEFT(wide, 255)"]).await?;
-    resume(&scene, &leader).await?;
-    assert_same(&scene, &["SELECT * FROM d.t"]).await
+    refused(&fixture, &leader, &cut, "column `wide`").await?;
+    fixture.target.run(&["UPDATE d.t SET wide = LEFT(wide, 255)"]).await?;
+    resume(&fixture, &leader).await?;
+    assert_same(&fixture, &["SELECT * FROM d.t"]).await
 }

@@ -6,8 +6,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::{
     ddl_context::{assert_same, follow, refused, replicate},
+    fixture::{WorkerFixture, rows},
     operators::{consumed, operator, set},
-    scene::{Scene, rows},
 };
 
 const COLUMNS: &str = "SELECT TABLE_NAME, COLUMN_NAME, ORDINAL_POSITION, DATA_TYPE FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'd'";
@@ -15,16 +15,16 @@ const INDEXES: &str = "SELECT TABLE_NAME, INDEX_NAME, COLUMN_NAME, NON_UNIQUE FR
 const CONSTRAINTS: &str =
     "SELECT TABLE_NAME, CONSTRAINT_NAME FROM information_schema.TABLE_CONSTRAINTS WHERE TABLE_SCHEMA = 'd'";
 
-async fn into_tidb() -> Result<(Scene, StandIn)> {
-    let mut scene = Scene::start(Server::MySql80, Server::MySql80, true).await?;
-    scene.target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
-    let tidb = StandIn::start(scene.target.port(), &Switch::tidb_8()).await?;
-    scene.target_port = Some(tidb.port());
-    Ok((scene, tidb))
+async fn into_tidb() -> Result<(WorkerFixture, StandIn)> {
+    let mut fixture = WorkerFixture::start(Server::MySql80, Server::MySql80, true).await?;
+    fixture.target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
+    let tidb = StandIn::start(fixture.target.port(), &Switch::tidb_8()).await?;
+    fixture.target_port = Some(tidb.port());
+    Ok((fixture, tidb))
 }
 
-async fn skipped_ddl(scene: &Scene, object: &str) -> Result<Option<String>> {
-    let mut stream = tokio::net::TcpStream::connect(&scene.address).await?;
+async fn skipped_ddl(fixture: &WorkerFixture, object: &str) -> Result<Option<String>> {
+    let mut stream = tokio::net::TcpStream::connect(&fixture.address).await?;
     stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").await?;
     let mut text = String::new();
     stream.read_to_string(&mut text).await?;
@@ -36,9 +36,9 @@ async fn skipped_ddl(scene: &Scene, object: &str) -> Result<Option<String>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ddl_of_stored_objects_is_logged_and_counted() -> Result<()> {
-    let mut scene = Scene::start(Server::MySql57, Server::MariaDb, true).await?;
-    scene.with_rules("    block-allow-list: b\n", "block-allow-list:\n  b: {ignore-dbs: [other]}\n");
-    let leader = follow(&scene).await?;
+    let mut fixture = WorkerFixture::start(Server::MySql57, Server::MariaDb, true).await?;
+    fixture.with_rules("    block-allow-list: b\n", "block-allow-list:\n  b: {ignore-dbs: [other]}\n");
+    let leader = follow(&fixture).await?;
     let statements = [
         "CREATE TABLE t (id INT PRIMARY KEY)",
         "CREATE VIEW v AS SELECT 1 AS a",
@@ -50,13 +50,13 @@ async fn ddl_of_stored_objects_is_logged_and_counted() -> Result<()> {
         "CREATE DATABASE other",
         "CREATE VIEW other.excluded AS SELECT 1 AS a",
     ];
-    replicate(&scene, &leader, &statements).await?;
+    replicate(&fixture, &leader, &statements).await?;
     for (object, count) in
         [("view", "1"), ("trigger", "1"), ("procedure", "2"), ("function", "1"), ("event", "1")]
     {
-        assert_eq!(skipped_ddl(&scene, object).await?.as_deref(), Some(count), "{object}");
+        assert_eq!(skipped_ddl(&fixture, object).await?.as_deref(), Some(count), "{object}");
     }
-    let log = std::fs::read_to_string(scene.log())?;
+    let log = std::fs::read_to_string(fixture.log())?;
     assert!(
         log.lines().any(|line| line.contains("is not replicated") && line.contains("`d`.`work`")),
         "{log}"
@@ -67,10 +67,10 @@ async fn ddl_of_stored_objects_is_logged_and_counted() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn renamed_views_are_skipped_and_renamed_tables_are_not() -> Result<()> {
-    let mut scene = Scene::start(Server::MySql80, Server::MariaDb, true).await?;
-    scene.source.run(&["CREATE DATABASE old", "CREATE VIEW old.v AS SELECT 1 AS a"]).await?;
-    scene.load_first();
-    let leader = follow(&scene).await?;
+    let mut fixture = WorkerFixture::start(Server::MySql80, Server::MariaDb, true).await?;
+    fixture.source.run(&["CREATE DATABASE old", "CREATE VIEW old.v AS SELECT 1 AS a"]).await?;
+    fixture.load_first();
+    let leader = follow(&fixture).await?;
     let statements = [
         "RENAME TABLE old.v TO old.w",
         "CREATE VIEW v AS SELECT 1 AS a",
@@ -81,18 +81,18 @@ async fn renamed_views_are_skipped_and_renamed_tables_are_not() -> Result<()> {
         "RENAME TABLE t TO gone",
         "DROP VIEW gone",
     ];
-    replicate(&scene, &leader, &statements).await?;
-    assert_same(&scene, &["SELECT * FROM d.v", "SHOW TABLES FROM d"]).await?;
-    assert_eq!(skipped_ddl(&scene, "view").await?.as_deref(), Some("6"));
+    replicate(&fixture, &leader, &statements).await?;
+    assert_same(&fixture, &["SELECT * FROM d.v", "SHOW TABLES FROM d"]).await?;
+    assert_eq!(skipped_ddl(&fixture, "view").await?.as_deref(), Some("6"));
     Ok(())
 }
 
 async fn drop_database_keeps_hidden_objects((source, target): Pair, revoked: &str) -> Result<()> {
-    let scene = Scene::start(source, target, true).await?;
-    scene.target.run(&[&format!("REVOKE {revoked} ON `%`.* FROM {TARGET_USER}")]).await?;
-    let leader = follow(&scene).await?;
+    let fixture = WorkerFixture::start(source, target, true).await?;
+    fixture.target.run(&[&format!("REVOKE {revoked} ON `%`.* FROM {TARGET_USER}")]).await?;
+    let leader = follow(&fixture).await?;
     replicate(
-        &scene,
+        &fixture,
         &leader,
         &["CREATE TABLE t (id INT PRIMARY KEY)", "CREATE TABLE u (id INT PRIMARY KEY)"],
     )
@@ -107,17 +107,17 @@ async fn drop_database_keeps_hidden_objects((source, target): Pair, revoked: &st
             "SELECT ROUTINE_NAME FROM information_schema.ROUTINES WHERE ROUTINE_SCHEMA = 'd'",
         ),
     };
-    scene.target.run(&[create]).await?;
+    fixture.target.run(&[create]).await?;
     let again = [
         "DROP DATABASE d",
         "CREATE DATABASE d CHARACTER SET latin2",
         "CREATE TABLE d.t (v CHAR(1))",
         "INSERT INTO d.t VALUES ('a')",
     ];
-    replicate(&scene, &leader, &again).await?;
-    assert_same(&scene, &[COLUMNS, "SELECT CHARSET(v) FROM d.t"]).await?;
-    assert_eq!(rows(&scene.target, list).await?, ["'work'"]);
-    assert!(std::fs::read_to_string(scene.log())?.contains("the database is kept on the target"));
+    replicate(&fixture, &leader, &again).await?;
+    assert_same(&fixture, &[COLUMNS, "SELECT CHARSET(v) FROM d.t"]).await?;
+    assert_eq!(rows(&fixture.target, list).await?, ["'work'"]);
+    assert!(std::fs::read_to_string(fixture.log())?.contains("the database is kept on the target"));
     Ok(())
 }
 
@@ -135,37 +135,37 @@ async fn drop_database_keeps_events_that_the_account_cannot_see() -> Result<()> 
 /// MySQL 5.7 logs a zero default for `at`, in a session whose sql_mode forbids one.
 #[tokio::test(flavor = "multi_thread")]
 async fn create_table_select_of_mysql_57_is_accepted() -> Result<()> {
-    let scene = Scene::start(Server::MySql57, Server::MySql80, false).await?;
-    let leader = follow(&scene).await?;
-    replicate(&scene, &leader, &["CREATE TABLE t AS SELECT 1 AS id, NOW() AS at, CURDATE() AS today"])
+    let fixture = WorkerFixture::start(Server::MySql57, Server::MySql80, false).await?;
+    let leader = follow(&fixture).await?;
+    replicate(&fixture, &leader, &["CREATE TABLE t AS SELECT 1 AS id, NOW() AS at, CURDATE() AS today"])
         .await?;
-    assert_same(&scene, &["SELECT * FROM d.t"]).await
+    assert_same(&fixture, &["SELECT * FROM d.t"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_read_only_option_of_a_database_stays_on_the_source() -> Result<()> {
-    let scene = Scene::start(Server::MySql80, Server::MySql84, true).await?;
-    let leader = follow(&scene).await?;
+    let fixture = WorkerFixture::start(Server::MySql80, Server::MySql84, true).await?;
+    let leader = follow(&fixture).await?;
     let options = "SELECT OPTIONS FROM information_schema.SCHEMATA_EXTENSIONS WHERE SCHEMA_NAME = 'd'";
-    replicate(&scene, &leader, &["ALTER DATABASE d READ ONLY = 1"]).await?;
-    assert_eq!(rows(&scene.target, options).await?, ["''"]);
+    replicate(&fixture, &leader, &["ALTER DATABASE d READ ONLY = 1"]).await?;
+    assert_eq!(rows(&fixture.target, options).await?, ["''"]);
     replicate(
-        &scene,
+        &fixture,
         &leader,
         &["ALTER DATABASE READ ONLY DEFAULT", "ALTER DATABASE READ ONLY 1 COLLATE latin1_bin"],
     )
     .await?;
-    assert_eq!(rows(&scene.target, options).await?, ["''"]);
+    assert_eq!(rows(&fixture.target, options).await?, ["''"]);
     assert_same(
-        &scene,
+        &fixture,
         &["SELECT DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = 'd'"],
     )
     .await
 }
 
 async fn conditional_clauses((source, target): Pair) -> Result<()> {
-    let scene = Scene::start(source, target, true).await?;
-    let leader = follow(&scene).await?;
+    let fixture = WorkerFixture::start(source, target, true).await?;
+    let leader = follow(&fixture).await?;
     let statements = [
         "CREATE TABLE parent (id INT PRIMARY KEY)",
         "CREATE TABLE t (id INT PRIMARY KEY, a INT, b INT, c INT)",
@@ -202,9 +202,9 @@ async fn conditional_clauses((source, target): Pair) -> Result<()> {
         "CREATE TABLE e.t (id INT PRIMARY KEY)",
         "CREATE OR REPLACE DATABASE e",
     ];
-    replicate(&scene, &leader, &statements).await?;
+    replicate(&fixture, &leader, &statements).await?;
     assert_same(
-        &scene,
+        &fixture,
         &[COLUMNS, INDEXES, CONSTRAINTS, "SELECT * FROM d.t", "SELECT * FROM d.r", "SHOW TABLES FROM e"],
     )
     .await
@@ -220,8 +220,8 @@ async fn conditional_clauses_of_mariadb_work_on_mariadb() -> Result<()> {
     conditional_clauses(pairs::MARIADB_TO_MARIADB).await
 }
 
-async fn constraints_are_dropped(scene: &Scene) -> Result<()> {
-    let leader = follow(scene).await?;
+async fn constraints_are_dropped(fixture: &WorkerFixture) -> Result<()> {
+    let leader = follow(fixture).await?;
     let statements = [
         "CREATE TABLE parent (id INT PRIMARY KEY)",
         "CREATE TABLE t (id INT PRIMARY KEY, a INT, p INT, CONSTRAINT u UNIQUE (a), CONSTRAINT c1 CHECK (a > 0), \
@@ -231,27 +231,27 @@ async fn constraints_are_dropped(scene: &Scene) -> Result<()> {
         "ALTER TABLE t DROP CHECK c2",
         "INSERT INTO t VALUES (1, 10, 5), (2, 10, 5)",
     ];
-    replicate(scene, &leader, &statements).await?;
-    assert_same(scene, &[CONSTRAINTS, "SELECT * FROM d.t"]).await
+    replicate(fixture, &leader, &statements).await?;
+    assert_same(fixture, &[CONSTRAINTS, "SELECT * FROM d.t"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drop_constraint_works_on_tidb() -> Result<()> {
-    let (scene, _tidb) = into_tidb().await?;
-    constraints_are_dropped(&scene).await
+    let (fixture, _tidb) = into_tidb().await?;
+    constraints_are_dropped(&fixture).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drop_constraint_works_on_mysql_57_and_mariadb() -> Result<()> {
     for target in [Server::MySql57, Server::MariaDb] {
-        constraints_are_dropped(&Scene::start(Server::MySql80, target, true).await?).await?;
+        constraints_are_dropped(&WorkerFixture::start(Server::MySql80, target, true).await?).await?;
     }
     Ok(())
 }
 
 /// Truncates a partition of one table per method: those of `alike` are replicated, and each of `different` stops the task.
-async fn truncate_partitions(scene: &Scene, alike: &[&str], different: &[&str]) -> Result<()> {
-    let leader = follow(scene).await?;
+async fn truncate_partitions(fixture: &WorkerFixture, alike: &[&str], different: &[&str]) -> Result<()> {
+    let leader = follow(fixture).await?;
     for (number, method) in (1..).zip(alike.iter().chain(different)) {
         let create = format!(
             "CREATE TABLE t{number} (id INT, d DATE, s VARCHAR(9)) PARTITION BY {method} PARTITIONS 3"
@@ -261,49 +261,49 @@ async fn truncate_partitions(scene: &Scene, alike: &[&str], different: &[&str]) 
         let truncate = format!("ALTER TABLE t{number} TRUNCATE PARTITION p1");
         let all = format!("SELECT * FROM d.t{number}");
         if alike.contains(method) {
-            replicate(scene, &leader, &[&create, &insert, &truncate]).await?;
-            assert!(rows(&scene.source, &all).await?.len() < values.len(), "{method}");
+            replicate(fixture, &leader, &[&create, &insert, &truncate]).await?;
+            assert!(rows(&fixture.source, &all).await?.len() < values.len(), "{method}");
         } else {
             // An empty table has no rows to lose.
-            replicate(scene, &leader, &[&create, &truncate, &insert]).await?;
-            let at =
-                refused(scene, &leader, &[&truncate], &format!("the partitions of `d`.`t{number}`")).await?;
-            assert_eq!(rows(&scene.target, &all).await?.len(), values.len(), "{method}");
+            replicate(fixture, &leader, &[&create, &truncate, &insert]).await?;
+            let at = refused(fixture, &leader, &[&truncate], &format!("the partitions of `d`.`t{number}`"))
+                .await?;
+            assert_eq!(rows(&fixture.target, &all).await?.len(), values.len(), "{method}");
             set(&leader, operator(number, OperatorKind::OperatorSkip, &at, &[])).await?;
             consumed(&leader, number).await?;
-            replicate(scene, &leader, &[&truncate.replace("p1", "ALL")]).await?;
+            replicate(fixture, &leader, &[&truncate.replace("p1", "ALL")]).await?;
         }
-        assert_same(scene, &[&all]).await?;
+        assert_same(fixture, &[&all]).await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn truncate_partition_stops_where_tidb_hashes_differently() -> Result<()> {
-    let (scene, _tidb) = into_tidb().await?;
-    truncate_partitions(&scene, &["HASH (id)"], &["KEY (id)", "LINEAR HASH (id)"]).await
+    let (fixture, _tidb) = into_tidb().await?;
+    truncate_partitions(&fixture, &["HASH (id)"], &["KEY (id)", "LINEAR HASH (id)"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn truncate_partition_stops_where_mariadb_hashes_differently() -> Result<()> {
-    let scene = Scene::start(Server::MySql57, Server::MariaDb, true).await?;
-    truncate_partitions(&scene, &["KEY (id)", "KEY (s)", "LINEAR HASH (id)"], &["KEY (d)"]).await
+    let fixture = WorkerFixture::start(Server::MySql57, Server::MariaDb, true).await?;
+    truncate_partitions(&fixture, &["KEY (id)", "KEY (s)", "LINEAR HASH (id)"], &["KEY (d)"]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drop_partition_stops_where_strings_sort_differently() -> Result<()> {
-    let scene = Scene::start(Server::MySql80, Server::MySql57, true).await?;
-    let leader = follow(&scene).await?;
+    let fixture = WorkerFixture::start(Server::MySql80, Server::MySql57, true).await?;
+    let leader = follow(&fixture).await?;
     let statements = [
         "CREATE TABLE t (s VARCHAR(9) COLLATE utf8mb4_0900_ai_ci) PARTITION BY RANGE COLUMNS (s) (PARTITION p0 VALUES \
          LESS THAN ('b'), PARTITION p1 VALUES LESS THAN ('m'), PARTITION p2 VALUES LESS THAN (MAXVALUE))",
         "INSERT INTO t VALUES ('2025-01'), ('A'), ('c'), ('X')",
         "ALTER TABLE t DROP PARTITION p0",
     ];
-    replicate(&scene, &leader, &statements).await?;
-    assert_same(&scene, &["SELECT * FROM d.t"]).await?;
+    replicate(&fixture, &leader, &statements).await?;
+    assert_same(&fixture, &["SELECT * FROM d.t"]).await?;
     refused(
-        &scene,
+        &fixture,
         &leader,
         &["INSERT INTO t VALUES ('~')", "ALTER TABLE t DROP PARTITION p1"],
         "another collation",
@@ -314,8 +314,8 @@ async fn drop_partition_stops_where_strings_sort_differently() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn myisam_tables_get_no_foreign_keys_and_are_not_numbered() -> Result<()> {
-    let scene = Scene::start(Server::MySql57, Server::MariaDb, true).await?;
-    let leader = follow(&scene).await?;
+    let fixture = WorkerFixture::start(Server::MySql57, Server::MariaDb, true).await?;
+    let leader = follow(&fixture).await?;
     let statements = [
         "CREATE TABLE parent (id INT PRIMARY KEY)",
         "CREATE TABLE named (id INT PRIMARY KEY, p INT, CONSTRAINT fk FOREIGN KEY (p) REFERENCES parent (id) ON DELETE CASCADE, \
@@ -327,9 +327,9 @@ async fn myisam_tables_get_no_foreign_keys_and_are_not_numbered() -> Result<()> 
         "INSERT INTO t VALUES (2, 1, 1), (1, 1, 1)",
         "DELETE FROM parent",
     ];
-    replicate(&scene, &leader, &statements).await?;
-    assert_same(&scene, &[INDEXES, CONSTRAINTS, "SELECT * FROM d.t"]).await?;
-    refused(&scene, &leader, &["ALTER TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY"], "is not InnoDB")
+    replicate(&fixture, &leader, &statements).await?;
+    assert_same(&fixture, &[INDEXES, CONSTRAINTS, "SELECT * FROM d.t"]).await?;
+    refused(&fixture, &leader, &["ALTER TABLE t ADD id INT AUTO_INCREMENT PRIMARY KEY"], "is not InnoDB")
         .await
         .map(drop)
 }

@@ -6,9 +6,9 @@ use dm_proto::worker::{CheckItem, MetaStage, OperatorKind, Stage};
 use dm_tests::{Database, DatabaseOptions, Pair, Server, StandIn, Switch, TARGET_USER, pairs};
 
 use crate::{
+    fixture::{CAUGHT_UP, WorkerFixture, checked, rows, same},
     leader::Leader,
     operators::{operator, set, stopped},
-    scene::{CAUGHT_UP, Scene, checked, rows, same},
 };
 
 const ITEM: &str = "target_definitions";
@@ -26,23 +26,23 @@ fn on(table: &str, statements: &[&str]) -> Vec<String> {
     statements.iter().map(|sql| sql.replace("{t}", &format!("shop.{table}"))).collect()
 }
 
-async fn items(scene: &Scene, state: &str) -> Result<Vec<CheckItem>> {
-    let items = checked(scene).await?.items;
+async fn items(fixture: &WorkerFixture, state: &str) -> Result<Vec<CheckItem>> {
+    let items = checked(fixture).await?.items;
     Ok(items.into_iter().filter(|item| item.name == ITEM && item.state == state).collect())
 }
 
 /// Waits until the target has caught up, and fails at once if the task stops.
-async fn caught_up(scene: &Scene, leader: &Leader) -> Result<()> {
+async fn caught_up(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
     tokio::select! {
-        done = scene.caught_up() => done,
+        done = fixture.caught_up() => done,
         Ok(report) = leader.until("an error", 2 * CAUGHT_UP, |s| s.stage() == Stage::Paused && !s.errors.is_empty()) => {
             anyhow::bail!("the task has stopped: {:?}", report.errors)
         }
     }
 }
 
-async fn assert_same(scene: &Scene, query: &str) -> Result<()> {
-    same(scene, query, query).await
+async fn assert_same(fixture: &WorkerFixture, query: &str) -> Result<()> {
+    same(fixture, query, query).await
 }
 
 async fn definition(database: &Database, table: &str) -> Result<String> {
@@ -52,32 +52,36 @@ async fn definition(database: &Database, table: &str) -> Result<String> {
 
 /// Runs `create` for the table `loaded` before the load and for `streamed` after it, and then `changes` for both. The
 /// pre-check has to pass, and both servers have to end with the same columns, indexes and rows.
-async fn migrate(mut scene: Scene, create: &[&str], changes: &[&str]) -> Result<(Scene, Leader)> {
-    scene.source.run(&["CREATE DATABASE IF NOT EXISTS shop"]).await?;
-    run(&scene.source, &on("loaded", create)).await?;
-    scene.load_first();
+async fn migrate(
+    mut fixture: WorkerFixture,
+    create: &[&str],
+    changes: &[&str],
+) -> Result<(WorkerFixture, Leader)> {
+    fixture.source.run(&["CREATE DATABASE IF NOT EXISTS shop"]).await?;
+    run(&fixture.source, &on("loaded", create)).await?;
+    fixture.load_first();
     let failures: Vec<_> =
-        checked(&scene).await?.items.into_iter().filter(|item| item.state == "failure").collect();
+        checked(&fixture).await?.items.into_iter().filter(|item| item.state == "failure").collect();
     assert!(failures.is_empty(), "{failures:?}");
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    run(&scene.source, &[on("streamed", create), on("loaded", changes), on("streamed", changes)].concat())
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    run(&fixture.source, &[on("streamed", create), on("loaded", changes), on("streamed", changes)].concat())
         .await?;
-    caught_up(&scene, &leader).await?;
-    assert_same(&scene, KEYS).await?;
-    assert_same(&scene, COLUMNS).await?;
+    caught_up(&fixture, &leader).await?;
+    assert_same(&fixture, KEYS).await?;
+    assert_same(&fixture, COLUMNS).await?;
     for table in ["loaded", "streamed"] {
         let query = format!(
             "SELECT GROUP_CONCAT(column_name) FROM information_schema.columns WHERE table_schema = 'shop' AND table_name = '{table}'"
         );
         // Named, because `*` leaves out invisible columns.
-        let columns = rows(&scene.source, &query).await?.concat().replace('\'', "");
-        assert_same(&scene, &format!("SELECT {columns} FROM shop.{table}")).await?;
+        let columns = rows(&fixture.source, &query).await?.concat().replace('\'', "");
+        assert_same(&fixture, &format!("SELECT {columns} FROM shop.{table}")).await?;
     }
-    Ok((scene, leader))
+    Ok((fixture, leader))
 }
 
-async fn between((source, target): Pair) -> Result<Scene> {
-    Scene::start(source, target, true).await
+async fn between((source, target): Pair) -> Result<WorkerFixture> {
+    WorkerFixture::start(source, target, true).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -92,12 +96,12 @@ async fn defaults_of_mariadb_work_on_mysql() -> Result<()> {
         "ALTER TABLE {t} ALTER b SET DEFAULT 'c', ALTER COLUMN h SET DEFAULT ABS(-4)",
         "INSERT INTO {t} (id) VALUES (2)",
     ];
-    let (scene, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
+    let (fixture, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
     for table in ["loaded", "streamed"] {
-        for server in [&scene.source, &scene.target] {
+        for server in [&fixture.source, &fixture.target] {
             run(server, &on(table, &["SET sql_log_bin = 0", "INSERT INTO {t} (id) VALUES (3)"])).await?;
         }
-        assert_same(&scene, &format!("SELECT a, b, e, n, f, h FROM shop.{table} WHERE id = 3")).await?;
+        assert_same(&fixture, &format!("SELECT a, b, e, n, f, h FROM shop.{table} WHERE id = 3")).await?;
     }
     Ok(())
 }
@@ -137,9 +141,9 @@ async fn json_of_mariadb_keeps_its_text_in_load_and_stream() -> Result<()> {
         "ALTER TABLE {t} CONVERT TO CHARACTER SET latin1",
         "INSERT INTO {t} VALUES (2, '[ 1.0 ]', '{\"z\":\"\u{e9}\",\"a\":2}', 'not JSON')",
     ];
-    let (scene, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
-    let loaded = definition(&scene.target, "loaded").await?;
-    assert_eq!(loaded, definition(&scene.target, "streamed").await?);
+    let (fixture, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
+    let loaded = definition(&fixture.target, "loaded").await?;
+    assert_eq!(loaded, definition(&fixture.target, "streamed").await?);
     assert_eq!(loaded.matches("json_valid").count(), 2, "{loaded}");
     Ok(())
 }
@@ -156,10 +160,10 @@ async fn checks_of_mariadb_follow_their_columns_on_mysql() -> Result<()> {
         "ALTER TABLE {t} CHANGE c e INT",
         "INSERT INTO {t} VALUES (2, 3, -1, 200, 5)",
     ];
-    let (scene, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
+    let (fixture, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
     for table in ["loaded", "streamed"] {
         for violation in ["a = 0", "e = 0", "d = id"] {
-            let update = scene.target.run(&[&format!("UPDATE shop.{table} SET {violation}")]).await;
+            let update = fixture.target.run(&[&format!("UPDATE shop.{table} SET {violation}")]).await;
             assert!(format!("{update:?}").contains("3819"), "{violation}: {update:?}");
         }
     }
@@ -177,9 +181,9 @@ async fn what_mysql_57_ignores_has_no_effect_on_mysql_8() -> Result<()> {
         "ALTER TABLE {t} ADD w INT DEFAULT 0 CHECK (w > v + 9), ADD CONSTRAINT d CHECK (w > 0)",
         "INSERT INTO {t} VALUES (2, -2, -2)",
     ];
-    let (scene, _leader) = migrate(between(pairs::MYSQL_57_TO_84).await?, &create, &changes).await?;
+    let (fixture, _leader) = migrate(between(pairs::MYSQL_57_TO_84).await?, &create, &changes).await?;
     let order = "SELECT collation FROM information_schema.statistics WHERE table_schema = 'shop' AND index_name = 'k'";
-    assert_eq!(rows(&scene.target, order).await?, ["'A'", "'A'"]);
+    assert_eq!(rows(&fixture.target, order).await?, ["'A'", "'A'"]);
     Ok(())
 }
 
@@ -205,16 +209,16 @@ async fn syntax_of_mysql_80(pair: Pair) -> Result<()> {
         "ALTER DATABASE shop DEFAULT ENCRYPTION='N'",
         "INSERT INTO {t} (id, a, h, d, x) VALUES (2, 2, 2, -2, 'x')",
     ];
-    let (scene, _leader) = migrate(between(pair).await?, &create, &changes).await?;
+    let (fixture, _leader) = migrate(between(pair).await?, &create, &changes).await?;
     // The name that the source has generated.
-    scene
+    fixture
         .source
         .run(&["ALTER TABLE shop.streamed DROP CHECK streamed_chk_1", "UPDATE shop.streamed SET a = -a"])
         .await?;
-    scene.caught_up().await?;
-    scene.target.run(&["UPDATE shop.streamed SET a = 0"]).await?;
+    fixture.caught_up().await?;
+    fixture.target.run(&["UPDATE shop.streamed SET a = 0"]).await?;
     assert_same(
-        &scene,
+        &fixture,
         "SELECT table_name, column_comment FROM information_schema.columns WHERE column_name = 'z'",
     )
     .await
@@ -259,9 +263,9 @@ async fn literals_in_generated_columns_stay_text_on_mysql_57() -> Result<()> {
 async fn set_statement_does_not_hide_the_default_collation() -> Result<()> {
     let create = ["CREATE TABLE {t} (id INT PRIMARY KEY) CHARSET latin1"];
     let changes = ["SET STATEMENT foreign_key_checks = 0 FOR ALTER TABLE {t} DEFAULT CHARACTER SET utf8mb4"];
-    let (scene, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
+    let (fixture, _leader) = migrate(between(pairs::MARIADB_TO_80).await?, &create, &changes).await?;
     assert_same(
-        &scene,
+        &fixture,
         "SELECT table_name, table_collation FROM information_schema.tables WHERE table_schema = 'shop'",
     )
     .await
@@ -272,17 +276,17 @@ async fn set_statement_does_not_hide_the_default_collation() -> Result<()> {
 async fn json_of_mysql_is_not_converted_to_another_character_set_on_mariadb() -> Result<()> {
     let create =
         ["CREATE TABLE {t} (id INT PRIMARY KEY, j JSON)", "INSERT INTO {t} VALUES (1, '[\"\u{1F600}\"]')"];
-    let scene = between(pairs::MYSQL_80_TO_MARIADB).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE shop"]).await?;
+    let fixture = between(pairs::MYSQL_80_TO_MARIADB).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE shop"]).await?;
     let changes = [
         "ALTER TABLE {t} CONVERT TO CHARSET utf8mb4",
         "SET sql_mode = ''",
         "ALTER TABLE {t} CONVERT TO CHARACTER SET latin1",
     ];
-    run(&scene.source, &[on("t", &create), on("t", &changes)].concat()).await?;
+    run(&fixture.source, &[on("t", &create), on("t", &changes)].concat()).await?;
     stopped(&leader, 51106).await?;
-    assert_same(&scene, "SELECT * FROM shop.t").await
+    assert_same(&fixture, "SELECT * FROM shop.t").await
 }
 
 const TIMESTAMP_CREATE: [&str; 2] = [
@@ -299,35 +303,37 @@ const TIMESTAMP_CHANGES: [&str; 4] = [
 /// On MySQL 5.7 the account may not set `explicit_defaults_for_timestamp`.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_timestamp_gains_no_automatic_update_on_mysql_57() -> Result<()> {
-    let (scene, leader) =
+    let (fixture, leader) =
         migrate(between(pairs::MYSQL_80_TO_57).await?, &TIMESTAMP_CREATE, &TIMESTAMP_CHANGES).await?;
     let automatic = "SELECT table_name, column_name FROM information_schema.columns WHERE table_schema = 'shop' AND \
                      (extra <> '' OR column_default LIKE 'CURRENT%')";
-    assert_eq!(rows(&scene.target, automatic).await?, Vec::<String>::new());
+    assert_eq!(rows(&fixture.target, automatic).await?, Vec::<String>::new());
     // The target would store the current time instead of NULL.
-    scene.source.run(&["CREATE TABLE shop.g (a TIMESTAMP NULL, g TIMESTAMP AS (a) STORED)"]).await?;
+    fixture.source.run(&["CREATE TABLE shop.g (a TIMESTAMP NULL, g TIMESTAMP AS (a) STORED)"]).await?;
     stopped(&leader, 51106).await?;
-    assert!(rows(&scene.target, "SHOW TABLES FROM shop LIKE 'g'").await?.is_empty());
+    assert!(rows(&fixture.target, "SHOW TABLES FROM shop LIKE 'g'").await?.is_empty());
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_timestamp_keeps_its_definition_where_the_session_can_say_so() -> Result<()> {
     let implicit = DatabaseOptions::default().line("explicit-defaults-for-timestamp=0");
-    let scene =
-        Scene::start_between((Server::MySql80, DatabaseOptions::default()), (Server::MySql84, implicit))
-            .await?;
-    let (scene, _leader) = migrate(scene, &TIMESTAMP_CREATE, &TIMESTAMP_CHANGES).await?;
+    let fixture = WorkerFixture::start_between(
+        (Server::MySql80, DatabaseOptions::default()),
+        (Server::MySql84, implicit),
+    )
+    .await?;
+    let (fixture, _leader) = migrate(fixture, &TIMESTAMP_CREATE, &TIMESTAMP_CHANGES).await?;
     let attributes = "SELECT table_name, column_name, column_default, extra FROM information_schema.columns WHERE table_schema = 'shop'";
-    assert_same(&scene, attributes).await
+    assert_same(&fixture, attributes).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tablespace_is_used_only_if_the_target_has_it() -> Result<()> {
-    let mut scene = between(pairs::MYSQL_57_TO_80).await?;
+    let mut fixture = between(pairs::MYSQL_57_TO_80).await?;
     let shared = "CREATE TABLESPACE shared ADD DATAFILE 'shared.ibd'";
-    scene.target.run(&[shared]).await?;
-    scene
+    fixture.target.run(&[shared]).await?;
+    fixture
         .source
         .run(&[
             shared,
@@ -338,27 +344,27 @@ async fn a_tablespace_is_used_only_if_the_target_has_it() -> Result<()> {
             "CREATE TABLE shop.parts (id INT PRIMARY KEY) PARTITION BY HASH (id) (PARTITION p TABLESPACE shared)",
         ])
         .await?;
-    scene.load_first();
-    let warnings = format!("{:?}", items(&scene, "warning").await?);
+    fixture.load_first();
+    let warnings = format!("{:?}", items(&fixture, "warning").await?);
     assert!(
         warnings.contains("tablespace `own` (`shop`.`moved`)") && !warnings.contains("kept"),
         "{warnings}"
     );
     let create = ["CREATE TABLE {t} (id INT PRIMARY KEY) TABLESPACE own", "INSERT INTO {t} VALUES (1)"];
     let changes = ["ALTER TABLE {t} TABLESPACE shared", "ALTER TABLE {t} TABLESPACE = own"];
-    let (scene, _leader) = migrate(scene, &create, &changes).await?;
-    assert!(definition(&scene.target, "kept").await?.contains("TABLESPACE `shared`"));
+    let (fixture, _leader) = migrate(fixture, &create, &changes).await?;
+    assert!(definition(&fixture.target, "kept").await?.contains("TABLESPACE `shared`"));
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_fulltext_index_does_not_stop_a_task_into_tidb() -> Result<()> {
-    let mut scene = between((Server::MariaDb, Server::MySql80)).await?;
-    scene.target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
-    let tidb = StandIn::start(scene.target.port(), &Switch::tidb_8()).await?;
-    scene.target_port = Some(tidb.port());
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let mut fixture = between((Server::MariaDb, Server::MySql80)).await?;
+    fixture.target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
+    let tidb = StandIn::start(fixture.target.port(), &Switch::tidb_8()).await?;
+    fixture.target_port = Some(tidb.port());
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -368,21 +374,21 @@ async fn a_fulltext_index_does_not_stop_a_task_into_tidb() -> Result<()> {
             "DROP INDEX words ON shop.t",
         ])
         .await?;
-    caught_up(&scene, &leader).await?;
-    assert_same(&scene, "SELECT * FROM shop.t").await
+    caught_up(&fixture, &leader).await?;
+    assert_same(&fixture, "SELECT * FROM shop.t").await
 }
 
 /// The account has privileges on `shop` and `dm_meta` only, and neither database exists yet.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pre_check_reports_every_rejected_definition_and_leaves_no_table() -> Result<()> {
-    let mut scene = between(pairs::MARIADB_TO_80).await?;
-    let mut account = vec![format!("CREATE USER narrow IDENTIFIED BY '{}'", scene.target.password())];
+    let mut fixture = between(pairs::MARIADB_TO_80).await?;
+    let mut account = vec![format!("CREATE USER narrow IDENTIFIED BY '{}'", fixture.target.password())];
     account.extend(
         ["shop", "dm_meta"].map(|db| format!("GRANT {} ON {db}.* TO narrow", dm_tests::TARGET_PRIVILEGES)),
     );
-    run(&scene.target, &account).await?;
-    scene.target_user = "narrow";
-    scene
+    run(&fixture.target, &account).await?;
+    fixture.target_user = "narrow";
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -394,9 +400,9 @@ async fn the_pre_check_reports_every_rejected_definition_and_leaves_no_table() -
             "CREATE TABLE shop.same_name (v INT, CONSTRAINT positive CHECK (v > 0))",
         ])
         .await?;
-    scene.load_first();
-    let failures = items(&scene, "failure").await?;
-    let [failure] = failures.as_slice() else { anyhow::bail!("{:?}", checked(&scene).await?.items) };
+    fixture.load_first();
+    let failures = items(&fixture, "failure").await?;
+    let [failure] = failures.as_slice() else { anyhow::bail!("{:?}", checked(&fixture).await?.items) };
     assert_eq!(failure.error.as_ref().context("no error")?.code, 51106);
     for part in [
         "`shop`.`long_key`, `shop`.`long_key_too`: Error 1170",
@@ -407,9 +413,9 @@ async fn the_pre_check_reports_every_rejected_definition_and_leaves_no_table() -
     }
     assert!(!failure.message.contains("child"), "{failure:?}");
     let left = "SELECT schema_name FROM information_schema.schemata WHERE schema_name IN ('shop', 'dm_meta')";
-    assert_eq!(rows(&scene.target, left).await?, Vec::<String>::new());
+    assert_eq!(rows(&fixture.target, left).await?, Vec::<String>::new());
     // As the item advises.
-    scene
+    fixture
         .target
         .run(&[
             "CREATE DATABASE shop",
@@ -420,27 +426,27 @@ async fn the_pre_check_reports_every_rejected_definition_and_leaves_no_table() -
         ])
         .await?;
     let states: Vec<_> =
-        checked(&scene).await?.items.into_iter().filter(|i| i.name == ITEM).map(|i| i.state).collect();
+        checked(&fixture).await?.items.into_iter().filter(|i| i.name == ITEM).map(|i| i.state).collect();
     assert_eq!(states, ["success"]);
-    scene.sync(1, 1, MetaStage::MetaNone).await.map(drop)
+    fixture.sync(1, 1, MetaStage::MetaNone).await.map(drop)
 }
 
 /// Every definition is different, and the rejected one is listed last.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pre_check_finds_one_rejected_definition_among_many() -> Result<()> {
     let count = std::env::var("RAFT_DM_TABLES").map_or(Ok(1000), |count| count.parse::<u32>())?;
-    let mut scene = between(pairs::MARIADB_TO_80).await?;
+    let mut fixture = between(pairs::MARIADB_TO_80).await?;
     let create = format!(
         "FOR n IN 1..{count} DO EXECUTE IMMEDIATE CONCAT('CREATE TABLE shop.t', n, ' (id INT PRIMARY KEY, v VARCHAR(', n, '))'); END FOR"
     );
-    scene
+    fixture
         .source
         .run(&["CREATE DATABASE shop", &create, "CREATE TABLE shop.z (a TEXT, UNIQUE KEY (a))"])
         .await?;
-    scene.load_first();
+    fixture.load_first();
     let started = std::time::Instant::now();
     let failures: Vec<_> =
-        checked(&scene).await?.items.into_iter().filter(|item| item.state == "failure").collect();
+        checked(&fixture).await?.items.into_iter().filter(|item| item.state == "failure").collect();
     println!("the pre-check of {count} tables took {:.1?}", started.elapsed());
     assert!(
         matches!(failures.as_slice(), [only] if only.message.contains("`shop`.`z`: Error 1170")),
@@ -458,28 +464,28 @@ async fn a_table_created_by_hand_takes_uuid_and_inet_as_text() -> Result<()> {
          ('00000000-0000-4000-8000-000000000000', '::1.2.3.4', '0.0.0.0'), \
          ('ffffffff-ffff-ffff-ffff-ffffffffffff', '1:0:2:3:4:5:6:7', '255.255.255.255'), (UUID(), '::ffff:1.2.3.4', NULL)",
     ];
-    let mut scene = between(pairs::MARIADB_TO_80).await?;
-    scene.source.run(&["CREATE DATABASE shop"]).await?;
+    let mut fixture = between(pairs::MARIADB_TO_80).await?;
+    fixture.source.run(&["CREATE DATABASE shop"]).await?;
     run(
-        &scene.source,
+        &fixture.source,
         &[on("before", &create), on("before", &insert), on("after", &create), on("after", &insert)].concat(),
     )
     .await?;
-    scene.target.run(&["CREATE DATABASE shop"]).await?;
-    run(&scene.target, &on("before", &by_hand)).await?;
-    scene.load_first();
+    fixture.target.run(&["CREATE DATABASE shop"]).await?;
+    run(&fixture.target, &on("before", &by_hand)).await?;
+    fixture.load_first();
     // Without a pre-check, the load stops at the other table and says what to do.
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let report =
         leader.until("a stop", CAUGHT_UP, |s| s.stage() == Stage::Paused && !s.errors.is_empty()).await?;
     assert!(report.errors[0].workaround.contains("create `shop`.`after` on the target"), "{report:?}");
-    run(&scene.target, &on("after", &by_hand)).await?;
-    scene.resume(&leader).await?;
+    run(&fixture.target, &on("after", &by_hand)).await?;
+    fixture.resume(&leader).await?;
     leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync" && s.stage() == Stage::Running).await?;
-    run(&scene.source, &[on("streamed", &create), on("streamed", &insert)].concat()).await?;
+    run(&fixture.source, &[on("streamed", &create), on("streamed", &insert)].concat()).await?;
     let at = stopped(&leader, 10006).await?;
-    run(&scene.target, &on("streamed", &by_hand)).await?;
+    run(&fixture.target, &on("streamed", &by_hand)).await?;
     set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
     leader
         .until("no error", Duration::from_secs(60), |s| s.stage() == Stage::Running && s.errors.is_empty())
@@ -489,9 +495,9 @@ async fn a_table_created_by_hand_takes_uuid_and_inet_as_text() -> Result<()> {
             "UPDATE {t} SET b = '1.2.3.4' WHERE a <> '2001:db8::1'",
             "DELETE FROM {t} WHERE a = '::ffff:1.2.3.4'",
         ];
-        run(&scene.source, &on(table, &changes)).await?;
-        caught_up(&scene, &leader).await?;
-        assert_same(&scene, &format!("SELECT * FROM shop.{table}")).await?;
+        run(&fixture.source, &on(table, &changes)).await?;
+        caught_up(&fixture, &leader).await?;
+        assert_same(&fixture, &format!("SELECT * FROM shop.{table}")).await?;
     }
     Ok(())
 }

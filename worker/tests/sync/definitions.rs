@@ -6,13 +6,13 @@ use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::{DatabaseOptions, Flavor};
 use mysql_async::prelude::Queryable;
 
-use crate::scene::{Scene, rows, same};
+use crate::fixture::{WorkerFixture, rows, same};
 
 /// The target's collation for each column of `shop.words`.
-async fn collations(scene: &Scene) -> Result<String> {
+async fn collations(fixture: &WorkerFixture) -> Result<String> {
     let sql = "SELECT COLUMN_NAME, COLLATION_NAME FROM information_schema.COLUMNS \
                WHERE TABLE_SCHEMA = 'shop' AND TABLE_NAME = 'words' AND COLLATION_NAME IS NOT NULL";
-    let mut conn = scene.target.conn().await?;
+    let mut conn = fixture.target.conn().await?;
     let found: Vec<(String, String)> = conn.query(sql).await?;
     conn.disconnect().await?;
     Ok(format!("{found:?}"))
@@ -20,9 +20,9 @@ async fn collations(scene: &Scene) -> Result<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn collations_of_mysql_are_followed_to_mariadb() -> Result<()> {
-    let scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop COLLATE utf8mb4_0900_ai_ci",
@@ -32,9 +32,9 @@ async fn collations_of_mysql_are_followed_to_mariadb() -> Result<()> {
             "UPDATE shop.words SET c = 'Y' WHERE w = 'ETE'",
         ])
         .await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.words", "SELECT * FROM shop.words").await?;
-    let found = collations(&scene).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.words", "SELECT * FROM shop.words").await?;
+    let found = collations(&fixture).await?;
     assert!(found.contains("utf8mb4_uca1400_nopad_ai_ci"), "{found}");
     assert!(found.contains("utf8mb4_uca1400_nopad_as_cs"), "{found}");
     Ok(())
@@ -42,9 +42,9 @@ async fn collations_of_mysql_are_followed_to_mariadb() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn collations_of_mariadb_are_followed_to_mysql() -> Result<()> {
-    let scene = Scene::start(Flavor::MariaDb, Flavor::MySql, true).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop COLLATE utf8mb4_uca1400_ai_ci",
@@ -55,9 +55,9 @@ async fn collations_of_mariadb_are_followed_to_mysql() -> Result<()> {
             "UPDATE shop.words SET c = 'Y' WHERE id = 2",
         ])
         .await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.words", "SELECT * FROM shop.words").await?;
-    let found = collations(&scene).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.words", "SELECT * FROM shop.words").await?;
+    let found = collations(&fixture).await?;
     assert!(found.contains("utf8mb4_0900_as_cs") && found.contains("utf8mb4_0900_bin"), "{found}");
     Ok(())
 }
@@ -65,15 +65,15 @@ async fn collations_of_mariadb_are_followed_to_mysql() -> Result<()> {
 /// `ALTER TABLE .. RENAME TO` obeys the same rules as RENAME TABLE.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rename_by_alter_stays_within_the_rules() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.with_rules(
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.with_rules(
         "    block-allow-list: only\n    route-rules: [move]\n",
         "block-allow-list:\n  only:\n    do-dbs: [shop, marker]\n    ignore-tables:\n      - {db-name: shop, tbl-name: secret*}\n\
          routes:\n  move:\n    schema-pattern: shop\n    table-pattern: o*\n    target-schema: archive\n    target-table: all_orders\n",
     );
-    scene.target.run(&["CREATE DATABASE archive"]).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    fixture.target.run(&["CREATE DATABASE archive"]).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -90,10 +90,10 @@ async fn a_rename_by_alter_stays_within_the_rules() -> Result<()> {
             "INSERT INTO shop.plainer VALUES (2, 2)",
         ])
         .await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.o3", "SELECT * FROM archive.all_orders").await?;
-    same(&scene, "SELECT * FROM shop.plainer", "SELECT * FROM shop.plainer").await?;
-    scene.source.run(&["ALTER TABLE shop.plainer RENAME TO shop.secret_b"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.o3", "SELECT * FROM archive.all_orders").await?;
+    same(&fixture, "SELECT * FROM shop.plainer", "SELECT * FROM shop.plainer").await?;
+    fixture.source.run(&["ALTER TABLE shop.plainer RENAME TO shop.secret_b"]).await?;
     let seen = leader
         .until("the task stops", Duration::from_secs(60), |s| {
             !s.errors.is_empty() && s.stage() == Stage::Paused
@@ -113,17 +113,17 @@ async fn executable_comments(
     statements: &[&str],
     want: &[&str],
 ) -> Result<()> {
-    let scene = Scene::start(source, target, true).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE shop"]).await?;
-    scene.source.run(statements).await?;
-    scene.caught_up().await?;
+    let fixture = WorkerFixture::start(source, target, true).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE shop"]).await?;
+    fixture.source.run(statements).await?;
+    fixture.caught_up().await?;
     let columns = "SELECT COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'shop'";
     let want: Vec<String> = want.iter().map(|name| format!("'{name}'")).collect();
-    assert_eq!(rows(&scene.source, columns).await?, want, "at the source");
-    assert_eq!(rows(&scene.target, columns).await?, want, "at the target");
+    assert_eq!(rows(&fixture.source, columns).await?, want, "at the source");
+    assert_eq!(rows(&fixture.target, columns).await?, want, "at the target");
     let partitions = "SELECT COUNT(*) FROM information_schema.PARTITIONS WHERE TABLE_SCHEMA = 'shop'";
-    same(&scene, partitions, partitions).await
+    same(&fixture, partitions, partitions).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,9 +152,9 @@ async fn timestamps_that_are_left_to_the_session_are_what_the_source_has_made_of
             DatabaseOptions::default().line(format!("explicit-defaults-for-timestamp={}", u8::from(on)))
         };
         let source = (Flavor::MariaDb, set(explicit));
-        let scene = Scene::start_between(source, (Flavor::MariaDb, set(!explicit))).await?;
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene
+        let fixture = WorkerFixture::start_between(source, (Flavor::MariaDb, set(!explicit))).await?;
+        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture
             .source
             .run(&[
                 "CREATE DATABASE shop",
@@ -174,13 +174,13 @@ async fn timestamps_that_are_left_to_the_session_are_what_the_source_has_made_of
                 "UPDATE shop.o SET id = id + 10",
             ])
             .await?;
-        scene.caught_up().await?;
+        fixture.caught_up().await?;
         let columns = "SELECT TABLE_NAME, ORDINAL_POSITION, COLUMN_NAME, COLUMN_TYPE, IS_NULLABLE, COLUMN_DEFAULT, EXTRA \
                        FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'shop'";
-        same(&scene, columns, columns).await?;
+        same(&fixture, columns, columns).await?;
         for table in ["o", "p", "q"] {
             let sql = format!("SELECT * FROM shop.{table}");
-            same(&scene, &sql, &sql).await?;
+            same(&fixture, &sql, &sql).await?;
         }
     }
     Ok(())
@@ -189,9 +189,9 @@ async fn timestamps_that_are_left_to_the_session_are_what_the_source_has_made_of
 /// What a statement leaves to the source's defaults is not left to the target's, under which other values are equal.
 #[tokio::test(flavor = "multi_thread")]
 async fn unnamed_collations_are_those_of_the_source() -> Result<()> {
-    let scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -202,11 +202,11 @@ async fn unnamed_collations_are_those_of_the_source() -> Result<()> {
             "ALTER TABLE shop.words ADD c VARCHAR(9) CHARACTER SET utf8mb4 DEFAULT 'x'",
         ])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     for sql in ["SELECT HEX(w) FROM shop.words", "SELECT HEX(w) FROM shop.plain"] {
-        same(&scene, sql, sql).await?;
+        same(&fixture, sql, sql).await?;
     }
-    let found = collations(&scene).await?;
+    let found = collations(&fixture).await?;
     assert_eq!(found.matches("utf8mb4_uca1400_nopad_ai_ci").count(), 2, "{found}");
     Ok(())
 }
@@ -219,10 +219,10 @@ async fn new_columns_have_the_values_of_the_source_or_the_task_stops() -> Result
         ("v INT", "ADD id INT AUTO_INCREMENT PRIMARY KEY"),
         ("v INT PRIMARY KEY", "ADD u CHAR(36) NOT NULL DEFAULT UUID()"),
     ] {
-        let scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+        let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
         let alter = |name: &str| format!("ALTER TABLE shop.{name} {change}");
-        scene
+        fixture
             .source
             .run(&[
                 "CREATE DATABASE shop",
@@ -233,14 +233,17 @@ async fn new_columns_have_the_values_of_the_source_or_the_task_stops() -> Result
                 "INSERT INTO shop.t VALUES (1), (2)",
             ])
             .await?;
-        scene.caught_up().await?;
-        same(&scene, "SELECT * FROM shop.empty", "SELECT * FROM shop.empty").await?;
-        scene.source.run(&[&alter("t")]).await?;
+        fixture.caught_up().await?;
+        same(&fixture, "SELECT * FROM shop.empty", "SELECT * FROM shop.empty").await?;
+        fixture.source.run(&[&alter("t")]).await?;
         let seen = leader.until("it is refused", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
         let error = &seen.errors[0];
         assert!(error.message.contains("would get other values"), "{error:?}");
         assert!(error.workaround.contains("load it anew"), "{error:?}");
-        assert_eq!(rows(&scene.target, "SELECT * FROM shop.t").await?, ["1", "2"].map(|v| format!("'{v}'")));
+        assert_eq!(
+            rows(&fixture.target, "SELECT * FROM shop.t").await?,
+            ["1", "2"].map(|v| format!("'{v}'"))
+        );
     }
     Ok(())
 }
@@ -253,8 +256,8 @@ async fn letter_case_of_names_does_not_matter_to_a_source_in_lower_case() -> Res
         extra: vec!["lower_case_table_names=1".to_owned()],
         ..DatabaseOptions::default()
     };
-    let mut scene = Scene::start_with(Flavor::MariaDb, options, Flavor::MariaDb).await?;
-    scene
+    let mut fixture = WorkerFixture::start_with(Flavor::MariaDb, options, Flavor::MariaDb).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE Shop",
@@ -262,9 +265,9 @@ async fn letter_case_of_names_does_not_matter_to_a_source_in_lower_case() -> Res
             "INSERT INTO shop.orders VALUES (1)",
         ])
         .await?;
-    scene.load_first();
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    fixture.load_first();
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "ALTER TABLE shop.Orders ADD C INT",
@@ -273,9 +276,9 @@ async fn letter_case_of_names_does_not_matter_to_a_source_in_lower_case() -> Res
             "INSERT INTO shop.ITEMS VALUES (1)",
         ])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     for sql in ["SELECT * FROM shop.orders", "SELECT * FROM shop.items"] {
-        same(&scene, sql, sql).await?;
+        same(&fixture, sql, sql).await?;
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use anyhow::Result;
 use dm_proto::worker::{MetaStage, Stage, SubtaskReport};
 use dm_tests::Flavor;
 
-use crate::scene::{Scene, rows, same};
+use crate::fixture::{WorkerFixture, rows, same};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -30,12 +30,12 @@ const CHECKPOINT: &[&str] = &[
 /// File, position and GTIDs.
 type Point = (String, u64, String);
 
-async fn now(scene: &Scene) -> Result<Point> {
-    let (file, pos) = scene.end().await?;
-    Ok((file, pos, scene.gtids().await?))
+async fn now(fixture: &WorkerFixture) -> Result<Point> {
+    let (file, pos) = fixture.end().await?;
+    Ok((file, pos, fixture.gtids().await?))
 }
 
-async fn write(scene: &Scene, id: &str, table: &str, at: &Point, exit: &Point) -> Result<()> {
+async fn write(fixture: &WorkerFixture, id: &str, table: &str, at: &Point, exit: &Point) -> Result<()> {
     let schema = if table.is_empty() { "" } else { "shop" };
     let values = format!(
         "binlog_name = '{}', binlog_pos = {}, binlog_gtid = '{}', exit_safe_binlog_name = '{}', \
@@ -53,7 +53,7 @@ async fn write(scene: &Scene, id: &str, table: &str, at: &Point, exit: &Point) -
         "INSERT INTO dm_meta.t1_syncer_checkpoint SET id = '{id}', cp_schema = '{schema}', cp_table = '{table}', \
          {values} ON DUPLICATE KEY UPDATE {values}, update_time = CURRENT_TIMESTAMP + INTERVAL 1 SECOND"
     );
-    scene.target.run(&[sql.as_str()]).await
+    fixture.target.run(&[sql.as_str()]).await
 }
 
 fn nowhere() -> Point {
@@ -61,18 +61,18 @@ fn nowhere() -> Point {
 }
 
 /// Tables on both sides; the task file's own start is before them and must not count.
-async fn scene(flavor: Flavor, target: Flavor) -> Result<Scene> {
-    let scene = Scene::start(flavor, target, true).await?;
-    scene.source.run(TABLES).await?;
-    scene.target.run(TABLES).await?;
-    scene.target.run(CHECKPOINT).await?;
-    Ok(scene)
+async fn fixture(flavor: Flavor, target: Flavor) -> Result<WorkerFixture> {
+    let fixture = WorkerFixture::start(flavor, target, true).await?;
+    fixture.source.run(TABLES).await?;
+    fixture.target.run(TABLES).await?;
+    fixture.target.run(CHECKPOINT).await?;
+    Ok(fixture)
 }
 
-async fn equal(scene: &Scene) -> Result<()> {
-    scene.caught_up().await?;
+async fn equal(fixture: &WorkerFixture) -> Result<()> {
+    fixture.caught_up().await?;
     for table in ["SELECT * FROM shop.t", "SELECT * FROM shop.nokey"] {
-        same(scene, table, table).await?;
+        same(fixture, table, table).await?;
     }
     Ok(())
 }
@@ -85,24 +85,24 @@ async fn a_clean_stop_of_dm_is_gone_on_from_exactly() -> Result<()> {
         (Flavor::MySql, Flavor::MySql, ""),
         (Flavor::MariaDb, Flavor::MySql, "enable-gtid: true\n"),
     ] {
-        let mut scene = scene(source, target).await?;
-        scene.source_lines = lines;
+        let mut fixture = fixture(source, target).await?;
+        fixture.source_lines = lines;
         let applied = &["INSERT INTO shop.t VALUES (1, 1, 'a')", "INSERT INTO shop.nokey VALUES (1), (1)"];
-        scene.source.run(applied).await?;
-        scene.target.run(applied).await?;
-        let mut at = now(&scene).await?;
+        fixture.source.run(applied).await?;
+        fixture.target.run(applied).await?;
+        let mut at = now(&fixture).await?;
         if lines.is_empty() {
             // What DM knows of GTIDs without `enable-gtid` is not the whole set.
             at.2 = String::new();
         } else {
             at.0 = at.0.replace(".0", "|000001.0");
         }
-        write(&scene, "s1", "", &at, &at).await?;
-        write(&scene, "s1", "t", &at, &nowhere()).await?;
-        scene.source.run(&["INSERT INTO shop.nokey VALUES (1)", "UPDATE shop.t SET v = 'b'"]).await?;
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        equal(&scene).await?;
-        assert!(!std::fs::read_to_string(scene.log())?.contains("[\"safe mode\"]"));
+        write(&fixture, "s1", "", &at, &at).await?;
+        write(&fixture, "s1", "t", &at, &nowhere()).await?;
+        fixture.source.run(&["INSERT INTO shop.nokey VALUES (1)", "UPDATE shop.t SET v = 'b'"]).await?;
+        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        equal(&fixture).await?;
+        assert!(!std::fs::read_to_string(fixture.log())?.contains("[\"safe mode\"]"));
     }
     Ok(())
 }
@@ -115,36 +115,36 @@ async fn what_dm_applied_above_its_checkpoint_comes_again() -> Result<()> {
         (Flavor::MariaDb, "", false),
         (Flavor::MySql, "", false),
     ] {
-        let mut scene = scene(source, Flavor::MariaDb).await?;
-        scene.source_lines = lines;
-        let at = now(&scene).await?;
+        let mut fixture = fixture(source, Flavor::MariaDb).await?;
+        fixture.source_lines = lines;
+        let at = now(&fixture).await?;
         let applied = &[
             "INSERT INTO shop.t VALUES (1, 10, 'a'), (2, 20, 'b')",
             "UPDATE shop.t SET id = 3 WHERE id = 1",
             "INSERT INTO shop.t VALUES (1, 30, 'c')",
             "DELETE FROM shop.t WHERE id = 2",
         ];
-        scene.source.run(applied).await?;
-        scene.target.run(applied).await?;
-        let exit = if killed { nowhere() } else { now(&scene).await? };
-        write(&scene, "s1", "", &at, &exit).await?;
-        scene.source.run(&["UPDATE shop.t SET v = 'd', u = u + 1"]).await?;
-        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        equal(&scene).await?;
+        fixture.source.run(applied).await?;
+        fixture.target.run(applied).await?;
+        let exit = if killed { nowhere() } else { now(&fixture).await? };
+        write(&fixture, "s1", "", &at, &exit).await?;
+        fixture.source.run(&["UPDATE shop.t SET v = 'd', u = u + 1"]).await?;
+        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        equal(&fixture).await?;
         // Afterwards a table without a key is as welcome as any, also after a restart.
-        scene.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)"]).await?;
-        equal(&scene).await?;
-        scene.pause(&leader).await?;
-        scene.source.run(&["INSERT INTO shop.nokey VALUES (2)"]).await?;
-        scene.resume(&leader).await?;
-        equal(&scene).await?;
+        fixture.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)"]).await?;
+        equal(&fixture).await?;
+        fixture.pause(&leader).await?;
+        fixture.source.run(&["INSERT INTO shop.nokey VALUES (2)"]).await?;
+        fixture.resume(&leader).await?;
+        equal(&fixture).await?;
     }
     Ok(())
 }
 
-async fn refused(scene: &Scene, epoch: u64, code: i32, text: &str) -> Result<()> {
-    let leader = scene.leader(epoch).await?;
-    scene.start_anew(&leader, epoch, |_| {}).await?;
+async fn refused(fixture: &WorkerFixture, epoch: u64, code: i32, text: &str) -> Result<()> {
+    let leader = fixture.leader(epoch).await?;
+    fixture.start_anew(&leader, epoch, |_| {}).await?;
     let wanted = |s: &SubtaskReport| !s.errors.is_empty() && format!("{s:?}").contains(text);
     let seen = leader.until("it is refused", DEADLINE, wanted).await?;
     assert_eq!(seen.errors[0].code, code, "{seen:?}");
@@ -154,26 +154,26 @@ async fn refused(scene: &Scene, epoch: u64, code: i32, text: &str) -> Result<()>
 /// A row without a key that may be there already.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_without_a_key_needs_a_clean_stop_of_dm() -> Result<()> {
-    let scene = scene(Flavor::MySql, Flavor::MariaDb).await?;
-    let at = now(&scene).await?;
-    scene.source.run(&["INSERT INTO shop.nokey VALUES (1)"]).await?;
-    write(&scene, "s1", "", &at, &now(&scene).await?).await?;
-    refused(&scene, 1, 51023, "nokey").await?;
-    assert!(rows(&scene.target, "SELECT * FROM shop.nokey").await?.is_empty());
+    let fixture = fixture(Flavor::MySql, Flavor::MariaDb).await?;
+    let at = now(&fixture).await?;
+    fixture.source.run(&["INSERT INTO shop.nokey VALUES (1)"]).await?;
+    write(&fixture, "s1", "", &at, &now(&fixture).await?).await?;
+    refused(&fixture, 1, 51023, "nokey").await?;
+    assert!(rows(&fixture.target, "SELECT * FROM shop.nokey").await?.is_empty());
     Ok(())
 }
 
 /// Never begun from somewhere else in silence.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_checkpoint_that_does_not_say_where_to_begin_stops_the_task() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, Flavor::MariaDb).await?;
-    let at = now(&scene).await?;
-    write(&scene, "other", "", &at, &at).await?;
-    refused(&scene, 1, 51024, "is of source other").await?;
-    scene.target.run(&["DELETE FROM dm_meta.t1_syncer_checkpoint"]).await?;
-    write(&scene, "s1", "t", &at, &nowhere()).await?;
-    refused(&scene, 2, 51024, "no global position").await?;
-    scene
+    let mut fixture = fixture(Flavor::MariaDb, Flavor::MariaDb).await?;
+    let at = now(&fixture).await?;
+    write(&fixture, "other", "", &at, &at).await?;
+    refused(&fixture, 1, 51024, "is of source other").await?;
+    fixture.target.run(&["DELETE FROM dm_meta.t1_syncer_checkpoint"]).await?;
+    write(&fixture, "s1", "t", &at, &nowhere()).await?;
+    refused(&fixture, 2, 51024, "no global position").await?;
+    fixture
         .target
         .run(&[
             "DELETE FROM dm_meta.t1_syncer_checkpoint",
@@ -182,8 +182,8 @@ async fn a_checkpoint_that_does_not_say_where_to_begin_stops_the_task() -> Resul
             "INSERT INTO dm_meta.t1_lightning_checkpoint_list VALUES ('t1', 's1', 'running')",
         ])
         .await?;
-    scene.load_first();
-    refused(&scene, 3, 51024, "has not begun to sync").await
+    fixture.load_first();
+    refused(&fixture, 3, 51024, "has not begun to sync").await
 }
 
 /// The row that DM would go on from, and what happens when it has: we go on from there, and nothing comes twice.
@@ -196,21 +196,22 @@ async fn there_and_back_again() -> Result<()> {
         // DM counts positions of a source that we follow by GTID.
         (Flavor::MySql, Flavor::MariaDb, true, false),
     ] {
-        let mut scene = Scene::start(source, target, gtid).await?;
-        scene.source_lines = if by_gtid { "enable-gtid: true\n" } else { "" };
-        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene.source.run(TABLES).await?;
-        scene
+        let mut fixture = WorkerFixture::start(source, target, gtid).await?;
+        fixture.source_lines = if by_gtid { "enable-gtid: true\n" } else { "" };
+        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.source.run(TABLES).await?;
+        fixture
             .source
             .run(&["INSERT INTO shop.nokey VALUES (1), (1)", "INSERT INTO shop.t VALUES (1, 1, 'a')"])
             .await?;
-        equal(&scene).await?;
-        scene.pause(&leader).await?;
-        let (file, pos, gtids) = now(&scene).await?;
+        equal(&fixture).await?;
+        fixture.pause(&leader).await?;
+        let (file, pos, gtids) = now(&fixture).await?;
         let gtids = if gtid { gtids } else { String::new() };
         let columns = "id, cp_schema, cp_table, binlog_name, CAST(binlog_pos AS CHAR), binlog_gtid, exit_safe_binlog_name, \
                        CAST(exit_safe_binlog_pos AS CHAR), exit_safe_binlog_gtid, CAST(table_info AS CHAR), CAST(is_global AS CHAR)";
-        let row = rows(&scene.target, &format!("SELECT {columns} FROM dm_meta.t1_syncer_checkpoint")).await?;
+        let row =
+            rows(&fixture.target, &format!("SELECT {columns} FROM dm_meta.t1_syncer_checkpoint")).await?;
         let gtids_text = gtids.replace('\n', "");
         assert_eq!(
             row,
@@ -220,23 +221,23 @@ async fn there_and_back_again() -> Result<()> {
         );
         // DM goes on, and stops.
         let by_dm = &["INSERT INTO shop.nokey VALUES (2)", "UPDATE shop.t SET v = 'by DM'"];
-        scene.source.run(by_dm).await?;
-        scene.target.run(by_dm).await?;
-        let mut at = now(&scene).await?;
+        fixture.source.run(by_dm).await?;
+        fixture.target.run(by_dm).await?;
+        let mut at = now(&fixture).await?;
         if !by_gtid {
             at.2 = String::new();
         }
-        write(&scene, "s1", "", &at, &at).await?;
-        scene.source.run(&["INSERT INTO shop.nokey VALUES (2), (3)"]).await?;
-        scene.start_anew(&leader, 2, |_| {}).await?;
+        write(&fixture, "s1", "", &at, &at).await?;
+        fixture.source.run(&["INSERT INTO shop.nokey VALUES (2), (3)"]).await?;
+        fixture.start_anew(&leader, 2, |_| {}).await?;
         leader.until_stage(Stage::Running).await?;
-        equal(&scene).await?;
+        equal(&fixture).await?;
         // The same through a crash.
-        scene.worker().kill9()?;
-        scene.source.run(&["INSERT INTO shop.nokey VALUES (4)"]).await?;
-        scene.start_worker()?;
-        let _leader = scene.sync(3, 3, MetaStage::MetaCreated).await?;
-        equal(&scene).await?;
+        fixture.worker().kill9()?;
+        fixture.source.run(&["INSERT INTO shop.nokey VALUES (4)"]).await?;
+        fixture.start_worker()?;
+        let _leader = fixture.sync(3, 3, MetaStage::MetaCreated).await?;
+        equal(&fixture).await?;
     }
     Ok(())
 }
@@ -244,50 +245,50 @@ async fn there_and_back_again() -> Result<()> {
 /// `--remove-meta`: where the former life has stopped is forgotten, what it has written stays.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_former_life_is_forgotten() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(TABLES).await?;
-    scene.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)"]).await?;
-    equal(&scene).await?;
-    scene.pause(&leader).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(TABLES).await?;
+    fixture.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)"]).await?;
+    equal(&fixture).await?;
+    fixture.pause(&leader).await?;
     // Missed by both lives.
-    scene.source.run(&["INSERT INTO shop.nokey VALUES (9)"]).await?;
-    scene.target.run(&["INSERT INTO shop.nokey VALUES (9)"]).await?;
-    scene.mark_start().await?;
-    scene.source.run(&["INSERT INTO shop.nokey VALUES (2)"]).await?;
-    scene.start_anew(&leader, 2, |s| s.remove_meta = true).await?;
+    fixture.source.run(&["INSERT INTO shop.nokey VALUES (9)"]).await?;
+    fixture.target.run(&["INSERT INTO shop.nokey VALUES (9)"]).await?;
+    fixture.mark_start().await?;
+    fixture.source.run(&["INSERT INTO shop.nokey VALUES (2)"]).await?;
+    fixture.start_anew(&leader, 2, |s| s.remove_meta = true).await?;
     leader.until_stage(Stage::Running).await?;
-    equal(&scene).await?;
+    equal(&fixture).await?;
     // A load does not double what the former life has copied.
-    scene.load_first();
-    scene.start_anew(&leader, 3, |s| s.remove_meta = true).await?;
+    fixture.load_first();
+    fixture.start_anew(&leader, 3, |s| s.remove_meta = true).await?;
     let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert!(format!("{seen:?}").contains("nokey` has rows at the target and no key"), "{seen:?}");
-    same(&scene, "SELECT * FROM shop.nokey", "SELECT * FROM shop.nokey").await
+    same(&fixture, "SELECT * FROM shop.nokey", "SELECT * FROM shop.nokey").await
 }
 
 /// From positions to GTIDs and back, without a load and without a row twice: a new start where it was paused.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_changes_to_gtids_by_a_new_start() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(TABLES).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(TABLES).await?;
     for (epoch, mode, kind) in [(2, 1, "mariadb="), (3, 0, "position=")] {
-        scene.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)"]).await?;
-        equal(&scene).await?;
-        scene.pause(&leader).await?;
+        fixture.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)"]).await?;
+        equal(&fixture).await?;
+        fixture.pause(&leader).await?;
         let report = leader.until("it tells the position", DEADLINE, |s| s.sync.is_some()).await?;
         let applied = report.sync.map(|s| s.applied_binlog).unwrap_or_default();
-        scene.start_at(&applied)?;
-        scene
+        fixture.start_at(&applied)?;
+        fixture
             .source
             .run(&[&format!("SET GLOBAL gtid_strict_mode = {mode}"), "INSERT INTO shop.nokey VALUES (2)"])
             .await?;
-        scene.start_anew(&leader, epoch, |s| s.remove_meta = true).await?;
+        fixture.start_anew(&leader, epoch, |s| s.remove_meta = true).await?;
         leader.until_stage(Stage::Running).await?;
-        equal(&scene).await?;
+        equal(&fixture).await?;
         let executed =
-            rows(&scene.target, "SELECT executed FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
+            rows(&fixture.target, "SELECT executed FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
         assert!(executed[0].starts_with(&format!("'{kind}")), "{executed:?}");
     }
     Ok(())

@@ -5,7 +5,7 @@ use anyhow::{Context, Result};
 use dm_proto::worker::{MetaStage, Stage, SubtaskReport};
 use dm_tests::{Flavor, Workload, WorkloadOptions, check_workload};
 
-use crate::scene::{Scene, same};
+use crate::fixture::{WorkerFixture, same};
 
 const DEADLINE: Duration = Duration::from_secs(90);
 
@@ -38,24 +38,24 @@ fn metadata(dir: &Path) -> Result<(String, String)> {
 /// A dump that is made while somebody writes, loaded by myloader and followed from the place that its metadata names, is
 /// the source.
 async fn a_dump_is_loaded_by_other_tools(flavor: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, flavor, true).await?;
-    scene.source.run(&TYPES).await?;
+    let mut fixture = WorkerFixture::start(flavor, flavor, true).await?;
+    fixture.source.run(&TYPES).await?;
     let options = WorkloadOptions { schema: "work".to_owned(), ..WorkloadOptions::default() };
-    let workload = Workload::start(scene.source.opts(), options).await?;
-    let dir = scene.scratch.path().join("files");
-    scene.dump_into(&dir);
+    let workload = Workload::start(fixture.source.opts(), options).await?;
+    let dir = fixture.scratch.path().join("files");
+    fixture.dump_into(&dir);
     let folder = dir.clone();
     // What no dump wrote stays, and stops the task.
     std::fs::create_dir(&folder)?;
     std::fs::write(folder.join("thesis.txt"), "years of work")?;
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let stopped = |s: &SubtaskReport| s.stage() == Stage::Paused && !s.errors.is_empty();
     let refused = leader.until("the folder is refused", DEADLINE, stopped).await?;
     assert_eq!(refused.errors[0].code, 32001, "{refused:?}");
     assert!(refused.errors[0].message.contains("thesis.txt"), "{refused:?}");
-    std::fs::rename(folder.join("thesis.txt"), scene.scratch.path().join("thesis.txt"))?;
-    scene.resume(&leader).await?;
+    std::fs::rename(folder.join("thesis.txt"), fixture.scratch.path().join("thesis.txt"))?;
+    fixture.resume(&leader).await?;
     let done = leader.until_stage(Stage::Finished).await?;
     let load = done.load.context("progress")?;
     assert!(load.tables.len() >= 7 && load.tables.iter().all(|t| t.finished), "{load:?}");
@@ -64,28 +64,28 @@ async fn a_dump_is_loaded_by_other_tools(flavor: Flavor) -> Result<()> {
     let place = metadata(&folder)?;
 
     // Whoever has the source later knows that it is done.
-    scene.worker().kill9()?;
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.start_worker()?;
-    let leader = scene.leader(2).await?;
-    leader.assign(scene.bound(2, MetaStage::MetaCreating)).await?;
+    fixture.start_worker()?;
+    let leader = fixture.leader(2).await?;
+    leader.assign(fixture.bound(2, MetaStage::MetaCreating)).await?;
     leader.until_stage(Stage::Finished).await?;
-    scene.pause(&leader).await?;
-    scene.resume(&leader).await?;
+    fixture.pause(&leader).await?;
+    fixture.resume(&leader).await?;
     leader.until_stage(Stage::Finished).await?;
     assert_eq!(metadata(&folder)?, place, "it was dumped again");
 
     let loaded = Command::new("myloader")
-        .args(["-h", "127.0.0.1", "-u", "root", "-P", &scene.target.port().to_string()])
-        .args(["-p", scene.target.password(), "-v", "3", "-d"])
+        .args(["-h", "127.0.0.1", "-u", "root", "-P", &fixture.target.port().to_string()])
+        .args(["-p", fixture.target.password(), "-v", "3", "-d"])
         .arg(&folder)
         .output()?;
     let said = String::from_utf8_lossy(&loaded.stderr);
     assert!(loaded.status.success() && !said.contains("CRITICAL"), "{said}");
-    scene.follow_from(&place.0, &place.1)?;
-    scene.start_anew(&leader, 3, |s| s.task_revision = 2).await?;
-    scene.caught_up().await?;
-    assert_eq!(check_workload(scene.target.opts(), "work").await?, Vec::<String>::new());
+    fixture.follow_from(&place.0, &place.1)?;
+    fixture.start_anew(&leader, 3, |s| s.task_revision = 2).await?;
+    fixture.caught_up().await?;
+    assert_eq!(check_workload(fixture.target.opts(), "work").await?, Vec::<String>::new());
     for sql in [
         "SELECT * FROM `odd names`.`t 1`",
         "SELECT * FROM `odd names`._old_old",
@@ -94,7 +94,7 @@ async fn a_dump_is_loaded_by_other_tools(flavor: Flavor) -> Result<()> {
         "SELECT * FROM work.items",
         "SELECT a, b, c, COUNT(*) FROM work.heap GROUP BY 1, 2, 3",
     ] {
-        same(&scene, sql, sql).await?;
+        same(&fixture, sql, sql).await?;
     }
     Ok(())
 }

@@ -14,8 +14,8 @@ use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
 use crate::{
+    fixture::{WorkerFixture, checked, rows, same},
     leader::Leader,
-    scene::{Scene, checked, rows, same},
 };
 
 const DEADLINE: Duration = Duration::from_secs(120);
@@ -77,47 +77,47 @@ fn write(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u64>> {
     })
 }
 
-async fn equal(scene: &Scene) -> Result<()> {
-    scene.caught_up().await?;
+async fn equal(fixture: &WorkerFixture) -> Result<()> {
+    fixture.caught_up().await?;
     for table in TABLES {
         let sql = format!("SELECT COUNT(*), SUM(CRC32(CONCAT_WS('|', id, v, t))) FROM forum.{table}");
-        same(scene, &sql, &sql).await?;
+        same(fixture, &sql, &sql).await?;
         let sql = format!("SELECT id, v, t, COUNT(*) FROM forum.{table} GROUP BY id, v, t");
-        same(scene, &sql, &sql).await?;
+        same(fixture, &sql, &sql).await?;
     }
     let sql = "SELECT DISTINCT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'forum'";
-    assert_eq!(rows(&scene.target, sql).await?, ["'InnoDB'"]);
+    assert_eq!(rows(&fixture.target, sql).await?, ["'InnoDB'"]);
     Ok(())
 }
 
 async fn copied_while_somebody_writes(source: Flavor, target: Flavor, is_cut: bool) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
     // The manual requires this privilege for non-transactional tables only.
-    scene
+    fixture
         .source
         .run(&["SET sql_log_bin = 0", &format!("GRANT LOCK TABLES ON `%`.* TO {SOURCE_USER}")])
         .await?;
-    fill(&scene.source, 16).await?;
-    scene.load_first();
+    fill(&fixture.source, 16).await?;
+    fixture.load_first();
     if is_cut {
         // Slow enough to be cut.
-        scene.with_rules("    loader-config-name: l\n", "loaders:\n  l:\n    max-rows-per-second: 40000\n");
+        fixture.with_rules("    loader-config-name: l\n", "loaders:\n  l:\n    max-rows-per-second: 40000\n");
     }
     let stop = Arc::new(AtomicBool::new(false));
-    let writers = [write(&scene.source, &stop), write(&scene.source, &stop)];
-    let leader: Leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let writers = [write(&fixture.source, &stop), write(&fixture.source, &stop)];
+    let leader: Leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let leader = if is_cut {
         let half_done = |s: &SubtaskReport| {
             s.load.as_ref().is_some_and(|l| l.rows_done > 120_000 && l.rows_done < l.rows_total)
         };
         leader.until("rows are loaded", DEADLINE, half_done).await?;
-        scene.worker().kill9()?;
+        fixture.worker().kill9()?;
         drop(leader);
-        scene.start_worker()?;
-        scene.with_rules("", "");
-        let leader = scene.leader(2).await?;
-        leader.assign(scene.bound(2, MetaStage::MetaCreated)).await?;
+        fixture.start_worker()?;
+        fixture.with_rules("", "");
+        let leader = fixture.leader(2).await?;
+        leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
         leader
     } else {
         leader
@@ -129,11 +129,11 @@ async fn copied_while_somebody_writes(source: Flavor, target: Flavor, is_cut: bo
         changed += writer.await??;
     }
     assert!(changed > 20, "{changed} changes");
-    equal(&scene).await?;
-    let log = std::fs::read_to_string(scene.log())?;
+    equal(&fixture).await?;
+    let log = std::fs::read_to_string(fixture.log())?;
     assert!(log.contains("the target's table is InnoDB"), "{log}");
     // And on.
-    scene
+    fixture
         .source
         .run(&[
             "UPDATE forum.log SET v = 5 WHERE id < 100",
@@ -141,7 +141,7 @@ async fn copied_while_somebody_writes(source: Flavor, target: Flavor, is_cut: bo
             "TRUNCATE forum.names",
         ])
         .await?;
-    equal(&scene).await
+    equal(&fixture).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -161,9 +161,9 @@ async fn a_cut_load_of_tables_without_transactions_goes_on() -> Result<()> {
 
 /// Statements on such tables, and engines that the source did not know either.
 async fn statements_are_followed(source: Flavor, target: Flavor) -> Result<()> {
-    let scene = Scene::start(source, target, true).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    let mut conn = scene.source.conn().await?;
+    let fixture = WorkerFixture::start(source, target, true).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let mut conn = fixture.source.conn().await?;
     for sql in [
         "CREATE DATABASE forum",
         "CREATE TABLE forum.a (g INT NOT NULL, n INT NOT NULL AUTO_INCREMENT, engine VARCHAR(9), PRIMARY KEY (g, n)) ENGINE = MyISAM",
@@ -185,13 +185,13 @@ async fn statements_are_followed(source: Flavor, target: Flavor) -> Result<()> {
         conn.query_drop(sql).await.with_context(|| sql.to_owned())?;
     }
     conn.disconnect().await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     for table in ["a", "h", "copy", "d", "unknown"] {
         let sql = format!("SELECT * FROM forum.{table}");
-        same(&scene, &sql, &sql).await?;
+        same(&fixture, &sql, &sql).await?;
     }
     let sql = "SELECT DISTINCT ENGINE FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'forum'";
-    assert_eq!(rows(&scene.target, sql).await?, ["'InnoDB'"]);
+    assert_eq!(rows(&fixture.target, sql).await?, ["'InnoDB'"]);
     let seen = leader.until("synced", Duration::from_secs(30), |s| s.sync.is_some()).await?;
     assert!(seen.errors.is_empty() && seen.sync.is_some_and(|s| s.rows_missed == 0));
     Ok(())
@@ -209,8 +209,8 @@ async fn statements_on_tables_without_transactions_from_mysql() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_check_names_tables_without_transactions() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MySql, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE forum",
@@ -218,13 +218,13 @@ async fn the_check_names_tables_without_transactions() -> Result<()> {
             "INSERT INTO forum.a (g) VALUES (1), (1), (2)",
         ])
         .await?;
-    scene.load_first();
-    let items = checked(&scene).await?.items;
+    fixture.load_first();
+    let items = checked(&fixture).await?.items;
     let warned = |text: &str| items.iter().any(|i| i.state == "warning" && i.message.contains(text));
     assert!(warned("`forum`.`a` (Aria)") && warned("n of `forum`.`a`"), "{items:?}");
     assert!(items.iter().all(|i| i.state != "failure"), "{items:?}");
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["INSERT INTO forum.a (g) VALUES (1), (2)"]).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM forum.a", "SELECT * FROM forum.a").await
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["INSERT INTO forum.a (g) VALUES (1), (2)"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM forum.a", "SELECT * FROM forum.a").await
 }

@@ -4,20 +4,25 @@ use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::Flavor;
 use mysql_async::prelude::Queryable;
 
-use crate::scene::{Scene, checked, rows, same};
+use crate::fixture::{WorkerFixture, checked, rows, same};
 
-async fn scene_with(source: Flavor, target: Flavor, gtid: bool, settings: &[&str]) -> Result<Scene> {
-    let scene = Scene::start(source, target, gtid).await?;
-    scene.source.run(settings).await?;
-    let answer = checked(&scene).await?;
+async fn fixture_with(
+    source: Flavor,
+    target: Flavor,
+    gtid: bool,
+    settings: &[&str],
+) -> Result<WorkerFixture> {
+    let fixture = WorkerFixture::start(source, target, gtid).await?;
+    fixture.source.run(settings).await?;
+    let answer = checked(&fixture).await?;
     let failed: Vec<_> = answer.items.iter().filter(|i| i.state == "failure").collect();
     assert!(failed.is_empty(), "the pre-check lets it pass: {failed:?}");
-    Ok(scene)
+    Ok(fixture)
 }
 
 /// Runs all in one session.
-async fn session(scene: &Scene, statements: &[String]) -> Result<()> {
-    let mut conn = scene.source.conn().await?;
+async fn session(fixture: &WorkerFixture, statements: &[String]) -> Result<()> {
+    let mut conn = fixture.source.conn().await?;
     for sql in statements {
         conn.query_drop(sql.as_str()).await.with_context(|| sql.clone())?;
     }
@@ -30,8 +35,8 @@ fn texts(statements: &[&str]) -> Vec<String> {
 }
 
 /// Event types in the source's present file, as the server names them.
-async fn event_types(scene: &Scene) -> Result<Vec<String>> {
-    let mut conn = scene.source.conn().await?;
+async fn event_types(fixture: &WorkerFixture) -> Result<Vec<String>> {
+    let mut conn = fixture.source.conn().await?;
     let files: Vec<mysql_async::Row> = conn.query("SHOW BINARY LOGS").await?;
     let file: String = files.last().context("no binlog")?.get(0).context("no name")?;
     let events: Vec<mysql_async::Row> = conn.query(format!("SHOW BINLOG EVENTS IN '{file}'")).await?;
@@ -41,8 +46,8 @@ async fn event_types(scene: &Scene) -> Result<Vec<String>> {
 
 /// Everything that a compressed transaction may hold, and a change of the setting on the way.
 async fn compressed(source: Flavor, target: Flavor, gtid: bool, on: &[&str], marks: &[&str]) -> Result<()> {
-    let scene = scene_with(source, target, gtid, on).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let fixture = fixture_with(source, target, gtid, on).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let mut history = texts(&[
         "CREATE DATABASE shop",
         "CREATE TABLE shop.a (id INT PRIMARY KEY, v VARCHAR(2100), b LONGBLOB)",
@@ -85,9 +90,9 @@ async fn compressed(source: Flavor, target: Flavor, gtid: bool, on: &[&str], mar
             "UPDATE shop.a SET v = CONCAT(v, '?')",
         ]));
     }
-    session(&scene, &history).await?;
-    scene.caught_up().await?;
-    let types = event_types(&scene).await?;
+    session(&fixture, &history).await?;
+    fixture.caught_up().await?;
+    let types = event_types(&fixture).await?;
     for mark in marks {
         assert!(types.iter().any(|t| t == mark), "no {mark} was written: {types:?}");
     }
@@ -97,9 +102,9 @@ async fn compressed(source: Flavor, target: Flavor, gtid: bool, on: &[&str], mar
         "SELECT * FROM shop.saved",
         "SELECT * FROM shop.copied",
     ] {
-        same(&scene, sql, sql).await?;
+        same(&fixture, sql, sql).await?;
     }
-    assert_eq!(rows(&scene.target, "SELECT * FROM shop.saved").await?.len(), 2);
+    assert_eq!(rows(&fixture.target, "SELECT * FROM shop.saved").await?.len(), 2);
     Ok(())
 }
 
@@ -125,23 +130,24 @@ async fn compressed_events_of_mariadb() -> Result<()> {
 /// A worker that is killed between compressed transactions goes on behind the last one, not inside it.
 #[tokio::test(flavor = "multi_thread")]
 async fn compressed_transactions_are_applied_once_through_kills() -> Result<()> {
-    let mut scene = scene_with(Flavor::MySql, Flavor::MySql, false, &ZSTD).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    session(&scene, &texts(&["CREATE DATABASE shop", "CREATE TABLE shop.n (v INT, t VARCHAR(200))"])).await?;
-    scene.caught_up().await?;
+    let mut fixture = fixture_with(Flavor::MySql, Flavor::MySql, false, &ZSTD).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    session(&fixture, &texts(&["CREATE DATABASE shop", "CREATE TABLE shop.n (v INT, t VARCHAR(200))"]))
+        .await?;
+    fixture.caught_up().await?;
     drop(leader);
     for round in 0..3u64 {
         let inserts: Vec<String> = (0..200)
             .map(|i| format!("INSERT INTO shop.n VALUES ({i}, REPEAT('t', 200)), ({i}, REPEAT('t', 200))"))
             .collect();
-        session(&scene, &inserts).await?;
-        scene.worker().kill9()?;
-        scene.start_worker()?;
-        scene.sync(2 + round, 2 + round, MetaStage::MetaCreated).await?;
+        session(&fixture, &inserts).await?;
+        fixture.worker().kill9()?;
+        fixture.start_worker()?;
+        fixture.sync(2 + round, 2 + round, MetaStage::MetaCreated).await?;
     }
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
-    assert_eq!(rows(&scene.target, "SELECT * FROM shop.n").await?.len(), 1200);
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    assert_eq!(rows(&fixture.target, "SELECT * FROM shop.n").await?.len(), 1200);
     Ok(())
 }
 
@@ -151,8 +157,8 @@ async fn partial_json(target: Flavor, compress: bool) -> Result<()> {
     if compress {
         settings.extend(ZSTD);
     }
-    let scene = scene_with(Flavor::MySql, target, true, &settings).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let fixture = fixture_with(Flavor::MySql, target, true, &settings).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let large = format!("JSON_OBJECT('filler', REPEAT('f', 70000), 'l', {})", "JSON_ARRAY(1, 2, 3)");
     let history = texts(&[
         "CREATE DATABASE shop",
@@ -184,17 +190,17 @@ async fn partial_json(target: Flavor, compress: bool) -> Result<()> {
         "UPDATE shop.keyless SET j = JSON_SET(j, '$.l[1]', 'changed', '$.l[last]', 4) WHERE v = 1",
         "UPDATE shop.keyless SET j = JSON_REMOVE(j, '$.l[0]'), v = 3",
     ]);
-    session(&scene, &history).await?;
-    scene.caught_up().await?;
+    session(&fixture, &history).await?;
+    fixture.caught_up().await?;
     assert_eq!(leader.until_stage(Stage::Running).await?.errors.len(), 0);
     if !compress {
-        let partial = event_types(&scene).await?.iter().filter(|t| t.contains("artial")).count();
+        let partial = event_types(&fixture).await?.iter().filter(|t| t.contains("artial")).count();
         assert!(partial >= 10, "the source wrote partial updates: {partial}");
     }
     for table in ["j", "keyless"] {
         let columns = if table == "j" { "id, n, a, b, c" } else { "v, j" };
         let sql = format!("SELECT {columns} FROM shop.{table}");
-        same(&scene, &sql, &sql).await?;
+        same(&fixture, &sql, &sql).await?;
     }
     Ok(())
 }
@@ -217,12 +223,12 @@ async fn partial_json_in_compressed_transactions() -> Result<()> {
 /// Both halves of an ALTER carry the statement; it runs once, when the source commits it, and not when that gives it up.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_two_phase_alter_runs_once() -> Result<()> {
-    let scene =
-        scene_with(Flavor::MariaDb, Flavor::MariaDb, true, &["SET GLOBAL binlog_alter_two_phase = ON"])
+    let fixture =
+        fixture_with(Flavor::MariaDb, Flavor::MariaDb, true, &["SET GLOBAL binlog_alter_two_phase = ON"])
             .await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     session(
-        &scene,
+        &fixture,
         &texts(&[
             "CREATE DATABASE shop",
             "CREATE TABLE shop.t (id INT PRIMARY KEY AUTO_INCREMENT, v INT)",
@@ -232,22 +238,22 @@ async fn a_two_phase_alter_runs_once() -> Result<()> {
         ]),
     )
     .await?;
-    let mut conn = scene.source.conn().await?;
+    let mut conn = fixture.source.conn().await?;
     assert!(conn.query_drop("ALTER TABLE shop.t ADD UNIQUE KEY twice (v), ALGORITHM=COPY").await.is_err());
     conn.disconnect().await?;
-    session(&scene, &texts(&["ALTER TABLE shop.t DROP COLUMN v", "INSERT INTO shop.t (w) VALUES (9)"]))
+    session(&fixture, &texts(&["ALTER TABLE shop.t DROP COLUMN v", "INSERT INTO shop.t (w) VALUES (9)"]))
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     assert_eq!(leader.until_stage(Stage::Running).await?.errors.len(), 0);
-    let mut conn = scene.source.conn().await?;
+    let mut conn = fixture.source.conn().await?;
     let shown: Vec<mysql_async::Row> = conn.query("SHOW BINLOG EVENTS").await?;
     conn.disconnect().await?;
     let info: Vec<String> = shown.iter().filter_map(|e| e.get(5)).collect();
     for half in ["START ALTER", "COMMIT ALTER", "ROLLBACK ALTER"] {
         assert!(info.iter().any(|i| i.contains(half)), "no {half} in {info:#?}");
     }
-    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
+    same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
     let definition = "SHOW CREATE TABLE shop.t";
-    same(&scene, definition, definition).await?;
+    same(&fixture, definition, definition).await?;
     Ok(())
 }

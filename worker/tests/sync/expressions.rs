@@ -5,7 +5,7 @@ use anyhow::Result;
 use dm_proto::worker::{MetaStage, Stage, SubtaskReport};
 use dm_tests::Flavor;
 
-use crate::scene::{Scene, checked, rows};
+use crate::fixture::{WorkerFixture, checked, rows};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -13,16 +13,16 @@ const DEADLINE: Duration = Duration::from_secs(60);
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_are_skipped_by_their_values() -> Result<()> {
     for flavor in [Flavor::MySql, Flavor::MariaDb] {
-        let mut scene = Scene::start(flavor, Flavor::MySql, true).await?;
-        scene.with_rules(
+        let mut fixture = WorkerFixture::start(flavor, Flavor::MySql, true).await?;
+        fixture.with_rules(
             "    expression-filters: [even, test, del, both, old]\n",
             "expression-filter:\n  even: {schema: d, table: t, insert-value-expr: 'n IN (2, 4, 6)'}\n  test: {schema: d, table: \
              t, insert-value-expr: \"name = 'TEST' or at < '2000-01-01'\"}\n  del: {schema: d, table: t, \
              delete-value-expr: 'price > 9.99'}\n  both: {schema: d, table: t, update-old-value-expr: 'n = 1', \
              update-new-value-expr: 'n > 100'}\n  old: {schema: d, table: t, update-old-value-expr: 'name IS NULL'}\n",
         );
-        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene
+        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture
             .source
             .run(&[
                 "CREATE DATABASE d CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci",
@@ -39,18 +39,18 @@ async fn rows_are_skipped_by_their_values() -> Result<()> {
                 "UPDATE d.t SET n = 102 WHERE id = 8",
             ])
             .await?;
-        scene.caught_up().await?;
+        fixture.caught_up().await?;
         let skipped = |n: u64| {
             move |s: &SubtaskReport| {
                 s.sync.as_ref().is_some_and(|s| s.rows_filtered == n && s.rows_missed == 0)
             }
         };
         leader.until("six rows are skipped", DEADLINE, skipped(6)).await?;
-        scene.worker().kill9()?;
+        fixture.worker().kill9()?;
         drop(leader);
-        scene.start_worker()?;
-        let leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
-        scene
+        fixture.start_worker()?;
+        let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
+        fixture
             .source
             .run(&[
                 // `old` skips 7; `del` skips 8, whose price is 10, and not 9.
@@ -60,10 +60,10 @@ async fn rows_are_skipped_by_their_values() -> Result<()> {
                 "UPDATE d.other SET n = 5",
             ])
             .await?;
-        scene.caught_up().await?;
+        fixture.caught_up().await?;
         leader.until("three rows are skipped", DEADLINE, skipped(3)).await?;
         assert_eq!(
-            rows(&scene.target, "SELECT id, n, name, price FROM d.t").await?,
+            rows(&fixture.target, "SELECT id, n, name, price FROM d.t").await?,
             [
                 "'1', '1', 'one', '1.00'",
                 "'11', '11', 'eleven', '1.00'",
@@ -71,9 +71,9 @@ async fn rows_are_skipped_by_their_values() -> Result<()> {
                 "'8', '102', 'eight', '10.00'",
             ]
         );
-        assert_eq!(rows(&scene.target, "SELECT id, n FROM d.other").await?, ["'2', '5'", "'4', '5'"]);
+        assert_eq!(rows(&fixture.target, "SELECT id, n FROM d.other").await?, ["'2', '5'", "'4', '5'"]);
         // Only an answer that the source would give: the order of 'é' is not ours to guess, nor whether it is 'e'.
-        scene.source.run(&["INSERT INTO d.t VALUES (12, 12, 'tést', 1, NULL)"]).await?;
+        fixture.source.run(&["INSERT INTO d.t VALUES (12, 12, 'tést', 1, NULL)"]).await?;
         let seen = leader.until_stage(Stage::Paused).await?;
         assert_eq!(seen.errors[0].code, 51034, "{seen:?}");
         for words in ["`test`", "`name = 'TEST'`", "`d`.`t`", "collation", "the event ends at ("] {
@@ -87,16 +87,16 @@ async fn rows_are_skipped_by_their_values() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_are_skipped_by_patterns_and_by_what_is_computed() -> Result<()> {
     for flavor in [Flavor::MySql, Flavor::MariaDb] {
-        let mut scene = Scene::start(flavor, Flavor::MySql, true).await?;
-        scene.with_rules(
+        let mut fixture = WorkerFixture::start(flavor, Flavor::MySql, true).await?;
+        fixture.with_rules(
             "    expression-filters: [like, sum, both, del]\n",
             "expression-filter:\n  like: {schema: d, table: t, insert-value-expr: \"name LIKE 'tmp\\\\_%'\"}\n  sum: {schema: d, \
              table: t, insert-value-expr: 'n * 2 + 1 > 100 AND CHAR_LENGTH(name) <= 3'}\n  both: {schema: d, table: t, \
              update-old-value-expr: 'MOD(n, 10) = 7', update-new-value-expr: \"LOWER(LEFT(name, 3)) = 'old'\"}\n  del: {schema: d, \
              table: t, delete-value-expr: 'YEAR(at) < 2000 OR IFNULL(n, 0) - 5 < 0'}\n",
         );
-        scene.load_first();
-        scene
+        fixture.load_first();
+        fixture
             .source
             .run(&[
                 "CREATE DATABASE d CHARACTER SET utf8mb4 COLLATE utf8mb4_general_ci",
@@ -105,10 +105,10 @@ async fn rows_are_skipped_by_patterns_and_by_what_is_computed() -> Result<()> {
                  '1999-01-01'), (4, NULL, 'four', NULL), (5, 5, 'five', '2020-01-01')",
             ])
             .await?;
-        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene.caught_up().await?;
-        assert_eq!(rows(&scene.target, "SELECT id FROM d.t").await?, ["'2'", "'4'", "'5'"]);
-        scene
+        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.caught_up().await?;
+        assert_eq!(rows(&fixture.target, "SELECT id FROM d.t").await?, ["'2'", "'4'", "'5'"]);
+        fixture
             .source
             .run(&[
                 // 10 goes by `like`, 12 by `sum`.
@@ -120,11 +120,11 @@ async fn rows_are_skipped_by_patterns_and_by_what_is_computed() -> Result<()> {
                 "DELETE FROM d.t WHERE id IN (3, 4, 5)",
             ])
             .await?;
-        scene.caught_up().await?;
+        fixture.caught_up().await?;
         let skipped = |s: &SubtaskReport| s.sync.as_ref().is_some_and(|s| s.rows_filtered == 5);
         leader.until("five rows are skipped", DEADLINE, skipped).await?;
         assert_eq!(
-            rows(&scene.target, "SELECT id, n, name FROM d.t ORDER BY id").await?,
+            rows(&fixture.target, "SELECT id, n, name FROM d.t ORDER BY id").await?,
             [
                 "'11', '1', 'tmpx'",
                 "'13', '50', 'abcd'",
@@ -134,7 +134,7 @@ async fn rows_are_skipped_by_patterns_and_by_what_is_computed() -> Result<()> {
             ]
         );
         // An overflow is an error at the source, too: nothing is guessed.
-        scene.source.run(&["INSERT INTO d.t VALUES (20, 9223372036854775807, 'abc', NULL)"]).await?;
+        fixture.source.run(&["INSERT INTO d.t VALUES (20, 9223372036854775807, 'abc', NULL)"]).await?;
         let seen = leader.until_stage(Stage::Paused).await?;
         assert_eq!(seen.errors[0].code, 51034, "{seen:?}");
         for words in ["`sum`", "`n * 2`", "out of the range of BIGINT", "the event ends at ("] {
@@ -147,13 +147,13 @@ async fn rows_are_skipped_by_patterns_and_by_what_is_computed() -> Result<()> {
 /// Parts of a large transaction are the same before and behind a kill, though rows of it are skipped.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_transaction_with_skipped_rows_survives_kills() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MySql, true).await?;
-    scene.with_rules(
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
+    fixture.with_rules(
         "    expression-filters: [odd]\n",
         "expression-filter:\n  odd: {schema: d, table: t, insert-value-expr: 'odd = 1'}\n",
     );
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE d",
@@ -165,13 +165,13 @@ async fn a_large_transaction_with_skipped_rows_survives_kills() -> Result<()> {
         ])
         .await?;
     for round in 0..3u64 {
-        scene.worker().kill9()?;
-        scene.start_worker()?;
-        scene.sync(2 + round, 2 + round, MetaStage::MetaCreated).await?;
+        fixture.worker().kill9()?;
+        fixture.start_worker()?;
+        fixture.sync(2 + round, 2 + round, MetaStage::MetaCreated).await?;
     }
     drop(leader);
-    scene.caught_up().await?;
-    let counted = rows(&scene.target, "SELECT COUNT(*), COUNT(DISTINCT id), SUM(odd) FROM d.t").await?;
+    fixture.caught_up().await?;
+    let counted = rows(&fixture.target, "SELECT COUNT(*), COUNT(DISTINCT id), SUM(odd) FROM d.t").await?;
     assert_eq!(counted, ["'2500', '2500', '0'"]);
     Ok(())
 }
@@ -180,21 +180,24 @@ async fn a_large_transaction_with_skipped_rows_survives_kills() -> Result<()> {
 /// the task at the next row.
 #[tokio::test(flavor = "multi_thread")]
 async fn expressions_that_cannot_be_evaluated_are_refused() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MySql, true).await?;
-    scene.source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY, a INT, j JSON)"]).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
+    fixture
+        .source
+        .run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY, a INT, j JSON)"])
+        .await?;
     for (expression, words) in [
         ("a / 2 = 2", "at byte 2: `/` is not supported"),
         ("a < RAND()", "at byte 4: `RAND` gives another value"),
         ("a = 1 AND nobody = 2", "at byte 10: d.t has no column `nobody`"),
         ("j = 'x'", "at byte 0: column j of type Json is not supported"),
     ] {
-        scene.with_rules(
+        fixture.with_rules(
             "    expression-filters: [f]\n",
             &format!(
                 "expression-filter:\n  f: {{schema: d, table: t, insert-value-expr: \"{expression}\"}}\n"
             ),
         );
-        let answer = checked(&scene).await?;
+        let answer = checked(&fixture).await?;
         let failed: Vec<_> = answer.items.iter().filter(|i| i.state == "failure").collect();
         assert_eq!(failed.len(), 1, "{failed:?}");
         assert_eq!(failed[0].error.as_ref().unwrap().code, 20041);
@@ -205,19 +208,19 @@ async fn expressions_that_cannot_be_evaluated_are_refused() -> Result<()> {
         );
         assert!(failed[0].instruction.contains("IS [NOT] NULL"), "{failed:?}");
     }
-    scene.with_rules(
+    fixture.with_rules(
         "    expression-filters: [f, idle]\n",
         "expression-filter:\n  f: {schema: d, table: t, insert-value-expr: 'a = 1'}\n  idle: {schema: d, table: gone, \
          delete-value-expr: 'a = 1'}\n",
     );
-    let answer = checked(&scene).await?;
+    let answer = checked(&fixture).await?;
     assert!(answer.items.iter().all(|i| i.state != "failure"), "{answer:?}");
     let warned = answer.items.iter().any(|i| i.state == "warning" && i.message.contains("`idle`"));
     assert!(warned, "{answer:?}");
-    scene.source.run(&["DROP DATABASE d"]).await?;
-    scene.mark_start().await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    fixture.source.run(&["DROP DATABASE d"]).await?;
+    fixture.mark_start().await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE d",
@@ -232,16 +235,16 @@ async fn expressions_that_cannot_be_evaluated_are_refused() -> Result<()> {
     for words in ["no column `a`", "`a = 1`", "filter `f`"] {
         assert!(seen.errors[0].message.contains(words), "{words}: {seen:?}");
     }
-    assert_eq!(rows(&scene.target, "SELECT id FROM d.t").await?, ["'2'"]);
+    assert_eq!(rows(&fixture.target, "SELECT id FROM d.t").await?, ["'2'"]);
     Ok(())
 }
 
 /// The moment of the change, in the source's own time; and text in the column's own character set.
 #[tokio::test(flavor = "multi_thread")]
 async fn now_is_when_the_row_was_changed() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
-    scene.source.run(&["SET GLOBAL time_zone = '+09:00'"]).await?;
-    scene.with_rules(
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    fixture.source.run(&["SET GLOBAL time_zone = '+09:00'"]).await?;
+    fixture.with_rules(
         "    expression-filters: [old, name]\n",
         "expression-filter:\n  old: {schema: d, table: t, insert-value-expr: 'at < NOW() - INTERVAL 1 HOUR OR ts < NOW() - INTERVAL 1 DAY'}\n  \
          name: {schema: d, table: t, insert-value-expr: \"name = 'Müller'\"}\n",
@@ -257,12 +260,12 @@ async fn now_is_when_the_row_was_changed() -> Result<()> {
             first + 4
         )
     };
-    scene.load_first();
+    fixture.load_first();
     let create = "CREATE TABLE d.t (id INT PRIMARY KEY, at DATETIME, ts TIMESTAMP, name VARCHAR(9)) CHARSET latin1 COLLATE latin1_bin";
-    scene.source.run(&["CREATE DATABASE d", create, &insert(10)]).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&[&insert(20)]).await?;
-    scene.caught_up().await?;
-    assert_eq!(rows(&scene.target, "SELECT id FROM d.t").await?, ["'10'", "'14'", "'20'", "'24'"]);
+    fixture.source.run(&["CREATE DATABASE d", create, &insert(10)]).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&[&insert(20)]).await?;
+    fixture.caught_up().await?;
+    assert_eq!(rows(&fixture.target, "SELECT id FROM d.t").await?, ["'10'", "'14'", "'20'", "'24'"]);
     Ok(())
 }

@@ -5,7 +5,7 @@ use anyhow::{Context, Result};
 use dm_proto::worker::{BoundSource, MetaStage, Stage};
 use dm_tests::{Database, DatabaseOptions, Flavor, SOURCE_USER, wait_until};
 
-use crate::scene::{Scene, checked, rows};
+use crate::fixture::{WorkerFixture, checked, rows};
 
 const DEADLINE: Duration = Duration::from_secs(90);
 const ROUTES: &str = "routes:\n  merge:\n    schema-pattern: shop_*\n    table-pattern: t_*\n    target-schema: all\n    target-table: t\n    \
@@ -46,23 +46,23 @@ async fn wanted(source: &Database, id: &str) -> Result<(Vec<String>, Vec<String>
     Ok((all, rows(source, &format!("SELECT a, '{id}' FROM shop_a.log")).await?))
 }
 
-async fn until_same(scene: &Scene, second: &Database) -> Result<()> {
-    let (mut t, mut log) = wanted(&scene.source, "s1").await?;
+async fn until_same(fixture: &WorkerFixture, second: &Database) -> Result<()> {
+    let (mut t, mut log) = wanted(&fixture.source, "s1").await?;
     let other = wanted(second, "s2").await?;
     t.extend(other.0);
     log.extend(other.1);
     t.sort();
     log.sort();
     let seen = wait_until(DEADLINE, "the rows of all shards", || async {
-        let there = rows(&scene.target, "SELECT id, v, src, db, CAST(tbl AS CHAR) FROM `all`.t").await?;
-        Ok(there == t && rows(&scene.target, "SELECT a, src FROM `all`.log").await? == log)
+        let there = rows(&fixture.target, "SELECT id, v, src, db, CAST(tbl AS CHAR) FROM `all`.t").await?;
+        Ok(there == t && rows(&fixture.target, "SELECT a, src FROM `all`.log").await? == log)
     });
-    let logged = || std::fs::read_to_string(scene.log()).unwrap_or_default();
+    let logged = || std::fs::read_to_string(fixture.log()).unwrap_or_default();
     seen.await.with_context(logged)
 }
 
-fn both(scene: &Scene, second: &Database, epoch: u64, meta: MetaStage) -> Vec<BoundSource> {
-    let mut sources = scene.bound(epoch, meta);
+fn both(fixture: &WorkerFixture, second: &Database, epoch: u64, meta: MetaStage) -> Vec<BoundSource> {
+    let mut sources = fixture.bound(epoch, meta);
     let mut other = sources[0].clone();
     other.source_id = "s2".to_owned();
     other.config = format!(
@@ -75,21 +75,21 @@ fn both(scene: &Scene, second: &Database, epoch: u64, meta: MetaStage) -> Vec<Bo
 }
 
 async fn two_sources(first: Flavor, second: Flavor, target: Flavor) -> Result<()> {
-    let mut scene = Scene::start(first, target, true).await?;
+    let mut fixture = WorkerFixture::start(first, target, true).await?;
     let second =
         Database::start(second, DatabaseOptions { gtid: true, ..DatabaseOptions::default() }).await?;
-    shards(&scene.source).await?;
+    shards(&fixture.source).await?;
     shards(&second).await?;
-    scene.target.run(&TARGET).await?;
-    scene.load_first();
-    scene.with_rules(
+    fixture.target.run(&TARGET).await?;
+    fixture.load_first();
+    fixture.with_rules(
         "    route-rules: [merge, log]\n  - source-id: s2\n    route-rules: [merge, log]\n",
         ROUTES,
     );
-    let leader = scene.leader(1).await?;
-    leader.assign(both(&scene, &second, 1, MetaStage::MetaNone)).await?;
-    until_same(&scene, &second).await?;
-    for (number, source) in [&scene.source, &second].into_iter().enumerate() {
+    let leader = fixture.leader(1).await?;
+    leader.assign(both(&fixture, &second, 1, MetaStage::MetaNone)).await?;
+    until_same(&fixture, &second).await?;
+    for (number, source) in [&fixture.source, &second].into_iter().enumerate() {
         source
             .run(&[
                 "INSERT INTO shop_a.t_1 VALUES (4, 'new')",
@@ -102,14 +102,14 @@ async fn two_sources(first: Flavor, second: Flavor, target: Flavor) -> Result<()
             ])
             .await?;
     }
-    until_same(&scene, &second).await?;
+    until_same(&fixture, &second).await?;
     // Also after a crash, from definitions that were stored.
-    scene.worker().kill9()?;
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.start_worker()?;
-    let leader = scene.leader(2).await?;
-    leader.assign(both(&scene, &second, 2, MetaStage::MetaCreated)).await?;
-    for source in [&scene.source, &second] {
+    fixture.start_worker()?;
+    let leader = fixture.leader(2).await?;
+    leader.assign(both(&fixture, &second, 2, MetaStage::MetaCreated)).await?;
+    for source in [&fixture.source, &second] {
         source
             .run(&[
                 "ALTER TABLE shop_a.t_1 COMMENT 'same columns'",
@@ -119,7 +119,7 @@ async fn two_sources(first: Flavor, second: Flavor, target: Flavor) -> Result<()
             ])
             .await?;
     }
-    until_same(&scene, &second).await
+    until_same(&fixture, &second).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -135,10 +135,10 @@ async fn shards_of_two_sources_meet_in_one_mariadb_table() -> Result<()> {
 /// The table is a person's; names that would give other values stop the task.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_followed_table_is_made_by_hand_and_keeps_its_values() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
-    scene.with_rules("    route-rules: [merge, log]\n", ROUTES);
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    fixture.with_rules("    route-rules: [merge, log]\n", ROUTES);
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&["CREATE DATABASE shop_a", "CREATE TABLE shop_a.t_1 (id INT PRIMARY KEY, v VARCHAR(20))"])
         .await?;
@@ -147,9 +147,9 @@ async fn a_followed_table_is_made_by_hand_and_keeps_its_values() -> Result<()> {
     assert!(seen.errors[0].message.contains("`all`.`t` does not exist at the target"), "{seen:?}");
     assert!(seen.errors[0].message.contains("tbl, db, src"), "{seen:?}");
     // The database has come with the source's.
-    scene.target.run(&TARGET[1..]).await?;
-    scene.resume(&leader).await?;
-    scene
+    fixture.target.run(&TARGET[1..]).await?;
+    fixture.resume(&leader).await?;
+    fixture
         .source
         .run(&[
             "INSERT INTO shop_a.t_1 VALUES (1, 'x')",
@@ -160,12 +160,12 @@ async fn a_followed_table_is_made_by_hand_and_keeps_its_values() -> Result<()> {
             "UPDATE shop_a.t_2 SET v = 'yy' WHERE id = 1",
         ])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     assert_eq!(
-        rows(&scene.target, "SELECT id, w, v, tbl, db, src FROM `all`.t").await?,
+        rows(&fixture.target, "SELECT id, w, v, tbl, db, src FROM `all`.t").await?,
         ["'1', '5', 'x', '1', 'a', 's1'", "'1', '5', 'yy', '2', 'a', 's1'", "'2', '6', 'z', '2', 'a', 's1'"]
     );
-    scene.source.run(&["RENAME TABLE shop_a.t_2 TO shop_a.t_3"]).await?;
+    fixture.source.run(&["RENAME TABLE shop_a.t_2 TO shop_a.t_3"]).await?;
     let seen = leader.until_stage(Stage::Paused).await?;
     assert_eq!(seen.errors[0].code, 51040, "{seen:?}");
     assert!(seen.errors[0].message.contains("tbl = '2', db = 'a', src = 's1' before"), "{seen:?}");
@@ -176,38 +176,38 @@ async fn a_followed_table_is_made_by_hand_and_keeps_its_values() -> Result<()> {
 /// The load does not make the table either, and says so before it reads anything.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_load_stops_where_the_table_or_its_column_is_missing() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MySql, true).await?;
-    shards(&scene.source).await?;
-    scene.load_only();
-    scene.with_rules("    route-rules: [merge, log]\n", ROUTES);
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+    shards(&fixture.source).await?;
+    fixture.load_only();
+    fixture.with_rules("    route-rules: [merge, log]\n", ROUTES);
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let seen = leader.until_stage(Stage::Paused).await?;
     assert_eq!(seen.errors[0].code, 51039, "{seen:?}");
-    scene.target.run(&TARGET).await?;
-    scene.target.run(&["ALTER TABLE `all`.log CHANGE src source VARCHAR(32)"]).await?;
-    scene.resume(&leader).await?;
+    fixture.target.run(&TARGET).await?;
+    fixture.target.run(&["ALTER TABLE `all`.log CHANGE src source VARCHAR(32)"]).await?;
+    fixture.resume(&leader).await?;
     let seen =
         leader.until("the column is missed", DEADLINE, |s| s.errors.iter().any(|e| e.code == 51038)).await?;
     assert!(seen.errors[0].raw_cause.contains("column src of `all`.`log`"), "{seen:?}");
-    assert_eq!(rows(&scene.target, "SELECT id FROM `all`.t").await?.len(), 0);
-    scene.target.run(&["ALTER TABLE `all`.log CHANGE source src VARCHAR(32)"]).await?;
-    scene.resume(&leader).await?;
+    assert_eq!(rows(&fixture.target, "SELECT id FROM `all`.t").await?.len(), 0);
+    fixture.target.run(&["ALTER TABLE `all`.log CHANGE source src VARCHAR(32)"]).await?;
+    fixture.resume(&leader).await?;
     leader.until("the load ends", DEADLINE, |s| s.stage() == Stage::Finished).await?;
-    assert_eq!(rows(&scene.target, "SELECT id FROM `all`.t").await?.len(), 12);
+    assert_eq!(rows(&fixture.target, "SELECT id FROM `all`.t").await?.len(), 12);
     Ok(())
 }
 
 /// The pre-check says all of it at once, and shows the values.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_check_shows_values_and_refuses_columns_that_can_not_be() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MySql, true).await?;
-    shards(&scene.source).await?;
-    scene.source.run(&["CREATE TABLE shop_a.t_x (id INT PRIMARY KEY, v VARCHAR(20))"]).await?;
-    scene.source.run(&["CREATE TABLE shop_b.t_70000 (id INT PRIMARY KEY, Src INT)"]).await?;
-    scene.target.run(&TARGET[..2]).await?;
-    scene.with_rules("    route-rules: [merge, log]\n", ROUTES);
-    let answer = checked(&scene).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
+    shards(&fixture.source).await?;
+    fixture.source.run(&["CREATE TABLE shop_a.t_x (id INT PRIMARY KEY, v VARCHAR(20))"]).await?;
+    fixture.source.run(&["CREATE TABLE shop_b.t_70000 (id INT PRIMARY KEY, Src INT)"]).await?;
+    fixture.target.run(&TARGET[..2]).await?;
+    fixture.with_rules("    route-rules: [merge, log]\n", ROUTES);
+    let answer = checked(&fixture).await?;
     let of = |name: &str, state: &str| {
         let found = answer.items.iter().filter(|i| i.name == name && i.state == state);
         found.map(|i| i.message.clone()).collect::<Vec<_>>().join("\n")

@@ -6,7 +6,7 @@ use dm_proto::worker::MetaStage;
 use dm_tests::{Database, Flavor, Pair, Server, ServerChoice, pairs};
 use mysql_async::prelude::Queryable;
 
-use crate::scene::{Scene, rows, same};
+use crate::fixture::{WorkerFixture, rows, same};
 
 /// Columns and keys of all tables, by what both families show alike.
 const COLUMNS: &str = "SELECT table_name, column_name, ordinal_position, is_nullable FROM information_schema.columns WHERE table_schema = 'shop'";
@@ -23,14 +23,14 @@ async fn run(source: &Database, statements: &[&str]) -> Result<()> {
     Ok(conn.disconnect().await?)
 }
 
-async fn equal(scene: &Scene, tables: &[&str]) -> Result<()> {
-    scene.caught_up().await?;
+async fn equal(fixture: &WorkerFixture, tables: &[&str]) -> Result<()> {
+    fixture.caught_up().await?;
     for sql in [COLUMNS, KEYS, REFERENCES] {
-        same(scene, sql, sql).await?;
+        same(fixture, sql, sql).await?;
     }
     for table in tables {
         let sql = format!("SELECT * FROM shop.{table}");
-        same(scene, &sql, &sql).await?;
+        same(fixture, &sql, &sql).await?;
     }
     Ok(())
 }
@@ -43,12 +43,12 @@ async fn followed(
     after: &[&str],
     tables: &[&str],
 ) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
-    run(&scene.source, before).await?;
-    scene.load_first();
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    run(&scene.source, after).await?;
-    equal(&scene, tables).await?;
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    run(&fixture.source, before).await?;
+    fixture.load_first();
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    run(&fixture.source, after).await?;
+    equal(&fixture, tables).await?;
     let seen = leader.until("synced", Duration::from_secs(30), |s| s.sync.is_some()).await?;
     assert!(seen.errors.is_empty() && seen.sync.is_some_and(|s| s.rows_missed == 0));
     Ok(())
@@ -159,10 +159,10 @@ async fn a_reference_that_the_source_ignores_creates_no_foreign_key() -> Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_that_mariadb_does_not_change_is_named() -> Result<()> {
-    let scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     run(
-        &scene.source,
+        &fixture.source,
         &[
             "CREATE DATABASE shop",
             "CREATE TABLE shop.p (k VARCHAR(9) CHARACTER SET latin1 PRIMARY KEY)",
@@ -179,13 +179,13 @@ async fn a_key_that_mariadb_does_not_change_is_named() -> Result<()> {
     let text = format!("{error:?}");
     assert!(text.contains("named") && text.contains("DROP FOREIGN KEY"), "{text}");
     // As it says.
-    scene.target.run(&["ALTER TABLE shop.c DROP FOREIGN KEY named"]).await?;
-    scene.resume(&leader).await?;
-    scene.caught_up().await?;
-    scene
+    fixture.target.run(&["ALTER TABLE shop.c DROP FOREIGN KEY named"]).await?;
+    fixture.resume(&leader).await?;
+    fixture.caught_up().await?;
+    fixture
         .target
         .run(&["ALTER TABLE shop.c ADD CONSTRAINT named FOREIGN KEY (k) REFERENCES shop.p (k)"])
         .await?;
-    assert_eq!(rows(&scene.target, "SELECT HEX(k) FROM shop.p").await?, ["'C3A9'"]);
+    assert_eq!(rows(&fixture.target, "SELECT HEX(k) FROM shop.p").await?, ["'C3A9'"]);
     Ok(())
 }

@@ -9,29 +9,29 @@ use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
 use crate::{
+    fixture::{WorkerFixture, rows, same},
     large::{LONG, TABLE, open},
     operators::{consumed, forget, operator, set, stopped},
-    scene::{Scene, rows, same},
 };
 
 /// Above it 32 bits are not enough.
 const FAR: u64 = 1 << 32;
 
 /// Executes it on a connection of its own; gives when the source has begun with it.
-async fn begin(scene: &Scene, sql: &'static str) -> Result<JoinHandle<Result<()>>> {
-    let mut conn = scene.source.conn().await?;
+async fn begin(fixture: &WorkerFixture, sql: &'static str) -> Result<JoinHandle<Result<()>>> {
+    let mut conn = fixture.source.conn().await?;
     let task = tokio::spawn(async move {
         conn.query_drop(sql).await?;
         conn.disconnect().await?;
         Ok(())
     });
-    executing(scene, sql, 0).await?;
+    executing(fixture, sql, 0).await?;
     Ok(task)
 }
 
 /// Waits until the source executes it for so many seconds.
-async fn executing(scene: &Scene, sql: &str, seconds: u64) -> Result<()> {
-    let mut conn = scene.source.conn().await?;
+async fn executing(fixture: &WorkerFixture, sql: &str, seconds: u64) -> Result<()> {
+    let mut conn = fixture.source.conn().await?;
     let look = format!(
         "SELECT COUNT(*) FROM information_schema.processlist WHERE command = 'Query' AND info = '{sql}' AND time >= {seconds}"
     );
@@ -50,15 +50,15 @@ async fn behind_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
     if flavor == Flavor::MariaDb {
         options = options.line("plugin-load-add=ha_blackhole");
     }
-    let mut scene = Scene::start_with(flavor, options, Flavor::MariaDb).await?;
-    scene.with_rules(
+    let mut fixture = WorkerFixture::start_with(flavor, options, Flavor::MariaDb).await?;
+    fixture.with_rules(
         "    block-allow-list: l\n",
         "block-allow-list:\n  l:\n    ignore-tables:\n      - db-name: shop\n        tbl-name: ignored\n",
     );
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     // It keeps no rows, and logs them.
     let ignored = TABLE.replace("shop.b", "shop.ignored") + " ENGINE=BLACKHOLE";
-    scene
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -67,10 +67,10 @@ async fn behind_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
             &ignored,
         ])
         .await?;
-    scene.caught_up().await?;
-    scene.target.run(&["INSERT INTO shop.k VALUES (2, 0)"]).await?;
+    fixture.caught_up().await?;
+    fixture.target.run(&["INSERT INTO shop.k VALUES (2, 0)"]).await?;
     let begun = std::time::Instant::now();
-    let mut large = open(&scene, &[], "shop.ignored", 4300).await?;
+    let mut large = open(&fixture, &[], "shop.ignored", 4300).await?;
     println!("{flavor:?} gtid={gtid}: the large transaction is open after {:?}", begun.elapsed());
     // MariaDB writes a group and then looks at the file's size: the group waits for all five. MySQL looks after the group is
     // committed, which is delayed, and others are written meanwhile.
@@ -84,13 +84,13 @@ async fn behind_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
             &["SET GLOBAL binlog_group_commit_sync_delay = 0"],
         ),
     };
-    scene.source.run(wait).await?;
+    fixture.source.run(wait).await?;
     let commit = tokio::spawn(async move {
         large.query_drop("COMMIT").await?;
         large.disconnect().await?;
         anyhow::Ok(())
     });
-    executing(&scene, "COMMIT", 1).await?;
+    executing(&fixture, "COMMIT", 1).await?;
     let mut tasks = vec![commit];
     for sql in [
         "INSERT INTO shop.n VALUES (1), (1)",
@@ -98,23 +98,23 @@ async fn behind_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
         "INSERT INTO shop.n VALUES (3), (3)",
         "INSERT INTO shop.k VALUES (4, 4)",
     ] {
-        tasks.push(begin(&scene, sql).await?);
+        tasks.push(begin(&fixture, sql).await?);
     }
     for task in tasks {
         tokio::time::timeout(LONG, task).await.context("a commit does not end")???;
     }
-    scene.source.run(no_wait).await?;
+    fixture.source.run(no_wait).await?;
     let paused = leader.until("a stop behind it", LONG, |s| s.stage() == Stage::Paused).await?;
     let at = stopped(&leader, 10006).await?;
     println!("{flavor:?} gtid={gtid}: stopped at {}:{} after {:?}", at.file, at.pos, begun.elapsed());
     assert!(at.pos > FAR, "{paused:?}");
-    let before = rows(&scene.target, "SELECT * FROM shop.n WHERE v = 1").await?;
+    let before = rows(&fixture.target, "SELECT * FROM shop.n WHERE v = 1").await?;
     assert_eq!(before.len(), 2, "what comes before it is applied");
     for epoch in 2..4 {
-        scene.worker().kill9()?;
-        scene.start_worker()?;
-        let leader = scene.leader(epoch).await?;
-        leader.assign(scene.bound(epoch, MetaStage::MetaCreated)).await?;
+        fixture.worker().kill9()?;
+        fixture.start_worker()?;
+        let leader = fixture.leader(epoch).await?;
+        leader.assign(fixture.bound(epoch, MetaStage::MetaCreated)).await?;
         leader.until("it stops again", LONG, |s| s.stage() == Stage::Paused).await?;
         // By GTID the source leaves out what is applied, and events tell the lower bits of their places only: the name says
         // which transaction it is.
@@ -127,15 +127,15 @@ async fn behind_4_gib(flavor: Flavor, gtid: bool) -> Result<()> {
             done.await?;
             consumed(&leader, 1).await?;
             forget(&leader).await?;
-            scene.source.run(&["INSERT INTO shop.n VALUES (5), (5)"]).await?;
+            fixture.source.run(&["INSERT INTO shop.n VALUES (5), (5)"]).await?;
             wait_until(LONG, "the last row", || async {
-                Ok(rows(&scene.target, "SELECT * FROM shop.n WHERE v = 5").await?.len() == 2)
+                Ok(rows(&fixture.target, "SELECT * FROM shop.n WHERE v = 5").await?.len() == 2)
             })
             .await?;
         }
     }
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
-    same(&scene, "SELECT * FROM shop.k WHERE id <> 2", "SELECT * FROM shop.k WHERE id <> 2").await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    same(&fixture, "SELECT * FROM shop.k WHERE id <> 2", "SELECT * FROM shop.k WHERE id <> 2").await?;
     println!("{flavor:?} gtid={gtid}: done after {:?}", begun.elapsed());
     Ok(())
 }

@@ -6,30 +6,30 @@ use dm_proto::worker::{MetaStage, OperatorKind, SubtaskReport};
 use dm_tests::{Database, DatabaseOptions, Flavor, wait_until};
 
 use crate::{
+    fixture::{CLUSTER, WorkerFixture, rows},
     leader::Leader,
     operators::{consumed, operator, set, stopped},
-    scene::{CLUSTER, Scene, rows},
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-async fn stops_at(scene: &Scene, statement: &str, held: &str) -> Result<()> {
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&[statement]).await?;
+async fn stops_at(fixture: &WorkerFixture, statement: &str, held: &str) -> Result<()> {
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&[statement]).await?;
     let seen = leader.until("the statement to be refused", DEADLINE, |s| !s.errors.is_empty()).await?;
     let message = &seen.errors[0].message;
     assert!(message.contains("it would also remove or move the rows that"), "{message}");
     assert!(message.contains(&format!("origin SQL: [{statement}]")), "{message}");
     assert!(message.contains("endLocation: [position: ("), "{message}");
-    assert_eq!(rows(&scene.target, held).await?.len(), 2, "rows of the other table");
+    assert_eq!(rows(&fixture.target, held).await?.len(), 2, "rows of the other table");
     Ok(())
 }
 
 /// The other table has not changed since the task began: only the source itself knows of it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sibling_that_was_never_written_to_keeps_its_rows() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -38,7 +38,7 @@ async fn a_sibling_that_was_never_written_to_keeps_its_rows() -> Result<()> {
             "INSERT INTO shop.t_2 VALUES (1), (2)",
         ])
         .await?;
-    scene
+    fixture
         .target
         .run(&[
             "CREATE DATABASE shop",
@@ -46,19 +46,19 @@ async fn a_sibling_that_was_never_written_to_keeps_its_rows() -> Result<()> {
             "INSERT INTO shop.t VALUES (1), (2)",
         ])
         .await?;
-    scene.mark_start().await?;
-    scene.with_rules(
+    fixture.mark_start().await?;
+    fixture.with_rules(
         "    route-rules: [merge]\n",
         "routes:\n  merge:\n    schema-pattern: shop\n    table-pattern: t_*\n    target-schema: shop\n    target-table: t\n",
     );
-    stops_at(&scene, "TRUNCATE TABLE shop.t_1", "SELECT id FROM shop.t").await
+    stops_at(&fixture, "TRUNCATE TABLE shop.t_1", "SELECT id FROM shop.t").await
 }
 
 /// Of another source that has not begun only the rules are known.
 #[tokio::test(flavor = "multi_thread")]
 async fn another_source_keeps_its_rows() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MySql, true).await?;
-    for database in [&scene.source, &scene.target] {
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
+    for database in [&fixture.source, &fixture.target] {
         database
             .run(&[
                 "CREATE DATABASE shop",
@@ -67,46 +67,46 @@ async fn another_source_keeps_its_rows() -> Result<()> {
             ])
             .await?;
     }
-    scene.mark_start().await?;
-    scene.with_rules("  - source-id: s2\n", "");
-    stops_at(&scene, "DROP DATABASE shop", "SELECT id FROM shop.t").await
+    fixture.mark_start().await?;
+    fixture.with_rules("  - source-id: s2\n", "");
+    stops_at(&fixture, "DROP DATABASE shop", "SELECT id FROM shop.t").await
 }
 
 /// Only a person knows that no other source has such a table: the statement that is given in its place runs.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_person_who_knows_of_no_other_feeder_has_the_statement_run() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
-    scene.with_rules("  - source-id: s2\n", "");
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
+    fixture.with_rules("  - source-id: s2\n", "");
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let create = ["CREATE DATABASE shop", "USE shop", "CREATE TABLE t (id INT PRIMARY KEY)"];
-    scene.source.run(&[&create[..], &["DROP TABLE t"]].concat()).await?;
+    fixture.source.run(&[&create[..], &["DROP TABLE t"]].concat()).await?;
     let at = stopped(&leader, 36067).await?;
     let report = leader.until("its error", DEADLINE, |s| !s.errors.is_empty()).await?;
     let error = &report.errors[0];
     assert!(error.message.contains("other sources of the task may have by their rules (s2)"), "{error:?}");
     assert!(error.workaround.contains("replace the statement with itself"), "{error:?}");
-    assert_eq!(rows(&scene.target, "SHOW TABLES FROM shop").await?, ["'t'"]);
+    assert_eq!(rows(&fixture.target, "SHOW TABLES FROM shop").await?, ["'t'"]);
     // As people copy it: the database is that of the session.
     let shown = error.message.split_once("origin SQL: [").and_then(|(_, rest)| rest.split_once("]: "));
     let drop = shown.map(|(sql, _)| sql).unwrap_or_default();
     assert!(drop.starts_with("DROP TABLE") && !drop.contains("shop"), "{error:?}");
     set(&leader, operator(1, OperatorKind::OperatorReplace, &at, &[drop])).await?;
     consumed(&leader, 1).await?;
-    scene.caught_up().await?;
-    assert!(rows(&scene.target, "SHOW TABLES FROM shop").await?.is_empty());
+    fixture.caught_up().await?;
+    assert!(rows(&fixture.target, "SHOW TABLES FROM shop").await?.is_empty());
     Ok(())
 }
 
 /// A source whose rules keep it away from the table does not stand in the way.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_is_kept_away_by_its_rules_is_no_feeder() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.with_rules(
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.with_rules(
         "    block-allow-list: ours\n  - source-id: s2\n    block-allow-list: theirs\n",
         "block-allow-list:\n  ours:\n    do-dbs: [shop, marker]\n  theirs:\n    do-dbs: [other]\n",
     );
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -118,25 +118,25 @@ async fn a_source_that_is_kept_away_by_its_rules_is_no_feeder() -> Result<()> {
             "DROP TABLE shop.u",
         ])
         .await?;
-    scene.caught_up().await?;
-    crate::scene::same(&scene, "SELECT id FROM shop.t", "SELECT id FROM shop.t").await?;
+    fixture.caught_up().await?;
+    crate::fixture::same(&fixture, "SELECT id FROM shop.t", "SELECT id FROM shop.t").await?;
     drop(leader);
     Ok(())
 }
 
 /// Another source of the task, which a second worker follows, with the tables that both have at first.
-async fn with_second(scene: &mut Scene, tables: &[&str]) -> Result<(Database, [Leader; 2])> {
-    let second = Database::start(scene.source.flavor(), DatabaseOptions::default()).await?;
-    for source in [&scene.source, &second] {
+async fn with_second(fixture: &mut WorkerFixture, tables: &[&str]) -> Result<(Database, [Leader; 2])> {
+    let second = Database::start(fixture.source.flavor(), DatabaseOptions::default()).await?;
+    for source in [&fixture.source, &second] {
         source.run(tables).await?;
     }
-    let sources = scene.bound(1, MetaStage::MetaNone);
+    let sources = fixture.bound(1, MetaStage::MetaNone);
     let mut other = sources[0].clone();
     other.source_id = "s2".to_owned();
-    other.config = scene.source_config().replace("source-id: s1", "source-id: s2");
-    other.config = other.config.replace(&scene.source.port().to_string(), &second.port().to_string());
-    let address = scene.start_second()?;
-    let leaders = [scene.leader(1).await?, Leader::open(&address, "w2", CLUSTER, 1).await?];
+    other.config = fixture.source_config().replace("source-id: s1", "source-id: s2");
+    other.config = other.config.replace(&fixture.source.port().to_string(), &second.port().to_string());
+    let address = fixture.start_second()?;
+    let leaders = [fixture.leader(1).await?, Leader::open(&address, "w2", CLUSTER, 1).await?];
     leaders[0].assign(sources).await?;
     leaders[1].assign(vec![other]).await?;
     for leader in &leaders {
@@ -148,18 +148,18 @@ async fn with_second(scene: &mut Scene, tables: &[&str]) -> Result<(Database, [L
 }
 
 async fn only_one_has_it(incremental: bool) -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let tables = ["CREATE DATABASE shop", "CREATE TABLE shop.both (id INT PRIMARY KEY)"];
     if incremental {
         // Its binlog names no table that was there before.
-        scene.target.run(&tables).await?;
-        scene.target.run(&["INSERT INTO shop.both VALUES (1)"]).await?;
-        scene.start.clear();
+        fixture.target.run(&tables).await?;
+        fixture.target.run(&["INSERT INTO shop.both VALUES (1)"]).await?;
+        fixture.start.clear();
     } else {
-        scene.load_first();
+        fixture.load_first();
     }
-    scene.with_rules("  - source-id: s2\n", "");
-    let (second, leaders) = with_second(&mut scene, &tables).await?;
+    fixture.with_rules("  - source-id: s2\n", "");
+    let (second, leaders) = with_second(&mut fixture, &tables).await?;
     let own = [
         "CREATE DATABASE own",
         "CREATE TABLE own.a (id INT PRIMARY KEY)",
@@ -172,11 +172,11 @@ async fn only_one_has_it(incremental: bool) -> Result<()> {
         "RENAME TABLE shop.one TO shop.renamed",
         "DROP DATABASE own",
     ];
-    scene.source.run(&own).await?;
-    scene.caught_up().await?;
-    assert_eq!(rows(&scene.target, "SHOW TABLES FROM shop").await?, ["'both'", "'renamed'"]);
-    assert_eq!(rows(&scene.target, "SELECT id FROM shop.renamed").await?.len(), 1);
-    assert!(rows(&scene.target, "SHOW DATABASES LIKE 'own'").await?.is_empty());
+    fixture.source.run(&own).await?;
+    fixture.caught_up().await?;
+    assert_eq!(rows(&fixture.target, "SHOW TABLES FROM shop").await?, ["'both'", "'renamed'"]);
+    assert_eq!(rows(&fixture.target, "SELECT id FROM shop.renamed").await?.len(), 1);
+    assert!(rows(&fixture.target, "SHOW DATABASES LIKE 'own'").await?.is_empty());
     // What both have stays.
     second.run(&["TRUNCATE TABLE shop.both"]).await?;
     let seen = leaders[1].until("the refusal", DEADLINE, |s| !s.errors.is_empty()).await?;
@@ -198,23 +198,23 @@ async fn sources_that_were_never_copied_say_what_they_have() -> Result<()> {
 
 /// The table moves from one source to the other, and the statements of both are executed at one time.
 async fn table_moves_between_sources(wait_for_error: bool) -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.worker().kill9()?;
-    scene.holds = true;
-    scene.start_worker()?;
-    scene.load_first();
-    scene.with_rules("  - source-id: s2\n", "");
-    let (second, leaders) = with_second(&mut scene, &["CREATE DATABASE shop"]).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.worker().kill9()?;
+    fixture.holds = true;
+    fixture.start_worker()?;
+    fixture.load_first();
+    fixture.with_rules("  - source-id: s2\n", "");
+    let (second, leaders) = with_second(&mut fixture, &["CREATE DATABASE shop"]).await?;
     let make = "CREATE TABLE shop.moved (id INT PRIMARY KEY)";
-    scene.source.run(&[make, "INSERT INTO shop.moved VALUES (1)"]).await?;
-    scene.caught_up().await?;
-    scene.hold("before_intent")?;
-    scene.source.run(&["DROP TABLE shop.moved"]).await?;
-    scene.held("before_intent").await?;
+    fixture.source.run(&[make, "INSERT INTO shop.moved VALUES (1)"]).await?;
+    fixture.caught_up().await?;
+    fixture.hold("before_intent")?;
+    fixture.source.run(&["DROP TABLE shop.moved"]).await?;
+    fixture.held("before_intent").await?;
     second.run(&[make, "INSERT INTO shop.moved VALUES (2)"]).await?;
     wait_until(DEADLINE, "the second source to come to the table", async || {
         let sql = "SELECT definition FROM dm_meta.t1_definition WHERE source_id = 's2' AND definition LIKE '%moved%'";
-        Ok(!rows(&scene.target, sql).await?.is_empty())
+        Ok(!rows(&fixture.target, sql).await?.is_empty())
     })
     .await?;
     if wait_for_error {
@@ -222,7 +222,7 @@ async fn table_moves_between_sources(wait_for_error: bool) -> Result<()> {
         let advice = &report.errors[0].workaround;
         assert!(advice.contains("continues by itself") && !advice.contains("binlog skip"), "{advice}");
     }
-    scene.release("before_intent")?;
+    fixture.release("before_intent")?;
     if wait_for_error {
         // The target has closed the idle connections of the held worker. Its next attempt finds the second source's table,
         // so it refuses the DROP, and the rows of both sources stay.
@@ -232,7 +232,7 @@ async fn table_moves_between_sources(wait_for_error: bool) -> Result<()> {
     }
     let expected: &[&str] = if wait_for_error { &["'1'", "'2'"] } else { &["'2'"] };
     wait_until(DEADLINE, "the row of the second source", async || {
-        Ok(rows(&scene.target, "SELECT id FROM shop.moved").await.unwrap_or_default() == expected)
+        Ok(rows(&fixture.target, "SELECT id FROM shop.moved").await.unwrap_or_default() == expected)
     })
     .await
 }

@@ -6,14 +6,14 @@ use dm_proto::worker::MetaStage;
 use dm_tests::Flavor;
 use mysql_async::prelude::Queryable;
 
-use crate::scene::{Scene, rows, same};
+use crate::fixture::{WorkerFixture, rows, same};
 
 async fn sessions_count(flavor: Flavor) -> Result<()> {
-    let scene = Scene::start(flavor, flavor, true).await?;
+    let fixture = WorkerFixture::start(flavor, flavor, true).await?;
     // The target's schema has another default.
-    scene.target.run(&["CREATE DATABASE shop CHARACTER SET utf8mb4"]).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    let mut conn = scene.source.conn().await?;
+    fixture.target.run(&["CREATE DATABASE shop CHARACTER SET utf8mb4"]).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    let mut conn = fixture.source.conn().await?;
     for sql in [
         "CREATE DATABASE IF NOT EXISTS shop CHARACTER SET latin1",
         "CREATE TABLE shop.text (id INT PRIMARY KEY, v VARCHAR(40), k VARCHAR(10) NOT NULL, UNIQUE KEY (k))",
@@ -56,7 +56,7 @@ async fn sessions_count(flavor: Flavor) -> Result<()> {
         conn.query_drop(sql).await?;
     }
     conn.disconnect().await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     for sql in [
         "SELECT id, HEX(CONVERT(v USING utf8mb4)), k FROM shop.text",
         "SELECT id, HEX(CONVERT(v USING utf8mb4)) FROM shop.later",
@@ -65,9 +65,9 @@ async fn sessions_count(flavor: Flavor) -> Result<()> {
         "SELECT id, HEX(CONVERT(e USING utf8mb4)) FROM shop.labels",
         "SELECT * FROM shop.saved",
     ] {
-        same(&scene, sql, sql).await?;
+        same(&fixture, sql, sql).await?;
     }
-    assert_eq!(rows(&scene.target, "SELECT * FROM shop.saved").await?.len(), 2);
+    assert_eq!(rows(&fixture.target, "SELECT * FROM shop.saved").await?.len(), 2);
     Ok(())
 }
 
@@ -82,9 +82,9 @@ async fn character_sets_modes_zones_and_savepoints_on_mysql() -> Result<()> {
 }
 
 async fn cascades(flavor: Flavor) -> Result<()> {
-    let scene = Scene::start(flavor, flavor, true).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let fixture = WorkerFixture::start(flavor, flavor, true).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -104,11 +104,11 @@ async fn cascades(flavor: Flavor) -> Result<()> {
             "DELETE FROM shop.c WHERE id = 30",
         ])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     for sql in ["SELECT * FROM shop.p", "SELECT * FROM shop.c", "SELECT * FROM shop.n"] {
-        same(&scene, sql, sql).await?;
+        same(&fixture, sql, sql).await?;
     }
-    assert_eq!(rows(&scene.target, "SELECT * FROM shop.c").await?.len(), 3);
+    assert_eq!(rows(&fixture.target, "SELECT * FROM shop.c").await?.len(), 3);
     let seen = leader.until("synced", Duration::from_secs(30), |s| s.sync.is_some()).await?;
     assert_eq!(seen.sync.unwrap().rows_missed, 0);
     Ok(())
@@ -126,8 +126,8 @@ async fn foreign_keys_cascade_as_at_the_source_on_mysql() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_keys_of_loaded_tables_follow_a_route() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -137,26 +137,26 @@ async fn foreign_keys_of_loaded_tables_follow_a_route() -> Result<()> {
             "INSERT INTO shop.c VALUES (10, 1), (20, 2)",
         ])
         .await?;
-    scene.with_rules(
+    fixture.with_rules(
         "    route-rules: [move]\n",
         "routes:\n  move:\n    schema-pattern: shop\n    target-schema: archive\n",
     );
-    scene.load_first();
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["DELETE FROM shop.p WHERE id = 1"]).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.c", "SELECT * FROM archive.c").await
+    fixture.load_first();
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["DELETE FROM shop.p WHERE id = 1"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.c", "SELECT * FROM archive.c").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_refer_to_parents_that_are_not_migrated() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.with_rules(
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.with_rules(
         "    block-allow-list: only\n",
         "block-allow-list:\n  only:\n    do-dbs: [shop, marker]\n    ignore-tables:\n      - {db-name: shop, tbl-name: p}\n",
     );
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -175,17 +175,17 @@ async fn rows_refer_to_parents_that_are_not_migrated() -> Result<()> {
             "UPDATE shop.c SET id = 31 WHERE id = 30",
         ])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     for sql in ["SELECT * FROM shop.c", "SELECT * FROM shop.n"] {
-        same(&scene, sql, sql).await?;
+        same(&fixture, sql, sql).await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_cannot_be_applied_exactly_once_is_refused() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -193,22 +193,25 @@ async fn what_cannot_be_applied_exactly_once_is_refused() -> Result<()> {
             "CREATE TABLE shop.o2 (id INT PRIMARY KEY)",
         ])
         .await?;
-    scene.target.run(&["CREATE DATABASE archive", "CREATE TABLE archive.every (id INT PRIMARY KEY)"]).await?;
-    scene.with_rules(
+    fixture
+        .target
+        .run(&["CREATE DATABASE archive", "CREATE TABLE archive.every (id INT PRIMARY KEY)"])
+        .await?;
+    fixture.with_rules(
         "    route-rules: [move]\n",
         "routes:\n  move:\n    schema-pattern: shop\n    table-pattern: o*\n    target-schema: archive\n    target-table: every\n",
     );
-    scene.mark_start().await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.mark_start().await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     // What comes before is applied all the same.
-    scene
+    fixture
         .source
         .run(&["INSERT INTO shop.o1 VALUES (1)", "INSERT INTO shop.o2 VALUES (2)", "TRUNCATE TABLE shop.o1"])
         .await?;
     let seen =
         leader.until("the TRUNCATE is refused", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", seen.errors).contains("o2"), "{:?}", seen.errors);
-    assert_eq!(rows(&scene.target, "SELECT * FROM archive.every").await?.len(), 2);
+    assert_eq!(rows(&fixture.target, "SELECT * FROM archive.every").await?.len(), 2);
 
     let kinds = [
         // Its row events hold the history too.
@@ -219,20 +222,20 @@ async fn what_cannot_be_applied_exactly_once_is_refused() -> Result<()> {
         ),
     ];
     for (create, write, why) in kinds {
-        let scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene.source.run(&["CREATE DATABASE shop", create, write]).await?;
+        let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.source.run(&["CREATE DATABASE shop", create, write]).await?;
         let seen = leader.until(why, Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
         assert!(format!("{:?}", seen.errors).contains(why), "{:?}", seen.errors);
-        assert!(rows(&scene.target, "SELECT * FROM shop.old").await?.is_empty());
+        assert!(rows(&fixture.target, "SELECT * FROM shop.old").await?.is_empty());
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_converts_to_the_tables_that_are_there() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -241,7 +244,7 @@ async fn a_load_converts_to_the_tables_that_are_there() -> Result<()> {
             "CREATE TABLE shop.old (v INT)",
         ])
         .await?;
-    scene
+    fixture
         .target
         .run(&[
             "CREATE DATABASE shop",
@@ -250,32 +253,32 @@ async fn a_load_converts_to_the_tables_that_are_there() -> Result<()> {
             "CREATE TABLE shop.text (v VARCHAR(40) CHARACTER SET utf8mb4, id INT PRIMARY KEY)",
         ])
         .await?;
-    scene.load_first();
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    fixture.load_first();
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let seen =
         leader.until("the engine is refused", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", seen.errors).contains("MyISAM"), "{:?}", seen.errors);
-    scene.target.run(&["ALTER TABLE shop.old ENGINE=InnoDB"]).await?;
+    fixture.target.run(&["ALTER TABLE shop.old ENGINE=InnoDB"]).await?;
     leader.change(|s| s.resume_serial += 1).await?;
     // A marker row that is written sooner may be loaded before the other table is.
     leader.until("the load is done", Duration::from_secs(60), |s| s.unit == "Sync").await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     let sql = "SELECT id, HEX(CONVERT(v USING utf8mb4)) FROM shop.text";
-    same(&scene, sql, sql).await?;
-    scene.source.run(&["UPDATE shop.text SET v = '\u{fc}ber'"]).await?;
-    scene.caught_up().await?;
-    same(&scene, sql, sql).await
+    same(&fixture, sql, sql).await?;
+    fixture.source.run(&["UPDATE shop.text SET v = '\u{fc}ber'"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, sql, sql).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_older_than_a_swap_of_columns_are_not_guessed() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let create = "CREATE TABLE shop.t (id INT PRIMARY KEY, a INT, b INT)";
-    scene.target.run(&["CREATE DATABASE shop", create]).await?;
-    scene.source.run(&["CREATE DATABASE shop", create]).await?;
-    scene.mark_start().await?;
-    scene
+    fixture.target.run(&["CREATE DATABASE shop", create]).await?;
+    fixture.source.run(&["CREATE DATABASE shop", create]).await?;
+    fixture.mark_start().await?;
+    fixture
         .source
         .run(&[
             "INSERT INTO shop.t VALUES (1, 10, 20)",
@@ -284,10 +287,10 @@ async fn rows_older_than_a_swap_of_columns_are_not_guessed() -> Result<()> {
             "ALTER TABLE shop.t CHANGE x b INT",
         ])
         .await?;
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let seen = leader.until("it is refused", Duration::from_secs(60), |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", seen.errors).contains("fit both"), "{:?}", seen.errors);
-    assert!(rows(&scene.target, "SELECT * FROM shop.t").await?.is_empty());
+    assert!(rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
     Ok(())
 }

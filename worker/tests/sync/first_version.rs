@@ -10,10 +10,10 @@ use dm_tests::{Database, DatabaseOptions, Flavor, cache_dir, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    first_version_files::Fixture,
+    first_version_files::SavedFiles,
+    fixture::{WorkerFixture, rows, same},
     leader::Leader,
     load_resume::DEADLINE,
-    scene::{Scene, rows, same},
     validation::{seen, validated},
 };
 
@@ -86,27 +86,27 @@ pub fn first_worker() -> Result<PathBuf> {
 }
 
 /// Servers with no worker, and a source that has run these statements and has an empty binlog.
-async fn scene((_, flavor, gtid): Case, statements: &[&str]) -> Result<Scene> {
+async fn fixture((_, flavor, gtid): Case, statements: &[&str]) -> Result<WorkerFixture> {
     let options = DatabaseOptions { gtid, server_id: Some(77), ..DatabaseOptions::default() };
-    let mut scene = Scene::start_with(flavor, options, flavor).await?;
-    scene.worker().kill9()?;
-    scene.source_lines = "enable-relay: true\n";
-    scene.load_first();
-    let reset = scene.source.server().reset_binlog();
-    scene.source.run(&[&["SET sql_log_bin = 0"], statements, &[reset]].concat()).await?;
-    Ok(scene)
+    let mut fixture = WorkerFixture::start_with(flavor, options, flavor).await?;
+    fixture.worker().kill9()?;
+    fixture.source_lines = "enable-relay: true\n";
+    fixture.load_first();
+    let reset = fixture.source.server().reset_binlog();
+    fixture.source.run(&[&["SET sql_log_bin = 0"], statements, &[reset]].concat()).await?;
+    Ok(fixture)
 }
 
 /// The source with `t1` and `t2`.
-fn tasks(scene: &mut Scene, epoch: u64, meta: MetaStage) -> Vec<BoundSource> {
+fn tasks(fixture: &mut WorkerFixture, epoch: u64, meta: MetaStage) -> Vec<BoundSource> {
     let only = |schema: &str| format!("block-allow-list:\n  only: {{do-dbs: [{schema}]}}\n");
-    scene.with_rules("    block-allow-list: only\n", &only("big"));
-    scene.with_more_rules("    mydumper-config-name: one\n", "mydumpers:\n  one: {threads: 1}\n");
-    let mut second = scene.bound(epoch, meta).remove(0).subtasks.remove(0);
+    fixture.with_rules("    block-allow-list: only\n", &only("big"));
+    fixture.with_more_rules("    mydumper-config-name: one\n", "mydumpers:\n  one: {threads: 1}\n");
+    let mut second = fixture.bound(epoch, meta).remove(0).subtasks.remove(0);
     (second.task, second.config) = ("t2".into(), second.config.replacen("name: t1", "name: t2", 1));
-    scene.with_rules("    block-allow-list: only\n", &only("shop"));
-    validated(scene, "full");
-    let mut sources = scene.bound(epoch, meta);
+    fixture.with_rules("    block-allow-list: only\n", &only("shop"));
+    validated(fixture, "full");
+    let mut sources = fixture.bound(epoch, meta);
     sources[0].subtasks.push(second);
     sources
 }
@@ -124,44 +124,44 @@ async fn until_sync(leader: &Leader, task: &str) -> Result<()> {
 }
 
 async fn make(case: Case) -> Result<()> {
-    let mut scene = scene(case, &BEFORE).await?;
-    scene.source.run(&LOADED).await?;
-    scene.program = first_worker()?;
-    scene.start_worker()?;
-    let leader = scene.leader(TERM).await?;
-    let mut sources = tasks(&mut scene, 1, MetaStage::MetaNone);
+    let mut fixture = fixture(case, &BEFORE).await?;
+    fixture.source.run(&LOADED).await?;
+    fixture.program = first_worker()?;
+    fixture.start_worker()?;
+    let leader = fixture.leader(TERM).await?;
+    let mut sources = tasks(&mut fixture, 1, MetaStage::MetaNone);
     sources[0].subtasks[1].load_limit = Some(LoadLimit { rows_per_second: 100, bytes_per_second: 0 });
     leader.assign(sources).await?;
     until_sync(&leader, "t1").await?;
-    scene.source.run(&APPLIED).await?;
+    fixture.source.run(&APPLIED).await?;
     leader.until("a validated row", DEADLINE, |s| seen(s).processed.is_some_and(|p| p.inserted > 0)).await?;
-    until_row(&scene.target, "SELECT 1 FROM shop.b").await?;
-    until_row(&scene.target, "SELECT 1 FROM dm_meta.t1_validation WHERE inserted > 0").await?;
+    until_row(&fixture.target, "SELECT 1 FROM shop.b").await?;
+    until_row(&fixture.target, "SELECT 1 FROM dm_meta.t1_validation WHERE inserted > 0").await?;
     let half = "SELECT 1 FROM dm_meta.t2_load a, dm_meta.t2_load b WHERE a.table_name = 'k' AND a.state = 'done' \
                 AND b.state = 'loading'";
-    until_row(&scene.target, half).await?;
+    until_row(&fixture.target, half).await?;
 
-    let mut reader = scene.target.conn().await?;
+    let mut reader = fixture.target.conn().await?;
     reader.query_drop("BEGIN; SELECT * FROM shop.b").await?;
-    scene.source.run(&PENDING).await?;
+    fixture.source.run(&PENDING).await?;
     let waits = "SELECT ID FROM information_schema.PROCESSLIST WHERE INFO LIKE 'ALTER TABLE%'";
-    until_row(&scene.target, waits).await?;
-    let (file, pos) = scene.end().await?;
+    until_row(&fixture.target, waits).await?;
+    let (file, pos) = fixture.end().await?;
     let end = format!("({file}, {pos})");
     leader.until_relay("the whole relay log", |r| r.is_some_and(|r| r.relay_binlog == end)).await?;
-    scene.worker().kill9()?;
+    fixture.worker().kill9()?;
     let others = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER = 'dm_target'";
     wait_until(DEADLINE, "the end of the worker's connections", || async {
-        Ok(rows(&scene.target, others).await?.is_empty())
+        Ok(rows(&fixture.target, others).await?.is_empty())
     })
     .await?;
     reader.disconnect().await?;
 
-    let fixture = Fixture::named(case.0)?;
-    fixture.clear()?;
-    fixture.save_target(&scene.target, &["dm_meta", "shop", "big"]).await?;
-    fixture.save_worker(&scene.scratch.path().join("data-w1"))?;
-    fixture.save_binlog(&mut scene.source).await
+    let saved = SavedFiles::named(case.0)?;
+    saved.clear()?;
+    saved.save_target(&fixture.target, &["dm_meta", "shop", "big"]).await?;
+    saved.save_worker(&fixture.scratch.path().join("data-w1"))?;
+    saved.save_binlog(&mut fixture.source).await
 }
 
 /// `deploy/earlier-build.sh && cargo nextest run --test sync --run-ignored only make_fixtures`
@@ -175,28 +175,28 @@ async fn make_fixtures() -> Result<()> {
 }
 
 async fn goes_on(case: Case) -> Result<()> {
-    let mut scene = scene(case, &[&BEFORE[..], &LOADED, &APPLIED, &PENDING].concat()).await?;
-    let fixture = Fixture::named(case.0)?;
-    tokio::try_join!(fixture.restore_binlog(&mut scene.source), fixture.restore_target(&scene.target))?;
-    let data = scene.scratch.path().join("data-w1");
-    fixture.restore_worker(&data)?;
-    scene.source.run(&SINCE).await?;
+    let mut fixture = fixture(case, &[&BEFORE[..], &LOADED, &APPLIED, &PENDING].concat()).await?;
+    let saved = SavedFiles::named(case.0)?;
+    tokio::try_join!(saved.restore_binlog(&mut fixture.source), saved.restore_target(&fixture.target))?;
+    let data = fixture.scratch.path().join("data-w1");
+    saved.restore_worker(&data)?;
+    fixture.source.run(&SINCE).await?;
     assert_eq!(
-        rows(&scene.target, "SELECT state FROM dm_meta.t1_ddl WHERE state <> 'done'").await?,
+        rows(&fixture.target, "SELECT state FROM dm_meta.t1_ddl WHERE state <> 'done'").await?,
         ["'intent'"]
     );
     let chunks =
-        rows(&scene.target, "SELECT state FROM dm_meta.t2_load WHERE bounds LIKE '%WHERE%`id`%'").await?;
+        rows(&fixture.target, "SELECT state FROM dm_meta.t2_load WHERE bounds LIKE '%WHERE%`id`%'").await?;
     assert_eq!(chunks, ["'done'", "'loading'", "'planned'"]);
-    scene.target.run(&[&format!("UPDATE big.k SET v = 'copied once' WHERE {COPIED}")]).await?;
+    fixture.target.run(&[&format!("UPDATE big.k SET v = 'copied once' WHERE {COPIED}")]).await?;
     // More than a validation that began anew could count.
-    scene.target.run(&["UPDATE dm_meta.t1_validation SET inserted = 1000"]).await?;
+    fixture.target.run(&["UPDATE dm_meta.t1_validation SET inserted = 1000"]).await?;
 
-    scene.start_worker()?;
-    let stale = scene.leader(TERM - 1).await?.refusal().await?;
+    fixture.start_worker()?;
+    let stale = fixture.leader(TERM - 1).await?.refusal().await?;
     assert!(stale.contains(&format!("obeyed term {TERM}")), "{stale}");
-    let leader = scene.leader(TERM + 1).await?;
-    leader.assign(tasks(&mut scene, 2, MetaStage::MetaCreated)).await?;
+    let leader = fixture.leader(TERM + 1).await?;
+    leader.assign(tasks(&mut fixture, 2, MetaStage::MetaCreated)).await?;
     for task in ["t1", "t2"] {
         until_sync(&leader, task).await?;
     }
@@ -206,20 +206,23 @@ async fn goes_on(case: Case) -> Result<()> {
             format!("ALTER DATABASE {schema} COLLATE utf8mb4_bin"),
             format!("CREATE TABLE {schema}.last (v INT)"),
         );
-        scene.source.run(&[&barrier, &last]).await?;
-        until_row(&scene.target, &format!("SHOW TABLES FROM {schema} LIKE 'last'")).await?;
+        fixture.source.run(&[&barrier, &last]).await?;
+        until_row(&fixture.target, &format!("SHOW TABLES FROM {schema} LIKE 'last'")).await?;
     }
     for table in ["shop.a", "shop.b", "shop.e", "shop.n", "big.a"] {
         let all = format!("SELECT * FROM {table}");
-        same(&scene, &all, &all).await?;
+        same(&fixture, &all, &all).await?;
     }
     let others = format!("SELECT id, LENGTH(v), CRC32(v) FROM big.k WHERE NOT {COPIED}");
-    same(&scene, &others, &others).await?;
-    assert_eq!(rows(&scene.target, &format!("SELECT v FROM big.k WHERE {COPIED}")).await?, ["'copied once'"]);
+    same(&fixture, &others, &others).await?;
+    assert_eq!(
+        rows(&fixture.target, &format!("SELECT v FROM big.k WHERE {COPIED}")).await?,
+        ["'copied once'"]
+    );
     let counts_on = |s: &SubtaskReport| seen(s).processed.is_some_and(|p| p.inserted > 1000);
     assert_eq!(seen(&leader.until("the validation goes on", DEADLINE, counts_on).await?).errors_new, 0);
 
-    let (file, _) = scene.end().await?;
+    let (file, _) = fixture.end().await?;
     let relay =
         leader.until_relay("the relay log", |r| r.is_some_and(|r| r.relay_binlog.contains(&file))).await?;
     // A MariaDB's identity is made of its machine and port: there the relay log may be another server's, and begin anew.
@@ -227,7 +230,7 @@ async fn goes_on(case: Case) -> Result<()> {
         let folder = relay.context("no relay log")?.folder;
         assert!(folder.ends_with(".000001"), "{folder}");
         let kept = std::fs::read(data.join("relay/s1").join(folder).join("binlog.000001"))?;
-        assert!(kept == std::fs::read(scene.source.dir().join("data/binlog.000001"))?);
+        assert!(kept == std::fs::read(fixture.source.dir().join("data/binlog.000001"))?);
     }
     Ok(())
 }

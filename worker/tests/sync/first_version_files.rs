@@ -11,9 +11,9 @@ use mysql_async::{Row, Value, prelude::Queryable};
 /// A longer run of one letter is written as REPEAT.
 const RUN: usize = 100;
 
-pub struct Fixture(PathBuf);
+pub struct SavedFiles(PathBuf);
 
-impl Fixture {
+impl SavedFiles {
     pub fn named(name: &str) -> Result<Self> {
         Ok(Self(
             Path::new(&std::env::var("CARGO_MANIFEST_DIR")?).join("tests/sync/fixtures/9d37e4f").join(name),

@@ -7,8 +7,8 @@ use std::{
 use anyhow::{Context, Result};
 use dm_proto::worker::{BoundSource, CheckRequest, CheckResponse, MetaStage, SourceReport, Stage, Subtask};
 use dm_tests::{
-    Database, DatabaseOptions, Flavor, Program, Running, SOURCE_USER, Scratch, ServerChoice, StandIn, Switch,
-    TARGET_USER, free_port, wait_until,
+    Database, DatabaseOptions, Diff, Flavor, Program, Running, SOURCE_USER, Scratch, ServerChoice, StandIn,
+    Switch, TARGET_USER, compare_databases, free_port, start_source_and_target, wait_until,
 };
 use mysql_async::prelude::Queryable;
 
@@ -18,8 +18,8 @@ pub const CLUSTER: &str = "cluster-1";
 pub const TASK: &str = "t1";
 pub const CAUGHT_UP: Duration = Duration::from_secs(60);
 
-/// Everything that one test needs; ends with it.
-pub struct Scene {
+/// A source, a target and a worker without a cluster: the test itself acts as the leader.
+pub struct WorkerFixture {
     pub source: Database,
     pub target: Database,
     /// Between worker and target, in a run of the tests with `RAFT_DM_STAND_IN`.
@@ -45,7 +45,7 @@ pub struct Scene {
     pub target_lines: &'static str,
     /// `RAFT_DM_BROKEN` of the worker's next start.
     pub broken: &'static str,
-    /// The worker's next start stops at failpoints, see [`Scene::hold`].
+    /// The worker's next start stops at failpoints, see [`WorkerFixture::hold`].
     pub holds: bool,
     /// More arguments of the worker's next start.
     pub arguments: &'static [&'static str],
@@ -53,7 +53,7 @@ pub struct Scene {
     pub program: PathBuf,
 }
 
-impl Scene {
+impl WorkerFixture {
     pub async fn start(source: impl ServerChoice, target: impl ServerChoice, gtid: bool) -> Result<Self> {
         Self::start_with(source, DatabaseOptions { gtid, ..DatabaseOptions::default() }, target).await
     }
@@ -73,14 +73,14 @@ impl Scene {
         let as_tidb = std::env::var_os("RAFT_DM_STAND_IN").is_some();
         let server = if as_tidb { Flavor::MySql.as_target() } else { target.0.as_target() };
         let (source, target) =
-            tokio::try_join!(Database::start(source.0, source.1), Database::start(server, target.1))?;
+            start_source_and_target((source.0.as_source(), source.1), (server, target.1)).await?;
         let address = format!("127.0.0.1:{}", free_port());
         if as_tidb {
             target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
         }
         let stand_in =
             if as_tidb { Some(StandIn::start(target.port(), &Switch::tidb_8()).await?) } else { None };
-        let mut scene = Self {
+        let mut fixture = Self {
             stand_in,
             source,
             target,
@@ -102,16 +102,16 @@ impl Scene {
             arguments: &[],
             program: dm_tests::program_path!("dm-worker"),
         };
-        scene.mark_start().await?;
-        scene.start_worker()?;
-        Ok(scene)
+        fixture.mark_start().await?;
+        fixture.start_worker()?;
+        Ok(fixture)
     }
 
     /// MariaDB at both ends, and a task that follows by GTID and has two equal rows of a table without a key.
     pub async fn following() -> Result<(Self, Leader)> {
-        let scene = Self::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-        let leader = scene.followed().await?;
-        Ok((scene, leader))
+        let fixture = Self::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+        let leader = fixture.followed().await?;
+        Ok((fixture, leader))
     }
 
     /// The same between servers that run.
@@ -365,6 +365,11 @@ impl Scene {
         Ok(leader)
     }
 
+    /// Compares the tables and rows of `schemas` on the source and on the target.
+    pub async fn compare(&self, schemas: &[&str]) -> Result<Diff> {
+        compare_databases(&self.source, &self.target, schemas).await
+    }
+
     /// Pauses the task; gives when it has let go of everything.
     pub async fn pause(&self, leader: &Leader) -> Result<()> {
         leader.change(|s| s.set_desired(Stage::Paused)).await?;
@@ -427,9 +432,9 @@ fn text(value: &mysql_async::Value) -> String {
 }
 
 /// Fails with the difference when a table differs.
-pub async fn same(scene: &Scene, source: &str, target: &str) -> Result<()> {
-    let left = rows(&scene.source, source).await?;
-    let right = rows(&scene.target, target).await?;
+pub async fn same(fixture: &WorkerFixture, source: &str, target: &str) -> Result<()> {
+    let left = rows(&fixture.source, source).await?;
+    let right = rows(&fixture.target, target).await?;
     assert_eq!(left.len(), right.len(), "{source}: number of rows");
     for (l, r) in left.iter().zip(&right) {
         assert_eq!(l, r, "{source}");
@@ -437,13 +442,13 @@ pub async fn same(scene: &Scene, source: &str, target: &str) -> Result<()> {
     Ok(())
 }
 
-/// The pre-check of the scene's task.
-pub async fn checked(scene: &Scene) -> Result<CheckResponse> {
+/// The pre-check of the fixture's task.
+pub async fn checked(fixture: &WorkerFixture) -> Result<CheckResponse> {
     let request = CheckRequest {
         source_id: "s1".to_owned(),
-        source_config: scene.source_config(),
-        task_config: scene.task_config(),
+        source_config: fixture.source_config(),
+        task_config: fixture.task_config(),
         ..CheckRequest::default()
     };
-    check(&scene.address, request).await
+    check(&fixture.address, request).await
 }

@@ -5,27 +5,27 @@ use dm_tests::{Flavor, Pair, pairs};
 
 use crate::{
     data,
+    fixture::{WorkerFixture, same},
     leader::Leader,
-    scene::{Scene, same},
     source::purge,
 };
 
 async fn all_types((source, target): Pair, gtid: bool) -> Result<()> {
-    let scene = Scene::start(source, target, gtid).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE shop", data::TYPES]).await?;
-    scene.source.run(data::TYPE_ROWS).await?;
-    keyless(&scene).await?;
-    definitions(&scene).await?;
-    scene.caught_up().await?;
-    same(&scene, data::TYPE_SELECT, data::TYPE_SELECT).await?;
-    same(&scene, "SELECT v, HEX(v), n FROM shop.nokey", "SELECT v, HEX(v), n FROM shop.nokey").await?;
-    same(&scene, "SELECT * FROM shop.d2", "SELECT * FROM shop.d2").await?;
-    same(&scene, "SELECT * FROM shop.emptied", "SELECT * FROM shop.emptied").await?;
-    same(&scene, "SELECT * FROM shop.copied", "SELECT * FROM shop.copied").await?;
+    let fixture = WorkerFixture::start(source, target, gtid).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE shop", data::TYPES]).await?;
+    fixture.source.run(data::TYPE_ROWS).await?;
+    keyless(&fixture).await?;
+    definitions(&fixture).await?;
+    fixture.caught_up().await?;
+    same(&fixture, data::TYPE_SELECT, data::TYPE_SELECT).await?;
+    same(&fixture, "SELECT v, HEX(v), n FROM shop.nokey", "SELECT v, HEX(v), n FROM shop.nokey").await?;
+    same(&fixture, "SELECT * FROM shop.d2", "SELECT * FROM shop.d2").await?;
+    same(&fixture, "SELECT * FROM shop.emptied", "SELECT * FROM shop.emptied").await?;
+    same(&fixture, "SELECT * FROM shop.copied", "SELECT * FROM shop.copied").await?;
     let done = |p: &SyncProgress| p.synced && p.total_rows > 20;
     let synced =
-        leader.until("synced", crate::scene::CAUGHT_UP, |s| s.sync.as_ref().is_some_and(done)).await?;
+        leader.until("synced", crate::fixture::CAUGHT_UP, |s| s.sync.as_ref().is_some_and(done)).await?;
     let progress = synced.sync.unwrap();
     assert_eq!(progress.rows_missed, 0);
     assert!(progress.applied_binlog.starts_with('('), "{progress:?}");
@@ -33,8 +33,8 @@ async fn all_types((source, target): Pair, gtid: bool) -> Result<()> {
 }
 
 /// Repeated rows, and values that are equal under the collation but differ.
-async fn keyless(scene: &Scene) -> Result<()> {
-    scene
+async fn keyless(fixture: &WorkerFixture) -> Result<()> {
+    fixture
         .source
         .run(&[
             "CREATE TABLE shop.nokey (v VARCHAR(20) CHARACTER SET utf8mb4, n FLOAT)",
@@ -47,8 +47,8 @@ async fn keyless(scene: &Scene) -> Result<()> {
         .await
 }
 
-async fn definitions(scene: &Scene) -> Result<()> {
-    scene
+async fn definitions(fixture: &WorkerFixture) -> Result<()> {
+    fixture
         .source
         .run(&[
             "CREATE TABLE shop.d1 (id INT PRIMARY KEY, a INT, UNIQUE KEY ua (a))",
@@ -106,15 +106,15 @@ async fn mariadb_to_80_by_position() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn filters_and_routes() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.with_rules(
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.with_rules(
         "    block-allow-list: only\n    route-rules: [move]\n",
         "block-allow-list:\n  only:\n    do-dbs: [shop, marker]\n    ignore-tables:\n      - {db-name: shop, tbl-name: secret*}\n\
          routes:\n  move:\n    schema-pattern: shop\n    table-pattern: o*\n    target-schema: archive\n    target-table: all_orders\n",
     );
-    scene.target.run(&["CREATE DATABASE archive"]).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    fixture.target.run(&["CREATE DATABASE archive"]).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -129,47 +129,47 @@ async fn filters_and_routes() -> Result<()> {
             "UPDATE shop.orders SET w = v",
         ])
         .await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.orders", "SELECT * FROM archive.all_orders").await?;
-    same(&scene, "SELECT * FROM shop.plain", "SELECT * FROM shop.plain").await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.orders", "SELECT * FROM archive.all_orders").await?;
+    same(&fixture, "SELECT * FROM shop.plain", "SELECT * FROM shop.plain").await?;
     let hidden = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_NAME LIKE 'secret%' OR TABLE_SCHEMA = 'other' \
                   OR (TABLE_SCHEMA = 'shop' AND TABLE_NAME = 'orders')";
-    assert!(crate::scene::rows(&scene.target, hidden).await?.is_empty());
+    assert!(crate::fixture::rows(&fixture.target, hidden).await?.is_empty());
     Ok(())
 }
 
 const IN_PLACE: &str = "the binlog is read from the position up to which it is applied";
 
 /// Goes on after a pause; gives how often the stream has gone on at its place so far.
-async fn resumed(scene: &Scene, leader: &Leader) -> Result<usize> {
-    scene.resume(leader).await?;
+async fn resumed(fixture: &WorkerFixture, leader: &Leader) -> Result<usize> {
+    fixture.resume(leader).await?;
     leader.until_stage(Stage::Running).await?;
-    scene.caught_up().await?;
-    Ok(std::fs::read_to_string(scene.log())?.matches(IN_PLACE).count())
+    fixture.caught_up().await?;
+    Ok(std::fs::read_to_string(fixture.log())?.matches(IN_PLACE).count())
 }
 
 /// The source is not made to search its binlog where the checkpoint knows the place; what is not there any more is asked for
 /// by GTID. A table without a key shows every row that comes twice.
 async fn goes_on_at_its_place((source, target): Pair) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
-    let leader = scene.followed().await?;
-    scene.pause(&leader).await?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (2), (2)"]).await?;
-    assert_eq!(resumed(&scene, &leader).await?, 1);
-    scene.pause(&leader).await?;
-    purge(&scene, "binlog.000002").await?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (3)"]).await?;
-    assert_eq!(resumed(&scene, &leader).await?, 1);
-    scene.worker().kill9()?;
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    let leader = fixture.followed().await?;
+    fixture.pause(&leader).await?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (2), (2)"]).await?;
+    assert_eq!(resumed(&fixture, &leader).await?, 1);
+    fixture.pause(&leader).await?;
+    purge(&fixture, "binlog.000002").await?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (3)"]).await?;
+    assert_eq!(resumed(&fixture, &leader).await?, 1);
+    fixture.worker().kill9()?;
     drop(leader);
-    scene
+    fixture
         .source
         .run(&["INSERT INTO shop.n VALUES (4), (4)", "DELETE FROM shop.n WHERE v = 1 LIMIT 1"])
         .await?;
-    scene.start_worker()?;
-    let _leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
+    fixture.start_worker()?;
+    let _leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -189,16 +189,16 @@ async fn a_stream_by_gtid_resumes_at_its_position_from_mysql_84_to_80() -> Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pause_and_resume_keep_every_row() -> Result<()> {
-    let (scene, leader) = Scene::following().await?;
+    let (fixture, leader) = WorkerFixture::following().await?;
     leader.change(|s| s.set_desired(Stage::Paused)).await?;
     let paused = leader.until_stage(Stage::Paused).await?;
     assert!(paused.released && paused.errors.is_empty(), "{paused:?}");
-    scene
+    fixture
         .source
         .run(&["INSERT INTO shop.n VALUES (2), (2)", "DELETE FROM shop.n WHERE v = 1 LIMIT 1"])
         .await?;
-    scene.resume(&leader).await?;
+    fixture.resume(&leader).await?;
     leader.until_stage(Stage::Running).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
 }

@@ -4,7 +4,7 @@ use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::{Pair, Server, pairs};
 
 use crate::{
-    scene::{CAUGHT_UP, Scene, checked, rows},
+    fixture::{CAUGHT_UP, WorkerFixture, checked, rows},
     value_edge_cases::{assert_same, into_tidb, run, started, stopped},
 };
 
@@ -18,14 +18,14 @@ const GENERATED_TABLES: [&str; 3] = [
 ];
 
 /// Writes rows with ids from `first` in sessions with several time zones.
-async fn write_in_zones(scene: &Scene, first: usize) -> Result<()> {
+async fn write_in_zones(fixture: &WorkerFixture, first: usize) -> Result<()> {
     for (id, zone) in (first..).step_by(3).zip(["+02:00", "+00:00", "-05:00", "+05:45"]) {
         let values = format!(
             "({id}, '2025-07-01 00:30:00', 0), ({id} + 1, '2025-12-31 23:50:01', 0), ({id} + 2, NULL, 0)"
         );
         let [simple, mixed] =
             ["simple", "mixed"].map(|table| format!("INSERT INTO d.{table} (id, ts, n) VALUES {values}"));
-        run(&scene.source, &["SET sql_mode = ''", &format!("SET time_zone = '{zone}'"), &simple, &mixed])
+        run(&fixture.source, &["SET sql_mode = ''", &format!("SET time_zone = '{zone}'"), &simple, &mixed])
             .await?;
     }
     Ok(())
@@ -34,27 +34,27 @@ async fn write_in_zones(scene: &Scene, first: usize) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn stored_generated_columns_keep_the_values_of_the_time_zone_that_wrote_them() -> Result<()> {
     for (source, target) in [pairs::MYSQL_57_TO_80, pairs::MARIADB_TO_MARIADB, pairs::MYSQL_80_TO_57] {
-        let mut scene = Scene::start(source, target, true).await?;
-        run(&scene.source, &GENERATED_TABLES).await?;
-        write_in_zones(&scene, 0).await?;
-        scene.load_first();
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        write_in_zones(&scene, 100).await?;
+        let mut fixture = WorkerFixture::start(source, target, true).await?;
+        run(&fixture.source, &GENERATED_TABLES).await?;
+        write_in_zones(&fixture, 0).await?;
+        fixture.load_first();
+        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        write_in_zones(&fixture, 100).await?;
         for table in ["simple", "mixed"] {
             let update = format!("UPDATE d.{table} SET n = n + 1, ts = ts + INTERVAL 0 DAY WHERE id % 2 = 0");
             let delete = format!("DELETE FROM d.{table} WHERE id IN (1, 101)");
-            scene.source.run(&["SET sql_mode = '', time_zone = '+09:00'", &update, &delete]).await?;
+            fixture.source.run(&["SET sql_mode = '', time_zone = '+09:00'", &update, &delete]).await?;
         }
-        scene.caught_up().await?;
-        assert_same(&scene, "SELECT id, UNIX_TIMESTAMP(ts), n, d, h FROM d.simple").await?;
-        assert_same(&scene, "SELECT id, UNIX_TIMESTAMP(ts), n, HEX(label), day FROM d.mixed").await?;
+        fixture.caught_up().await?;
+        assert_same(&fixture, "SELECT id, UNIX_TIMESTAMP(ts), n, d, h FROM d.simple").await?;
+        assert_same(&fixture, "SELECT id, UNIX_TIMESTAMP(ts), n, HEX(label), day FROM d.mixed").await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_generated_value_that_no_time_zone_gives_stops_the_task_before_the_row() -> Result<()> {
-    let mut scene = Scene::start(Server::MariaDb, Server::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Server::MariaDb, Server::MariaDb, true).await?;
     let create = |table| {
         format!(
             "CREATE TABLE d.{table} (id INT PRIMARY KEY, ts TIMESTAMP NULL, m INT AS (MINUTE(ts)) STORED)"
@@ -62,22 +62,22 @@ async fn a_generated_value_that_no_time_zone_gives_stops_the_task_before_the_row
     };
     let insert = |table| format!("INSERT INTO d.{table} (id, ts) VALUES (42, '2025-07-01 00:30:00')");
     let zone = "SET time_zone = '+00:07'";
-    scene
+    fixture
         .source
         .run(&["CREATE DATABASE d", &create("loaded"), &create("streamed"), zone, &insert("loaded")])
         .await?;
-    scene.load_first();
-    let leader = started(&scene).await?;
+    fixture.load_first();
+    let leader = started(&fixture).await?;
     for (table, row) in [("loaded", "id = 42"), ("streamed", "`id`=42")] {
         let (code, error) = stopped(&leader).await?;
         assert!(code == 51107 && error.contains(&format!("`d`.`{table}`")) && error.contains(row), "{error}");
-        scene.target.run(&[&format!("ALTER TABLE d.{table} MODIFY m INT")]).await?;
-        scene.resume(&leader).await?;
+        fixture.target.run(&[&format!("ALTER TABLE d.{table} MODIFY m INT")]).await?;
+        fixture.resume(&leader).await?;
         leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync" && s.stage() == Stage::Running).await?;
-        scene.caught_up().await?;
-        assert_same(&scene, &format!("SELECT id, UNIX_TIMESTAMP(ts), m FROM d.{table}")).await?;
+        fixture.caught_up().await?;
+        assert_same(&fixture, &format!("SELECT id, UNIX_TIMESTAMP(ts), m FROM d.{table}")).await?;
         if table == "loaded" {
-            scene.source.run(&[zone, &insert("streamed")]).await?;
+            fixture.source.run(&[zone, &insert("streamed")]).await?;
         }
     }
     Ok(())
@@ -91,30 +91,30 @@ async fn assert_stops_and_recovers(
     columns: &str,
     value: &str,
 ) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
     let create = |table| format!("CREATE TABLE d.{table} (id INT PRIMARY KEY, {columns} STORED)");
     let insert = |table| format!("INSERT INTO d.{table} (id, c) VALUES (1, NULL), (2, {value})");
     run(
-        &scene.source,
+        &fixture.source,
         &[setting, "CREATE DATABASE d", &create("loaded"), &create("streamed"), &insert("loaded")],
     )
     .await?;
-    scene.load_first();
-    let leader = started(&scene).await?;
+    fixture.load_first();
+    let leader = started(&fixture).await?;
     for table in ["loaded", "streamed"] {
         let (code, error) = stopped(&leader).await?;
         assert!(code == 51107 && error.contains(&format!("`d`.`{table}` (`g`)")), "{error}");
-        assert!(rows(&scene.target, &format!("SELECT id FROM d.{table}")).await?.is_empty());
+        assert!(rows(&fixture.target, &format!("SELECT id FROM d.{table}")).await?.is_empty());
         let report = leader.until("an error", CAUGHT_UP, |s| !s.errors.is_empty()).await?;
         let advice = &report.errors[0].workaround;
-        scene.target.run(&[advice.split('"').nth(1).context("no statement")?]).await?;
-        scene.resume(&leader).await?;
+        fixture.target.run(&[advice.split('"').nth(1).context("no statement")?]).await?;
+        fixture.resume(&leader).await?;
         leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync" && s.stage() == Stage::Running).await?;
-        scene.caught_up().await?;
-        assert_same(&scene, &format!("SELECT id, g FROM d.{table}")).await?;
+        fixture.caught_up().await?;
+        assert_same(&fixture, &format!("SELECT id, g FROM d.{table}")).await?;
         if table == "loaded" {
             // The session that opens a table decides.
-            run(&scene.source, &[setting, "FLUSH LOCAL TABLES", &insert("streamed")]).await?;
+            run(&fixture.source, &[setting, "FLUSH LOCAL TABLES", &insert("streamed")]).await?;
         }
     }
     Ok(())
@@ -162,7 +162,7 @@ fn portable_columns(source: Server) -> String {
 }
 
 /// The check must never stop a task whose values are right.
-async fn assert_equal_values_pass(mut scene: Scene, source: Server) -> Result<()> {
+async fn assert_equal_values_pass(mut fixture: WorkerFixture, source: Server) -> Result<()> {
     let create = format!(
         "CREATE TABLE d.t (n INT, k VARCHAR(9) NOT NULL, id INT NOT NULL, s VARCHAR(9), ts DATETIME(6){}, \
          PRIMARY KEY (k, id)) CHARSET utf8mb4",
@@ -174,12 +174,12 @@ async fn assert_equal_values_pass(mut scene: Scene, source: Server) -> Result<()
         format!("INSERT INTO d.t (n, k, id, s, ts) VALUES {}", values.join(","))
     };
     run(
-        &scene.source,
+        &fixture.source,
         &["CREATE DATABASE d", &create, &insert(0..250), "INSERT INTO d.t (k, id) VALUES ('', 0)"],
     )
     .await?;
-    scene.load_first();
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.load_first();
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let changes = [
         "BEGIN",
         &insert(250..500),
@@ -191,58 +191,60 @@ async fn assert_equal_values_pass(mut scene: Scene, source: Server) -> Result<()
         "SET binlog_row_image = 'MINIMAL'",
         "UPDATE d.t SET n = 5 WHERE id < 9",
     ];
-    run(&scene.source, &changes).await?;
-    scene.caught_up().await?;
-    assert_same(&scene, "SELECT HEX(k), id, gi, gd, gb + 0, gy, gt, ga, HEX(CONVERT(gc USING utf8mb4)), HEX(gv), MD5(gl), ge, gs FROM d.t").await
+    run(&fixture.source, &changes).await?;
+    fixture.caught_up().await?;
+    assert_same(&fixture, "SELECT HEX(k), id, gi, gd, gb + 0, gy, gt, ga, HEX(CONVERT(gc USING utf8mb4)), HEX(gv), MD5(gl), ge, gs FROM d.t").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn equal_values_of_every_type_pass_the_check() -> Result<()> {
     for (source, target) in [pairs::MYSQL_57_TO_84, pairs::MARIADB_TO_80, pairs::MYSQL_80_TO_MARIADB] {
-        assert_equal_values_pass(Scene::start(source, target, true).await?, source).await.context(source)?;
+        assert_equal_values_pass(WorkerFixture::start(source, target, true).await?, source)
+            .await
+            .context(source)?;
     }
-    let (scene, _tidb) = into_tidb(Server::MariaDb, &[]).await?;
-    assert_equal_values_pass(scene, Server::MariaDb).await
+    let (fixture, _tidb) = into_tidb(Server::MariaDb, &[]).await?;
+    assert_equal_values_pass(fixture, Server::MariaDb).await
 }
 
 /// The worker's sessions must not change a value on either server.
 #[tokio::test(flavor = "multi_thread")]
 async fn values_follow_the_global_variables_of_the_source() -> Result<()> {
     for (source, target) in [pairs::MYSQL_84_TO_80, pairs::MYSQL_57_TO_80] {
-        let mut scene = Scene::start(source, target, true).await?;
+        let mut fixture = WorkerFixture::start(source, target, true).await?;
         let globals = "SET GLOBAL lc_time_names = 'de_DE', GLOBAL div_precision_increment = 20, GLOBAL default_week_format = 3";
-        scene.source.run(&[globals]).await?;
-        let items = checked(&scene).await?.items.into_iter();
+        fixture.source.run(&[globals]).await?;
+        let items = checked(&fixture).await?.items.into_iter();
         let warnings: Vec<_> =
             items.filter(|item| item.name == "target_session" && item.state == "warning").collect();
         assert_eq!(warnings.len(), 3, "{warnings:?}");
         for warning in warnings {
-            scene.target.run(&[warning.instruction.split('`').nth(1).context("no statement")?]).await?;
+            fixture.target.run(&[warning.instruction.split('`').nth(1).context("no statement")?]).await?;
         }
         let create = "CREATE TABLE d.t (id INT PRIMARY KEY, c DATE DEFAULT '2025-07-01', m VARCHAR(20) AS (MONTHNAME(c)) STORED, \
                       q DECIMAL(30,20) AS (id / 7) STORED, w INT AS (WEEK(c)) STORED)";
-        scene
+        fixture
             .source
             .run(&["CREATE DATABASE d", create, "INSERT INTO d.t (id) VALUES (1)", "FLUSH LOCAL TABLES"])
             .await?;
-        scene.load_first();
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene.caught_up().await?;
-        scene.source.run(&["INSERT INTO d.t (id) VALUES (8)"]).await?;
-        scene.caught_up().await?;
-        assert_same(&scene, "SELECT * FROM d.t").await?;
+        fixture.load_first();
+        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.caught_up().await?;
+        fixture.source.run(&["INSERT INTO d.t (id) VALUES (8)"]).await?;
+        fixture.caught_up().await?;
+        assert_same(&fixture, "SELECT * FROM d.t").await?;
         let query = "SELECT COUNT(*) FROM d.t WHERE q - id DIV 7 = 0.14285714285714285714 AND m <> 'July'";
-        assert_eq!(rows(&scene.source, query).await?, ["'2'"]);
+        assert_eq!(rows(&fixture.source, query).await?, ["'2'"]);
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pre_check_names_tables_whose_values_cannot_be_compared() -> Result<()> {
-    let mut scene = Scene::start(Server::MariaDb, Server::MariaDb, true).await?;
-    run(&scene.source, &GENERATED_TABLES).await?;
-    scene.load_first();
-    let items = checked(&scene).await?.items;
+    let mut fixture = WorkerFixture::start(Server::MariaDb, Server::MariaDb, true).await?;
+    run(&fixture.source, &GENERATED_TABLES).await?;
+    fixture.load_first();
+    let items = checked(&fixture).await?.items;
     let warning =
         items.iter().find(|item| item.message.contains("stored generated columns")).context("no warning")?;
     assert!(warning.state == "warning" && warning.message.ends_with(": `d`.`simple`"), "{warning:?}");
@@ -252,18 +254,18 @@ async fn the_pre_check_names_tables_whose_values_cannot_be_compared() -> Result<
 /// A filter may skip changes on purpose, so the target's rows need not equal the before images.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_update_of_rows_that_differ_on_the_target_passes_the_check() -> Result<()> {
-    let mut scene = Scene::start(Server::MariaDb, Server::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Server::MariaDb, Server::MariaDb, true).await?;
     let create = "CREATE TABLE d.t (id INT PRIMARY KEY, a INT, b INT, g INT AS (a + b) STORED)";
     run(
-        &scene.source,
+        &fixture.source,
         &["CREATE DATABASE d", create, "INSERT INTO d.t (id, a, b) VALUES (1, 1, 1), (2, 2, 2)"],
     )
     .await?;
-    scene.load_first();
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.caught_up().await?;
-    scene.target.run(&["UPDATE d.t SET a = 0"]).await?;
-    scene.source.run(&["UPDATE d.t SET b = b + 10"]).await?;
-    scene.caught_up().await?;
-    assert_same(&scene, "SELECT * FROM d.t").await
+    fixture.load_first();
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.caught_up().await?;
+    fixture.target.run(&["UPDATE d.t SET a = 0"]).await?;
+    fixture.source.run(&["UPDATE d.t SET b = b + 10"]).await?;
+    fixture.caught_up().await?;
+    assert_same(&fixture, "SELECT * FROM d.t").await
 }

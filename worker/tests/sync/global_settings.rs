@@ -7,7 +7,7 @@ use dm_tests::{
 };
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::scene::{CAUGHT_UP, Scene, checked};
+use crate::fixture::{CAUGHT_UP, WorkerFixture, checked};
 
 /// Each server gets the variables that it has.
 const AWKWARD: [(&str, &str); 43] = [
@@ -72,9 +72,9 @@ async fn table(conn: &mut Conn, name: &str) -> Result<Vec<Vec<mysql_async::Value
 }
 
 async fn migrates_with_awkward_settings((source, target): Pair) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
     let numbers = (1..=3000).map(|n| format!("({n}, {})", n % 7)).collect::<Vec<_>>().join(",");
-    scene
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop CHARACTER SET utf8mb4 COLLATE utf8mb4_bin",
@@ -87,24 +87,24 @@ async fn migrates_with_awkward_settings((source, target): Pair) -> Result<()> {
         .await?;
     if source == dm_tests::Server::MySql80 && target == dm_tests::Server::MySql84 {
         let generated = ["SET sql_generate_invisible_primary_key = 1", "CREATE TABLE shop.gipk (v INT)"];
-        scene.source.run(&[generated[0], generated[1], "INSERT INTO shop.gipk VALUES (1), (1)"]).await?;
+        fixture.source.run(&[generated[0], generated[1], "INSERT INTO shop.gipk VALUES (1), (1)"]).await?;
     } else {
-        scene
+        fixture
             .source
             .run(&["CREATE TABLE shop.gipk (v INT)", "INSERT INTO shop.gipk VALUES (1), (1)"])
             .await?;
     }
     let (mut source, mut target) =
-        tokio::try_join!(make_awkward(&scene.source), make_awkward(&scene.target))?;
-    scene.load_first();
+        tokio::try_join!(make_awkward(&fixture.source), make_awkward(&fixture.target))?;
+    fixture.load_first();
 
     // MySQL 8 reserves two of the variables. The pre-check names both, and its advice removes the warnings.
     let warnings = async || -> Result<Vec<_>> {
-        let items = checked(&scene).await?.items.into_iter();
+        let items = checked(&fixture).await?.items.into_iter();
         Ok(items.filter(|item| item.name == "target_session" && item.state != "success").collect())
     };
     let reserved = warnings().await?;
-    if matches!(scene.target.server(), dm_tests::Server::MySql80 | dm_tests::Server::MySql84) {
+    if matches!(fixture.target.server(), dm_tests::Server::MySql80 | dm_tests::Server::MySql84) {
         let named = |variable| reserved.iter().any(|item| item.message.contains(variable));
         assert!(
             named("sql_require_primary_key=ON") && named("sql_generate_invisible_primary_key=ON"),
@@ -117,10 +117,10 @@ async fn migrates_with_awkward_settings((source, target): Pair) -> Result<()> {
     }
     assert_eq!(warnings().await?, []);
     let failures: Vec<_> =
-        checked(&scene).await?.items.into_iter().filter(|item| item.state == "failure").collect();
+        checked(&fixture).await?.items.into_iter().filter(|item| item.state == "failure").collect();
     assert_eq!(failures, []);
 
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     for sql in [
         "UPDATE shop.keyless SET v = 3 LIMIT 1",
         "DELETE FROM shop.keyless WHERE v = 2",
@@ -135,7 +135,7 @@ async fn migrates_with_awkward_settings((source, target): Pair) -> Result<()> {
         source.query_drop(sql).await.context(sql)?;
     }
     let status: mysql_async::Row =
-        source.query_first(scene.source.server().show_binlog_status()).await?.context("no binlog")?;
+        source.query_first(fixture.source.server().show_binlog_status()).await?.context("no binlog")?;
     let end = format!(", {})", status.get::<u64, _>(1).context("no position")?);
     leader
         .until("the stream reaches the end", CAUGHT_UP, |report| {

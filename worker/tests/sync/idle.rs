@@ -7,8 +7,8 @@ use dm_tests::{DatabaseOptions, Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
+    fixture::{WorkerFixture, same},
     leader::Leader,
-    scene::{Scene, same},
     xa::{decide, prepare},
 };
 
@@ -18,11 +18,11 @@ const PLACE: &str = "SELECT CONCAT(binlog_name, ' ', (SELECT position_proof FROM
      dm_meta.t1_syncer_checkpoint";
 
 /// The source begins a file, and the target's checkpoint comes to it. Gives its name.
-async fn rotate(scene: &Scene) -> Result<String> {
-    scene.source.run(&["FLUSH BINARY LOGS"]).await?;
-    let (file, _) = scene.end().await?;
+async fn rotate(fixture: &WorkerFixture) -> Result<String> {
+    fixture.source.run(&["FLUSH BINARY LOGS"]).await?;
+    let (file, _) = fixture.end().await?;
     wait_until(HALF_A_MINUTE, "the checkpoint is in the new file", || async {
-        let mut conn = scene.target.conn().await?;
+        let mut conn = fixture.target.conn().await?;
         let place: Option<String> = conn.query_first(PLACE).await?;
         conn.disconnect().await?;
         Ok(place.is_some_and(|place| place.matches(&file).count() == 2))
@@ -32,9 +32,9 @@ async fn rotate(scene: &Scene) -> Result<String> {
 }
 
 /// Removes the source's earlier binlogs. MariaDB keeps them, without a word, until its engines have no more use for them.
-pub async fn purge_to(scene: &Scene, file: &str) -> Result<()> {
+pub async fn purge_to(fixture: &WorkerFixture, file: &str) -> Result<()> {
     wait_until(HALF_A_MINUTE, "the binlogs are purged", || async {
-        let mut conn = scene.source.conn().await?;
+        let mut conn = fixture.source.conn().await?;
         conn.query_drop(format!("PURGE BINARY LOGS TO '{file}'")).await?;
         let first: mysql_async::Row = conn.query_first("SHOW BINARY LOGS").await?.context("no binlog")?;
         conn.disconnect().await?;
@@ -43,43 +43,43 @@ pub async fn purge_to(scene: &Scene, file: &str) -> Result<()> {
     .await
 }
 
-async fn end_of(scene: &Scene) -> Result<(String, u64)> {
-    let mut conn = scene.target.conn().await?;
+async fn end_of(fixture: &WorkerFixture) -> Result<(String, u64)> {
+    let mut conn = fixture.target.conn().await?;
     let row: mysql_async::Row = conn.query_first("SHOW MASTER STATUS").await?.context("no binlog")?;
     conn.disconnect().await?;
     Ok((row.get(0).context("file")?, row.get(1).context("pos")?))
 }
 
 /// While so many heartbeats of the source come, nothing is written at the target.
-async fn writes_nothing(scene: &Scene, leader: &Leader, heartbeats: u64) -> Result<()> {
+async fn writes_nothing(fixture: &WorkerFixture, leader: &Leader, heartbeats: u64) -> Result<()> {
     let events = |s: &dm_proto::worker::SubtaskReport| s.sync.as_ref().map_or(0, |p| p.total_events);
     let (before, end) =
-        (leader.until("events", HALF_A_MINUTE, |s| events(s) > 0).await?, end_of(scene).await?);
+        (leader.until("events", HALF_A_MINUTE, |s| events(s) > 0).await?, end_of(fixture).await?);
     leader.until("heartbeats", HALF_A_MINUTE, |s| events(s) >= events(&before) + heartbeats).await?;
-    assert_eq!(end_of(scene).await?, end, "an idle task writes");
+    assert_eq!(end_of(fixture).await?, end, "an idle task writes");
     Ok(())
 }
 
 async fn purged(flavor: Flavor, gtid: bool, changed: bool) -> Result<()> {
     let options = DatabaseOptions { gtid, ..DatabaseOptions::default() };
-    let mut scene = Scene::start_with(flavor, options, Flavor::MariaDb).await?;
+    let mut fixture = WorkerFixture::start_with(flavor, options, Flavor::MariaDb).await?;
     let tables =
         ["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)", "INSERT INTO shop.t VALUES (1)"];
-    scene.source.run(&tables).await?;
-    scene.load_first();
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&tables).await?;
+    fixture.load_first();
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     if changed {
-        scene.caught_up().await?;
+        fixture.caught_up().await?;
     }
-    let file = rotate(&scene).await?;
-    writes_nothing(&scene, &leader, 4).await?;
-    purge_to(&scene, &file).await?;
-    scene.pause(&leader).await?;
-    scene.resume(&leader).await?;
+    let file = rotate(&fixture).await?;
+    writes_nothing(&fixture, &leader, 4).await?;
+    purge_to(&fixture, &file).await?;
+    fixture.pause(&leader).await?;
+    fixture.resume(&leader).await?;
     leader.until("it goes on", HALF_A_MINUTE, |s| s.stage() == Stage::Running && s.unit == "Sync").await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT id FROM shop.t", "SELECT id FROM shop.t").await
+    fixture.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT id FROM shop.t", "SELECT id FROM shop.t").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -108,27 +108,27 @@ async fn purged_binlogs_of_a_mysql_source_by_gtid() -> Result<()> {
 
 /// The last thing in the binlog waits for its decision: the task still needs it, whatever files come after it.
 async fn prepared(flavor: Flavor, gtid: bool) -> Result<()> {
-    let mut scene = Scene::start(flavor, Flavor::MariaDb, gtid).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
-    scene.caught_up().await?;
-    prepare(&scene, "'a'", &["INSERT INTO shop.t VALUES (1), (2)"]).await?;
+    let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, gtid).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    fixture.caught_up().await?;
+    prepare(&fixture, "'a'", &["INSERT INTO shop.t VALUES (1), (2)"]).await?;
     let waits = |s: &dm_proto::worker::SubtaskReport| {
         s.sync.as_ref().is_some_and(|p| !p.undecided_xa.is_empty() && p.synced)
     };
     let seen = leader.until("it is held", HALF_A_MINUTE, waits).await?;
     let events = seen.sync.map_or(0, |p| p.total_events);
-    scene.source.run(&["FLUSH BINARY LOGS"]).await?;
+    fixture.source.run(&["FLUSH BINARY LOGS"]).await?;
     let later =
         |s: &dm_proto::worker::SubtaskReport| s.sync.as_ref().is_some_and(|p| p.total_events > events + 6);
     leader.until("heartbeats of the next file", HALF_A_MINUTE, later).await?;
-    scene.worker().kill9()?;
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.start_worker()?;
-    let _leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
-    decide(&scene, "XA COMMIT 'a'").await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT id FROM shop.t", "SELECT id FROM shop.t").await
+    fixture.start_worker()?;
+    let _leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
+    decide(&fixture, "XA COMMIT 'a'").await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT id FROM shop.t", "SELECT id FROM shop.t").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,8 +6,8 @@ use dm_proto::worker::{CheckRequest, MetaStage};
 use dm_tests::{DatabaseOptions, Flavor};
 
 use crate::{
+    fixture::{WorkerFixture, checked, same},
     leader::check,
-    scene::{Scene, checked, same},
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -23,23 +23,23 @@ fn table(defaults: [&str; 3]) -> String {
     )
 }
 
-async fn scene(flavor: Flavor, image: &str, gtid: bool) -> Result<Scene> {
+async fn fixture(flavor: Flavor, image: &str, gtid: bool) -> Result<WorkerFixture> {
     let options = DatabaseOptions { gtid, ..DatabaseOptions::default() };
     let options = options.line(format!("binlog-row-image={image}"));
-    let mut scene = Scene::start_with(flavor, options, Flavor::MariaDb).await?;
+    let mut fixture = WorkerFixture::start_with(flavor, options, Flavor::MariaDb).await?;
     let keyless = "CREATE TABLE shop.n (w INT, v INT DEFAULT 3, b TEXT)";
-    scene.source.run(&["CREATE DATABASE shop", &table(["'x'", "7", "1.50"]), keyless]).await?;
+    fixture.source.run(&["CREATE DATABASE shop", &table(["'x'", "7", "1.50"]), keyless]).await?;
     let other = "CREATE TABLE shop.n (w INT, v INT DEFAULT 9, b TEXT)";
-    scene.target.run(&["CREATE DATABASE shop", &table(["'other'", "99", "NULL"]), other]).await?;
-    scene.mark_start().await?;
-    Ok(scene)
+    fixture.target.run(&["CREATE DATABASE shop", &table(["'other'", "99", "NULL"]), other]).await?;
+    fixture.mark_start().await?;
+    Ok(fixture)
 }
 
 async fn written(flavor: Flavor, image: &str, gtid: bool) -> Result<()> {
-    let scene = scene(flavor, image, gtid).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let fixture = fixture(flavor, image, gtid).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let big = "x".repeat(3000);
-    scene
+    fixture
         .source
         .run(&[
             "INSERT INTO shop.k (u, n) VALUES (1, 11), (2, 12), (3, 13)",
@@ -62,7 +62,7 @@ async fn written(flavor: Flavor, image: &str, gtid: bool) -> Result<()> {
         .await?;
     for round in 0..100 {
         let (old, new) = (round + 1000, round + 1001);
-        scene
+        fixture
             .source
             .run(&[
                 &format!("INSERT INTO shop.k (u, n, b) VALUES (77, {old}, 'mine {round}')"),
@@ -71,9 +71,9 @@ async fn written(flavor: Flavor, image: &str, gtid: bool) -> Result<()> {
             ])
             .await?;
     }
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.k", "SELECT * FROM shop.k").await?;
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.k", "SELECT * FROM shop.k").await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
     let report = leader.reports.borrow().clone();
     assert_eq!(report.sources[0].subtasks[0].sync.as_ref().unwrap().rows_missed, 0);
     Ok(())
@@ -100,9 +100,9 @@ async fn mariadb_noblob() -> Result<()> {
 }
 
 /// Stops with the error that names the image, before a row is written that the source does not have.
-async fn stops(scene: Scene, statements: &[&str], column: &str) -> Result<()> {
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(statements).await?;
+async fn stops(fixture: WorkerFixture, statements: &[&str], column: &str) -> Result<()> {
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(statements).await?;
     let seen = leader.until("the image to be refused", DEADLINE, |s| !s.errors.is_empty()).await?;
     let error = &seen.errors[0];
     assert_eq!(error.code, 11126, "{error:?}");
@@ -113,26 +113,26 @@ async fn stops(scene: Scene, statements: &[&str], column: &str) -> Result<()> {
 /// The source put in what no definition says in a form that means the same at the target.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_default_that_is_not_plain_stops() -> Result<()> {
-    let scene = scene(Flavor::MySql, "MINIMAL", true).await?;
-    for (database, year) in [(&scene.source, 2020), (&scene.target, 2021)] {
+    let fixture = fixture(Flavor::MySql, "MINIMAL", true).await?;
+    for (database, year) in [(&fixture.source, 2020), (&fixture.target, 2021)] {
         let create = format!(
             "CREATE TABLE shop.f (id INT PRIMARY KEY, e TIMESTAMP NOT NULL DEFAULT '{year}-01-01 00:00:00')"
         );
         database.run(&[&create]).await?;
     }
-    let mut scene = scene;
-    scene.mark_start().await?;
-    stops(scene, &["INSERT INTO shop.f (id) VALUES (1)"], "e").await
+    let mut fixture = fixture;
+    fixture.mark_start().await?;
+    stops(fixture, &["INSERT INTO shop.f (id) VALUES (1)"], "e").await
 }
 
 /// The pre-check warns, and fails where tables have another name at the target.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pre_check_says_what_images_cost() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, "NOBLOB", true).await?;
+    let mut fixture = fixture(Flavor::MariaDb, "NOBLOB", true).await?;
     let route = "routes:\n  r:\n    schema-pattern: shop\n    target-schema: other\n";
     for (instance, sections, state) in [("", "", "warning"), ("    route-rules: [r]\n", route, "failure")] {
-        scene.with_rules(instance, sections);
-        let answer = checked(&scene).await?;
+        fixture.with_rules(instance, sections);
+        let answer = checked(&fixture).await?;
         let item = answer.items.iter().find(|i| i.name == "binlog_row_image").unwrap();
         assert_eq!(item.state, state, "{item:?}");
         assert!(item.message.contains("NOBLOB"), "{item:?}");
@@ -140,10 +140,10 @@ async fn the_pre_check_says_what_images_cost() -> Result<()> {
     // Before there is a task nobody knows which names its tables will have.
     let source = CheckRequest {
         source_id: "s1".to_owned(),
-        source_config: scene.source_config(),
+        source_config: fixture.source_config(),
         ..CheckRequest::default()
     };
-    let items = check(&scene.address, source).await?.items;
+    let items = check(&fixture.address, source).await?.items;
     assert!(items.iter().all(|i| i.state != "failure"), "{items:?}");
     assert!(items.iter().any(|i| i.name == "binlog_row_image" && i.state == "warning"), "{items:?}");
     Ok(())
@@ -152,13 +152,13 @@ async fn the_pre_check_says_what_images_cost() -> Result<()> {
 /// Only the whole row says which shard's row is meant.
 #[tokio::test(flavor = "multi_thread")]
 async fn merged_tables_need_whole_images() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, "MINIMAL", true).await?;
-    scene.with_rules(
+    let mut fixture = fixture(Flavor::MariaDb, "MINIMAL", true).await?;
+    fixture.with_rules(
         "    route-rules: [merge]\n",
         "routes:\n  merge:\n    schema-pattern: shop\n    table-pattern: s*\n    target-schema: shop\n    target-table: m\n",
     );
-    scene.source.run(&["CREATE TABLE shop.s1 (id INT PRIMARY KEY, v INT)"]).await?;
-    scene.target.run(&["CREATE TABLE shop.m (id INT PRIMARY KEY, v INT)"]).await?;
-    scene.mark_start().await?;
-    stops(scene, &["INSERT INTO shop.s1 VALUES (1, 1)", "DELETE FROM shop.s1"], "v").await
+    fixture.source.run(&["CREATE TABLE shop.s1 (id INT PRIMARY KEY, v INT)"]).await?;
+    fixture.target.run(&["CREATE TABLE shop.m (id INT PRIMARY KEY, v INT)"]).await?;
+    fixture.mark_start().await?;
+    stops(fixture, &["INSERT INTO shop.s1 VALUES (1, 1)", "DELETE FROM shop.s1"], "v").await
 }

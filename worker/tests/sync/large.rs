@@ -6,7 +6,7 @@ use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::{DatabaseOptions, Flavor, wait_until};
 use mysql_async::{Conn, prelude::Queryable};
 
-use crate::scene::{Scene, same};
+use crate::fixture::{WorkerFixture, same};
 
 /// Rows of 8 KiB and no repetitions.
 const ROW: &str = "CONCAT(@n := @n + 1, REPEAT(SHA2(@n, 512), 63))";
@@ -22,30 +22,30 @@ fn large_mb() -> u64 {
 }
 
 /// Most memory that the worker has had so far, in bytes.
-fn peak(scene: &mut Scene) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", scene.worker().pid()))?;
+fn peak(fixture: &mut WorkerFixture) -> Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", fixture.worker().pid()))?;
     let line = status.lines().find_map(|l| l.strip_prefix("VmHWM:")).context("no VmHWM")?;
     Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? << 10)
 }
 
-async fn count(scene: &Scene) -> Result<u64> {
-    let mut conn = scene.target.conn().await?;
+async fn count(fixture: &WorkerFixture) -> Result<u64> {
+    let mut conn = fixture.target.conn().await?;
     let count: Option<u64> = conn.query_first("SELECT COUNT(*) FROM shop.b").await?;
     conn.disconnect().await?;
     count.context("no count")
 }
 
 /// One transaction of so many MiB of rows into `shop.b` or another table like it; what is in it is read once.
-async fn insert(scene: &Scene, before: &[&str], table: &str, mb: u64) -> Result<()> {
-    let mut conn = open(scene, before, table, mb).await?;
+async fn insert(fixture: &WorkerFixture, before: &[&str], table: &str, mb: u64) -> Result<()> {
+    let mut conn = open(fixture, before, table, mb).await?;
     conn.query_drop("COMMIT").await?;
     conn.disconnect().await?;
     Ok(())
 }
 
 /// The same before its COMMIT.
-pub async fn open(scene: &Scene, before: &[&str], table: &str, mb: u64) -> Result<Conn> {
-    let mut conn = scene.source.conn().await?;
+pub async fn open(fixture: &WorkerFixture, before: &[&str], table: &str, mb: u64) -> Result<Conn> {
+    let mut conn = fixture.source.conn().await?;
     for sql in before {
         conn.query_drop(*sql).await?;
     }
@@ -67,37 +67,37 @@ const SUMS: &str = "SELECT COUNT(*), SUM(id), SUM(CRC32(v)), SUM(LENGTH(v)) FROM
 async fn killed_in_the_middle(source: Flavor, compressed: bool) -> Result<()> {
     let mb = large_mb();
     let options = DatabaseOptions { gtid: true, ..DatabaseOptions::default() };
-    let mut scene = Scene::start_with(source, options, Flavor::MariaDb).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE shop", TABLE, "CREATE TABLE shop.s (v INT PRIMARY KEY)"]).await?;
-    scene.caught_up().await?;
-    let first = peak(&mut scene)?;
+    let mut fixture = WorkerFixture::start_with(source, options, Flavor::MariaDb).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE shop", TABLE, "CREATE TABLE shop.s (v INT PRIMARY KEY)"]).await?;
+    fixture.caught_up().await?;
+    let first = peak(&mut fixture)?;
     let before: &[&str] = if compressed { &["SET SESSION binlog_transaction_compression = ON"] } else { &[] };
     let begun = std::time::Instant::now();
-    insert(&scene, before, "shop.b", mb).await?;
+    insert(&fixture, before, "shop.b", mb).await?;
     let written = begun.elapsed();
     leader
         .until("it is on disk", LONG, |s| s.sync.as_ref().is_some_and(|p| p.spool_bytes > 16 << 20))
         .await?;
-    wait_until(LONG, "the first parts at the target", || async { Ok(count(&scene).await? > 2000) }).await?;
-    let grown = peak(&mut scene)? - first;
-    scene.worker().kill9()?;
+    wait_until(LONG, "the first parts at the target", || async { Ok(count(&fixture).await? > 2000) }).await?;
+    let grown = peak(&mut fixture)? - first;
+    fixture.worker().kill9()?;
     drop(leader);
-    let there = count(&scene).await?;
+    let there = count(&fixture).await?;
     assert!(there < mb * 128, "it was killed too late");
-    scene.start_worker()?;
-    let leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
-    let second = peak(&mut scene)?;
+    fixture.start_worker()?;
+    let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
+    let second = peak(&mut fixture)?;
     let begun = std::time::Instant::now();
-    wait_until(LONG, "all rows at the target", || async { Ok(count(&scene).await? == mb * 128) }).await?;
+    wait_until(LONG, "all rows at the target", || async { Ok(count(&fixture).await? == mb * 128) }).await?;
     let taken = begun.elapsed();
-    scene.source.run(&["INSERT INTO shop.s VALUES (1)"]).await?;
-    scene.caught_up().await?;
-    same(&scene, SUMS, SUMS).await?;
+    fixture.source.run(&["INSERT INTO shop.s VALUES (1)"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, SUMS, SUMS).await?;
     let report =
         leader.until("nothing is on disk", LONG, |s| s.sync.as_ref().is_some_and(|p| p.spool_bytes == 0));
     assert_eq!(report.await?.sync.unwrap().rows_missed, 0);
-    let again = peak(&mut scene)? - second;
+    let again = peak(&mut fixture)? - second;
     println!(
         "{source:?} compressed={compressed}: {mb} MiB written in {written:?}; killed at {there} rows with {} MiB more, \
          then {} MiB more and {taken:?}",
@@ -126,10 +126,10 @@ async fn mariadb_large_transaction_killed_in_the_middle() -> Result<()> {
 /// Rows that are rolled back to a savepoint stand in the binlog where a temporary table was made before.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_rolled_back_of_a_large_transaction_is_not_applied() -> Result<()> {
-    let scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE shop", TABLE]).await?;
-    let mut conn = scene.source.conn().await?;
+    let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE shop", TABLE]).await?;
+    let mut conn = fixture.source.conn().await?;
     let many = |from: u32, to: u32| {
         format!(
             "INSERT INTO shop.b (id, v) SELECT seq, REPEAT(SHA2(seq, 512), 63) FROM shop.seq_{from}_to_{to}"
@@ -155,9 +155,9 @@ async fn what_is_rolled_back_of_a_large_transaction_is_not_applied() -> Result<(
     let info = |row: &mysql_async::Row| row.get::<String, _>("Info").unwrap_or_default();
     assert!(logged.iter().any(|row| info(row).contains("ROLLBACK TO")), "the server has cut them out itself");
     conn.disconnect().await?;
-    scene.caught_up().await?;
-    same(&scene, SUMS, SUMS).await?;
-    assert_eq!(count(&scene).await?, 5000);
+    fixture.caught_up().await?;
+    same(&fixture, SUMS, SUMS).await?;
+    assert_eq!(count(&fixture).await?, 5000);
     // The report is up to a second old.
     wait_until(LONG, "the spool to be empty", || async {
         Ok(leader.reports.borrow().sources[0].subtasks[0].sync.as_ref().is_some_and(|s| s.spool_bytes == 0))
@@ -168,32 +168,32 @@ async fn what_is_rolled_back_of_a_large_transaction_is_not_applied() -> Result<(
 /// The disk has room for a MiB only.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_of_excluded_tables_take_no_room_and_a_full_disk_stops() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
-    scene.worker().kill9()?;
-    scene.arguments = &["--spool-limit-mb", "1"];
-    scene.start_worker()?;
-    scene.with_rules(
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    fixture.worker().kill9()?;
+    fixture.arguments = &["--spool-limit-mb", "1"];
+    fixture.start_worker()?;
+    fixture.with_rules(
         "    block-allow-list: l\n",
         "block-allow-list:\n  l:\n    ignore-tables:\n      - db-name: shop\n        tbl-name: ignored\n",
     );
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let ignored = TABLE.replace("shop.b", "shop.ignored");
-    scene.source.run(&["CREATE DATABASE shop", TABLE, &ignored]).await?;
-    insert(&scene, &[], "shop.ignored", 48).await?;
-    scene.caught_up().await?;
-    insert(&scene, &[], "shop.b", 32).await?;
+    fixture.source.run(&["CREATE DATABASE shop", TABLE, &ignored]).await?;
+    insert(&fixture, &[], "shop.ignored", 48).await?;
+    fixture.caught_up().await?;
+    insert(&fixture, &[], "shop.b", 32).await?;
     let stopped = leader.until_stage(Stage::Paused).await?;
     assert_eq!(stopped.errors[0].code, 51030, "{stopped:?}");
     assert!(!stopped.errors[0].workaround.contains("binlog skip"), "{stopped:?}");
     assert!(stopped.errors[0].message.contains("1 MiB are allowed"), "{stopped:?}");
-    assert_eq!(count(&scene).await?, 0);
+    assert_eq!(count(&fixture).await?, 0);
     // Room is made.
-    scene.worker().kill9()?;
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.arguments = &[];
-    scene.start_worker()?;
-    let _leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
-    scene.caught_up().await?;
-    same(&scene, SUMS, SUMS).await?;
+    fixture.arguments = &[];
+    fixture.start_worker()?;
+    let _leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture.caught_up().await?;
+    same(&fixture, SUMS, SUMS).await?;
     Ok(())
 }

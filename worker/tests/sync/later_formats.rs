@@ -7,9 +7,9 @@ use dm_tests::{Flavor, Program, Scratch, free_port};
 
 use crate::{
     first_version::first_worker,
+    fixture::{CAUGHT_UP, WorkerFixture, checked, rows, same},
     leader::Leader,
     load_resume::until_sync,
-    scene::{CAUGHT_UP, Scene, checked, rows, same},
 };
 
 const WORDS: &str = "written by a later version: run that one";
@@ -34,59 +34,59 @@ async fn stopped(leader: &Leader) -> Result<ProcessError> {
 }
 
 /// A new process of the worker gets the task under this term and epoch.
-async fn restarted(scene: &mut Scene, epoch: u64, meta: MetaStage) -> Result<Leader> {
-    scene.worker().kill9()?;
-    scene.start_worker()?;
-    let leader = scene.leader(epoch).await?;
-    leader.assign(scene.bound(epoch, meta)).await?;
+async fn restarted(fixture: &mut WorkerFixture, epoch: u64, meta: MetaStage) -> Result<Leader> {
+    fixture.worker().kill9()?;
+    fixture.start_worker()?;
+    let leader = fixture.leader(epoch).await?;
+    leader.assign(fixture.bound(epoch, meta)).await?;
     Ok(leader)
 }
 
-async fn stored(scene: &Scene) -> Result<Vec<Vec<String>>> {
-    futures::future::try_join_all(STORED.map(|sql| rows(&scene.target, sql))).await
+async fn stored(fixture: &WorkerFixture) -> Result<Vec<Vec<String>>> {
+    futures::future::try_join_all(STORED.map(|sql| rows(&fixture.target, sql))).await
 }
 
-async fn stamp(scene: &Scene, source: &str) -> Result<()> {
+async fn stamp(fixture: &WorkerFixture, source: &str) -> Result<()> {
     let stamp = format!(
         "UPDATE dm_meta.t1_lane SET done = CONCAT('mariadb=;format 3 was {WORDS}|', done) \
          WHERE source_id = '{source}' AND lane = -1"
     );
-    scene.target.run(&[&stamp]).await
+    fixture.target.run(&[&stamp]).await
 }
 
 /// What the program says to the meta rows of a later format.
-async fn checkpoint_is_refused(program: PathBuf) -> Result<(Scene, Leader, ProcessError)> {
-    let (mut scene, leader) = Scene::following().await?;
-    scene.pause(&leader).await?;
-    stamp(&scene, "s1").await?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (2)"]).await?;
-    let before = stored(&scene).await?;
-    scene.program = program;
-    let leader = restarted(&mut scene, 2, MetaStage::MetaCreated).await?;
+async fn checkpoint_is_refused(program: PathBuf) -> Result<(WorkerFixture, Leader, ProcessError)> {
+    let (mut fixture, leader) = WorkerFixture::following().await?;
+    fixture.pause(&leader).await?;
+    stamp(&fixture, "s1").await?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (2)"]).await?;
+    let before = stored(&fixture).await?;
+    fixture.program = program;
+    let leader = restarted(&mut fixture, 2, MetaStage::MetaCreated).await?;
     let error = stopped(&leader).await?;
     assert!(said(&error).contains(WORDS) && said(&error).contains("format 3"), "{error:?}");
-    assert_eq!(stored(&scene).await?, before);
-    assert_eq!(rows(&scene.target, "SELECT * FROM shop.n").await?.len(), 2);
-    Ok((scene, leader, error))
+    assert_eq!(stored(&fixture).await?, before);
+    assert_eq!(rows(&fixture.target, "SELECT * FROM shop.n").await?.len(), 2);
+    Ok((fixture, leader, error))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_checkpoint_stays_until_a_person_removes_it() -> Result<()> {
-    let (mut scene, leader, error) = checkpoint_is_refused(today()).await?;
+    let (mut fixture, leader, error) = checkpoint_is_refused(today()).await?;
     assert_eq!(error.code, LATER);
-    assert_eq!(rows(&scene.target, "SELECT DISTINCT epoch FROM dm_meta.t1_lane").await?, ["'1'"]);
-    let check = checked(&scene).await?;
+    assert_eq!(rows(&fixture.target, "SELECT DISTINCT epoch FROM dm_meta.t1_lane").await?, ["'1'"]);
+    let check = checked(&fixture).await?;
     assert!(check.items.iter().any(|i| i.error.as_ref().is_some_and(|e| e.code == LATER)), "{check:?}");
 
-    scene.target.run(&["DROP DATABASE shop", "DROP DATABASE marker"]).await?;
-    scene.load_first();
-    scene.start_anew(&leader, 3, |s| (s.task_revision, s.remove_meta) = (2, true)).await?;
+    fixture.target.run(&["DROP DATABASE shop", "DROP DATABASE marker"]).await?;
+    fixture.load_first();
+    fixture.start_anew(&leader, 3, |s| (s.task_revision, s.remove_meta) = (2, true)).await?;
     until_sync(&leader).await?;
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
 
     // With no stamp, what no version writes is damage. Taken for a chunk that is not done, its rows would come twice.
-    scene.target.run(&["UPDATE dm_meta.t1_load SET state = 'checked' WHERE chunk = 0"]).await?;
-    let error = stopped(&restarted(&mut scene, 4, MetaStage::MetaCreated).await?).await?;
+    fixture.target.run(&["UPDATE dm_meta.t1_load SET state = 'checked' WHERE chunk = 0"]).await?;
+    let error = stopped(&restarted(&mut fixture, 4, MetaStage::MetaCreated).await?).await?;
     assert!(error.code == 24002 && error.raw_cause.contains("chunk 0"), "{error:?}");
     Ok(())
 }
@@ -94,33 +94,33 @@ async fn a_later_checkpoint_stays_until_a_person_removes_it() -> Result<()> {
 /// Before a table is dropped, a source reads which tables the task's other sources have.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_checkpoint_of_another_source_is_not_guessed_at() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.with_rules(&format!("  - source-id: s2\n{}", scene.start), "");
-    let leader = scene.followed().await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.with_rules(&format!("  - source-id: s2\n{}", fixture.start), "");
+    let leader = fixture.followed().await?;
     let other = "INSERT INTO dm_meta.t1_lane VALUES ('s2', 0, -1, 'cluster-1', 1, 0, 0, 0, '', '')";
-    scene.target.run(&[other]).await?;
-    stamp(&scene, "s2").await?;
-    scene.source.run(&["DROP TABLE shop.n"]).await?;
+    fixture.target.run(&[other]).await?;
+    stamp(&fixture, "s2").await?;
+    fixture.source.run(&["DROP TABLE shop.n"]).await?;
     let error = stopped(&leader).await?;
     assert!(error.code == LATER && said(&error).contains("source s2"), "{error:?}");
-    assert_eq!(rows(&scene.target, "SELECT * FROM shop.n").await?.len(), 2);
+    assert_eq!(rows(&fixture.target, "SELECT * FROM shop.n").await?.len(), 2);
     Ok(())
 }
 
 /// What the program says to a relay log of a later format. The task reads from the source.
 async fn relay_log_is_refused(program: PathBuf, guarded: bool) -> Result<ProcessError> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    let log = scene.scratch.path().join("data-w1/relay/s1");
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let log = fixture.scratch.path().join("data-w1/relay/s1");
     let files = [("server-uuid.index", "0-1.000001\n"), ("0-1.000001/relay.meta", "format = 2\n")];
     fs::create_dir_all(log.join("0-1.000001"))?;
     if guarded {
         fs::create_dir(log.join("relay.lock"))?;
     }
     files.iter().try_for_each(|(name, text)| fs::write(log.join(name), text))?;
-    (scene.program, scene.source_lines) = (program, "enable-relay: true\n");
-    scene.worker().kill9()?;
-    scene.start_worker()?;
-    let leader = scene.followed().await?;
+    (fixture.program, fixture.source_lines) = (program, "enable-relay: true\n");
+    fixture.worker().kill9()?;
+    fixture.start_worker()?;
+    let leader = fixture.followed().await?;
     let relay = leader.until_relay("its error", |r| r.is_some_and(|r| !r.errors.is_empty())).await?;
     for (name, text) in files {
         assert_eq!(fs::read_to_string(log.join(name))?, text);
@@ -138,9 +138,9 @@ async fn a_later_relay_log_is_left_alone() -> Result<()> {
 
 /// What the program says when it is to load a dump of a later format, and when it is to write one in its place.
 async fn dump_is_refused(program: PathBuf) -> Result<Vec<ProcessError>> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
-    let dir = scene.scratch.path().join("files");
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY)"]).await?;
+    let dir = fixture.scratch.path().join("files");
     // The first version adds the task's name.
     let folder = if program == today() { dir.clone() } else { dir.with_extension("t1") };
     let guard = format!("format 2 was {WORDS}.raft-dm.guard");
@@ -151,11 +151,11 @@ async fn dump_is_refused(program: PathBuf) -> Result<Vec<ProcessError>> {
     ];
     fs::create_dir(&folder)?;
     files.iter().try_for_each(|(name, text)| fs::write(folder.join(name), text))?;
-    scene.program = program;
+    fixture.program = program;
     let mut errors = Vec::new();
     for (mode, epoch) in [("load", 1), ("dump", 2)] {
-        scene.load_from(mode, &dir);
-        let error = stopped(&restarted(&mut scene, epoch, MetaStage::MetaNone).await?).await?;
+        fixture.load_from(mode, &dir);
+        let error = stopped(&restarted(&mut fixture, epoch, MetaStage::MetaNone).await?).await?;
         assert!(said(&error).contains(WORDS), "{mode}: {error:?}");
         for (name, text) in files {
             assert_eq!(fs::read_to_string(folder.join(name))?, text, "{mode}");
@@ -208,9 +208,9 @@ async fn the_first_version_refuses_them_too() -> Result<()> {
     dump_is_refused(first_worker()?).await?.iter().for_each(|error| println!("{}", said(error)));
 
     // And today's format 2.
-    let (mut scene, _leader) = Scene::following().await?;
-    scene.program = first_worker()?;
-    let error = stopped(&restarted(&mut scene, 2, MetaStage::MetaCreated).await?).await?;
+    let (mut fixture, _leader) = WorkerFixture::following().await?;
+    fixture.program = first_worker()?;
+    let error = stopped(&restarted(&mut fixture, 2, MetaStage::MetaCreated).await?).await?;
     assert!(said(&error).contains("written by a newer dm-worker: please upgrade this one"), "{error:?}");
     println!("{}", said(&error));
     Ok(())

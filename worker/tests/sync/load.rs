@@ -6,8 +6,8 @@ use dm_proto::worker::{MetaStage, Stage, SubtaskReport};
 use dm_tests::{Database, Flavor, Pair, pairs};
 
 use crate::{
+    fixture::{WorkerFixture, checked, same},
     leader::Leader,
-    scene::{Scene, checked, same},
 };
 
 const DEADLINE: Duration = Duration::from_secs(90);
@@ -33,26 +33,26 @@ async fn fill(source: &Database) -> Result<()> {
 }
 
 /// Starts the load and kills the worker in the middle of it.
-async fn cut(scene: &mut Scene) -> Result<()> {
-    scene.load_first();
-    let leader: Leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+async fn cut(fixture: &mut WorkerFixture) -> Result<()> {
+    fixture.load_first();
+    let leader: Leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let half_done = |s: &SubtaskReport| {
         assert_ne!(s.unit, "Sync", "the load was too fast to be cut");
         s.load.as_ref().is_some_and(|l| l.rows_done > 0 && l.rows_done < l.rows_total)
     };
     leader.until("rows are loaded", DEADLINE, half_done).await?;
-    scene.worker().kill9()?;
+    fixture.worker().kill9()?;
     drop(leader);
     Ok(())
 }
 
 async fn cut_load_goes_on((source, target): Pair) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
-    fill(&scene.source).await?;
-    cut(&mut scene).await?;
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    fill(&fixture.source).await?;
+    cut(&mut fixture).await?;
     // The source goes on: what was loaded already is changed and removed.
-    scene
+    fixture
         .source
         .run(&[
             "UPDATE shop.k SET v = 'changed' WHERE id % 1000 = 1",
@@ -60,18 +60,18 @@ async fn cut_load_goes_on((source, target): Pair) -> Result<()> {
             "DELETE FROM shop.n WHERE a = 'a' LIMIT 100",
         ])
         .await?;
-    scene.start_worker()?;
-    let leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
-    scene
+    fixture.start_worker()?;
+    let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture
         .source
         .run(&["INSERT INTO shop.k (v) VALUES ('later')", "INSERT INTO shop.n VALUES ('é', 2)"])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     for sql in [
         "SELECT COUNT(*), SUM(CRC32(CONCAT_WS('|', id, v))) FROM shop.k",
         "SELECT HEX(CONVERT(a USING utf8mb4)), b, COUNT(*) FROM shop.n GROUP BY 1, 2",
     ] {
-        same(&scene, sql, sql).await?;
+        same(&fixture, sql, sql).await?;
     }
     drop(leader);
     Ok(())
@@ -91,8 +91,8 @@ async fn an_interrupted_load_resumes_from_mysql_57_to_84() -> Result<()> {
 /// binlog, over a target that may be in use by then.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_finished_full_task_stays_finished_on_another_worker() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -100,31 +100,31 @@ async fn a_finished_full_task_stays_finished_on_another_worker() -> Result<()> {
             "INSERT INTO shop.k VALUES (1)",
         ])
         .await?;
-    scene.load_only();
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    fixture.load_only();
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     leader.until_stage(Stage::Finished).await?;
-    scene.worker().kill9()?;
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.source.run(&["INSERT INTO shop.k VALUES (2)"]).await?;
-    scene.start_worker()?;
-    let leader = scene.leader(2).await?;
-    leader.assign(scene.bound(2, MetaStage::MetaCreated)).await?;
+    fixture.source.run(&["INSERT INTO shop.k VALUES (2)"]).await?;
+    fixture.start_worker()?;
+    let leader = fixture.leader(2).await?;
+    leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
     leader
         .until("it is finished at once", DEADLINE, |s| {
             assert_ne!(s.unit, "Sync", "a full task follows the binlog");
             s.stage() == Stage::Finished
         })
         .await?;
-    let copied = crate::scene::rows(&scene.target, "SELECT id FROM shop.k").await?;
+    let copied = crate::fixture::rows(&fixture.target, "SELECT id FROM shop.k").await?;
     assert_eq!(copied.len(), 1, "{copied:?}");
     Ok(())
 }
 
 /// An account that may not read the binlog can copy tables.
 async fn copied_without_replication_privileges((source, target): Pair) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -132,15 +132,16 @@ async fn copied_without_replication_privileges((source, target): Pair) -> Result
             "INSERT INTO shop.k VALUES (1)",
         ])
         .await?;
-    scene.source.create_user("reader", scene.source.password(), "SELECT, RELOAD, LOCK TABLES").await?;
-    scene.source_user = "reader";
-    scene.load_only();
-    let refused: Vec<_> = checked(&scene).await?.items.into_iter().filter(|i| i.state == "failure").collect();
+    fixture.source.create_user("reader", fixture.source.password(), "SELECT, RELOAD, LOCK TABLES").await?;
+    fixture.source_user = "reader";
+    fixture.load_only();
+    let refused: Vec<_> =
+        checked(&fixture).await?.items.into_iter().filter(|i| i.state == "failure").collect();
     assert!(refused.is_empty(), "{refused:?}");
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     leader.until_stage(Stage::Finished).await?;
-    assert_eq!(crate::scene::rows(&scene.target, "SELECT id FROM shop.k").await?.len(), 1);
+    assert_eq!(crate::fixture::rows(&fixture.target, "SELECT id FROM shop.k").await?.len(), 1);
     Ok(())
 }
 
@@ -158,8 +159,8 @@ async fn tables_are_copied_without_replication_privileges_from_mariadb_to_80() -
 /// again; one that only fits alone is copied.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_row_too_large_for_a_packet_stops_the_load() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -167,19 +168,19 @@ async fn a_row_too_large_for_a_packet_stops_the_load() -> Result<()> {
             "INSERT INTO shop.k VALUES (1, REPEAT('a', 500000)), (2, REPEAT('b', 1800000)), (3, 'c')",
         ])
         .await?;
-    scene.target.run(&["SET GLOBAL max_allowed_packet = 2097152"]).await?;
-    scene.load_first();
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.target.run(&["SET GLOBAL max_allowed_packet = 2097152"]).await?;
+    fixture.load_first();
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     same(
-        &scene,
+        &fixture,
         "SELECT id, LENGTH(v), SHA2(v, 256) FROM shop.k",
         "SELECT id, LENGTH(v), SHA2(v, 256) FROM shop.k",
     )
     .await?;
     drop(leader);
 
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -187,10 +188,10 @@ async fn a_row_too_large_for_a_packet_stops_the_load() -> Result<()> {
             "INSERT INTO shop.k VALUES (2, REPEAT('b', 3000000))",
         ])
         .await?;
-    scene.target.run(&["SET GLOBAL max_allowed_packet = 2097152"]).await?;
-    scene.load_first();
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    fixture.target.run(&["SET GLOBAL max_allowed_packet = 2097152"]).await?;
+    fixture.load_first();
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let seen = leader.until("the row is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert_eq!(seen.stage(), Stage::Paused);
     let message = &seen.errors[0].message;
@@ -206,8 +207,8 @@ async fn a_row_too_large_for_a_packet_stops_the_load() -> Result<()> {
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_are_known_as_they_were_loaded_when_the_worker_dies_before_the_stream_begins() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -215,16 +216,16 @@ async fn tables_are_known_as_they_were_loaded_when_the_worker_dies_before_the_st
             "INSERT INTO shop.t VALUES (1, 10, 20)",
         ])
         .await?;
-    scene.worker().kill9()?;
-    scene.holds = true;
-    scene.start_worker()?;
-    scene.load_first();
-    scene.hold("after_begin")?;
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
-    scene.kill_at("after_begin").await?;
+    fixture.worker().kill9()?;
+    fixture.holds = true;
+    fixture.start_worker()?;
+    fixture.load_first();
+    fixture.hold("after_begin")?;
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
+    fixture.kill_at("after_begin").await?;
     drop(leader);
-    scene
+    fixture
         .source
         .run(&[
             "INSERT INTO shop.t VALUES (2, 11, 21)",
@@ -234,7 +235,7 @@ async fn tables_are_known_as_they_were_loaded_when_the_worker_dies_before_the_st
             "INSERT INTO shop.t VALUES (3, 12, 22)",
         ])
         .await?;
-    let _leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT id, a, b FROM shop.t", "SELECT id, a, b FROM shop.t").await
+    let _leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT id, a, b FROM shop.t", "SELECT id, a, b FROM shop.t").await
 }

@@ -5,8 +5,8 @@ use dm_tests::{DatabaseOptions, Flavor};
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    load_resume::{DEADLINE, KEYED, assign, scene, until_sync},
-    scene::{Scene, same},
+    fixture::{WorkerFixture, same},
+    load_resume::{DEADLINE, KEYED, assign, fixture, until_sync},
 };
 
 const KEYS: &str = "SELECT TABLE_NAME, INDEX_NAME, SEQ_IN_INDEX, COLUMN_NAME, SUB_PART, NON_UNIQUE, INDEX_TYPE \
@@ -14,15 +14,15 @@ const KEYS: &str = "SELECT TABLE_NAME, INDEX_NAME, SEQ_IN_INDEX, COLUMN_NAME, SU
 const GETS: &str = "the table gets its keys";
 
 /// How often the worker has said so.
-fn said(scene: &Scene, what: &str) -> Result<usize> {
-    Ok(std::fs::read_to_string(scene.log())?.matches(what).count())
+fn said(fixture: &WorkerFixture, what: &str) -> Result<usize> {
+    Ok(std::fs::read_to_string(fixture.log())?.matches(what).count())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loaded_table_has_the_keys_of_its_source() -> Result<()> {
     for source in Flavor::ALL {
-        let mut scene = Scene::start(source, Flavor::MariaDb, true).await?;
-        scene
+        let mut fixture = WorkerFixture::start(source, Flavor::MariaDb, true).await?;
+        fixture
             .source
             .run(&[
                 "CREATE DATABASE shop",
@@ -40,17 +40,17 @@ async fn a_loaded_table_has_the_keys_of_its_source() -> Result<()> {
                 "ANALYZE TABLE shop.a, shop.counted, shop.parent, shop.child",
             ])
             .await?;
-        scene.load_first();
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        same(&scene, KEYS, KEYS).await?;
-        assert_eq!(said(&scene, GETS)?, 2, "a and counted; an empty table has its keys at once");
-        scene
+        fixture.load_first();
+        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        same(&fixture, KEYS, KEYS).await?;
+        assert_eq!(said(&fixture, GETS)?, 2, "a and counted; an empty table has its keys at once");
+        fixture
             .source
             .run(&["ALTER TABLE shop.a DROP KEY v", "INSERT INTO shop.a VALUES (3, 3, 'e', 'f')"])
             .await?;
-        scene.caught_up().await?;
-        same(&scene, KEYS, KEYS).await?;
-        same(&scene, "SELECT * FROM shop.a", "SELECT * FROM shop.a").await?;
+        fixture.caught_up().await?;
+        same(&fixture, KEYS, KEYS).await?;
+        same(&fixture, "SELECT * FROM shop.a", "SELECT * FROM shop.a").await?;
     }
     Ok(())
 }
@@ -59,23 +59,23 @@ async fn a_loaded_table_has_the_keys_of_its_source() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_come_once_though_the_worker_dies() -> Result<()> {
     for failpoint in ["before_ddl", "after_statement"] {
-        let mut scene = scene(Flavor::MariaDb, true, 6000, 10).await?;
-        scene.source.run(&["ALTER TABLE shop.k ADD KEY v (v(20)), ADD KEY uv (u, v(9))"]).await?;
-        scene.with_rules("    loader-config-name: slow\n", "loaders:\n  slow: {max-rows-per-second: 1}\n");
-        let leader = assign(&scene, 1).await?;
+        let mut fixture = fixture(Flavor::MariaDb, true, 6000, 10).await?;
+        fixture.source.run(&["ALTER TABLE shop.k ADD KEY v (v(20)), ADD KEY uv (u, v(9))"]).await?;
+        fixture.with_rules("    loader-config-name: slow\n", "loaders:\n  slow: {max-rows-per-second: 1}\n");
+        let leader = assign(&fixture, 1).await?;
         leader
             .until("rows are loaded", DEADLINE, |s| s.load.as_ref().is_some_and(|l| l.rows_done > 0))
             .await?;
         // The tables are there: the next statement is about their keys.
-        scene.hold(failpoint)?;
+        fixture.hold(failpoint)?;
         leader.change(|s| s.load_limit = Some(LoadLimit::default())).await?;
-        scene.kill_at(failpoint).await?;
+        fixture.kill_at(failpoint).await?;
         drop(leader);
-        let leader = assign(&scene, 2).await?;
+        let leader = assign(&fixture, 2).await?;
         leader.change(|s| s.load_limit = Some(LoadLimit::default())).await?;
         until_sync(&leader).await?;
-        same(&scene, KEYS, KEYS).await?;
-        same(&scene, KEYED, KEYED).await?;
+        same(&fixture, KEYS, KEYS).await?;
+        same(&fixture, KEYED, KEYED).await?;
     }
     Ok(())
 }
@@ -85,8 +85,8 @@ async fn keys_come_once_though_the_worker_dies() -> Result<()> {
 async fn a_target_that_can_not_sort_copies_the_table() -> Result<()> {
     let small = DatabaseOptions::default().line("innodb_sort_buffer_size = 65536");
     let own = DatabaseOptions::default();
-    let mut scene = Scene::start_between((Flavor::MariaDb, own), (Flavor::MariaDb, small)).await?;
-    scene
+    let mut fixture = WorkerFixture::start_between((Flavor::MariaDb, own), (Flavor::MariaDb, small)).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -94,17 +94,17 @@ async fn a_target_that_can_not_sort_copies_the_table() -> Result<()> {
             "INSERT INTO shop.k SELECT seq, seq, CONCAT(REPEAT('v', 100), seq) FROM shop.seq_1_to_20000",
         ])
         .await?;
-    let folder = scene.scratch.path().join("sorted");
+    let folder = fixture.scratch.path().join("sorted");
     std::fs::create_dir(&folder)?;
-    let mut conn = scene.target.conn().await?;
+    let mut conn = fixture.target.conn().await?;
     conn.query_drop(format!("SET GLOBAL innodb_tmpdir = '{}'", folder.display())).await?;
     conn.disconnect().await?;
     std::fs::remove_dir(&folder)?;
-    scene.load_first();
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    fixture.load_first();
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     until_sync(&leader).await?;
-    assert_eq!(said(&scene, "makes them with a copy of the table")?, 1);
-    same(&scene, KEYS, KEYS).await?;
-    same(&scene, KEYED, KEYED).await
+    assert_eq!(said(&fixture, "makes them with a copy of the table")?, 1);
+    same(&fixture, KEYS, KEYS).await?;
+    same(&fixture, KEYED, KEYED).await
 }

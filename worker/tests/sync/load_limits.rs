@@ -6,50 +6,50 @@ use dm_proto::worker::{LoadLimit, MetaStage, Stage, SubtaskReport};
 use dm_tests::{Flavor, wait_until};
 
 use crate::{
-    load_resume::{DEADLINE, KEYED, KEYLESS, assign, scene, until_sync},
-    scene::{Scene, same},
+    fixture::{WorkerFixture, same},
+    load_resume::{DEADLINE, KEYED, KEYLESS, assign, fixture, until_sync},
 };
 
 const ROWS: u32 = 6000;
 
-fn bounded(scene: &mut Scene, bound: &str) {
+fn bounded(fixture: &mut WorkerFixture, bound: &str) {
     let section = format!("loaders:\n  slow: {{{bound}}}\n");
-    scene.with_rules("    loader-config-name: slow\n", &section);
+    fixture.with_rules("    loader-config-name: slow\n", &section);
 }
 
 /// Sets `max-history-length` for a slow load, and grants the privilege that the manual requires for this key.
-async fn bound_history(scene: &mut Scene) -> Result<()> {
-    bounded(scene, "max-history-length: 300, max-rows-per-second: 1");
-    scene.source.run(&["SET sql_log_bin = 0", "GRANT PROCESS ON *.* TO dm_source"]).await
+async fn bound_history(fixture: &mut WorkerFixture) -> Result<()> {
+    bounded(fixture, "max-history-length: 300, max-rows-per-second: 1");
+    fixture.source.run(&["SET sql_log_bin = 0", "GRANT PROCESS ON *.* TO dm_source"]).await
 }
 
 /// At a row a second it would take hours.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bound_is_changed_while_the_load_runs() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, ROWS, ROWS).await?;
-    bounded(&mut scene, "max-rows-per-second: 1");
-    let leader = assign(&scene, 1).await?;
+    let mut fixture = fixture(Flavor::MariaDb, true, ROWS, ROWS).await?;
+    bounded(&mut fixture, "max-rows-per-second: 1");
+    let leader = assign(&fixture, 1).await?;
     let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
     let seen = leader.until("rows are loaded", DEADLINE, begun).await?;
     assert_eq!(seen.unit, "Load");
     assert!(seen.load.is_some_and(|l| l.rows_done < u64::from(ROWS)));
     leader.change(|s| s.load_limit = Some(LoadLimit::default())).await?;
     until_sync(&leader).await?;
-    let log = std::fs::read_to_string(scene.log())?;
+    let log = std::fs::read_to_string(fixture.log())?;
     assert_eq!(log.matches("snapshot opened").count(), 1, "the load began anew");
-    same(&scene, KEYED, KEYED).await?;
-    same(&scene, KEYLESS, KEYLESS).await
+    same(&fixture, KEYED, KEYED).await?;
+    same(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// Connections that are open live on; a load that only waited would say nothing.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_login_that_is_refused_does_not_pass_for_a_slow_target() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, ROWS, 10).await?;
-    bounded(&mut scene, "max-target-latency: 10s, max-rows-per-second: 1");
-    let leader = assign(&scene, 1).await?;
+    let mut fixture = fixture(Flavor::MariaDb, true, ROWS, 10).await?;
+    bounded(&mut fixture, "max-target-latency: 10s, max-rows-per-second: 1");
+    let leader = assign(&fixture, 1).await?;
     let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
     leader.until("rows are loaded", DEADLINE, begun).await?;
-    scene.target.run(&["ALTER USER dm_target IDENTIFIED BY 'another one'"]).await?;
+    fixture.target.run(&["ALTER USER dm_target IDENTIFIED BY 'another one'"]).await?;
     let refused = |s: &SubtaskReport| s.stage() == Stage::Paused && !s.errors.is_empty();
     let seen = leader.until("the load stops", DEADLINE, refused).await?;
     assert!(seen.errors[0].raw_cause.contains("Access denied"), "{seen:?}");
@@ -60,30 +60,30 @@ async fn a_login_that_is_refused_does_not_pass_for_a_slow_target() -> Result<()>
 #[tokio::test(flavor = "multi_thread")]
 async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
     for source in [Flavor::MariaDb, Flavor::MySql] {
-        let mut scene = scene(source, true, ROWS, 10).await?;
-        bound_history(&mut scene).await?;
-        let leader = assign(&scene, 1).await?;
+        let mut fixture = fixture(source, true, ROWS, 10).await?;
+        bound_history(&mut fixture).await?;
+        let leader = assign(&fixture, 1).await?;
         let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
         leader.until("rows are loaded", DEADLINE, begun).await?;
         // More than the bound, and too few to cross it again when the source is slow.
         let updates: Vec<String> =
             (1..=500).map(|n| format!("UPDATE shop.k SET v = 'changed {n}' WHERE id = {}", n * 2)).collect();
-        scene.source.run(&updates.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+        fixture.source.run(&updates.iter().map(String::as_str).collect::<Vec<_>>()).await?;
         wait_until(DEADLINE, "the snapshot to be closed", || async {
-            Ok(std::fs::read_to_string(scene.log())?.contains("more than `max-history-length`"))
+            Ok(std::fs::read_to_string(fixture.log())?.contains("more than `max-history-length`"))
         })
         .await?;
         leader.change(|s| s.load_limit = Some(LoadLimit::default())).await?;
         wait_until(DEADLINE, "another snapshot", || async {
             // A server cleans up behind transactions.
-            scene.source.run(&["UPDATE shop.k SET v = CONCAT(v, '.') WHERE id = 2"]).await?;
-            Ok(std::fs::read_to_string(scene.log())?.matches("snapshot opened").count() > 1)
+            fixture.source.run(&["UPDATE shop.k SET v = CONCAT(v, '.') WHERE id = 2"]).await?;
+            Ok(std::fs::read_to_string(fixture.log())?.matches("snapshot opened").count() > 1)
         })
         .await?;
         until_sync(&leader).await?;
-        scene.caught_up().await?;
-        same(&scene, KEYED, KEYED).await?;
-        scene.worker().kill9()?;
+        fixture.caught_up().await?;
+        same(&fixture, KEYED, KEYED).await?;
+        fixture.worker().kill9()?;
     }
     Ok(())
 }
@@ -91,18 +91,18 @@ async fn a_long_history_makes_the_load_take_another_snapshot() -> Result<()> {
 /// A table without a key begins anew with each snapshot: it would do so for ever.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_that_gets_no_further_asks_for_a_longer_history() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, 10, ROWS).await?;
-    bound_history(&mut scene).await?;
-    let leader = assign(&scene, 1).await?;
+    let mut fixture = fixture(Flavor::MariaDb, true, 10, ROWS).await?;
+    bound_history(&mut fixture).await?;
+    let leader = assign(&fixture, 1).await?;
     let updates: Vec<String> =
         (1..=200).map(|n| format!("UPDATE shop.k SET v = 'n {n}' WHERE id = 2")).collect();
     let updates: Vec<&str> = updates.iter().map(String::as_str).collect();
     let writing = async {
         loop {
-            let log = std::fs::read_to_string(scene.log())?;
+            let log = std::fs::read_to_string(fixture.log())?;
             let open = log.rfind("snapshot opened") > log.rfind("more than `max-history-length`");
             // A server cleans up behind transactions, if there are few.
-            scene.source.run(if open { &updates } else { &updates[..1] }).await?;
+            fixture.source.run(if open { &updates } else { &updates[..1] }).await?;
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -116,7 +116,7 @@ async fn a_load_that_gets_no_further_asks_for_a_longer_history() -> Result<()> {
     };
     asked?;
     // The first one brings the small table, unless the machine is slow; then nothing comes twice.
-    let snapshots = std::fs::read_to_string(scene.log())?.matches("snapshot opened").count();
+    let snapshots = std::fs::read_to_string(fixture.log())?.matches("snapshot opened").count();
     assert!((2..=3).contains(&snapshots), "{snapshots} snapshots");
     Ok(())
 }
@@ -124,14 +124,14 @@ async fn a_load_that_gets_no_further_asks_for_a_longer_history() -> Result<()> {
 /// Others wait for the target too.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_target_is_left_alone() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, 2 * ROWS, ROWS).await?;
-    bounded(&mut scene, "max-target-latency: 300ms, max-rows-per-second: 3000");
-    let leader = assign(&scene, 1).await?;
+    let mut fixture = fixture(Flavor::MariaDb, true, 2 * ROWS, ROWS).await?;
+    bounded(&mut fixture, "max-target-latency: 300ms, max-rows-per-second: 3000");
+    let leader = assign(&fixture, 1).await?;
     let begun = |s: &SubtaskReport| s.load.as_ref().is_some_and(|l| l.rows_done > 0);
     leader.until("rows are loaded", DEADLINE, begun).await?;
-    scene.target.freeze()?;
+    fixture.target.freeze()?;
     let said = |slow: &'static str| {
-        let log = scene.log();
+        let log = fixture.log();
         async move {
             wait_until(DEADLINE, "the load to heed the target", || async {
                 let text = std::fs::read_to_string(&log)?;
@@ -143,18 +143,18 @@ async fn a_slow_target_is_left_alone() -> Result<()> {
         }
     };
     said("[slow=true]").await?;
-    scene.target.thaw()?;
+    fixture.target.thaw()?;
     said("[slow=false]").await?;
     leader.change(|s| s.load_limit = Some(LoadLimit::default())).await?;
     until_sync(&leader).await?;
-    same(&scene, KEYED, KEYED).await?;
-    same(&scene, KEYLESS, KEYLESS).await
+    same(&fixture, KEYED, KEYED).await?;
+    same(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// The definitions of all tables are kept at the target in one piece, which has to fit into a packet.
 #[tokio::test(flavor = "multi_thread")]
 async fn definitions_of_many_tables_fit_into_a_small_packet() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let comment = |n: u32, column: u32| format!("{n} {column} ").repeat(120);
     let columns = |n: u32| (1..6).map(move |c| format!("c{c} INT COMMENT '{}'", comment(n, c)));
     let create = |n: u32| {
@@ -162,13 +162,16 @@ async fn definitions_of_many_tables_fit_into_a_small_packet() -> Result<()> {
     };
     let tables: Vec<String> = (0..400).map(create).collect();
     assert!(tables.iter().map(String::len).sum::<usize>() > 1 << 20);
-    scene.source.run(&["CREATE DATABASE shop"]).await?;
-    scene.source.run(&tables.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    scene.source.run(&["INSERT INTO shop.t7 (id) VALUES (1)"]).await?;
-    scene.target.run(&["SET GLOBAL max_allowed_packet = 1048576"]).await?;
-    scene.load_first();
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["ALTER TABLE shop.t7 ADD v INT", "INSERT INTO shop.t7 (id, v) VALUES (2, 2)"]).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT id, v FROM shop.t7", "SELECT id, v FROM shop.t7").await
+    fixture.source.run(&["CREATE DATABASE shop"]).await?;
+    fixture.source.run(&tables.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    fixture.source.run(&["INSERT INTO shop.t7 (id) VALUES (1)"]).await?;
+    fixture.target.run(&["SET GLOBAL max_allowed_packet = 1048576"]).await?;
+    fixture.load_first();
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
+        .source
+        .run(&["ALTER TABLE shop.t7 ADD v INT", "INSERT INTO shop.t7 (id, v) VALUES (2, 2)"])
+        .await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT id, v FROM shop.t7", "SELECT id, v FROM shop.t7").await
 }

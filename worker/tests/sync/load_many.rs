@@ -1,25 +1,25 @@
 //! Loads of many small tables: each has one reader, and rows go while later tables are created.
 use anyhow::Result;
-use dm_tests::{Flavor, compare_databases, wait_until};
+use dm_tests::{Flavor, wait_until};
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{
+    fixture::{WorkerFixture, rows},
     leader::Leader,
     load_resume::{DEADLINE, assign, until_sync},
-    scene::{Scene, rows},
 };
 
 const SMALL: usize = 150;
 const PARENT: &str = "CREATE TABLE shop.t120_a (id INT PRIMARY KEY)";
 
 /// The first hundred tables have their rows; the others can't be created until the connection ends.
-async fn half_created() -> Result<(Scene, Leader, Conn)> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+async fn half_created() -> Result<(WorkerFixture, Leader, Conn)> {
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
     let small = |n| format!("CREATE TABLE shop.t{n:03} (id INT PRIMARY KEY) SELECT {n} id");
     let small: Vec<String> = (0..SMALL).map(small).collect();
-    scene.source.run(&["INSTALL SONAME 'metadata_lock_info'", "CREATE DATABASE shop", PARENT]).await?;
-    scene.source.run(&small.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    scene
+    fixture.source.run(&["INSTALL SONAME 'metadata_lock_info'", "CREATE DATABASE shop", PARENT]).await?;
+    fixture.source.run(&small.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    fixture
         .source
         .run(&[
             "CREATE TABLE shop.t120_child (a INT, FOREIGN KEY (a) REFERENCES t120_a (id))",
@@ -29,81 +29,84 @@ async fn half_created() -> Result<(Scene, Leader, Conn)> {
         ])
         .await?;
     // It reads the statistics at its start.
-    scene.source.restart().await?;
+    fixture.source.restart().await?;
     assert_eq!(
         rows(
-            &scene.source,
+            &fixture.source,
             "SELECT TABLE_ROWS < 1000 FROM information_schema.TABLES WHERE TABLE_NAME = 'wrong'"
         )
         .await?,
         ["'1'"]
     );
-    scene.target.run(&["CREATE DATABASE shop", PARENT]).await?;
+    fixture.target.run(&["CREATE DATABASE shop", PARENT]).await?;
     // MySQL creates no child of a table that a transaction has read. As its first reader, this one holds the database, too.
-    let mut in_the_way = scene.target.conn().await?;
+    let mut in_the_way = fixture.target.conn().await?;
     in_the_way.query_drop("BEGIN; SELECT * FROM shop.t120_a").await?;
-    scene.load_first();
-    let leader = assign(&scene, 1).await?;
-    let copied = async || Ok(rows(&scene.target, "SELECT * FROM shop.t090").await?.len() == 1);
+    fixture.load_first();
+    let leader = assign(&fixture, 1).await?;
+    let copied = async || Ok(rows(&fixture.target, "SELECT * FROM shop.t090").await?.len() == 1);
     wait_until(DEADLINE, "rows of the first tables", copied).await?;
-    Ok((scene, leader, in_the_way))
+    Ok((fixture, leader, in_the_way))
 }
 
 /// An ALTER of the table that waits for the load.
-async fn alter(scene: &Scene, table: &str) -> Result<tokio::task::JoinHandle<mysql_async::Result<()>>> {
+async fn alter(
+    fixture: &WorkerFixture,
+    table: &str,
+) -> Result<tokio::task::JoinHandle<mysql_async::Result<()>>> {
     let (mut conn, sql) =
-        (scene.source.conn().await?, format!("ALTER TABLE shop.{table} ADD v INT DEFAULT 7"));
+        (fixture.source.conn().await?, format!("ALTER TABLE shop.{table} ADD v INT DEFAULT 7"));
     let waits = format!(
         "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table metadata%' AND INFO = '{sql}'"
     );
     let altering = tokio::spawn(async move { conn.query_drop(sql).await });
-    wait_until(DEADLINE, "the ALTER to wait", async || Ok(!rows(&scene.source, &waits).await?.is_empty()))
+    wait_until(DEADLINE, "the ALTER to wait", async || Ok(!rows(&fixture.source, &waits).await?.is_empty()))
         .await?;
     Ok(altering)
 }
 
-async fn ends_equal(scene: &Scene) -> Result<()> {
-    scene.caught_up().await?;
-    let diff = compare_databases(&scene.source, &scene.target, &["shop"]).await?;
+async fn ends_equal(fixture: &WorkerFixture) -> Result<()> {
+    fixture.caught_up().await?;
+    let diff = fixture.compare(&["shop"]).await?;
     assert!(diff.is_equal() && diff.tables_compared == SMALL + 3, "{diff}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_table_is_held_by_one_connection_and_an_alter_of_it_stops_no_reader() -> Result<()> {
-    let (scene, leader, in_the_way) = half_created().await?;
+    let (fixture, leader, in_the_way) = half_created().await?;
     let holders = |table: &str| {
         format!(
             "SELECT DISTINCT THREAD_ID FROM information_schema.METADATA_LOCK_INFO WHERE TABLE_NAME = '{table}'"
         )
     };
-    assert_eq!(rows(&scene.source, &holders("t141")).await?.len(), 1);
-    assert_eq!(rows(&scene.source, &holders("wrong")).await?.len(), 4, "it has two chunks");
+    assert_eq!(rows(&fixture.source, &holders("t141")).await?.len(), 1);
+    assert_eq!(rows(&fixture.source, &holders("wrong")).await?.len(), 4, "it has two chunks");
     let altering =
-        [alter(&scene, "t141").await?, alter(&scene, "t142").await?, alter(&scene, "wrong").await?];
+        [alter(&fixture, "t141").await?, alter(&fixture, "t142").await?, alter(&fixture, "wrong").await?];
     in_the_way.disconnect().await?;
     until_sync(&leader).await?;
     for alter in altering {
         tokio::time::timeout(DEADLINE, alter).await???;
     }
-    ends_equal(&scene).await?;
-    let log = std::fs::read_to_string(scene.log())?;
+    ends_equal(&fixture).await?;
+    let log = std::fs::read_to_string(fixture.log())?;
     assert_eq!(log.matches("snapshot opened").count(), 1, "the load began anew");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_that_is_killed_while_it_creates_tables_keeps_the_rows_that_it_has() -> Result<()> {
-    let (mut scene, leader, in_the_way) = half_created().await?;
-    scene.worker().kill9()?;
+    let (mut fixture, leader, in_the_way) = half_created().await?;
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.source.run(&["UPDATE shop.t090 SET id = -1", "UPDATE shop.t141 SET id = -1"]).await?;
+    fixture.source.run(&["UPDATE shop.t090 SET id = -1", "UPDATE shop.t141 SET id = -1"]).await?;
     in_the_way.disconnect().await?;
-    scene.start_worker()?;
-    let leader = assign(&scene, 2).await?;
+    fixture.start_worker()?;
+    let leader = assign(&fixture, 2).await?;
     until_sync(&leader).await?;
-    ends_equal(&scene).await?;
-    let log = std::fs::read_to_string(scene.log())?;
+    ends_equal(&fixture).await?;
+    let log = std::fs::read_to_string(fixture.log())?;
     let again =
         |table: &str| log.lines().any(|line| line.contains("the load goes on") && line.contains(table));
     assert_eq!((again("t090"), again("t141")), (false, true));
@@ -112,9 +115,9 @@ async fn a_load_that_is_killed_while_it_creates_tables_keeps_the_rows_that_it_ha
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_that_holds_up_a_table_or_its_rows_is_in_the_log() -> Result<()> {
-    let (scene, leader, mut in_the_way) = half_created().await?;
+    let (fixture, leader, mut in_the_way) = half_created().await?;
     let warned = async |waiting: &str| {
-        let log = std::fs::read_to_string(scene.log())?;
+        let log = std::fs::read_to_string(fixture.log())?;
         Ok(log.lines().any(|line| line.contains("waits for a lock at the target") && line.contains(waiting)))
     };
     wait_until(DEADLINE, "a warning about the table", async || warned("`shop`.`t120_child`").await).await?;
@@ -122,8 +125,8 @@ async fn a_lock_that_holds_up_a_table_or_its_rows_is_in_the_log() -> Result<()> 
     until_sync(&leader).await?;
     assert!(!warned("a batch of rows").await?);
     in_the_way.query_drop("BEGIN; SELECT * FROM shop.t090 FOR UPDATE").await?;
-    scene.source.run(&["UPDATE shop.t090 SET id = -1"]).await?;
+    fixture.source.run(&["UPDATE shop.t090 SET id = -1"]).await?;
     wait_until(DEADLINE, "a warning about the rows", async || warned("a batch of rows").await).await?;
     in_the_way.disconnect().await?;
-    ends_equal(&scene).await
+    ends_equal(&fixture).await
 }

@@ -14,9 +14,9 @@ use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
 use crate::{
+    fixture::{CLUSTER, WorkerFixture, rows, same},
     leader::Leader,
     operators::operator,
-    scene::{CLUSTER, Scene, rows, same},
 };
 
 pub const DEADLINE: Duration = Duration::from_secs(120);
@@ -26,7 +26,7 @@ const OTHERS: &str = "SELECT ID FROM information_schema.PROCESSLIST WHERE USER I
 pub const KEYLESS: &str = "SELECT a, v, COUNT(*) FROM shop.n GROUP BY 1, 2";
 
 /// `shop.k` with a second unique key and `shop.n` without any, of so many rows of half a kilobyte each.
-async fn fill(scene: &Scene, keyed: u32, keyless: u32) -> Result<()> {
+async fn fill(fixture: &WorkerFixture, keyed: u32, keyless: u32) -> Result<()> {
     // MySQL 5.7 has no recursive queries.
     let digits = (0..10).map(|digit| format!("SELECT {digit} AS d")).collect::<Vec<_>>().join(" UNION ALL ");
     let numbers = |rows: u32| {
@@ -35,7 +35,7 @@ async fn fill(scene: &Scene, keyed: u32, keyless: u32) -> Result<()> {
         let tables = places.map(|n| format!("({digits}) AS t{n}")).collect::<Vec<_>>().join(", ");
         format!("(SELECT 1{sum} AS i FROM {tables}) AS n WHERE i <= {rows} ORDER BY i")
     };
-    let mut conn = scene.source.conn().await?;
+    let mut conn = fixture.source.conn().await?;
     for sql in [
         "CREATE DATABASE shop".to_owned(),
         "CREATE TABLE shop.k (id INT PRIMARY KEY, u INT UNIQUE, v VARCHAR(600) NOT NULL)".to_owned(),
@@ -57,9 +57,9 @@ struct Writer {
 }
 
 impl Writer {
-    fn start(scene: &Scene) -> Self {
+    fn start(fixture: &WorkerFixture) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let (stopped, opts) = (Arc::clone(&stop), scene.source.opts());
+        let (stopped, opts) = (Arc::clone(&stop), fixture.source.opts());
         let task = tokio::spawn(async move {
             let mut conn = mysql_async::Conn::new(opts).await?;
             let mut n = 0;
@@ -104,24 +104,29 @@ impl Writer {
 }
 
 /// A worker that stops at failpoints, before tables that are to be copied.
-pub async fn scene(source: Flavor, gtid: bool, keyed: u32, keyless: u32) -> Result<Scene> {
-    scene_between((source.as_source(), Server::MariaDb), gtid, keyed, keyless).await
+pub async fn fixture(source: Flavor, gtid: bool, keyed: u32, keyless: u32) -> Result<WorkerFixture> {
+    fixture_between((source.as_source(), Server::MariaDb), gtid, keyed, keyless).await
 }
 
-async fn scene_between((source, target): Pair, gtid: bool, keyed: u32, keyless: u32) -> Result<Scene> {
-    let mut scene = Scene::start(source, target, gtid).await?;
-    fill(&scene, keyed, keyless).await?;
-    scene.load_first();
-    scene.worker().kill9()?;
-    scene.holds = true;
-    scene.start_worker()?;
-    Ok(scene)
+async fn fixture_between(
+    (source, target): Pair,
+    gtid: bool,
+    keyed: u32,
+    keyless: u32,
+) -> Result<WorkerFixture> {
+    let mut fixture = WorkerFixture::start(source, target, gtid).await?;
+    fill(&fixture, keyed, keyless).await?;
+    fixture.load_first();
+    fixture.worker().kill9()?;
+    fixture.holds = true;
+    fixture.start_worker()?;
+    Ok(fixture)
 }
 
-pub async fn assign(scene: &Scene, epoch: u64) -> Result<Leader> {
-    let leader = scene.leader(epoch).await?;
+pub async fn assign(fixture: &WorkerFixture, epoch: u64) -> Result<Leader> {
+    let leader = fixture.leader(epoch).await?;
     let meta = if epoch == 1 { MetaStage::MetaNone } else { MetaStage::MetaCreated };
-    leader.assign(scene.bound(epoch, meta)).await?;
+    leader.assign(fixture.bound(epoch, meta)).await?;
     Ok(leader)
 }
 
@@ -133,8 +138,8 @@ pub async fn until_sync(leader: &Leader) -> Result<()> {
 /// The load dies at every step that it makes durable, under writes.
 async fn killed_at_every_step(pair: Pair, gtid: bool) -> Result<()> {
     // Several pieces of `shop.k` are beyond the writer's reach: of its chunk something is left at every step.
-    let mut scene = scene_between(pair, gtid, 9000, 2000).await?;
-    let writer = Writer::start(&scene);
+    let mut fixture = fixture_between(pair, gtid, 9000, 2000).await?;
+    let writer = Writer::start(&fixture);
     let steps = [
         "before_plan",
         "half_plan",
@@ -148,17 +153,17 @@ async fn killed_at_every_step(pair: Pair, gtid: bool) -> Result<()> {
         "after_begin",
     ];
     for (epoch, step) in (1..).zip(steps) {
-        scene.hold_everybody(step)?;
-        let leader = assign(&scene, epoch).await?;
-        scene.kill_at(step).await?;
+        fixture.hold_everybody(step)?;
+        let leader = assign(&fixture, epoch).await?;
+        fixture.kill_at(step).await?;
         drop(leader);
     }
-    let leader = assign(&scene, 20).await?;
+    let leader = assign(&fixture, 20).await?;
     until_sync(&leader).await?;
     writer.stop().await?;
-    scene.caught_up().await?;
-    same(&scene, KEYED, KEYED).await?;
-    same(&scene, KEYLESS, KEYLESS).await
+    fixture.caught_up().await?;
+    same(&fixture, KEYED, KEYED).await?;
+    same(&fixture, KEYLESS, KEYLESS).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -190,16 +195,16 @@ pub struct HalfWay {
     condition: String,
 }
 
-pub async fn half_way(scene: &Scene) -> Result<HalfWay> {
-    half_way_without(scene, "").await
+pub async fn half_way(fixture: &WorkerFixture) -> Result<HalfWay> {
+    half_way_without(fixture, "").await
 }
 
 /// The same, and nothing of the table of this name comes to its end either.
-async fn half_way_without(scene: &Scene, table: &str) -> Result<HalfWay> {
-    scene.hold("after_plan")?;
-    let leader = assign(scene, 1).await?;
-    scene.held("after_plan").await?;
-    let mut lock = scene.target.conn().await?;
+async fn half_way_without(fixture: &WorkerFixture, table: &str) -> Result<HalfWay> {
+    fixture.hold("after_plan")?;
+    let leader = assign(fixture, 1).await?;
+    fixture.held("after_plan").await?;
+    let mut lock = fixture.target.conn().await?;
     lock.query_drop("BEGIN").await?;
     let first: Option<u64> =
         lock.query_first("SELECT MIN(chunk) FROM dm_meta.t1_load WHERE table_name = 'k'").await?;
@@ -214,9 +219,9 @@ async fn half_way_without(scene: &Scene, table: &str) -> Result<HalfWay> {
         ))
         .await?;
     }
-    scene.release("after_plan")?;
+    fixture.release("after_plan")?;
     let condition = wait_until_value(DEADLINE, "a chunk that is done", || async {
-        let mut conn = scene.target.conn().await?;
+        let mut conn = fixture.target.conn().await?;
         let sql = "SELECT CONVERT(bounds USING utf8mb4) FROM dm_meta.t1_load WHERE table_name = 'k' AND state = 'done'";
         let found: Option<String> = conn.query_first(sql).await?;
         conn.disconnect().await?;
@@ -227,14 +232,14 @@ async fn half_way_without(scene: &Scene, table: &str) -> Result<HalfWay> {
 }
 
 /// The same, and the worker is dead.
-pub async fn cut(scene: &mut Scene) -> Result<()> {
-    cut_without(scene, "").await
+pub async fn cut(fixture: &mut WorkerFixture) -> Result<()> {
+    cut_without(fixture, "").await
 }
 
 /// The same, with nothing of the table of this name at the target.
-pub async fn cut_without(scene: &mut Scene, table: &str) -> Result<()> {
-    let mut half = half_way_without(scene, table).await?;
-    scene.worker().kill9()?;
+pub async fn cut_without(fixture: &mut WorkerFixture, table: &str) -> Result<()> {
+    let mut half = half_way_without(fixture, table).await?;
+    fixture.worker().kill9()?;
     if !table.is_empty() {
         // What waits behind the lock would be committed once that is gone.
         for id in half.lock.query::<u64, _>(OTHERS).await? {
@@ -250,14 +255,14 @@ pub async fn cut_without(scene: &mut Scene, table: &str) -> Result<()> {
     half.lock.disconnect().await?;
     // The server may still be at the last commit that it was sent.
     wait_until(DEADLINE, "the target to have ended the dead worker's connections", || async {
-        Ok(rows(&scene.target, OTHERS).await?.is_empty())
+        Ok(rows(&fixture.target, OTHERS).await?.is_empty())
     })
     .await
 }
 
 /// A row that nobody changes at the source goes from the target, out of a chunk that is done: it would come again with it.
-async fn take_one(scene: &Scene, condition: &str) -> Result<String> {
-    let mut conn = scene.target.conn().await?;
+async fn take_one(fixture: &WorkerFixture, condition: &str) -> Result<String> {
+    let mut conn = fixture.target.conn().await?;
     let taken: Option<i32> =
         conn.query_first(format!("SELECT MAX(id) FROM shop.k{condition} AND id % 100 = 0")).await?;
     let taken = taken.context("no row")?;
@@ -266,36 +271,36 @@ async fn take_one(scene: &Scene, condition: &str) -> Result<String> {
     Ok(format!("SELECT id, u, v FROM shop.k WHERE id = {taken}"))
 }
 
-async fn finished_chunks_stay(scene: &Scene, taken: &str) -> Result<()> {
-    scene.caught_up().await?;
-    assert_eq!(rows(&scene.target, taken).await?.len(), 0, "a finished chunk was copied again");
-    let row = rows(&scene.source, taken).await?;
+async fn finished_chunks_stay(fixture: &WorkerFixture, taken: &str) -> Result<()> {
+    fixture.caught_up().await?;
+    assert_eq!(rows(&fixture.target, taken).await?.len(), 0, "a finished chunk was copied again");
+    let row = rows(&fixture.source, taken).await?;
     assert_eq!(row.len(), 1);
     let source: Vec<String> =
-        rows(&scene.source, KEYED).await?.into_iter().filter(|r| *r != row[0]).collect();
+        rows(&fixture.source, KEYED).await?.into_iter().filter(|r| *r != row[0]).collect();
     assert!(
-        source == rows(&scene.target, KEYED).await?,
+        source == rows(&fixture.target, KEYED).await?,
         "the tables differ in more than the row that was taken"
     );
-    same(scene, KEYLESS, KEYLESS).await
+    same(fixture, KEYLESS, KEYLESS).await
 }
 
 /// Another worker takes over while the first one believes that it loads.
 #[tokio::test(flavor = "multi_thread")]
 async fn another_worker_goes_on_without_the_finished_chunks() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, 33000, 2000).await?;
-    let writer = Writer::start(&scene);
-    let half = half_way(&scene).await?;
-    let taken = take_one(&scene, &half.condition).await?;
-    let address = scene.start_second()?;
+    let mut fixture = fixture(Flavor::MariaDb, true, 33000, 2000).await?;
+    let writer = Writer::start(&fixture);
+    let half = half_way(&fixture).await?;
+    let taken = take_one(&fixture, &half.condition).await?;
+    let address = fixture.start_second()?;
     let leader = Leader::open(&address, "w2", CLUSTER, 2).await?;
-    leader.assign(scene.bound(2, MetaStage::MetaCreated)).await?;
+    leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
     leader.until("it has taken over", DEADLINE, |s| s.unit == "Load").await?;
     half.lock.disconnect().await?;
     until_sync(&leader).await?;
     drop(half.leader);
     writer.stop().await?;
-    finished_chunks_stay(&scene, &taken).await
+    finished_chunks_stay(&fixture, &taken).await
 }
 
 /// The source's connections are lost while most of the only chunk of `shop.n` is not read: the packets before it are held,
@@ -313,12 +318,12 @@ async fn a_lost_target_does_not_end_the_load() -> Result<()> {
 
 async fn connections_are_lost(of_target: bool) -> Result<()> {
     for source in [Flavor::MariaDb, Flavor::MySql] {
-        let mut scene = scene(source, true, 100, 70000).await?;
-        scene.source.run(&["RENAME TABLE shop.n TO shop.b"]).await?;
-        scene.hold("before_chunk")?;
-        let leader = assign(&scene, 1).await?;
-        scene.held("before_chunk").await?;
-        let mut conn = if of_target { &scene.target } else { &scene.source }.conn().await?;
+        let mut fixture = fixture(source, true, 100, 70000).await?;
+        fixture.source.run(&["RENAME TABLE shop.n TO shop.b"]).await?;
+        fixture.hold("before_chunk")?;
+        let leader = assign(&fixture, 1).await?;
+        fixture.held("before_chunk").await?;
+        let mut conn = if of_target { &fixture.target } else { &fixture.source }.conn().await?;
         let ids: Vec<u64> = conn.query(OTHERS).await?;
         assert!(!ids.is_empty(), "the load has no connection");
         for id in ids {
@@ -329,15 +334,15 @@ async fn connections_are_lost(of_target: bool) -> Result<()> {
             }
         }
         conn.disconnect().await?;
-        scene.release("before_chunk")?;
+        fixture.release("before_chunk")?;
         until_sync(&leader).await?;
-        scene.caught_up().await?;
-        same(&scene, KEYED, KEYED).await?;
+        fixture.caught_up().await?;
+        same(&fixture, KEYED, KEYED).await?;
         let keyless = "SELECT a, v, COUNT(*) FROM shop.b GROUP BY 1, 2";
-        same(&scene, keyless, keyless).await?;
-        let log = std::fs::read_to_string(scene.log())?;
+        same(&fixture, keyless, keyless).await?;
+        let log = std::fs::read_to_string(fixture.log())?;
         assert!(log.matches("snapshot opened").count() > 1, "one snapshot was enough");
-        scene.worker().kill9()?;
+        fixture.worker().kill9()?;
     }
     Ok(())
 }
@@ -346,8 +351,8 @@ async fn connections_are_lost(of_target: bool) -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn definitions_change_between_two_snapshots() -> Result<()> {
     for source in [Flavor::MySql, Flavor::MariaDb] {
-        let mut scene = scene(source, true, 33000, 2000).await?;
-        scene
+        let mut fixture = fixture(source, true, 33000, 2000).await?;
+        fixture
             .source
             .run(&[
                 "CREATE TABLE shop.y (id INT PRIMARY KEY)",
@@ -356,8 +361,8 @@ async fn definitions_change_between_two_snapshots() -> Result<()> {
                 "INSERT INTO shop.z VALUES (1, 1), (2, 2)",
             ])
             .await?;
-        cut(&mut scene).await?;
-        scene
+        cut(&mut fixture).await?;
+        fixture
             .source
             .run(&[
                 "UPDATE shop.k SET v = 'before' WHERE id < 1000",
@@ -375,21 +380,21 @@ async fn definitions_change_between_two_snapshots() -> Result<()> {
                 "INSERT INTO shop.made VALUES (1), (2)",
             ])
             .await?;
-        scene.start_worker()?;
-        let leader = assign(&scene, 2).await?;
+        fixture.start_worker()?;
+        let leader = assign(&fixture, 2).await?;
         until_sync(&leader).await?;
-        scene.source.run(&["UPDATE shop.k SET more = 1 WHERE id > 60000"]).await?;
-        scene.caught_up().await?;
+        fixture.source.run(&["UPDATE shop.k SET more = 1 WHERE id > 60000"]).await?;
+        fixture.caught_up().await?;
         for sql in ["SELECT * FROM shop.k", KEYLESS, "SELECT * FROM shop.z", "SELECT * FROM shop.made"] {
-            same(&scene, sql, sql).await?;
+            same(&fixture, sql, sql).await?;
         }
         let names = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'shop'";
-        same(&scene, names, names).await?;
+        same(&fixture, names, names).await?;
         // Nothing is left of the change that was passed over.
-        scene.source.run(&["DROP TABLE shop.k"]).await?;
-        scene.caught_up().await?;
-        same(&scene, names, names).await?;
-        scene.worker().kill9()?;
+        fixture.source.run(&["DROP TABLE shop.k"]).await?;
+        fixture.caught_up().await?;
+        same(&fixture, names, names).await?;
+        fixture.worker().kill9()?;
     }
     Ok(())
 }
@@ -397,59 +402,59 @@ async fn definitions_change_between_two_snapshots() -> Result<()> {
 /// What a person puts before a statement whose effect the load has copied does not bring that one back.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_statement_before_a_copied_one_is_executed_alone() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, 33000, 2000).await?;
-    cut_without(&mut scene, "n").await?;
-    let (file, pos) = scene.end().await?;
-    scene.source.run(&["TRUNCATE TABLE shop.n", "INSERT INTO shop.n VALUES (1, 'kept')"]).await?;
-    scene.start_worker()?;
-    let leader = scene.leader(2).await?;
-    let mut sources = scene.bound(2, MetaStage::MetaCreated);
+    let mut fixture = fixture(Flavor::MariaDb, true, 33000, 2000).await?;
+    cut_without(&mut fixture, "n").await?;
+    let (file, pos) = fixture.end().await?;
+    fixture.source.run(&["TRUNCATE TABLE shop.n", "INSERT INTO shop.n VALUES (1, 'kept')"]).await?;
+    fixture.start_worker()?;
+    let leader = fixture.leader(2).await?;
+    let mut sources = fixture.bound(2, MetaStage::MetaCreated);
     let at = StopPoint { file, pos, ..StopPoint::default() };
     let injected = ["CREATE TABLE shop.injected (v INT)"];
     sources[0].subtasks[0].operators = vec![operator(1, OperatorKind::OperatorInject, &at, &injected)];
     leader.assign(sources).await?;
     until_sync(&leader).await?;
-    scene.caught_up().await?;
-    same(&scene, KEYLESS, KEYLESS).await?;
-    assert!(rows(&scene.target, "SELECT * FROM shop.injected").await?.is_empty());
-    same(&scene, KEYED, KEYED).await
+    fixture.caught_up().await?;
+    same(&fixture, KEYLESS, KEYLESS).await?;
+    assert!(rows(&fixture.target, "SELECT * FROM shop.injected").await?.is_empty());
+    same(&fixture, KEYED, KEYED).await
 }
 
 /// Changes whose images leave columns out can't be written again: the table is copied anew, and stands at the second
 /// snapshot.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_whole_rows_a_cut_table_is_copied_anew() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, 33000, 2000).await?;
-    scene.source.run(&["SET GLOBAL binlog_row_image = MINIMAL"]).await?;
-    let writer = Writer::start(&scene);
-    cut(&mut scene).await?;
-    scene.start_worker()?;
-    let leader = assign(&scene, 2).await?;
+    let mut fixture = fixture(Flavor::MariaDb, true, 33000, 2000).await?;
+    fixture.source.run(&["SET GLOBAL binlog_row_image = MINIMAL"]).await?;
+    let writer = Writer::start(&fixture);
+    cut(&mut fixture).await?;
+    fixture.start_worker()?;
+    let leader = assign(&fixture, 2).await?;
     until_sync(&leader).await?;
     writer.stop().await?;
-    scene.caught_up().await?;
-    same(&scene, KEYED, KEYED).await?;
-    same(&scene, KEYLESS, KEYLESS).await
+    fixture.caught_up().await?;
+    same(&fixture, KEYED, KEYED).await?;
+    same(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// Two tables without a key in one: nothing tells their rows apart, and nothing is removed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_merged_table_is_never_emptied() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, 10, 3000).await?;
-    scene.source.run(&["DROP TABLE shop.k", "CREATE TABLE shop.o AS SELECT * FROM shop.n"]).await?;
-    scene.with_rules(
+    let mut fixture = fixture(Flavor::MariaDb, true, 10, 3000).await?;
+    fixture.source.run(&["DROP TABLE shop.k", "CREATE TABLE shop.o AS SELECT * FROM shop.n"]).await?;
+    fixture.with_rules(
         "    route-rules: [r]\n",
         "routes:\n  r:\n    schema-pattern: shop\n    table-pattern: '?'\n    target-schema: shop\n    target-table: both\n",
     );
-    scene.hold_everybody("after_chunk")?;
-    let leader = assign(&scene, 1).await?;
-    scene.kill_at("after_chunk").await?;
+    fixture.hold_everybody("after_chunk")?;
+    let leader = assign(&fixture, 1).await?;
+    fixture.kill_at("after_chunk").await?;
     drop(leader);
-    let leader = assign(&scene, 2).await?;
+    let leader = assign(&fixture, 2).await?;
     let seen = leader.until("the load is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert_eq!(seen.errors[0].code, 51007, "{seen:?}");
     assert!(seen.errors[0].message.contains("`shop`.`both`"), "{seen:?}");
     leader.until_stage(Stage::Paused).await?;
-    assert!(!rows(&scene.target, "SELECT 1 FROM shop.both").await?.is_empty());
+    assert!(!rows(&fixture.target, "SELECT 1 FROM shop.both").await?.is_empty());
     Ok(())
 }

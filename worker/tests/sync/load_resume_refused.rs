@@ -3,18 +3,18 @@ use anyhow::Result;
 use dm_tests::{Flavor, wait_until};
 
 use crate::{
-    load_resume::{DEADLINE, KEYED, KEYLESS, assign, cut, cut_without, half_way, scene, until_sync},
-    scene::{Scene, rows, same},
+    fixture::{WorkerFixture, rows, same},
+    load_resume::{DEADLINE, KEYED, KEYLESS, assign, cut, cut_without, fixture, half_way, until_sync},
 };
 
 /// The next attempt stops with this code; gives what it says.
-async fn refused(scene: &mut Scene, epoch: u64, code: u32) -> Result<String> {
-    scene.start_worker()?;
-    let leader = assign(scene, epoch).await?;
+async fn refused(fixture: &mut WorkerFixture, epoch: u64, code: u32) -> Result<String> {
+    fixture.start_worker()?;
+    let leader = assign(fixture, epoch).await?;
     let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
     let error = &seen.errors[0];
     assert_eq!(i64::from(error.code), i64::from(code), "{seen:?}");
-    scene.worker().kill9()?;
+    fixture.worker().kill9()?;
     Ok(format!("{} {}", error.message, error.workaround))
 }
 
@@ -26,58 +26,58 @@ async fn other_rules_and_new_sources_stop_a_cut_load() -> Result<()> {
         "  - source-id: s2\n    block-allow-list: theirs\n",
         "block-allow-list:\n  theirs:\n    do-dbs: [other]\n",
     );
-    let mut scene = scene(Flavor::MariaDb, true, 33000, 100).await?;
-    cut(&mut scene).await?;
-    scene.source.run(&["UPDATE shop.k SET v = 'between' WHERE id IN (2, 66000)"]).await?;
-    let before = rows(&scene.target, "SELECT id FROM shop.k").await?.len();
+    let mut fixture = fixture(Flavor::MariaDb, true, 33000, 100).await?;
+    cut(&mut fixture).await?;
+    fixture.source.run(&["UPDATE shop.k SET v = 'between' WHERE id IN (2, 66000)"]).await?;
+    let before = rows(&fixture.target, "SELECT id FROM shop.k").await?.len();
     assert!(before > 0, "nothing was copied");
 
-    scene.with_rules("    block-allow-list: b\n", "block-allow-list:\n  b:\n    do-dbs: [shop, more]\n");
-    let why = refused(&mut scene, 2, 51007).await?;
+    fixture.with_rules("    block-allow-list: b\n", "block-allow-list:\n  b:\n    do-dbs: [shop, more]\n");
+    let why = refused(&mut fixture, 2, 51007).await?;
     assert!(why.contains("block-allow-list") && why.contains("--remove-meta"), "{why}");
-    scene.with_rules(ANY.0, ANY.1);
-    let why = refused(&mut scene, 3, 51007).await?;
+    fixture.with_rules(ANY.0, ANY.1);
+    let why = refused(&mut fixture, 3, 51007).await?;
     assert!(why.contains("`shop`.`k`") && why.contains("may write to it"), "{why}");
-    assert_eq!(rows(&scene.target, "SELECT id FROM shop.k").await?.len(), before);
+    assert_eq!(rows(&fixture.target, "SELECT id FROM shop.k").await?.len(), before);
 
     // A source that is kept away from the tables does not matter.
-    scene.with_rules(APART.0, APART.1);
-    scene.hold("after_begin")?;
-    scene.start_worker()?;
-    let leader = assign(&scene, 4).await?;
-    scene.held("after_begin").await?;
-    scene.worker().kill9()?;
-    scene.release("after_begin")?;
+    fixture.with_rules(APART.0, APART.1);
+    fixture.hold("after_begin")?;
+    fixture.start_worker()?;
+    let leader = assign(&fixture, 4).await?;
+    fixture.held("after_begin").await?;
+    fixture.worker().kill9()?;
+    fixture.release("after_begin")?;
     drop(leader);
     // The stream would still write over rows of the table.
-    scene.with_rules(ANY.0, ANY.1);
-    let why = refused(&mut scene, 5, 51023).await?;
+    fixture.with_rules(ANY.0, ANY.1);
+    let why = refused(&mut fixture, 5, 51023).await?;
     assert!(why.contains("`shop`.`k`") && why.contains("other sources"), "{why}");
-    scene.with_rules(APART.0, APART.1);
-    scene.start_worker()?;
-    let leader = assign(&scene, 6).await?;
+    fixture.with_rules(APART.0, APART.1);
+    fixture.start_worker()?;
+    let leader = assign(&fixture, 6).await?;
     until_sync(&leader).await?;
-    scene.caught_up().await?;
-    same(&scene, KEYED, KEYED).await?;
-    same(&scene, KEYLESS, KEYLESS).await
+    fixture.caught_up().await?;
+    same(&fixture, KEYED, KEYED).await?;
+    same(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// What is left says that everything is copied.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_whose_records_are_gone_does_not_pass_for_whole() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, 33000, 100).await?;
-    cut(&mut scene).await?;
-    scene.target.run(&["DELETE FROM dm_meta.t1_load WHERE table_name = 'k' AND state <> 'done'"]).await?;
-    let why = refused(&mut scene, 2, 24002).await?;
+    let mut fixture = fixture(Flavor::MariaDb, true, 33000, 100).await?;
+    cut(&mut fixture).await?;
+    fixture.target.run(&["DELETE FROM dm_meta.t1_load WHERE table_name = 'k' AND state <> 'done'"]).await?;
+    let why = refused(&mut fixture, 2, 24002).await?;
     assert!(why.contains("`shop`.`k`") && why.contains("--remove-meta"), "{why}");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_were_there_before_the_load_are_never_replaced() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, 33000, 100).await?;
+    let mut fixture = fixture(Flavor::MariaDb, true, 33000, 100).await?;
     let foreign = "SELECT id, u, v FROM shop.k WHERE id = -1";
-    scene
+    fixture
         .target
         .run(&[
             "CREATE DATABASE shop",
@@ -85,20 +85,20 @@ async fn rows_that_were_there_before_the_load_are_never_replaced() -> Result<()>
             "INSERT INTO shop.k VALUES (-1, -1, 'somebody else''s')",
         ])
         .await?;
-    cut(&mut scene).await?;
+    cut(&mut fixture).await?;
     // With REPLACE it would take the place of the foreign row.
-    scene.source.run(&["UPDATE shop.k SET u = -1 WHERE id = 2"]).await?;
-    let why = refused(&mut scene, 2, 51007).await?;
+    fixture.source.run(&["UPDATE shop.k SET u = -1 WHERE id = 2"]).await?;
+    let why = refused(&mut fixture, 2, 51007).await?;
     assert!(why.contains("`shop`.`k`") && why.contains("--remove-meta"), "{why}");
-    assert_eq!(rows(&scene.target, foreign).await?.len(), 1, "the row that was there before");
+    assert_eq!(rows(&fixture.target, foreign).await?.len(), 1, "the row that was there before");
     Ok(())
 }
 
 /// Where a person has given them up, a cut load goes on over them.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_may_be_replaced_do_not_stop_a_cut_load() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, 33000, 100).await?;
-    scene
+    let mut fixture = fixture(Flavor::MariaDb, true, 33000, 100).await?;
+    fixture
         .target
         .run(&[
             "CREATE DATABASE shop",
@@ -106,24 +106,24 @@ async fn rows_that_may_be_replaced_do_not_stop_a_cut_load() -> Result<()> {
             "INSERT INTO shop.k VALUES (2, NULL, 'older'), (66000, 7, 'older')",
         ])
         .await?;
-    scene.with_more_rules("    loader: {on-duplicate-logical: replace}\n", "");
-    cut(&mut scene).await?;
-    scene.source.run(&["UPDATE shop.k SET v = 'between' WHERE id IN (2, 66000)"]).await?;
-    scene.start_worker()?;
-    let leader = assign(&scene, 2).await?;
+    fixture.with_more_rules("    loader: {on-duplicate-logical: replace}\n", "");
+    cut(&mut fixture).await?;
+    fixture.source.run(&["UPDATE shop.k SET v = 'between' WHERE id IN (2, 66000)"]).await?;
+    fixture.start_worker()?;
+    let leader = assign(&fixture, 2).await?;
     until_sync(&leader).await?;
-    scene.caught_up().await?;
-    same(&scene, KEYED, KEYED).await
+    fixture.caught_up().await?;
+    same(&fixture, KEYED, KEYED).await
 }
 
 /// The stream passes over the ALTER, since the copy comes after it; only a table that the load has made is made anew.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alter_between_two_snapshots_is_not_lost() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, 33000, 100).await?;
-    scene.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (a INT, v VARCHAR(600))"]).await?;
-    cut_without(&mut scene, "n").await?;
-    scene.source.run(&["ALTER TABLE shop.n ADD KEY by_a (a)"]).await?;
-    let why = refused(&mut scene, 2, 51007).await?;
+    let mut fixture = fixture(Flavor::MariaDb, true, 33000, 100).await?;
+    fixture.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (a INT, v VARCHAR(600))"]).await?;
+    cut_without(&mut fixture, "n").await?;
+    fixture.source.run(&["ALTER TABLE shop.n ADD KEY by_a (a)"]).await?;
+    let why = refused(&mut fixture, 2, 51007).await?;
     assert!(why.contains("`shop`.`n`") && why.contains("KEY `by_a` (`a`)"), "{why}");
     Ok(())
 }
@@ -133,27 +133,27 @@ async fn an_alter_between_two_snapshots_is_not_lost() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cascade_between_two_snapshots_is_not_lost() -> Result<()> {
     let child = "SELECT id, k FROM shop.c";
-    let mut scene = scene(Flavor::MariaDb, true, 33000, 100).await?;
-    scene
+    let mut fixture = fixture(Flavor::MariaDb, true, 33000, 100).await?;
+    fixture
         .source
         .run(&[
             "CREATE TABLE shop.c (id INT PRIMARY KEY, k INT, FOREIGN KEY (k) REFERENCES shop.k (id) ON DELETE CASCADE)",
             "INSERT INTO shop.c VALUES (1, 2), (2, 66000), (3, 4)",
         ])
         .await?;
-    let half = half_way(&scene).await?;
+    let half = half_way(&fixture).await?;
     wait_until(DEADLINE, "the child's rows", || async {
-        Ok(rows(&scene.target, child).await.is_ok_and(|r| r.len() == 3))
+        Ok(rows(&fixture.target, child).await.is_ok_and(|r| r.len() == 3))
     })
     .await?;
-    scene.worker().kill9()?;
+    fixture.worker().kill9()?;
     half.lock.disconnect().await?;
-    scene.source.run(&["DELETE FROM shop.k WHERE id = 2"]).await?;
-    assert_eq!(rows(&scene.source, child).await?.len(), 2);
-    scene.start_worker()?;
-    let leader = assign(&scene, 2).await?;
+    fixture.source.run(&["DELETE FROM shop.k WHERE id = 2"]).await?;
+    assert_eq!(rows(&fixture.source, child).await?.len(), 2);
+    fixture.start_worker()?;
+    let leader = assign(&fixture, 2).await?;
     until_sync(&leader).await?;
-    scene.caught_up().await?;
-    same(&scene, child, child).await?;
-    same(&scene, KEYED, KEYED).await
+    fixture.caught_up().await?;
+    same(&fixture, child, child).await?;
+    same(&fixture, KEYED, KEYED).await
 }

@@ -11,17 +11,17 @@ use mysql_async::{Conn, Opts, prelude::Queryable};
 use tokio::task::JoinSet;
 
 use crate::{
-    load_resume::{DEADLINE, KEYED, KEYLESS, assign, scene, until_sync},
-    scene::{Scene, checked, rows, same},
+    fixture::{WorkerFixture, checked, rows, same},
+    load_resume::{DEADLINE, KEYED, KEYLESS, assign, fixture, until_sync},
 };
 
 const WRITERS: u32 = 4;
 
 /// An account of the source that may read and follow, and lock nothing.
-async fn without_reload(scene: &mut Scene) -> Result<()> {
-    let user = format!("CREATE USER few IDENTIFIED BY '{}'", scene.source.password());
-    scene.source.run(&[&user, "GRANT SELECT, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO few"]).await?;
-    scene.source_user = "few";
+async fn without_reload(fixture: &mut WorkerFixture) -> Result<()> {
+    let user = format!("CREATE USER few IDENTIFIED BY '{}'", fixture.source.password());
+    fixture.source.run(&[&user, "GRANT SELECT, REPLICATION SLAVE, REPLICATION CLIENT ON *.* TO few"]).await?;
+    fixture.source_user = "few";
     Ok(())
 }
 
@@ -46,31 +46,31 @@ async fn write(opts: Opts, writer: u32, stop: Arc<AtomicBool>) -> Result<u32> {
 /// Whatever is committed while the snapshot is opened is written again by the stream.
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_is_copied_without_a_lock_under_writes() -> Result<()> {
-    let mut scene = scene(Flavor::MySql, true, 20_000, 1).await?;
-    scene.source.run(&["DROP TABLE shop.n"]).await?;
-    without_reload(&mut scene).await?;
+    let mut fixture = fixture(Flavor::MySql, true, 20_000, 1).await?;
+    fixture.source.run(&["DROP TABLE shop.n"]).await?;
+    without_reload(&mut fixture).await?;
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
-        writers.spawn(write(scene.source.opts(), writer, Arc::clone(&stop)));
+        writers.spawn(write(fixture.source.opts(), writer, Arc::clone(&stop)));
     }
-    let leader = assign(&scene, 1).await?;
+    let leader = assign(&fixture, 1).await?;
     until_sync(&leader).await?;
     stop.store(true, Ordering::Relaxed);
     while let Some(written) = tokio::time::timeout(DEADLINE, writers.join_next()).await? {
         assert!(written?? > 0);
     }
-    let log = std::fs::read_to_string(scene.log())?;
+    let log = std::fs::read_to_string(fixture.log())?;
     assert!(log.contains("no lock, "), "the account could lock the source");
-    scene.caught_up().await?;
-    same(&scene, KEYED, KEYED).await
+    fixture.caught_up().await?;
+    same(&fixture, KEYED, KEYED).await
 }
 
 /// Without GTIDs, and without RELOAD: the tables that are copied are locked for a moment, while everybody writes to them and to others.
 #[tokio::test(flavor = "multi_thread")]
 async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
-    let mut scene = scene(Flavor::MySql, false, 20_000, 1000).await?;
-    scene
+    let mut fixture = fixture(Flavor::MySql, false, 20_000, 1000).await?;
+    fixture
         .source
         .run(&[
             "SET GLOBAL gtid_mode = OFF_PERMISSIVE",
@@ -78,14 +78,14 @@ async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
             "CREATE TABLE other.beat (id INT PRIMARY KEY AUTO_INCREMENT)",
         ])
         .await?;
-    without_reload(&mut scene).await?;
-    scene.with_more_rules(
+    without_reload(&mut fixture).await?;
+    fixture.with_more_rules(
         "    block-allow-list: own\n",
         "block-allow-list: {own: {do-dbs: [shop, marker]}}\n",
     );
     // What the check advises is what helps.
     let lock = async || -> Result<_> {
-        let items = checked(&scene).await?.items;
+        let items = checked(&fixture).await?.items;
         items.into_iter().find(|i| i.name == "dump_lock").context("the check says nothing of the lock")
     };
     let refused = lock().await?;
@@ -93,16 +93,16 @@ async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
     let advice = refused.instruction.split_once("execute '").and_then(|(_, rest)| rest.split_once(";'"));
     let (grant, _) = advice.with_context(|| format!("no statement in {refused:?}"))?;
     assert!(grant.starts_with("GRANT LOCK TABLES"), "{grant}");
-    scene.source.run(&[grant]).await?;
+    fixture.source.run(&[grant]).await?;
     let allowed = lock().await?;
     assert!(allowed.state == "success" && allowed.message.contains("LOCK TABLES"), "{allowed:?}");
 
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers = JoinSet::new();
     for writer in 0..WRITERS {
-        writers.spawn(write(scene.source.opts(), writer, Arc::clone(&stop)));
+        writers.spawn(write(fixture.source.opts(), writer, Arc::clone(&stop)));
     }
-    let (opts, ends) = (scene.source.opts(), Arc::clone(&stop));
+    let (opts, ends) = (fixture.source.opts(), Arc::clone(&stop));
     writers.spawn(async move {
         let mut conn = Conn::new(opts).await?;
         let mut n = 0;
@@ -122,46 +122,46 @@ async fn mysql_is_copied_under_a_lock_of_its_tables() -> Result<()> {
         conn.disconnect().await?;
         Ok(n)
     });
-    let leader = assign(&scene, 1).await?;
+    let leader = assign(&fixture, 1).await?;
     until_sync(&leader).await?;
     stop.store(true, Ordering::Relaxed);
     while let Some(written) = tokio::time::timeout(DEADLINE, writers.join_next()).await? {
         assert!(written?? > 0);
     }
-    let log = std::fs::read_to_string(scene.log())?;
+    let log = std::fs::read_to_string(fixture.log())?;
     assert!(log.contains("LOCK TABLES ... READ while the snapshot was opened"), "another way was taken");
-    scene.caught_up().await?;
-    same(&scene, KEYED, KEYED).await?;
-    same(&scene, KEYLESS, KEYLESS).await
+    fixture.caught_up().await?;
+    same(&fixture, KEYED, KEYED).await?;
+    same(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// Nothing is committed meanwhile: the snapshot has an exact place, and a table without a key can be copied.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_quiet_mysql_needs_no_lock() -> Result<()> {
-    let mut scene = scene(Flavor::MySql, true, 1000, 1000).await?;
-    without_reload(&mut scene).await?;
-    let leader = assign(&scene, 1).await?;
+    let mut fixture = fixture(Flavor::MySql, true, 1000, 1000).await?;
+    without_reload(&mut fixture).await?;
+    let leader = assign(&fixture, 1).await?;
     until_sync(&leader).await?;
-    scene.source.run(&["INSERT INTO shop.n SELECT * FROM shop.n LIMIT 10"]).await?;
-    scene.caught_up().await?;
-    same(&scene, KEYED, KEYED).await?;
-    same(&scene, KEYLESS, KEYLESS).await
+    fixture.source.run(&["INSERT INTO shop.n SELECT * FROM shop.n LIMIT 10"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, KEYED, KEYED).await?;
+    same(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// The stream will begin where the load did.
 async fn binlogs_are_kept(source: Flavor) -> Result<()> {
-    let scene = scene(source, true, 40_000, 10).await?;
-    scene.hold("before_chunk")?;
-    let leader = assign(&scene, 1).await?;
-    scene.held("before_chunk").await?;
-    scene.source.run(&["FLUSH BINARY LOGS", "PURGE BINARY LOGS TO 'binlog.000002'"]).await?;
-    let there = || async { anyhow::Ok(rows(&scene.source, "SHOW BINARY LOGS").await?.len()) };
+    let fixture = fixture(source, true, 40_000, 10).await?;
+    fixture.hold("before_chunk")?;
+    let leader = assign(&fixture, 1).await?;
+    fixture.held("before_chunk").await?;
+    fixture.source.run(&["FLUSH BINARY LOGS", "PURGE BINARY LOGS TO 'binlog.000002'"]).await?;
+    let there = || async { anyhow::Ok(rows(&fixture.source, "SHOW BINARY LOGS").await?.len()) };
     assert_eq!(there().await?, 2, "the source has purged what the stream needs");
-    scene.release("before_chunk")?;
+    fixture.release("before_chunk")?;
     until_sync(&leader).await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     wait_until(DEADLINE, "the binlog to be let go of", || async {
-        scene.source.run(&["PURGE BINARY LOGS TO 'binlog.000002'"]).await?;
+        fixture.source.run(&["PURGE BINARY LOGS TO 'binlog.000002'"]).await?;
         Ok(there().await? == 1)
     })
     .await
@@ -181,12 +181,12 @@ async fn mysql_keeps_its_binlogs_while_a_load_runs() -> Result<()> {
 /// waits keeps nobody from reading on.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instant_alter_waits_for_the_load() -> Result<()> {
-    let scene = scene(Flavor::MariaDb, true, 20_000, 5000).await?;
-    scene.hold("before_chunk")?;
-    let leader = assign(&scene, 1).await?;
-    scene.held("before_chunk").await?;
+    let fixture = fixture(Flavor::MariaDb, true, 20_000, 5000).await?;
+    fixture.hold("before_chunk")?;
+    let leader = assign(&fixture, 1).await?;
+    fixture.held("before_chunk").await?;
     let alter = "ALTER TABLE shop.k ADD COLUMN more INT DEFAULT 7 AFTER id, ALGORITHM=INSTANT";
-    let mut conn = scene.source.conn().await?;
+    let mut conn = fixture.source.conn().await?;
     conn.query_drop("SET SESSION lock_wait_timeout = 1").await?;
     let refused = conn.query_drop(alter).await;
     assert!(matches!(&refused, Err(mysql_async::Error::Server(e)) if e.code == 1205), "{refused:?}");
@@ -194,25 +194,25 @@ async fn an_instant_alter_waits_for_the_load() -> Result<()> {
     let waiting = tokio::spawn(async move { conn.query_drop(alter).await });
     wait_until(DEADLINE, "the ALTER to wait", || async {
         let waits = "SELECT ID FROM information_schema.PROCESSLIST WHERE STATE LIKE 'Waiting for table metadata lock%'";
-        Ok(!rows(&scene.source, waits).await?.is_empty())
+        Ok(!rows(&fixture.source, waits).await?.is_empty())
     })
     .await?;
-    scene.release("before_chunk")?;
+    fixture.release("before_chunk")?;
     until_sync(&leader).await?;
     tokio::time::timeout(DEADLINE, waiting).await???;
-    scene.caught_up().await?;
-    let log = std::fs::read_to_string(scene.log())?;
+    fixture.caught_up().await?;
+    let log = std::fs::read_to_string(fixture.log())?;
     assert_eq!(log.matches("snapshot opened").count(), 1, "the load began anew");
     let altered = "SELECT id, more, u, v FROM shop.k";
-    same(&scene, altered, altered).await?;
-    same(&scene, KEYLESS, KEYLESS).await
+    same(&fixture, altered, altered).await?;
+    same(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// `LOAD DATA` only says that something is wrong.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_row_is_named() -> Result<()> {
-    let scene = scene(Flavor::MariaDb, true, 10, 1).await?;
-    scene
+    let fixture = fixture(Flavor::MariaDb, true, 10, 1).await?;
+    fixture
         .target
         .run(&[
             "CREATE DATABASE shop",
@@ -220,7 +220,7 @@ async fn a_refused_row_is_named() -> Result<()> {
             "INSERT INTO shop.k VALUES (4, NULL, 'of somebody else')",
         ])
         .await?;
-    let leader = assign(&scene, 1).await?;
+    let leader = assign(&fixture, 1).await?;
     let stopped = |s: &dm_proto::worker::SubtaskReport| s.stage() == Stage::Paused && !s.errors.is_empty();
     let seen = leader.until("the row is refused", DEADLINE, stopped).await?;
     assert!(seen.errors[0].raw_cause.contains("Duplicate entry '4'"), "{:?}", seen.errors);
@@ -229,8 +229,8 @@ async fn a_refused_row_is_named() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_of_the_target_are_replaced_where_the_task_wants_it() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, 10, 1).await?;
-    scene
+    let mut fixture = fixture(Flavor::MariaDb, true, 10, 1).await?;
+    fixture
         .target
         .run(&[
             "CREATE DATABASE shop",
@@ -238,18 +238,18 @@ async fn rows_of_the_target_are_replaced_where_the_task_wants_it() -> Result<()>
             "INSERT INTO shop.k VALUES (4, NULL, 'of an earlier load')",
         ])
         .await?;
-    scene.with_more_rules("    loader: {on-duplicate-logical: replace}\n", "");
-    let leader = assign(&scene, 1).await?;
+    fixture.with_more_rules("    loader: {on-duplicate-logical: replace}\n", "");
+    let leader = assign(&fixture, 1).await?;
     until_sync(&leader).await?;
-    same(&scene, KEYED, KEYED).await?;
-    same(&scene, KEYLESS, KEYLESS).await
+    same(&fixture, KEYED, KEYED).await?;
+    same(&fixture, KEYLESS, KEYLESS).await
 }
 
 /// Definitions are read after the snapshot is opened: what was changed between does not fit its rows, and comes again in the stream.
 #[tokio::test(flavor = "multi_thread")]
 async fn ddl_between_the_snapshot_and_the_definitions_asks_for_another_snapshot() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -259,17 +259,17 @@ async fn ddl_between_the_snapshot_and_the_definitions_asks_for_another_snapshot(
             "INSERT INTO shop.b VALUES (1)",
         ])
         .await?;
-    scene.load_first();
-    let mut lock = scene.source.conn().await?;
+    fixture.load_first();
+    let mut lock = fixture.source.conn().await?;
     lock.query_drop("LOCK TABLES shop.a WRITE").await?;
-    let leader = assign(&scene, 1).await?;
+    let leader = assign(&fixture, 1).await?;
     wait_until(DEADLINE, "the load at the first table", || async {
         let waiting =
             "SELECT ID FROM information_schema.PROCESSLIST WHERE INFO LIKE 'SELECT % 1 FROM `shop`.`a`%'";
-        Ok(!rows(&scene.source, waiting).await?.is_empty())
+        Ok(!rows(&fixture.source, waiting).await?.is_empty())
     })
     .await?;
-    scene
+    fixture
         .source
         .run(&[
             "ALTER TABLE shop.b ADD v INT DEFAULT 7",
@@ -281,10 +281,10 @@ async fn ddl_between_the_snapshot_and_the_definitions_asks_for_another_snapshot(
     lock.query_drop("UNLOCK TABLES").await?;
     lock.disconnect().await?;
     until_sync(&leader).await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     let tables = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'shop'";
     for sql in [tables, "SELECT * FROM shop.b", "SELECT * FROM shop.d"] {
-        same(&scene, sql, sql).await?;
+        same(&fixture, sql, sql).await?;
     }
     Ok(())
 }

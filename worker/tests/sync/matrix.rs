@@ -4,12 +4,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use dm_proto::worker::MetaStage;
-use dm_tests::{Database, Flavor, Pair, Server, compare_databases, pairs};
+use dm_tests::{Database, Flavor, Pair, Server, pairs};
 use mysql_async::prelude::Queryable;
 
 use crate::{
+    fixture::{CAUGHT_UP, WorkerFixture, rows},
     matrix_tables::{TypeTable, tables},
-    scene::{CAUGHT_UP, Scene, rows},
 };
 
 /// With a key (`k_`) rows are found by it, without (`n_`) by all their values.
@@ -119,15 +119,15 @@ async fn checksums(db: &Database, types: &Database) -> Result<Vec<String>> {
     Ok(out)
 }
 
-pub async fn equal(scene: &Scene, when: &str) -> Result<()> {
-    scene.caught_up().await?;
-    let source = checksums(&scene.source, &scene.source).await?;
-    let mut target = checksums(&scene.target, &scene.source).await?;
+pub async fn equal(fixture: &WorkerFixture, when: &str) -> Result<()> {
+    fixture.caught_up().await?;
+    let source = checksums(&fixture.source, &fixture.source).await?;
+    let mut target = checksums(&fixture.target, &fixture.source).await?;
     // The marker may overtake rows of other tables on another connection.
     let deadline = Instant::now() + CAUGHT_UP;
     while source != target && Instant::now() < deadline {
         tokio::time::sleep(Duration::from_millis(100)).await;
-        target = checksums(&scene.target, &scene.source).await?;
+        target = checksums(&fixture.target, &fixture.source).await?;
     }
     assert!(source.len() > 100, "{when}: {} columns", source.len());
     let wrong: Vec<_> = source.iter().zip(&target).filter(|(s, t)| s != t).collect();
@@ -135,33 +135,33 @@ pub async fn equal(scene: &Scene, when: &str) -> Result<()> {
         let name = column.split(':').next().unwrap_or_default();
         let (table, column) = name.split_once('.').context("a column")?;
         let sql = format!("SELECT id, CONCAT('<', `{column}`, '>'), LENGTH(`{column}`) FROM fid.`{table}`");
-        let (left, right) = (rows(&scene.source, &sql).await?, rows(&scene.target, &sql).await?);
+        let (left, right) = (rows(&fixture.source, &sql).await?, rows(&fixture.target, &sql).await?);
         panic!("{when}: {wrong:#?} {left:#?} {right:#?}");
     }
-    let diff = compare_databases(&scene.source, &scene.target, &["fid"]).await?;
+    let diff = fixture.compare(&["fid"]).await?;
     assert!(diff.is_equal(), "{when}: {diff}");
     Ok(())
 }
 
 async fn matrix((source, target): Pair) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
     let all = tables((source, target));
     let invisible_key = source.flavor() == Flavor::MySql && ![source, target].contains(&Server::MySql57);
-    run(&scene.source, &["CREATE DATABASE fid CHARACTER SET utf8mb4".to_owned()]).await?;
-    run(&scene.source, &create(&all, "")).await?;
+    run(&fixture.source, &["CREATE DATABASE fid CHARACTER SET utf8mb4".to_owned()]).await?;
+    run(&fixture.source, &create(&all, "")).await?;
     if invisible_key {
-        let mut conn = scene.source.conn().await?;
+        let mut conn = fixture.source.conn().await?;
         conn.query_drop("SET sql_generate_invisible_primary_key=ON").await?;
         conn.query_drop("CREATE TABLE fid.gipk (id INT, v VARCHAR(9))").await?;
         conn.query_drop("INSERT INTO fid.gipk VALUES (1, 'a'), (NULL, NULL), (1, 'a')").await?;
         conn.disconnect().await?;
     }
-    run(&scene.source, &inserts(&all, "", 0)).await?;
-    scene.load_first();
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    equal(&scene, "loaded").await?;
-    run(&scene.source, &inserts(&all, "", 100)).await?;
-    equal(&scene, "inserted").await?;
+    run(&fixture.source, &inserts(&all, "", 0)).await?;
+    fixture.load_first();
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    equal(&fixture, "loaded").await?;
+    run(&fixture.source, &inserts(&all, "", 100)).await?;
+    equal(&fixture, "inserted").await?;
     let mut later = changes(&all, "", 0);
     later.extend(changes(&all, "", 100));
     if invisible_key {
@@ -174,8 +174,8 @@ async fn matrix((source, target): Pair) -> Result<()> {
         later.extend(inserts(&all, "_made", 0));
         later.extend(changes(&all, "_made", 0));
     }
-    run(&scene.source, &later).await?;
-    equal(&scene, "updated and deleted").await
+    run(&fixture.source, &later).await?;
+    equal(&fixture, "updated and deleted").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -5,7 +5,7 @@ use anyhow::Result;
 use dm_proto::worker::{MetaStage, Stage};
 use dm_tests::{DatabaseOptions, Flavor};
 
-use crate::scene::{Scene, rows};
+use crate::fixture::{WorkerFixture, rows};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -15,10 +15,10 @@ const ROWS: &str = "INSERT INTO shop.t VALUES \
 
 /// A table that is gone at the source, and at the target has its columns in other places, wider, and its members in
 /// another order.
-async fn scene(flavor: Flavor, metadata: &str) -> Result<Scene> {
+async fn fixture(flavor: Flavor, metadata: &str) -> Result<WorkerFixture> {
     let options = DatabaseOptions::default().line(format!("binlog-row-metadata={metadata}"));
-    let mut scene = Scene::start_with(flavor, options, Flavor::MariaDb).await?;
-    scene
+    let mut fixture = WorkerFixture::start_with(flavor, options, Flavor::MariaDb).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -26,7 +26,7 @@ async fn scene(flavor: Flavor, metadata: &str) -> Result<Scene> {
              e ENUM('a','b','c'), s SET('x','y','z'), d DECIMAL(5,2), at DATETIME(3), b VARBINARY(9), t TEXT CHARACTER SET utf8mb4)",
         ])
         .await?;
-    scene
+    fixture
         .target
         .run(&[
             "CREATE DATABASE shop",
@@ -35,8 +35,8 @@ async fn scene(flavor: Flavor, metadata: &str) -> Result<Scene> {
              b VARBINARY(20)) ENGINE=InnoDB",
         ])
         .await?;
-    scene.mark_start().await?;
-    scene
+    fixture.mark_start().await?;
+    fixture
         .source
         .run(&[
             ROWS,
@@ -46,15 +46,15 @@ async fn scene(flavor: Flavor, metadata: &str) -> Result<Scene> {
             "DROP TABLE shop.t",
         ])
         .await?;
-    Ok(scene)
+    Ok(fixture)
 }
 
 async fn built_from_the_events(flavor: Flavor) -> Result<()> {
-    let scene = scene(flavor, "FULL").await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.caught_up().await?;
+    let fixture = fixture(flavor, "FULL").await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.caught_up().await?;
     let sql = "SELECT id, u, i, w, e, s + 0, d, at, HEX(b), t, more FROM shop.t";
-    let found = rows(&scene.target, sql).await?;
+    let found = rows(&fixture.target, sql).await?;
     assert_eq!(found.len(), 2);
     assert!(
         found[0].starts_with("'1', '250', '-3', 'gr\\xc3\\xb6\\xc3\\x9fe', 'b', '5', '1.250'"),
@@ -81,12 +81,12 @@ async fn a_table_that_is_gone_at_mariadb_is_known_by_its_events() -> Result<()> 
 /// Events that don't name their columns: nobody knows which is which.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_names_the_task_stops() -> Result<()> {
-    let scene = scene(Flavor::MySql, "MINIMAL").await?;
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let fixture = fixture(Flavor::MySql, "MINIMAL").await?;
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let seen = leader.until("the task stops", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert!(seen.errors[0].message.contains("does not fit its rows"), "{:?}", seen.errors);
-    assert!(rows(&scene.target, "SELECT id FROM shop.t").await?.is_empty());
+    assert!(rows(&fixture.target, "SELECT id FROM shop.t").await?.is_empty());
     Ok(())
 }
 
@@ -94,24 +94,24 @@ async fn without_names_the_task_stops() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn members_are_those_of_the_events() -> Result<()> {
     let options = DatabaseOptions::default().line("binlog-row-metadata=FULL");
-    let mut scene = Scene::start_with(Flavor::MySql, options, Flavor::MariaDb).await?;
-    scene
+    let mut fixture = WorkerFixture::start_with(Flavor::MySql, options, Flavor::MariaDb).await?;
+    fixture
         .source
         .run(&["CREATE DATABASE shop", "CREATE TABLE shop.e (id INT PRIMARY KEY, e ENUM('a','b'))"])
         .await?;
-    scene
+    fixture
         .target
         .run(&["CREATE DATABASE shop", "CREATE TABLE shop.e (id INT PRIMARY KEY, e ENUM('b','a'))"])
         .await?;
-    scene.mark_start().await?;
+    fixture.mark_start().await?;
     let change = "ALTER TABLE shop.e MODIFY e ENUM('b','a')";
-    scene
+    fixture
         .source
         .run(&["INSERT INTO shop.e VALUES (1, 'a'), (2, 'b')", "SET sql_log_bin = 0", change])
         .await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.caught_up().await?;
-    assert_eq!(rows(&scene.target, "SELECT id, e FROM shop.e").await?, ["'1', 'a'", "'2', 'b'"]);
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.caught_up().await?;
+    assert_eq!(rows(&fixture.target, "SELECT id, e FROM shop.e").await?, ["'1', 'a'", "'2', 'b'"]);
     leader.until_stage(Stage::Running).await?;
     Ok(())
 }

@@ -6,20 +6,20 @@ use dm_proto::worker::{MetaStage, OperatorKind};
 use dm_tests::Flavor;
 
 use crate::{
+    fixture::{WorkerFixture, rows, same},
     operators::{consumed, operator, set, stopped},
-    scene::{Scene, rows, same},
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// A row that somebody removed at the target: counted, or with `strict` the end, with its transaction.
 async fn miss(strict: bool) -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     if strict {
-        scene.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    strict: true\n");
+        fixture.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    strict: true\n");
     }
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -27,17 +27,17 @@ async fn miss(strict: bool) -> Result<()> {
             "INSERT INTO shop.k VALUES (1, 1), (2, 2)",
         ])
         .await?;
-    scene.caught_up().await?;
-    scene.target.run(&["DELETE FROM shop.k WHERE id = 1"]).await?;
-    scene.source.run(&["UPDATE shop.k SET v = 3 WHERE id = 1"]).await?;
+    fixture.caught_up().await?;
+    fixture.target.run(&["DELETE FROM shop.k WHERE id = 1"]).await?;
+    fixture.source.run(&["UPDATE shop.k SET v = 3 WHERE id = 1"]).await?;
     if !strict {
-        scene.caught_up().await?;
+        fixture.caught_up().await?;
         leader
             .until("it is counted", DEADLINE, |s| s.sync.as_ref().is_some_and(|s| s.rows_missed == 1))
             .await?;
         return Ok(());
     }
-    let last = rows(&scene.source, "SELECT SUBSTRING_INDEX(@@gtid_binlog_pos, '-', -1)").await?;
+    let last = rows(&fixture.source, "SELECT SUBSTRING_INDEX(@@gtid_binlog_pos, '-', -1)").await?;
     let seen = leader.until("the miss stops the task", DEADLINE, |s| !s.errors.is_empty()).await?;
     let error = format!("{:?}", seen.errors[0]);
     assert_eq!(seen.errors[0].code, 51006, "{error}");
@@ -47,10 +47,10 @@ async fn miss(strict: bool) -> Result<()> {
     let number = gtid.rsplit('-').next().filter(|n| !n.is_empty()).context("no GTID")?;
     assert!(last.concat().contains(&format!("'{number}'")), "{last:?}: {error}");
     // The row is put back, and the task goes on with this very change.
-    scene.target.run(&["INSERT INTO shop.k VALUES (1, 1)"]).await?;
+    fixture.target.run(&["INSERT INTO shop.k VALUES (1, 1)"]).await?;
     leader.change(|s| s.resume_serial += 1).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.k", "SELECT * FROM shop.k").await
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.k", "SELECT * FROM shop.k").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -66,20 +66,20 @@ async fn a_change_that_hits_no_row_is_counted() -> Result<()> {
 /// Where warnings count, because a column is another one at the target, a miss is told by one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_miss_beside_a_wider_column_names_its_transaction() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (a INT)"]).await?;
-    scene.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (a BIGINT)"]).await?;
-    scene.mark_start().await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (1), (2)"]).await?;
-    scene.caught_up().await?;
-    scene.target.run(&["DELETE FROM shop.n WHERE a = 1"]).await?;
-    scene.source.run(&["UPDATE shop.n SET a = 3 WHERE a = 1", "INSERT INTO shop.n VALUES (4)"]).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (a INT)"]).await?;
+    fixture.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (a BIGINT)"]).await?;
+    fixture.mark_start().await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (1), (2)"]).await?;
+    fixture.caught_up().await?;
+    fixture.target.run(&["DELETE FROM shop.n WHERE a = 1"]).await?;
+    fixture.source.run(&["UPDATE shop.n SET a = 3 WHERE a = 1", "INSERT INTO shop.n VALUES (4)"]).await?;
     // Its place is what `binlog skip` takes where none is given.
     let at = stopped(&leader, 51013).await?;
     set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
     consumed(&leader, 1).await?;
-    scene.caught_up().await?;
-    assert_eq!(rows(&scene.target, "SELECT a FROM shop.n").await?, ["'2'", "'4'"]);
+    fixture.caught_up().await?;
+    assert_eq!(rows(&fixture.target, "SELECT a FROM shop.n").await?, ["'2'", "'4'"]);
     Ok(())
 }

@@ -7,8 +7,8 @@ use dm_tests::{Database, Flavor};
 use mysql_async::prelude::Queryable;
 
 use crate::{
+    fixture::{WorkerFixture, same},
     leader::Leader,
-    scene::{Scene, same},
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -33,7 +33,7 @@ async fn disconnect(database: &Database, user: &str) -> Result<()> {
 
 /// Longer than the quick tries last; then nobody resumes the task.
 async fn waits(
-    scene: &Scene,
+    fixture: &WorkerFixture,
     leader: &Leader,
     at: &Database,
     account: &str,
@@ -42,7 +42,7 @@ async fn waits(
     let (begin, end, code) = trouble;
     at.run(&begin.split("; ").collect::<Vec<_>>()).await?;
     disconnect(at, account).await?;
-    scene.source.run(&["INSERT INTO shop.t (id) SELECT MAX(id) + 1 FROM shop.t"]).await?;
+    fixture.source.run(&["INSERT INTO shop.t (id) SELECT MAX(id) + 1 FROM shop.t"]).await?;
     let number = format!("{code}");
     let seen = leader
         .until(&format!("it waits at error {code}"), DEADLINE, |s| {
@@ -51,57 +51,57 @@ async fn waits(
         .await?;
     assert!(seen.errors[0].workaround.contains("goes on by itself"), "{seen:?}");
     at.run(&end.split("; ").collect::<Vec<_>>()).await?;
-    scene.caught_up().await?;
-    same(scene, ROWS, ROWS).await
+    fixture.caught_up().await?;
+    same(fixture, ROWS, ROWS).await
 }
 
-async fn scene(flavor: Flavor) -> Result<(Scene, Leader)> {
-    let mut scene = Scene::start(flavor, flavor, true).await?;
-    scene.target.create_user("narrow", scene.target.password(), PRIVILEGES).await?;
-    scene.source.create_user("narrow", scene.source.password(), PRIVILEGES).await?;
-    scene.mark_start().await?;
-    (scene.source_user, scene.target_user) = ("narrow", "narrow");
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+async fn fixture(flavor: Flavor) -> Result<(WorkerFixture, Leader)> {
+    let mut fixture = WorkerFixture::start(flavor, flavor, true).await?;
+    fixture.target.create_user("narrow", fixture.target.password(), PRIVILEGES).await?;
+    fixture.source.create_user("narrow", fixture.source.password(), PRIVILEGES).await?;
+    fixture.mark_start().await?;
+    (fixture.source_user, fixture.target_user) = ("narrow", "narrow");
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let table = "CREATE TABLE shop.t (id INT PRIMARY KEY, a INT, b INT, KEY (a))";
-    scene.source.run(&["CREATE DATABASE shop", table, "INSERT INTO shop.t VALUES (1, 1, 1)"]).await?;
-    scene.caught_up().await?;
-    Ok((scene, leader))
+    fixture.source.run(&["CREATE DATABASE shop", table, "INSERT INTO shop.t VALUES (1, 1, 1)"]).await?;
+    fixture.caught_up().await?;
+    Ok((fixture, leader))
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mysql_server_that_is_read_only_offline_or_has_no_connection_left() -> Result<()> {
-    let (scene, leader) = scene(Flavor::MySql).await?;
+    let (fixture, leader) = fixture(Flavor::MySql).await?;
     let read_only = (
         "SET GLOBAL super_read_only = ON",
         "SET GLOBAL super_read_only = OFF; SET GLOBAL read_only = OFF",
         1290,
     );
-    waits(&scene, &leader, &scene.target, "narrow", read_only).await?;
+    waits(&fixture, &leader, &fixture.target, "narrow", read_only).await?;
     let offline = ("SET GLOBAL offline_mode = ON", "SET GLOBAL offline_mode = OFF", 3032);
-    waits(&scene, &leader, &scene.target, "narrow", offline).await?;
-    waits(&scene, &leader, &scene.source, "narrow", offline).await?;
+    waits(&fixture, &leader, &fixture.target, "narrow", offline).await?;
+    waits(&fixture, &leader, &fixture.source, "narrow", offline).await?;
     // A definition that was refused, and of which nobody could see whether it had been executed.
-    scene.target.run(&["SET GLOBAL super_read_only = ON"]).await?;
-    scene
+    fixture.target.run(&["SET GLOBAL super_read_only = ON"]).await?;
+    fixture
         .source
         .run(&["ALTER TABLE shop.t DROP KEY a, ADD KEY a (a)", "INSERT INTO shop.t VALUES (100, 1, 1)"])
         .await?;
     leader.until("it waits", DEADLINE, |s| s.stage() == Stage::Paused && !s.errors.is_empty()).await?;
-    scene.target.run(&["SET GLOBAL super_read_only = OFF", "SET GLOBAL read_only = OFF"]).await?;
-    scene.caught_up().await?;
-    same(&scene, ROWS, ROWS).await
+    fixture.target.run(&["SET GLOBAL super_read_only = OFF", "SET GLOBAL read_only = OFF"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, ROWS, ROWS).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_mariadb_server_that_is_read_only_or_has_no_connection_left() -> Result<()> {
-    let (scene, leader) = scene(Flavor::MariaDb).await?;
+    let (fixture, leader) = fixture(Flavor::MariaDb).await?;
     let read_only = ("SET GLOBAL read_only = ON", "SET GLOBAL read_only = OFF", 1290);
-    waits(&scene, &leader, &scene.target, "narrow", read_only).await?;
+    waits(&fixture, &leader, &fixture.target, "narrow", read_only).await?;
     let few = (
         "ALTER USER narrow WITH MAX_USER_CONNECTIONS 1",
         "ALTER USER narrow WITH MAX_USER_CONNECTIONS 0",
         1226,
     );
-    waits(&scene, &leader, &scene.target, "narrow", few).await?;
-    waits(&scene, &leader, &scene.source, "narrow", few).await
+    waits(&fixture, &leader, &fixture.target, "narrow", few).await?;
+    waits(&fixture, &leader, &fixture.source, "narrow", few).await
 }

@@ -9,11 +9,11 @@ use std::{
 
 use anyhow::{Context, Result};
 use dm_proto::worker::MetaStage;
-use dm_tests::{Database, Flavor, compare_databases};
+use dm_tests::{Database, Flavor};
 use mysql_async::prelude::Queryable;
 use tokio::task::JoinHandle;
 
-use crate::scene::{Scene, rows};
+use crate::fixture::{WorkerFixture, rows};
 
 /// Tables of the schema `shop`.
 const TABLES: &str = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_SCHEMA = 'shop'";
@@ -23,15 +23,15 @@ const SHAPE: &str = "SELECT COLUMN_NAME, ORDINAL_POSITION, COLUMN_TYPE, IS_NULLA
      information_schema.COLUMNS WHERE TABLE_SCHEMA = 'shop' AND TABLE_NAME = 't'";
 
 /// Both ends have the same, and nothing of the tools is at the target.
-pub async fn all_same(scene: &Scene) -> Result<()> {
-    scene.caught_up().await?;
-    let diff = compare_databases(&scene.source, &scene.target, &["shop"]).await?;
+pub async fn all_same(fixture: &WorkerFixture) -> Result<()> {
+    fixture.caught_up().await?;
+    let diff = fixture.compare(&["shop"]).await?;
     assert!(diff.only_in_target.is_empty() && diff.tables.is_empty(), "{diff}");
     assert!(diff.only_in_source.iter().all(|t| t.starts_with("shop._")), "{diff}");
-    for table in rows(&scene.target, TABLES).await? {
+    for table in rows(&fixture.target, TABLES).await? {
         assert!(!table.starts_with("'_"), "{table}");
     }
-    assert_eq!(rows(&scene.source, SHAPE).await?, rows(&scene.target, SHAPE).await?);
+    assert_eq!(rows(&fixture.source, SHAPE).await?, rows(&fixture.target, SHAPE).await?);
     Ok(())
 }
 
@@ -88,39 +88,46 @@ pub async fn ghost_swaps(source: &Database) -> Result<()> {
 }
 
 async fn ghost(flavor: Flavor, gtid: bool) -> Result<()> {
-    let scene = Scene::start(flavor, flavor, gtid).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&MAKE).await?;
+    let fixture = WorkerFixture::start(flavor, flavor, gtid).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&MAKE).await?;
     let alter = [
         "alter /* gh-ost */ table `shop`.`_t_gho` ADD COLUMN added INT NOT NULL DEFAULT 7 AFTER id, ADD INDEX (v), MODIFY w BIGINT",
         "alter /* gh-ost */ table `shop`.`_t_gho` AUTO_INCREMENT=5",
     ];
-    ghost_copies(&scene.source, &alter, "id, v, w").await?;
-    scene.caught_up().await?;
+    ghost_copies(&fixture.source, &alter, "id, v, w").await?;
+    fixture.caught_up().await?;
     // Nothing of it has reached the target's table yet.
-    assert_eq!(rows(&scene.target, SHAPE).await?.len(), 3);
-    ghost_swaps(&scene.source).await?;
-    scene
+    assert_eq!(rows(&fixture.target, SHAPE).await?.len(), 3);
+    ghost_swaps(&fixture.source).await?;
+    fixture
         .source
         .run(&[
             "INSERT INTO shop.t (v, w, added) VALUES ('after', 5000000000, 8)",
             "UPDATE shop.t SET added = id",
         ])
         .await?;
-    all_same(&scene).await?;
+    all_same(&fixture).await?;
     // The next change, after the remains of the first; and one that is given up and tried again.
-    scene.source.run(&["drop /* gh-ost */ table if exists `shop`.`_t_del`"]).await?;
+    fixture.source.run(&["drop /* gh-ost */ table if exists `shop`.`_t_del`"]).await?;
     ghost_copies(
-        &scene.source,
+        &fixture.source,
         &["alter /* gh-ost */ table `shop`.`_t_gho` ADD COLUMN wrong INT"],
         "id, v, w",
     )
     .await?;
-    ghost_copies(&scene.source, &["alter /* gh-ost */ table `shop`.`_t_gho` DROP COLUMN added"], "id, v, w")
+    ghost_copies(
+        &fixture.source,
+        &["alter /* gh-ost */ table `shop`.`_t_gho` DROP COLUMN added"],
+        "id, v, w",
+    )
+    .await?;
+    ghost_swaps(&fixture.source).await?;
+    fixture
+        .source
+        .run(&["DELETE FROM shop.t WHERE id = 2", "INSERT INTO shop.t (v) VALUES ('last')"])
         .await?;
-    ghost_swaps(&scene.source).await?;
-    scene.source.run(&["DELETE FROM shop.t WHERE id = 2", "INSERT INTO shop.t (v) VALUES ('last')"]).await?;
-    all_same(&scene).await
+    all_same(&fixture).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -167,12 +174,12 @@ pub fn writing(source: &Database, stop: &Arc<AtomicBool>) -> JoinHandle<Result<u
 
 /// pt-online-schema-change with its triggers, while an application writes.
 async fn percona(flavor: Flavor) -> Result<()> {
-    let scene = Scene::start(flavor, flavor, true).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&MAKE).await?;
+    let fixture = WorkerFixture::start(flavor, flavor, true).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&MAKE).await?;
     let stop = Arc::new(AtomicBool::new(false));
-    let writer = writing(&scene.source, &stop);
-    let source = &scene.source;
+    let writer = writing(&fixture.source, &stop);
+    let source = &fixture.source;
     source
         .run(&[
             "CREATE TABLE `shop`.`_t_new` (\n  `id` int NOT NULL AUTO_INCREMENT,\n  `v` varchar(20) DEFAULT NULL,\n  `w` int \
@@ -205,7 +212,7 @@ async fn percona(flavor: Flavor) -> Result<()> {
         .await?;
     stop.store(true, Ordering::Relaxed);
     assert!(tokio::time::timeout(Duration::from_secs(60), writer).await??? > 0);
-    all_same(&scene).await
+    all_same(&fixture).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -220,13 +227,13 @@ async fn percona_on_mariadb() -> Result<()> {
 
 /// The worker dies at every step of the way: while the change is remembered, and around each of its statements.
 async fn killed(flavor: Flavor, gtid: bool) -> Result<()> {
-    let mut scene = Scene::start(flavor, flavor, gtid).await?;
-    scene.worker().kill9()?;
-    scene.holds = true;
-    scene.start_worker()?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&MAKE).await?;
-    scene.caught_up().await?;
+    let mut fixture = WorkerFixture::start(flavor, flavor, gtid).await?;
+    fixture.worker().kill9()?;
+    fixture.holds = true;
+    fixture.start_worker()?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&MAKE).await?;
+    fixture.caught_up().await?;
     drop(leader);
     let points = [
         "before_checkpoint",
@@ -249,27 +256,27 @@ async fn killed(flavor: Flavor, gtid: bool) -> Result<()> {
         ];
         let epoch = 10 * (round + 1);
         let early = point.ends_with("checkpoint");
-        let leader = scene.sync(epoch, epoch, MetaStage::MetaCreated).await?;
+        let leader = fixture.sync(epoch, epoch, MetaStage::MetaCreated).await?;
         if early {
-            scene.hold(point)?;
+            fixture.hold(point)?;
         }
-        ghost_copies(&scene.source, &[&alters[0], &alters[1]], &columns).await?;
+        ghost_copies(&fixture.source, &[&alters[0], &alters[1]], &columns).await?;
         if !early {
-            scene.caught_up().await?;
-            scene.hold(point)?;
+            fixture.caught_up().await?;
+            fixture.hold(point)?;
         }
-        ghost_swaps(&scene.source).await?;
-        scene.kill_at(point).await?;
+        ghost_swaps(&fixture.source).await?;
+        fixture.kill_at(point).await?;
         drop(leader);
-        scene
+        fixture
             .source
             .run(&[&format!("INSERT INTO shop.t (v, w, b{round}) VALUES ('{point}', {round}, 1)")])
             .await?;
-        let _leader = scene.sync(epoch + 1, epoch + 1, MetaStage::MetaCreated).await?;
-        all_same(&scene).await.with_context(|| point)?;
+        let _leader = fixture.sync(epoch + 1, epoch + 1, MetaStage::MetaCreated).await?;
+        all_same(&fixture).await.with_context(|| point)?;
         columns.push_str(&format!(", a{round}, b{round}"));
     }
-    assert_eq!(rows(&scene.target, SHAPE).await?.len(), 3 + 2 * points.len());
+    assert_eq!(rows(&fixture.target, SHAPE).await?.len(), 3 + 2 * points.len());
     Ok(())
 }
 

@@ -4,10 +4,10 @@ use dm_proto::worker::{MetaStage, OperatorKind, ProcessError, Stage, StopPoint};
 use dm_tests::Flavor;
 
 use crate::{
+    fixture::{CAUGHT_UP, WorkerFixture, checked, rows, same},
     leader::Leader,
     online_ddl::{GHOST_SENTRY, GHOST_SWAP, MAKE, all_same, ghost_copies, ghost_swaps},
     operators::{operator, set},
-    scene::{CAUGHT_UP, Scene, checked, rows, same},
 };
 
 const ALTER: [&str; 1] = ["alter /* gh-ost */ table `shop`.`_t_gho` ADD COLUMN added INT"];
@@ -29,25 +29,25 @@ async fn operate(leader: &Leader, kind: OperatorKind, at: StopPoint, sqls: &[&st
     set(leader, operator(at.pos, kind, &at, sqls)).await
 }
 
-async fn begun(flavor: Flavor) -> Result<(Scene, Leader)> {
-    let scene = Scene::start(flavor, flavor, true).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&MAKE).await?;
-    scene.caught_up().await?;
-    Ok((scene, leader))
+async fn begun(flavor: Flavor) -> Result<(WorkerFixture, Leader)> {
+    let fixture = WorkerFixture::start(flavor, flavor, true).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&MAKE).await?;
+    fixture.caught_up().await?;
+    Ok((fixture, leader))
 }
 
 /// A person swaps by hand: first one name, then the other.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_renames_of_a_person_are_no_swap() -> Result<()> {
-    let (scene, leader) = begun(Flavor::MySql).await?;
-    ghost_copies(&scene.source, &ALTER, COLUMNS).await?;
-    scene.source.run(&["RENAME TABLE shop.t TO shop._t_del"]).await?;
+    let (fixture, leader) = begun(Flavor::MySql).await?;
+    ghost_copies(&fixture.source, &ALTER, COLUMNS).await?;
+    fixture.source.run(&["RENAME TABLE shop.t TO shop._t_del"]).await?;
     let (error, at) = stopped(&leader).await?;
     assert!(error.message.contains("[RENAME TABLE shop.t TO shop._t_del]"), "{error:?}");
     assert!(error.workaround.contains("online-ddl: false"), "{error:?}");
     operate(&leader, OperatorKind::OperatorSkip, at, &[]).await?;
-    scene
+    fixture
         .source
         .run(&["RENAME TABLE shop._t_gho TO shop.t", "INSERT INTO shop.t (added) VALUES (3)"])
         .await?;
@@ -60,14 +60,14 @@ async fn two_renames_of_a_person_are_no_swap() -> Result<()> {
     assert!(report.errors[0].workaround.contains("ADD COLUMN added INT"), "{report:?}");
     let at = report.stopped_at.context("no place")?;
     operate(&leader, OperatorKind::OperatorReplace, at, &["ALTER TABLE shop.t ADD COLUMN added INT"]).await?;
-    all_same(&scene).await
+    all_same(&fixture).await
 }
 
 /// Nobody altered it: an empty table takes the place of a full one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_emptied_by_names_is_no_schema_change() -> Result<()> {
-    let (scene, leader) = begun(Flavor::MariaDb).await?;
-    scene
+    let (fixture, leader) = begun(Flavor::MariaDb).await?;
+    fixture
         .source
         .run(&[
             "CREATE TABLE shop._t_new LIKE shop.t",
@@ -77,55 +77,55 @@ async fn a_table_emptied_by_names_is_no_schema_change() -> Result<()> {
         .await?;
     let (error, at) = stopped(&leader).await?;
     assert!(error.message.contains("was not altered since it was made"), "{error:?}");
-    assert_eq!(rows(&scene.target, "SELECT id FROM shop.t").await?.len(), 4);
+    assert_eq!(rows(&fixture.target, "SELECT id FROM shop.t").await?.len(), 4);
     operate(&leader, OperatorKind::OperatorReplace, at, &["TRUNCATE TABLE shop.t"]).await?;
-    all_same(&scene).await
+    all_same(&fixture).await
 }
 
 /// The table is altered by hand while the tool works: the swap takes that back.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_the_swap_takes_back_stops_the_task() -> Result<()> {
-    let (scene, leader) = begun(Flavor::MySql).await?;
-    ghost_copies(&scene.source, &ALTER, COLUMNS).await?;
-    scene.source.run(&["ALTER TABLE shop.t ADD COLUMN by_hand INT"]).await?;
-    ghost_swaps(&scene.source).await?;
+    let (fixture, leader) = begun(Flavor::MySql).await?;
+    ghost_copies(&fixture.source, &ALTER, COLUMNS).await?;
+    fixture.source.run(&["ALTER TABLE shop.t ADD COLUMN by_hand INT"]).await?;
+    ghost_swaps(&fixture.source).await?;
     let (error, at) = stopped(&leader).await?;
     assert!(error.message.contains("one of them was changed otherwise"), "{error:?}");
     let given = ["ALTER TABLE shop.t ADD COLUMN added INT, DROP COLUMN by_hand"];
     operate(&leader, OperatorKind::OperatorReplace, at, &given).await?;
-    scene.source.run(&["INSERT INTO shop.t (added) VALUES (5)"]).await?;
-    all_same(&scene).await
+    fixture.source.run(&["INSERT INTO shop.t (added) VALUES (5)"]).await?;
+    all_same(&fixture).await
 }
 
 /// The tool had begun before the task: how it altered the table is not known.
 async fn unseen(flavor: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, flavor, true).await?;
-    scene.load_first();
-    scene.source.run(&MAKE).await?;
-    ghost_copies(&scene.source, &ALTER, COLUMNS).await?;
-    let answer = checked(&scene).await?;
+    let mut fixture = WorkerFixture::start(flavor, flavor, true).await?;
+    fixture.load_first();
+    fixture.source.run(&MAKE).await?;
+    ghost_copies(&fixture.source, &ALTER, COLUMNS).await?;
+    let answer = checked(&fixture).await?;
     let item = answer.items.iter().find(|i| i.name == "online_ddl").context("no item")?;
     assert_eq!(item.state, "warning");
     assert!(item.message.contains("`shop`.`_t_gho`") && item.message.contains("`shop`.`_t_ghc`"), "{item:?}");
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.caught_up().await?;
-    scene.source.run(&GHOST_SENTRY).await?;
-    scene.source.run(&[GHOST_SWAP, "INSERT INTO shop.t (added) VALUES (3)"]).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.caught_up().await?;
+    fixture.source.run(&GHOST_SENTRY).await?;
+    fixture.source.run(&[GHOST_SWAP, "INSERT INTO shop.t (added) VALUES (3)"]).await?;
     let (error, at) = stopped(&leader).await?;
     assert!(error.message.contains("the task has not seen how `shop`.`_t_gho` was made"), "{error:?}");
     operate(&leader, OperatorKind::OperatorReplace, at, &["ALTER TABLE shop.t ADD COLUMN added INT"]).await?;
-    all_same(&scene).await?;
+    all_same(&fixture).await?;
     leader.change(|s| s.operators.clear()).await?;
     // Where the table is the same already, there is nothing to know.
-    scene.pause(&leader).await?;
-    scene.source.run(&["CREATE TABLE IF NOT EXISTS shop._t_gho LIKE shop.t"]).await?;
-    scene
+    fixture.pause(&leader).await?;
+    fixture.source.run(&["CREATE TABLE IF NOT EXISTS shop._t_gho LIKE shop.t"]).await?;
+    fixture
         .source
         .run(&["INSERT INTO shop._t_gho SELECT * FROM shop.t", "DROP TABLE shop._t_del", GHOST_SWAP])
         .await?;
-    scene.source.run(&["INSERT INTO shop.t (added) VALUES (4)"]).await?;
-    scene.resume(&leader).await?;
-    all_same(&scene).await
+    fixture.source.run(&["INSERT INTO shop.t (added) VALUES (4)"]).await?;
+    fixture.resume(&leader).await?;
+    all_same(&fixture).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -141,37 +141,37 @@ async fn a_tool_that_began_before_the_task_on_mariadb() -> Result<()> {
 /// Switched off, these are tables like any other; and where a shadow's table is routed, so are its changes.
 #[tokio::test(flavor = "multi_thread")]
 async fn rules_and_routes_are_obeyed() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.with_rules("", "online-ddl: false\n");
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&MAKE).await?;
-    ghost_copies(&scene.source, &ALTER, COLUMNS).await?;
-    ghost_swaps(&scene.source).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
-    same(&scene, "SELECT * FROM shop._t_del", "SELECT * FROM shop._t_del").await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.with_rules("", "online-ddl: false\n");
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&MAKE).await?;
+    ghost_copies(&fixture.source, &ALTER, COLUMNS).await?;
+    ghost_swaps(&fixture.source).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
+    same(&fixture, "SELECT * FROM shop._t_del", "SELECT * FROM shop._t_del").await?;
 
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MySql, true).await?;
-    scene.with_rules(
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
+    fixture.with_rules(
         "    route-rules: [move]\n    block-allow-list: only\n",
         "routes:\n  move:\n    schema-pattern: shop\n    table-pattern: t\n    target-schema: archive\n    target-table: all_t\n\
          block-allow-list:\n  only:\n    do-tables:\n      - {db-name: shop, tbl-name: t}\n      - {db-name: marker, tbl-name: m}\n",
     );
-    scene.target.run(&["CREATE DATABASE archive"]).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&MAKE).await?;
-    ghost_copies(&scene.source, &ALTER, COLUMNS).await?;
-    ghost_swaps(&scene.source).await?;
-    scene.source.run(&["INSERT INTO shop.t (added) VALUES (3)"]).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM archive.all_t").await
+    fixture.target.run(&["CREATE DATABASE archive"]).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&MAKE).await?;
+    ghost_copies(&fixture.source, &ALTER, COLUMNS).await?;
+    ghost_swaps(&fixture.source).await?;
+    fixture.source.run(&["INSERT INTO shop.t (added) VALUES (3)"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM archive.all_t").await
 }
 
 /// A table of an application that only has such a name: its rows are not left out unseen.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_name_like_a_shadows_stops_the_task() -> Result<()> {
-    let (scene, leader) = begun(Flavor::MariaDb).await?;
-    scene
+    let (fixture, leader) = begun(Flavor::MariaDb).await?;
+    fixture
         .source
         .run(&[
             "CREATE TABLE shop._orders_new (id INT PRIMARY KEY)",
@@ -182,14 +182,14 @@ async fn a_name_like_a_shadows_stops_the_task() -> Result<()> {
     assert!(error.message.contains("`shop`.`_orders_new` is made in place of `shop`.`orders`"), "{error:?}");
     assert!(error.workaround.contains("online-ddl: false"), "{error:?}");
     operate(&leader, OperatorKind::OperatorSkip, at, &[]).await?;
-    all_same(&scene).await
+    all_same(&fixture).await
 }
 
 /// Shards of one target table: the first swap alters it, the second finds it altered, as with a plain ALTER of each.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_second_shard_finds_its_change_made() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MySql, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -197,14 +197,14 @@ async fn the_second_shard_finds_its_change_made() -> Result<()> {
             "CREATE TABLE shop.t_2 (id INT PRIMARY KEY)",
         ])
         .await?;
-    scene.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
-    scene.mark_start().await?;
-    scene.with_rules(
+    fixture.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    fixture.mark_start().await?;
+    fixture.with_rules(
         "    route-rules: [merge]\n",
         "routes:\n  merge:\n    schema-pattern: shop\n    table-pattern: t_*\n    target-schema: shop\n    target-table: t\n",
     );
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["INSERT INTO shop.t_1 VALUES (1)", "INSERT INTO shop.t_2 VALUES (2)"]).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["INSERT INTO shop.t_1 VALUES (1)", "INSERT INTO shop.t_2 VALUES (2)"]).await?;
     for n in [1, 2] {
         let statements = [
             format!("create /* gh-ost */ table `shop`.`_t_{n}_gho` like `shop`.`t_{n}`"),
@@ -215,9 +215,9 @@ async fn the_second_shard_finds_its_change_made() -> Result<()> {
             ),
             format!("INSERT INTO shop.t_{n} VALUES ({n}0, {n})"),
         ];
-        scene.source.run(&statements.each_ref().map(String::as_str)).await?;
+        fixture.source.run(&statements.each_ref().map(String::as_str)).await?;
     }
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     let both = "SELECT * FROM shop.t_1 UNION ALL SELECT * FROM shop.t_2";
-    same(&scene, both, "SELECT * FROM shop.t").await
+    same(&fixture, both, "SELECT * FROM shop.t").await
 }

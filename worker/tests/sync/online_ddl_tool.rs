@@ -14,8 +14,8 @@ use dm_tests::{Database, DatabaseOptions, Flavor};
 use tokio::process::Command;
 
 use crate::{
+    fixture::{WorkerFixture, rows},
     online_ddl::{MAKE, all_same, writing},
-    scene::{Scene, rows},
 };
 
 const TOOL: &str = "pt-online-schema-change";
@@ -49,26 +49,27 @@ async fn change(source: &Database, alter: &str) -> Result<()> {
 async fn changed_while_written(flavor: Flavor, gtid: bool) -> Result<()> {
     let logs = |options: DatabaseOptions| options.line("general-log=1").line("log-output=TABLE");
     let options = DatabaseOptions { gtid, ..DatabaseOptions::default() };
-    let scene = Scene::start_between((flavor, options), (flavor, logs(DatabaseOptions::default()))).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&MAKE).await?;
-    scene.source.run(&[MANY]).await?;
-    scene.caught_up().await?;
+    let fixture =
+        WorkerFixture::start_between((flavor, options), (flavor, logs(DatabaseOptions::default()))).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&MAKE).await?;
+    fixture.source.run(&[MANY]).await?;
+    fixture.caught_up().await?;
     let stop = Arc::new(AtomicBool::new(false));
-    let writer = writing(&scene.source, &stop);
+    let writer = writing(&fixture.source, &stop);
     let changes = async {
-        change(&scene.source, "ADD COLUMN added INT NOT NULL DEFAULT 7 AFTER id, ADD KEY by_w (w)").await?;
-        scene.source.run(&["UPDATE shop.t SET added = id WHERE id % 7 = 0"]).await?;
-        change(&scene.source, "MODIFY v VARCHAR(40), DROP KEY by_w, ADD KEY by_v (v)").await
+        change(&fixture.source, "ADD COLUMN added INT NOT NULL DEFAULT 7 AFTER id, ADD KEY by_w (w)").await?;
+        fixture.source.run(&["UPDATE shop.t SET added = id WHERE id % 7 = 0"]).await?;
+        change(&fixture.source, "MODIFY v VARCHAR(40), DROP KEY by_w, ADD KEY by_v (v)").await
     };
     let changed = changes.await;
     stop.store(true, Ordering::Relaxed);
     let written = tokio::time::timeout(LONG, writer).await???;
     changed?;
     assert!(written > 0, "nobody wrote meanwhile");
-    all_same(&scene).await?;
+    all_same(&fixture).await?;
     let altered = rows(
-        &scene.target,
+        &fixture.target,
         "SELECT argument FROM mysql.general_log WHERE command_type = 'Query' AND argument LIKE 'ALTER TABLE%'",
     )
     .await?;

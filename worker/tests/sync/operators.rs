@@ -10,18 +10,18 @@ use dm_tests::{Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
+    fixture::{TASK, WorkerFixture, rows, same},
     leader::Leader,
-    scene::{Scene, TASK, rows, same},
 };
 
 const LONG: Duration = Duration::from_secs(60);
 const T: &str = "SELECT * FROM shop.t";
 
 /// A table on both sides, followed.
-async fn scene(source: Flavor, target: Flavor, gtid: bool) -> Result<(Scene, Leader)> {
-    let scene = Scene::start(source, target, gtid).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+async fn fixture(source: Flavor, target: Flavor, gtid: bool) -> Result<(WorkerFixture, Leader)> {
+    let fixture = WorkerFixture::start(source, target, gtid).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -31,8 +31,8 @@ async fn scene(source: Flavor, target: Flavor, gtid: bool) -> Result<(Scene, Lea
             "INSERT INTO shop.u VALUES (1)",
         ])
         .await?;
-    scene.caught_up().await?;
-    Ok((scene, leader))
+    fixture.caught_up().await?;
+    Ok((fixture, leader))
 }
 
 /// Waits until the task stands still at an event; its error has to name the commands.
@@ -84,12 +84,12 @@ pub async fn forget(leader: &Leader) -> Result<()> {
 /// A change in statement format is skipped, and the very next row arrives. Then the worker dies before anybody has
 /// heard of the consumption.
 async fn skip_statement(source: Flavor, gtid: bool, by_name: bool) -> Result<()> {
-    let (mut scene, leader) = scene(source, Flavor::MariaDb, gtid).await?;
-    scene
+    let (mut fixture, leader) = fixture(source, Flavor::MariaDb, gtid).await?;
+    fixture
         .source
         .run(&["SET SESSION binlog_format = STATEMENT", "INSERT INTO shop.t VALUES (100, 'statement')"])
         .await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (2, 'after')"]).await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (2, 'after')"]).await?;
     let mut at = stopped(&leader, 36014).await?;
     assert_eq!(at.gtid.is_empty(), !gtid && source == Flavor::MySql, "{at:?}");
     if !by_name {
@@ -98,48 +98,48 @@ async fn skip_statement(source: Flavor, gtid: bool, by_name: bool) -> Result<()>
     let skip = operator(7, OperatorKind::OperatorSkip, &at, &[]);
     set(&leader, skip.clone()).await?;
     consumed(&leader, 7).await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     let want = "SELECT * FROM shop.t WHERE id <> 100";
-    same(&scene, want, T).await?;
-    scene.worker().kill9()?;
+    same(&fixture, want, T).await?;
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.start_worker()?;
-    let leader = scene.leader(2).await?;
-    let mut again: Vec<BoundSource> = scene.bound(2, MetaStage::MetaCreated);
+    fixture.start_worker()?;
+    let leader = fixture.leader(2).await?;
+    let mut again: Vec<BoundSource> = fixture.bound(2, MetaStage::MetaCreated);
     again[0].subtasks[0].operators = vec![skip];
     leader.assign(again).await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (3, 'later')"]).await?;
-    scene.caught_up().await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (3, 'later')"]).await?;
+    fixture.caught_up().await?;
     consumed(&leader, 7).await?;
     forget(&leader).await?;
-    same(&scene, want, T).await
+    same(&fixture, want, T).await
 }
 
 /// The worker dies when the skipped transaction is in the executed set and nowhere else; the leader hears that the operator is
 /// consumed, and takes it away, before the source has sent the transaction again.
 #[cfg(feature = "test-switches")]
 async fn passed_over_without_its_operator(source: Flavor, gtid: bool) -> Result<()> {
-    let (mut scene, leader) = scene(source, Flavor::MariaDb, gtid).await?;
-    scene
+    let (mut fixture, leader) = fixture(source, Flavor::MariaDb, gtid).await?;
+    fixture
         .source
         .run(&["SET SESSION binlog_format = STATEMENT", "INSERT INTO shop.t VALUES (100, 'statement')"])
         .await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (2, 'after')"]).await?;
-    scene.worker().kill9()?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (2, 'after')"]).await?;
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.holds = true;
-    scene.start_worker()?;
-    let leader = scene.leader(2).await?;
-    leader.assign(scene.bound(2, MetaStage::MetaCreated)).await?;
+    fixture.holds = true;
+    fixture.start_worker()?;
+    let leader = fixture.leader(2).await?;
+    leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
     let at = stopped(&leader, 36014).await?;
-    scene.hold("after_skip")?;
+    fixture.hold("after_skip")?;
     set(&leader, operator(7, OperatorKind::OperatorSkip, &at, &[])).await?;
-    scene.kill_at("after_skip").await?;
+    fixture.kill_at("after_skip").await?;
     drop(leader);
-    let leader = scene.leader(3).await?;
-    leader.assign(scene.bound(3, MetaStage::MetaCreated)).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.t WHERE id <> 100", T).await
+    let leader = fixture.leader(3).await?;
+    leader.assign(fixture.bound(3, MetaStage::MetaCreated)).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.t WHERE id <> 100", T).await
 }
 
 #[cfg(feature = "test-switches")]
@@ -178,9 +178,9 @@ async fn mysql_position_a_statement_is_skipped() -> Result<()> {
 /// The target has another column of that name: the DDL fails there, is skipped, and rows with the column arrive.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ddl_that_fails_at_the_target_is_skipped_and_the_first_row_after_it_arrives() -> Result<()> {
-    let (scene, leader) = scene(Flavor::MySql, Flavor::MySql, true).await?;
-    scene.target.run(&["ALTER TABLE shop.t ADD COLUMN n BIGINT"]).await?;
-    scene
+    let (fixture, leader) = fixture(Flavor::MySql, Flavor::MySql, true).await?;
+    fixture.target.run(&["ALTER TABLE shop.t ADD COLUMN n BIGINT"]).await?;
+    fixture
         .source
         .run(&["ALTER TABLE shop.t ADD COLUMN n INT", "INSERT INTO shop.t VALUES (2, 'after', 7)"])
         .await?;
@@ -188,16 +188,16 @@ async fn a_ddl_that_fails_at_the_target_is_skipped_and_the_first_row_after_it_ar
     set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
     consumed(&leader, 1).await?;
     forget(&leader).await?;
-    scene.caught_up().await?;
-    same(&scene, T, T).await
+    fixture.caught_up().await?;
+    same(&fixture, T, T).await
 }
 
 /// The replacement's second statement waits for a lock when the worker dies: the first one is not run again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replacement_cut_by_a_crash_goes_on_where_it_was() -> Result<()> {
-    let (mut scene, leader) = scene(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.target.run(&["ALTER TABLE shop.t ADD COLUMN a BIGINT"]).await?;
-    scene
+    let (mut fixture, leader) = fixture(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.target.run(&["ALTER TABLE shop.t ADD COLUMN a BIGINT"]).await?;
+    fixture
         .source
         .run(&[
             "ALTER TABLE shop.t ADD COLUMN a INT, ADD COLUMN b INT",
@@ -205,7 +205,7 @@ async fn a_replacement_cut_by_a_crash_goes_on_where_it_was() -> Result<()> {
         ])
         .await?;
     let at = stopped(&leader, 10006).await?;
-    let mut lock = scene.target.conn().await?;
+    let mut lock = fixture.target.conn().await?;
     lock.query_drop("BEGIN").await?;
     lock.query_drop("SELECT * FROM shop.u").await?;
     let sqls = ["ALTER TABLE shop.t ADD COLUMN b INT", "ALTER TABLE shop.u ADD COLUMN c INT"];
@@ -214,33 +214,33 @@ async fn a_replacement_cut_by_a_crash_goes_on_where_it_was() -> Result<()> {
     let waits =
         "SELECT COUNT(*) FROM information_schema.processlist WHERE info LIKE 'ALTER TABLE `shop`.`u`%'";
     wait_until(LONG, "the second statement waits", || async {
-        let mut conn = scene.target.conn().await?;
+        let mut conn = fixture.target.conn().await?;
         let n: Option<u64> = conn.query_first(waits).await?;
         conn.disconnect().await?;
         Ok(n.unwrap_or(0) > 0)
     })
     .await?;
-    scene.worker().kill9()?;
+    fixture.worker().kill9()?;
     drop(leader);
     lock.query_drop("ROLLBACK").await?;
-    scene.start_worker()?;
-    let leader = scene.leader(2).await?;
-    let mut again = scene.bound(2, MetaStage::MetaCreated);
+    fixture.start_worker()?;
+    let leader = fixture.leader(2).await?;
+    let mut again = fixture.bound(2, MetaStage::MetaCreated);
     again[0].subtasks[0].operators = vec![replace];
     leader.assign(again).await?;
     consumed(&leader, 5).await?;
     forget(&leader).await?;
-    scene.caught_up().await?;
-    same(&scene, T, T).await?;
-    assert_eq!(rows(&scene.target, "SHOW COLUMNS FROM shop.u").await?.len(), 2);
+    fixture.caught_up().await?;
+    same(&fixture, T, T).await?;
+    assert_eq!(rows(&fixture.target, "SHOW COLUMNS FROM shop.u").await?.len(), 2);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replacement_that_can_t_be_understood_stops_again_and_another_one_helps() -> Result<()> {
-    let (scene, leader) = scene(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.target.run(&["ALTER TABLE shop.t ADD COLUMN a BIGINT"]).await?;
-    scene
+    let (fixture, leader) = fixture(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.target.run(&["ALTER TABLE shop.t ADD COLUMN a BIGINT"]).await?;
+    fixture
         .source
         .run(&["ALTER TABLE shop.t ADD COLUMN a INT", "INSERT INTO shop.t VALUES (2, 'after', 7)"])
         .await?;
@@ -259,15 +259,15 @@ async fn a_replacement_that_can_t_be_understood_stops_again_and_another_one_help
     let inject = ["ALTER TABLE shop.t DROP COLUMN a"];
     set(&leader, operator(3, OperatorKind::OperatorInject, &at, &inject)).await?;
     consumed(&leader, 3).await?;
-    scene.caught_up().await?;
-    same(&scene, T, T).await
+    fixture.caught_up().await?;
+    same(&fixture, T, T).await
 }
 
 /// A table kind that is not replicated: skipped, and what follows arrives.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ddl_that_is_not_understood_is_skipped() -> Result<()> {
-    let (scene, leader) = scene(Flavor::MySql, Flavor::MariaDb, true).await?;
-    scene
+    let (fixture, leader) = fixture(Flavor::MySql, Flavor::MariaDb, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE TABLE shop.part (id INT PRIMARY KEY) ENGINE=MyISAM",
@@ -278,16 +278,16 @@ async fn a_ddl_that_is_not_understood_is_skipped() -> Result<()> {
     let at = stopped(&leader, 36067).await?;
     set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
     consumed(&leader, 1).await?;
-    scene.caught_up().await?;
-    same(&scene, T, T).await
+    fixture.caught_up().await?;
+    same(&fixture, T, T).await
 }
 
 /// A transaction that the target refuses, among others: exactly that one is found and left out as a whole.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_that_can_t_be_applied_is_skipped_whole() -> Result<()> {
-    let (scene, leader) = scene(Flavor::MariaDb, Flavor::MySql, true).await?;
-    scene.target.run(&["INSERT INTO shop.t VALUES (50, 'of the target')"]).await?;
-    let mut conn = scene.source.conn().await?;
+    let (fixture, leader) = fixture(Flavor::MariaDb, Flavor::MySql, true).await?;
+    fixture.target.run(&["INSERT INTO shop.t VALUES (50, 'of the target')"]).await?;
+    let mut conn = fixture.source.conn().await?;
     for id in 40..60 {
         conn.query_drop("BEGIN").await?;
         conn.query_drop(format!("INSERT INTO shop.t VALUES ({id}, 'x')")).await?;
@@ -299,17 +299,17 @@ async fn a_transaction_that_can_t_be_applied_is_skipped_whole() -> Result<()> {
     set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
     consumed(&leader, 1).await?;
     forget(&leader).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.t WHERE id <> 50", "SELECT * FROM shop.t WHERE id <> 50").await?;
-    same(&scene, "SELECT * FROM shop.u WHERE id <> 50", "SELECT * FROM shop.u").await?;
-    let log = std::fs::read_to_string(scene.log())?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.t WHERE id <> 50", "SELECT * FROM shop.t WHERE id <> 50").await?;
+    same(&fixture, "SELECT * FROM shop.u WHERE id <> 50", "SELECT * FROM shop.u").await?;
+    let log = std::fs::read_to_string(fixture.log())?;
     assert!(log.contains("a transaction is skipped by an operator") && log.contains(&at.gtid), "no audit");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Result<()> {
-    let (scene, leader) = scene(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let (fixture, leader) = fixture(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let ask = |op: DefinitionOp, create: &str| DefinitionRequest {
         source_id: "s1".to_owned(),
         task: TASK.to_owned(),
@@ -321,44 +321,45 @@ async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Resu
         ..DefinitionRequest::default()
     };
     let show = ask(DefinitionOp::DefinitionShow, "");
-    let refused = leader.definition(&scene.address, show.clone()).await?;
+    let refused = leader.definition(&fixture.address, show.clone()).await?;
     assert_eq!(refused.error.context("it runs")?.code, 40050);
     leader.change(|s| s.set_desired(Stage::Paused)).await?;
     leader.until_stage(Stage::Paused).await?;
-    let shown = leader.definition(&scene.address, show.clone()).await?;
+    let shown = leader.definition(&fixture.address, show.clone()).await?;
     assert!(shown.error.is_none() && shown.text.contains("VARCHAR(20)"), "{shown:?}");
-    let bad =
-        leader.definition(&scene.address, ask(DefinitionOp::DefinitionSet, "CREATE TABLE t (id INT")).await?;
+    let bad = leader
+        .definition(&fixture.address, ask(DefinitionOp::DefinitionSet, "CREATE TABLE t (id INT"))
+        .await?;
     assert_eq!(bad.error.context("it can't be parsed")?.code, 36067);
-    assert_eq!(leader.definition(&scene.address, show.clone()).await?.text, shown.text);
+    assert_eq!(leader.definition(&fixture.address, show.clone()).await?.text, shown.text);
     let given = "CREATE TABLE `t` (`id` int NOT NULL, `v` varchar(21) DEFAULT NULL, PRIMARY KEY (`id`))";
-    let set = leader.definition(&scene.address, ask(DefinitionOp::DefinitionSet, given)).await?;
+    let set = leader.definition(&fixture.address, ask(DefinitionOp::DefinitionSet, given)).await?;
     assert!(set.error.is_none() && set.text.contains("varchar(21)"), "{set:?}");
-    assert_eq!(leader.definition(&scene.address, show.clone()).await?.text, given);
+    assert_eq!(leader.definition(&fixture.address, show.clone()).await?.text, given);
     let mut source = ask(DefinitionOp::DefinitionSet, "");
     source.from_source = true;
-    let from_source = leader.definition(&scene.address, source).await?;
+    let from_source = leader.definition(&fixture.address, source).await?;
     assert!(from_source.text.contains("varchar(20)"), "{from_source:?}");
-    let removed = leader.definition(&scene.address, ask(DefinitionOp::DefinitionRemove, "")).await?;
+    let removed = leader.definition(&fixture.address, ask(DefinitionOp::DefinitionRemove, "")).await?;
     assert!(removed.error.is_none(), "{removed:?}");
-    assert!(leader.definition(&scene.address, show).await?.error.is_some());
+    assert!(leader.definition(&fixture.address, show).await?.error.is_some());
     leader
         .change(|s| {
             s.set_desired(Stage::Running);
             s.resume_serial += 1;
         })
         .await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (2, 'after')"]).await?;
-    scene.caught_up().await?;
-    same(&scene, T, T).await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (2, 'after')"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, T, T).await?;
 
     // What is shown after an ALTER is whole, and can be given back; nothing of what is given is left out in silence.
     let change = "ALTER TABLE shop.t ADD e ENUM('a','b') DEFAULT 'b' AFTER id, ADD g INT AS (id * 2) STORED, ADD KEY (v(3))";
-    scene.source.run(&[change]).await?;
-    scene.caught_up().await?;
-    scene.pause(&leader).await?;
+    fixture.source.run(&[change]).await?;
+    fixture.caught_up().await?;
+    fixture.pause(&leader).await?;
     let show = ask(DefinitionOp::DefinitionShow, "");
-    let shown = leader.definition(&scene.address, show).await?.text;
+    let shown = leader.definition(&fixture.address, show).await?.text;
     assert!(shown.starts_with("CREATE TABLE ") && !shown.contains("ALTER"), "{shown}");
     assert!(shown.contains("`e` ENUM('a','b')") && shown.contains("(id * 2) STORED"), "{shown}");
     for (given, why) in [
@@ -366,15 +367,18 @@ async fn stored_definitions_of_a_paused_task_are_shown_set_and_removed() -> Resu
         (shown.replacen("`t`", "`u`", 1), "definition of"),
         ("ALTER TABLE shop.t ADD x INT".to_owned(), "not a CREATE TABLE"),
     ] {
-        let refused = leader.definition(&scene.address, ask(DefinitionOp::DefinitionSet, &given)).await?;
+        let refused = leader.definition(&fixture.address, ask(DefinitionOp::DefinitionSet, &given)).await?;
         let error = refused.error.with_context(|| given.clone())?;
         assert!(error.code == 36067 && format!("{error:?}").contains(why), "{error:?}");
     }
     let set =
-        leader.definition(&scene.address, ask(DefinitionOp::DefinitionSet, &format!("{shown};\n"))).await?;
+        leader.definition(&fixture.address, ask(DefinitionOp::DefinitionSet, &format!("{shown};\n"))).await?;
     assert!(set.error.is_none() && set.text == shown, "{set:?}");
-    scene.resume(&leader).await?;
-    scene.source.run(&["INSERT INTO shop.t (id, v) VALUES (3, 'more')", "UPDATE shop.t SET e = 'a'"]).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
+    fixture.resume(&leader).await?;
+    fixture
+        .source
+        .run(&["INSERT INTO shop.t (id, v) VALUES (3, 'more')", "UPDATE shop.t SET e = 'a'"])
+        .await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
 }

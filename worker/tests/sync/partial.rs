@@ -7,7 +7,7 @@ use dm_tests::Flavor;
 use mysql_async::prelude::Queryable;
 
 use crate::{
-    scene::{Scene, rows, same},
+    fixture::{WorkerFixture, rows, same},
     source::stops,
 };
 
@@ -23,14 +23,14 @@ const TABLES: [&str; 7] = [
 ];
 
 /// The tables that the target has, with their rows.
-async fn copied(scene: &Scene) -> Result<Vec<String>> {
+async fn copied(fixture: &WorkerFixture) -> Result<Vec<String>> {
     let sql = "SELECT CONCAT(TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.TABLES WHERE TABLE_SCHEMA IN ('shop', 'log')";
     let mut found = Vec::new();
-    for name in rows(&scene.target, sql).await? {
+    for name in rows(&fixture.target, sql).await? {
         let name = name.trim_matches('\'').to_owned();
         found.push(format!(
             "{name} {}",
-            rows(&scene.target, &format!("SELECT id FROM {name}")).await?.join(" ")
+            rows(&fixture.target, &format!("SELECT id FROM {name}")).await?.join(" ")
         ));
     }
     found.sort();
@@ -39,10 +39,10 @@ async fn copied(scene: &Scene) -> Result<Vec<String>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_takes_the_tables_and_rows_that_are_asked_for() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
-    scene.source.run(&TABLES).await?;
-    scene.load_only();
-    let leader = scene.leader(1).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    fixture.source.run(&TABLES).await?;
+    fixture.load_only();
+    let leader = fixture.leader(1).await?;
     leader.assign(Vec::new()).await?;
     for (epoch, block, expected) in [
         (1, "where: 'id > 1', extra-args: '-B shop'", vec!["shop.a '2' '30'", "shop.tmp_b "]),
@@ -55,14 +55,14 @@ async fn a_load_takes_the_tables_and_rows_that_are_asked_for() -> Result<()> {
         (4, "extra-args: '--tables-list=log.c,shop.tmp_b'", vec!["log.c '1' '30'", "shop.tmp_b "]),
         (5, "extra-args: '--filter shop.a'", vec!["shop.a '1' '2' '30'"]),
     ] {
-        scene.target.run(&["DROP DATABASE IF EXISTS shop", "DROP DATABASE IF EXISTS log"]).await?;
-        scene.with_rules("    mydumper-config-name: some\n", &format!("mydumpers:\n  some: {{{block}}}\n"));
-        scene.start_anew(&leader, epoch, |s| s.remove_meta = true).await?;
+        fixture.target.run(&["DROP DATABASE IF EXISTS shop", "DROP DATABASE IF EXISTS log"]).await?;
+        fixture.with_rules("    mydumper-config-name: some\n", &format!("mydumpers:\n  some: {{{block}}}\n"));
+        fixture.start_anew(&leader, epoch, |s| s.remove_meta = true).await?;
         leader.until_stage(Stage::Finished).await?;
-        assert_eq!(copied(&scene).await?, expected, "{block}");
+        assert_eq!(copied(&fixture).await?, expected, "{block}");
     }
-    scene.with_rules("    mydumper: {where: 'nobody = 1'}\n", "");
-    scene.start_anew(&leader, 6, |s| s.remove_meta = true).await?;
+    fixture.with_rules("    mydumper: {where: 'nobody = 1'}\n", "");
+    fixture.start_anew(&leader, 6, |s| s.remove_meta = true).await?;
     let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert!(seen.errors[0].workaround.contains("`where`"), "{seen:?}");
     Ok(())
@@ -71,29 +71,29 @@ async fn a_load_takes_the_tables_and_rows_that_are_asked_for() -> Result<()> {
 /// A dump is where its file says, and a load finds it there.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_part_is_dumped_and_loaded_where_the_file_says() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.source.run(&TABLES).await?;
-    let dir = scene.scratch.path().join("here");
-    scene.dump_into(&dir);
-    scene.with_more_rules(
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.source.run(&TABLES).await?;
+    let dir = fixture.scratch.path().join("here");
+    fixture.dump_into(&dir);
+    fixture.with_more_rules(
         "    mydumper-config-name: some\n",
         "mydumpers:\n  some: {where: 'id < 30', chunk-filesize: 0, extra-args: '-B shop'}\n",
     );
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     leader.until_stage(Stage::Finished).await?;
     assert!(dir.join("metadata").exists() && dir.join("shop.a.0000000000000.sql").exists());
-    scene.load_from("load", &dir);
-    scene.start_anew(&leader, 2, |s| s.task_revision = 2).await?;
+    fixture.load_from("load", &dir);
+    fixture.start_anew(&leader, 2, |s| s.task_revision = 2).await?;
     leader.until_stage(Stage::Finished).await?;
-    assert_eq!(copied(&scene).await?, ["shop.a '1' '2'", "shop.tmp_b "]);
+    assert_eq!(copied(&fixture).await?, ["shop.a '1' '2'", "shop.tmp_b "]);
     Ok(())
 }
 
 /// What is made of a column that only the target has is local time there, as it is for everybody else who writes.
 async fn own_times(flavor: Flavor, zone: &str, ahead: i64) -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, flavor, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, flavor, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -101,7 +101,7 @@ async fn own_times(flavor: Flavor, zone: &str, ahead: i64) -> Result<()> {
             "INSERT INTO shop.t VALUES (1, 1), (2, 2)",
         ])
         .await?;
-    scene
+    fixture
         .target
         .run(&[
             "SET GLOBAL time_zone = '+05:00'",
@@ -110,20 +110,20 @@ async fn own_times(flavor: Flavor, zone: &str, ahead: i64) -> Result<()> {
              CURRENT_TIMESTAMP(3), ts TIMESTAMP NOT NULL DEFAULT CURRENT_TIMESTAMP)",
         ])
         .await?;
-    scene.load_first();
+    fixture.load_first();
     if !zone.is_empty() {
-        scene.with_rules("", &format!("timezone: '{zone}'\n"));
+        fixture.with_rules("", &format!("timezone: '{zone}'\n"));
     }
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (3, 3), (4, 4)"]).await?;
-    scene.caught_up().await?;
-    scene
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (3, 3), (4, 4)"]).await?;
+    fixture.caught_up().await?;
+    fixture
         .source
         .run(&["UPDATE shop.t SET v = 5 WHERE id = 1", "UPDATE shop.t SET v = v + 1 WHERE id > 2"])
         .await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT id, v FROM shop.t", "SELECT id, v FROM shop.t").await?;
-    let mut conn = scene.target.conn().await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT id, v FROM shop.t", "SELECT id, v FROM shop.t").await?;
+    let mut conn = fixture.target.conn().await?;
     conn.query_drop("SET time_zone = '+00:00'").await?;
     let near =
         |column: &str| format!("ABS(TIMESTAMPDIFF(SECOND, UTC_TIMESTAMP(), {column}) - {ahead}) < 600");
@@ -146,19 +146,19 @@ async fn columns_of_the_targets_own_get_its_local_time() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_time_zone_that_the_target_does_not_know_is_named() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    fixture
         .target
         .run(&[
             "CREATE DATABASE shop",
             "CREATE TABLE shop.t (id INT PRIMARY KEY, made DATETIME DEFAULT NOW())",
         ])
         .await?;
-    scene.load_first();
-    scene.with_rules("", "timezone: Mars/Olympus\n");
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    fixture.load_first();
+    fixture.with_rules("", "timezone: Mars/Olympus\n");
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let message = stops(&leader, 20008).await?;
     assert!(message.contains("Mars/Olympus") && message.contains("mysql_tzinfo_to_sql"), "{message}");
     Ok(())

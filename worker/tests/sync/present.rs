@@ -4,8 +4,8 @@ use dm_proto::worker::{MetaStage, OperatorKind, Stage};
 use dm_tests::Flavor;
 
 use crate::{
+    fixture::{WorkerFixture, rows, same},
     operators::{consumed, operator, set, stopped},
-    scene::{Scene, rows, same},
 };
 
 /// At the target first, then at the source.
@@ -38,7 +38,7 @@ const LATER: &str = "ALTER TABLE shop.forum_posts ADD edited int(10) unsigned NO
      CHANGE ip address varbinary(16) default NULL";
 
 async fn passes(flavor: Flavor, target: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, target, true).await?;
+    let mut fixture = WorkerFixture::start(flavor, target, true).await?;
     let begin = [
         "CREATE DATABASE before_it",
         "CREATE DATABASE shop",
@@ -47,16 +47,16 @@ async fn passes(flavor: Flavor, target: Flavor) -> Result<()> {
         "CREATE TABLE shop.s (id INT PRIMARY KEY)",
         "CREATE TABLE shop.useless (id INT PRIMARY KEY)",
     ];
-    scene.source.run(&begin).await?;
-    scene.target.run(&begin).await?;
-    scene.mark_start().await?;
-    scene.target.run(BOTH).await?;
-    scene.target.run(&["ALTER TABLE shop.t ADD x INT"]).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(BOTH).await?;
+    fixture.source.run(&begin).await?;
+    fixture.target.run(&begin).await?;
+    fixture.mark_start().await?;
+    fixture.target.run(BOTH).await?;
+    fixture.target.run(&["ALTER TABLE shop.t ADD x INT"]).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(BOTH).await?;
     // The target has only x.
-    scene.source.run(&["ALTER TABLE shop.t ADD x INT, ADD y INT, ADD INDEX xy (x, y)"]).await?;
-    scene
+    fixture.source.run(&["ALTER TABLE shop.t ADD x INT, ADD y INT, ADD INDEX xy (x, y)"]).await?;
+    fixture
         .source
         .run(&[
             "INSERT INTO shop.p (id) VALUES (7)",
@@ -66,16 +66,16 @@ async fn passes(flavor: Flavor, target: Flavor) -> Result<()> {
             "INSERT INTO shop.forum_posts (author, title, body) VALUES (1, 'hello', 'world')",
         ])
         .await?;
-    scene.caught_up().await?;
-    scene.target.run(&["SET sql_mode = ''", LATER]).await?;
-    scene
+    fixture.caught_up().await?;
+    fixture.target.run(&["SET sql_mode = ''", LATER]).await?;
+    fixture
         .source
         .run(&["SET sql_mode = ''", LATER, "UPDATE shop.forum_posts SET edited = 1, address = 'a'"])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     for table in ["t", "p", "q", "r2", "s2", "forum_posts"] {
         let all = format!("SELECT * FROM shop.{table}");
-        same(&scene, &all, &all).await?;
+        same(&fixture, &all, &all).await?;
         if flavor != target {
             // Each family shows definitions in its own way.
             continue;
@@ -84,22 +84,25 @@ async fn passes(flavor: Flavor, target: Flavor) -> Result<()> {
             "SELECT COLUMN_NAME, COLUMN_TYPE, COLUMN_DEFAULT, IS_NULLABLE FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'shop' AND \
              TABLE_NAME = '{table}'"
         );
-        same(&scene, &columns, &columns).await?;
+        same(&fixture, &columns, &columns).await?;
         let keys = format!(
             "SELECT INDEX_NAME, NON_UNIQUE, SEQ_IN_INDEX, COLUMN_NAME FROM information_schema.STATISTICS WHERE TABLE_SCHEMA = 'shop' AND \
              TABLE_NAME = '{table}'"
         );
-        same(&scene, &keys, &keys).await?;
+        same(&fixture, &keys, &keys).await?;
     }
-    let log = std::fs::read_to_string(scene.log())?;
+    let log = std::fs::read_to_string(fixture.log())?;
     assert!(log.contains("the target has a part of what the statement makes already"), "{log}");
 
     // Something else of the same name.
-    scene
+    fixture
         .target
         .run(&["ALTER TABLE shop.t ADD z VARCHAR(9)", "CREATE DATABASE other CHARACTER SET latin1"])
         .await?;
-    scene.source.run(&["ALTER TABLE shop.t ADD z INT", "CREATE DATABASE other CHARACTER SET latin2"]).await?;
+    fixture
+        .source
+        .run(&["ALTER TABLE shop.t ADD z INT", "CREATE DATABASE other CHARACTER SET latin2"])
+        .await?;
     let at = stopped(&leader, 10006).await?;
     let error = leader.until_stage(Stage::Paused).await?.errors.remove(0);
     let message = error.message.replace('`', "");
@@ -107,10 +110,10 @@ async fn passes(flavor: Flavor, target: Flavor) -> Result<()> {
         assert!(message.contains(definition), "{error:?}");
     }
     // Taken back at the target, the statement runs.
-    scene.target.run(&["ALTER TABLE shop.t DROP z"]).await?;
-    scene.resume(&leader).await?;
+    fixture.target.run(&["ALTER TABLE shop.t DROP z"]).await?;
+    fixture.resume(&leader).await?;
     leader
-        .until("the next stop", crate::scene::CAUGHT_UP, |s| {
+        .until("the next stop", crate::fixture::CAUGHT_UP, |s| {
             s.stopped_at.as_ref().is_some_and(|now| now.pos != at.pos)
         })
         .await?;
@@ -119,13 +122,13 @@ async fn passes(flavor: Flavor, target: Flavor) -> Result<()> {
     assert!(error.message.contains("latin1") && error.message.contains("latin2"), "{error:?}");
     set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
     consumed(&leader, 1).await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     let z =
         "SELECT DATA_TYPE FROM information_schema.COLUMNS WHERE TABLE_SCHEMA = 'shop' AND COLUMN_NAME = 'z'";
-    same(&scene, z, z).await?;
+    same(&fixture, z, z).await?;
     assert_eq!(
         rows(
-            &scene.target,
+            &fixture.target,
             "SELECT DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = 'other'"
         )
         .await?,

@@ -11,9 +11,9 @@ use dm_tests::{DatabaseOptions, Flavor, Flush};
 use rand::{RngExt as _, SeedableRng, rngs::StdRng};
 
 use crate::{
+    fixture::{WorkerFixture, rows},
     history::History,
     history_tables::{SAME, create},
-    scene::{Scene, rows},
     troubles::{Owners, set_lanes, trouble},
     witness::Witness,
 };
@@ -43,25 +43,25 @@ fn number(name: &str) -> Result<Option<u64>> {
     std::env::var(name).ok().map(|text| text.parse()).transpose().context(name.to_owned())
 }
 
-async fn scene(case: &Case) -> Result<Scene> {
+async fn fixture(case: &Case) -> Result<WorkerFixture> {
     let source = DatabaseOptions { gtid: case.gtid, ..DatabaseOptions::default() };
     let source = source.line(format!("binlog-row-image={}", case.image));
     let target = DatabaseOptions { flush: Flush::Lossy, ..DatabaseOptions::default() };
-    let mut scene = Scene::start_between((case.source, source), (case.target, target)).await?;
-    create(&scene.source, case.collations.0, false).await?;
-    create(&scene.target, case.collations.1, case.merges()).await?;
-    scene.mark_start().await?;
-    Ok(scene)
+    let mut fixture = WorkerFixture::start_between((case.source, source), (case.target, target)).await?;
+    create(&fixture.source, case.collations.0, false).await?;
+    create(&fixture.target, case.collations.1, case.merges()).await?;
+    fixture.mark_start().await?;
+    Ok(fixture)
 }
 
 /// Fails with the first difference.
-async fn compare(scene: &Scene, merges: bool) -> Result<()> {
+async fn compare(fixture: &WorkerFixture, merges: bool) -> Result<()> {
     let whole = |table: &str| format!("SELECT * FROM d.{table}");
     let mut pairs: Vec<_> = SAME.iter().map(|table| (whole(table), whole(table))).collect();
     let both = format!("{} UNION ALL {}", whole("s1"), whole("s2"));
     pairs.push((both.clone(), if merges { whole("m") } else { both }));
     for (source, target) in pairs {
-        let (left, right) = (rows(&scene.source, &source).await?, rows(&scene.target, &target).await?);
+        let (left, right) = (rows(&fixture.source, &source).await?, rows(&fixture.target, &target).await?);
         if left != right {
             let gone = left.iter().find(|row| !right.contains(row));
             let more = right.iter().find(|row| !left.contains(row));
@@ -82,30 +82,30 @@ async fn equals_the_serial_result(seed: u64, case: Case) -> Result<()> {
         "repeat with: RAFT_DM_RANDOM_SEED={seed} cargo nextest run --features dm-worker/test-switches -p dm-worker random::"
     );
     let mut random = StdRng::seed_from_u64(seed);
-    let mut scene = scene(&case).await?;
+    let mut fixture = fixture(&case).await?;
     let lanes = random.random_range(1..=8);
-    set_lanes(&mut scene, case.merges(), lanes);
-    let first = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    set_lanes(&mut fixture, case.merges(), lanes);
+    let first = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     // Tables themselves are no part of what the target loses.
     drop(first);
-    scene.target.stop().await?;
-    scene.target.restart().await?;
+    fixture.target.stop().await?;
+    fixture.target.restart().await?;
     let mut owners = Owners { term: 1, leader: None };
-    owners.bind(&scene).await?;
-    let witness = Witness::start(scene.target.opts());
-    let mut history = History::start(&scene.source, seed);
+    owners.bind(&fixture).await?;
+    let witness = Witness::start(fixture.target.opts());
+    let mut history = History::start(&fixture.source, seed);
     let mut troubles = Vec::new();
     for _ in 0..faults {
         history.write(random.random_range(20..200)).await?;
-        troubles.push(trouble(&mut scene, case.merges(), &mut owners, &mut random).await?);
+        troubles.push(trouble(&mut fixture, case.merges(), &mut owners, &mut random).await?);
     }
     let count = history.end().await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     let states = witness.end().await?;
     println!("seed {seed}: {lanes} lanes, {count} transactions, {states} states seen, {troubles:?}");
-    compare(&scene, case.merges())
+    compare(&fixture, case.merges())
         .await
-        .with_context(|| std::fs::read_to_string(scene.log()).unwrap_or_default())?;
+        .with_context(|| std::fs::read_to_string(fixture.log()).unwrap_or_default())?;
     assert!(count > 50 && states > 5, "{count} transactions, {states} states seen");
     Ok(())
 }
@@ -163,16 +163,16 @@ async fn result_of(broken: &'static str, seed: u64) -> Result<Option<String>> {
     let collations = ("utf8mb4_unicode_ci", "utf8mb4_unicode_ci");
     let case =
         Case { source: Flavor::MariaDb, target: Flavor::MariaDb, gtid: true, collations, image: "FULL" };
-    let mut scene = scene(&case).await?;
-    set_lanes(&mut scene, case.merges(), 8);
-    let mut history = History::start(&scene.source, seed);
+    let mut fixture = fixture(&case).await?;
+    set_lanes(&mut fixture, case.merges(), 8);
+    let mut history = History::start(&fixture.source, seed);
     history.write(BACKLOG).await?;
     history.end().await?;
-    scene.worker().kill9()?;
-    scene.broken = broken;
-    scene.start_worker()?;
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    fixture.worker().kill9()?;
+    fixture.broken = broken;
+    fixture.start_worker()?;
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let mut reports = leader.reports.clone();
     let failed =
         reports.wait_for(|r| r.sources.iter().flat_map(|s| &s.subtasks).any(|s| !s.errors.is_empty()));
@@ -183,11 +183,11 @@ async fn result_of(broken: &'static str, seed: u64) -> Result<Option<String>> {
             let text: Vec<String> = errors.map(|e| format!("{}: {}", e.message, e.raw_cause)).collect();
             return Ok(Some(text.join("\n")));
         }
-        done = scene.caught_up() => done?,
+        done = fixture.caught_up() => done?,
     }
     let running = |s: &dm_proto::worker::SubtaskReport| s.stage() == Stage::Running;
     leader.until("it runs", Duration::from_secs(10), running).await?;
-    Ok(compare(&scene, case.merges()).await.err().map(|e| e.to_string()))
+    Ok(compare(&fixture, case.merges()).await.err().map(|e| e.to_string()))
 }
 
 #[tokio::test(flavor = "multi_thread")]

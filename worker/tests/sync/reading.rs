@@ -7,22 +7,22 @@ use dm_proto::worker::{DefinitionOp, DefinitionRequest, MetaStage, Stage};
 use dm_tests::{Flavor, Server, ServerChoice};
 use mysql_async::prelude::Queryable;
 
-use crate::scene::{Scene, TASK, rows, same};
+use crate::fixture::{TASK, WorkerFixture, rows, same};
 
 const RULES: &str = "block-allow-list:\n  some:\n    do-dbs: [shop, old, fresh, marker]\n";
 
-async fn compare(scene: &Scene, tables: &[&str]) -> Result<()> {
+async fn compare(fixture: &WorkerFixture, tables: &[&str]) -> Result<()> {
     for table in tables {
         let sql = format!("SELECT * FROM {table}");
-        same(scene, &sql, &sql).await?;
+        same(fixture, &sql, &sql).await?;
     }
     Ok(())
 }
 
-async fn scene(flavor: impl ServerChoice) -> Result<Scene> {
-    let mut scene = Scene::start(flavor, flavor, true).await?;
-    scene.with_rules("    block-allow-list: some\n", RULES);
-    Ok(scene)
+async fn fixture(flavor: impl ServerChoice) -> Result<WorkerFixture> {
+    let mut fixture = WorkerFixture::start(flavor, flavor, true).await?;
+    fixture.with_rules("    block-allow-list: some\n", RULES);
+    Ok(fixture)
 }
 
 /// Created, written to and altered while the task does not look.
@@ -73,20 +73,20 @@ const OTHERS: [&str; 16] = [
     "COMMIT",
 ];
 
-async fn late_and_others(scene: &Scene, tables: &[&str]) -> Result<()> {
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE shop", "CREATE DATABASE old CHARACTER SET latin1"]).await?;
-    scene.caught_up().await?;
-    scene.pause(&leader).await?;
-    scene.source.run(&LATE).await?;
-    let file = scene.source.inner_dir()?.join("loaded").display().to_string();
+async fn late_and_others(fixture: &WorkerFixture, tables: &[&str]) -> Result<()> {
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE shop", "CREATE DATABASE old CHARACTER SET latin1"]).await?;
+    fixture.caught_up().await?;
+    fixture.pause(&leader).await?;
+    fixture.source.run(&LATE).await?;
+    let file = fixture.source.inner_dir()?.join("loaded").display().to_string();
     let others: Vec<String> = OTHERS.iter().map(|sql| sql.replace("@@", &file)).collect();
-    scene.source.run(&others.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    scene.resume(&leader).await?;
-    scene.caught_up().await?;
-    compare(scene, tables).await?;
+    fixture.source.run(&others.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    fixture.resume(&leader).await?;
+    fixture.caught_up().await?;
+    compare(fixture, tables).await?;
     // A trigger changes what is migrated, and nothing in the binlog says so.
-    scene
+    fixture
         .source
         .run(&[
             "CREATE TRIGGER other.tr AFTER INSERT ON other.hb FOR EACH ROW INSERT INTO shop.i VALUES (NEW.id, 0)",
@@ -108,20 +108,20 @@ const TABLES: [&str; 6] = ["shop.a", "old.a", "old.l", "old.b", "fresh.t", "shop
 
 #[tokio::test(flavor = "multi_thread")]
 async fn definitions_of_their_time_at_mysql() -> Result<()> {
-    late_and_others(&scene(Flavor::MySql).await?, &TABLES).await
+    late_and_others(&fixture(Flavor::MySql).await?, &TABLES).await
 }
 
 /// The default of MariaDB: the events say nothing of character sets.
 #[tokio::test(flavor = "multi_thread")]
 async fn definitions_of_their_time_at_mariadb() -> Result<()> {
-    late_and_others(&scene(Flavor::MariaDb).await?, &TABLES).await
+    late_and_others(&fixture(Flavor::MariaDb).await?, &TABLES).await
 }
 
 /// The events name the character sets of some columns, and each server counts others.
 async fn logged_character_sets(server: Server, kind: &str, value: &str) -> Result<()> {
     let columns = "a VARCHAR(20) CHARACTER SET latin1, u VARCHAR(20) CHARACTER SET utf8mb4, b VARCHAR(20) CHARACTER SET latin1";
-    let scene = scene(server).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let fixture = fixture(server).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let first = format!("CREATE TABLE shop.f (id INT PRIMARY KEY, x {kind}, {columns})");
     let last = format!("CREATE TABLE shop.l (id INT PRIMARY KEY, title VARCHAR(99), body TEXT, x {kind})");
     let into_first = format!("INSERT INTO shop.f VALUES (1, {value}, 'é', 'é😀', 'é')");
@@ -135,9 +135,9 @@ async fn logged_character_sets(server: Server, kind: &str, value: &str) -> Resul
             "UPDATE shop.l SET id = id + 1 ORDER BY id DESC",
         ]);
     }
-    scene.source.run(&statements).await?;
-    scene.caught_up().await?;
-    compare(&scene, &["shop.f", "shop.l"]).await?;
+    fixture.source.run(&statements).await?;
+    fixture.caught_up().await?;
+    compare(&fixture, &["shop.f", "shop.l"]).await?;
     Ok(())
 }
 
@@ -159,16 +159,16 @@ async fn logged_character_sets_belong_to_their_columns_on_mysql_97() -> Result<(
 /// Nothing says that the column had another character set when the row was written but the person who follows the advice.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_advice_about_a_character_set_keeps_the_text() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb).await?;
+    let mut fixture = fixture(Flavor::MariaDb).await?;
     let create = "CREATE TABLE shop.x (a INT PRIMARY KEY, c LONGTEXT) CHARACTER SET latin1";
-    for database in [&scene.source, &scene.target] {
+    for database in [&fixture.source, &fixture.target] {
         database.run(&["CREATE DATABASE shop", create]).await?;
     }
-    scene.mark_start().await?;
+    fixture.mark_start().await?;
     let change = "ALTER TABLE shop.x CONVERT TO CHARACTER SET utf8mb4";
-    scene.source.run(&["INSERT INTO shop.x VALUES (1, 'é')", change]).await?;
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    fixture.source.run(&["INSERT INTO shop.x VALUES (1, 'é')", change]).await?;
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let stopped = leader
         .until("the task stops", Duration::from_secs(60), |s| {
             !s.errors.is_empty() && s.stage() == Stage::Paused
@@ -187,19 +187,19 @@ async fn the_advice_about_a_character_set_keeps_the_text() -> Result<()> {
         create: create.to_owned(),
         ..DefinitionRequest::default()
     };
-    let set = leader.definition(&scene.address, given).await?;
+    let set = leader.definition(&fixture.address, given).await?;
     assert!(set.error.is_none(), "{set:?}");
-    scene.resume(&leader).await?;
-    scene.caught_up().await?;
-    compare(&scene, &["shop.x"]).await
+    fixture.resume(&leader).await?;
+    fixture.caught_up().await?;
+    compare(&fixture, &["shop.x"]).await
 }
 
 /// What was rolled back stands in the binlog where a temporary table was made before.
 #[tokio::test(flavor = "multi_thread")]
 async fn savepoints_with_any_name() -> Result<()> {
-    let scene = scene(Flavor::MariaDb).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (a INT PRIMARY KEY)"]).await?;
+    let fixture = fixture(Flavor::MariaDb).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (a INT PRIMARY KEY)"]).await?;
     for (n, mode, [first, second, back]) in [
         (10, "", ["`x b`", "`y b`", "`x b`"]),
         (20, "", ["`a``b`", "`b`", "`A``B`"]),
@@ -221,18 +221,18 @@ async fn savepoints_with_any_name() -> Result<()> {
             format!("ROLLBACK TO SAVEPOINT {back}"),
             "COMMIT".to_owned(),
         ];
-        scene.source.run(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+        fixture.source.run(&statements.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     }
-    scene.caught_up().await?;
-    compare(&scene, &["shop.t"]).await
+    fixture.caught_up().await?;
+    compare(&fixture, &["shop.t"]).await
 }
 
 /// Names and comments from a client that speaks GBK, two characters of which hold a backslash and a back quote.
 async fn ddl_in_gbk(flavor: Flavor) -> Result<()> {
-    let scene = scene(flavor).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE shop CHARACTER SET utf8mb4"]).await?;
-    let mut client = scene.source.conn().await?;
+    let fixture = fixture(flavor).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE shop CHARACTER SET utf8mb4"]).await?;
+    let mut client = fixture.source.conn().await?;
     client.query_drop("SET NAMES gbk").await?;
     client
         .query_drop(
@@ -244,17 +244,17 @@ async fn ddl_in_gbk(flavor: Flavor) -> Result<()> {
     client.query_drop(&b"CREATE TABLE shop.`gone \xC1\xAA\x95\x5C` (a INT)"[..]).await?;
     client.query_drop(&b"DROP TABLE shop.`gone \xC1\xAA\x95\x5C`"[..]).await?;
     client.disconnect().await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     let columns = "SELECT TABLE_NAME, COLUMN_NAME, COLUMN_COMMENT FROM information_schema.COLUMNS \
                    WHERE TABLE_SCHEMA = 'shop'";
     assert!(
-        rows(&scene.target, columns)
+        rows(&fixture.target, columns)
             .await?
             .concat()
             .contains(&"\u{4F60}\u{597D}".as_bytes().escape_ascii().to_string())
     );
-    same(&scene, columns, columns).await?;
-    same(&scene, "SELECT * FROM shop.`\u{8054}\u{661E}`", "SELECT * FROM shop.`\u{8054}\u{661E}`").await
+    same(&fixture, columns, columns).await?;
+    same(&fixture, "SELECT * FROM shop.`\u{8054}\u{661E}`", "SELECT * FROM shop.`\u{8054}\u{661E}`").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,25 +6,25 @@ use dm_proto::worker::{CheckRequest, MetaStage, Stage};
 use dm_tests::{Database, DatabaseOptions, Flavor, SOURCE_USER};
 
 use crate::{
+    fixture::{CLUSTER, WorkerFixture, checked},
     leader::{Leader, check, mistaken},
-    scene::{CLUSTER, Scene, checked},
 };
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stale_and_foreign_leaders_are_refused() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    let leader = scene.sync(5, 1, MetaStage::MetaNone).await?;
-    let old = scene.leader(4).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let leader = fixture.sync(5, 1, MetaStage::MetaNone).await?;
+    let old = fixture.leader(4).await?;
     old.assign(Vec::new()).await.ok();
     assert!(old.refusal().await?.contains("stale authority"));
-    let foreign = Leader::open(&scene.address, "w1", "another", 9).await?;
+    let foreign = Leader::open(&fixture.address, "w1", "another", 9).await?;
     assert!(foreign.refusal().await?.contains(CLUSTER));
     leader.until_stage(Stage::Running).await?;
     drop(leader);
     // The authority outlives the process.
-    scene.worker().kill9()?;
-    scene.start_worker()?;
-    let old = scene.leader(4).await?;
+    fixture.worker().kill9()?;
+    fixture.start_worker()?;
+    let old = fixture.leader(4).await?;
     assert!(old.refusal().await?.contains("stale authority"));
     Ok(())
 }
@@ -32,10 +32,10 @@ async fn stale_and_foreign_leaders_are_refused() -> Result<()> {
 /// Another cluster still dials an address that was given to a new worker of ours, and comes first.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_worker_does_not_take_the_cluster_of_a_leader_that_means_another_process() -> Result<()> {
-    let scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    let refusal = mistaken(&scene.address, "w1", "another").await?;
+    let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let refusal = mistaken(&fixture.address, "w1", "another").await?;
     assert!(refusal.contains("for incarnation 1"), "{refusal}");
-    let leader = scene.leader(1).await?;
+    let leader = fixture.leader(1).await?;
     leader.assign(Vec::new()).await?;
     let mut reports = leader.reports.clone();
     let obeys = reports.wait_for(|r| r.obeyed.as_ref().is_some_and(|a| a.cluster_id == CLUSTER));
@@ -46,9 +46,9 @@ async fn a_new_worker_does_not_take_the_cluster_of_a_leader_that_means_another_p
 /// The files of many tasks travel in one message, which is larger than gRPC's default bound.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_assignment_of_many_large_files_is_taken_up() -> Result<()> {
-    let scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    let leader = scene.leader(1).await?;
-    let mut sources = scene.bound(1, MetaStage::MetaNone);
+    let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let leader = fixture.leader(1).await?;
+    let mut sources = fixture.bound(1, MetaStage::MetaNone);
     sources[0].subtasks.clear();
     sources[0].config.push_str(&format!("\n# {}\n", "x".repeat(5 << 20)));
     leader.assign(sources).await?;
@@ -60,13 +60,13 @@ async fn an_assignment_of_many_large_files_is_taken_up() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_older_epoch_is_reported_with_the_one_found() -> Result<()> {
-    let scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    let leader = scene.sync(1, 7, MetaStage::MetaNone).await?;
-    leader.assign(scene.bound(3, MetaStage::MetaCreated)).await?;
+    let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let leader = fixture.sync(1, 7, MetaStage::MetaNone).await?;
+    leader.assign(fixture.bound(3, MetaStage::MetaCreated)).await?;
     let seen = leader.until("the epoch found", Duration::from_secs(30), |s| s.epoch_found > 0).await?;
     assert_eq!(seen.epoch_found, 7);
     assert_eq!(seen.errors[0].code, 51001, "{seen:?}");
-    leader.assign(scene.bound(8, MetaStage::MetaCreated)).await?;
+    leader.assign(fixture.bound(8, MetaStage::MetaCreated)).await?;
     leader
         .until("it runs again", Duration::from_secs(30), |s| s.unit == "Sync" && s.errors.is_empty())
         .await?;
@@ -75,11 +75,11 @@ async fn an_older_epoch_is_reported_with_the_one_found() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_without_binlog_fails_the_check_and_the_task() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.source =
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.source =
         Database::start(Flavor::MariaDb, DatabaseOptions { binlog: false, ..DatabaseOptions::default() })
             .await?;
-    let answer = checked(&scene).await?;
+    let answer = checked(&fixture).await?;
     let failed: Vec<_> = answer.items.iter().filter(|i| i.state == "failure").collect();
     assert_eq!(failed.len(), 1, "{failed:?}");
     assert_eq!(failed[0].name, "binlog_enable");
@@ -89,13 +89,15 @@ async fn a_source_without_binlog_fails_the_check_and_the_task() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_without_privileges_is_told_which() -> Result<()> {
-    let scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.source.create_user("poor", "secret-word", "SELECT").await?;
-    let config =
-        scene.source_config().replace(SOURCE_USER, "poor").replace(scene.source.password(), "secret-word");
+    let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.source.create_user("poor", "secret-word", "SELECT").await?;
+    let config = fixture
+        .source_config()
+        .replace(SOURCE_USER, "poor")
+        .replace(fixture.source.password(), "secret-word");
     let request =
         CheckRequest { source_id: "s1".to_owned(), source_config: config.clone(), ..CheckRequest::default() };
-    let answer = check(&scene.address, request).await?;
+    let answer = check(&fixture.address, request).await?;
     assert!(answer.items.iter().all(|i| i.state != "failure"), "a copy needs no more: {answer:?}");
     let lacking =
         answer.items.iter().find(|i| i.state == "warning" && i.message.contains("REPLICATION SLAVE"));
@@ -105,16 +107,16 @@ async fn a_user_without_privileges_is_told_which() -> Result<()> {
         source_config: format!("{config}enable-relay: true\n"),
         ..CheckRequest::default()
     };
-    let answer = check(&scene.address, with_relay).await?;
+    let answer = check(&fixture.address, with_relay).await?;
     assert!(answer.items.iter().any(|i| i.state == "failure" && i.message.contains("REPLICATION SLAVE")));
     let wrong = CheckRequest {
         source_id: "s1".to_owned(),
         source_config: config.replace("secret-word", "wrong-word"),
         ..CheckRequest::default()
     };
-    let answer = check(&scene.address, wrong).await?;
+    let answer = check(&fixture.address, wrong).await?;
     assert_eq!(answer.items[0].error.as_ref().unwrap().code, 10001, "{answer:?}");
     assert!(!format!("{answer:?}").contains("wrong-word"));
-    assert!(!std::fs::read_to_string(scene.log())?.contains("secret-word"));
+    assert!(!std::fs::read_to_string(fixture.log())?.contains("secret-word"));
     Ok(())
 }

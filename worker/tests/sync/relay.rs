@@ -12,8 +12,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::{
     crash::writing_and_killed,
+    fixture::{CAUGHT_UP, WorkerFixture, rows, same},
     leader::Leader,
-    scene::{CAUGHT_UP, Scene, rows, same},
     source::purge,
 };
 
@@ -23,10 +23,10 @@ const COMES: &str = "the stream comes from the relay log";
 /// One that began at the source.
 const GOES_ON: &str = "the stream goes on from the relay log";
 
-async fn with_relay(source: Flavor, gtid: bool) -> Result<Scene> {
-    let mut scene = Scene::start(source, Flavor::MariaDb, gtid).await?;
-    scene.source_lines = RELAY;
-    Ok(scene)
+async fn with_relay(source: Flavor, gtid: bool) -> Result<WorkerFixture> {
+    let mut fixture = WorkerFixture::start(source, Flavor::MariaDb, gtid).await?;
+    fixture.source_lines = RELAY;
+    Ok(fixture)
 }
 
 fn times(log: &Path, text: &str) -> usize {
@@ -51,33 +51,33 @@ fn lines_name_their_subtask(log: &Path) -> Result<()> {
 }
 
 /// Waits until the relay log has everything that the source has now. A server writes on after a flush by itself.
-async fn whole(scene: &Scene, leader: &Leader) -> Result<RelayReport> {
+async fn whole(fixture: &WorkerFixture, leader: &Leader) -> Result<RelayReport> {
     let reports = leader.reports.clone();
     wait_until_value(CAUGHT_UP, "the relay log at the source's end", || async {
-        let (file, pos) = scene.end().await?;
+        let (file, pos) = fixture.end().await?;
         let relay = reports.borrow().sources.first().and_then(|s| s.relay.clone());
         Ok(relay.filter(|r| r.relay_binlog == format!("({file}, {pos})") && r.stage() == Stage::Running))
     })
     .await
     .with_context(|| {
-        format!("{:?}\n{}", *reports.borrow(), std::fs::read_to_string(scene.log()).unwrap_or_default())
+        format!("{:?}\n{}", *reports.borrow(), std::fs::read_to_string(fixture.log()).unwrap_or_default())
     })
 }
 
-fn folder(scene: &Scene, relay: &RelayReport) -> PathBuf {
-    scene.scratch.path().join("data-w1/relay/s1").join(&relay.folder)
+fn folder(fixture: &WorkerFixture, relay: &RelayReport) -> PathBuf {
+    fixture.scratch.path().join("data-w1/relay/s1").join(&relay.folder)
 }
 
 /// Every file that the source has closed is the same here, byte for byte.
-async fn same_files(scene: &Scene, leader: &Leader) -> Result<()> {
-    scene.source.run(&["FLUSH BINARY LOGS"]).await?;
-    let relay = whole(scene, leader).await?;
+async fn same_files(fixture: &WorkerFixture, leader: &Leader) -> Result<()> {
+    fixture.source.run(&["FLUSH BINARY LOGS"]).await?;
+    let relay = whole(fixture, leader).await?;
     let mut compared = 0;
-    for entry in std::fs::read_dir(folder(scene, &relay))? {
+    for entry in std::fs::read_dir(folder(fixture, &relay))? {
         let entry = entry?;
         let name = entry.file_name().into_string().unwrap();
         if name.starts_with("binlog.") && !relay.relay_binlog.contains(&name) {
-            let there = std::fs::read(scene.source.dir().join("data").join(&name))?;
+            let there = std::fs::read(fixture.source.dir().join("data").join(&name))?;
             assert!(std::fs::read(entry.path())? == there, "{name}");
             compared += 1;
         }
@@ -87,9 +87,9 @@ async fn same_files(scene: &Scene, leader: &Leader) -> Result<()> {
 }
 
 /// Waits until the source sends one stream; it notices the end of a connection with its next heartbeat.
-async fn one_stream(scene: &Scene) -> Result<()> {
+async fn one_stream(fixture: &WorkerFixture) -> Result<()> {
     let sql = "SELECT ID FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
-    let one = || async { Ok(rows(&scene.source, sql).await?.len() == 1) };
+    let one = || async { Ok(rows(&fixture.source, sql).await?.len() == 1) };
     wait_until(CAUGHT_UP, "one stream of the source", one).await
 }
 
@@ -100,39 +100,39 @@ async fn reads_relay(leader: &Leader, relay: bool) -> Result<()> {
 }
 
 async fn feeds_its_tasks(source: Flavor, gtid: bool) -> Result<()> {
-    let scene = with_relay(source, gtid).await?;
-    let leader = scene.followed().await?;
+    let fixture = with_relay(source, gtid).await?;
+    let leader = fixture.followed().await?;
     // The task did not wait for it.
-    until_relayed(&scene.log(), 1).await?;
-    one_stream(&scene).await?;
+    until_relayed(&fixture.log(), 1).await?;
+    one_stream(&fixture).await?;
     reads_relay(&leader, true).await?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (2), (2)", "FLUSH BINARY LOGS"]).await?;
-    scene.caught_up().await?;
-    scene.pause(&leader).await?;
-    scene
+    fixture.source.run(&["INSERT INTO shop.n VALUES (2), (2)", "FLUSH BINARY LOGS"]).await?;
+    fixture.caught_up().await?;
+    fixture.pause(&leader).await?;
+    fixture
         .source
         .run(&["INSERT INTO shop.n VALUES (3), (3)", "DELETE FROM shop.n WHERE v = 1 LIMIT 1"])
         .await?;
-    let before = times(&scene.log(), COMES);
-    scene.resume(&leader).await?;
-    scene.caught_up().await?;
-    assert_eq!(times(&scene.log(), COMES), before + 1);
-    one_stream(&scene).await?;
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
-    same_files(&scene, &leader).await?;
+    let before = times(&fixture.log(), COMES);
+    fixture.resume(&leader).await?;
+    fixture.caught_up().await?;
+    assert_eq!(times(&fixture.log(), COMES), before + 1);
+    one_stream(&fixture).await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    same_files(&fixture, &leader).await?;
 
     leader.change_relay(Stage::Stopped).await?;
     leader.until_relay("no relay log", |relay| relay.is_none()).await?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (4), (4)"]).await?;
-    scene.caught_up().await?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (4), (4)"]).await?;
+    fixture.caught_up().await?;
     reads_relay(&leader, false).await?;
     leader.change_relay(Stage::Running).await?;
-    until_relayed(&scene.log(), 3).await?;
-    lines_name_their_subtask(&scene.log())?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (5), (5)"]).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
-    same_files(&scene, &leader).await
+    until_relayed(&fixture.log(), 3).await?;
+    lines_name_their_subtask(&fixture.log())?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (5), (5)"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    same_files(&fixture, &leader).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -156,9 +156,9 @@ async fn mysql_position_relay_feeds_its_tasks() -> Result<()> {
 }
 
 async fn killed_while_writing(source: Flavor, gtid: bool) -> Result<()> {
-    let (scene, leader) = writing_and_killed(with_relay(source, gtid).await?).await?;
-    assert!(times(&scene.log(), COMES) + times(&scene.log(), GOES_ON) > 0);
-    same_files(&scene, &leader).await
+    let (fixture, leader) = writing_and_killed(with_relay(source, gtid).await?).await?;
+    assert!(times(&fixture.log(), COMES) + times(&fixture.log(), GOES_ON) > 0);
+    same_files(&fixture, &leader).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -174,54 +174,54 @@ async fn mysql_position_relay_killed_while_writing() -> Result<()> {
 /// Before, within and after a write.
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_at_each_step_of_a_write() -> Result<()> {
-    let mut scene = with_relay(Flavor::MariaDb, true).await?;
-    scene.holds = true;
-    scene.worker().kill9()?;
-    scene.start_worker()?;
-    let mut leader = scene.followed().await?;
+    let mut fixture = with_relay(Flavor::MariaDb, true).await?;
+    fixture.holds = true;
+    fixture.worker().kill9()?;
+    fixture.start_worker()?;
+    let mut leader = fixture.followed().await?;
     for (epoch, at) in (2..).zip(["before_relay", "half_relay", "after_relay"]) {
-        whole(&scene, &leader).await?;
-        scene.hold(at)?;
-        scene.source.run(&["INSERT INTO shop.n VALUES (2), (2)"]).await?;
-        scene.kill_at(at).await?;
-        scene.source.run(&["INSERT INTO shop.n VALUES (3), (3)"]).await?;
+        whole(&fixture, &leader).await?;
+        fixture.hold(at)?;
+        fixture.source.run(&["INSERT INTO shop.n VALUES (2), (2)"]).await?;
+        fixture.kill_at(at).await?;
+        fixture.source.run(&["INSERT INTO shop.n VALUES (3), (3)"]).await?;
         drop(leader);
-        leader = scene.sync(epoch, epoch, MetaStage::MetaCreated).await?;
-        scene.caught_up().await?;
-        same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+        leader = fixture.sync(epoch, epoch, MetaStage::MetaCreated).await?;
+        fixture.caught_up().await?;
+        same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
     }
-    let relay = whole(&scene, &leader).await?;
+    let relay = whole(&fixture, &leader).await?;
     assert!(relay.folder.ends_with(".000001"), "{relay:?}");
-    same_files(&scene, &leader).await
+    same_files(&fixture, &leader).await
 }
 
 /// What a paused task needs stays here when the source has purged it.
 async fn outlives_the_sources_binlog(source: Flavor, gtid: bool) -> Result<()> {
-    let scene = with_relay(source, gtid).await?;
-    let leader = scene.followed().await?;
-    whole(&scene, &leader).await?;
-    scene.pause(&leader).await?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (2), (2)"]).await?;
-    scene.source.run(&["FLUSH BINARY LOGS", "INSERT INTO shop.n VALUES (3), (3)"]).await?;
-    whole(&scene, &leader).await?;
-    purge(&scene, "binlog.000003").await?;
-    let refused = leader.purge_relay(&scene.address, "binlog.000003").await?;
+    let fixture = with_relay(source, gtid).await?;
+    let leader = fixture.followed().await?;
+    whole(&fixture, &leader).await?;
+    fixture.pause(&leader).await?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (2), (2)"]).await?;
+    fixture.source.run(&["FLUSH BINARY LOGS", "INSERT INTO shop.n VALUES (3), (3)"]).await?;
+    whole(&fixture, &leader).await?;
+    purge(&fixture, "binlog.000003").await?;
+    let refused = leader.purge_relay(&fixture.address, "binlog.000003").await?;
     assert_eq!((refused.files, &refused.error), (0, &None), "the task needs the first file");
-    scene.resume(&leader).await?;
+    fixture.resume(&leader).await?;
     leader.until_stage(Stage::Running).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
 
-    let absent = leader.purge_relay(&scene.address, "binlog.000099").await?;
+    let absent = leader.purge_relay(&fixture.address, "binlog.000099").await?;
     assert_eq!(absent.error.map(|e| e.code), Some(51062));
     // The task says within a second that it has got further.
     wait_until(CAUGHT_UP, "the purge", || async {
-        Ok(leader.purge_relay(&scene.address, "binlog.000003").await?.files > 0)
+        Ok(leader.purge_relay(&fixture.address, "binlog.000003").await?.files > 0)
     })
     .await?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (4), (4)"]).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
+    fixture.source.run(&["INSERT INTO shop.n VALUES (4), (4)"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -237,58 +237,58 @@ async fn mysql_position_relay_outlives_the_sources_binlog() -> Result<()> {
 /// A task that is behind goes on with what the relay log has.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_is_down_is_read_to_its_end() -> Result<()> {
-    let mut scene = with_relay(Flavor::MariaDb, true).await?;
-    let leader = scene.followed().await?;
-    until_relayed(&scene.log(), 1).await?;
-    let mut holder = scene.target.conn().await?;
+    let mut fixture = with_relay(Flavor::MariaDb, true).await?;
+    let leader = fixture.followed().await?;
+    until_relayed(&fixture.log(), 1).await?;
+    let mut holder = fixture.target.conn().await?;
     holder.query_drop("LOCK TABLES shop.n WRITE").await?;
     let insert: Vec<String> = (0..200).map(|n| format!("INSERT INTO shop.n VALUES ({n}), ({n})")).collect();
-    scene.source.run(&insert.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    let wanted = rows(&scene.source, "SELECT * FROM shop.n").await?;
-    whole(&scene, &leader).await?;
-    scene.source.stop().await?;
+    fixture.source.run(&insert.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    let wanted = rows(&fixture.source, "SELECT * FROM shop.n").await?;
+    whole(&fixture, &leader).await?;
+    fixture.source.stop().await?;
     holder.query_drop("UNLOCK TABLES").await?;
     holder.disconnect().await?;
     wait_until(CAUGHT_UP, "all rows, without the source", || async {
-        Ok(rows(&scene.target, "SELECT * FROM shop.n").await? == wanted)
+        Ok(rows(&fixture.target, "SELECT * FROM shop.n").await? == wanted)
     })
     .await
-    .with_context(|| std::fs::read_to_string(scene.log()).unwrap_or_default())?;
-    scene.source.restart().await?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (7), (7)"]).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
-    let relay = whole(&scene, &leader).await?;
+    .with_context(|| std::fs::read_to_string(fixture.log()).unwrap_or_default())?;
+    fixture.source.restart().await?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (7), (7)"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await?;
+    let relay = whole(&fixture, &leader).await?;
     assert!(relay.folder.ends_with(".000001"), "{relay:?}");
-    same_files(&scene, &leader).await
+    same_files(&fixture, &leader).await
 }
 
 /// A failover does not wait for the relay log of the new owner.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_owner_begins_its_own_with_what_its_tasks_need() -> Result<()> {
-    let mut scene = with_relay(Flavor::MySql, true).await?;
-    let leader = scene.followed().await?;
-    whole(&scene, &leader).await?;
-    scene.worker().kill9()?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (2), (2)", "FLUSH BINARY LOGS"]).await?;
-    let address = scene.start_second()?;
-    let second = Leader::open(&address, "w2", crate::scene::CLUSTER, 2).await?;
-    second.assign(scene.bound(2, MetaStage::MetaCreated)).await?;
-    scene.caught_up().await?;
-    until_relayed(&scene.scratch.path().join("second.log"), 1).await?;
+    let mut fixture = with_relay(Flavor::MySql, true).await?;
+    let leader = fixture.followed().await?;
+    whole(&fixture, &leader).await?;
+    fixture.worker().kill9()?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (2), (2)", "FLUSH BINARY LOGS"]).await?;
+    let address = fixture.start_second()?;
+    let second = Leader::open(&address, "w2", crate::fixture::CLUSTER, 2).await?;
+    second.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
+    fixture.caught_up().await?;
+    until_relayed(&fixture.scratch.path().join("second.log"), 1).await?;
     let relay = second.until_relay("its relay log", |r| r.is_some_and(|r| r.caught_up)).await?.unwrap();
-    let first = scene.scratch.path().join("data-w2/relay/s1").join(&relay.folder).join("binlog.000001");
+    let first = fixture.scratch.path().join("data-w2/relay/s1").join(&relay.folder).join("binlog.000001");
     assert!(first.exists(), "{relay:?}");
-    scene.source.run(&["INSERT INTO shop.n VALUES (3), (3)"]).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
+    fixture.source.run(&["INSERT INTO shop.n VALUES (3), (3)"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
 }
 
 /// Tasks go on from the source, and the relay log when there is room.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_disk_pauses_the_relay_log_only() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    let dir = scene.scratch.path().join("small");
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let dir = fixture.scratch.path().join("small");
     let disk = match Disk::mount(&dir, 16) {
         Ok(disk) => disk,
         Err(error) => {
@@ -296,52 +296,52 @@ async fn a_full_disk_pauses_the_relay_log_only() -> Result<()> {
             return Ok(());
         }
     };
-    scene.source_lines = format!("{RELAY}relay-dir: {}\n", dir.display()).leak();
-    let leader = scene.followed().await?;
-    until_relayed(&scene.log(), 1).await?;
+    fixture.source_lines = format!("{RELAY}relay-dir: {}\n", dir.display()).leak();
+    let leader = fixture.followed().await?;
+    until_relayed(&fixture.log(), 1).await?;
     disk.fill()?;
     let insert: Vec<String> = (0..300)
         .map(|n| format!("INSERT INTO shop.n SELECT {n} FROM information_schema.COLUMNS LIMIT 900"))
         .collect();
-    scene.source.run(&insert.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    fixture.source.run(&insert.iter().map(String::as_str).collect::<Vec<_>>()).await?;
     let full = |r: Option<&RelayReport>| {
         r.is_some_and(|r| r.stage() == Stage::Paused && r.errors.iter().any(|e| e.message.contains("full")))
     };
     leader.until_relay("an error about the disk", full).await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     disk.free()?;
-    whole(&scene, &leader).await?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (3), (3)"]).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
+    whole(&fixture, &leader).await?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (3), (3)"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.n", "SELECT * FROM shop.n").await
 }
 
 /// Another history begins another folder, and the task finds out by itself that it can't go on with it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_was_reset_begins_another_folder() -> Result<()> {
-    let scene = with_relay(Flavor::MariaDb, true).await?;
-    let leader = scene.followed().await?;
-    until_relayed(&scene.log(), 1).await?;
-    scene.source.run(&["RESET MASTER"]).await?;
+    let fixture = with_relay(Flavor::MariaDb, true).await?;
+    let leader = fixture.followed().await?;
+    until_relayed(&fixture.log(), 1).await?;
+    fixture.source.run(&["RESET MASTER"]).await?;
     let insert = ["INSERT INTO shop.n VALUES (2), (2)"; 30];
-    scene.source.run(&insert).await?;
+    fixture.source.run(&insert).await?;
     crate::source::stops(&leader, 51008).await?;
     let next = |r: Option<&RelayReport>| r.is_some_and(|r| r.folder.ends_with(".000002") && r.caught_up);
     leader.until_relay("the next folder", next).await?;
-    same_files(&scene, &leader).await
+    same_files(&fixture, &leader).await
 }
 
 /// The next server behind a source may be of the other family.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_of_another_flavor_begins_another_folder() -> Result<()> {
-    let mut scene = with_relay(Flavor::MariaDb, true).await?;
-    let leader = scene.followed().await?;
-    until_relayed(&scene.log(), 1).await?;
-    scene.source = Database::start(Flavor::MySql, DatabaseOptions::default()).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaCreated)).await?;
+    let mut fixture = with_relay(Flavor::MariaDb, true).await?;
+    let leader = fixture.followed().await?;
+    until_relayed(&fixture.log(), 1).await?;
+    fixture.source = Database::start(Flavor::MySql, DatabaseOptions::default()).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaCreated)).await?;
     let next = |r: Option<&RelayReport>| r.is_some_and(|r| r.folder.ends_with(".000002") && r.caught_up);
     leader.until_relay("the next folder", next).await?;
-    same_files(&scene, &leader).await
+    same_files(&fixture, &leader).await
 }
 
 async fn metrics(address: &str) -> Result<String> {
@@ -355,11 +355,11 @@ async fn metrics(address: &str) -> Result<String> {
 /// The metrics that DM's dashboards and alerts read.
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_have_dms_names() -> Result<()> {
-    let scene = with_relay(Flavor::MariaDb, true).await?;
-    let leader = scene.followed().await?;
-    whole(&scene, &leader).await?;
+    let fixture = with_relay(Flavor::MariaDb, true).await?;
+    let leader = fixture.followed().await?;
+    whole(&fixture, &leader).await?;
     let text = wait_until_value(Duration::from_secs(60), "metrics of the relay log", || async {
-        let text = metrics(&scene.address).await?;
+        let text = metrics(&fixture.address).await?;
         Ok(Some(text).filter(|t| {
             t.contains("dm_relay_space{type=\"available\"}")
                 && t.contains("dm_relay_binlog_pos{node=\"relay\"")
@@ -384,24 +384,24 @@ async fn metrics_have_dms_names() -> Result<()> {
 /// Without a task that needs an earlier place the source's file says where it begins, and the pre-check whether that can be.
 #[tokio::test(flavor = "multi_thread")]
 async fn it_begins_where_the_sources_file_says() -> Result<()> {
-    let mut scene = with_relay(Flavor::MariaDb, false).await?;
-    scene.source.run(&["FLUSH BINARY LOGS", "FLUSH BINARY LOGS"]).await?;
-    let check = async |lines: &'static str, scene: &mut Scene| {
-        scene.source_lines = lines;
-        let request = CheckRequest { source_config: scene.source_config(), ..CheckRequest::default() };
-        let items = crate::leader::check(&scene.address, request).await?.items;
+    let mut fixture = with_relay(Flavor::MariaDb, false).await?;
+    fixture.source.run(&["FLUSH BINARY LOGS", "FLUSH BINARY LOGS"]).await?;
+    let check = async |lines: &'static str, fixture: &mut WorkerFixture| {
+        fixture.source_lines = lines;
+        let request = CheckRequest { source_config: fixture.source_config(), ..CheckRequest::default() };
+        let items = crate::leader::check(&fixture.address, request).await?.items;
         let item = items.into_iter().find(|item| item.name == "relay_position");
         anyhow::Ok(item.context("no such item")?.state)
     };
     let absent = "enable-relay: true\nrelay-binlog-name: binlog.000077\n";
-    assert_eq!(check(absent, &mut scene).await?, "failure");
+    assert_eq!(check(absent, &mut fixture).await?, "failure");
     let second = "enable-relay: true\nrelay-binlog-name: binlog.000002\n";
-    assert_eq!(check(second, &mut scene).await?, "success");
-    let leader = scene.leader(1).await?;
-    let mut sources = scene.bound(1, MetaStage::MetaNone);
+    assert_eq!(check(second, &mut fixture).await?, "success");
+    let leader = fixture.leader(1).await?;
+    let mut sources = fixture.bound(1, MetaStage::MetaNone);
     sources[0].subtasks.clear();
     leader.assign(sources).await?;
-    let folder = folder(&scene, &whole(&scene, &leader).await?);
+    let folder = folder(&fixture, &whole(&fixture, &leader).await?);
     assert!(folder.join("binlog.000002").exists() && !folder.join("binlog.000001").exists());
     Ok(())
 }

@@ -9,8 +9,8 @@ use dm_tests::{
 use mysql_async::{Row, prelude::Queryable};
 
 use crate::{
+    fixture::{CAUGHT_UP, WorkerFixture, rows},
     leader::{Leader, check},
-    scene::{CAUGHT_UP, Scene, rows},
 };
 
 const LOOP: i32 = 51100;
@@ -93,7 +93,7 @@ impl Task {
     }
 
     /// The result of the pre-check for loops, while the other tasks run.
-    async fn checked(&self, scene: &Scene, others: &[&Self]) -> Result<CheckItem> {
+    async fn checked(&self, fixture: &WorkerFixture, others: &[&Self]) -> Result<CheckItem> {
         let running = others.iter().map(|task| RunningSubtask {
             source_id: task.name.to_owned(),
             source_config: task.source.clone(),
@@ -106,19 +106,19 @@ impl Task {
             running: running.collect(),
             ..CheckRequest::default()
         };
-        let items = check(&scene.address, request).await?.items;
+        let items = check(&fixture.address, request).await?.items;
         items.iter().find(|item| item.name == "replication_loop").cloned().context(format!("{items:?}"))
     }
 }
 
 const SHOP: (&str, &str) = ("shop", "shop");
 
-/// Two servers with the same tables. The target of the scene is called B.
-async fn two_servers((a, b): Pair) -> Result<(Scene, Leader)> {
-    let scene = Scene::start(a, b, true).await?;
-    tokio::try_join!(scene.source.run(&SCHEMA), scene.target.run(&SCHEMA))?;
-    let leader = scene.leader(1).await?;
-    Ok((scene, leader))
+/// Two servers with the same tables. The target of the fixture is called B.
+async fn two_servers((a, b): Pair) -> Result<(WorkerFixture, Leader)> {
+    let fixture = WorkerFixture::start(a, b, true).await?;
+    tokio::try_join!(fixture.source.run(&SCHEMA), fixture.target.run(&SCHEMA))?;
+    let leader = fixture.leader(1).await?;
+    Ok((fixture, leader))
 }
 
 /// Runs tasks without a pre-check, as if they belonged to different clusters.
@@ -146,12 +146,12 @@ fn refusal(item: &CheckItem) -> &str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_that_maps_a_table_to_itself_is_refused_and_writes_nothing() -> Result<()> {
-    let (scene, leader) = two_servers(MARIADB_TO_MARIADB).await?;
-    let a = &scene.source;
+    let (fixture, leader) = two_servers(MARIADB_TO_MARIADB).await?;
+    let a = &fixture.source;
     let task = Task::new("same", a, a, SHOP).await?;
-    assert!(refusal(&task.checked(&scene, &[]).await?).contains("into itself"));
+    assert!(refusal(&task.checked(&fixture, &[]).await?).contains("into itself"));
     let before_any_table = Task::new("same", a, a, ("later", "later")).await?;
-    refusal(&before_any_table.checked(&scene, &[]).await?);
+    refusal(&before_any_table.checked(&fixture, &[]).await?);
 
     a.run(&["INSERT INTO shop.n VALUES (1)"]).await?;
     let mut loading = Task::new("loading", a, a, ("shop.n", "shop.n")).await?.loading_first();
@@ -165,13 +165,13 @@ async fn a_task_that_maps_a_table_to_itself_is_refused_and_writes_nothing() -> R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn opposite_tasks_are_refused_and_stop_before_a_write_returns() -> Result<()> {
-    let (scene, leader) = two_servers(MYSQL_57_TO_80).await?;
-    let (a, b) = (&scene.source, &scene.target);
+    let (fixture, leader) = two_servers(MYSQL_57_TO_80).await?;
+    let (a, b) = (&fixture.source, &fixture.target);
     // A marker has to survive minimal row images.
     b.run(&["SET GLOBAL binlog_row_image = MINIMAL"]).await?;
     let (forward, reverse) =
         (Task::new("forward", a, b, SHOP).await?, Task::new("reverse", b, a, SHOP).await?);
-    let item = reverse.checked(&scene, &[&forward]).await?;
+    let item = reverse.checked(&fixture, &[&forward]).await?;
     assert!(refusal(&item).contains("through task forward"));
     assert!(item.instruction.contains("`dmctl stop-task forward`"), "{item:?}");
 
@@ -186,16 +186,16 @@ async fn opposite_tasks_are_refused_and_stop_before_a_write_returns() -> Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_forward_task_does_not_replay_the_reverse_tasks_writes() -> Result<()> {
-    let (scene, leader) = two_servers(MYSQL_80_TO_84).await?;
-    let (a, b) = (&scene.source, &scene.target);
+    let (fixture, leader) = two_servers(MYSQL_80_TO_84).await?;
+    let (a, b) = (&fixture.source, &fixture.target);
     let forward = Task::new("forward", a, b, SHOP).await?;
     run(&leader, 1, &[&forward]).await?;
     a.run(&["INSERT INTO shop.n VALUES (1)"]).await?;
     arrives(b, "SELECT v FROM shop.n", &["'1'"]).await?;
-    scene.pause(&leader).await?;
+    fixture.pause(&leader).await?;
 
     let reverse = Task::new("reverse", b, a, SHOP).await?;
-    assert_eq!(reverse.checked(&scene, &[]).await?.state, "success");
+    assert_eq!(reverse.checked(&fixture, &[]).await?.state, "success");
     run(&leader, 2, &[&reverse]).await?;
     b.run(&["INSERT INTO shop.n VALUES (2)"]).await?;
     arrives(a, "SELECT v FROM shop.n", &["'1'", "'2'"]).await?;
@@ -208,8 +208,8 @@ async fn a_restarted_forward_task_does_not_replay_the_reverse_tasks_writes() -> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ddl_does_not_return_even_after_a_restart() -> Result<()> {
-    let (scene, leader) = two_servers(MARIADB_TO_80).await?;
-    let (a, b) = (&scene.source, &scene.target);
+    let (fixture, leader) = two_servers(MARIADB_TO_80).await?;
+    let (a, b) = (&fixture.source, &fixture.target);
     let (forward, reverse) =
         (Task::new("forward", a, b, SHOP).await?, Task::new("reverse", b, a, SHOP).await?);
     run(&leader, 1, &[&forward]).await?;
@@ -218,7 +218,7 @@ async fn ddl_does_not_return_even_after_a_restart() -> Result<()> {
 
     run(&leader, 2, &[&reverse]).await?;
     stopped_by_loop(&leader, &reverse).await?;
-    scene.resume(&leader).await?;
+    fixture.resume(&leader).await?;
     leader
         .until("the second stop", CAUGHT_UP, |s| s.resume_serial == 1 && s.stage() == Stage::Paused)
         .await?;
@@ -228,16 +228,16 @@ async fn ddl_does_not_return_even_after_a_restart() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_chain_runs_until_a_third_task_closes_it() -> Result<()> {
-    let (scene, leader) = two_servers(MARIADB_TO_MARIADB).await?;
-    let (a, b) = (&scene.source, &scene.target);
+    let (fixture, leader) = two_servers(MARIADB_TO_MARIADB).await?;
+    let (a, b) = (&fixture.source, &fixture.target);
     let c = &Database::start(Server::MySql57, DatabaseOptions::default()).await?;
     c.run(&SCHEMA.map(|sql| sql.replace("shop", "store")).each_ref().map(String::as_str)).await?;
     let first = Task::new("first", a, b, SHOP).await?;
     let second = Task::new("second", b, c, ("shop", "store")).await?;
     let third = Task::new("third", c, a, ("store", "shop")).await?;
-    assert_eq!(second.checked(&scene, &[&first]).await?.state, "success");
+    assert_eq!(second.checked(&fixture, &[&first]).await?.state, "success");
     assert!(
-        refusal(&third.checked(&scene, &[&first, &second]).await?).contains("task first, then task second")
+        refusal(&third.checked(&fixture, &[&first, &second]).await?).contains("task first, then task second")
     );
 
     run(&leader, 1, &[&first, &second, &third]).await?;
@@ -251,8 +251,8 @@ async fn a_chain_runs_until_a_third_task_closes_it() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn copies_that_form_no_cycle_keep_running() -> Result<()> {
-    let (scene, leader) = two_servers(MARIADB_TO_MARIADB).await?;
-    let (a, b) = (&scene.source, &scene.target);
+    let (fixture, leader) = two_servers(MARIADB_TO_MARIADB).await?;
+    let (a, b) = (&fixture.source, &fixture.target);
     let mut tasks = [
         // Different tables of one database in opposite directions.
         Task::new("keyed", a, b, ("shop.k", "shop.k")).await?,
@@ -266,7 +266,7 @@ async fn copies_that_form_no_cycle_keep_running() -> Result<()> {
     }
     for task in &tasks {
         let others: Vec<&Task> = tasks.iter().filter(|other| other.name != task.name).collect();
-        assert_eq!(task.checked(&scene, &others).await?.state, "success", "{}", task.name);
+        assert_eq!(task.checked(&fixture, &others).await?.state, "success", "{}", task.name);
     }
     run(&leader, 1, &tasks.each_ref()).await?;
     a.run(&["UPDATE shop.k SET v = 5"]).await?;
@@ -277,8 +277,8 @@ async fn copies_that_form_no_cycle_keep_running() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_source_that_is_a_replica_of_the_target_is_refused() -> Result<()> {
-    let scene = Scene::start(Server::MySql80, Server::MySql80, true).await?;
-    let (replica, primary) = (&scene.source, &scene.target);
+    let fixture = WorkerFixture::start(Server::MySql80, Server::MySql80, true).await?;
+    let (replica, primary) = (&fixture.source, &fixture.target);
     let follow = format!(
         "CHANGE REPLICATION SOURCE TO SOURCE_HOST = '127.0.0.1', SOURCE_PORT = {}, SOURCE_USER = '{SOURCE_USER}', \
          SOURCE_PASSWORD = '{}', GET_SOURCE_PUBLIC_KEY = 1, SOURCE_AUTO_POSITION = 1",
@@ -289,8 +289,8 @@ async fn a_source_that_is_a_replica_of_the_target_is_refused() -> Result<()> {
     primary.run(&SCHEMA).await?;
     arrives(replica, "SELECT id FROM shop.k", &["'1'"]).await?;
     let task = Task::new("back", replica, primary, SHOP).await?;
-    assert!(refusal(&task.checked(&scene, &[]).await?).contains("native replication"));
+    assert!(refusal(&task.checked(&fixture, &[]).await?).contains("native replication"));
     let elsewhere = Task::new("back", replica, primary, ("shop", "copy")).await?;
-    assert_eq!(elsewhere.checked(&scene, &[]).await?.state, "success");
+    assert_eq!(elsewhere.checked(&fixture, &[]).await?.state, "success");
     Ok(())
 }

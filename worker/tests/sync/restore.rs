@@ -7,34 +7,34 @@ use dm_tests::{Flavor, Workload, WorkloadOptions, check_workload};
 
 use crate::{
     dump::TYPES,
-    load_resume::{DEADLINE, KEYED, KEYLESS, assign, scene, until_sync},
-    scene::{Scene, rows, same},
+    fixture::{WorkerFixture, rows, same},
+    load_resume::{DEADLINE, KEYED, KEYLESS, assign, fixture, until_sync},
 };
 
 /// What `task-mode: dump` has written while somebody writes is loaded, and the stream goes on from there.
 async fn a_dump_is_loaded_and_followed(source: Flavor, target: Flavor) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
-    scene.source.run(&TYPES).await?;
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    fixture.source.run(&TYPES).await?;
     let options = WorkloadOptions { schema: "work".to_owned(), ..WorkloadOptions::default() };
-    let workload = Workload::start(scene.source.opts(), options).await?;
-    let dir = scene.scratch.path().join("files");
-    scene.dump_into(&dir);
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let workload = Workload::start(fixture.source.opts(), options).await?;
+    let dir = fixture.scratch.path().join("files");
+    fixture.dump_into(&dir);
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     leader.until_stage(Stage::Finished).await?;
-    scene.load_from("load&sync", &dir);
-    scene.start_anew(&leader, 2, |s| s.task_revision = 2).await?;
+    fixture.load_from("load&sync", &dir);
+    fixture.start_anew(&leader, 2, |s| s.task_revision = 2).await?;
     until_sync(&leader).await?;
     workload.stop().await?;
-    scene.caught_up().await?;
-    assert_eq!(check_workload(scene.target.opts(), "work").await?, Vec::<String>::new());
+    fixture.caught_up().await?;
+    assert_eq!(check_workload(fixture.target.opts(), "work").await?, Vec::<String>::new());
     for sql in [
         "SELECT * FROM `odd names`.`t 1`",
         "SELECT * FROM work.accounts",
         "SELECT * FROM work.ledger",
         "SELECT a, b, c, COUNT(*) FROM work.heap GROUP BY 1, 2, 3",
     ] {
-        same(&scene, sql, sql).await?;
+        same(&fixture, sql, sql).await?;
     }
     Ok(())
 }
@@ -52,8 +52,8 @@ async fn a_dump_of_mysql_is_loaded_and_followed() -> Result<()> {
 /// Files name neither columns nor character sets: what they would be written into has to be the same.
 #[tokio::test(flavor = "multi_thread")]
 async fn files_are_not_written_into_other_columns() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, 10, 10).await?;
-    let dir = scene.scratch.path().join("files");
+    let mut fixture = fixture(Flavor::MariaDb, true, 10, 10).await?;
+    let dir = fixture.scratch.path().join("files");
     let folder = dir.clone();
     std::fs::create_dir(&folder)?;
     let create =
@@ -63,72 +63,72 @@ async fn files_are_not_written_into_other_columns() -> Result<()> {
         folder.join("d.t.sql"),
         "/*!40101 SET NAMES binary*/;\nINSERT INTO `t` VALUES (1,'a','b');\n",
     )?;
-    scene.load_from("load", &dir);
+    fixture.load_from("load", &dir);
     let stopped = |s: &dm_proto::worker::SubtaskReport| s.stage() == Stage::Paused && !s.errors.is_empty();
-    let leader = assign(&scene, 1).await?;
+    let leader = assign(&fixture, 1).await?;
     // The tools write `metadata` last.
     let seen = leader.until("an unfinished dump is refused", DEADLINE, stopped).await?;
     assert!(seen.errors[0].message.contains("files"), "{seen:?}");
     std::fs::write(folder.join("metadata"), "Started dump at: now\n")?;
-    scene.target.run(&["CREATE DATABASE d"]).await?;
+    fixture.target.run(&["CREATE DATABASE d"]).await?;
     for other in [
         "`b` varchar(9), `a` varchar(9)",
         "`a` varchar(9) CHARACTER SET latin1, `b` varchar(9)",
         "`a` varchar(9)",
     ] {
         let create = format!("CREATE TABLE d.t (id INT PRIMARY KEY, {other}) DEFAULT CHARSET=utf8mb4");
-        scene.target.run(&["DROP TABLE IF EXISTS d.t", &create]).await?;
-        scene.resume(&leader).await?;
+        fixture.target.run(&["DROP TABLE IF EXISTS d.t", &create]).await?;
+        fixture.resume(&leader).await?;
         let named =
             |s: &dm_proto::worker::SubtaskReport| stopped(s) && s.errors[0].message.contains("`d`.`t`");
         leader.until("the table is refused", DEADLINE, named).await?;
-        assert_eq!(rows(&scene.target, "SELECT id FROM d.t").await?.len(), 0, "{other}");
+        assert_eq!(rows(&fixture.target, "SELECT id FROM d.t").await?.len(), 0, "{other}");
     }
-    scene.target.run(&["DROP TABLE d.t"]).await?;
-    scene.resume(&leader).await?;
+    fixture.target.run(&["DROP TABLE d.t"]).await?;
+    fixture.resume(&leader).await?;
     leader.until_stage(Stage::Finished).await?;
-    assert_eq!(rows(&scene.target, "SELECT a, b FROM d.t").await?, ["'a', 'b'"]);
+    assert_eq!(rows(&fixture.target, "SELECT a, b FROM d.t").await?, ["'a', 'b'"]);
     Ok(())
 }
 
 /// mydumper's files, in the folder that earlier versions looked into, and into other names; the worker dies in the middle of a file, of rows that nothing tells apart.
 #[tokio::test(flavor = "multi_thread")]
 async fn files_of_mydumper_come_exactly_once() -> Result<()> {
-    let mut scene = scene(Flavor::MariaDb, true, 4000, 4000).await?;
+    let mut fixture = fixture(Flavor::MariaDb, true, 4000, 4000).await?;
     // Beside its file mydumper writes another one, as if there were a table of this name.
-    scene.source.run(&["CREATE VIEW shop.v AS SELECT id FROM shop.k"]).await?;
-    let dir = scene.scratch.path().join("files");
+    fixture.source.run(&["CREATE VIEW shop.v AS SELECT id FROM shop.k"]).await?;
+    let dir = fixture.scratch.path().join("files");
     let dumped = Command::new("mydumper")
-        .args(["-h", "127.0.0.1", "-u", "root", "-P", &scene.source.port().to_string(), "-B", "shop"])
-        .args(["-p", scene.source.password(), "-s", "100000", "-o"])
-        .arg(scene.scratch.path().join("files.t1"))
+        .args(["-h", "127.0.0.1", "-u", "root", "-P", &fixture.source.port().to_string(), "-B", "shop"])
+        .args(["-p", fixture.source.password(), "-s", "100000", "-o"])
+        .arg(fixture.scratch.path().join("files.t1"))
         .output()?;
     ensure!(dumped.status.success(), "{}", String::from_utf8_lossy(&dumped.stderr));
-    scene.load_from("load", &dir);
-    scene.with_more_rules(
+    fixture.load_from("load", &dir);
+    fixture.with_more_rules(
         "    route-rules: [move]\n",
         "routes:\n  move: {schema-pattern: shop, target-schema: store}\n",
     );
     for epoch in 1..=3 {
-        scene.hold_everybody("after_chunk")?;
-        let leader = assign(&scene, epoch).await?;
-        scene.kill_at("after_chunk").await?;
+        fixture.hold_everybody("after_chunk")?;
+        let leader = assign(&fixture, epoch).await?;
+        fixture.kill_at("after_chunk").await?;
         drop(leader);
     }
-    let leader = assign(&scene, 4).await?;
+    let leader = assign(&fixture, 4).await?;
     leader.until_stage(Stage::Finished).await?;
     for sql in [KEYED, KEYLESS] {
-        same(&scene, sql, &sql.replace("shop.", "store.")).await?;
+        same(&fixture, sql, &sql.replace("shop.", "store.")).await?;
     }
     let views = "SELECT TABLE_NAME FROM information_schema.TABLES WHERE TABLE_NAME = 'v'";
-    assert!(rows(&scene.target, views).await?.is_empty());
+    assert!(rows(&fixture.target, views).await?.is_empty());
     // It has ended: whoever comes later does not begin anew.
-    scene.worker().kill9()?;
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.target.run(&["DELETE FROM store.k"]).await?;
-    scene.start_worker()?;
-    let leader = assign(&scene, 5).await?;
+    fixture.target.run(&["DELETE FROM store.k"]).await?;
+    fixture.start_worker()?;
+    let leader = assign(&fixture, 5).await?;
     leader.until_stage(Stage::Finished).await?;
-    assert_eq!(rows(&scene.target, "SELECT id FROM store.k").await?.len(), 0);
+    assert_eq!(rows(&fixture.target, "SELECT id FROM store.k").await?.len(), 0);
     Ok(())
 }

@@ -6,8 +6,8 @@ use dm_proto::worker::MetaStage;
 use dm_tests::Flavor;
 
 use crate::{
+    fixture::{WorkerFixture, same},
     leader::Leader,
-    scene::{Scene, same},
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
@@ -32,26 +32,26 @@ const CHANGES: &[&str] = &[
 ];
 
 /// Both sides have the tables and the changes; the task begins before the changes.
-async fn overlap(flavor: Flavor, target: Flavor, syncer: &str) -> Result<Scene> {
-    let mut scene = Scene::start(flavor, target, true).await?;
-    scene.source.run(TABLES).await?;
-    scene.target.run(TABLES).await?;
-    scene.mark_start().await?;
-    scene.source.run(CHANGES).await?;
-    scene.target.run(CHANGES).await?;
-    scene.with_rules("    syncer-config-name: s\n", &format!("syncers:\n  s:\n    {syncer}\n"));
-    Ok(scene)
+async fn overlap(flavor: Flavor, target: Flavor, syncer: &str) -> Result<WorkerFixture> {
+    let mut fixture = WorkerFixture::start(flavor, target, true).await?;
+    fixture.source.run(TABLES).await?;
+    fixture.target.run(TABLES).await?;
+    fixture.mark_start().await?;
+    fixture.source.run(CHANGES).await?;
+    fixture.target.run(CHANGES).await?;
+    fixture.with_rules("    syncer-config-name: s\n", &format!("syncers:\n  s:\n    {syncer}\n"));
+    Ok(fixture)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_that_the_target_has_already_end_in_the_same_rows() -> Result<()> {
     for (source, target) in [(Flavor::MySql, Flavor::MariaDb), (Flavor::MariaDb, Flavor::MySql)] {
         // A miss must not stop it either.
-        let scene = overlap(source, target, "safe-mode: true\n    strict: true").await?;
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene.caught_up().await?;
-        same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
-        assert!(std::fs::read_to_string(scene.log())?.contains("[\"safe mode\"]"));
+        let fixture = overlap(source, target, "safe-mode: true\n    strict: true").await?;
+        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.caught_up().await?;
+        same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
+        assert!(std::fs::read_to_string(fixture.log())?.contains("[\"safe mode\"]"));
     }
     Ok(())
 }
@@ -89,23 +89,23 @@ async fn rows_are_found_by_keys_of_bytes() -> Result<()> {
     for (flavor, target, safe) in
         [(Flavor::MySql, Flavor::MariaDb, true), (Flavor::MariaDb, Flavor::MySql, false)]
     {
-        let mut scene = Scene::start(flavor, target, true).await?;
-        scene.source.run(tables).await?;
-        scene.target.run(tables).await?;
-        scene.mark_start().await?;
-        scene.source.run(&changes).await?;
+        let mut fixture = WorkerFixture::start(flavor, target, true).await?;
+        fixture.source.run(tables).await?;
+        fixture.target.run(tables).await?;
+        fixture.mark_start().await?;
+        fixture.source.run(&changes).await?;
         if safe {
-            scene.target.run(&changes).await?;
+            fixture.target.run(&changes).await?;
             // The beginning of a value does not name a row: safe mode leaves such a table as it is.
-            scene.target.run(&["TRUNCATE TABLE shop.begins"]).await?;
+            fixture.target.run(&["TRUNCATE TABLE shop.begins"]).await?;
         }
         let syncer = format!("syncers:\n  s:\n    safe-mode: {safe}\n    strict: true\n");
-        scene.with_rules("    syncer-config-name: s\n", &syncer);
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene.caught_up().await?;
+        fixture.with_rules("    syncer-config-name: s\n", &syncer);
+        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.caught_up().await?;
         for (table, ..) in keys {
             let sql = format!("SELECT HEX(k), v FROM shop.{table}");
-            same(&scene, &sql, &sql).await?;
+            same(&fixture, &sql, &sql).await?;
         }
     }
     Ok(())
@@ -114,9 +114,9 @@ async fn rows_are_found_by_keys_of_bytes() -> Result<()> {
 /// The same changes without safe mode are refused: what the test above shows is safe mode's doing.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_safe_mode_they_stop_the_task() -> Result<()> {
-    let scene = overlap(Flavor::MariaDb, Flavor::MariaDb, "safe-mode: false").await?;
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let fixture = overlap(Flavor::MariaDb, Flavor::MariaDb, "safe-mode: false").await?;
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let seen = leader.until("a duplicate key", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", seen.errors).contains("1062"), "{seen:?}");
     Ok(())
@@ -125,12 +125,14 @@ async fn without_safe_mode_they_stop_the_task() -> Result<()> {
 /// Without a key nothing says which row is meant: the change stays as it is, once, and the log says so.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_without_a_key_stays_as_it_is() -> Result<()> {
-    let scene = overlap(Flavor::MySql, Flavor::MariaDb, "safe-mode: true").await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)", "DELETE FROM shop.nokey LIMIT 1"]).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.nokey", "SELECT * FROM shop.nokey").await?;
-    assert!(std::fs::read_to_string(scene.log())?.contains("safe mode does not help a table without a key"));
+    let fixture = overlap(Flavor::MySql, Flavor::MariaDb, "safe-mode: true").await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["INSERT INTO shop.nokey VALUES (1), (1)", "DELETE FROM shop.nokey LIMIT 1"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.nokey", "SELECT * FROM shop.nokey").await?;
+    assert!(
+        std::fs::read_to_string(fixture.log())?.contains("safe mode does not help a table without a key")
+    );
     Ok(())
 }
 
@@ -138,31 +140,31 @@ async fn a_table_without_a_key_stays_as_it_is() -> Result<()> {
 /// what the rules did.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_parent_is_replaced_without_its_children() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let tables = &[
         "CREATE DATABASE shop",
         "CREATE TABLE shop.p (id INT PRIMARY KEY, v INT)",
         "CREATE TABLE shop.c (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES shop.p (id) \
          ON DELETE CASCADE ON UPDATE CASCADE)",
     ];
-    scene.source.run(tables).await?;
-    scene.target.run(tables).await?;
-    scene.mark_start().await?;
+    fixture.source.run(tables).await?;
+    fixture.target.run(tables).await?;
+    fixture.mark_start().await?;
     let changes = &[
         "INSERT INTO shop.p VALUES (1, 1), (2, 2)",
         "INSERT INTO shop.c VALUES (1, 1), (2, 2)",
         "UPDATE shop.p SET v = 3 WHERE id = 1",
         "DELETE FROM shop.p WHERE id = 2",
     ];
-    scene.source.run(changes).await?;
-    scene.target.run(changes).await?;
-    scene.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.caught_up().await?;
+    fixture.source.run(changes).await?;
+    fixture.target.run(changes).await?;
+    fixture.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.caught_up().await?;
     for table in ["SELECT * FROM shop.p", "SELECT * FROM shop.c"] {
-        same(&scene, table, table).await?;
+        same(&fixture, table, table).await?;
     }
-    scene.source.run(&["UPDATE shop.p SET id = 9 WHERE id = 1"]).await?;
+    fixture.source.run(&["UPDATE shop.p SET id = 9 WHERE id = 1"]).await?;
     let seen = leader.until("the change of a key stops it", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert_eq!(seen.errors[0].code, 51023, "{seen:?}");
     Ok(())
@@ -172,18 +174,18 @@ async fn a_parent_is_replaced_without_its_children() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn checked_foreign_keys_do_not_mind_safe_mode() -> Result<()> {
     for flavor in Flavor::ALL {
-        let mut scene = Scene::start(flavor, Flavor::MariaDb, true).await?;
+        let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
         let tables = &[
             "CREATE DATABASE shop",
             "CREATE TABLE shop.p (id INT PRIMARY KEY, u INT UNIQUE, v INT)",
             "CREATE TABLE shop.c (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES shop.p (id) ON DELETE CASCADE)",
             "CREATE TABLE shop.r (id INT PRIMARY KEY, p INT, FOREIGN KEY (p) REFERENCES shop.p (id))",
         ];
-        scene.source.run(tables).await?;
-        scene.target.run(tables).await?;
-        scene.mark_start().await?;
-        scene.target_lines = "  session: {foreign_key_checks: 1}\n";
-        scene.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
+        fixture.source.run(tables).await?;
+        fixture.target.run(tables).await?;
+        fixture.mark_start().await?;
+        fixture.target_lines = "  session: {foreign_key_checks: 1}\n";
+        fixture.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
         let changes = &[
             "INSERT INTO shop.p VALUES (1, 1, 1), (2, 2, 2), (3, 3, 3)",
             "INSERT INTO shop.c VALUES (1, 1), (2, 2), (3, 3)",
@@ -193,11 +195,11 @@ async fn checked_foreign_keys_do_not_mind_safe_mode() -> Result<()> {
             "UPDATE shop.c SET p = 1 WHERE id = 3",
             "DELETE FROM shop.p WHERE id = 2",
         ];
-        scene.source.run(changes).await?;
-        scene.target.run(changes).await?;
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene.caught_up().await?;
-        scene
+        fixture.source.run(changes).await?;
+        fixture.target.run(changes).await?;
+        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.caught_up().await?;
+        fixture
             .source
             .run(&[
                 "UPDATE shop.p SET v = 11",
@@ -205,21 +207,21 @@ async fn checked_foreign_keys_do_not_mind_safe_mode() -> Result<()> {
                 "DELETE FROM shop.p WHERE id = 3",
             ])
             .await?;
-        scene.caught_up().await?;
+        fixture.caught_up().await?;
         for table in ["SELECT * FROM shop.p", "SELECT * FROM shop.c", "SELECT * FROM shop.r"] {
-            same(&scene, table, table).await?;
+            same(&fixture, table, table).await?;
         }
     }
     Ok(())
 }
 
 /// A change that the target has already, whose image leaves a column out.
-async fn partial_image(broken: &'static str) -> Result<(Scene, Leader)> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+async fn partial_image(broken: &'static str) -> Result<(WorkerFixture, Leader)> {
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     if !broken.is_empty() {
-        scene.worker().kill9()?;
-        scene.broken = broken;
-        scene.start_worker()?;
+        fixture.worker().kill9()?;
+        fixture.broken = broken;
+        fixture.start_worker()?;
     }
     let before = [
         "CREATE DATABASE shop",
@@ -227,15 +229,15 @@ async fn partial_image(broken: &'static str) -> Result<(Scene, Leader)> {
         "INSERT INTO shop.b VALUES (1, 1, 'kept')",
     ];
     let change = ["SET SESSION binlog_row_image = NOBLOB", "UPDATE shop.b SET v = 2"];
-    scene.source.run(&before).await?;
-    scene.target.run(&before).await?;
-    scene.mark_start().await?;
-    scene.source.run(&change).await?;
-    scene.target.run(&change).await?;
-    scene.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
-    Ok((scene, leader))
+    fixture.source.run(&before).await?;
+    fixture.target.run(&before).await?;
+    fixture.mark_start().await?;
+    fixture.source.run(&change).await?;
+    fixture.target.run(&change).await?;
+    fixture.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
+    Ok((fixture, leader))
 }
 
 const B: &str = "SELECT * FROM shop.b";
@@ -243,20 +245,20 @@ const B: &str = "SELECT * FROM shop.b";
 /// A REPLACE would lose what is in the column.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_that_leaves_a_column_out_stops_it() -> Result<()> {
-    let (scene, leader) = partial_image("").await?;
+    let (fixture, leader) = partial_image("").await?;
     let seen = leader.until("it stops", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert_eq!(seen.errors[0].code, 11126, "{seen:?}");
-    same(&scene, B, B).await
+    same(&fixture, B, B).await
 }
 
 /// Negative control of the one above.
 #[cfg(feature = "test-switches")]
 #[tokio::test(flavor = "multi_thread")]
 async fn an_image_that_passes_for_a_whole_one_is_noticed() -> Result<()> {
-    let (scene, _leader) = partial_image("partial_replayed").await?;
-    scene.caught_up().await?;
-    let rows = async |database| crate::scene::rows(database, B).await;
-    let (source, target) = (rows(&scene.source).await?, rows(&scene.target).await?);
+    let (fixture, _leader) = partial_image("partial_replayed").await?;
+    fixture.caught_up().await?;
+    let rows = async |database| crate::fixture::rows(database, B).await;
+    let (source, target) = (rows(&fixture.source).await?, rows(&fixture.target).await?);
     assert_ne!(source, target, "the column should be lost");
     Ok(())
 }

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use dm_proto::worker::MetaStage;
-use dm_tests::{Database, DatabaseOptions, Flavor, Pair, compare_databases, pairs};
+use dm_tests::{Database, DatabaseOptions, Flavor, Pair, pairs};
 use mysql_async::prelude::Queryable;
 
-use crate::scene::{Scene, checked, rows, same};
+use crate::fixture::{WorkerFixture, checked, rows, same};
 
 /// In one session: settings last.
 async fn session(database: &Database, statements: &[&str]) -> Result<()> {
@@ -78,21 +78,21 @@ async fn columns(database: &Database) -> Result<Vec<String>> {
 }
 
 async fn history((source, target): Pair) -> Result<()> {
-    let scene = Scene::start(source, target, true).await?;
+    let fixture = WorkerFixture::start(source, target, true).await?;
     let (source, target) = (source.flavor(), target.flavor());
-    session(&scene.source, BOTH).await?;
+    session(&fixture.source, BOTH).await?;
     if source == Flavor::MySql {
-        session(&scene.source, MYSQL).await?;
+        session(&fixture.source, MYSQL).await?;
     }
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.caught_up().await?;
-    let diff = compare_databases(&scene.source, &scene.target, &["made", "bytes"]).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.caught_up().await?;
+    let diff = fixture.compare(&["made", "bytes"]).await?;
     assert!(diff.is_equal() && diff.tables_compared >= 7, "{diff}");
     if source == target {
-        assert_eq!(columns(&scene.source).await?, columns(&scene.target).await?);
+        assert_eq!(columns(&fixture.source).await?, columns(&fixture.target).await?);
     } else if source == Flavor::MySql {
         let order = "SELECT ORDINAL_POSITION, COLUMN_NAME FROM information_schema.COLUMNS WHERE TABLE_NAME = 'unseen'";
-        same(&scene, order, order).await?;
+        same(&fixture, order, order).await?;
     }
     Ok(())
 }
@@ -115,10 +115,10 @@ async fn implicit_results_of_ddl_from_mysql_80_to_mariadb() -> Result<()> {
 /// A load writes out keys that the source's server has made for foreign keys: at the target they do not give way.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loaded_foreign_key_is_made_again_with_more_columns() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    session(&scene.source, BOTH.get(..3).unwrap()).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    session(&fixture.source, BOTH.get(..3).unwrap()).await?;
     session(
-        &scene.source,
+        &fixture.source,
         &[
             "CREATE TABLE made.parent (a INT PRIMARY KEY, b INT NOT NULL, UNIQUE KEY (a, b))",
             "CREATE TABLE made.child (id INT PRIMARY KEY, a INT, b INT, CONSTRAINT f FOREIGN KEY (a) REFERENCES parent (a))",
@@ -129,10 +129,10 @@ async fn a_loaded_foreign_key_is_made_again_with_more_columns() -> Result<()> {
         ],
     )
     .await?;
-    scene.load_first();
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.load_first();
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     session(
-        &scene.source,
+        &fixture.source,
         &[
             "ALTER TABLE made.child DROP FOREIGN KEY f",
             "ALTER TABLE made.child ADD CONSTRAINT f FOREIGN KEY (a, b) REFERENCES made.parent (a, b) ON DELETE CASCADE",
@@ -141,11 +141,11 @@ async fn a_loaded_foreign_key_is_made_again_with_more_columns() -> Result<()> {
         ],
     )
     .await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM made.child", "SELECT * FROM made.child").await?;
-    same(&scene, "SELECT * FROM made.numbers", "SELECT * FROM made.numbers").await?;
-    same(&scene, "SHOW CREATE TABLE made.child", "SHOW CREATE TABLE made.child").await?;
-    assert_eq!(columns(&scene.source).await?, columns(&scene.target).await?);
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM made.child", "SELECT * FROM made.child").await?;
+    same(&fixture, "SELECT * FROM made.numbers", "SELECT * FROM made.numbers").await?;
+    same(&fixture, "SHOW CREATE TABLE made.child", "SHOW CREATE TABLE made.child").await?;
+    assert_eq!(columns(&fixture.source).await?, columns(&fixture.target).await?);
     Ok(())
 }
 
@@ -153,9 +153,9 @@ async fn a_loaded_foreign_key_is_made_again_with_more_columns() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_of_mariadb_have_words_of_their_own() -> Result<()> {
     for target in Flavor::ALL {
-        let scene = Scene::start(Flavor::MariaDb, target, true).await?;
+        let fixture = WorkerFixture::start(Flavor::MariaDb, target, true).await?;
         session(
-            &scene.source,
+            &fixture.source,
             &[
                 "CREATE DATABASE made CHARACTER SET utf8mb4",
                 "USE made",
@@ -177,14 +177,14 @@ async fn sessions_of_mariadb_have_words_of_their_own() -> Result<()> {
             ],
         )
         .await?;
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        session(&scene.source, &["INSERT INTO made.dot (id, d) VALUES (1, 5000000000)"]).await?;
-        scene.caught_up().await?;
-        let diff = compare_databases(&scene.source, &scene.target, &["made"]).await?;
+        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        session(&fixture.source, &["INSERT INTO made.dot (id, d) VALUES (1, 5000000000)"]).await?;
+        fixture.caught_up().await?;
+        let diff = fixture.compare(&["made"]).await?;
         assert!(diff.is_equal() && diff.tables_compared == 4, "{target:?}: {diff}");
         let charsets = "SELECT TABLE_NAME, COLUMN_NAME, CHARACTER_SET_NAME FROM information_schema.COLUMNS \
                         WHERE TABLE_SCHEMA = 'made' AND TABLE_NAME LIKE 'utf%'";
-        same(&scene, charsets, charsets).await?;
+        same(&fixture, charsets, charsets).await?;
     }
     Ok(())
 }
@@ -192,14 +192,14 @@ async fn sessions_of_mariadb_have_words_of_their_own() -> Result<()> {
 /// The source's session did not look at CHECK constraints: the load copies such rows, and the stream writes them.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_break_a_check_come_to_a_mariadb_target() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let breaking = [
         "SET check_constraint_checks = 0",
         "INSERT INTO made.c VALUES (2, -1)",
         "UPDATE made.c SET v = -v WHERE v = 1",
     ];
     session(
-        &scene.source,
+        &fixture.source,
         &[
             "CREATE DATABASE made",
             "CREATE TABLE made.c (id INT PRIMARY KEY, v INT CHECK (v > 0))",
@@ -207,11 +207,11 @@ async fn rows_that_break_a_check_come_to_a_mariadb_target() -> Result<()> {
         ],
     )
     .await?;
-    session(&scene.source, &breaking).await?;
-    scene.load_first();
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    session(&fixture.source, &breaking).await?;
+    fixture.load_first();
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     session(
-        &scene.source,
+        &fixture.source,
         &[
             "SET check_constraint_checks = 0",
             "INSERT INTO made.c VALUES (3, -3)",
@@ -220,18 +220,18 @@ async fn rows_that_break_a_check_come_to_a_mariadb_target() -> Result<()> {
         ],
     )
     .await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM made.c", "SELECT * FROM made.c").await?;
-    same(&scene, "SHOW CREATE TABLE made.c", "SHOW CREATE TABLE made.c").await
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM made.c", "SELECT * FROM made.c").await?;
+    same(&fixture, "SHOW CREATE TABLE made.c", "SHOW CREATE TABLE made.c").await
 }
 
 /// A target that looks at them stops the task, and the advice works.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_break_a_check_stop_at_a_mysql_target() -> Result<()> {
-    let scene = Scene::start(Flavor::MariaDb, Flavor::MySql, true).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     session(
-        &scene.source,
+        &fixture.source,
         &[
             "CREATE DATABASE made",
             "CREATE TABLE made.c (id INT PRIMARY KEY, v INT, CONSTRAINT positive CHECK (v > 0))",
@@ -244,25 +244,25 @@ async fn rows_that_break_a_check_stop_at_a_mysql_target() -> Result<()> {
     let advice = &seen.errors[0].workaround;
     let (_, select) = advice.split_once('`').context("no query")?;
     let (select, rest) = select.split_once("` at the target").with_context(|| advice.clone())?;
-    assert_eq!(rows(&scene.target, select).await?, ["'made', 'c'"]);
+    assert_eq!(rows(&fixture.target, select).await?, ["'made', 'c'"]);
     let (_, alter) = rest.split_once("an `").with_context(|| advice.clone())?;
     let (alter, _) = alter.split_once("` there").with_context(|| advice.clone())?;
-    session(&scene.target, &[&format!("ALTER TABLE made.c {alter}")]).await?;
-    scene.resume(&leader).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM made.c", "SELECT * FROM made.c").await
+    session(&fixture.target, &[&format!("ALTER TABLE made.c {alter}")]).await?;
+    fixture.resume(&leader).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM made.c", "SELECT * FROM made.c").await
 }
 
 /// Sequences, and columns that take their values from them.
 #[tokio::test(flavor = "multi_thread")]
 async fn sequences_go_on_at_a_mariadb_target() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.with_rules(
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.with_rules(
         "    route-rules: [move]\n",
         "routes:\n  move:\n    schema-pattern: made\n    target-schema: moved\n",
     );
     session(
-        &scene.source,
+        &fixture.source,
         &[
             "CREATE DATABASE made",
             "USE made",
@@ -273,10 +273,10 @@ async fn sequences_go_on_at_a_mariadb_target() -> Result<()> {
         ],
     )
     .await?;
-    scene.load_first();
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.load_first();
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     session(
-        &scene.source,
+        &fixture.source,
         &[
             "USE made",
             "INSERT INTO t (v) VALUES (3), (4), (5), (6), (7)",
@@ -294,15 +294,18 @@ async fn sequences_go_on_at_a_mariadb_target() -> Result<()> {
         ],
     )
     .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     for table in ["t", "u", "before_load", "later", "renamed"] {
         let (source, target) =
             (format!("SELECT * FROM made.{table}"), format!("SELECT * FROM moved.{table}"));
-        same(&scene, &source, &target).await?;
+        same(&fixture, &source, &target).await?;
     }
     // After the move the target makes its own values, which nobody has yet.
-    scene.target.run(&["INSERT INTO moved.t (v) VALUES (8)", "INSERT INTO moved.u VALUES (DEFAULT)"]).await?;
-    let left = rows(&scene.target, "SHOW FULL TABLES FROM moved WHERE Table_type = 'SEQUENCE'").await?;
+    fixture
+        .target
+        .run(&["INSERT INTO moved.t (v) VALUES (8)", "INSERT INTO moved.u VALUES (DEFAULT)"])
+        .await?;
+    let left = rows(&fixture.target, "SHOW FULL TABLES FROM moved WHERE Table_type = 'SEQUENCE'").await?;
     assert_eq!(left.len(), 3, "{left:?}");
     Ok(())
 }
@@ -310,9 +313,9 @@ async fn sequences_go_on_at_a_mariadb_target() -> Result<()> {
 /// A target without sequences is refused before anything is copied, once, and the advice works.
 #[tokio::test(flavor = "multi_thread")]
 async fn sequences_are_refused_before_a_load_to_mysql() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
     session(
-        &scene.source,
+        &fixture.source,
         &[
             "CREATE DATABASE made",
             "CREATE SEQUENCE made.s",
@@ -321,23 +324,26 @@ async fn sequences_are_refused_before_a_load_to_mysql() -> Result<()> {
         ],
     )
     .await?;
-    scene.load_first();
+    fixture.load_first();
     let item = |answer: dm_proto::worker::CheckResponse| {
         answer.items.into_iter().find(|i| i.name == "sequences").unwrap()
     };
-    let refused = item(checked(&scene).await?);
+    let refused = item(checked(&fixture).await?);
     assert_eq!(refused.state, "failure", "{refused:?}");
     assert!(refused.message.contains("`made`.`s`") && refused.message.contains("`made`.`t`"), "{refused:?}");
-    scene.target.run(&["CREATE DATABASE made", "CREATE TABLE made.t (id BIGINT PRIMARY KEY, v INT)"]).await?;
-    scene.with_rules(
+    fixture
+        .target
+        .run(&["CREATE DATABASE made", "CREATE TABLE made.t (id BIGINT PRIMARY KEY, v INT)"])
+        .await?;
+    fixture.with_rules(
         "    block-allow-list: some\n",
         "block-allow-list:\n  some:\n    do-dbs: [made, marker]\n    ignore-tables:\n      - {db-name: made, tbl-name: s}\n",
     );
-    assert_eq!(item(checked(&scene).await?).state, "success");
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    session(&scene.source, &["INSERT INTO made.t (v) VALUES (3)", "DO NEXTVAL(made.s)"]).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM made.t", "SELECT * FROM made.t").await
+    assert_eq!(item(checked(&fixture).await?).state, "success");
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    session(&fixture.source, &["INSERT INTO made.t (v) VALUES (3)", "DO NEXTVAL(made.s)"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM made.t", "SELECT * FROM made.t").await
 }
 
 /// Defaults in every form, in rows that leave the columns out.
@@ -345,25 +351,25 @@ async fn sequences_are_refused_before_a_load_to_mysql() -> Result<()> {
 async fn defaults_of_bytes_come_with_minimal_rows() -> Result<()> {
     for source in Flavor::ALL {
         let options = DatabaseOptions::default().line("binlog-row-image=MINIMAL");
-        let scene = Scene::start_with(source, options, Flavor::MariaDb).await?;
+        let fixture = WorkerFixture::start_with(source, options, Flavor::MariaDb).await?;
         let create = "CREATE TABLE made.d (id INT PRIMARY KEY, a BINARY(3) DEFAULT 0x41, b BINARY(3) DEFAULT 'b', c VARBINARY(3) DEFAULT x'4300', \
                       d VARCHAR(9) DEFAULT _latin1 0xE9, e VARCHAR(9) DEFAULT _latin1'e', f VARCHAR(9) DEFAULT '\u{1f600}', g BOOL DEFAULT TRUE, \
                       h VARCHAR(9) CHARACTER SET latin1 DEFAULT '\u{fc}', i BIT(8) DEFAULT b'101', j INT DEFAULT 0x41, \
                       k CHAR(3) CHARACTER SET ucs2 DEFAULT 'k')";
-        session(&scene.source, &["CREATE DATABASE made CHARACTER SET utf8mb4", create]).await?;
-        session(&scene.source, &["INSERT INTO made.d (id) VALUES (1), (2)"]).await?;
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene.caught_up().await?;
+        session(&fixture.source, &["CREATE DATABASE made CHARACTER SET utf8mb4", create]).await?;
+        session(&fixture.source, &["INSERT INTO made.d (id) VALUES (1), (2)"]).await?;
+        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.caught_up().await?;
         let forget =
             "ALTER TABLE made.d ALTER a DROP DEFAULT, ALTER b SET DEFAULT 'x', ALTER f SET DEFAULT 'x'";
-        scene.target.run(&[forget]).await?;
+        fixture.target.run(&[forget]).await?;
         session(
-            &scene.source,
+            &fixture.source,
             &["INSERT INTO made.d (id) VALUES (3)", "UPDATE made.d SET b = 'c' WHERE id = 1"],
         )
         .await?;
-        scene.caught_up().await?;
-        let diff = compare_databases(&scene.source, &scene.target, &["made"]).await?;
+        fixture.caught_up().await?;
+        let diff = fixture.compare(&["made"]).await?;
         assert!(diff.is_equal(), "{source:?}: {diff}");
     }
     Ok(())

@@ -4,14 +4,14 @@ use dm_proto::worker::MetaStage;
 use dm_tests::Flavor;
 use mysql_async::prelude::Queryable;
 
-use crate::scene::{CAUGHT_UP, Scene, checked, same};
+use crate::fixture::{CAUGHT_UP, WorkerFixture, checked, same};
 
 const ODD: &str = "SET GLOBAL sql_mode = 'ANSI_QUOTES,NO_BACKSLASH_ESCAPES,PAD_CHAR_TO_FULL_LENGTH'";
 const ROWS: &str = "SELECT id, HEX(RTRIM(c)), HEX(v), UNIX_TIMESTAMP(ts), dt, da, n FROM d.t";
 
 /// The same values in sessions of many kinds, numbered from a first one.
-async fn write(scene: &Scene, first: u32) -> Result<()> {
-    let mut conn = scene.source.conn().await?;
+async fn write(fixture: &WorkerFixture, first: u32) -> Result<()> {
+    let mut conn = fixture.source.conn().await?;
     let written = [
         // Cut and set to zero without strict mode.
         ("", "+00:00", "'ab', 'x ', '2020-06-01 12:00:00.5', '0000-00-00', '0000-00-00', 300"),
@@ -49,10 +49,10 @@ async fn write(scene: &Scene, first: u32) -> Result<()> {
 }
 
 async fn sessions(source: Flavor, target: Flavor) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
-    scene.source.run(&[ODD, "SET GLOBAL time_zone = '+07:00'"]).await?;
-    scene.target.run(&[ODD, "SET GLOBAL time_zone = '-05:00'"]).await?;
-    scene
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    fixture.source.run(&[ODD, "SET GLOBAL time_zone = '+07:00'"]).await?;
+    fixture.target.run(&[ODD, "SET GLOBAL time_zone = '-05:00'"]).await?;
+    fixture
         .source
         .run(&[
             "SET sql_mode = ''",
@@ -63,21 +63,21 @@ async fn sessions(source: Flavor, target: Flavor) -> Result<()> {
         ])
         .await?;
     // There, a blank too many would stay.
-    scene
+    fixture
         .target
         .run(&[
             "CREATE DATABASE d CHARACTER SET utf8mb4",
             "CREATE TABLE d.pad (id INT PRIMARY KEY, c VARCHAR(8)) CHARSET=utf8mb4",
         ])
         .await?;
-    write(&scene, 1).await?;
-    scene.load_first();
-    scene.target_lines = "  session:\n    sql_mode: \"ANSI_QUOTES,NO_BACKSLASH_ESCAPES,PAD_CHAR_TO_FULL_LENGTH\"\n    time_zone: \
+    write(&fixture, 1).await?;
+    fixture.load_first();
+    fixture.target_lines = "  session:\n    sql_mode: \"ANSI_QUOTES,NO_BACKSLASH_ESCAPES,PAD_CHAR_TO_FULL_LENGTH\"\n    time_zone: \
                           \"+09:00\"\n    foreign_key_checks: 0\n    sql_safe_updates: 0\n";
-    scene.with_rules("", "timezone: \"+02:00\"\n");
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    write(&scene, 101).await?;
-    let mut conn = scene.source.conn().await?;
+    fixture.with_rules("", "timezone: \"+02:00\"\n");
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    write(&fixture, 101).await?;
+    let mut conn = fixture.source.conn().await?;
     for sql in [
         "SET sql_mode = 'ANSI_QUOTES,NO_BACKSLASH_ESCAPES'",
         r#"CREATE TABLE "d"."q" ("id" INT PRIMARY KEY, "v" VARCHAR(9) DEFAULT 'x\y')"#,
@@ -92,12 +92,12 @@ async fn sessions(source: Flavor, target: Flavor) -> Result<()> {
         conn.query_drop(sql).await?;
     }
     conn.disconnect().await?;
-    scene.caught_up().await?;
-    same(&scene, ROWS, ROWS).await?;
+    fixture.caught_up().await?;
+    same(&fixture, ROWS, ROWS).await?;
     let pad = "SELECT id, HEX(RTRIM(c)) FROM d.pad";
-    same(&scene, pad, "SELECT id, HEX(c) FROM d.pad").await?;
+    same(&fixture, pad, "SELECT id, HEX(c) FROM d.pad").await?;
     let q = "SELECT id, HEX(v), HEX(w), z, UNIX_TIMESTAMP(ts) FROM d.q";
-    same(&scene, q, q).await
+    same(&fixture, q, q).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,24 +114,24 @@ async fn sessions_change_no_value_from_mariadb_to_mysql() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_variable_that_the_target_refuses_is_named() -> Result<()> {
     for target in [Flavor::MySql, Flavor::MariaDb] {
-        let mut scene = Scene::start(Flavor::MariaDb, target, true).await?;
-        scene.target_lines = "  session: {no_such_variable: 1, sql_mode: \"ANSI_QUOTES,NO_SUCH_MODE\", max_connections: 5, \
+        let mut fixture = WorkerFixture::start(Flavor::MariaDb, target, true).await?;
+        fixture.target_lines = "  session: {no_such_variable: 1, sql_mode: \"ANSI_QUOTES,NO_SUCH_MODE\", max_connections: 5, \
                               div_precision_increment: 6}\n";
-        let answer = checked(&scene).await?;
+        let answer = checked(&fixture).await?;
         let failed: Vec<_> = answer.items.iter().filter(|i| i.name == "target_session").collect();
         assert_eq!(failed.len(), 3, "{failed:?}");
         for (item, words) in failed.iter().zip(["max_connections", "no_such_variable", "NO_SUCH_MODE"]) {
             assert_eq!(item.error.as_ref().unwrap().code, 20071, "{item:?}");
             assert!(item.message.contains(words), "{words}: {item:?}");
         }
-        scene.target_lines = "  session: {div_precision_increment: 6, sql_mode: \"ANSI_QUOTES\"}\n";
-        let answer = checked(&scene).await?;
+        fixture.target_lines = "  session: {div_precision_increment: 6, sql_mode: \"ANSI_QUOTES\"}\n";
+        let answer = checked(&fixture).await?;
         assert!(
             answer.items.iter().any(|i| i.name == "target_session" && i.state == "success"),
             "{answer:?}"
         );
-        scene.target_lines = "  session: {completion_type: CHAIN}\n";
-        let answer = checked(&scene).await?;
+        fixture.target_lines = "  session: {completion_type: CHAIN}\n";
+        let answer = checked(&fixture).await?;
         let failed = answer.items.iter().find(|i| i.state == "failure").unwrap();
         assert_eq!((failed.name.as_str(), failed.error.as_ref().unwrap().code), ("task_config", 20071));
         assert!(failed.message.contains("`completion_type`"), "{failed:?}");
@@ -142,16 +142,16 @@ async fn a_variable_that_the_target_refuses_is_named() -> Result<()> {
 /// In every spelling that the target takes.
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_keys_are_checked_where_the_task_wants_it() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
     let child = "CREATE TABLE d.child (id INT PRIMARY KEY, p INT)";
-    scene.source.run(&["CREATE DATABASE d", child]).await?;
-    scene.mark_start().await?;
+    fixture.source.run(&["CREATE DATABASE d", child]).await?;
+    fixture.mark_start().await?;
     let parent = "CREATE TABLE d.parent (id INT PRIMARY KEY)";
     let joined = "ALTER TABLE d.child ADD FOREIGN KEY (p) REFERENCES d.parent (id)";
-    scene.target.run(&["CREATE DATABASE d", parent, child, joined]).await?;
-    scene.target_lines = "  session: {foreign_key_checks: true}\n";
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["INSERT INTO d.child VALUES (1, 7)"]).await?;
+    fixture.target.run(&["CREATE DATABASE d", parent, child, joined]).await?;
+    fixture.target_lines = "  session: {foreign_key_checks: true}\n";
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["INSERT INTO d.child VALUES (1, 7)"]).await?;
     let refused = leader.until("the target's refusal", CAUGHT_UP, |s| !s.errors.is_empty()).await?;
     assert!(format!("{refused:?}").contains("foreign key constraint fails"), "{refused:?}");
     Ok(())

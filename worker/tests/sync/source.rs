@@ -7,8 +7,8 @@ use dm_tests::Flavor;
 use mysql_async::prelude::Queryable;
 
 use crate::{
+    fixture::{CAUGHT_UP, WorkerFixture, rows, same},
     leader::Leader,
-    scene::{CAUGHT_UP, Scene, rows, same},
 };
 
 /// Rows before the source is changed, and after.
@@ -26,8 +26,8 @@ pub async fn stops(leader: &Leader, code: i32) -> Result<String> {
     Ok(format!("{} {} {}", error.message, error.raw_cause, error.workaround))
 }
 
-pub async fn insert(scene: &Scene, from: i32, to: i32) -> Result<()> {
-    let mut conn = scene.source.conn().await?;
+pub async fn insert(fixture: &WorkerFixture, from: i32, to: i32) -> Result<()> {
+    let mut conn = fixture.source.conn().await?;
     for id in from..to {
         conn.query_drop(format!("INSERT INTO shop.t VALUES ({id}, 'row {id}')")).await?;
     }
@@ -36,39 +36,39 @@ pub async fn insert(scene: &Scene, from: i32, to: i32) -> Result<()> {
 }
 
 /// A task that has applied some rows.
-async fn followed(source: Flavor, gtid: bool, broken: &'static str) -> Result<(Scene, Leader)> {
-    let mut scene = Scene::start(source, Flavor::MariaDb, gtid).await?;
+async fn followed(source: Flavor, gtid: bool, broken: &'static str) -> Result<(WorkerFixture, Leader)> {
+    let mut fixture = WorkerFixture::start(source, Flavor::MariaDb, gtid).await?;
     if !broken.is_empty() {
-        scene.broken = broken;
-        scene.worker().kill9()?;
-        scene.start_worker()?;
+        fixture.broken = broken;
+        fixture.worker().kill9()?;
+        fixture.start_worker()?;
     }
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(20))"])
         .await?;
-    insert(&scene, 0, BEFORE).await?;
-    scene.caught_up().await?;
-    Ok((scene, leader))
+    insert(&fixture, 0, BEFORE).await?;
+    fixture.caught_up().await?;
+    Ok((fixture, leader))
 }
 
 /// The source is reset and has again more transactions than we applied. `None`: the task went on.
 async fn after_reset(source: Flavor, gtid: bool, broken: &'static str) -> Result<Option<String>> {
-    let (scene, leader) = followed(source, gtid, broken).await?;
-    scene.pause(&leader).await?;
-    scene.source.run(&[scene.source.server().reset_binlog()]).await?;
-    insert(&scene, 100, 100 + AFTER).await?;
-    scene.resume(&leader).await?;
+    let (fixture, leader) = followed(source, gtid, broken).await?;
+    fixture.pause(&leader).await?;
+    fixture.source.run(&[fixture.source.server().reset_binlog()]).await?;
+    insert(&fixture, 100, 100 + AFTER).await?;
+    fixture.resume(&leader).await?;
     if broken.is_empty() {
         return stops(&leader, 51008).await.map(Some);
     }
-    insert(&scene, 500, 501).await?;
+    insert(&fixture, 500, 501).await?;
     dm_tests::wait_until(CAUGHT_UP, "the newest row at the target", || async {
-        Ok(!rows(&scene.target, "SELECT id FROM shop.t WHERE id = 500").await?.is_empty())
+        Ok(!rows(&fixture.target, "SELECT id FROM shop.t WHERE id = 500").await?.is_empty())
     })
     .await?;
-    let missing = rows(&scene.target, "SELECT id FROM shop.t WHERE id BETWEEN 100 AND 499").await?;
+    let missing = rows(&fixture.target, "SELECT id FROM shop.t WHERE id BETWEEN 100 AND 499").await?;
     assert!(missing.len() < AFTER as usize, "{} rows: nothing was lost", missing.len());
     Ok(None)
 }
@@ -103,9 +103,9 @@ async fn mysql_reset_with_more_transactions_by_position() -> Result<()> {
 /// longer than what was read of the old one, or stays shorter.
 async fn reset_while_running(source: Flavor, gtid: bool) -> Result<()> {
     for (after, code) in [(AFTER, 51008), (1, if gtid { 51009 } else { 51008 })] {
-        let (scene, leader) = followed(source, gtid, "").await?;
-        scene.source.run(&[scene.source.server().reset_binlog()]).await?;
-        insert(&scene, 100, 100 + after).await?;
+        let (fixture, leader) = followed(source, gtid, "").await?;
+        fixture.source.run(&[fixture.source.server().reset_binlog()]).await?;
+        insert(&fixture, 100, 100 + after).await?;
         stops(&leader, code).await?;
     }
     Ok(())
@@ -135,27 +135,27 @@ async fn without_the_proof_a_reset_goes_unseen_and_loses_rows() -> Result<()> {
 
 /// The data folder goes back to an earlier moment, as from a backup.
 async fn restored_stops(source: Flavor, gtid: bool) -> Result<()> {
-    let (mut scene, leader) = followed(source, gtid, "").await?;
-    let copy = scene.source.copy_datadir()?;
-    insert(&scene, 100, 120).await?;
-    scene.caught_up().await?;
-    scene.pause(&leader).await?;
-    scene.source.kill9()?;
-    scene.source.restore_datadir(&copy)?;
-    scene.source.restart().await?;
-    scene.resume(&leader).await?;
+    let (mut fixture, leader) = followed(source, gtid, "").await?;
+    let copy = fixture.source.copy_datadir()?;
+    insert(&fixture, 100, 120).await?;
+    fixture.caught_up().await?;
+    fixture.pause(&leader).await?;
+    fixture.source.kill9()?;
+    fixture.source.restore_datadir(&copy)?;
+    fixture.source.restart().await?;
+    fixture.resume(&leader).await?;
     // By GTID what is missing is named.
     let message = stops(&leader, if gtid { 51009 } else { 51008 }).await?;
     let name = match (gtid, source) {
-        (true, Flavor::MariaDb) => format!("0-{}-", scene.source.server_id()),
+        (true, Flavor::MariaDb) => format!("0-{}-", fixture.source.server_id()),
         (true, Flavor::MySql) => ":".to_owned(),
         (false, _) => "(binlog.000001, ".to_owned(),
     };
     assert!(message.contains(&name), "{message}");
     // Again as many transactions and more, under the same names.
-    scene.pause(&leader).await?;
-    insert(&scene, 200, 200 + AFTER).await?;
-    scene.resume(&leader).await?;
+    fixture.pause(&leader).await?;
+    insert(&fixture, 200, 200 + AFTER).await?;
+    fixture.resume(&leader).await?;
     let message = stops(&leader, 51008).await?;
     assert!(message.contains("restored"), "{message}");
     Ok(())
@@ -178,36 +178,36 @@ async fn mariadb_restored_from_a_copy_by_position() -> Result<()> {
 
 /// Begins a new file and purges those before it; a server keeps them while a dump thread that has not noticed its end
 /// still has them open.
-pub async fn purge(scene: &Scene, new: &str) -> Result<()> {
-    scene.source.run(&["FLUSH BINARY LOGS"]).await?;
+pub async fn purge(fixture: &WorkerFixture, new: &str) -> Result<()> {
+    fixture.source.run(&["FLUSH BINARY LOGS"]).await?;
     dm_tests::wait_until(CAUGHT_UP, "the purge", || async {
-        scene.source.run(&[&format!("PURGE BINARY LOGS TO '{new}'")]).await?;
-        Ok(rows(&scene.source, "SHOW BINARY LOGS").await?.iter().all(|log| log.contains(new)))
+        fixture.source.run(&[&format!("PURGE BINARY LOGS TO '{new}'")]).await?;
+        Ok(rows(&fixture.source, "SHOW BINARY LOGS").await?.iter().all(|log| log.contains(new)))
     })
     .await
 }
 
 /// What we need is purged while the task is paused.
 async fn purged_stops(source: Flavor, gtid: bool) -> Result<()> {
-    let (scene, leader) = followed(source, gtid, "").await?;
-    scene.pause(&leader).await?;
+    let (fixture, leader) = followed(source, gtid, "").await?;
+    fixture.pause(&leader).await?;
     // The file that we have read to the end may go; GTIDs go on without it, a position can't.
-    purge(&scene, "binlog.000002").await?;
+    purge(&fixture, "binlog.000002").await?;
     if gtid {
-        insert(&scene, 100, 110).await?;
-        scene.resume(&leader).await?;
+        insert(&fixture, 100, 110).await?;
+        fixture.resume(&leader).await?;
         leader.until_stage(Stage::Running).await?;
-        scene.caught_up().await?;
-        same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
-        scene.pause(&leader).await?;
-        insert(&scene, 200, 210).await?;
-        purge(&scene, "binlog.000003").await?;
+        fixture.caught_up().await?;
+        same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
+        fixture.pause(&leader).await?;
+        insert(&fixture, 200, 210).await?;
+        purge(&fixture, "binlog.000003").await?;
     }
-    scene.resume(&leader).await?;
+    fixture.resume(&leader).await?;
     let message = stops(&leader, 51009).await?;
     let place = match (gtid, source) {
         (false, _) => "(binlog.000001, ".to_owned(),
-        (true, Flavor::MariaDb) => format!("0-{}-", scene.source.server_id()),
+        (true, Flavor::MariaDb) => format!("0-{}-", fixture.source.server_id()),
         (true, Flavor::MySql) => ":1-".to_owned(),
     };
     assert!(message.contains(&place), "{message}");
@@ -228,18 +228,18 @@ async fn mysql_purged_under_us() -> Result<()> {
 
 /// GTIDs switched off stop a task that uses them; switched on again it goes on.
 async fn gtids_off(source: Flavor, off: &str, on: &str, code: i32) -> Result<()> {
-    let (scene, leader) = followed(source, true, "").await?;
-    scene.pause(&leader).await?;
-    scene.source.run(&[off]).await?;
-    scene.resume(&leader).await?;
+    let (fixture, leader) = followed(source, true, "").await?;
+    fixture.pause(&leader).await?;
+    fixture.source.run(&[off]).await?;
+    fixture.resume(&leader).await?;
     let message = stops(&leader, code).await?;
     assert!(message.contains("=ON"), "{message}");
-    scene.pause(&leader).await?;
-    scene.source.run(&[on]).await?;
-    insert(&scene, 100, 110).await?;
-    scene.resume(&leader).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
+    fixture.pause(&leader).await?;
+    fixture.source.run(&[on]).await?;
+    insert(&fixture, 100, 110).await?;
+    fixture.resume(&leader).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -254,9 +254,9 @@ async fn gtids_switched_off_stop_the_task() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn gtids_switched_on_change_nothing_for_a_running_task() -> Result<()> {
     for source in Flavor::ALL {
-        let (scene, leader) = followed(source, false, "").await?;
-        scene.pause(&leader).await?;
-        insert(&scene, 100, 110).await?;
+        let (fixture, leader) = followed(source, false, "").await?;
+        fixture.pause(&leader).await?;
+        insert(&fixture, 100, 110).await?;
         let on: &[&str] = match source {
             Flavor::MariaDb => &["SET GLOBAL gtid_strict_mode = 1"],
             Flavor::MySql => &[
@@ -266,22 +266,22 @@ async fn gtids_switched_on_change_nothing_for_a_running_task() -> Result<()> {
                 "SET GLOBAL gtid_mode = ON",
             ],
         };
-        scene.source.run(on).await?;
-        insert(&scene, 200, 210).await?;
-        scene.resume(&leader).await?;
+        fixture.source.run(on).await?;
+        insert(&fixture, 200, 210).await?;
+        fixture.resume(&leader).await?;
         if source == Flavor::MySql {
             // MySQL does not send the older ones to anybody now.
             let message = stops(&leader, 36069).await?;
             assert!(message.contains("ON_PERMISSIVE"), "{message}");
-            scene.source.run(&["SET GLOBAL gtid_mode = ON_PERMISSIVE"]).await?;
-            scene.resume(&leader).await?;
-            scene.caught_up().await?;
-            scene.source.run(&["SET GLOBAL gtid_mode = ON"]).await?;
-            insert(&scene, 300, 310).await?;
+            fixture.source.run(&["SET GLOBAL gtid_mode = ON_PERMISSIVE"]).await?;
+            fixture.resume(&leader).await?;
+            fixture.caught_up().await?;
+            fixture.source.run(&["SET GLOBAL gtid_mode = ON"]).await?;
+            insert(&fixture, 300, 310).await?;
         }
-        scene.caught_up().await?;
-        same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
-        let low = rows(&scene.target, "SELECT executed FROM dm_meta.t1_checkpoint").await?;
+        fixture.caught_up().await?;
+        same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
+        let low = rows(&fixture.target, "SELECT executed FROM dm_meta.t1_checkpoint").await?;
         assert!(format!("{low:?}").contains("position="), "{low:?}");
         leader.until("still runs", Duration::from_secs(20), |s| s.errors.is_empty()).await?;
     }
@@ -291,32 +291,32 @@ async fn gtids_switched_on_change_nothing_for_a_running_task() -> Result<()> {
 /// `gtid_strict_mode=OFF`, as MariaDB comes: GTIDs count where the source's file says so, until a number is out of order.
 #[tokio::test(flavor = "multi_thread")]
 async fn gtids_without_strict_mode_count_until_they_are_out_of_order() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
-    scene.source_lines = "enable-gtid: true\n";
-    let items = crate::scene::checked(&scene).await?.items;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
+    fixture.source_lines = "enable-gtid: true\n";
+    let items = crate::fixture::checked(&fixture).await?.items;
     assert!(items.iter().all(|item| item.state != "failure"), "{items:?}");
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
-    scene.caught_up().await?;
-    let low = rows(&scene.target, "SELECT executed FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
+    fixture.caught_up().await?;
+    let low = rows(&fixture.target, "SELECT executed FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
     assert!(!format!("{low:?}").contains("position="), "{low:?}");
-    scene.pause(&leader).await?;
-    scene.resume(&leader).await?;
-    scene.source.run(&["SET gtid_seq_no = 1000", "INSERT INTO shop.t VALUES (2)"]).await?;
-    scene.caught_up().await?;
-    scene.source.run(&["SET gtid_seq_no = 500", "INSERT INTO shop.t VALUES (3)"]).await?;
+    fixture.pause(&leader).await?;
+    fixture.resume(&leader).await?;
+    fixture.source.run(&["SET gtid_seq_no = 1000", "INSERT INTO shop.t VALUES (2)"]).await?;
+    fixture.caught_up().await?;
+    fixture.source.run(&["SET gtid_seq_no = 500", "INSERT INTO shop.t VALUES (3)"]).await?;
     let message = stops(&leader, 51042).await?;
     for part in ["-500 after 0-", "enable-gtid: false", "binlog-pos: "] {
         assert!(message.contains(part), "{part}: {message}");
     }
-    assert_eq!(rows(&scene.target, "SELECT id FROM shop.t").await?.len(), 2);
+    assert_eq!(rows(&fixture.target, "SELECT id FROM shop.t").await?.len(), 2);
     // As the message says.
     let (_, place) = message.split_once("meta: {binlog-name: ").context("no place")?;
     let (place, _) = place.split_once('}').context("no place")?;
-    scene.start_at(&format!("({})", place.replace("binlog-pos: ", "")))?;
-    scene.source_lines = "";
-    scene.start_anew(&leader, 2, |s| s.remove_meta = true).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
+    fixture.start_at(&format!("({})", place.replace("binlog-pos: ", "")))?;
+    fixture.source_lines = "";
+    fixture.start_anew(&leader, 2, |s| s.remove_meta = true).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
 }

@@ -7,25 +7,25 @@ use dm_tests::{Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
+    fixture::{WorkerFixture, rows},
     idle::purge_to,
-    scene::{Scene, rows},
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The source's clock, once it shows a new second: everything before is of an earlier one.
-pub async fn next_second(scene: &Scene, sql: &str) -> Result<String> {
-    let mut conn = scene.source.conn().await?;
+pub async fn next_second(fixture: &WorkerFixture, sql: &str) -> Result<String> {
+    let mut conn = fixture.source.conn().await?;
     let begun: u64 = conn.query_first("SELECT UNIX_TIMESTAMP()").await?.context("no time")?;
     conn.disconnect().await?;
     wait_until(DEADLINE, "the next second", || async {
-        let mut conn = scene.source.conn().await?;
+        let mut conn = fixture.source.conn().await?;
         let now: u64 = conn.query_first("SELECT UNIX_TIMESTAMP()").await?.context("no time")?;
         conn.disconnect().await?;
         Ok(now > begun)
     })
     .await?;
-    let mut conn = scene.source.conn().await?;
+    let mut conn = fixture.source.conn().await?;
     let text: String = conn.query_first(sql).await?.context("no time")?;
     conn.disconnect().await?;
     Ok(text)
@@ -42,10 +42,10 @@ async fn the_stream_begins_with_the_first_transaction_of_a_moment() -> Result<()
             "SELECT CONCAT(CAST(UTC_TIMESTAMP() + INTERVAL 90 MINUTE AS CHAR), '+01:30')",
         ),
     ] {
-        let scene = Scene::start(flavor, Flavor::MariaDb, gtid).await?;
+        let fixture = WorkerFixture::start(flavor, Flavor::MariaDb, gtid).await?;
         let tables = &["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"];
-        scene.source.run(tables).await?;
-        scene.target.run(tables).await?;
+        fixture.source.run(tables).await?;
+        fixture.target.run(tables).await?;
         let sequence: [&[&str]; 4] = [
             &["INSERT INTO shop.t VALUES (1)", "FLUSH BINARY LOGS"],
             &["INSERT INTO shop.t VALUES (2)"],
@@ -54,30 +54,30 @@ async fn the_stream_begins_with_the_first_transaction_of_a_moment() -> Result<()
         ];
         let mut moments = Vec::new();
         for statements in sequence {
-            moments.push(next_second(&scene, sql).await?);
-            scene.source.run(statements).await?;
+            moments.push(next_second(&fixture, sql).await?);
+            fixture.source.run(statements).await?;
         }
-        let leader = scene.leader(1).await?;
+        let leader = fixture.leader(1).await?;
         leader.assign(Vec::new()).await?;
         // The target has a row of the range already; the task's own start is not looked at.
         for (epoch, from) in [(1, 3), (2, 2), (3, 4)] {
-            scene.target.run(&["DELETE FROM shop.t WHERE id > 0", "INSERT INTO shop.t VALUES (4)"]).await?;
+            fixture.target.run(&["DELETE FROM shop.t WHERE id > 0", "INSERT INTO shop.t VALUES (4)"]).await?;
             let moment = moments[from - 1].clone();
-            scene.start_anew(&leader, epoch, |s| s.start_time = moment).await?;
+            fixture.start_anew(&leader, epoch, |s| s.start_time = moment).await?;
             leader.until("it runs", DEADLINE, |s| s.stage() == Stage::Running && s.unit == "Sync").await?;
-            scene.caught_up().await?;
-            let there = rows(&scene.target, "SELECT CAST(id AS CHAR) FROM shop.t").await?;
+            fixture.caught_up().await?;
+            let there = rows(&fixture.target, "SELECT CAST(id AS CHAR) FROM shop.t").await?;
             let expected: Vec<String> = (from..=4).map(|id| format!("'{id}'")).collect();
             assert_eq!(there, expected, "{flavor:?} from {from}");
         }
         // Kept through a restart: the start is not looked for again.
-        scene.target.run(&["DELETE FROM shop.t"]).await?;
-        scene.pause(&leader).await?;
-        scene.resume(&leader).await?;
-        scene.caught_up().await?;
-        assert!(rows(&scene.target, "SELECT * FROM shop.t").await?.is_empty());
+        fixture.target.run(&["DELETE FROM shop.t"]).await?;
+        fixture.pause(&leader).await?;
+        fixture.resume(&leader).await?;
+        fixture.caught_up().await?;
+        assert!(rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
         for (epoch, text, code) in [(4, "2037-01-01 00:00:00", 20057), (5, "yesterday", 51025)] {
-            scene.start_anew(&leader, epoch, |s| s.start_time = text.to_owned()).await?;
+            fixture.start_anew(&leader, epoch, |s| s.start_time = text.to_owned()).await?;
             let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
             assert_eq!(seen.errors[0].code, code, "{seen:?}");
         }
@@ -87,16 +87,16 @@ async fn the_stream_begins_with_the_first_transaction_of_a_moment() -> Result<()
 
 /// What was written before is purged: the target would lack it, and nobody would see.
 async fn before_all_binlogs(flavor: Flavor) -> Result<()> {
-    let scene = Scene::start(flavor, Flavor::MariaDb, true).await?;
-    scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
-    let before = next_second(&scene, "SELECT CAST(NOW() AS CHAR)").await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
-    next_second(&scene, "SELECT CAST(NOW() AS CHAR)").await?;
-    scene.source.run(&["FLUSH BINARY LOGS"]).await?;
-    let (file, _) = scene.end().await?;
-    purge_to(&scene, &file).await?;
-    let leader = scene.leader(1).await?;
-    let mut sources = scene.bound(1, MetaStage::MetaNone);
+    let fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
+    fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    let before = next_second(&fixture, "SELECT CAST(NOW() AS CHAR)").await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
+    next_second(&fixture, "SELECT CAST(NOW() AS CHAR)").await?;
+    fixture.source.run(&["FLUSH BINARY LOGS"]).await?;
+    let (file, _) = fixture.end().await?;
+    purge_to(&fixture, &file).await?;
+    let leader = fixture.leader(1).await?;
+    let mut sources = fixture.bound(1, MetaStage::MetaNone);
     sources[0].subtasks[0].start_time.clone_from(&before);
     leader.assign(sources).await?;
     let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
@@ -106,13 +106,13 @@ async fn before_all_binlogs(flavor: Flavor) -> Result<()> {
     // The time that is offered can be given.
     let oldest = message.rsplit_once("begins at ").context("no time")?.1.to_owned();
     assert!(remedy.contains(&format!("`--start-time {oldest}`")), "{seen:?}");
-    scene.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
-    next_second(&scene, "SELECT CAST(NOW() AS CHAR)").await?;
-    scene.start_anew(&leader, 2, |s| s.start_time = oldest).await?;
+    fixture.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"]).await?;
+    next_second(&fixture, "SELECT CAST(NOW() AS CHAR)").await?;
+    fixture.start_anew(&leader, 2, |s| s.start_time = oldest).await?;
     leader.until("it runs", DEADLINE, |s| s.stage() == Stage::Running && s.unit == "Sync").await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
-    scene.caught_up().await?;
-    assert_eq!(rows(&scene.target, "SELECT id FROM shop.t").await?, ["'2'"]);
+    fixture.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
+    fixture.caught_up().await?;
+    assert_eq!(rows(&fixture.target, "SELECT id FROM shop.t").await?, ["'2'"]);
     // So it is with a validation.
     let validation =
         Validation { stage: Stage::Running.into(), start_time: before, revision: 7, ..Validation::default() };

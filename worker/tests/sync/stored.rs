@@ -3,7 +3,7 @@ use anyhow::Result;
 use dm_proto::worker::MetaStage;
 use dm_tests::{DatabaseOptions, Flavor};
 
-use crate::scene::{Scene, rows, same};
+use crate::fixture::{WorkerFixture, rows, same};
 
 /// GTIDs of the source carry it, and the fixture names them.
 const SERVER_ID: u32 = 77;
@@ -75,33 +75,33 @@ const KEPT: &str = "SELECT schema_name, table_name FROM dm_meta.t1_definition";
 #[tokio::test(flavor = "multi_thread")]
 async fn a_target_of_the_first_version_goes_on() -> Result<()> {
     let source = DatabaseOptions { server_id: Some(SERVER_ID), ..DatabaseOptions::default() };
-    let mut scene = Scene::start_with(Flavor::MariaDb, source, Flavor::MariaDb).await?;
-    scene.with_rules(
+    let mut fixture = WorkerFixture::start_with(Flavor::MariaDb, source, Flavor::MariaDb).await?;
+    fixture.with_rules(
         "    route-rules: [merged]\n",
         "shard-mode: optimistic\nroutes:\n  merged: {schema-pattern: shop, table-pattern: \"m_*\", target-schema: shop, target-table: m}\n",
     );
-    scene.source.run(&BEFORE).await?;
-    scene.mark_start().await?;
-    scene.source.run(&APPLIED).await?;
-    scene.source.run(&[PENDING]).await?;
-    scene.source.run(&SINCE).await?;
+    fixture.source.run(&BEFORE).await?;
+    fixture.mark_start().await?;
+    fixture.source.run(&APPLIED).await?;
+    fixture.source.run(&[PENDING]).await?;
+    fixture.source.run(&SINCE).await?;
     let dump: Vec<&str> = LEFT.split(";\n").filter(|sql| !sql.trim().is_empty()).collect();
-    scene.target.run(&dump).await?;
+    fixture.target.run(&dump).await?;
     // It was another server that wrote the same history.
-    scene.target.run(&["UPDATE dm_meta.t1_checkpoint SET position_proof = ''"]).await?;
+    fixture.target.run(&["UPDATE dm_meta.t1_checkpoint SET position_proof = ''"]).await?;
 
-    let leader = scene.sync(5, 5, MetaStage::MetaCreated).await?;
-    everything_is_there(&scene).await?;
+    let leader = fixture.sync(5, 5, MetaStage::MetaCreated).await?;
+    everything_is_there(&fixture).await?;
     let text =
-        rows(&scene.target, "SELECT table_schemas FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
+        rows(&fixture.target, "SELECT table_schemas FROM dm_meta.t1_checkpoint WHERE stream = 0").await?;
     // What the first version says when it finds this.
     assert!(text[0].contains("t1_definition has them") && text[0].contains("please upgrade"), "{text:?}");
-    assert!(rows(&scene.target, KEPT).await?.contains(&"'', 'all'".to_owned()));
+    assert!(rows(&fixture.target, KEPT).await?.contains(&"'', 'all'".to_owned()));
 
     // And from its own form.
     drop(leader);
-    scene.worker().kill9()?;
-    scene
+    fixture.worker().kill9()?;
+    fixture
         .source
         .run(&[
             "INSERT INTO shop.a VALUES (5, 'y5', 'z5')",
@@ -109,20 +109,20 @@ async fn a_target_of_the_first_version_goes_on() -> Result<()> {
             "INSERT INTO shop.a VALUES (6, 'z6')",
         ])
         .await?;
-    scene.start_worker()?;
-    let _leader = scene.sync(6, 6, MetaStage::MetaCreated).await?;
-    everything_is_there(&scene).await?;
-    let kept = rows(&scene.target, KEPT).await?;
+    fixture.start_worker()?;
+    let _leader = fixture.sync(6, 6, MetaStage::MetaCreated).await?;
+    everything_is_there(&fixture).await?;
+    let kept = rows(&fixture.target, KEPT).await?;
     assert!(kept.contains(&"'shop', 'a'".to_owned()), "{kept:?}");
     Ok(())
 }
 
-async fn everything_is_there(scene: &Scene) -> Result<()> {
-    scene.caught_up().await?;
+async fn everything_is_there(fixture: &WorkerFixture) -> Result<()> {
+    fixture.caught_up().await?;
     for table in ["a", "b", "d", "g", "untouched"] {
         let all = format!("SELECT * FROM shop.{table}");
-        same(scene, &all, &all).await?;
+        same(fixture, &all, &all).await?;
     }
     let shards = "SELECT id, v, w FROM shop.m_1 UNION ALL SELECT id, v, NULL FROM shop.m_2";
-    same(scene, shards, "SELECT id, v, w FROM shop.m").await
+    same(fixture, shards, "SELECT id, v, w FROM shop.m").await
 }

@@ -4,7 +4,7 @@ use dm_proto::worker::MetaStage;
 use dm_tests::{Database, DatabaseOptions, Flavor, wait_until};
 use mysql_async::prelude::Queryable;
 
-use crate::scene::{CAUGHT_UP, Scene, same};
+use crate::fixture::{CAUGHT_UP, WorkerFixture, same};
 
 async fn replica_of(primary: &Database) -> Result<Database> {
     primary.create_user("repl", "repl-word", "REPLICATION SLAVE").await?;
@@ -76,10 +76,10 @@ async fn order(database: &Database) -> Result<Vec<String>> {
 }
 
 async fn switched(flavor: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, Flavor::MariaDb, true).await?;
-    let replica = replica_of(&scene.source).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
+    let replica = replica_of(&fixture.source).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -88,15 +88,15 @@ async fn switched(flavor: Flavor) -> Result<()> {
             "CREATE TABLE shop.nokey (v INT)",
         ])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     until_has(&replica, 1).await?;
 
     // A row that is locked at the replica holds up what comes first at the source.
     let mut holder = replica.conn().await?;
     holder.query_drop("BEGIN").await?;
     holder.query_drop("SELECT * FROM shop.t WHERE id = 1 FOR UPDATE").await?;
-    let mut first = scene.source.conn().await?;
-    let mut other = scene.source.conn().await?;
+    let mut first = fixture.source.conn().await?;
+    let mut other = fixture.source.conn().await?;
     if flavor == Flavor::MariaDb {
         // Within a domain a replica keeps the order; between domains it need not.
         other.query_drop("SET SESSION gtid_domain_id = 1").await?;
@@ -109,9 +109,9 @@ async fn switched(flavor: Flavor) -> Result<()> {
             other.query_drop("INSERT INTO shop.nokey VALUES (1)").await?;
         }
     }
-    until_has(&scene.target, 14).await?;
+    until_has(&fixture.target, 14).await?;
     until_has(&replica, 14).await?;
-    scene.pause(&leader).await?;
+    fixture.pause(&leader).await?;
     // What the task has not seen at the former source.
     for id in 15..20 {
         other.query_drop(format!("INSERT INTO shop.t VALUES ({id}, 1)")).await?;
@@ -126,7 +126,7 @@ async fn switched(flavor: Flavor) -> Result<()> {
     first.query_drop("INSERT INTO shop.nokey VALUES (2), (2)").await?;
     first.query_drop("INSERT INTO shop.t VALUES (21, 1)").await?;
     until_has(&replica, 21).await?;
-    let (there, here) = (order(&scene.source).await?, order(&replica).await?);
+    let (there, here) = (order(&fixture.source).await?, order(&replica).await?);
     assert_ne!(there, here, "the replica has logged the same order");
     let stop = if flavor == Flavor::MySql { "STOP REPLICA" } else { "STOP SLAVE" };
     replica.run(&[stop]).await?;
@@ -134,24 +134,24 @@ async fn switched(flavor: Flavor) -> Result<()> {
         conn.disconnect().await?;
     }
 
-    let former = std::mem::replace(&mut scene.source, replica);
+    let former = std::mem::replace(&mut fixture.source, replica);
     drop(leader);
-    let leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
-    same(&scene, "SELECT * FROM shop.nokey", "SELECT * FROM shop.nokey").await?;
+    let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
+    same(&fixture, "SELECT * FROM shop.nokey", "SELECT * FROM shop.nokey").await?;
     // The new server is the known one now.
-    scene.pause(&leader).await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (30, 2)"]).await?;
-    scene.resume(&leader).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
+    fixture.pause(&leader).await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (30, 2)"]).await?;
+    fixture.resume(&leader).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await?;
     // The former one lacks what came from the new one.
-    scene.pause(&leader).await?;
-    scene.source = former;
+    fixture.pause(&leader).await?;
+    fixture.source = former;
     drop(leader);
-    let leader = scene.leader(3).await?;
-    leader.assign(scene.bound(3, MetaStage::MetaCreated)).await?;
+    let leader = fixture.leader(3).await?;
+    leader.assign(fixture.bound(3, MetaStage::MetaCreated)).await?;
     crate::source::stops(&leader, 51009).await?;
     Ok(())
 }
@@ -170,15 +170,15 @@ async fn mysql_switched_to_a_replica_with_another_order() -> Result<()> {
 /// lets it go on.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_without_older_gtids_is_accepted_by_a_statement() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let create = ["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY)"];
-    scene.source.run(&create).await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
-    scene.caught_up().await?;
-    scene.pause(&leader).await?;
+    fixture.source.run(&create).await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (1)"]).await?;
+    fixture.caught_up().await?;
+    fixture.pause(&leader).await?;
     let executed: Option<String> =
-        scene.source.conn().await?.query_first("SELECT @@GLOBAL.gtid_executed").await?;
+        fixture.source.conn().await?.query_first("SELECT @@GLOBAL.gtid_executed").await?;
     let executed = executed.unwrap_or_default();
     let (server, last) = executed.rsplit_once([':', '-']).unwrap();
     let server = server.split(':').next().unwrap();
@@ -190,45 +190,46 @@ async fn a_copy_without_older_gtids_is_accepted_by_a_statement() -> Result<()> {
         .chain(["INSERT INTO shop.t VALUES (1)", &known])
         .collect();
     copy.run(&dump).await?;
-    scene.source = copy;
+    fixture.source = copy;
     drop(leader);
-    let leader = scene.leader(2).await?;
-    leader.assign(scene.bound(2, MetaStage::MetaCreated)).await?;
+    let leader = fixture.leader(2).await?;
+    leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
     let message = crate::source::stops(&leader, 51009).await?;
     let accepts = message.split('`').find(|part| part.starts_with("SET GLOBAL"));
-    scene.source.run(&[accepts.unwrap_or_else(|| panic!("{message}"))]).await?;
-    scene.resume(&leader).await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
-    until_has(&scene.target, 2).await
+    fixture.source.run(&[accepts.unwrap_or_else(|| panic!("{message}"))]).await?;
+    fixture.resume(&leader).await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (2)"]).await?;
+    until_has(&fixture.target, 2).await
 }
 
 /// A server that was made anew under the id of the former one: the names are the same, the transactions are not.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stranger_with_the_same_gtids_is_refused() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let fill = |from: i32, to: i32| {
         (from..to).map(|id| format!("INSERT INTO shop.t VALUES ({id}, 1)")).collect::<Vec<_>>()
     };
     let create = ["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT)"];
-    scene.source.run(&create).await?;
-    scene.source.run(&fill(0, 10).iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    scene.caught_up().await?;
-    scene.pause(&leader).await?;
-    let options = DatabaseOptions { server_id: Some(scene.source.server_id()), ..DatabaseOptions::default() };
+    fixture.source.run(&create).await?;
+    fixture.source.run(&fill(0, 10).iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    fixture.caught_up().await?;
+    fixture.pause(&leader).await?;
+    let options =
+        DatabaseOptions { server_id: Some(fixture.source.server_id()), ..DatabaseOptions::default() };
     let stranger = Database::start(Flavor::MariaDb, options).await?;
     // MariaDB's replicas pass on the time of a commit in seconds, so that is all there is to tell the two apart.
     let now = async |database: &Database| -> Result<Option<u64>> {
         Ok(database.conn().await?.query_first("SELECT UNIX_TIMESTAMP()").await?)
     };
-    let then = now(&scene.source).await?;
+    let then = now(&fixture.source).await?;
     wait_until(CAUGHT_UP, "another second", async || Ok(now(&stranger).await? > then)).await?;
     stranger.run(&create).await?;
     stranger.run(&fill(0, 60).iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    scene.source = stranger;
+    fixture.source = stranger;
     drop(leader);
-    let leader = scene.leader(2).await?;
-    leader.assign(scene.bound(2, MetaStage::MetaCreated)).await?;
+    let leader = fixture.leader(2).await?;
+    leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
     let message = crate::source::stops(&leader, 51008).await?;
     assert!(message.contains("another transaction"), "{message}");
     Ok(())

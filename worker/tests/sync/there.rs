@@ -4,18 +4,18 @@ use dm_proto::worker::{MetaStage, OperatorKind, ProcessError, Stage};
 use dm_tests::Flavor;
 
 use crate::{
+    fixture::{CAUGHT_UP, WorkerFixture, same},
     leader::Leader,
     operators::{consumed, forget, operator, set, stopped},
-    scene::{CAUGHT_UP, Scene, same},
 };
 
 const DUPLICATE: i32 = 10006;
 const ROWS: &str = "SELECT * FROM shop.t";
 
 /// The same statements at the target first.
-async fn insert(scene: &Scene, there: &[&str], here: &[&str]) -> Result<()> {
-    scene.target.run(there).await?;
-    scene.source.run(here).await
+async fn insert(fixture: &WorkerFixture, there: &[&str], here: &[&str]) -> Result<()> {
+    fixture.target.run(there).await?;
+    fixture.source.run(here).await
 }
 
 async fn error(leader: &Leader) -> Result<ProcessError> {
@@ -25,14 +25,14 @@ async fn error(leader: &Leader) -> Result<ProcessError> {
 }
 
 async fn rows_that_are_there(flavor: Flavor, gtid: bool) -> Result<()> {
-    let mut scene = Scene::start(flavor, Flavor::MariaDb, gtid).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, gtid).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let table = "CREATE TABLE shop.t (id INT PRIMARY KEY, u INT UNIQUE, v VARCHAR(20), d DATETIME(3))";
-    scene.source.run(&["CREATE DATABASE shop", table]).await?;
-    scene.caught_up().await?;
+    fixture.source.run(&["CREATE DATABASE shop", table]).await?;
+    fixture.caught_up().await?;
 
     let row = "INSERT INTO shop.t VALUES (1, 1, 'é', '2026-01-01 00:00:00.5'), (2, 2, NULL, NULL)";
-    insert(&scene, &[row], &[row, "INSERT INTO shop.t VALUES (3, 3, 'next', NULL)"]).await?;
+    insert(&fixture, &[row], &[row, "INSERT INTO shop.t VALUES (3, 3, 'next', NULL)"]).await?;
     let at = stopped(&leader, DUPLICATE).await?;
     let told = error(&leader).await?;
     assert!(told.message.contains("(2 rows), identical to the source's"), "{told:?}");
@@ -41,20 +41,20 @@ async fn rows_that_are_there(flavor: Flavor, gtid: bool) -> Result<()> {
     set(&leader, operator(1, OperatorKind::OperatorSkip, &at, &[])).await?;
     consumed(&leader, 1).await?;
     forget(&leader).await?;
-    scene.caught_up().await?;
-    same(&scene, ROWS, ROWS).await?;
+    fixture.caught_up().await?;
+    same(&fixture, ROWS, ROWS).await?;
 
     let other = "INSERT INTO shop.t VALUES (4, 40, 'secret', NULL)";
-    insert(&scene, &[other], &["INSERT INTO shop.t VALUES (4, 4, 'four', NULL)"]).await?;
+    insert(&fixture, &[other], &["INSERT INTO shop.t VALUES (4, 4, 'four', NULL)"]).await?;
     let told = error(&leader).await?;
     assert!(told.message.contains("`shop`.`t` differs in `u`, `v`"), "{told:?}");
     assert!(!format!("{told:?}").contains("secret"), "{told:?}");
-    insert(&scene, &["DELETE FROM shop.t WHERE id = 4"], &[]).await?;
-    scene.resume(&leader).await?;
-    scene.caught_up().await?;
+    insert(&fixture, &["DELETE FROM shop.t WHERE id = 4"], &[]).await?;
+    fixture.resume(&leader).await?;
+    fixture.caught_up().await?;
 
     insert(
-        &scene,
+        &fixture,
         &["INSERT INTO shop.t VALUES (50, 5, 'x', NULL)"],
         &["INSERT INTO shop.t VALUES (5, 5, 'x', NULL)"],
     )
@@ -64,22 +64,22 @@ async fn rows_that_are_there(flavor: Flavor, gtid: bool) -> Result<()> {
         told.message.contains("another row of the target has the same value in a unique key"),
         "{told:?}"
     );
-    insert(&scene, &["DELETE FROM shop.t WHERE id = 50"], &[]).await?;
-    scene.resume(&leader).await?;
-    scene.caught_up().await?;
+    insert(&fixture, &["DELETE FROM shop.t WHERE id = 50"], &[]).await?;
+    fixture.resume(&leader).await?;
+    fixture.caught_up().await?;
 
     // To skip the transaction would lose a row.
     let both = "INSERT INTO shop.t VALUES (6, 6, 'x', NULL), (7, 7, 'y', NULL)";
-    insert(&scene, &["INSERT INTO shop.t VALUES (7, 7, 'y', NULL)"], &[both]).await?;
+    insert(&fixture, &["INSERT INTO shop.t VALUES (7, 7, 'y', NULL)"], &[both]).await?;
     let told = error(&leader).await?;
     assert!(
         told.message.contains("lacks the rest") && told.workaround.contains("`safe-mode: true`"),
         "{told:?}"
     );
-    scene.with_rules("    syncer-config-name: s\n", "syncers:\n  s: {safe-mode: true}\n");
-    leader.assign(scene.bound(2, MetaStage::MetaCreated)).await?;
-    scene.caught_up().await?;
-    same(&scene, ROWS, ROWS).await
+    fixture.with_rules("    syncer-config-name: s\n", "syncers:\n  s: {safe-mode: true}\n");
+    leader.assign(fixture.bound(2, MetaStage::MetaCreated)).await?;
+    fixture.caught_up().await?;
+    same(&fixture, ROWS, ROWS).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

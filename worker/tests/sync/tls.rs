@@ -3,7 +3,7 @@ use anyhow::Result;
 use dm_proto::worker::MetaStage;
 use dm_tests::{Authority, Certificate, DatabaseOptions, Flavor};
 
-use crate::scene::{CAUGHT_UP, Scene, checked, rows};
+use crate::fixture::{CAUGHT_UP, WorkerFixture, checked, rows};
 
 /// The worker has to show a certificate of the authority.
 const STRICT: &str = "ALTER USER dm_source, dm_target REQUIRE X509";
@@ -19,28 +19,31 @@ fn secure(authority: &Authority, name: &str) -> Result<DatabaseOptions> {
 async fn load_and_sync(source: Flavor, target: Flavor) -> Result<()> {
     let authority = Authority::new("the authority")?;
     let servers = ((source, secure(&authority, "the source")?), (target, secure(&authority, "the target")?));
-    let mut scene = Scene::start_between(servers.0, servers.1).await?;
+    let mut fixture = WorkerFixture::start_between(servers.0, servers.1).await?;
     let ours = authority.issue("a worker")?;
-    scene.source_lines = security(&authority, Some(&ours), "cert-allowed-cn: [another, the source]").leak();
-    scene.target_lines = security(&authority, Some(&ours), "").leak();
-    scene.target.run(&[STRICT]).await?;
+    fixture.source_lines = security(&authority, Some(&ours), "cert-allowed-cn: [another, the source]").leak();
+    fixture.target_lines = security(&authority, Some(&ours), "").leak();
+    fixture.target.run(&[STRICT]).await?;
     let fill = [
         STRICT,
         "CREATE DATABASE shop",
         "CREATE TABLE shop.t (id INT PRIMARY KEY, v LONGTEXT)",
         "INSERT INTO shop.t WITH RECURSIVE n AS (SELECT 1 AS i UNION ALL SELECT i + 1 FROM n WHERE i < 900) SELECT i, REPEAT(i, 3000) FROM n",
     ];
-    scene.source.run(&fill).await?;
-    scene.load_first();
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["UPDATE shop.t SET v = REPEAT(v, 2)", "DELETE FROM shop.t WHERE id % 7 = 0"]).await?;
+    fixture.source.run(&fill).await?;
+    fixture.load_first();
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
+        .source
+        .run(&["UPDATE shop.t SET v = REPEAT(v, 2)", "DELETE FROM shop.t WHERE id % 7 = 0"])
+        .await?;
     // Above one packet of the protocol and many records of TLS.
-    scene.source.run(&["INSERT INTO shop.t VALUES (0, REPEAT('0123456789', 2000000))"]).await?;
-    scene.caught_up().await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (0, REPEAT('0123456789', 2000000))"]).await?;
+    fixture.caught_up().await?;
     let sql = "SELECT id, LENGTH(v), SHA2(v, 256) FROM shop.t";
-    let there = rows(&scene.target, sql).await?;
-    assert!(there.len() > 700 && there == rows(&scene.source, sql).await?);
-    let log = std::fs::read_to_string(scene.log())?;
+    let there = rows(&fixture.target, sql).await?;
+    assert!(there.len() > 700 && there == rows(&fixture.source, sql).await?);
+    let log = std::fs::read_to_string(fixture.log())?;
     assert!(!log.contains("PRIVATE KEY") && !log.contains("45,45,45"), "{log}");
     Ok(())
 }
@@ -60,11 +63,13 @@ async fn mariadb_is_loaded_and_followed_over_tls() -> Result<()> {
 async fn what_keeps_tls_from_working_is_named() -> Result<()> {
     let (authority, other) = (Authority::new("the authority")?, Authority::new("another one")?);
     let plain = DatabaseOptions::default().line("skip-ssl");
-    let mut scene =
-        Scene::start_between((Flavor::MySql, secure(&authority, "the source")?), (Flavor::MariaDb, plain))
-            .await?;
+    let mut fixture = WorkerFixture::start_between(
+        (Flavor::MySql, secure(&authority, "the source")?),
+        (Flavor::MariaDb, plain),
+    )
+    .await?;
     let ours = authority.issue("a worker")?;
-    scene.source.run(&[STRICT]).await?;
+    fixture.source.run(&[STRICT]).await?;
     let good = security(&authority, Some(&ours), "");
     for (source, target, says) in [
         (security(&other, Some(&ours), ""), "", "not issued by a certificate of `ssl-ca`"),
@@ -77,20 +82,20 @@ async fn what_keeps_tls_from_working_is_named() -> Result<()> {
         (String::new(), "", "`security`"),
         (good.clone(), security(&authority, None, "").leak(), "the server offers no TLS"),
     ] {
-        (scene.source_lines, scene.target_lines) = (source.leak(), target);
-        let answer = checked(&scene).await?;
+        (fixture.source_lines, fixture.target_lines) = (source.leak(), target);
+        let answer = checked(&fixture).await?;
         let errors: Vec<String> =
             answer.items.iter().filter_map(|i| i.error.as_ref()).map(|e| format!("{e:?}")).collect();
-        let place = if target.is_empty() { scene.source.port() } else { scene.target.port() };
+        let place = if target.is_empty() { fixture.source.port() } else { fixture.target.port() };
         assert!(
             errors.iter().any(|e| e.contains(says) && e.contains(&place.to_string())),
             "{says}: {errors:#?}"
         );
     }
     // The binlog connection and the writing ones say it as well, without a check before them.
-    scene.source_lines = security(&authority, Some(&ours), "").leak();
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    fixture.source_lines = security(&authority, Some(&ours), "").leak();
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let stopped = leader.until("it stops", CAUGHT_UP, |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", stopped.errors).contains("the server offers no TLS"), "{stopped:?}");
     Ok(())

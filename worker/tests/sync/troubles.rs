@@ -8,19 +8,19 @@ use mysql_async::prelude::Queryable;
 use rand::{RngExt as _, rngs::StdRng};
 
 use crate::{
+    fixture::{CLUSTER, WorkerFixture},
     leader::Leader,
-    scene::{CLUSTER, Scene},
 };
 
 /// Lanes of the task's next binding.
-pub fn set_lanes(scene: &mut Scene, merges: bool, lanes: u32) {
+pub fn set_lanes(fixture: &mut WorkerFixture, merges: bool, lanes: u32) {
     let route = if merges { "    route-rules: [merge]\n" } else { "" };
     let routes = if merges {
         "routes:\n  merge:\n    schema-pattern: d\n    table-pattern: s*\n    target-schema: d\n    target-table: m\n"
     } else {
         ""
     };
-    scene.with_rules(
+    fixture.with_rules(
         &format!("{route}    syncer-config-name: s\n"),
         &format!("{routes}syncers:\n  s:\n    worker-count: {lanes}\n    strict: true\n"),
     );
@@ -34,21 +34,21 @@ pub struct Owners {
 
 impl Owners {
     /// A new binding of the first worker process.
-    pub async fn bind(&mut self, scene: &Scene) -> Result<()> {
+    pub async fn bind(&mut self, fixture: &WorkerFixture) -> Result<()> {
         self.term += 1;
         self.leader = None;
-        let leader = scene.leader(self.term).await?;
-        leader.assign(scene.bound(self.term, MetaStage::MetaCreated)).await?;
+        let leader = fixture.leader(self.term).await?;
+        leader.assign(fixture.bound(self.term, MetaStage::MetaCreated)).await?;
         self.leader = Some(leader);
         Ok(())
     }
 
     /// Another process takes over while this one still writes.
-    async fn bind_second(&mut self, scene: &mut Scene) -> Result<()> {
+    async fn bind_second(&mut self, fixture: &mut WorkerFixture) -> Result<()> {
         self.term += 1;
-        let address = scene.start_second()?;
+        let address = fixture.start_second()?;
         let second = Leader::open(&address, "w2", CLUSTER, self.term).await?;
-        second.assign(scene.bound(self.term, MetaStage::MetaCreated)).await?;
+        second.assign(fixture.bound(self.term, MetaStage::MetaCreated)).await?;
         second
             .until("the second owner works", Duration::from_secs(60), |s| {
                 s.sync.as_ref().is_some_and(|p| p.transactions > 5)
@@ -59,8 +59,8 @@ impl Owners {
     }
 }
 
-async fn kill_sessions(scene: &Scene) -> Result<()> {
-    let mut conn = scene.target.conn().await?;
+async fn kill_sessions(fixture: &WorkerFixture) -> Result<()> {
+    let mut conn = fixture.target.conn().await?;
     let sql = format!("SELECT id FROM information_schema.processlist WHERE user = '{TARGET_USER}'");
     let ids: Vec<u64> = conn.query(sql).await?;
     for id in ids {
@@ -75,48 +75,48 @@ async fn kill_sessions(scene: &Scene) -> Result<()> {
 
 /// One trouble; what it was.
 pub async fn trouble(
-    scene: &mut Scene,
+    fixture: &mut WorkerFixture,
     merges: bool,
     owners: &mut Owners,
     random: &mut StdRng,
 ) -> Result<&'static str> {
     Ok(match random.random_range(0..6) {
         0 | 1 => {
-            scene.worker().kill9()?;
-            scene.start_worker()?;
-            set_lanes(scene, merges, random.random_range(1..=8));
-            owners.bind(scene).await?;
+            fixture.worker().kill9()?;
+            fixture.start_worker()?;
+            set_lanes(fixture, merges, random.random_range(1..=8));
+            owners.bind(fixture).await?;
             "the worker was killed"
         }
         2 => {
-            set_lanes(scene, merges, random.random_range(1..=8));
-            owners.bind(scene).await?;
+            set_lanes(fixture, merges, random.random_range(1..=8));
+            owners.bind(fixture).await?;
             "it took over from itself"
         }
         3 => {
             // Where it gets no time meanwhile, it learns of the second one by being refused.
             let frozen = random.random_bool(0.5);
             if frozen {
-                scene.worker().freeze()?;
+                fixture.worker().freeze()?;
             }
-            owners.bind_second(scene).await?;
+            owners.bind_second(fixture).await?;
             if frozen {
-                scene.worker().thaw()?;
+                fixture.worker().thaw()?;
             }
-            scene.kill_second()?;
+            fixture.kill_second()?;
             // The first one was fenced off, or is about to be.
-            scene.worker().kill9()?;
-            scene.start_worker()?;
-            owners.bind(scene).await?;
+            fixture.worker().kill9()?;
+            fixture.start_worker()?;
+            owners.bind(fixture).await?;
             "a second worker took over"
         }
         4 => {
-            kill_sessions(scene).await?;
+            kill_sessions(fixture).await?;
             "its sessions were killed"
         }
         _ => {
-            scene.target.kill9()?;
-            scene.target.restart().await?;
+            fixture.target.kill9()?;
+            fixture.target.restart().await?;
             "the target lost commits"
         }
     })

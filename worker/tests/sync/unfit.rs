@@ -6,25 +6,25 @@ use dm_proto::worker::{CheckItem, CheckRequest, MetaStage};
 use dm_tests::{DatabaseOptions, Flavor, Server};
 
 use crate::{
+    fixture::{WorkerFixture, checked, rows, same},
     leader::check,
-    scene::{Scene, checked, rows, same},
 };
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-async fn column_check(scene: &Scene) -> Result<CheckItem> {
-    column_check_of(scene, false).await
+async fn column_check(fixture: &WorkerFixture) -> Result<CheckItem> {
+    column_check_of(fixture, false).await
 }
 
-async fn column_check_of(scene: &Scene, begins_anew: bool) -> Result<CheckItem> {
+async fn column_check_of(fixture: &WorkerFixture, begins_anew: bool) -> Result<CheckItem> {
     let request = CheckRequest {
         begins_anew,
         source_id: "s1".to_owned(),
-        source_config: scene.source_config(),
-        task_config: scene.task_config(),
+        source_config: fixture.source_config(),
+        task_config: fixture.task_config(),
         ..CheckRequest::default()
     };
-    let answer = check(&scene.address, request).await?;
+    let answer = check(&fixture.address, request).await?;
     let item = answer.items.iter().rfind(|i| i.name == "target_columns");
     item.cloned().context(format!("{:?}", answer.items))
 }
@@ -36,8 +36,8 @@ async fn narrower(flavor: Flavor) -> Result<()> {
         Flavor::MySql => DatabaseOptions::default(),
         Flavor::MariaDb => DatabaseOptions::default().line("binlog-row-metadata=MINIMAL"),
     };
-    let mut scene = Scene::start_with(flavor, options, flavor).await?;
-    scene
+    let mut fixture = WorkerFixture::start_with(flavor, options, flavor).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -46,7 +46,7 @@ async fn narrower(flavor: Flavor) -> Result<()> {
             "INSERT INTO shop.d VALUES (1, 1.25, '2024-01-01', 'Müller', 1, 0.5), (2, NULL, NULL, NULL, 127, NULL)",
         ])
         .await?;
-    scene
+    fixture
         .target
         .run(&[
             "CREATE DATABASE shop",
@@ -54,15 +54,15 @@ async fn narrower(flavor: Flavor) -> Result<()> {
             "CREATE TABLE shop.ok (id BIGINT PRIMARY KEY, v BIGINT)",
         ])
         .await?;
-    scene.load_first();
-    let item = column_check(&scene).await?;
+    fixture.load_first();
+    let item = column_check(&fixture).await?;
     assert_eq!(item.state, "warning", "{item:?}");
     for part in ["price", "DECIMAL(10,4)", "DECIMAL(10,2)", "`shop`.`d`", "DATETIME(6)", "column n"] {
         assert!(item.message.contains(part), "{part}: {item:?}");
     }
     assert!(!item.message.contains("`ok`"), "wider columns pass: {item:?}");
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "INSERT INTO shop.ok VALUES (1, 1)",
@@ -72,9 +72,9 @@ async fn narrower(flavor: Flavor) -> Result<()> {
             "DELETE FROM shop.d WHERE id = 2",
         ])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     const ROWS: &str = "SELECT id, CAST(price AS DECIMAL(10,4)), CAST(at AS DATETIME), CONVERT(w USING utf8mb4), CAST(n AS CHAR), f FROM shop.d";
-    same(&scene, ROWS, ROWS).await?;
+    same(&fixture, ROWS, ROWS).await?;
     let mut widened = Vec::new();
     for (statement, column, wider) in [
         ("UPDATE shop.d SET price = 1.2345 WHERE id = 3", "price", "DECIMAL(12,4)"),
@@ -84,7 +84,7 @@ async fn narrower(flavor: Flavor) -> Result<()> {
         ("UPDATE shop.d SET f = 0.1 WHERE id = 3", "f", "DOUBLE"),
         ("INSERT INTO shop.d VALUES (70000, 1, NULL, 'b', 1, 1)", "id", "INT"),
     ] {
-        scene.source.run(&[statement]).await?;
+        fixture.source.run(&[statement]).await?;
         let named = format!("column {column} (");
         let stops = |s: &dm_proto::worker::SubtaskReport| {
             s.errors.first().is_some_and(|e| format!("{e:?}").contains(&named))
@@ -94,21 +94,21 @@ async fn narrower(flavor: Flavor) -> Result<()> {
         assert_eq!(seen.errors[0].code, 51013, "{error}");
         assert!(error.contains("`shop`.`d`") && error.contains("startLocation"), "{error}");
         // As the message says.
-        scene.target.run(&[&format!("ALTER TABLE shop.d MODIFY {column} {wider}")]).await?;
+        fixture.target.run(&[&format!("ALTER TABLE shop.d MODIFY {column} {wider}")]).await?;
         widened.push(column);
         leader.change(|s| s.resume_serial += 1).await?;
-        scene.caught_up().await?;
+        fixture.caught_up().await?;
     }
     assert_eq!(widened.len(), 6);
-    same(&scene, "SELECT * FROM shop.d", "SELECT * FROM shop.d").await?;
-    same(&scene, "SELECT * FROM shop.ok", "SELECT * FROM shop.ok").await
+    same(&fixture, "SELECT * FROM shop.d", "SELECT * FROM shop.d").await?;
+    same(&fixture, "SELECT * FROM shop.ok", "SELECT * FROM shop.ok").await
 }
 
 /// The load names the row by its key.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loaded_value_that_does_not_fit_is_named() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -116,24 +116,24 @@ async fn a_loaded_value_that_does_not_fit_is_named() -> Result<()> {
             "INSERT INTO shop.t VALUES (7, 'abc'), (8, 'abcd')",
         ])
         .await?;
-    scene
+    fixture
         .target
         .run(&[
             "CREATE DATABASE shop",
             "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(3)) CHARSET=utf8mb4",
         ])
         .await?;
-    scene.load_first();
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    fixture.load_first();
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
     let error = format!("{:?}", seen.errors[0]);
     assert_eq!(seen.errors[0].code, 51013, "{error}");
     assert!(error.contains("the row with id = 8") && error.contains("column v ("), "{error}");
-    scene.target.run(&["ALTER TABLE shop.t MODIFY v VARCHAR(9)"]).await?;
+    fixture.target.run(&["ALTER TABLE shop.t MODIFY v VARCHAR(9)"]).await?;
     leader.change(|s| s.resume_serial += 1).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -149,53 +149,53 @@ async fn a_narrower_column_takes_what_fits_on_mysql() -> Result<()> {
 /// While the task is stopped its source is altered: the stream will bring that to the target.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopped_task_is_not_measured_by_what_its_source_has_changed_since() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let create = "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(5))";
-    scene.source.run(&["CREATE DATABASE shop", create]).await?;
-    scene.target.run(&["CREATE DATABASE shop", create]).await?;
-    scene.mark_start().await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (1, 'abcde')"]).await?;
-    scene.caught_up().await?;
+    fixture.source.run(&["CREATE DATABASE shop", create]).await?;
+    fixture.target.run(&["CREATE DATABASE shop", create]).await?;
+    fixture.mark_start().await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (1, 'abcde')"]).await?;
+    fixture.caught_up().await?;
     leader.assign(Vec::new()).await?;
-    scene
+    fixture
         .source
         .run(&["ALTER TABLE shop.t MODIFY v VARCHAR(50)", "INSERT INTO shop.t VALUES (2, 'abcdefghij')"])
         .await?;
-    let item = column_check(&scene).await?;
+    let item = column_check(&fixture).await?;
     assert!(item.state == "warning" && item.message.contains("VARCHAR(50)"), "{item:?}");
-    let item = column_check_of(&scene, true).await?;
+    let item = column_check_of(&fixture, true).await?;
     assert!(
         item.message.contains("VARCHAR(50)"),
         "without its checkpoint it would not see the statement: {item:?}"
     );
-    scene.start_anew(&leader, 2, |_| {}).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
+    fixture.start_anew(&leader, 2, |_| {}).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
 }
 
 /// Loaded and followed, with a key and without.
 async fn members(source: Flavor, target: Flavor) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
     let lists = "e ENUM('a','b','\u{e9}') CHARACTER SET utf8mb4, s SET('p','q','r') CHARACTER SET utf8mb4";
     let other =
         "e ENUM('z','\u{e9}','b','a') CHARACTER SET utf8mb4, s SET('r','x','q','p') CHARACTER SET utf8mb4";
-    scene.source.run(&["CREATE DATABASE shop"]).await?;
-    scene.target.run(&["CREATE DATABASE shop"]).await?;
+    fixture.source.run(&["CREATE DATABASE shop"]).await?;
+    fixture.target.run(&["CREATE DATABASE shop"]).await?;
     for (table, key) in [("k", "id INT PRIMARY KEY"), ("n", "id INT")] {
-        scene.source.run(&[&format!("CREATE TABLE shop.{table} ({key}, {lists})")]).await?;
-        scene.target.run(&[&format!("CREATE TABLE shop.{table} ({key}, {other})")]).await?;
-        scene
+        fixture.source.run(&[&format!("CREATE TABLE shop.{table} ({key}, {lists})")]).await?;
+        fixture.target.run(&[&format!("CREATE TABLE shop.{table} ({key}, {other})")]).await?;
+        fixture
             .source
             .run(&[&format!(
                 "INSERT INTO shop.{table} VALUES (1, 'a', 'p,q'), (2, 'b', ''), (3, '\u{e9}', 'r')"
             )])
             .await?;
     }
-    scene.load_first();
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.load_first();
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     for table in ["k", "n"] {
-        scene
+        fixture
             .source
             .run(&[
                 &format!(
@@ -206,12 +206,12 @@ async fn members(source: Flavor, target: Flavor) -> Result<()> {
             ])
             .await?;
     }
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     for table in ["k", "n"] {
         let sql = format!("SELECT id, CONCAT(e), HEX(CONCAT(e)), LENGTH(s), FIND_IN_SET('p', s), FIND_IN_SET('r', s) > 0, FIND_IN_SET('q', s) > 0 FROM shop.{table}")
             .replace("FIND_IN_SET('p', s)", "FIND_IN_SET('p', s) > 0");
-        same(&scene, &sql, &sql).await?;
-        assert_eq!(rows(&scene.target, &sql).await?.len(), 4);
+        same(&fixture, &sql, &sql).await?;
+        assert_eq!(rows(&fixture.target, &sql).await?.len(), 4);
     }
     Ok(())
 }
@@ -229,32 +229,32 @@ async fn members_keep_their_names_where_the_lists_differ_mysql_to_mariadb() -> R
 /// The present list is not the one of older rows, and nothing says which one they were written with.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_older_than_a_change_of_members_are_not_guessed() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let create = "CREATE TABLE shop.t (id INT PRIMARY KEY, e ENUM('a','b'))";
-    scene.target.run(&["CREATE DATABASE shop", create]).await?;
-    scene.source.run(&["CREATE DATABASE shop", create]).await?;
-    scene.mark_start().await?;
-    scene
+    fixture.target.run(&["CREATE DATABASE shop", create]).await?;
+    fixture.source.run(&["CREATE DATABASE shop", create]).await?;
+    fixture.mark_start().await?;
+    fixture
         .source
         .run(&["INSERT INTO shop.t VALUES (1, 'a')", "ALTER TABLE shop.t MODIFY e ENUM('b','a')"])
         .await?;
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     let seen = leader.until("it is refused", DEADLINE, |s| !s.errors.is_empty()).await?;
     assert!(format!("{:?}", seen.errors).contains("members"), "{:?}", seen.errors);
-    assert!(rows(&scene.target, "SELECT * FROM shop.t").await?.is_empty());
+    assert!(rows(&fixture.target, "SELECT * FROM shop.t").await?.is_empty());
     Ok(())
 }
 
 /// Rows from before a column became wider, at a target that has not seen the change: they fit.
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_older_than_a_wider_column_fit() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
     let create = "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(5) CHARACTER SET utf8mb4, t TEXT)";
-    scene.target.run(&["CREATE DATABASE shop", create]).await?;
-    scene.source.run(&["CREATE DATABASE shop", create]).await?;
-    scene.mark_start().await?;
-    scene
+    fixture.target.run(&["CREATE DATABASE shop", create]).await?;
+    fixture.source.run(&["CREATE DATABASE shop", create]).await?;
+    fixture.mark_start().await?;
+    fixture
         .source
         .run(&[
             "INSERT INTO shop.t VALUES (1, 'abcde', 'x')",
@@ -262,15 +262,15 @@ async fn rows_older_than_a_wider_column_fit() -> Result<()> {
             "INSERT INTO shop.t VALUES (2, 'abcdefghi', 'y')",
         ])
         .await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.caught_up().await?;
-    same(&scene, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.caught_up().await?;
+    same(&fixture, "SELECT * FROM shop.t", "SELECT * FROM shop.t").await
 }
 
 /// One shard has the target's key, the other one of another type: their equal keys must keep their order all the same.
 async fn shards(flavor: Flavor) -> Result<()> {
-    let mut scene = Scene::start(flavor, Flavor::MariaDb, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -278,16 +278,16 @@ async fn shards(flavor: Flavor) -> Result<()> {
             "CREATE TABLE shop.o2 (id INT PRIMARY KEY, v SMALLINT)",
         ])
         .await?;
-    scene
+    fixture
         .target
         .run(&["CREATE DATABASE archive", "CREATE TABLE archive.every (id DECIMAL(12,0) PRIMARY KEY, v INT)"])
         .await?;
-    scene.with_rules(
+    fixture.with_rules(
         "    syncer-thread: 4\n    route-rules: [move]\n",
         "routes:\n  move:\n    schema-pattern: shop\n    table-pattern: o*\n    target-schema: archive\n    target-table: every\n",
     );
-    scene.mark_start().await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.mark_start().await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let mut history = Vec::new();
     for n in 0..1500 {
         let (id, from, to) =
@@ -299,13 +299,13 @@ async fn shards(flavor: Flavor) -> Result<()> {
     }
     history.push("INSERT INTO shop.o1 VALUES (1, 1)".to_owned());
     history.push("INSERT INTO shop.o2 VALUES (2, 2)".to_owned());
-    scene.source.run(&history.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    scene.caught_up().await?;
+    fixture.source.run(&history.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    fixture.caught_up().await?;
     let seen = leader.until("synced", DEADLINE, |s| s.sync.is_some()).await?;
     assert!(seen.errors.is_empty(), "{:?}", seen.errors);
     assert_eq!(seen.sync.map(|s| s.rows_missed), Some(0));
     same(
-        &scene,
+        &fixture,
         "SELECT CAST(id AS CHAR), v FROM shop.o1 UNION ALL SELECT CAST(id AS CHAR), v FROM shop.o2",
         "SELECT CAST(id AS CHAR), v FROM archive.every",
     )
@@ -325,33 +325,36 @@ async fn shards_of_other_types_keep_their_order_from_mysql() -> Result<()> {
 /// What a MariaDB target has no type for is said before the task starts.
 #[tokio::test(flavor = "multi_thread")]
 async fn types_of_mysql_97_that_the_target_lacks_fail_the_check() -> Result<()> {
-    let mut scene = Scene::start(Server::MySql97, Flavor::MariaDb, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Server::MySql97, Flavor::MariaDb, true).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
             "CREATE TABLE shop.v (id INT PRIMARY KEY, v VECTOR(3), w VARCHAR(9), KEY low ((LOWER(w))))",
         ])
         .await?;
-    scene.load_first();
-    let item = column_check(&scene).await?;
+    fixture.load_first();
+    let item = column_check(&fixture).await?;
     assert_eq!(item.state, "failure", "{item:?}");
     assert!(item.message.contains("VECTOR") && item.message.contains("low"), "{item:?}");
-    scene
+    fixture
         .source
         .run(&["DROP TABLE shop.v", "CREATE TABLE shop.i (id INT PRIMARY KEY, hidden INT INVISIBLE)"])
         .await?;
-    assert_eq!(column_check(&scene).await?.state, "success");
-    let items = checked(&scene).await?.items;
+    assert_eq!(column_check(&fixture).await?.state, "success");
+    let items = checked(&fixture).await?.items;
     let said = |i: &CheckItem| i.state == "warning" && i.message.contains("invisible column hidden");
     assert!(items.iter().any(said), "{items:?}");
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MySql, true).await?;
-    scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.u (id UUID PRIMARY KEY, i INET6)"]).await?;
-    scene.load_first();
-    let item = column_check(&scene).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+    fixture
+        .source
+        .run(&["CREATE DATABASE shop", "CREATE TABLE shop.u (id UUID PRIMARY KEY, i INET6)"])
+        .await?;
+    fixture.load_first();
+    let item = column_check(&fixture).await?;
     assert_eq!(item.state, "failure", "{item:?}");
     assert!(item.message.contains("UUID") && item.message.contains("INET6"), "{item:?}");
-    scene
+    fixture
         .source
         .run(&[
             "DROP TABLE shop.u",
@@ -360,7 +363,7 @@ async fn types_of_mysql_97_that_the_target_lacks_fail_the_check() -> Result<()> 
             "CREATE TABLE shop.both (id INT PRIMARY KEY) ENGINE=MERGE UNION=(shop.old)",
         ])
         .await?;
-    let item = column_check(&scene).await?;
+    let item = column_check(&fixture).await?;
     assert_eq!(item.state, "failure", "{item:?}");
     assert!(item.message.contains("`past` can't be replicated: it is system-versioned"), "{item:?}");
     assert!(

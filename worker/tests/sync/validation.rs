@@ -9,16 +9,16 @@ use dm_proto::worker::{
 use dm_tests::{Flavor, Pair, pairs};
 use mysql_async::prelude::Queryable;
 
-use crate::{leader::Leader, scene::Scene};
+use crate::{fixture::WorkerFixture, leader::Leader};
 
 pub const SOON: Duration = Duration::from_secs(60);
 
 /// A validator that looks often and says soon what it has found.
-pub fn validated(scene: &mut Scene, mode: &str) {
+pub fn validated(fixture: &mut WorkerFixture, mode: &str) {
     let section = format!(
         "validators:\n  v:\n    mode: {mode}\n    validate-interval: 200ms\n    row-error-delay: 1s\n"
     );
-    scene.with_more_rules("    validator-config-name: v\n", &section);
+    fixture.with_more_rules("    validator-config-name: v\n", &section);
 }
 
 pub fn seen(report: &SubtaskReport) -> ValidationReport {
@@ -33,9 +33,9 @@ pub async fn errors(leader: &Leader, count: u64) -> Result<ValidationReport> {
 }
 
 /// Waits until every change is compared, up to what the source has now.
-pub async fn compared(scene: &Scene, leader: &Leader) -> Result<ValidationReport> {
-    scene.caught_up().await?;
-    let (file, pos) = scene.end().await?;
+pub async fn compared(fixture: &WorkerFixture, leader: &Leader) -> Result<ValidationReport> {
+    fixture.caught_up().await?;
+    let (file, pos) = fixture.end().await?;
     let number = |file: &str| file.rsplit('.').next().and_then(|n| n.parse::<u64>().ok());
     let reached = |text: &str| {
         let place = text.trim_matches(['(', ')']).split_once(", ");
@@ -46,8 +46,8 @@ pub async fn compared(scene: &Scene, leader: &Leader) -> Result<ValidationReport
 }
 
 /// The source's time, a second from now: what it changes until then is older.
-async fn moment(scene: &Scene) -> Result<String> {
-    let mut conn = scene.source.conn().await?;
+async fn moment(fixture: &WorkerFixture) -> Result<String> {
+    let mut conn = fixture.source.conn().await?;
     let sql = "SELECT CONCAT(DATE_FORMAT(UTC_TIMESTAMP() + INTERVAL 1 SECOND, '%Y-%m-%d %H:%i:%s'), 'Z'), SLEEP(1.1)";
     let (time, _): (String, i64) = conn.query_first(sql).await?.context("time")?;
     conn.disconnect().await?;
@@ -55,13 +55,13 @@ async fn moment(scene: &Scene) -> Result<String> {
 }
 
 async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
-    scene.with_rules(
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    fixture.with_rules(
         "    validator-config-name: v\n",
         "validators:\n  v:\n    validate-interval: 200ms\n    row-error-delay: 1s\n",
     );
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -69,12 +69,12 @@ async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
             "INSERT INTO shop.t VALUES (0, 'too old', 0)",
         ])
         .await?;
-    let since = moment(&scene).await?;
+    let since = moment(&fixture).await?;
     let rows = "INSERT INTO shop.t VALUES (1, 'a', 1), (2, 'b', 2), (3, 'c', 3), (4, 'd', 4), (5, 'e', NULL)";
-    scene.source.run(&[rows, "DELETE FROM shop.t WHERE id = 3"]).await?;
-    scene.caught_up().await?;
+    fixture.source.run(&[rows, "DELETE FROM shop.t WHERE id = 3"]).await?;
+    fixture.caught_up().await?;
     assert!(leader.reports.borrow().sources[0].subtasks[0].validation.is_none(), "nobody has asked for it");
-    scene
+    fixture
         .target
         .run(&[
             "UPDATE shop.t SET v = 'A' WHERE id = 1",
@@ -109,7 +109,7 @@ async fn altered_rows_are_found((source, target): Pair) -> Result<()> {
         ]
     );
     assert!(full.rows.iter().all(|r| r.source == "`shop`.`t`" && r.found_at_ms > 0));
-    assert_eq!(compared(&scene, &leader).await?.errors_new, 3, "each once");
+    assert_eq!(compared(&fixture, &leader).await?.errors_new, 3, "each once");
 
     // A person's word reaches the target, and what was resolved is new again when it differs again.
     let ids: Vec<u64> = full.rows.iter().map(|r| r.id).collect();
@@ -154,15 +154,15 @@ async fn rows_altered_at_the_target_are_found_from_mysql_80_to_57() -> Result<()
 /// What was not looked at before the worker died is looked at by the next one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_worker_leaves_nothing_unseen() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    scene.with_rules(
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    fixture.with_rules(
         "    validator-config-name: v\n",
         "validators:\n  v:\n    mode: full\n    validate-interval: 1h\n    row-error-delay: 1s\n",
     );
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let began = leader.until("validation has begun", SOON, |s| !seen(s).binlog.is_empty()).await?;
     assert_eq!(seen(&began).stage(), Stage::Running);
-    scene
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -170,39 +170,39 @@ async fn a_killed_worker_leaves_nothing_unseen() -> Result<()> {
             "INSERT INTO shop.t VALUES (1, 1), (2, 2)",
         ])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     leader.until("rows wait", SOON, |s| seen(s).pending.unwrap_or_default().inserted >= 3).await?;
-    scene.target.run(&["UPDATE shop.t SET v = 9 WHERE id = 2"]).await?;
-    scene.worker().kill9()?;
-    scene.with_rules("", "");
-    validated(&mut scene, "full");
-    scene.start_worker()?;
-    let leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture.target.run(&["UPDATE shop.t SET v = 9 WHERE id = 2"]).await?;
+    fixture.worker().kill9()?;
+    fixture.with_rules("", "");
+    validated(&mut fixture, "full");
+    fixture.start_worker()?;
+    let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
     let found = errors(&leader, 1).await?;
     assert_eq!(
         (found.rows[0].source_data.as_str(), found.rows[0].target_data.as_str()),
         ("[2, 2]", "[2, 9]")
     );
     // They outlive the next one too.
-    scene.worker().kill9()?;
-    scene.start_worker()?;
-    let leader = scene.sync(3, 3, MetaStage::MetaCreated).await?;
+    fixture.worker().kill9()?;
+    fixture.start_worker()?;
+    let leader = fixture.sync(3, 3, MetaStage::MetaCreated).await?;
     errors(&leader, 1).await?;
-    assert_eq!(compared(&scene, &leader).await?.errors_new, 1);
+    assert_eq!(compared(&fixture, &leader).await?.errors_new, 1);
     Ok(())
 }
 
 /// A validation whose database account or tables are broken is its own trouble.
 #[tokio::test(flavor = "multi_thread")]
 async fn tables_that_cant_be_compared_are_named() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    validated(&mut scene, "full");
-    scene.with_more_rules(
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    validated(&mut fixture, "full");
+    fixture.with_more_rules(
         "    filter-rules: [f]\n",
         "filters:\n  f:\n    schema-pattern: shop\n    table-pattern: kept\n    events: [delete]\n    action: Ignore\n",
     );
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -215,7 +215,7 @@ async fn tables_that_cant_be_compared_are_named() -> Result<()> {
             "INSERT INTO shop.t VALUES (1)",
         ])
         .await?;
-    let done = compared(&scene, &leader).await?;
+    let done = compared(&fixture, &leader).await?;
     let table = |name: &str| done.tables.iter().find(|t| t.source == name).cloned().unwrap_or_default();
     assert!(
         table("`shop`.`keyless`").stopped && table("`shop`.`keyless`").message.contains("no primary key")

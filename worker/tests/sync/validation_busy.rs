@@ -10,9 +10,9 @@ use dm_tests::{Flavor, Pair, Server, pairs, wait_until};
 use mysql_async::prelude::Queryable;
 
 use crate::{
+    fixture::WorkerFixture,
     matrix::{changes, create, inserts, run},
     matrix_tables::tables,
-    scene::Scene,
     validation::{SOON, compared, errors, seen, validated},
 };
 
@@ -24,10 +24,10 @@ fn clean(report: &ValidationReport) {
 
 /// Hot rows, keys that change, rows that come and go, rules of foreign keys, and tables that are altered meanwhile.
 async fn busy((source, target): Pair) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
-    validated(&mut scene, "full");
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    validated(&mut fixture, "full");
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -41,7 +41,7 @@ async fn busy((source, target): Pair) -> Result<()> {
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers = Vec::new();
     for writer in 0..3 {
-        let (mut conn, stop) = (scene.source.conn().await?, Arc::clone(&stop));
+        let (mut conn, stop) = (fixture.source.conn().await?, Arc::clone(&stop));
         writers.push(tokio::spawn(async move {
             let mut n = 0_u64;
             let mut pace = crate::pace::per_second(80);
@@ -73,24 +73,24 @@ async fn busy((source, target): Pair) -> Result<()> {
     }
     let processed = |r: &ValidationReport| r.processed.map_or(0, |c| c.inserted + c.updated + c.deleted);
     leader.until("many changes are compared", SOON, |s| processed(&seen(s)) > 3000).await?;
-    scene.source.run(&["ALTER TABLE shop.t ADD COLUMN later INT NOT NULL DEFAULT 7 AFTER n"]).await?;
+    fixture.source.run(&["ALTER TABLE shop.t ADD COLUMN later INT NOT NULL DEFAULT 7 AFTER n"]).await?;
     let now = processed(&seen(&leader.until("a report", SOON, |_| true).await?));
     leader.until("many more are compared", SOON, |s| processed(&seen(s)) > now + 3000).await?;
 
     // A hot row with a column that only the target has changed: it never stands still, and that column does.
-    scene.target.run(&["UPDATE shop.t SET v = 'cold' WHERE id = 1"]).await?;
+    fixture.target.run(&["UPDATE shop.t SET v = 'cold' WHERE id = 1"]).await?;
     let found = errors(&leader, 1).await?;
     assert!(
         found.rows[0].target_data.contains("cold") && found.rows[0].source_data.contains("hot"),
         "{found:?}"
     );
-    scene.target.run(&["UPDATE shop.t SET v = 'hot' WHERE id = 1"]).await?;
+    fixture.target.run(&["UPDATE shop.t SET v = 'hot' WHERE id = 1"]).await?;
 
     stop.store(true, Ordering::Relaxed);
     for writer in writers {
         assert!(writer.await?? > 0);
     }
-    let done = compared(&scene, &leader).await?;
+    let done = compared(&fixture, &leader).await?;
     assert_eq!(done.errors_new, 1, "{done:?}");
     assert_eq!(done.pending.unwrap_or_default(), Default::default());
     Ok(())
@@ -108,16 +108,16 @@ async fn a_busy_source_causes_no_false_alarm_from_mysql_84_to_80() -> Result<()>
 
 /// Values of all types are equal where they are.
 async fn types((source, target): Pair) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
-    validated(&mut scene, "full");
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    validated(&mut fixture, "full");
     let all = tables((source, target));
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    run(&scene.source, &["CREATE DATABASE fid CHARACTER SET utf8mb4".to_owned()]).await?;
-    run(&scene.source, &create(&all, "")).await?;
-    run(&scene.source, &inserts(&all, "", 0)).await?;
-    run(&scene.source, &changes(&all, "", 0)).await?;
-    run(&scene.source, &inserts(&all, "", 100)).await?;
-    let mut done = compared(&scene, &leader).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    run(&fixture.source, &["CREATE DATABASE fid CHARACTER SET utf8mb4".to_owned()]).await?;
+    run(&fixture.source, &create(&all, "")).await?;
+    run(&fixture.source, &inserts(&all, "", 0)).await?;
+    run(&fixture.source, &changes(&all, "", 0)).await?;
+    run(&fixture.source, &inserts(&all, "", 100)).await?;
+    let mut done = compared(&fixture, &leader).await?;
     let keyed = done.tables.iter().filter(|t| t.source.starts_with("`fid`.`k_") && !t.stopped).count();
     assert_eq!(keyed, all.len(), "{:?}", done.tables);
     done.tables.retain(|t| !t.source.starts_with("`fid`.`n_"));
@@ -158,12 +158,12 @@ async fn all_types_are_equal_from_mariadb_to_mariadb() -> Result<()> {
 /// Rows of a compressed or an XA transaction are compared like others, once they can be seen.
 #[tokio::test(flavor = "multi_thread")]
 async fn compressed_and_xa_transactions_are_seen() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MySql, true).await?;
-    validated(&mut scene, "full");
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MySql, true).await?;
+    validated(&mut fixture, "full");
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let table = ["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT, w INT)"];
-    scene.source.run(&table).await?;
-    let mut conn = scene.source.conn().await?;
+    fixture.source.run(&table).await?;
+    let mut conn = fixture.source.conn().await?;
     for sql in [
         "SET binlog_transaction_compression = ON",
         "INSERT INTO shop.t VALUES (1, 1, 1), (2, 2, 2)",
@@ -177,28 +177,28 @@ async fn compressed_and_xa_transactions_are_seen() -> Result<()> {
     conn.disconnect().await?;
     let inserted = |r: &ValidationReport| r.processed.map_or(0, |c| c.inserted);
     leader.until("compressed rows are compared", SOON, |s| inserted(&seen(s)) >= 2).await?;
-    scene.source.run(&["XA COMMIT 'x'"]).await?;
-    let done = compared(&scene, &leader).await?;
+    fixture.source.run(&["XA COMMIT 'x'"]).await?;
+    let done = compared(&fixture, &leader).await?;
     clean(&done);
-    scene.target.run(&["UPDATE shop.t SET v = 9"]).await?;
-    scene.source.run(&["SET binlog_transaction_compression = ON", "UPDATE shop.t SET w = 9"]).await?;
+    fixture.target.run(&["UPDATE shop.t SET v = 9"]).await?;
+    fixture.source.run(&["SET binlog_transaction_compression = ON", "UPDATE shop.t SET w = 9"]).await?;
     errors(&leader, 3).await.map(drop)
 }
 
 /// The target hangs: the task's lag is its own, and the validation waits without an error.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_task_takes_its_validation_along() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
-    validated(&mut scene, "full");
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT)"]).await?;
-    compared(&scene, &leader).await?;
-    scene.pause(&leader).await?;
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, false).await?;
+    validated(&mut fixture, "full");
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.t (id INT PRIMARY KEY, v INT)"]).await?;
+    compared(&fixture, &leader).await?;
+    fixture.pause(&leader).await?;
     wait_until(SOON, "no connection of ours at either end", || async {
         let sql = "SELECT COUNT(*) FROM information_schema.processlist WHERE command <> 'Daemon' AND id <> CONNECTION_ID() \
                    AND user NOT IN ('system user', 'event_scheduler')";
         let mut open = 0;
-        for database in [&scene.source, &scene.target] {
+        for database in [&fixture.source, &fixture.target] {
             let mut conn = database.conn().await?;
             open += conn.query_first::<i64, _>(sql).await?.unwrap_or(1);
             conn.disconnect().await?;
@@ -206,10 +206,10 @@ async fn a_paused_task_takes_its_validation_along() -> Result<()> {
         Ok(open == 0)
     })
     .await?;
-    scene.source.run(&["INSERT INTO shop.t VALUES (1, 1), (2, 2)"]).await?;
-    scene.resume(&leader).await?;
+    fixture.source.run(&["INSERT INTO shop.t VALUES (1, 1), (2, 2)"]).await?;
+    fixture.resume(&leader).await?;
     leader.until_stage(Stage::Running).await?;
-    let done = compared(&scene, &leader).await?;
+    let done = compared(&fixture, &leader).await?;
     clean(&done);
     assert!(done.processed.unwrap_or_default().inserted >= 2);
     Ok(())

@@ -4,7 +4,7 @@ use dm_proto::worker::{MetaStage, RowErrorKind};
 use dm_tests::{DatabaseOptions, Flavor};
 
 use crate::{
-    scene::Scene,
+    fixture::WorkerFixture,
     validation::{compared, errors, validated},
 };
 
@@ -14,10 +14,10 @@ const ROUTES: &str = "routes:\n  told:\n    schema-pattern: shop\n    table-patt
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_of_merged_tables_are_told_apart() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MySql, true).await?;
-    validated(&mut scene, "full");
-    scene.with_more_rules("    route-rules: [told, mixed]\n", ROUTES);
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MySql, true).await?;
+    validated(&mut fixture, "full");
+    fixture.with_more_rules("    route-rules: [told, mixed]\n", ROUTES);
+    fixture
         .target
         .run(&[
             "CREATE DATABASE `all`",
@@ -30,10 +30,10 @@ async fn rows_of_merged_tables_are_told_apart() -> Result<()> {
         tables.push(format!("CREATE TABLE shop.t_{n} (id INT PRIMARY KEY, v INT, w INT) CHARSET=utf8mb4"));
         tables.push(format!("CREATE TABLE shop.m_{n} (id INT PRIMARY KEY, v INT)"));
     }
-    scene.source.run(&tables.iter().map(String::as_str).collect::<Vec<_>>()).await?;
-    scene.mark_start().await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    fixture.source.run(&tables.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    fixture.mark_start().await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "INSERT INTO shop.t_a VALUES (1, 1, 1), (2, 2, 2)",
@@ -45,15 +45,15 @@ async fn rows_of_merged_tables_are_told_apart() -> Result<()> {
             "INSERT INTO shop.m_b VALUES (1, 1)",
         ])
         .await?;
-    let done = compared(&scene, &leader).await?;
+    let done = compared(&fixture, &leader).await?;
     assert_eq!(done.errors_new, 0, "{done:?}");
     let message = |name: &str| done.tables.iter().find(|t| t.source == name).map(|t| t.message.clone());
     assert_eq!(message("`shop`.`t_a`").as_deref(), Some(""), "{done:?}");
     assert!(message("`shop`.`m_a`").is_some_and(|m| m.contains("other tables")), "{done:?}");
 
     // The other table's row of this key is still there.
-    scene.target.run(&["DELETE FROM `all`.t WHERE id = 2 AND tbl = 'b'"]).await?;
-    scene.source.run(&["UPDATE shop.t_b SET w = 9 WHERE id = 2"]).await?;
+    fixture.target.run(&["DELETE FROM `all`.t WHERE id = 2 AND tbl = 'b'"]).await?;
+    fixture.source.run(&["UPDATE shop.t_b SET w = 9 WHERE id = 2"]).await?;
     let found = errors(&leader, 1).await?;
     assert_eq!(
         (found.rows[0].source.as_str(), found.rows[0].kind()),
@@ -68,8 +68,8 @@ async fn a_key_is_enough() -> Result<()> {
     for flavor in [Flavor::MariaDb, Flavor::MySql] {
         let options = DatabaseOptions { gtid: true, ..DatabaseOptions::default() };
         let options = options.line("binlog-row-image=MINIMAL");
-        let mut scene = Scene::start_with(flavor, options, Flavor::MariaDb).await?;
-        scene
+        let mut fixture = WorkerFixture::start_with(flavor, options, Flavor::MariaDb).await?;
+        fixture
             .source
             .run(&[
                 "CREATE DATABASE shop",
@@ -77,10 +77,10 @@ async fn a_key_is_enough() -> Result<()> {
                 "INSERT INTO shop.t VALUES ('loaded', 1, 1, 1), ('loaded', 2, 2, 2), ('it''s', 3, 3, 3)",
             ])
             .await?;
-        validated(&mut scene, "full");
-        scene.load_first();
-        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene
+        validated(&mut fixture, "full");
+        fixture.load_first();
+        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture
             .source
             .run(&[
                 "UPDATE shop.t SET v = 5 WHERE n = 1",
@@ -89,9 +89,9 @@ async fn a_key_is_enough() -> Result<()> {
                 "INSERT INTO shop.t (k, n) VALUES ('é', 4)",
             ])
             .await?;
-        assert_eq!(compared(&scene, &leader).await?.errors_new, 0);
-        scene.target.run(&["UPDATE shop.t SET v = 9 WHERE n = 2"]).await?;
-        scene.source.run(&["UPDATE shop.t SET w = 7"]).await?;
+        assert_eq!(compared(&fixture, &leader).await?.errors_new, 0);
+        fixture.target.run(&["UPDATE shop.t SET v = 9 WHERE n = 2"]).await?;
+        fixture.source.run(&["UPDATE shop.t SET w = 7"]).await?;
         let found = errors(&leader, 1).await?;
         assert_eq!(found.rows[0].source_data, "[Loaded, 2, 2, 7]");
         assert_eq!(found.rows[0].target_data, "[Loaded, 2, 9, 7]");
@@ -104,10 +104,10 @@ async fn a_key_is_enough() -> Result<()> {
 async fn the_enum_value_of_index_0_is_told_from_an_empty_member() -> Result<()> {
     // A whole image would write the value again.
     let options = DatabaseOptions::default().line("binlog-row-image=MINIMAL");
-    let mut scene = Scene::start_with(Flavor::MariaDb, options, Flavor::MySql).await?;
-    validated(&mut scene, "full");
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let mut fixture = WorkerFixture::start_with(Flavor::MariaDb, options, Flavor::MySql).await?;
+    validated(&mut fixture, "full");
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -117,9 +117,9 @@ async fn the_enum_value_of_index_0_is_told_from_an_empty_member() -> Result<()> 
             "UPDATE shop.t SET v = 2",
         ])
         .await?;
-    assert_eq!(compared(&scene, &leader).await?.errors_new, 0);
-    scene.target.run(&["UPDATE shop.t SET e = '' WHERE id = 1"]).await?;
-    scene.source.run(&["UPDATE shop.t SET v = 3"]).await?;
+    assert_eq!(compared(&fixture, &leader).await?.errors_new, 0);
+    fixture.target.run(&["UPDATE shop.t SET e = '' WHERE id = 1"]).await?;
+    fixture.source.run(&["UPDATE shop.t SET v = 3"]).await?;
     errors(&leader, 1).await?;
     Ok(())
 }

@@ -4,31 +4,31 @@ use dm_proto::worker::{MetaStage, Stage, Validation};
 use dm_tests::{Server, StandIn, Switch, TARGET_USER, pairs, wait_until};
 
 use crate::{
+    fixture::{CAUGHT_UP, WorkerFixture, rows, same},
     leader::Leader,
-    scene::{CAUGHT_UP, Scene, rows, same},
     start_time::next_second,
     validation::{compared, errors, seen, validated},
 };
 
 /// Starts a source, and MySQL behind the stand-in for TiDB as the target.
-pub async fn into_tidb(source: Server, more: &[Switch]) -> Result<(Scene, StandIn)> {
-    let mut scene = Scene::start(source, Server::MySql80, true).await?;
-    scene.target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
-    let tidb = StandIn::start(scene.target.port(), &[&Switch::tidb_8()[..], more].concat()).await?;
-    scene.target_port = Some(tidb.port());
-    Ok((scene, tidb))
+pub async fn into_tidb(source: Server, more: &[Switch]) -> Result<(WorkerFixture, StandIn)> {
+    let mut fixture = WorkerFixture::start(source, Server::MySql80, true).await?;
+    fixture.target.run(&[&format!("GRANT PROCESS ON *.* TO {TARGET_USER}")]).await?;
+    let tidb = StandIn::start(fixture.target.port(), &[&Switch::tidb_8()[..], more].concat()).await?;
+    fixture.target_port = Some(tidb.port());
+    Ok((fixture, tidb))
 }
 
-pub async fn assert_same(scene: &Scene, query: &str) -> Result<()> {
-    same(scene, query, query).await
+pub async fn assert_same(fixture: &WorkerFixture, query: &str) -> Result<()> {
+    same(fixture, query, query).await
 }
 
 /// The stand-in has no `@@datadir` either.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_waits_for_a_tiproxy_without_a_backend() -> Result<()> {
-    let (scene, tidb) = into_tidb(Server::MariaDb, &[]).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let (fixture, tidb) = into_tidb(Server::MariaDb, &[]).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE d",
@@ -38,15 +38,15 @@ async fn a_task_waits_for_a_tiproxy_without_a_backend() -> Result<()> {
             "INSERT INTO d.c VALUES (1)",
         ])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     tidb.refuse_logins(true);
     tidb.kill_all();
-    scene.source.run(&["UPDATE d.p SET id = 2"]).await?;
+    fixture.source.run(&["UPDATE d.p SET id = 2"]).await?;
     // One attempt opens two connections at first, so these are several attempts.
     wait_until(CAUGHT_UP, "repeated logins", || async { Ok(tidb.refused_logins() > 6) }).await?;
     tidb.refuse_logins(false);
-    scene.caught_up().await?;
-    assert_same(&scene, "SELECT * FROM d.c").await
+    fixture.caught_up().await?;
+    assert_same(&fixture, "SELECT * FROM d.c").await
 }
 
 /// Runs statements in one session that can send supplementary characters.
@@ -61,9 +61,9 @@ pub async fn stopped(leader: &Leader) -> Result<(i32, String)> {
     Ok((report.errors[0].code, format!("{:?}", report.errors[0])))
 }
 
-pub async fn started(scene: &Scene) -> Result<Leader> {
-    let leader = scene.leader(1).await?;
-    leader.assign(scene.bound(1, MetaStage::MetaNone)).await?;
+pub async fn started(fixture: &WorkerFixture) -> Result<Leader> {
+    let leader = fixture.leader(1).await?;
+    leader.assign(fixture.bound(1, MetaStage::MetaNone)).await?;
     Ok(leader)
 }
 
@@ -78,16 +78,19 @@ async fn members_and_defaults_that_servers_print_as_question_marks_arrive() -> R
     for (source, target) in
         [pairs::MYSQL_57_TO_80, pairs::MYSQL_80_TO_57, pairs::MARIADB_TO_80, pairs::MYSQL_84_TO_80]
     {
-        let mut scene = Scene::start(source, target, true).await?;
-        run(&scene.source, &["CREATE DATABASE d", &format!("CREATE TABLE d.t {EMOJI_COLUMNS}"), EMOJI_ROWS])
-            .await?;
-        if source != Server::MySql57 {
-            run(&scene.source, &[&format!("CREATE TABLE d.unused {EMOJI_COLUMNS}")]).await?;
-        }
-        scene.load_first();
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+        let mut fixture = WorkerFixture::start(source, target, true).await?;
         run(
-            &scene.source,
+            &fixture.source,
+            &["CREATE DATABASE d", &format!("CREATE TABLE d.t {EMOJI_COLUMNS}"), EMOJI_ROWS],
+        )
+        .await?;
+        if source != Server::MySql57 {
+            run(&fixture.source, &[&format!("CREATE TABLE d.unused {EMOJI_COLUMNS}")]).await?;
+        }
+        fixture.load_first();
+        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        run(
+            &fixture.source,
             &[
                 &format!("CREATE TABLE IF NOT EXISTS d.unused {EMOJI_COLUMNS}"),
                 "INSERT INTO d.unused SELECT * FROM d.t",
@@ -98,59 +101,59 @@ async fn members_and_defaults_that_servers_print_as_question_marks_arrive() -> R
             ],
         )
         .await?;
-        scene.caught_up().await?;
-        for database in [&scene.source, &scene.target] {
+        fixture.caught_up().await?;
+        for database in [&fixture.source, &fixture.target] {
             database.run(&["SET sql_log_bin = 0", "INSERT INTO d.t (id) VALUES (9)"]).await?;
         }
         for table in ["t", "unused"] {
             assert_same(
-                &scene,
+                &fixture,
                 &format!("SELECT id, HEX(e), HEX(s), HEX(v), f * 1e0, g * 1e0 FROM d.{table}"),
             )
             .await?;
         }
-        assert_same(&scene, "SELECT HEX(e) FROM d.keyless").await?;
+        assert_same(&fixture, "SELECT HEX(e) FROM d.keyless").await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_that_mysql_57_does_not_reveal_needs_a_table_created_by_hand() -> Result<()> {
-    let mut scene = Scene::start(Server::MySql57, Server::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Server::MySql57, Server::MariaDb, true).await?;
     let create = format!("CREATE TABLE d.t {EMOJI_COLUMNS}");
-    run(&scene.source, &["CREATE DATABASE d", &create, "INSERT INTO d.t (id) VALUES (0)"]).await?;
-    scene.load_first();
-    let leader = started(&scene).await?;
+    run(&fixture.source, &["CREATE DATABASE d", &create, "INSERT INTO d.t (id) VALUES (0)"]).await?;
+    fixture.load_first();
+    let leader = started(&fixture).await?;
     let (code, error) = stopped(&leader).await?;
     assert!(code == 51107 && error.contains("`d`.`t`") && error.contains("in e, s,"), "{error}");
     // This fails if the load has created anything.
-    run(&scene.target, &["CREATE DATABASE d", &create]).await?;
-    scene.resume(&leader).await?;
+    run(&fixture.target, &["CREATE DATABASE d", &create]).await?;
+    fixture.resume(&leader).await?;
     leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync").await?;
-    run(&scene.source, &[EMOJI_ROWS]).await?;
-    scene.caught_up().await?;
-    assert_same(&scene, "SELECT id, HEX(e), HEX(s) FROM d.t").await
+    run(&fixture.source, &[EMOJI_ROWS]).await?;
+    fixture.caught_up().await?;
+    assert_same(&fixture, "SELECT id, HEX(e), HEX(s) FROM d.t").await
 }
 
 /// `mysqldump --no-data` creates such a table.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_target_column_that_really_has_question_marks_stops_the_load() -> Result<()> {
-    let mut scene = Scene::start(Server::MariaDb, Server::MariaDb, true).await?;
+    let mut fixture = WorkerFixture::start(Server::MariaDb, Server::MariaDb, true).await?;
     let create = "CREATE TABLE d.t (id INT PRIMARY KEY, e ENUM('ok','👍')) CHARSET utf8mb4";
-    run(&scene.source, &["CREATE DATABASE d", create, "INSERT INTO d.t VALUES (1, '👍')"]).await?;
-    run(&scene.target, &["CREATE DATABASE d", &create.replace('👍', "?")]).await?;
-    scene.load_first();
-    let (_, error) = stopped(&started(&scene).await?).await?;
+    run(&fixture.source, &["CREATE DATABASE d", create, "INSERT INTO d.t VALUES (1, '👍')"]).await?;
+    run(&fixture.target, &["CREATE DATABASE d", &create.replace('👍', "?")]).await?;
+    fixture.load_first();
+    let (_, error) = stopped(&started(&fixture).await?).await?;
     assert!(error.contains("1265"), "{error}");
-    assert!(rows(&scene.target, "SELECT * FROM d.t").await?.is_empty());
+    assert!(rows(&fixture.target, "SELECT * FROM d.t").await?.is_empty());
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn binary_defaults_and_members_that_are_not_utf8_arrive() -> Result<()> {
     for (source, target) in [pairs::MYSQL_57_TO_80, pairs::MARIADB_TO_MARIADB, pairs::MYSQL_80_TO_MARIADB] {
-        let mut scene = Scene::start(source, target, true).await?;
-        scene
+        let mut fixture = WorkerFixture::start(source, target, true).await?;
+        fixture
             .source
             .run(&[
                 "CREATE DATABASE d",
@@ -159,14 +162,14 @@ async fn binary_defaults_and_members_that_are_not_utf8_arrive() -> Result<()> {
                 "INSERT INTO d.t (id, e) VALUES (1, 1), (2, 2)",
             ])
             .await?;
-        scene.load_first();
-        let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene.source.run(&["ALTER TABLE d.t ADD n INT", "INSERT INTO d.t (id, e) VALUES (3, 2)"]).await?;
-        scene.caught_up().await?;
-        for database in [&scene.source, &scene.target] {
+        fixture.load_first();
+        let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.source.run(&["ALTER TABLE d.t ADD n INT", "INSERT INTO d.t (id, e) VALUES (3, 2)"]).await?;
+        fixture.caught_up().await?;
+        for database in [&fixture.source, &fixture.target] {
             database.run(&["SET sql_log_bin = 0", "INSERT INTO d.t (id) VALUES (9)"]).await?;
         }
-        assert_same(&scene, "SELECT id, HEX(b), HEX(v), HEX(e) FROM d.t").await?;
+        assert_same(&fixture, "SELECT id, HEX(b), HEX(v), HEX(e) FROM d.t").await?;
     }
     Ok(())
 }
@@ -189,21 +192,21 @@ fn json_rows(first: u32) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn numbers_in_json_arrive_exactly_and_the_validator_compares_them_exactly() -> Result<()> {
     for (source, target) in [pairs::MYSQL_80_TO_84, pairs::MYSQL_80_TO_57] {
-        let mut scene = Scene::start(source, target, true).await?;
-        scene.target.run(&["SET GLOBAL local_infile = 1"]).await?;
+        let mut fixture = WorkerFixture::start(source, target, true).await?;
+        fixture.target.run(&["SET GLOBAL local_infile = 1"]).await?;
         let insert = |first| format!("INSERT INTO d.t VALUES {}", json_rows(first));
         let keyless = "CREATE TABLE d.keyless (j JSON)";
         run(
-            &scene.source,
+            &fixture.source,
             &["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY, j JSON)", keyless, &insert(0)],
         )
         .await?;
-        scene.load_first();
-        validated(&mut scene, "full");
-        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        assert_same(&scene, "SELECT * FROM d.t").await?;
+        fixture.load_first();
+        validated(&mut fixture, "full");
+        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        assert_same(&fixture, "SELECT * FROM d.t").await?;
         run(
-            &scene.source,
+            &fixture.source,
             &[
                 &insert(400),
                 "UPDATE d.t SET j = IF(id % 2, JSON_ARRAY(RAND(id) * 100), JSON_ARRAY(1)) WHERE id < 200",
@@ -212,21 +215,21 @@ async fn numbers_in_json_arrive_exactly_and_the_validator_compares_them_exactly(
             ],
         )
         .await?;
-        assert_eq!(compared(&scene, &leader).await?.errors_new, 0);
-        assert_same(&scene, "SELECT * FROM d.t").await?;
-        assert_same(&scene, "SELECT * FROM d.keyless").await?;
+        assert_eq!(compared(&fixture, &leader).await?.errors_new, 0);
+        assert_same(&fixture, "SELECT * FROM d.t").await?;
+        assert_same(&fixture, "SELECT * FROM d.keyless").await?;
 
         // The row is wrong on the target by one bit, and a change of its other column makes the validator read it.
-        scene
+        fixture
             .source
             .run(&[
                 "ALTER TABLE d.t ADD n INT",
                 "INSERT INTO d.t VALUES (-1, JSON_ARRAY(25.529404008730594e0), 0)",
             ])
             .await?;
-        compared(&scene, &leader).await?;
-        scene.target.run(&["UPDATE d.t SET j = JSON_ARRAY(25.52940400873059e0) WHERE id = -1"]).await?;
-        scene.source.run(&["SET binlog_row_image = MINIMAL", "UPDATE d.t SET n = 1 WHERE id = -1"]).await?;
+        compared(&fixture, &leader).await?;
+        fixture.target.run(&["UPDATE d.t SET j = JSON_ARRAY(25.52940400873059e0) WHERE id = -1"]).await?;
+        fixture.source.run(&["SET binlog_row_image = MINIMAL", "UPDATE d.t SET n = 1 WHERE id = -1"]).await?;
         errors(&leader, 1).await?;
     }
     Ok(())
@@ -234,14 +237,14 @@ async fn numbers_in_json_arrive_exactly_and_the_validator_compares_them_exactly(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_row_without_a_key_is_found_although_mysql_57_prints_a_json_double_as_an_integer() -> Result<()> {
-    let mut scene = Scene::start(Server::MySql57, Server::MySql80, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Server::MySql57, Server::MySql80, true).await?;
+    fixture
         .source
         .run(&["CREATE DATABASE d", "CREATE TABLE d.t (j JSON)", "INSERT INTO d.t VALUES ('[1.0]')"])
         .await?;
-    scene.load_first();
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    fixture.load_first();
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "DELETE FROM d.t",
@@ -249,8 +252,8 @@ async fn a_row_without_a_key_is_found_although_mysql_57_prints_a_json_double_as_
             "DELETE FROM d.t WHERE JSON_TYPE(JSON_EXTRACT(j, '$[0]')) = 'DOUBLE'",
         ])
         .await?;
-    scene.caught_up().await?;
-    assert_same(&scene, "SELECT j, JSON_TYPE(JSON_EXTRACT(j, '$[0]')) FROM d.t").await
+    fixture.caught_up().await?;
+    assert_same(&fixture, "SELECT j, JSON_TYPE(JSON_EXTRACT(j, '$[0]')) FROM d.t").await
 }
 
 /// On MySQL 8.0 it inherits utf8mb4_0900_ai_ci.
@@ -258,75 +261,75 @@ const NO_PAD_TABLE: &str = "CREATE TABLE d.t (k VARCHAR(9) PRIMARY KEY, u INT UN
 
 #[tokio::test(flavor = "multi_thread")]
 async fn safe_mode_does_not_merge_keys_that_only_the_target_treats_as_equal() -> Result<()> {
-    let mut scene = Scene::start(Server::MySql80, Server::MySql57, true).await?;
-    scene.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE d", NO_PAD_TABLE]).await?;
-    scene.caught_up().await?;
+    let mut fixture = WorkerFixture::start(Server::MySql80, Server::MySql57, true).await?;
+    fixture.with_rules("    syncer-config-name: s\n", "syncers:\n  s:\n    safe-mode: true\n");
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE d", NO_PAD_TABLE]).await?;
+    fixture.caught_up().await?;
     // Rows that the source treats as duplicates too are still replaced.
-    scene.target.run(&["INSERT INTO d.t VALUES ('A', 7, 0), ('old', 2, 0)"]).await?;
-    scene
+    fixture.target.run(&["INSERT INTO d.t VALUES ('A', 7, 0), ('old', 2, 0)"]).await?;
+    fixture
         .source
         .run(&["INSERT INTO d.t VALUES ('a', 1, 1), ('b', 2, 1), ('c', NULL, 1)", "UPDATE d.t SET v = 2"])
         .await?;
     // The deletion of a row that the target no longer has must not remove its neighbour.
-    scene.source.run(&["SET sql_log_bin = 0", "INSERT INTO d.t VALUES ('b ', 8, 0)"]).await?;
-    scene.source.run(&["DELETE FROM d.t WHERE u = 8"]).await?;
-    scene.caught_up().await?;
-    assert_same(&scene, "SELECT * FROM d.t").await?;
-    let before = rows(&scene.target, "SELECT * FROM d.t").await?;
-    scene.source.run(&["INSERT INTO d.t VALUES ('a ', 3, 3)"]).await?;
+    fixture.source.run(&["SET sql_log_bin = 0", "INSERT INTO d.t VALUES ('b ', 8, 0)"]).await?;
+    fixture.source.run(&["DELETE FROM d.t WHERE u = 8"]).await?;
+    fixture.caught_up().await?;
+    assert_same(&fixture, "SELECT * FROM d.t").await?;
+    let before = rows(&fixture.target, "SELECT * FROM d.t").await?;
+    fixture.source.run(&["INSERT INTO d.t VALUES ('a ', 3, 3)"]).await?;
     let (_, error) = stopped(&leader).await?;
     assert!(error.contains("1062"), "{error}");
-    assert_eq!(rows(&scene.target, "SELECT * FROM d.t").await?, before);
+    assert_eq!(rows(&fixture.target, "SELECT * FROM d.t").await?, before);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_load_that_replaces_rows_does_not_merge_such_keys_either() -> Result<()> {
-    let mut scene = Scene::start(Server::MySql80, Server::MySql57, true).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Server::MySql80, Server::MySql57, true).await?;
+    fixture
         .source
         .run(&["CREATE DATABASE d", NO_PAD_TABLE, "INSERT INTO d.t VALUES ('a', 1, 1), ('a ', 2, 2)"])
         .await?;
     let padding = format!("{NO_PAD_TABLE} CHARSET utf8mb4 COLLATE utf8mb4_unicode_520_ci");
-    scene.target.run(&["CREATE DATABASE d", &padding, "INSERT INTO d.t VALUES ('a', 7, 0)"]).await?;
-    scene.load_first();
-    scene.with_more_rules("    loader: {on-duplicate-logical: replace}\n", "");
-    let leader = started(&scene).await?;
+    fixture.target.run(&["CREATE DATABASE d", &padding, "INSERT INTO d.t VALUES ('a', 7, 0)"]).await?;
+    fixture.load_first();
+    fixture.with_more_rules("    loader: {on-duplicate-logical: replace}\n", "");
+    let leader = started(&fixture).await?;
     let (_, error) = stopped(&leader).await?;
     assert!(error.contains("1062") && error.contains("'a '"), "{error}");
-    scene.source.run(&["UPDATE d.t SET k = 'b' WHERE u = 2"]).await?;
-    scene.resume(&leader).await?;
+    fixture.source.run(&["UPDATE d.t SET k = 'b' WHERE u = 2"]).await?;
+    fixture.resume(&leader).await?;
     leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync").await?;
-    scene.caught_up().await?;
-    assert_same(&scene, "SELECT * FROM d.t").await
+    fixture.caught_up().await?;
+    assert_same(&fixture, "SELECT * FROM d.t").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_byte_that_is_not_ascii_is_reported_with_its_row_and_a_remedy() -> Result<()> {
-    let mut scene = Scene::start(Server::MySql57, Server::MySql80, true).await?;
+    let mut fixture = WorkerFixture::start(Server::MySql57, Server::MySql80, true).await?;
     let create = |table| format!("CREATE TABLE d.{table} (id INT PRIMARY KEY, a VARCHAR(9) CHARSET ascii)");
     let insert = |table| format!("INSERT INTO d.{table} VALUES (1, 'x'), (42, X'E9')");
-    scene
+    fixture
         .source
         .run(&["CREATE DATABASE d", &create("loaded"), &create("streamed"), &insert("loaded")])
         .await?;
-    scene.load_first();
-    let leader = started(&scene).await?;
+    fixture.load_first();
+    let leader = started(&fixture).await?;
     for (table, row) in [("loaded", "id = 42"), ("streamed", "`id`=42")] {
         let (code, error) = stopped(&leader).await?;
         assert!(code == 51107 && error.contains(&format!("`d`.`{table}`")) && error.contains(row), "{error}");
-        scene
+        fixture
             .target
             .run(&[&format!("ALTER TABLE d.{table} MODIFY a VARCHAR(9) CHARACTER SET latin1")])
             .await?;
-        scene.resume(&leader).await?;
+        fixture.resume(&leader).await?;
         leader.until("the sync unit", CAUGHT_UP, |s| s.unit == "Sync" && s.stage() == Stage::Running).await?;
-        scene.caught_up().await?;
-        assert_same(&scene, &format!("SELECT id, HEX(a) FROM d.{table}")).await?;
+        fixture.caught_up().await?;
+        assert_same(&fixture, &format!("SELECT id, HEX(a) FROM d.{table}")).await?;
         if table == "loaded" {
-            scene.source.run(&[&insert("streamed")]).await?;
+            fixture.source.run(&[&insert("streamed")]).await?;
         }
     }
     Ok(())
@@ -334,8 +337,8 @@ async fn a_byte_that_is_not_ascii_is_reported_with_its_row_and_a_remedy() -> Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn tidb_gets_the_labels_of_members() -> Result<()> {
-    let (mut scene, _tidb) = into_tidb(Server::MariaDb, &[]).await?;
-    scene
+    let (mut fixture, _tidb) = into_tidb(Server::MariaDb, &[]).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE d",
@@ -344,27 +347,27 @@ async fn tidb_gets_the_labels_of_members() -> Result<()> {
             "INSERT INTO d.t VALUES (1, '0', '2'), (2, '1', '1'), (3, '2', '2,4'), (4, NULL, ''), (5, '1', '1')",
         ])
         .await?;
-    scene.load_first();
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.load_first();
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     for statements in [
         &["UPDATE d.t SET e = '0', s = '2' WHERE id = 3"][..],
         &["UPDATE d.t SET e = IF(id = 1, '1', '0'), s = IF(id = 1, '1', '2,1') WHERE id <> 3"],
         &["SET sql_mode = ''", "UPDATE d.t SET e = 'invalid', s = '' WHERE id = 5"],
         &["SET sql_mode = ''", "INSERT INTO d.keyless SELECT e, s FROM d.t", "UPDATE d.keyless SET e = '1'"],
     ] {
-        scene.source.run(statements).await?;
-        scene.caught_up().await?;
-        assert_same(&scene, "SELECT id, e + 0, s + 0 FROM d.t").await?;
+        fixture.source.run(statements).await?;
+        fixture.caught_up().await?;
+        assert_same(&fixture, "SELECT id, e + 0, s + 0 FROM d.t").await?;
     }
-    assert_same(&scene, "SELECT e + 0, s + 0 FROM d.keyless").await
+    assert_same(&fixture, "SELECT e + 0, s + 0 FROM d.keyless").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cascades_on_tidb_keep_the_timestamps_of_child_rows() -> Result<()> {
-    let (scene, tidb) = into_tidb(Server::MariaDb, &[]).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+    let (fixture, tidb) = into_tidb(Server::MariaDb, &[]).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     let at = "at DATETIME DEFAULT '2001-02-03' ON UPDATE CURRENT_TIMESTAMP";
-    scene
+    fixture
         .source
         .run(&[
             "CREATE DATABASE d",
@@ -395,49 +398,49 @@ async fn cascades_on_tidb_keep_the_timestamps_of_child_rows() -> Result<()> {
             "UPDATE d.p SET id = 8 WHERE id = 4",
         ])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     assert!(tidb.hits(Switch::CascadeTimestamps) > 0);
     for table in ["p", "c", "g", "plain", "staff"] {
-        assert_same(&scene, &format!("SELECT * FROM d.{table}")).await?;
+        assert_same(&fixture, &format!("SELECT * FROM d.{table}")).await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_statistics_timeout_on_tidb_is_not_taken_for_a_truncated_value() -> Result<()> {
-    let (scene, _tidb) = into_tidb(Server::MariaDb, &[Switch::StatisticsTimeouts]).await?;
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene.source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY, v INT)"]).await?;
-    scene.caught_up().await?;
+    let (fixture, _tidb) = into_tidb(Server::MariaDb, &[Switch::StatisticsTimeouts]).await?;
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture.source.run(&["CREATE DATABASE d", "CREATE TABLE d.t (id INT PRIMARY KEY, v INT)"]).await?;
+    fixture.caught_up().await?;
     // Warnings are counted only where a column differs.
-    scene.target.run(&["ALTER TABLE d.t MODIFY v BIGINT"]).await?;
+    fixture.target.run(&["ALTER TABLE d.t MODIFY v BIGINT"]).await?;
     for statement in ["INSERT INTO d.t VALUES (1, 1)", "UPDATE d.t SET v = 2"] {
-        scene.source.run(&[statement]).await?;
-        scene.caught_up().await?;
+        fixture.source.run(&[statement]).await?;
+        fixture.caught_up().await?;
     }
-    assert_same(&scene, "SELECT * FROM d.t").await
+    assert_same(&fixture, "SELECT * FROM d.t").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cutover_gtid_is_reached_after_a_validation_with_a_start_time() -> Result<()> {
     for source in [Server::MySql80, Server::MariaDb] {
-        let mut scene = Scene::start(source, Server::MariaDb, true).await?;
-        validated(&mut scene, "none");
-        let leader = scene.followed().await?;
+        let mut fixture = WorkerFixture::start(source, Server::MariaDb, true).await?;
+        validated(&mut fixture, "none");
+        let leader = fixture.followed().await?;
         // The worker rejects a start time in the second in which the first binlog file was created.
         let start_time =
-            next_second(&scene, "SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%d %H:%i:%sZ')").await?;
-        scene.caught_up().await?;
+            next_second(&fixture, "SELECT DATE_FORMAT(UTC_TIMESTAMP(), '%Y-%m-%d %H:%i:%sZ')").await?;
+        fixture.caught_up().await?;
         let validation = Validation {
             stage: Stage::Running.into(),
             mode: "full".to_owned(),
             start_time,
             revision: 1,
-            cutover_gtid: scene.gtids().await?,
+            cutover_gtid: fixture.gtids().await?,
             ..Validation::default()
         };
         leader.change(|s| s.validation = Some(validation)).await?;
-        compared(&scene, &leader).await?;
+        compared(&fixture, &leader).await?;
         leader.until("the cutover is reached", CAUGHT_UP, |s| seen(s).cutover_gtid.is_empty()).await?;
     }
     Ok(())

@@ -3,7 +3,7 @@ use anyhow::{Context, Result};
 use dm_proto::worker::MetaStage;
 use dm_tests::{Flavor, Server};
 
-use crate::scene::{Scene, checked, rows, same};
+use crate::fixture::{WorkerFixture, checked, rows, same};
 
 /// What only MariaDB has.
 const PERIODS: [&str; 2] = [
@@ -18,26 +18,26 @@ const PORTIONS: [&str; 3] = [
 
 /// The target does not know the collations that the source takes by itself.
 async fn unknown_collations(source: Server, target: Server) -> Result<()> {
-    let mut scene = Scene::start(source, target, true).await?;
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
     let periods = source.flavor() == Flavor::MariaDb && target.flavor() == Flavor::MariaDb;
     let create = [
         "CREATE DATABASE shop",
         "CREATE TABLE shop.t (id INT PRIMARY KEY, v VARCHAR(20), w VARCHAR(20) CHARACTER SET latin1, UNIQUE (v))",
         "INSERT INTO shop.t VALUES (1, 'Straße 😀', 'é'), (2, 'other', NULL)",
     ];
-    scene.source.run(&create).await?;
+    fixture.source.run(&create).await?;
     if periods {
-        scene.source.run(&PERIODS).await?;
+        fixture.source.run(&PERIODS).await?;
     }
-    scene.load_first();
-    let items = checked(&scene).await?.items;
+    fixture.load_first();
+    let items = checked(&fixture).await?.items;
     let told =
         items.iter().find(|i| i.name == "collations").context("the check says nothing of collations")?;
     assert_eq!(told.state, "warning", "{told:?}");
     assert!(told.message.contains("utf8mb4_") && told.message.contains(" becomes utf8mb4_"), "{told:?}");
     assert!(items.iter().all(|i| i.state != "failure"), "{items:?}");
-    let _leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let _leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE later",
@@ -48,19 +48,19 @@ async fn unknown_collations(source: Server, target: Server) -> Result<()> {
         ])
         .await?;
     if periods {
-        scene.source.run(&PORTIONS).await?;
+        fixture.source.run(&PORTIONS).await?;
     }
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     for table in ["shop.t", "later.t"].into_iter().chain(periods.then_some("shop.stay")) {
         let all = format!("SELECT * FROM {table}");
-        same(&scene, &all, &all).await?;
+        same(&fixture, &all, &all).await?;
     }
     let charsets = "SELECT TABLE_SCHEMA, COLUMN_NAME, CHARACTER_SET_NAME FROM information_schema.COLUMNS \
                     WHERE TABLE_SCHEMA IN ('shop', 'later') AND CHARACTER_SET_NAME IS NOT NULL";
-    same(&scene, charsets, charsets).await?;
+    same(&fixture, charsets, charsets).await?;
     let database =
         "SELECT DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME = 'later'";
-    assert_eq!(rows(&scene.target, database).await?, ["'utf8mb4'"]);
+    assert_eq!(rows(&fixture.target, database).await?, ["'utf8mb4'"]);
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use dm_tests::{
 };
 
 use crate::{
-    scene::{CAUGHT_UP, Scene, checked, rows},
+    fixture::{CAUGHT_UP, WorkerFixture, checked, rows},
     target_automation::{
         assert_item, assert_passes, doctor, runs_with_finding, stop_error, stops_without_synced,
         until_synced, upgrade,
@@ -25,8 +25,8 @@ const REPLICATION: &str = "RELOAD, REPLICATION SLAVE, REPLICATION CLIENT";
 /// What the released versions documented for the target.
 const RELEASED_TARGET_PRIVILEGES: &str = "SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, DROP, INDEX";
 
-fn select(scene: &mut Scene, list: &str) {
-    scene.with_rules("    block-allow-list: b\n", &format!("block-allow-list:\n  b: {{{list}}}\n"));
+fn select(fixture: &mut WorkerFixture, list: &str) {
+    fixture.with_rules("    block-allow-list: b\n", &format!("block-allow-list:\n  b: {{{list}}}\n"));
 }
 
 async fn unlogged(server: &Database, statements: &[&str]) -> Result<()> {
@@ -34,10 +34,10 @@ async fn unlogged(server: &Database, statements: &[&str]) -> Result<()> {
 }
 
 /// Lets the task read the source with a new account.
-async fn read_as(scene: &mut Scene, user: &'static str, grants: &[&str]) -> Result<()> {
-    scene.source.create_user(user, scene.source.password(), REPLICATION).await?;
-    scene.source_user = user;
-    unlogged(&scene.source, grants).await
+async fn read_as(fixture: &mut WorkerFixture, user: &'static str, grants: &[&str]) -> Result<()> {
+    fixture.source.create_user(user, fixture.source.password(), REPLICATION).await?;
+    fixture.source_user = user;
+    unlogged(&fixture.source, grants).await
 }
 
 /// Executes the GRANT statement that a message advises.
@@ -45,18 +45,18 @@ async fn follow_advice(server: &Database, advice: &str) -> Result<()> {
     unlogged(server, &[advice.split('"').nth(1).context("no statement in the advice")?]).await
 }
 
-async fn shop(source: Server, target: Server) -> Result<Scene> {
-    let mut scene = Scene::start(source, target, true).await?;
-    scene.load_first();
-    select(&mut scene, "do-dbs: [shop]");
-    scene.source.run(&SHOP).await?;
-    Ok(scene)
+async fn shop(source: Server, target: Server) -> Result<WorkerFixture> {
+    let mut fixture = WorkerFixture::start(source, target, true).await?;
+    fixture.load_first();
+    select(&mut fixture, "do-dbs: [shop]");
+    fixture.source.run(&SHOP).await?;
+    Ok(fixture)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_database_that_is_readable_only_in_part_fails_the_pre_check() -> Result<()> {
     for server in [MariaDb, MySql57, MySql80] {
-        let mut scene = shop(server, MariaDb).await?;
+        let mut fixture = shop(server, MariaDb).await?;
         for (user, grants) in [
             ("nothing", &[][..]),
             ("one_table", &["GRANT SELECT ON shop.a TO one_table"]),
@@ -67,28 +67,28 @@ async fn a_database_that_is_readable_only_in_part_fails_the_pre_check() -> Resul
             // The server uses only the most specific database grant.
             ("shadowed", &["GRANT SELECT ON `sh%`.* TO shadowed", "GRANT LOCK TABLES ON shop.* TO shadowed"]),
         ] {
-            read_as(&mut scene, user, grants).await?;
-            let item = assert_item(&scene, ITEM, "failure", &["`shop`", user]).await?;
+            read_as(&mut fixture, user, grants).await?;
+            let item = assert_item(&fixture, ITEM, "failure", &["`shop`", user]).await?;
             assert_eq!(item.error.context("no error")?.code, 51104);
-            follow_advice(&scene.source, &item.instruction).await?;
-            assert_passes(&scene, ITEM).await?;
+            follow_advice(&fixture.source, &item.instruction).await?;
+            assert_passes(&fixture, ITEM).await?;
         }
-        read_as(&mut scene, "wild", &["GRANT SELECT ON `s_o%`.* TO wild"]).await?;
-        assert_passes(&scene, ITEM).await?;
-        select(&mut scene, "do-dbs: ['~op$']");
-        assert_item(&scene, ITEM, "warning", &["every database"]).await?;
+        read_as(&mut fixture, "wild", &["GRANT SELECT ON `s_o%`.* TO wild"]).await?;
+        assert_passes(&fixture, ITEM).await?;
+        select(&mut fixture, "do-dbs: ['~op$']");
+        assert_item(&fixture, ITEM, "warning", &["every database"]).await?;
 
         read_as(
-            &mut scene,
+            &mut fixture,
             "listed",
             &["GRANT SELECT ON shop.a TO listed", "GRANT SELECT (id) ON shop.b TO listed"],
         )
         .await?;
-        select(&mut scene, "do-tables: [{db-name: shop, tbl-name: a}]");
-        assert_passes(&scene, ITEM).await?;
+        select(&mut fixture, "do-tables: [{db-name: shop, tbl-name: a}]");
+        assert_passes(&fixture, ITEM).await?;
         for (table, named) in [("b", "`shop`.`b`"), ("'a*'", "`shop`")] {
-            select(&mut scene, &format!("do-tables: [{{db-name: shop, tbl-name: {table}}}]"));
-            assert_item(&scene, ITEM, "failure", &[named]).await?;
+            select(&mut fixture, &format!("do-tables: [{{db-name: shop, tbl-name: {table}}}]"));
+            assert_item(&fixture, ITEM, "failure", &[named]).await?;
         }
     }
     Ok(())
@@ -99,21 +99,25 @@ async fn roles_count_only_when_active_and_partial_revokes_hide_a_database() -> R
     for (server, activate) in
         [(MariaDb, "SET DEFAULT ROLE r FOR member"), (MySql80, "SET DEFAULT ROLE r TO member")]
     {
-        let mut scene = shop(server, MariaDb).await?;
-        read_as(&mut scene, "member", &["CREATE ROLE r", "GRANT SELECT ON shop.* TO r", "GRANT r TO member"])
-            .await?;
-        assert_item(&scene, ITEM, "failure", &["`shop`"]).await?;
-        unlogged(&scene.source, &[activate]).await?;
-        assert_passes(&scene, ITEM).await?;
+        let mut fixture = shop(server, MariaDb).await?;
+        read_as(
+            &mut fixture,
+            "member",
+            &["CREATE ROLE r", "GRANT SELECT ON shop.* TO r", "GRANT r TO member"],
+        )
+        .await?;
+        assert_item(&fixture, ITEM, "failure", &["`shop`"]).await?;
+        unlogged(&fixture.source, &[activate]).await?;
+        assert_passes(&fixture, ITEM).await?;
         if server == MySql80 {
             let grants = [
                 "SET GLOBAL partial_revokes = ON",
                 "GRANT SELECT ON *.* TO most",
                 "REVOKE SELECT ON shop.* FROM most",
             ];
-            read_as(&mut scene, "most", &grants).await?;
-            scene.with_rules("", "");
-            assert_item(&scene, ITEM, "failure", &["`shop`"]).await?;
+            read_as(&mut fixture, "most", &grants).await?;
+            fixture.with_rules("", "");
+            assert_item(&fixture, ITEM, "failure", &["`shop`"]).await?;
         }
     }
     Ok(())
@@ -121,29 +125,32 @@ async fn roles_count_only_when_active_and_partial_revokes_hide_a_database() -> R
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_grants_of_earlier_releases_start_a_task_with_findings() -> Result<()> {
-    let mut scene = shop(MySql57, MySql80).await?;
-    read_as(&mut scene, "released", &["GRANT SELECT ON shop.* TO released"]).await?;
-    scene.target.create_user("released", scene.target.password(), "USAGE").await?;
+    let mut fixture = shop(MySql57, MySql80).await?;
+    read_as(&mut fixture, "released", &["GRANT SELECT ON shop.* TO released"]).await?;
+    fixture.target.create_user("released", fixture.target.password(), "USAGE").await?;
     for schema in ["shop", "dm_meta"] {
-        scene.target.run(&[&format!("GRANT {RELEASED_TARGET_PRIVILEGES} ON {schema}.* TO released")]).await?;
+        fixture
+            .target
+            .run(&[&format!("GRANT {RELEASED_TARGET_PRIVILEGES} ON {schema}.* TO released")])
+            .await?;
     }
-    scene.target_user = "released";
-    let items = checked(&scene).await?.items;
+    fixture.target_user = "released";
+    let items = checked(&fixture).await?.items;
     assert!(items.iter().all(|item| item.state != "failure"), "{items:?}");
-    assert_item(&scene, "other_objects", "warning", &["cannot see", "`shop`"]).await?;
-    assert_item(&scene, ITEM, "warning", &["cannot see the events of `shop` on the target"]).await?;
+    assert_item(&fixture, "other_objects", "warning", &["cannot see", "`shop`"]).await?;
+    assert_item(&fixture, ITEM, "warning", &["cannot see the events of `shop` on the target"]).await?;
     let item =
-        assert_item(&scene, ITEM, "warning", &["cannot see the triggers of `shop` on the target"]).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
+        assert_item(&fixture, ITEM, "warning", &["cannot see the triggers of `shop` on the target"]).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
     runs_with_finding(&leader, "cannot see the triggers").await?;
-    until_synced(&scene).await?;
+    until_synced(&fixture).await?;
 
-    scene
+    fixture
         .target
         .run(&["CREATE TRIGGER shop.unseen BEFORE INSERT ON shop.a FOR EACH ROW SET NEW.v = 0"])
         .await?;
     runs_with_finding(&leader, "CREATE TRIGGER ran").await?;
-    follow_advice(&scene.target, &item.instruction).await?;
+    follow_advice(&fixture.target, &item.instruction).await?;
     assert!(stop_error(&leader, 51102).await?.message.contains("unseen"));
     Ok(())
 }
@@ -151,10 +158,10 @@ async fn the_grants_of_earlier_releases_start_a_task_with_findings() -> Result<(
 #[tokio::test(flavor = "multi_thread")]
 async fn views_triggers_routines_and_events_are_listed() -> Result<()> {
     for server in [MariaDb, MySql57, MySql84] {
-        let scene = shop(server, MariaDb).await?;
-        scene.source.run(&["CREATE DATABASE other", "CREATE VIEW other.v AS SELECT 1"]).await?;
-        assert_passes(&scene, "other_objects").await?;
-        scene
+        let fixture = shop(server, MariaDb).await?;
+        fixture.source.run(&["CREATE DATABASE other", "CREATE VIEW other.v AS SELECT 1"]).await?;
+        assert_passes(&fixture, "other_objects").await?;
+        fixture
             .source
             .run(&[
                 "CREATE VIEW shop.v AS SELECT * FROM shop.a",
@@ -165,8 +172,8 @@ async fn views_triggers_routines_and_events_are_listed() -> Result<()> {
             ])
             .await?;
         let list = "views `shop`.`v`; triggers `shop`.`tr`; stored routines `shop`.`f`, `shop`.`p`; events `shop`.`e`";
-        assert_item(&scene, "other_objects", "warning", &[list]).await?;
-        let found = doctor(&scene).await?;
+        assert_item(&fixture, "other_objects", "warning", &[list]).await?;
+        let found = doctor(&fixture).await?;
         let listed = found.iter().find(|finding| finding.kind == "other-objects").context("not listed")?;
         assert!(listed.summary.contains(list) && listed.severity() == Severity::Notice, "{listed:?}");
     }
@@ -186,20 +193,20 @@ async fn a_statement_whose_trigger_or_function_is_hidden_stops_the_task() -> Res
         (MariaDb, trigger, "SELECT", "1", "trigger other.tr"),
         (MySql57, function, "TRIGGER", "other.f()", "function other.f"),
     ] {
-        let mut scene = shop(server, MariaDb).await?;
-        scene.source.run(&[HEARTBEAT[0], HEARTBEAT[1], object]).await?;
+        let mut fixture = shop(server, MariaDb).await?;
+        fixture.source.run(&[HEARTBEAT[0], HEARTBEAT[1], object]).await?;
         read_as(
-            &mut scene,
+            &mut fixture,
             "narrow",
             &["GRANT SELECT ON shop.* TO narrow", &format!("GRANT {grant} ON other.* TO narrow")],
         )
         .await?;
-        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        scene.source.run(&[STATEMENT_FORMAT, &format!("INSERT INTO other.hb VALUES ({value})")]).await?;
-        let error = stops_without_synced(&scene, &leader, 36014).await?;
+        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        fixture.source.run(&[STATEMENT_FORMAT, &format!("INSERT INTO other.hb VALUES ({value})")]).await?;
+        let error = stops_without_synced(&fixture, &leader, 36014).await?;
         assert!(error.message.contains("cannot see"), "{error:?}");
-        follow_advice(&scene.source, &error.workaround).await?;
-        scene.resume(&leader).await?;
+        follow_advice(&fixture.source, &error.workaround).await?;
+        fixture.resume(&leader).await?;
         leader
             .until(named, CAUGHT_UP, |s| s.errors.iter().any(|error| error.message.contains(named)))
             .await?;
@@ -209,28 +216,28 @@ async fn a_statement_whose_trigger_or_function_is_hidden_stops_the_task() -> Res
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upgraded_task_reports_such_a_statement_and_keeps_running() -> Result<()> {
-    let mut scene = shop(MariaDb, MariaDb).await?;
-    scene.source.run(&HEARTBEAT).await?;
-    read_as(&mut scene, "narrow", &["GRANT SELECT ON shop.* TO narrow"]).await?;
-    drop(scene.sync(1, 1, MetaStage::MetaNone).await?);
-    let leader = upgrade(&mut scene, &[]).await?;
-    scene.source.run(&[STATEMENT_FORMAT, "INSERT INTO other.hb VALUES (1)"]).await?;
+    let mut fixture = shop(MariaDb, MariaDb).await?;
+    fixture.source.run(&HEARTBEAT).await?;
+    read_as(&mut fixture, "narrow", &["GRANT SELECT ON shop.* TO narrow"]).await?;
+    drop(fixture.sync(1, 1, MetaStage::MetaNone).await?);
+    let leader = upgrade(&mut fixture, &[]).await?;
+    fixture.source.run(&[STATEMENT_FORMAT, "INSERT INTO other.hb VALUES (1)"]).await?;
     runs_with_finding(&leader, "cannot see the triggers of `other`.`hb`").await?;
-    until_synced(&scene).await
+    until_synced(&fixture).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_that_does_not_log_its_updates_is_refused() -> Result<()> {
     for server in [MariaDb, MySql57, MySql84] {
         let options = DatabaseOptions::default().line("log-slave-updates=OFF");
-        let (mut scene, primary) = tokio::try_join!(
-            Scene::start_with(server, options, MariaDb),
+        let (mut fixture, primary) = tokio::try_join!(
+            WorkerFixture::start_with(server, options, MariaDb),
             Database::start(server, DatabaseOptions::default())
         )?;
-        scene.load_first();
-        assert_passes(&scene, "log_replica_updates").await?;
-        let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-        until_synced(&scene).await?;
+        fixture.load_first();
+        assert_passes(&fixture, "log_replica_updates").await?;
+        let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+        until_synced(&fixture).await?;
 
         // The source is demoted to a replica while the task runs.
         let (port, password) = (primary.port(), primary.password());
@@ -246,32 +253,32 @@ async fn a_replica_that_does_not_log_its_updates_is_refused() -> Result<()> {
                 (format!("{change}, SOURCE_AUTO_POSITION=1, GET_SOURCE_PUBLIC_KEY=1"), "REPLICA")
             }
         };
-        scene.source.run(&[&change, &format!("START {replica}")]).await?;
+        fixture.source.run(&[&change, &format!("START {replica}")]).await?;
         primary.run(&SHOP).await?;
         wait_until(CAUGHT_UP, "the replica applies", async || {
-            Ok(rows(&scene.source, "SELECT 1 FROM shop.b").await.is_ok())
+            Ok(rows(&fixture.source, "SELECT 1 FROM shop.b").await.is_ok())
         })
         .await?;
-        stops_without_synced(&scene, &leader, 51105).await?;
-        assert_item(&scene, "log_replica_updates", "failure", &["running replica"]).await?;
-        scene.source.run(&[&format!("STOP {replica}")]).await?;
-        assert_item(&scene, "log_replica_updates", "warning", &["stopped"]).await?;
+        stops_without_synced(&fixture, &leader, 51105).await?;
+        assert_item(&fixture, "log_replica_updates", "failure", &["running replica"]).await?;
+        fixture.source.run(&[&format!("STOP {replica}")]).await?;
+        assert_item(&fixture, "log_replica_updates", "warning", &["stopped"]).await?;
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_pre_check_names_the_privileges_that_only_some_loads_need() -> Result<()> {
-    let mut scene = shop(MySql80, MariaDb).await?;
-    assert_passes(&scene, "dump_privilege").await?;
-    scene.source.run(&["CREATE TABLE shop.m (v INT) ENGINE=MyISAM"]).await?;
-    scene.with_more_rules("    loader-config-name: l\n", "loaders:\n  l: {max-history-length: 1000}\n");
-    let process = assert_item(&scene, "dump_privilege", "failure", &["PROCESS"]).await?;
-    let lock = assert_item(&scene, "dump_privilege", "warning", &["LOCK TABLES", "`shop`.`m`"]).await?;
-    follow_advice(&scene.source, &process.instruction).await?;
-    follow_advice(&scene.source, &lock.instruction).await?;
+    let mut fixture = shop(MySql80, MariaDb).await?;
+    assert_passes(&fixture, "dump_privilege").await?;
+    fixture.source.run(&["CREATE TABLE shop.m (v INT) ENGINE=MyISAM"]).await?;
+    fixture.with_more_rules("    loader-config-name: l\n", "loaders:\n  l: {max-history-length: 1000}\n");
+    let process = assert_item(&fixture, "dump_privilege", "failure", &["PROCESS"]).await?;
+    let lock = assert_item(&fixture, "dump_privilege", "warning", &["LOCK TABLES", "`shop`.`m`"]).await?;
+    follow_advice(&fixture.source, &process.instruction).await?;
+    follow_advice(&fixture.source, &lock.instruction).await?;
     // The grant on `shop` replaces the test account's wildcard grant.
-    unlogged(&scene.source, &["GRANT SELECT ON shop.* TO dm_source"]).await?;
-    assert_passes(&scene, "dump_privilege").await?;
-    scene.sync(1, 1, MetaStage::MetaNone).await.map(drop)
+    unlogged(&fixture.source, &["GRANT SELECT ON shop.* TO dm_source"]).await?;
+    assert_passes(&fixture, "dump_privilege").await?;
+    fixture.sync(1, 1, MetaStage::MetaNone).await.map(drop)
 }

@@ -7,15 +7,15 @@ use dm_tests::Flavor;
 use mysql_async::{Conn, prelude::Queryable};
 
 use crate::{
+    fixture::{WorkerFixture, rows, same},
     leader::Leader,
-    scene::{Scene, rows, same},
 };
 
 pub const SHORT: Duration = Duration::from_secs(30);
 
 /// Prepares a transaction and leaves it so, as a client that goes away does.
-pub async fn prepare(scene: &Scene, xid: &str, statements: &[&str]) -> Result<()> {
-    let mut conn = scene.source.conn().await?;
+pub async fn prepare(fixture: &WorkerFixture, xid: &str, statements: &[&str]) -> Result<()> {
+    let mut conn = fixture.source.conn().await?;
     run(&mut conn, &[&format!("XA START {xid}")]).await?;
     run(&mut conn, statements).await?;
     run(&mut conn, &[&format!("XA END {xid}"), &format!("XA PREPARE {xid}")]).await?;
@@ -31,9 +31,9 @@ async fn run(conn: &mut Conn, statements: &[&str]) -> Result<()> {
 }
 
 /// Decides it on another connection; the server may still be busy with the end of the former one.
-pub async fn decide(scene: &Scene, sql: &str) -> Result<()> {
+pub async fn decide(fixture: &WorkerFixture, sql: &str) -> Result<()> {
     dm_tests::wait_until(SHORT, sql, || async {
-        let mut conn = scene.source.conn().await?;
+        let mut conn = fixture.source.conn().await?;
         let done = conn.query_drop(sql).await;
         conn.disconnect().await?;
         Ok(done.is_ok())
@@ -57,9 +57,9 @@ const KEYLESS: &str = "SELECT * FROM shop.n";
 
 /// Prepared, others in between, the worker dies at several places, then decided; keyless rows tell what came twice.
 async fn decided_after_restarts(flavor: Flavor, gtid: bool) -> Result<()> {
-    let mut scene = Scene::start(flavor, Flavor::MariaDb, gtid).await?;
-    let mut leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let mut fixture = WorkerFixture::start(flavor, Flavor::MariaDb, gtid).await?;
+    let mut leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&[
             "CREATE DATABASE shop",
@@ -68,55 +68,56 @@ async fn decided_after_restarts(flavor: Flavor, gtid: bool) -> Result<()> {
             "INSERT INTO shop.k VALUES (1, 1), (2, 2)",
         ])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     prepare(
-        &scene,
+        &fixture,
         "'one','b',7",
         &["UPDATE shop.k SET v = 10 WHERE id = 1", "INSERT INTO shop.n VALUES (1), (1)"],
     )
     .await?;
-    prepare(&scene, "'two'", &["INSERT INTO shop.n VALUES (2), (2)"]).await?;
-    scene
+    prepare(&fixture, "'two'", &["INSERT INTO shop.n VALUES (2), (2)"]).await?;
+    fixture
         .source
         .run(&["INSERT INTO shop.n VALUES (3), (3)", "UPDATE shop.k SET v = 20 WHERE id = 2"])
         .await?;
-    scene.caught_up().await?;
+    fixture.caught_up().await?;
     prepared(&leader, "X'6f6e65',X'62',7").await?;
     prepared(&leader, "X'74776f',X'',1").await?;
-    assert_eq!(rows(&scene.target, KEYLESS).await?.len(), 2);
+    assert_eq!(rows(&fixture.target, KEYLESS).await?.len(), 2);
     for epoch in 2..4 {
-        scene.worker().kill9()?;
+        fixture.worker().kill9()?;
         drop(leader);
-        scene.start_worker()?;
-        leader = scene.sync(epoch, epoch, MetaStage::MetaCreated).await?;
-        scene.source.run(&["INSERT INTO shop.n VALUES (4), (4)"]).await?;
-        scene.caught_up().await?;
-        same(&scene, KEYLESS, KEYLESS).await?;
+        fixture.start_worker()?;
+        leader = fixture.sync(epoch, epoch, MetaStage::MetaCreated).await?;
+        fixture.source.run(&["INSERT INTO shop.n VALUES (4), (4)"]).await?;
+        fixture.caught_up().await?;
+        same(&fixture, KEYLESS, KEYLESS).await?;
         prepared(&leader, "X'6f6e65',X'62',7").await?;
     }
-    decide(&scene, "XA ROLLBACK 'two'").await?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (5), (5)"]).await?;
-    scene.caught_up().await?;
-    same(&scene, KEYLESS, KEYLESS).await?;
-    decide(&scene, "XA COMMIT 'one','b',7").await?;
+    decide(&fixture, "XA ROLLBACK 'two'").await?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (5), (5)"]).await?;
+    fixture.caught_up().await?;
+    same(&fixture, KEYLESS, KEYLESS).await?;
+    decide(&fixture, "XA COMMIT 'one','b',7").await?;
     // The same row, after it.
-    scene.source.run(&["UPDATE shop.k SET v = v + 1 WHERE id = 1"]).await?;
-    scene.caught_up().await?;
+    fixture.source.run(&["UPDATE shop.k SET v = v + 1 WHERE id = 1"]).await?;
+    fixture.caught_up().await?;
     prepared(&leader, "").await?;
-    same(&scene, KEYLESS, KEYLESS).await?;
-    same(&scene, KEYED, KEYED).await?;
+    same(&fixture, KEYLESS, KEYLESS).await?;
+    same(&fixture, KEYED, KEYED).await?;
     assert!(
-        rows(&scene.target, KEYED).await?.contains(&"Int(1), Int(11)".to_owned()) || {
+        rows(&fixture.target, KEYED).await?.contains(&"Int(1), Int(11)".to_owned()) || {
             // As text from the server.
-            rows(&scene.target, KEYED).await?.contains(&"'1', '11'".to_owned())
+            rows(&fixture.target, KEYED).await?.contains(&"'1', '11'".to_owned())
         }
     );
     // Everything has joined: nothing is read or applied again.
-    scene.pause(&leader).await?;
-    scene.resume(&leader).await?;
-    prepare(&scene, "'three'", &["INSERT INTO shop.n VALUES (6)", "DELETE FROM shop.k WHERE id = 2"]).await?;
-    decide(&scene, "XA COMMIT 'three'").await?;
-    let mut conn = scene.source.conn().await?;
+    fixture.pause(&leader).await?;
+    fixture.resume(&leader).await?;
+    prepare(&fixture, "'three'", &["INSERT INTO shop.n VALUES (6)", "DELETE FROM shop.k WHERE id = 2"])
+        .await?;
+    decide(&fixture, "XA COMMIT 'three'").await?;
+    let mut conn = fixture.source.conn().await?;
     run(
         &mut conn,
         &["XA START 'four'", "INSERT INTO shop.n VALUES (7)", "XA END 'four'", "XA COMMIT 'four' ONE PHASE"],
@@ -135,15 +136,15 @@ async fn decided_after_restarts(flavor: Flavor, gtid: bool) -> Result<()> {
     )
     .await?;
     conn.disconnect().await?;
-    scene.caught_up().await?;
-    same(&scene, KEYLESS, KEYLESS).await?;
-    same(&scene, KEYED, KEYED).await?;
-    scene.worker().kill9()?;
+    fixture.caught_up().await?;
+    same(&fixture, KEYLESS, KEYLESS).await?;
+    same(&fixture, KEYED, KEYED).await?;
+    fixture.worker().kill9()?;
     drop(leader);
-    scene.start_worker()?;
-    let leader = scene.sync(9, 9, MetaStage::MetaCreated).await?;
-    scene.caught_up().await?;
-    same(&scene, KEYLESS, KEYLESS).await?;
+    fixture.start_worker()?;
+    let leader = fixture.sync(9, 9, MetaStage::MetaCreated).await?;
+    fixture.caught_up().await?;
+    same(&fixture, KEYLESS, KEYLESS).await?;
     let report = leader.until("it runs", SHORT, |s| s.sync.is_some()).await?;
     assert!(report.errors.is_empty(), "{report:?}");
     assert_eq!(report.sync.unwrap().rows_missed, 0);
@@ -173,35 +174,35 @@ async fn mariadb_position_xa_decided_after_restarts() -> Result<()> {
 /// A large one waits on disk; the worker dies in the middle of its parts.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_large_xa_transaction_is_killed_in_the_middle_of_its_parts() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    scene
+    let mut fixture = WorkerFixture::start(Flavor::MariaDb, Flavor::MariaDb, true).await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    fixture
         .source
         .run(&["CREATE DATABASE shop", "CREATE TABLE shop.b (v VARCHAR(9000) CHARACTER SET latin1)"])
         .await?;
     let insert = "INSERT INTO shop.b SELECT REPEAT(SHA2(seq, 512), 63) FROM shop.seq_1_to_12000";
-    prepare(&scene, "'large'", &[insert]).await?;
-    scene.caught_up().await?;
+    prepare(&fixture, "'large'", &[insert]).await?;
+    fixture.caught_up().await?;
     let held =
         leader.until("it is on disk", SHORT, |s| s.sync.as_ref().is_some_and(|p| p.spool_bytes > 64 << 20));
     held.await?;
-    decide(&scene, "XA COMMIT 'large'").await?;
+    decide(&fixture, "XA COMMIT 'large'").await?;
     let count = || async {
-        let mut conn = scene.target.conn().await?;
+        let mut conn = fixture.target.conn().await?;
         let count: Option<u64> = conn.query_first("SELECT COUNT(*) FROM shop.b").await?;
         conn.disconnect().await?;
         anyhow::Ok(count.unwrap_or(0))
     };
     dm_tests::wait_until(SHORT, "the first part", || async { Ok(count().await? > 0) }).await?;
     let there = count().await?;
-    scene.worker().kill9()?;
+    fixture.worker().kill9()?;
     drop(leader);
     assert!(there < 12_000, "it was killed too late");
-    scene.start_worker()?;
-    let leader = scene.sync(2, 2, MetaStage::MetaCreated).await?;
-    scene.caught_up().await?;
+    fixture.start_worker()?;
+    let leader = fixture.sync(2, 2, MetaStage::MetaCreated).await?;
+    fixture.caught_up().await?;
     let sums = "SELECT COUNT(*), SUM(CRC32(v)) FROM shop.b";
-    same(&scene, sums, sums).await?;
+    same(&fixture, sums, sums).await?;
     prepared(&leader, "").await?;
     leader.until("the disk is free", SHORT, |s| s.sync.as_ref().is_some_and(|p| p.spool_bytes == 0)).await?;
     Ok(())
@@ -210,17 +211,17 @@ async fn a_large_xa_transaction_is_killed_in_the_middle_of_its_parts() -> Result
 /// Its rows are nowhere: that is never passed over in silence, until a person says so.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_commit_of_what_was_prepared_before_the_start_stops() -> Result<()> {
-    let mut scene = Scene::start(Flavor::MySql, Flavor::MariaDb, true).await?;
-    scene.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (v INT)"]).await?;
-    scene.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (v INT)"]).await?;
-    prepare(&scene, "'early'", &["INSERT INTO shop.n VALUES (1)"]).await?;
-    prepare(&scene, "'gone'", &["INSERT INTO shop.n VALUES (2)"]).await?;
-    scene.mark_start().await?;
-    let leader = scene.sync(1, 1, MetaStage::MetaNone).await?;
-    decide(&scene, "XA ROLLBACK 'gone'").await?;
-    scene.source.run(&["INSERT INTO shop.n VALUES (3)"]).await?;
-    scene.caught_up().await?;
-    decide(&scene, "XA COMMIT 'early'").await?;
+    let mut fixture = WorkerFixture::start(Flavor::MySql, Flavor::MariaDb, true).await?;
+    fixture.source.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (v INT)"]).await?;
+    fixture.target.run(&["CREATE DATABASE shop", "CREATE TABLE shop.n (v INT)"]).await?;
+    prepare(&fixture, "'early'", &["INSERT INTO shop.n VALUES (1)"]).await?;
+    prepare(&fixture, "'gone'", &["INSERT INTO shop.n VALUES (2)"]).await?;
+    fixture.mark_start().await?;
+    let leader = fixture.sync(1, 1, MetaStage::MetaNone).await?;
+    decide(&fixture, "XA ROLLBACK 'gone'").await?;
+    fixture.source.run(&["INSERT INTO shop.n VALUES (3)"]).await?;
+    fixture.caught_up().await?;
+    decide(&fixture, "XA COMMIT 'early'").await?;
     let stopped = leader.until_stage(Stage::Paused).await?;
     let error = &stopped.errors[0];
     assert_eq!(error.code, 51031, "{error:?}");

@@ -26,8 +26,8 @@ use super::{
     snapshot::{Observer, Snapshot},
 };
 use crate::{
+    fixture::WorkerFixture,
     leader::{Leader, check},
-    scene::Scene,
 };
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(120);
@@ -78,7 +78,7 @@ impl fmt::Display for Outcome {
 
 /// Two servers and a worker, which many cases use in turn.
 pub struct Servers {
-    scene: Scene,
+    fixture: WorkerFixture,
     leader: Leader,
     source: Observer,
     target: Observer,
@@ -89,18 +89,18 @@ pub struct Servers {
 impl Servers {
     pub async fn start(pair: Pair, gtid: bool) -> Result<Self> {
         let source = DatabaseOptions { gtid, ..DatabaseOptions::default() };
-        let mut scene = Scene::start_with(pair.0, source, pair.1).await?;
-        scene.load_first();
-        let mut source = Observer::open(&scene.source, pair.0.flavor()).await?;
-        let mut target = Observer::open(&scene.target, pair.0.flavor()).await?;
+        let mut fixture = WorkerFixture::start_with(pair.0, source, pair.1).await?;
+        fixture.load_first();
+        let mut source = Observer::open(&fixture.source, pair.0.flavor()).await?;
+        let mut target = Observer::open(&fixture.target, pair.0.flavor()).await?;
         source.run(NAMED_ZONE).await?;
         target.run(NAMED_ZONE).await?;
         let collations =
             "SELECT REPLACE(COLLATION_NAME, 'utf8_', 'utf8mb3_') FROM information_schema.COLLATIONS";
         let oracle =
             Oracle { pair, target_collations: target.column(collations).await?.into_iter().collect() };
-        let leader = scene.leader(1).await?;
-        Ok(Self { scene, leader, source, target, oracle, epoch: 0 })
+        let leader = fixture.leader(1).await?;
+        Ok(Self { fixture, leader, source, target, oracle, epoch: 0 })
     }
 
     /// Runs a complete script, which ends with an implicit `compare`.
@@ -212,7 +212,7 @@ impl<'a> Case<'a> {
             "route" => self.routed = true,
             "start" => Box::pin(self.start()).await?,
             "pause" => {
-                self.servers.scene.pause(&self.servers.leader).await?;
+                self.servers.fixture.pause(&self.servers.leader).await?;
                 self.phase = Phase::Paused;
             }
             "compare" => Box::pin(self.compare()).await?,
@@ -277,7 +277,7 @@ impl<'a> Case<'a> {
     }
 
     async fn grant(&mut self, side: Side, grant: &str) -> Result<()> {
-        let password = self.servers.scene.source.password();
+        let password = self.servers.fixture.source.password();
         self.own_accounts.push(side);
         let create = format!("CREATE USER IF NOT EXISTS {CASE_USER} IDENTIFIED BY '{password}'");
         self.observer(side).run(&format!("{create}; GRANT {grant} TO {CASE_USER}")).await
@@ -288,7 +288,7 @@ impl<'a> Case<'a> {
         let mut session = match self.session.take() {
             Some(session) => session,
             None => {
-                let mut session = self.servers.scene.source.conn().await?;
+                let mut session = self.servers.fixture.source.conn().await?;
                 session.query_drop("SET NAMES utf8mb4").await?;
                 session
             }
@@ -323,10 +323,10 @@ impl<'a> Case<'a> {
 
     fn configure(&mut self) {
         let user = |side, standard| if self.own_accounts.contains(&side) { CASE_USER } else { standard };
-        let scene = &mut self.servers.scene;
-        scene.source_user = user(Side::Source, SOURCE_USER);
-        scene.target_user = user(Side::Target, TARGET_USER);
-        scene.with_rules(
+        let fixture = &mut self.servers.fixture;
+        fixture.source_user = user(Side::Source, SOURCE_USER);
+        fixture.target_user = user(Side::Target, TARGET_USER);
+        fixture.with_rules(
             "    block-allow-list: case\n    syncer-config-name: case\n",
             &format!(
                 "block-allow-list:\n  case:\n    do-dbs: [d1, d2, marker]\nsyncers:\n  case:\n    worker-count: 4\n{}{}",
@@ -335,7 +335,7 @@ impl<'a> Case<'a> {
         );
         if self.routed {
             let route = "routes:\n  case:\n    schema-pattern: d1\n    target-schema: r1\n";
-            scene.with_more_rules("    route-rules: [case]\n", route);
+            fixture.with_more_rules("    route-rules: [case]\n", route);
         }
     }
 
@@ -343,15 +343,15 @@ impl<'a> Case<'a> {
         let marker = "CREATE DATABASE marker; CREATE TABLE marker.m (n BIGINT PRIMARY KEY)";
         self.servers.source.run(marker).await?;
         self.configure();
-        let mut sources = self.servers.scene.bound(self.servers.epoch, MetaStage::MetaNone);
+        let mut sources = self.servers.fixture.bound(self.servers.epoch, MetaStage::MetaNone);
         sources[0].config.push_str(&self.source_lines);
         let request = CheckRequest {
             source_id: sources[0].source_id.clone(),
             source_config: sources[0].config.clone(),
-            task_config: self.servers.scene.task_config(),
+            task_config: self.servers.fixture.task_config(),
             ..CheckRequest::default()
         };
-        for item in check(&self.servers.scene.address, request).await?.items {
+        for item in check(&self.servers.fixture.address, request).await?.items {
             if item.state == "failure" {
                 let message = format!("{}: {}", item.name, item.message);
                 self.outcome =
@@ -397,7 +397,7 @@ impl<'a> Case<'a> {
         );
         self.servers.source.run(&marker).await?;
         if self.phase == Phase::Paused {
-            self.servers.scene.resume(&self.servers.leader).await?;
+            self.servers.fixture.resume(&self.servers.leader).await?;
             self.phase = Phase::Running;
         }
         let arrived = format!("SELECT 'yes' FROM marker.m WHERE n = {}", self.marker);
