@@ -3,8 +3,13 @@ use crate::pb::{Finding, Severity};
 
 impl Finding {
     /// What is wrong, and what to do.
-    pub fn advising(severity: Severity, kind: &str, summary: String, advice: impl Into<String>) -> Self {
-        let (kind, advice) = (kind.to_owned(), advice.into());
+    pub fn advising(
+        severity: Severity,
+        kind: impl Into<String>,
+        summary: String,
+        advice: impl Into<String>,
+    ) -> Self {
+        let (kind, advice) = (kind.into(), advice.into());
         Self { severity: severity.into(), kind, summary, advice, ..Self::default() }
     }
 }

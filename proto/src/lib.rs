@@ -43,8 +43,10 @@ pub mod balance;
 pub mod config;
 mod ddl_text;
 pub mod error;
+pub mod error_text;
 pub mod finding;
 mod kept;
+mod kinds;
 pub mod metadata;
 pub mod status;
 pub mod validated;
@@ -54,6 +56,7 @@ impl Eq for worker::Validation {}
 
 pub use ddl_text::normal_ddl;
 pub use kept::KeptConfigs;
+pub use kinds::{CheckState, FindingKind, MemberKind, UnitKind, WorkerStage};
 
 /// All wire files as an encoded `FileDescriptorSet`, for printing messages by reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

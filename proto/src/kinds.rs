@@ -1,0 +1,262 @@
+//! Enums for the values that the wire formats carry as strings.
+//!
+//! This module is the only place that knows the strings. `into()` fills a message field, and an accessor with the name of
+//! the field reads it, as for the enum fields that prost generates.
+use crate::{error::Scope, pb, worker};
+
+/// Defines an enum together with its conversions from and to the wire strings.
+macro_rules! wire_enum {
+    ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $text:literal,)+ }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum $name {
+            $($(#[$variant_doc])* $variant,)+
+        }
+
+        impl $name {
+            /// Returns the wire string.
+            pub const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$variant => $text,)+
+                }
+            }
+
+            /// Parses a wire string. Returns `None` if this release does not know the value.
+            pub fn parse(text: &str) -> Option<Self> {
+                match text {
+                    $($text => Some(Self::$variant),)+
+                    _ => None,
+                }
+            }
+        }
+
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.pad(self.as_str())
+            }
+        }
+
+        impl From<$name> for String {
+            fn from(value: $name) -> Self {
+                value.as_str().to_owned()
+            }
+        }
+    };
+}
+
+wire_enum! {
+    /// The processing unit that a subtask is running.
+    UnitKind {
+        /// Checks the source and the target before the subtask starts.
+        Check = "Check",
+        /// Writes dump files.
+        Dump = "Dump",
+        /// Copies the tables to the target.
+        Load = "Load",
+        /// Applies the binlog to the target.
+        Sync = "Sync",
+    }
+}
+
+impl UnitKind {
+    /// Returns true for the units that copy whole tables: dump and load.
+    pub const fn copies_tables(self) -> bool {
+        matches!(self, Self::Dump | Self::Load)
+    }
+}
+
+impl From<UnitKind> for pb::UnitType {
+    fn from(unit: UnitKind) -> Self {
+        match unit {
+            UnitKind::Check => Self::Check,
+            UnitKind::Dump => Self::Dump,
+            UnitKind::Load => Self::Load,
+            UnitKind::Sync => Self::Sync,
+        }
+    }
+}
+
+wire_enum! {
+    /// The result of one pre-check item, ordered from best to worst.
+    CheckState {
+        /// The check passed.
+        Success = "success",
+        /// The check found a risk, but the task may start.
+        Warning = "warning",
+        /// The task must not start.
+        Failure = "failure",
+    }
+}
+
+wire_enum! {
+    /// The stage of a worker in the output of `list-member`.
+    WorkerStage {
+        /// The worker has exited or does not respond.
+        Offline = "offline",
+        /// The worker is online and has no source.
+        Free = "free",
+        /// The worker is online and serves at least one source.
+        Bound = "bound",
+    }
+}
+
+wire_enum! {
+    /// The role of a cluster member.
+    MemberKind {
+        /// A `dm-master` process.
+        Master = "master",
+        /// A `dm-worker` process.
+        Worker = "worker",
+    }
+}
+
+wire_enum! {
+    /// The kinds of findings that masters report. Workers add further kinds, most of them named after pre-check items.
+    FindingKind {
+        /// A subtask has failed and waits for the operator.
+        TaskError = "task-error",
+        /// A subtask is retrying after an error.
+        TaskRetrying = "task-retrying",
+        /// A check of a running subtask found a risk to the data.
+        TaskFinding = "task-finding",
+        /// The worker has stopped reporting on a subtask.
+        NoReport = "no-report",
+        /// The operator has paused a subtask.
+        Paused = "paused",
+        /// The replication lag is high.
+        Lag = "lag",
+        /// Validation found rows that differ.
+        RowsDiffer = "rows-differ",
+        /// Row changes matched no row on the target.
+        RowsMissed = "rows-missed",
+        /// Validation is stalled by an error.
+        ValidationError = "validation-error",
+        /// A shard is waiting at a shard DDL lock.
+        ShardLock = "shard-lock",
+        /// A source has no worker.
+        NoWorker = "no-worker",
+        /// The relay log of a source is not being written.
+        RelayError = "relay-error",
+        /// A worker is offline.
+        WorkerOffline = "worker-offline",
+        /// A master is offline.
+        MasterOffline = "master-offline",
+        /// A worker is low on disk space.
+        DiskLow = "disk-low",
+        /// `dmctl doctor` could not check a member or a database.
+        NotExamined = "not-examined",
+        /// The loss of one more master would cost the quorum.
+        NoSpareMaster = "no-spare-master",
+        /// The number of masters is even.
+        EvenMasters = "even-masters",
+        /// No worker is available for a failover.
+        NoSpareWorker = "no-spare-worker",
+        /// The sources are distributed unevenly over the workers.
+        Unbalanced = "unbalanced",
+        /// Members accept plaintext connections from other hosts.
+        NoTls = "no-tls",
+        /// The masters store passwords unencrypted.
+        NoSecretKey = "no-secret-key",
+        /// Members run different versions.
+        MixedVersions = "mixed-versions",
+        /// The certificate of a member expires soon or has expired.
+        CertificateExpires = "certificate-expires",
+        /// The changed certificate files of a member cannot be loaded.
+        CertificateFiles = "certificate-files",
+        /// The clock of a member differs from the leader's clock.
+        ClockSkew = "clock",
+    }
+}
+
+impl worker::SubtaskReport {
+    /// Returns the unit that the subtask is running, or `None` if it has not started one.
+    pub fn unit(&self) -> Option<UnitKind> {
+        UnitKind::parse(&self.unit)
+    }
+}
+
+impl worker::CheckItem {
+    /// Returns the result of the check. An unknown value counts as a failure.
+    pub fn state(&self) -> CheckState {
+        CheckState::parse(&self.state).unwrap_or(CheckState::Failure)
+    }
+}
+
+impl pb::CheckLine {
+    /// Returns the result of the check. An unknown value counts as a failure.
+    pub fn state(&self) -> CheckState {
+        CheckState::parse(&self.state).unwrap_or(CheckState::Failure)
+    }
+}
+
+impl pb::WorkerInfo {
+    /// Returns the stage of the worker, or `None` for a stage that only DM has.
+    pub fn stage(&self) -> Option<WorkerStage> {
+        WorkerStage::parse(&self.stage)
+    }
+}
+
+impl pb::Finding {
+    /// Returns the kind of the finding, or `None` for a kind that only workers report.
+    pub fn kind(&self) -> Option<FindingKind> {
+        FindingKind::parse(&self.kind)
+    }
+}
+
+impl worker::ProcessError {
+    /// Returns where the error occurred.
+    pub fn scope(&self) -> Scope {
+        parse_scope(&self.scope)
+    }
+}
+
+impl crate::error::Details {
+    /// Returns where the error occurred.
+    pub fn scope(&self) -> Scope {
+        parse_scope(&self.scope)
+    }
+}
+
+fn parse_scope(text: &str) -> Scope {
+    let scopes = [Scope::Upstream, Scope::Downstream, Scope::Internal];
+    scopes.into_iter().find(|scope| scope.as_str() == text).unwrap_or(Scope::NotSet)
+}
+
+impl pb::SubtaskState {
+    /// Returns the name that users read. The terminal, the web page and the manual use the same names.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::StateUnknown => "unknown",
+            Self::NotStarted => "not started",
+            Self::Starting => "starting",
+            Self::Loading => "loading",
+            Self::Replicating => "replicating",
+            Self::WaitsAtLock => "waiting for shards",
+            Self::Retrying => "retrying",
+            Self::Failed => "failed",
+            Self::PausedByUser => "paused",
+            Self::SourceDisabled => "source disabled",
+            Self::NoWorker => "no worker",
+            Self::Done => "finished",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unit_strings_are_dms_unit_names() {
+        for unit in [UnitKind::Check, UnitKind::Dump, UnitKind::Load, UnitKind::Sync] {
+            assert_eq!(UnitKind::parse(pb::UnitType::from(unit).as_str_name()), Some(unit));
+        }
+    }
+
+    #[test]
+    fn an_unknown_check_state_is_a_failure() {
+        let state = |text: &str| worker::CheckItem { state: text.into(), ..Default::default() }.state();
+        assert_eq!([state("success"), state("warning")], [CheckState::Success, CheckState::Warning]);
+        assert_eq!([state("failure"), state("skipped"), state("")], [CheckState::Failure; 3]);
+    }
+}
