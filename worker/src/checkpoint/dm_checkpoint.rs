@@ -11,13 +11,14 @@ use dm_target::{ExecutedSet, TxnId};
 use mysql_async::Row;
 
 use crate::{
-    catalog::{Ask as _, typed},
+    catalog::table_names_sql,
+    connection::{Ask as _, QueryTimeout, typed},
     context::SubtaskContext,
-    failure::{Failure, Next, from_mysql},
+    failure::{Failure, from_mysql},
 };
 
-const ANSWER: Duration = Duration::from_secs(30);
-const DOING: &str = "read DM's checkpoint from the target";
+const READ_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(30));
+const READ_ERROR: &str = "cannot read DM's checkpoint from the target";
 
 /// DM's checkpoint of one source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,13 +52,7 @@ impl DmTables {
     /// Reads DM's checkpoint of this source from the target. On the task's first start, DM records that yield
     /// no start position are an error. Later they are ignored.
     pub async fn read(context: &SubtaskContext, is_first_start: bool) -> Result<Self, Failure> {
-        match tokio::time::timeout(ANSWER, ask(context, is_first_start)).await {
-            Ok(answer) => answer,
-            Err(_) => Err(Failure::new(Code::DatabaseQuery, DOING)
-                .scope(Scope::Downstream)
-                .cause(format!("no answer within {ANSWER:?}"))
-                .next(Next::Unreachable)),
-        }
+        READ_TIMEOUT.run(READ_ERROR, ask(context, is_first_start)).await
     }
 
     /// Returns the SQL that resets the update time of DM's checkpoint row, so that the next write by DM can
@@ -77,15 +72,12 @@ impl DmTables {
 
 /// Runs the queries of [`DmTables::read`], without a timeout.
 async fn ask(context: &SubtaskContext, is_first_start: bool) -> Result<DmTables, Failure> {
-    let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, DOING);
+    let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, READ_ERROR);
     let (task, schema) = (&context.task, &context.subtask.meta_schema);
     let name = |suffix: &str| format!("{task}_{suffix}");
     let quoted = |suffix: &str| dm_schema::TableName::new(schema.as_str(), name(suffix)).quoted();
     let queries = [
-        format!(
-            "SELECT table_name FROM information_schema.tables WHERE table_schema = {}",
-            quote_string(schema)
-        ),
+        table_names_sql(schema),
         format!(
             "SELECT id, cp_table <> '' OR cp_schema <> '', binlog_name, binlog_pos, binlog_gtid, exit_safe_binlog_name, \
              exit_safe_binlog_pos, exit_safe_binlog_gtid, update_time <> create_time FROM {}",

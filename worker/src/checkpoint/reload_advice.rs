@@ -6,8 +6,6 @@ use tracing::warn;
 
 use crate::{context::SubtaskContext, failure::Failure, rules::Rules, source::Definitions};
 
-/// Stands in remedies for the names of the tables.
-const COPIED: &str = "the copied tables at the target";
 /// A longer list would bury the rest of the workaround.
 const NAMED: usize = 20;
 /// Limits how long the failure is delayed, because the source itself may be what has failed.
@@ -26,7 +24,7 @@ pub fn follow_again() -> &'static str {
 /// Appends the names of the task's target tables to a workaround that advises a reload. Returns the failure
 /// unchanged if it has no such advice, or if the tables cannot be listed.
 pub async fn with_tables(failure: Failure, context: &SubtaskContext) -> Failure {
-    if !failure.error.workaround.contains(COPIED) {
+    if !failure.advises_reload {
         return failure;
     }
     let names = match tokio::time::timeout(LIST, targets(context)).await {
@@ -41,8 +39,8 @@ pub async fn with_tables(failure: Failure, context: &SubtaskContext) -> Failure 
             return failure;
         }
     };
-    let text = failure.error.workaround.replace(COPIED, &format!("{COPIED} ({})", shown(&names)));
-    failure.workaround(text)
+    failure
+        .edit_workaround(|advice| format!("{advice} The copied tables on the target are {}.", shown(&names)))
 }
 
 /// Returns the sorted, distinct target names of the source's migrated tables.
@@ -73,7 +71,7 @@ mod tests {
     #[test]
     fn reload_errors_are_marked_and_long_table_lists_are_truncated() {
         for code in [Code::LoadNotRestartable, Code::SourceLacksTransactions, Code::MetaMissingAtTarget] {
-            assert!(code.entry().workaround.contains(COPIED), "{code:?}");
+            assert!(Failure::new(code, "").advises_reload, "{code:?}");
         }
         let name = |i| format!("`a`.`t{i}`");
         assert_eq!(shown(&[name(1), name(2)]), "`a`.`t1`, `a`.`t2`");

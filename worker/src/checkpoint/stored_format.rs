@@ -6,6 +6,7 @@ use dm_target::{MAIN_STREAM, check_format};
 use mysql_async::Conn;
 
 use crate::{
+    connection::none_if_missing,
     failure::{Failure, from_mysql},
     target::errors::classify,
 };
@@ -22,13 +23,9 @@ pub async fn check_stored_format(
         "SELECT `done` FROM {lanes} WHERE `source_id` = {} AND `stream` = {MAIN_STREAM} AND `lane` < 0",
         quote_string(source_id)
     );
-    let done: Option<String> = match target.query_first(sql).await {
-        // No such table or schema.
-        Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049) => None,
-        other => {
-            other.map_err(|e| from_mysql(&e, Scope::Downstream, "fail to read the task's checkpoint"))?
-        }
-    };
+    let done: Option<String> = none_if_missing(target.query_first(sql).await)
+        .map_err(|e| from_mysql(&e, Scope::Downstream, "cannot read the task's checkpoint from the target"))?
+        .flatten();
     check_format(&done.unwrap_or_default())
         .map_err(|error| classify(&error).cause(format!("source {source_id}: {error}")))
 }

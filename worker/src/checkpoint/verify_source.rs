@@ -9,13 +9,13 @@ use std::time::Duration;
 use dm_binlog::{BinlogPosition, Decoder, Event, EventHeader, Gtid, GtidSet};
 use dm_proto::error::Code;
 use dm_replication::{ReplicationError, ReplicationErrorKind, StartAt};
-use tokio::time::timeout;
 use tracing::{info, warn};
 
 use crate::{
     checkpoint::reload_advice::follow_again,
+    connection::QueryTimeout,
     context::SubtaskContext,
-    failure::{Failure, Next},
+    failure::Failure,
     source::{
         AppliedEvent, BinlogStart, ServerLocation, SourceGtids, SourceProof, binlog_failure, connect_binlog,
         damaged, domain_of, fingerprint, next_event, open_binlog, read_start,
@@ -23,7 +23,9 @@ use crate::{
 };
 
 /// The server may have to skip a whole file until it finds a transaction.
-const FIND: Duration = Duration::from_secs(60);
+const SEARCH_TIMEOUT: QueryTimeout =
+    QueryTimeout::source(Duration::from_secs(60)).with_code(Code::BinlogRead);
+const SEARCH_ERROR: &str = "cannot find the last applied transaction in the source's binlog";
 
 /// How far the source's history could be verified.
 #[derive(Debug, PartialEq, Eq)]
@@ -84,7 +86,9 @@ pub async fn still_has(
     })?;
     let response = read_start(&context.source, &context.identity, StartAt::Gtid(gtids), false).await?;
     let message = "cannot read the source's binlog from the start of the load";
-    response.map(drop).map_err(|error| binlog_failure(&error).context(message).workaround(follow_again()))
+    response
+        .map(drop)
+        .map_err(|error| binlog_failure(&error).context(message).reload_workaround(follow_again()))
 }
 
 /// Compares the fingerprint with the binlog of the server that it was taken from. If the file is purged,
@@ -218,7 +222,7 @@ async fn first_file_has(context: &SubtaskContext, gtid: &Gtid) -> Result<bool, F
             }
         }
     };
-    within(search).await
+    SEARCH_TIMEOUT.run(SEARCH_ERROR, search).await
 }
 
 /// Fails if the last applied GTID has another original commit time on the new server. Only warns if the times
@@ -235,7 +239,7 @@ async fn other_server(context: &SubtaskContext, applied: &AppliedEvent) -> Resul
         return unverified("its binlog is purged");
     }
     let start = StartAt::Gtid(source.all_but(&gtid, before.as_ref()));
-    match within(find(context, start, &gtid)).await? {
+    match SEARCH_TIMEOUT.run(SEARCH_ERROR, find(context, start, &gtid)).await? {
         Ok(Some(committed)) if committed == applied.committed => Ok(()),
         Ok(Some(_)) if applied.committed == 0 => unverified("its commit time is unknown"),
         Ok(Some(committed)) => Err(diverged(
@@ -289,17 +293,6 @@ async fn find(
     }
 }
 
-async fn within<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    match timeout(FIND, work).await {
-        Ok(done) => done,
-        Err(_) => Err(Failure::new(
-            Code::BinlogRead,
-            "the source did not find the last applied transaction in time",
-        )
-        .next(Next::Unreachable)),
-    }
-}
-
 fn parse(context: &SubtaskContext, text: &str) -> Result<Option<Gtid>, Failure> {
     if text.is_empty() {
         return Ok(None);
@@ -335,7 +328,7 @@ fn reset(expected: &SourceProof, reason: &str) -> Failure {
             what(expected)
         ),
     )
-    .workaround(follow_again())
+    .reload_workaround(follow_again())
 }
 
 fn no_more(expected: &SourceProof, reset: bool) -> Failure {
@@ -348,7 +341,7 @@ fn no_more(expected: &SourceProof, reset: bool) -> Failure {
         code,
         format!("the source no longer has binlog file {} ({reason}){}", expected.file, what(expected)),
     )
-    .workaround(follow_again())
+    .reload_workaround(follow_again())
 }
 
 fn diverged(gtid: &Gtid, reason: String) -> Failure {

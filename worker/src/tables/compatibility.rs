@@ -105,9 +105,6 @@ pub fn unwritable_value(
     let failure = unwritable(name, target, error);
     match advice.filter(|_| is_charset_mismatch) {
         None => failure,
-        Some(advice) => {
-            let remedy = format!("{advice} Otherwise: {}", failure.error.workaround);
-            failure.workaround(remedy)
-        }
+        Some(advice) => failure.edit_workaround(|usual| format!("{advice} Otherwise: {usual}")),
     }
 }

@@ -21,13 +21,14 @@ use crate::{
         stored::PendingDdl,
         stored_format::check_stored_format,
     },
+    connection::{QueryTimeout, none_if_missing},
     context::SubtaskContext,
-    failure::{Failure, Next, from_mysql},
+    failure::{Failure, from_mysql},
     target,
 };
 
-const DEADLINE: Duration = Duration::from_secs(30);
-const DOING: &str = "fail to read at the target what the task's other sources have";
+const READ_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(30));
+const READ_ERROR: &str = "cannot read the table lists of the task's other sources from the target";
 
 /// Another source of the task.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -107,17 +108,11 @@ impl OtherSources {
             drop(conn.disconnect().await);
             found
         };
-        match tokio::time::timeout(DEADLINE, reading).await {
-            Ok(found) => found,
-            Err(_) => Err(Failure::new(Code::DatabaseQuery, DOING)
-                .scope(Scope::Downstream)
-                .cause(format!("no answer within {DEADLINE:?}"))
-                .next(Next::Unreachable)),
-        }
+        READ_TIMEOUT.run(READ_ERROR, reading).await
     }
 
     async fn read(&mut self, conn: &mut Conn) -> Result<OtherSourcesNow, Failure> {
-        let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, DOING);
+        let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, READ_ERROR);
         // Read all records from one snapshot.
         conn.query_drop("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ").await.map_err(failed)?;
         conn.query_drop("START TRANSACTION WITH CONSISTENT SNAPSHOT").await.map_err(failed)?;
@@ -190,11 +185,8 @@ impl OtherSources {
 }
 
 /// Maps a missing meta table to `None`: an earlier release, which does not create that table, runs the task.
-fn there<T>(answer: mysql_async::Result<T>) -> Result<Option<T>, Failure> {
-    match answer {
-        Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049) => Ok(None),
-        other => other.map(Some).map_err(|e| from_mysql(&e, Scope::Downstream, DOING)),
-    }
+fn there<T>(result: mysql_async::Result<T>) -> Result<Option<T>, Failure> {
+    none_if_missing(result).map_err(|e| from_mysql(&e, Scope::Downstream, READ_ERROR))
 }
 
 /// Combines a source's `records`, in the order of [`RECORD_KINDS`], with its per-table `rows` (name, still

@@ -8,6 +8,7 @@ use mysql_async::{Conn, Row, Value};
 use parking_lot::Mutex;
 
 use crate::{
+    connection::QueryTimeout,
     context::SubtaskContext,
     failure::{Failure, Next, from_mysql, mysql_text},
     source::{self, SourceIdentity, binlog_end},
@@ -85,13 +86,14 @@ impl Ends {
     ) -> Result<Vec<Option<Columns>>, Trouble> {
         let mut conn = self.conn(end).await.map_err(Trouble::Away)?;
         let scope = if end == End::Source { Scope::Upstream } else { Scope::Downstream };
+        let message = format!("cannot read the rows to validate from the {}", name(end));
         match tokio::time::timeout(DEADLINE, answers(&mut conn, sql, query_count)).await {
             Ok(Ok(rows)) => {
                 self.give_back(end, conn);
                 Ok(rows)
             }
             Ok(Err(error)) => {
-                let failure = from_mysql(&error, scope, "read rows to compare them");
+                let failure = from_mysql(&error, scope, message);
                 match &error {
                     mysql_async::Error::Server(_) if failure.next != Next::Unreachable => {
                         Err(Trouble::Refused(format!("the {} returned {}", name(end), mysql_text(&error))))
@@ -99,27 +101,17 @@ impl Ends {
                     _ => Err(Trouble::Away(failure)),
                 }
             }
-            Err(_) => Err(Trouble::Away(
-                Failure::new(Code::DatabaseQuery, "read rows to compare them")
-                    .scope(scope)
-                    .cause(format!("no answer within {DEADLINE:?}"))
-                    .next(Next::Unreachable),
-            )),
+            Err(_) => Err(Trouble::Away(QueryTimeout::new(scope, DEADLINE).expired(message))),
         }
     }
 
     /// Returns the current end of the source's binlog.
     pub async fn binlog_end(&self) -> Result<BinlogPosition, Failure> {
         let mut conn = self.conn(End::Source).await?;
-        let end = match tokio::time::timeout(DEADLINE, binlog_end(&mut conn)).await {
-            Ok(end) => end?.unwrap_or_default(),
-            Err(_) => {
-                return Err(Failure::new(Code::DatabaseQuery, "ask the source for the end of its binlog")
-                    .scope(Scope::Upstream)
-                    .cause(format!("no answer within {DEADLINE:?}"))
-                    .next(Next::Unreachable));
-            }
-        };
+        let end = QueryTimeout::source(DEADLINE)
+            .run("cannot read the current binlog position of the source", binlog_end(&mut conn))
+            .await?
+            .unwrap_or_default();
         self.give_back(End::Source, conn);
         Ok(end.at.position)
     }

@@ -85,7 +85,7 @@ impl RowsAtTarget {
             (finding, format!("{advice} {given}"))
         };
         failure.error.message = format!("{}; {finding}", failure.error.message);
-        failure.workaround(advice)
+        failure.edit_workaround(|_| advice)
     }
 }
 
