@@ -37,7 +37,7 @@ pub enum UnitEnd {
 /// One stage of a subtask.
 #[tonic::async_trait]
 pub trait Unit: Send {
-    /// DM's name of it in `query-status`: `Load`, `Sync`.
+    /// Returns DM's name for this unit (`Load` or `Sync`), for the log.
     fn name(&self) -> &'static str;
 
     /// Runs the unit on a new attachment, and closes the attachment before returning successfully.
