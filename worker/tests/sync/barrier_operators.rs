@@ -43,7 +43,7 @@ async fn a_replacement_is_executed_before_its_operator_is_done_with(
 ) -> Result<()> {
     let (mut fixture, leader, mut holder) = fixture(flavor, flavor, gtid).await?;
     let (file, pos) = fixture.end().await?;
-    let at = StopPoint { file, pos, gtid: String::new() };
+    let at = StopPoint { file, pos, ..StopPoint::default() };
     let other = "ALTER TABLE shop.a ADD COLUMN x INT NOT NULL DEFAULT 9";
     let replace = operator(3, OperatorKind::OperatorReplace, &at, &[other]);
     fixture.pause(&leader).await?;
@@ -85,7 +85,7 @@ async fn a_skip_waits_for_the_ddl_that_is_executed(flavor: Flavor, gtid: bool) -
     fixture.source.run(&["ALTER TABLE shop.a ADD COLUMN w INT NOT NULL DEFAULT 7"]).await?;
     b_goes_on(&fixture, 1..5).await?;
     blocked(&leader, "ADD COLUMN").await?;
-    let skip = operator(3, OperatorKind::OperatorSkip, &StopPoint { file, pos, gtid: String::new() }, &[]);
+    let skip = operator(3, OperatorKind::OperatorSkip, &StopPoint { file, pos, ..StopPoint::default() }, &[]);
     leader.change(|s| s.operators = vec![skip.clone()]).await?;
     told(&leader).await?;
     b_goes_on(&fixture, 5..20).await?;

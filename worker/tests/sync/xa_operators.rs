@@ -171,7 +171,7 @@ async fn mariadb_statements_come_before_an_xa_commit() -> Result<()> {
 async fn at_the_prepare(flavor: Flavor, gtid: bool) -> Result<()> {
     let (mut fixture, leader) = fixture(flavor, gtid).await?;
     let (file, pos) = fixture.end().await?;
-    let at = StopPoint { file, pos, gtid: String::new() };
+    let at = StopPoint { file, pos, ..StopPoint::default() };
     let inject = operator(1, OperatorKind::OperatorInject, &at, &["ALTER TABLE shop.n ADD COLUMN a INT"]);
     // A task that runs could read the event before it hears of the operator.
     fixture.pause(&leader).await?;
