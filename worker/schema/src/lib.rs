@@ -42,8 +42,8 @@ pub use filter::{
     NamePart, OnlineNames, OnlineRole, RouteRule, Router, TablePattern, Verdict, databases, is_system_schema,
 };
 pub use merge::{
-    AlterClauses, Differs, Left, Merge, MergeNotes, MergeTurn, Other as OtherShard, SourceOf, left_of,
-    renames_of, same_table, split_alter,
+    AlterClauses, Differs, Left, Merge, MergeNotes, MergeTurn, OtherShard, SourceOf, left_of, renames_of,
+    same_table, split_alter,
 };
 pub use model::{
     Column, ColumnAttribute, ColumnType, Difference, ForeignKey, Generated, Key, KeyPart, ModelError,

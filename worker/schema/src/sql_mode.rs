@@ -28,24 +28,6 @@ impl SqlMode {
         SqlMode { bits }
     }
 
-    /// Parses the value of `@@sql_mode`, keeping only the quoting flags and `REAL_AS_FLOAT`.
-    pub fn from_names(names: &str) -> Self {
-        let mut bits = 0;
-        for name in names.split(',').map(str::trim) {
-            bits |= match name.to_ascii_uppercase().as_str() {
-                "REAL_AS_FLOAT" => Self::REAL_AS_FLOAT,
-                "ANSI_QUOTES" => Self::ANSI_QUOTES,
-                "ANSI" | "DB2" | "MAXDB" | "MSSQL" | "ORACLE" | "POSTGRESQL" => {
-                    Self::ANSI_QUOTES
-                        | if name.eq_ignore_ascii_case("ANSI") { Self::REAL_AS_FLOAT } else { 0 }
-                }
-                "NO_BACKSLASH_ESCAPES" => Self::NO_BACKSLASH_ESCAPES,
-                _ => 0,
-            };
-        }
-        SqlMode { bits }
-    }
-
     /// Returns this mode with the server family set to MariaDB or MySQL.
     #[must_use]
     pub const fn read_by(self, mariadb: bool) -> Self {

@@ -77,7 +77,7 @@ impl fmt::Display for AlterClauses {
     }
 }
 
-/// Rewrites CREATE INDEX or DROP INDEX, without the options that only say how it is executed.
+/// Rewrites CREATE INDEX or DROP INDEX as ALTER TABLE, without the ALGORITHM and LOCK options.
 fn index_statement_as_alter(sql: &str) -> Option<String> {
     let tokens = tokenize(sql, SqlMode::default()).ok()?;
     let mut c = Cursor::new(&tokens);

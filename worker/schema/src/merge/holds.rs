@@ -1,4 +1,5 @@
-//! Whether a table at the target takes the rows of a shard, and whether whoever writes to it may go on while it changes.
+//! Checks whether the target table accepts the rows of a shard, and whether writers can continue while the
+//! table is altered.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -22,10 +23,16 @@ pub(super) enum Incompatibility {
 impl fmt::Display for Incompatibility {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::MissingDefault(column) => write!(f, "a default for column {column}, which it lacks"),
-            Self::ColumnType { column, reason } => write!(f, "another type of column {column} ({reason})"),
-            Self::MissingColumn(column) => write!(f, "column {column}"),
-            Self::UniqueKey(columns) => write!(f, "no unique key ({columns})"),
+            Self::MissingDefault(column) => {
+                write!(f, "the target has no default for column {column}, which the shard lacks")
+            }
+            Self::ColumnType { column, reason } => {
+                write!(f, "column {column} has an incompatible type on the target ({reason})")
+            }
+            Self::MissingColumn(column) => write!(f, "the target has no column {column}"),
+            Self::UniqueKey(columns) => {
+                write!(f, "the target has a unique key on ({columns}) that the shard lacks")
+            }
         }
     }
 }
@@ -49,7 +56,7 @@ pub(super) fn lacks(target: &TableModel, shard: &TableModel) -> BTreeSet<Incompa
     incompatibilities.collect()
 }
 
-/// Rows may leave the column out.
+/// Returns whether an INSERT may omit the column.
 pub(super) fn takes_absence(column: &Column) -> bool {
     column.nullable || column.default.is_some() || column.is_generated() || column.auto_increment
 }
@@ -59,6 +66,7 @@ fn columns(key: &Key) -> String {
     names.join(", ").to_lowercase()
 }
 
+/// Returns whether two key parts have the same column and prefix length. All expressions count as equal.
 pub(super) fn same_part(a: &KeyPart, b: &KeyPart) -> bool {
     let names = (a.column.as_deref(), b.column.as_deref());
     let same = match names {
@@ -69,7 +77,7 @@ pub(super) fn same_part(a: &KeyPart, b: &KeyPart) -> bool {
     same && a.prefix == b.prefix
 }
 
-/// Of the same columns and kind, whatever their names.
+/// Returns whether two indexes have the same kind and key parts, ignoring their names and sort order.
 pub(super) fn alike(a: &Key, b: &Key) -> bool {
     a.unique == b.unique
         && a.special == b.special
@@ -77,18 +85,20 @@ pub(super) fn alike(a: &Key, b: &Key) -> bool {
         && a.parts.iter().zip(&b.parts).all(|(a, b)| same_part(a, b))
 }
 
-/// Rows of the shard never meet in this key.
+/// Returns whether the unique keys of `shard` already prevent duplicates in `key`.
 fn is_kept(shard: &TableModel, key: &Key) -> bool {
     shard.unique_keys().any(|own| {
-        let whole = own.parts.iter().all(|part| part.column.is_some());
-        alike(own, key) || (whole && own.parts.iter().all(|own| key.parts.iter().any(|k| same_part(own, k))))
+        let has_only_columns = own.parts.iter().all(|part| part.column.is_some());
+        alike(own, key)
+            || (has_only_columns && own.parts.iter().all(|own| key.parts.iter().any(|k| same_part(own, k))))
     })
 }
 
-/// Why those who write to the table by its present definition would go wrong with the next one; `None` when they need not know.
-pub(super) fn disturbs(now: &TableModel, next: &TableModel) -> Option<String> {
+/// Returns why a writer that still uses the `current` definition would be wrong under `next`, or `None` if it
+/// is unaffected.
+pub(super) fn disturbs(current: &TableModel, next: &TableModel) -> Option<String> {
     let mut column_list_changes = false;
-    for difference in now.diff(next) {
+    for difference in current.diff(next) {
         match difference {
             Difference::ColumnRemoved(_)
             | Difference::ColumnAdded(_)
@@ -97,21 +107,29 @@ pub(super) fn disturbs(now: &TableModel, next: &TableModel) -> Option<String> {
                 column_list_changes = true
             }
             Difference::ColumnChanged { old, new, attribute } if affects_writers(old, new, attribute) => {
-                return Some(format!("column {} would take other values", old.name.to_lowercase()));
+                return Some(format!(
+                    "the statement changes how values of column {} are stored",
+                    old.name.to_lowercase()
+                ));
             }
             _ => {}
         }
     }
-    match now.identity_key() {
+    match current.identity_key() {
         Some((key, _)) if !next.keys.iter().any(|k| k.name == key.name && alike(k, key)) => {
-            return Some(format!("its rows are found by key {}", key.name));
+            return Some(format!("the statement changes key {}, which identifies the rows", key.name));
         }
         None if column_list_changes => {
-            return Some("its rows have no key, and are found by all columns".to_owned());
+            return Some(
+                "the statement changes the columns of a table without a key, whose rows are matched by all \
+             columns"
+                    .to_owned(),
+            );
         }
         _ => {}
     }
-    (next.foreign_keys.len() > now.foreign_keys.len()).then(|| "it would have another foreign key".to_owned())
+    (next.foreign_keys.len() > current.foreign_keys.len())
+        .then(|| "the statement adds a foreign key".to_owned())
 }
 
 /// Returns whether a change of `attribute` invalidates SQL that was generated for the `old` column.
@@ -127,7 +145,7 @@ fn affects_writers(old: &Column, new: &Column, attribute: ColumnAttribute) -> bo
     }
 }
 
-/// Literals and conditions are the same text for both types.
+/// Returns whether both types use the same SQL text for literals and conditions.
 fn written_alike(a: TypeKind, b: TypeKind) -> bool {
     let bytes = |kind: TypeKind| kind.is_binary() && kind != TypeKind::Binary;
     a == b || (a.is_integer() && b.is_integer()) || (a.is_text() && b.is_text()) || (bytes(a) && bytes(b))

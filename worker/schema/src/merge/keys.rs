@@ -1,4 +1,5 @@
-//! Keys and constraints of merged tables. Rows need none of them; a unique one refuses rows of shards that do not have it.
+//! Merges index and constraint changes. No shard's rows require an index, but a unique key may reject the
+//! rows of shards that lack it.
 
 use super::holds::{alike, same_part};
 use super::parts::{Alter, Change, Part};
@@ -7,17 +8,19 @@ use crate::model::Key;
 use crate::sql_mode::SqlMode;
 
 impl Merge {
-    /// A plain one comes at once. A unique one comes with the last shard, since rows of the others may be equal in it until then.
+    /// Returns the ADD INDEX clause if it should run now. A non-unique index is added with the first shard. A
+    /// unique key is added with the last shard, because the others may have duplicates until then.
     pub(super) fn add_key(&mut self, alter: &Alter, text: &str) -> Result<Option<String>, String> {
         let Some(new) = self.added_key(alter, text)? else { return Ok(None) };
-        let given =
+        let keeps_target_keys =
             new.unique && (self.keys_are_given() || (new.primary && self.target.primary_key().is_some()));
-        if given || self.target.keys.iter().any(|key| alike(key, &new)) {
+        if keeps_target_keys || self.target.keys.iter().any(|key| alike(key, &new)) {
             return Ok(None);
         }
         Ok(self.take(alter, text.to_owned()).ok())
     }
 
+    /// Returns the index that the clause `text` defines.
     fn added_key(&self, alter: &Alter, text: &str) -> Result<Option<Key>, String> {
         let mut bare = self.target.clone();
         bare.keys.clear();
@@ -27,7 +30,8 @@ impl Merge {
         Ok(bare.keys.pop())
     }
 
-    /// A plain one stays while another shard has it; a unique one would refuse rows of the shard.
+    /// Returns the DROP INDEX clause if it should run now. A non-unique index is kept while another shard has
+    /// it. A unique key is dropped with the first shard, whose rows it could otherwise reject.
     pub(super) fn drop_key(
         &mut self,
         alter: &Alter,
@@ -36,7 +40,7 @@ impl Merge {
     ) -> Result<Option<String>, String> {
         let key = self.target.keys.iter().find(|key| key.name.eq_ignore_ascii_case(name)).cloned();
         let Some(key) = key else { return Ok(None) };
-        // The statement makes it anew, and another shard has brought that.
+        // The statement recreates the index, and another shard has already applied that change.
         let is_new = |part: &Part| {
             let added = (part.change == Change::AddKey).then(|| self.added_key(alter, &part.text));
             matches!(added, Some(Ok(Some(new))) if alike(&new, &key))
@@ -57,14 +61,18 @@ impl Merge {
         Ok(if needed { None } else { self.take(alter, text.to_owned()).ok() })
     }
 
-    /// The sources see to it; it is made where nobody is in the way.
+    /// Returns the ADD FOREIGN KEY clause if the key is new and no shard conflicts with it. Skipping it is
+    /// safe, because the sources enforce the constraint.
     pub(super) fn add_foreign(&mut self, alter: &Alter, text: &str) -> Result<Option<String>, String> {
         let next = self.after(alter, text)?;
-        let (now, new) = (&self.target.foreign_keys, next.foreign_keys.last());
-        let there = new.is_none_or(|new| now.iter().any(|f| f.columns == new.columns || f.name == new.name));
-        Ok(if there { None } else { self.take(alter, text.to_owned()).ok() })
+        let (existing, new) = (&self.target.foreign_keys, next.foreign_keys.last());
+        let exists =
+            new.is_none_or(|new| existing.iter().any(|f| f.columns == new.columns || f.name == new.name));
+        Ok(if exists { None } else { self.take(alter, text.to_owned()).ok() })
     }
 
+    /// Returns the clause that drops a constraint if the target has the constraint. Fails if the clause must
+    /// wait for another shard.
     pub(super) fn drop_constraint(
         &mut self,
         alter: &Alter,
@@ -80,7 +88,8 @@ impl Merge {
 }
 
 impl crate::model::TableModel {
-    /// With the unique keys that a shard has and this table may get at any moment.
+    /// Returns a copy of this target table with the unique keys of `shard` added, because they may be created
+    /// on the target at any time.
     pub(crate) fn expecting(&self, shard: &Self) -> Self {
         let mut expecting = self.clone();
         for key in shard.unique_keys() {

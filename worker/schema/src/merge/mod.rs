@@ -1,8 +1,9 @@
-//! DDL of a table that is one of several behind one table of the target.
+//! Merges the DDL of shards that are routed to one target table.
 //!
-//! The target's table has to take the rows of every shard's present definition. So a shard's statement is taken apart: what all
-//! others can live with is executed at once, what only the last one may bring waits for it, and what can't be joined holds the
-//! shard up until the others have come as far. See `docs/decisions/019-shard-merge.md`.
+//! The target table must accept the rows of every shard's current definition, so each statement is split into
+//! clauses. A clause that is compatible with all other shards runs immediately. Some clauses are deferred
+//! until the last shard reaches them. An incompatible clause blocks the shard until the others catch up. See
+//! `docs/decisions/019-shard-merge.md`.
 
 mod clauses;
 mod holds;
@@ -24,4 +25,4 @@ pub use present::{Differs, Left, left_of, same_table};
 pub use renames::renames_of;
 pub use split::split_alter;
 pub(crate) use start::is_left_out;
-pub use verdict::{Merge, Other, SourceOf};
+pub use verdict::{Merge, OtherShard, SourceOf};

@@ -1,76 +1,82 @@
-//! What is remembered of a shard between its statements.
+//! The merge state that is kept for a shard between its DDL statements.
 
 use std::collections::BTreeMap;
 
 use super::parts::{Alter, Change};
 use crate::model::TableModel;
 
-/// What has to be remembered of a shard; names in lower case.
+/// How the columns of a shard differ from those of the merged table. Column names are in lower case.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MergeNotes {
-    /// Columns whose values at the target may differ from the source's in rows that have not changed since.
+    /// Columns whose value on the target may differ from the source's until the row is next changed.
     pub loose: Vec<String>,
-    /// Columns that the shard has dropped and the target still has, with its former values; with [`MergeTurn::seen`] of then.
+    /// Columns that the shard has dropped but whose old values remain on the target, each with
+    /// [`MergeTurn::latest`] at the time of the drop.
     pub left: BTreeMap<String, u64>,
-    /// Columns that its statements have brought to the target; the same.
+    /// Columns that the shard's statements have created on the target, each with [`MergeTurn::latest`] at
+    /// that time.
     pub made: BTreeMap<String, u64>,
-    /// Columns that have another name at the target, which another shard has brought, until its own statement comes.
+    /// The target names of columns that another shard has already renamed, until this shard reaches the same
+    /// statement.
     pub renamed: BTreeMap<String, String>,
 }
 
-/// What happens at the target is counted by the sources that have come to a statement.
+/// A logical clock for DDL on the merged table. Each arrival of a source at a statement gets the next
+/// sequence number.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MergeTurn {
-    /// The number of this one.
+    /// The sequence number of this source's arrival.
     pub since: u64,
-    /// The last one that has come.
+    /// The sequence number of the latest arrival of any source.
     pub seen: u64,
-    /// [`MergeNotes::made`] of all shards.
+    /// The [`ShardMergeState::created_columns`] of all shards.
     pub made: BTreeMap<String, u64>,
 }
 
 impl MergeNotes {
-    /// A statement of the shard is not executed at the target, which is as it was.
+    /// Records that a statement of the shard was skipped, which left the target table unchanged.
     pub fn skip(&mut self, sql: &str, turn: &MergeTurn) {
-        let (mut made, mut gone) = (Vec::new(), Vec::new());
+        let (mut added, mut dropped) = (Vec::new(), Vec::new());
         for change in changes(sql) {
             match change {
-                Change::AddColumn(name) => made.push(name.to_lowercase()),
-                Change::DropColumn(name) => gone.push(name.to_lowercase()),
+                Change::AddColumn(name) => added.push(name.to_lowercase()),
+                Change::DropColumn(name) => dropped.push(name.to_lowercase()),
                 Change::Column(from, to) => {
-                    gone.push(from.to_lowercase());
-                    made.push(to.to_lowercase());
+                    dropped.push(from.to_lowercase());
+                    added.push(to.to_lowercase());
                 }
                 _ => {}
             }
         }
-        self.left.retain(|name, _| !made.contains(name));
-        self.left.extend(gone.into_iter().filter(|name| !made.contains(name)).map(|name| (name, turn.seen)));
-        self.loose.extend(made);
+        self.left.retain(|name, _| !added.contains(name));
+        self.left
+            .extend(dropped.into_iter().filter(|name| !added.contains(name)).map(|name| (name, turn.seen)));
+        self.loose.extend(added);
     }
 
-    /// The shard's definition after a statement at which it stands, as text. Columns that it makes anew are not there: others may drop the
-    /// former ones.
+    /// Returns the [`TableModel::shape`] that the shard reports while it waits at `sql`, given its definition
+    /// `after` the statement. Recreated columns are omitted, so that other shards may drop the old ones.
     pub fn standing(&self, after: &TableModel, sql: &str) -> String {
         let changes = changes(sql);
         let drops = |name: &str| {
-            let dropped = |change: &Change| matches!(change, Change::DropColumn(gone) if gone.eq_ignore_ascii_case(name));
+            let dropped = |change: &Change| matches!(change, Change::DropColumn(column) if column.eq_ignore_ascii_case(name));
             self.left.contains_key(&name.to_lowercase()) || changes.iter().any(dropped)
         };
-        let anew = changes.iter().filter_map(|change| match change {
+        let recreated = changes.iter().filter_map(|change| match change {
             Change::AddColumn(name) if drops(name) => Some(name.as_str()),
             _ => None,
         });
-        let mut then = self.clone();
+        let mut next_state = self.clone();
         for change in &changes {
             if let Change::Column(from, to) = change {
-                then.follow(from, to);
+                next_state.follow(from, to);
             }
         }
-        after.without_columns(anew).with_names(&then.renamed).shape()
+        after.without_columns(recreated).with_names(&next_state.renamed).shape()
     }
 }
 
+/// Returns the kind of each clause in a statement, or nothing if the statement cannot be split.
 fn changes(sql: &str) -> Vec<Change> {
     Alter::parse(sql)
         .map(|alter| alter.parts)

@@ -1,16 +1,16 @@
-//! An ALTER TABLE, or a statement about one index, in its parts.
+//! Splits an ALTER TABLE, CREATE INDEX or DROP INDEX into clauses.
 
 use crate::lex::{Cursor, Token, TokenKind, tokenize};
 use crate::sql_mode::SqlMode;
 
-/// What one part changes.
+/// The kind of a clause, with the names that it affects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Change {
     AddColumn(String),
     DropColumn(String),
-    /// MODIFY, CHANGE, RENAME COLUMN: the name before and after.
+    /// MODIFY, CHANGE or RENAME COLUMN, with the old and the new name.
     Column(String, String),
-    /// ALTER COLUMN: the default, or whether it is shown.
+    /// ALTER COLUMN, which changes the default or the visibility.
     Default(String),
     AddKey,
     DropKey(String),
@@ -18,14 +18,12 @@ pub(super) enum Change {
     AddForeign,
     /// A foreign key, a CHECK or a unique key.
     DropConstraint(String),
-    /// ADD CHECK.
     Check,
     Partitions,
-    /// ALGORITHM and LOCK say how, not what.
+    /// ALGORITHM or LOCK, which only control how the statement runs.
     How,
-    /// An option of the table.
     Option,
-    /// It can't be seen alone.
+    /// A clause that cannot be handled separately.
     Other,
 }
 
@@ -37,13 +35,15 @@ pub(super) struct Part {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Alter {
-    /// `ALTER TABLE t`; empty where the only part is a statement itself.
+    /// The `ALTER TABLE t` prefix. It is empty for CREATE INDEX and DROP INDEX, whose only clause is the
+    /// whole statement.
     head: String,
     pub parts: Vec<Part>,
 }
 
 impl Alter {
-    /// `None` for other statements, and for what is not understood.
+    /// Splits an ALTER TABLE, CREATE INDEX or DROP INDEX into clauses. Returns `None` for other statements
+    /// and for invalid syntax.
     pub fn parse(sql: &str) -> Option<Self> {
         let tokens = tokenize(sql, SqlMode::default()).ok()?;
         let text = |from: usize, to: usize| {
@@ -111,18 +111,18 @@ impl Alter {
         Some(Self { head, parts })
     }
 
-    /// False for CREATE INDEX and DROP INDEX.
+    /// Returns `false` for CREATE INDEX and DROP INDEX.
     pub fn is_alter_table(&self) -> bool {
         !self.head.is_empty()
     }
 
-    /// The statement with these parts alone.
+    /// Returns a statement on the same table that has only the given clauses.
     pub fn statement(&self, parts: &[String]) -> String {
         if self.head.is_empty() { parts.join("; ") } else { format!("{} {}", self.head, parts.join(", ")) }
     }
 }
 
-/// `CREATE INDEX` and `DROP INDEX`.
+/// Classifies CREATE INDEX and DROP INDEX. Returns `None` for other statements.
 fn of_index(c: &mut Cursor<'_, '_>) -> Option<Change> {
     let drops = c.is_word("DROP");
     if !c.eat_any_word(&["CREATE", "DROP"]) {
@@ -138,7 +138,8 @@ fn of_index(c: &mut Cursor<'_, '_>) -> Option<Change> {
     if drops { named(c).map(Change::DropKey) } else { Some(Change::AddKey) }
 }
 
-/// Operations on partitions, and ORDER BY, go on to the end with lists of their own.
+/// Classifies a partition operation or ORDER BY, which have their own lists and extend to the end of the
+/// statement. Returns `None` for other clauses.
 fn of_the_rest(c: &Cursor<'_, '_>) -> Option<Change> {
     if c.is_words(&["ORDER", "BY"]) {
         return Some(Change::Option);
@@ -149,7 +150,7 @@ fn of_the_rest(c: &Cursor<'_, '_>) -> Option<Change> {
     partitions.then_some(Change::Partitions)
 }
 
-/// `ADD [COLUMN] (`: a list of columns and keys follows.
+/// Consumes `ADD [COLUMN] (`, which opens a list of columns and indexes, and returns whether it was present.
 fn eat_list(c: &mut Cursor<'_, '_>) -> bool {
     let mut ahead = c.clone();
     let adds = ahead.eat_word("ADD");
@@ -166,6 +167,7 @@ fn named(c: &mut Cursor<'_, '_>) -> Option<String> {
     c.eat_identifier().map(std::borrow::Cow::into_owned)
 }
 
+/// Classifies one ALTER TABLE clause. Returns `None` if the clause cannot be handled separately.
 fn change_of(text: &str) -> Option<Change> {
     let tokens = tokenize(text, SqlMode::default()).ok()?;
     let c = &mut Cursor::new(&tokens);
@@ -224,6 +226,7 @@ fn change_of(text: &str) -> Option<Change> {
     Some(if c.is_any_word(&["ALGORITHM", "LOCK"]) { Change::How } else { Change::Option })
 }
 
+/// Classifies an ADD clause, with the cursor after ADD.
 fn added(c: &mut Cursor<'_, '_>) -> Option<Change> {
     if c.eat_word("CONSTRAINT") && !c.is_any_word(&["PRIMARY", "UNIQUE", "FOREIGN", "CHECK"]) {
         c.eat_words(&["IF", "NOT", "EXISTS"]);
@@ -247,7 +250,7 @@ fn added(c: &mut Cursor<'_, '_>) -> Option<Change> {
     named(c).map(Change::AddColumn)
 }
 
-/// Where FIRST or AFTER begins in the definition of a column, or its end.
+/// Returns the byte offset of FIRST or AFTER in a column definition, or its length if it has neither.
 fn place(text: &str) -> usize {
     let tokens = tokenize(text, SqlMode::default()).unwrap_or_default();
     match tokens.as_slice() {
@@ -257,18 +260,19 @@ fn place(text: &str) -> usize {
     }
 }
 
-/// The same column wherever the table has room for it.
+/// Returns a column clause without FIRST or AFTER.
 pub(super) fn without_place(text: &str) -> String {
     text.get(..place(text)).unwrap_or(text).trim_end().to_owned()
 }
 
-/// The same column with this default, and no other.
+/// Returns a column clause with its DEFAULT set to `value`.
 pub(super) fn with_default(text: &str, value: &str) -> String {
     let (definition, place) = text.split_at(place(text));
     let definition = without_default(definition).unwrap_or_else(|| definition.to_owned());
     format!("{} DEFAULT {value} {place}", definition.trim_end()).trim_end().to_owned()
 }
 
+/// Returns a column definition without its DEFAULT, or `None` if it has none.
 fn without_default(definition: &str) -> Option<String> {
     let tokens = tokenize(definition, SqlMode::default()).ok()?;
     let mut c = Cursor::new(&tokens);
@@ -293,7 +297,7 @@ fn without_default(definition: &str) -> Option<String> {
     Some(format!("{}{rest}", definition.get(..start)?))
 }
 
-/// `ADD c INT` as a change of the column that is there; `None` where it adds more than that.
+/// Rewrites ADD COLUMN as MODIFY COLUMN. Returns `None` if the clause also adds an index or a foreign key.
 pub(super) fn as_modify(text: &str) -> Option<String> {
     let tokens = tokenize(text, SqlMode::default()).ok()?;
     if tokens.iter().any(|t| ["UNIQUE", "PRIMARY", "KEY", "REFERENCES"].iter().any(|w| t.is_word(w))) {

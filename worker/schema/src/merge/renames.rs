@@ -1,11 +1,11 @@
-//! Columns that get another name. A shard that still has the former one goes on: its rows are written under the new name until its own
-//! statement comes.
+//! Merges column renames. A shard that still has the old name keeps replicating: its rows are written under
+//! the new name until it reaches the statement.
 
 use std::collections::BTreeMap;
 
 use super::notes::MergeNotes;
 use super::parts::{Alter, Change, Part, without_place};
-use super::verdict::{Merge, Other, SourceOf};
+use super::verdict::{Merge, OtherShard, SourceOf};
 use crate::lex::{Cursor, append, tokenize};
 use crate::model::{Column, TableModel};
 use crate::quote::quote_identifier;
@@ -13,6 +13,8 @@ use crate::row::Fit;
 use crate::sql_mode::SqlMode;
 
 impl Merge {
+    /// Returns the clause to run now, if any, for a shard that renames column `from` to `to`. The error is
+    /// the reason to wait.
     pub(super) fn rename_column(
         &mut self,
         alter: &Alter,
@@ -20,25 +22,26 @@ impl Merge {
         from: &str,
         to: &str,
     ) -> Result<Option<String>, String> {
-        if let Some(there) = self.notes.renamed.get(&from.to_lowercase()).cloned() {
-            self.is_brought(alter, text, (from, to), &there)?;
+        if let Some(target_name) = self.notes.renamed.get(&from.to_lowercase()).cloned() {
+            self.is_brought(alter, text, (from, to), &target_name)?;
             self.notes.follow(from, to);
-            return self.narrowed(alter, text, &there);
+            return self.narrowed(alter, text, &target_name);
         }
         match (self.target.column(from).is_some(), self.target.column(to).is_some()) {
             (true, false) => {
                 self.others.iter_mut().for_each(|other| other.follow(from, to));
                 self.all_have(to)?;
                 let taken = self.take(alter, self.placed(alter, text));
-                let text = taken.or_else(|why| self.name_first(alter, text, (from, to)).map_err(|_| why))?;
+                let text =
+                    taken.or_else(|reason| self.name_first(alter, text, (from, to)).map_err(|_| reason))?;
                 self.has_made(to);
                 self.renames.push((from.to_owned(), to.to_owned()));
                 Ok(Some(text))
             }
-            (true, true) => Err(format!("the target's table has both {from} and {to}")),
-            (false, false) => Err(format!("the target's table has neither {from} nor {to}")),
+            (true, true) => Err(format!("the target table has both column {from} and column {to}")),
+            (false, false) => Err(format!("the target table has neither column {from} nor column {to}")),
             (false, true) => {
-                // Another source has brought it, while all stood still.
+                // Another source has applied the rename while all sources were waiting.
                 self.is_brought(alter, text, (from, to), to)?;
                 self.others.iter_mut().for_each(|other| other.follow(from, to));
                 self.renames.push((from.to_owned(), to.to_owned()));
@@ -47,63 +50,75 @@ impl Merge {
         }
     }
 
-    /// Whether the column, which has its new name at the target already, holds what the statement makes of it.
+    /// Checks that the target column, which is already renamed to `target_name`, can hold the values of the
+    /// column that the clause defines.
     fn is_brought(
         &self,
         alter: &Alter,
         text: &str,
         (from, to): (&str, &str),
-        there: &str,
+        target_name: &str,
     ) -> Result<(), String> {
-        let column = self.target.column(there).cloned();
-        let column = column.ok_or_else(|| format!("the target's table has no column {there}"))?;
+        let column = self.target.column(target_name).cloned();
+        let column = column.ok_or_else(|| format!("the target table has no column {target_name}"))?;
         let mut before = self.clone();
-        let back = format!("CHANGE COLUMN {} {} INT", quote_identifier(there), quote_identifier(from));
+        let back = format!("CHANGE COLUMN {} {} INT", quote_identifier(target_name), quote_identifier(from));
         before.target = before.after(alter, &back)?;
-        if let Some(former) = before.target.columns.iter_mut().find(|c| c.is_named(from)) {
-            *former = Column { name: from.to_owned(), ..column.clone() };
+        if let Some(previous) = before.target.columns.iter_mut().find(|c| c.is_named(from)) {
+            *previous = Column { name: from.to_owned(), ..column.clone() };
         }
-        let asked = before.after(alter, &without_place(text))?.column(to).cloned();
-        Fit::of(&asked.ok_or("the column can't be found")?, &column).map(drop).map_err(|reason| reason.text)
+        let requested = before.after(alter, &without_place(text))?.column(to).cloned();
+        Fit::of(&requested.ok_or("cannot find the column that the clause defines")?, &column)
+            .map(drop)
+            .map_err(|reason| reason.text)
     }
 
-    /// The new name now, and of the new type what all can live with.
+    /// Returns a clause that renames the column, and changes its type only as far as all other shards allow.
     fn name_first(&mut self, alter: &Alter, text: &str, (from, to): (&str, &str)) -> Result<String, String> {
         let [from, quoted] = [from, to].map(quote_identifier);
         let lines = self.create.lines().map(str::trim);
-        let former = lines.filter_map(|line| line.strip_prefix(&from)?.strip_prefix(' ')).next();
-        let former = former.ok_or("the column's definition is not known")?.trim_end_matches(',').to_owned();
-        let renamed = self.take(alter, format!("CHANGE COLUMN {from} {quoted} {former}"))?;
+        let previous = lines.filter_map(|line| line.strip_prefix(&from)?.strip_prefix(' ')).next();
+        let previous = previous
+            .ok_or("cannot find the column in the definition of the target table")?
+            .trim_end_matches(',')
+            .to_owned();
+        let renamed = self.take(alter, format!("CHANGE COLUMN {from} {quoted} {previous}"))?;
         let Some(definition) = definition(text) else { return Ok(renamed) };
         let modify = format!("MODIFY COLUMN {quoted} ");
         let changed = self.change_column(alter, &format!("{modify}{definition}"), to)?;
-        let changed =
-            changed.map(|text| text.strip_prefix(&modify).map(str::to_owned).ok_or("it can't be joined"));
+        let changed = changed.map(|text| {
+            text.strip_prefix(&modify)
+                .map(str::to_owned)
+                .ok_or("cannot combine the rename with the type change")
+        });
         Ok(match changed.transpose()? {
             Some(definition) => format!("CHANGE COLUMN {from} {quoted} {definition}"),
             None => renamed,
         })
     }
 
-    /// A column that is renamed already gets a narrower type once nobody needs the former one.
-    fn narrowed(&mut self, alter: &Alter, text: &str, there: &str) -> Result<Option<String>, String> {
+    /// Returns a clause that narrows the type of an already renamed column, once no shard needs the wider
+    /// type.
+    fn narrowed(&mut self, alter: &Alter, text: &str, target_name: &str) -> Result<Option<String>, String> {
         let Some(definition) = definition(text) else { return Ok(None) };
-        let modify = format!("MODIFY COLUMN {} {definition}", quote_identifier(there));
-        let (now, next) = (self.column(there)?, self.after(alter, &modify)?);
-        match next.column(there) {
-            Some(asked) if Fit::of(&now, asked).is_err() => self.change_column(alter, &modify, there),
+        let modify = format!("MODIFY COLUMN {} {definition}", quote_identifier(target_name));
+        let (current, next) = (self.column(target_name)?, self.after(alter, &modify)?);
+        match next.column(target_name) {
+            Some(requested) if Fit::of(&current, requested).is_err() => {
+                self.change_column(alter, &modify, target_name)
+            }
             _ => Ok(None),
         }
     }
 
-    /// Columns of the target that have another name than before the statements. Shards of the same source that have the former one are
-    /// written so from now on, see [`MergeNotes::renamed`].
+    /// Returns the old and new names of the target columns that were renamed. The other shards of this source
+    /// must write under the new names: see [`ShardMergeState::renamed`].
     pub fn renames(&self) -> &[(String, String)] {
         &self.renames
     }
 }
 
-/// Columns that a statement renames.
+/// Returns the old and new name of each column that a statement renames.
 pub fn renames_of(sql: &str) -> Vec<(String, String)> {
     let renames =
         Alter::parse(sql).into_iter().flat_map(|alter| alter.parts).filter_map(|part| match part.change {
@@ -113,7 +128,8 @@ pub fn renames_of(sql: &str) -> Vec<(String, String)> {
     renames.collect()
 }
 
-/// What CHANGE makes of a column, without its place.
+/// Returns the type and attributes in a CHANGE COLUMN clause, without FIRST or AFTER. Returns `None` for
+/// other clauses.
 fn definition(text: &str) -> Option<String> {
     let tokens = tokenize(text, SqlMode::default()).ok()?;
     let mut c = Cursor::new(&tokens);
@@ -127,8 +143,9 @@ fn definition(text: &str) -> Option<String> {
     text.get(c.offset()..).map(without_place)
 }
 
-impl Other {
-    /// Its rows can be written under the new name: who writes them learns of it now, or with the statement at which it stands.
+impl OtherShard {
+    /// Renames a column in this shard's shape if its writer will learn the new name: because it has the same
+    /// source, or because its source is waiting at the same rename.
     fn follow(&mut self, from: &str, to: &str) {
         let knows = match &self.source {
             SourceOf::Same => true,
@@ -143,22 +160,24 @@ impl Other {
 }
 
 impl Part {
-    /// With the names that columns have at the target. A rename is looked at by itself.
+    /// Returns the clause with the column names that the target uses. A clause that itself renames a column
+    /// is unchanged.
     pub(super) fn at_target(&self, renamed: &BTreeMap<String, String>) -> Self {
-        let there = |name: &str| renamed.get(&name.to_lowercase()).cloned();
+        let target_name = |name: &str| renamed.get(&name.to_lowercase()).cloned();
         let change = match &self.change {
-            Change::DropColumn(name) => there(name).map(Change::DropColumn),
-            Change::Default(name) => there(name).map(Change::Default),
+            Change::DropColumn(name) => target_name(name).map(Change::DropColumn),
+            Change::Default(name) => target_name(name).map(Change::Default),
             Change::Column(from, to) if from.eq_ignore_ascii_case(to) => {
-                there(from).map(|name| Change::Column(name.clone(), name))
+                target_name(from).map(|name| Change::Column(name.clone(), name))
             }
             Change::AddKey if !renamed.is_empty() => Some(Change::AddKey),
             _ => None,
         };
         let Some(change) = change else { return self.clone() };
         let tokens = tokenize(&self.text, SqlMode::default()).unwrap_or_default();
-        // Of a key all names in brackets are columns; else the column comes first, and twice after CHANGE.
-        let (in_brackets, most) = match &change {
+        // In an index, every name in parentheses is a column. In other clauses the column comes first, and
+        // twice after CHANGE.
+        let (in_brackets, max_names) = match &change {
             Change::AddKey => (true, usize::MAX),
             _ if self.text.to_ascii_uppercase().starts_with("CHANGE") => (false, 2),
             _ => (false, 1),
@@ -166,8 +185,10 @@ impl Part {
         let (mut text, mut at, mut found, mut depth) = (String::new(), 0, 0, 0);
         for token in tokens.iter().skip(1) {
             depth += i32::from(token.is_punct('(')) - i32::from(token.is_punct(')'));
-            let name = token.identifier().and_then(|name| there(&name));
-            let Some(name) = name.filter(|_| found < most && (depth > 0 || !in_brackets)) else { continue };
+            let name = token.identifier().and_then(|name| target_name(&name));
+            let Some(name) = name.filter(|_| found < max_names && (depth > 0 || !in_brackets)) else {
+                continue;
+            };
             append(&mut text, self.text.get(at..token.start).unwrap_or_default());
             append(&mut text, &quote_identifier(&name));
             (at, found) = (token.end, found + 1);
@@ -178,16 +199,19 @@ impl Part {
 }
 
 impl MergeNotes {
-    /// The shard itself renames a column that has its name at the target from another one.
+    /// Updates the name mapping when this shard renames a column that another shard has already renamed on
+    /// the target.
     pub(super) fn follow(&mut self, from: &str, to: &str) {
-        if let Some(there) = self.renamed.remove(&from.to_lowercase()).filter(|there| *there != to) {
-            self.renamed.insert(to.to_lowercase(), there);
+        if let Some(target_name) =
+            self.renamed.remove(&from.to_lowercase()).filter(|target_name| *target_name != to)
+        {
+            self.renamed.insert(to.to_lowercase(), target_name);
         }
     }
 }
 
 impl TableModel {
-    /// With the names that its columns have at the target, by their own names in lower case.
+    /// Returns a copy with renamed columns. `renamed` maps lower-case source names to target names.
     #[must_use]
     pub fn with_names(&self, renamed: &BTreeMap<String, String>) -> Self {
         let mut table = self.clone();

@@ -1,11 +1,11 @@
-//! A definition as far as merging depends on it, as text that is the same for the same columns and keys.
+//! The shape of a table: a canonical text of the columns and keys that matter for a shard merge.
 
 use crate::model::{Column, Generated, Key, KeyPart, TableModel, TypeKind};
 use crate::quote::quote_identifier;
 
 impl TableModel {
-    /// A `CREATE TABLE` without names of its own, with columns and keys in a fixed order and without defaults, so that shards that are
-    /// alike have one text. [`TableModel::parse_create`] reads it.
+    /// Returns a canonical CREATE TABLE that is equal for equivalent shards. It has sorted columns and
+    /// indexes, and no defaults, table name or index names. [`TableModel::parse_create`] can parse it.
     pub fn shape(&self) -> String {
         let mut lines: Vec<String> = self.columns.iter().map(column).collect();
         lines.sort();
@@ -17,6 +17,7 @@ impl TableModel {
     }
 }
 
+/// Formats a column for [`TableModel::shape`].
 fn column(column: &Column) -> String {
     let mut text = format!("{} {}", quote_identifier(&column.name.to_lowercase()), type_of(column));
     if column.ty.unsigned {
@@ -32,14 +33,15 @@ fn column(column: &Column) -> String {
     text
 }
 
-/// The type without what is only shown: the width of a number.
+/// Formats the data type of a column without its display width.
 fn type_of(column: &Column) -> String {
     use TypeKind::*;
     let ty = &column.ty;
-    let is_shown = matches!(ty.kind, TinyInt | SmallInt | MediumInt | Int | BigInt | Year | Date);
-    format!("{}{}", ty.kind.name(), if is_shown { String::new() } else { ty.parameters() })
+    let is_display_width = matches!(ty.kind, TinyInt | SmallInt | MediumInt | Int | BigInt | Year | Date);
+    format!("{}{}", ty.kind.name(), if is_display_width { String::new() } else { ty.parameters() })
 }
 
+/// Formats an index, without its name, for [`TableModel::shape`].
 fn key(key: &Key) -> String {
     let part = |part: &KeyPart| match (&part.column, part.prefix) {
         (Some(column), Some(prefix)) => format!("{}({prefix})", quote_identifier(&column.to_lowercase())),

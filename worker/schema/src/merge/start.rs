@@ -1,4 +1,4 @@
-//! The value with which a new column begins in the rows that are there.
+//! The value that existing rows get when a column is added.
 
 use crate::lex::{Token, TokenKind, tokenize};
 use crate::model::{Column, TypeKind};
@@ -11,11 +11,12 @@ pub(super) enum Start {
     Value(String),
     /// The time of the statement.
     Now,
-    /// Another value in each row, or one that can't be told.
+    /// The value differs between rows or cannot be determined.
     Unknown,
 }
 
 impl Start {
+    /// Returns the value that existing rows get when `column` is added.
     pub fn of(column: &Column) -> Self {
         let Some(text) = column.default.as_deref().map(str::trim) else {
             return match implicit(column) {
@@ -34,6 +35,7 @@ impl Start {
         Start::value(column, text)
     }
 
+    /// Normalises a DEFAULT literal, so that different spellings of one value compare as equal.
     fn value(column: &Column, text: &str) -> Self {
         let bare = text.strip_prefix('(').and_then(|t| t.strip_suffix(')')).unwrap_or(text);
         let tokens = tokenize(bare, SqlMode::default()).unwrap_or_default();
@@ -65,13 +67,13 @@ impl Start {
         })
     }
 
-    /// Rows that got their value by one definition have that of the other.
+    /// Returns whether both values are known and equal.
     pub fn agrees(&self, other: &Self) -> bool {
         self == other && *self != Start::Unknown
     }
 }
 
-/// `b'101'` and `x'5'`, which a server shows in its own way.
+/// Converts a bit or hexadecimal literal to decimal, because servers print such literals in their own way.
 fn number(token: &Token<'_>) -> Option<String> {
     let radix = match token.kind {
         TokenKind::Bit => 2,
@@ -82,21 +84,22 @@ fn number(token: &Token<'_>) -> Option<String> {
     u64::from_str_radix(digits, radix).ok().map(|number| number.to_string())
 }
 
-/// The condition that a row has the value which the column has where it is left out; `None` where that may be any.
+/// Returns an SQL condition that is true if the column has its default value, or `None` if the default is not
+/// a constant.
 pub(crate) fn is_left_out(column: &Column) -> Option<String> {
     let name = quote_identifier(&column.name);
     let start = if column.is_generated() { Start::Unknown } else { Start::of(column) };
     Some(match (start, column.default.as_deref()) {
         (Start::Null, _) => format!("{name} IS NULL"),
-        // MySQL has no DEFAULT() of an expression.
+        // MySQL does not support DEFAULT() for an expression default.
         (Start::Value(_), Some(text)) if text.starts_with('(') => format!("{name}={text}"),
         (Start::Value(_), Some(_)) => format!("{name}=DEFAULT({name})"),
         _ => return None,
     })
 }
 
-/// What the servers put into a NOT NULL column without a default, as a default that every session may write; `None` where there is no
-/// such text.
+/// Returns the implicit default of a NOT NULL column as a literal that is valid in every sql_mode, or `None`
+/// if there is no such literal.
 pub(super) fn implicit(column: &Column) -> Option<String> {
     use TypeKind::*;
     Some(match column.ty.kind {
@@ -112,7 +115,7 @@ pub(super) fn implicit(column: &Column) -> Option<String> {
     })
 }
 
-/// Any value that may stand in a column which a shard has no more.
+/// Returns an arbitrary valid default for a target column that a shard has dropped.
 pub(super) fn stand_in(column: &Column) -> Option<String> {
     match column.ty.kind {
         TypeKind::Date => Some("'1970-01-02'".to_owned()),

@@ -9,8 +9,8 @@ fn table(sql: &str) -> TableModel {
     TableModel::parse_create(sql, SqlMode::default(), "d", &TableDefaults::default()).unwrap()
 }
 
-fn other(create: &str) -> Other {
-    Other {
+fn other(create: &str) -> OtherShard {
+    OtherShard {
         name: "`s2`".to_owned(),
         shape: Some(table(create)),
         stopped: false,
@@ -21,7 +21,8 @@ fn other(create: &str) -> Other {
 
 const PLAIN: &str = "CREATE TABLE t (id INT NOT NULL, a INT DEFAULT NULL, PRIMARY KEY (id))";
 
-/// What runs of `sql` where the target is `target` and the others are `others`.
+/// Merges the clauses `sql`, given the definitions of the target and the other shards. Returns the result and
+/// the new state.
 fn verdict(target: &str, others: &[&str], sql: &str) -> (Result<Option<String>, String>, MergeNotes) {
     let others = others.iter().map(|create| other(create)).collect();
     let mut merge = Merge::new(table(target), target, others, Vec::new(), MergeNotes::default());
@@ -41,7 +42,7 @@ const WITH_B: &str =
     "CREATE TABLE t (id INT NOT NULL, a INT DEFAULT NULL, b INT DEFAULT NULL, PRIMARY KEY (id))";
 
 #[test]
-fn a_column_comes_with_the_first_and_goes_with_the_last() {
+fn a_column_is_added_with_the_first_shard_and_dropped_with_the_last() {
     assert_eq!(runs(PLAIN, &[PLAIN], "ADD COLUMN b INT").unwrap(), "ADD COLUMN b INT");
     let (run, notes) = verdict(WITH_B, &[WITH_B], "ADD COLUMN b INT");
     assert_eq!((run, notes.loose), (Ok(None), vec!["b".to_owned()]));
@@ -59,17 +60,17 @@ fn a_column_comes_with_the_first_and_goes_with_the_last() {
 }
 
 #[test]
-fn not_null_is_left_for_later_while_the_default_has_to_stay_null() {
-    let stands = Other {
+fn not_null_is_deferred_while_the_default_must_stay_null() {
+    let waiting = OtherShard {
         stopped: true,
         ..other("CREATE TABLE t (id INT NOT NULL, a INT NOT NULL DEFAULT 7, PRIMARY KEY (id))")
     };
-    let mut merge = Merge::new(table(PLAIN), PLAIN, vec![stands], Vec::new(), MergeNotes::default());
+    let mut merge = Merge::new(table(PLAIN), PLAIN, vec![waiting], Vec::new(), MergeNotes::default());
     assert_eq!(merge.alter("ALTER TABLE t MODIFY a INT NOT NULL DEFAULT 7"), Ok(None));
 }
 
 #[test]
-fn a_statement_is_taken_apart() {
+fn clauses_are_merged_separately() {
     let sql = "ADD COLUMN c INT AFTER a, DROP COLUMN b, ADD INDEX i (c), ALGORITHM=INPLACE, LOCK=NONE";
     assert_eq!(runs(WITH_B, &[WITH_B], sql).unwrap(), "ADD COLUMN c INT AFTER a, ADD INDEX i (c)");
     let listed = "ADD COLUMN (c INT, d VARCHAR(5) DEFAULT 'x,y'), COMMENT='new'";
@@ -80,7 +81,7 @@ fn a_statement_is_taken_apart() {
 }
 
 #[test]
-fn shards_without_a_column_leave_it_out() {
+fn a_column_gets_a_default_while_shards_omit_it() {
     let added = runs(PLAIN, &[PLAIN], "ADD b INT NOT NULL FIRST").unwrap();
     assert_eq!(added, "ADD b INT NOT NULL DEFAULT 0 FIRST");
     assert_eq!(runs(PLAIN, &[], "ADD b INT NOT NULL").unwrap(), "ADD b INT NOT NULL");
@@ -93,8 +94,8 @@ fn shards_without_a_column_leave_it_out() {
 }
 
 #[test]
-fn what_would_give_rows_other_values_waits() {
-    assert!(waits(WITH_B, &[WITH_B], "ADD b INT DEFAULT 5").contains("begins with another value"));
+fn a_clause_that_would_change_other_rows_waits() {
+    assert!(waits(WITH_B, &[WITH_B], "ADD b INT DEFAULT 5").contains("has a different default"));
     let notes = MergeNotes { left: BTreeMap::from([("b".to_owned(), 5)]), ..MergeNotes::default() };
     let mut merge = Merge::new(table(WITH_B), WITH_B, vec![other(WITH_B)], Vec::new(), notes.clone());
     assert!(
@@ -104,60 +105,68 @@ fn what_would_give_rows_other_values_waits() {
     let renames = "CHANGE a z INT";
     assert!(waits(PLAIN, &[PLAIN], renames).contains("has not reached this change yet"));
     let renamed = "CREATE TABLE t (id INT NOT NULL, z INT DEFAULT NULL, PRIMARY KEY (id))";
-    let stopped = Other { stopped: true, ..other(renamed) };
+    let stopped = OtherShard { stopped: true, ..other(renamed) };
     let mut merge = Merge::new(table(PLAIN), PLAIN, vec![stopped], Vec::new(), MergeNotes::default());
     assert!(
         merge.alter(&format!("ALTER TABLE `d`.`t` {renames}")).unwrap().is_some(),
-        "all have come as far"
+        "all shards have reached the statement"
     );
-    assert_eq!(runs(renamed, &[renamed], renames), None, "another shard has brought it");
-    assert!(waits(PLAIN, &[PLAIN], "DROP PRIMARY KEY").contains("found by key"));
+    assert_eq!(runs(renamed, &[renamed], renames), None, "another shard has applied it");
+    assert!(waits(PLAIN, &[PLAIN], "DROP PRIMARY KEY").contains("changes key PRIMARY"));
     let partitioned = format!("{PLAIN} PARTITION BY HASH (id)");
     let mut merge = Merge::new(table(PLAIN), &partitioned, Vec::new(), Vec::new(), MergeNotes::default());
     assert!(merge.alter("ALTER TABLE `d`.`t` DROP PARTITION p1").unwrap_err().contains("rows of all shards"));
 }
 
-/// What tells a row from another shard's is all that it has.
+/// Without a key, only the complete row distinguishes the rows of different shards.
 #[test]
-fn without_a_key_nobody_writes_while_columns_come_or_go() {
+fn without_a_key_column_changes_wait_for_other_writers() {
     let table_of = |columns: &str| format!("CREATE TABLE t ({columns})");
     let (plain, with_b) = (table_of("a INT"), table_of("a INT, b INT DEFAULT 3"));
-    let decided = |target: &str, other: Other, sql: &str| {
+    let decided = |target: &str, other: OtherShard, sql: &str| {
         let mut merge = Merge::new(table(target), target, vec![other], Vec::new(), MergeNotes::default());
         merge.alter(&format!("ALTER TABLE `d`.`t` {sql}")).map(|run| run.is_some())
     };
     let add = "ADD b INT DEFAULT 3";
     assert!(decided(&plain, other(&plain), add).unwrap_err().contains("writes to the table"));
-    assert_eq!(decided(&plain, Other { stopped: true, ..other(&with_b) }, add), Ok(true));
-    assert_eq!(decided(&plain, Other { ours: true, ..other(&plain) }, add), Ok(true), "its writer knows");
+    assert_eq!(decided(&plain, OtherShard { stopped: true, ..other(&with_b) }, add), Ok(true));
+    assert_eq!(
+        decided(&plain, OtherShard { ours: true, ..other(&plain) }, add),
+        Ok(true),
+        "its writer knows"
+    );
     let now = "ADD b DATETIME DEFAULT NOW()";
-    assert!(decided(&plain, Other { ours: true, ..other(&plain) }, now).is_err(), "any value");
-    assert!(decided(&with_b, Other { ours: true, ..other(&with_b) }, "DROP b").is_err());
-    assert_eq!(decided(&with_b, Other { stopped: true, ..other(&plain) }, "DROP b"), Ok(true));
+    assert!(decided(&plain, OtherShard { ours: true, ..other(&plain) }, now).is_err(), "any value");
+    assert!(decided(&with_b, OtherShard { ours: true, ..other(&with_b) }, "DROP b").is_err());
+    assert_eq!(decided(&with_b, OtherShard { stopped: true, ..other(&plain) }, "DROP b"), Ok(true));
 }
 
 #[test]
-fn a_column_that_all_have_dropped_may_come_again() {
+fn a_column_that_all_shards_dropped_can_be_recreated() {
     let left = MergeNotes { left: BTreeMap::from([("b".to_owned(), 5)]), ..MergeNotes::default() };
     let add = "ALTER TABLE `d`.`t` ADD b INT";
-    let anew = |made: u64| {
+    let recreate = |made: u64| {
         let made = BTreeMap::from([("b".to_owned(), made)]);
         let merge = Merge::new(table(WITH_B), WITH_B, vec![other(WITH_B)], Vec::new(), left.clone());
         merge.in_turn(MergeTurn { since: 9, seen: 9, made }).alter(add)
     };
-    assert!(anew(5).is_err(), "the column that the shard has dropped");
-    assert_eq!(anew(6), Ok(None));
-    // In one statement, at which all shards stand.
+    assert!(recreate(5).is_err(), "the column that the shard has dropped");
+    assert_eq!(recreate(6), Ok(None));
+    // All shards wait at one statement that drops and adds the column.
     let both = "ALTER TABLE `d`.`t` DROP b, ADD b INT";
     let shape = MergeNotes::default().standing(&table(WITH_B), both);
-    assert_eq!(table(&shape).shape(), table(PLAIN).shape(), "nobody else has to keep it");
-    let stands = Other { stopped: true, ..other(&shape) };
-    let first = Merge::new(table(WITH_B), WITH_B, vec![stands], Vec::new(), MergeNotes::default());
+    assert_eq!(table(&shape).shape(), table(PLAIN).shape(), "the other shards may drop the column");
+    let waiting = OtherShard { stopped: true, ..other(&shape) };
+    let first = Merge::new(table(WITH_B), WITH_B, vec![waiting], Vec::new(), MergeNotes::default());
     let mut first = first.in_turn(MergeTurn { since: 1, seen: 2, made: BTreeMap::new() });
     assert_eq!(first.alter(both), Ok(Some(both.to_owned())));
     let made = first.into_notes().made;
     let second = Merge::new(table(WITH_B), WITH_B, vec![other(WITH_B)], Vec::new(), MergeNotes::default());
-    assert_eq!(second.in_turn(MergeTurn { since: 2, seen: 2, made }).alter(both), Ok(None), "it is there");
+    assert_eq!(
+        second.in_turn(MergeTurn { since: 2, seen: 2, made }).alter(both),
+        Ok(None),
+        "the column is already recreated"
+    );
 }
 
 #[test]
@@ -167,7 +176,7 @@ fn a_default_is_the_same_however_it_is_written() {
         let sql = format!("ADD f BIT(4) NOT NULL DEFAULT {five}, ADD n BIT(1) NOT NULL DEFAULT FALSE");
         assert_eq!(runs(shown, &[shown], &sql), None, "{five}");
     }
-    assert!(waits(shown, &[shown], "ADD f BIT(4) NOT NULL DEFAULT 4").contains("another value"));
+    assert!(waits(shown, &[shown], "ADD f BIT(4) NOT NULL DEFAULT 4").contains("different default"));
     assert_eq!(runs(shown, &[shown], "ADD n BIT(1) NOT NULL").unwrap(), "ALTER COLUMN `n` DROP DEFAULT");
 }
 
@@ -181,11 +190,11 @@ fn the_widest_type_of_all_stays_until_nobody_needs_it() {
     let text =
         "CREATE TABLE t (id INT NOT NULL, a VARCHAR(9) DEFAULT NULL, PRIMARY KEY (id)) CHARSET=utf8mb4";
     let wider = runs(text, &[text], "ADD a VARCHAR(20) AFTER id").unwrap();
-    assert_eq!(wider, "MODIFY COLUMN a VARCHAR(20)", "it came narrower with another shard");
+    assert_eq!(wider, "MODIFY COLUMN a VARCHAR(20)", "another shard added a narrower column");
 }
 
 #[test]
-fn a_unique_key_comes_with_the_last_and_goes_with_the_first() {
+fn a_unique_key_is_added_with_the_last_shard_and_dropped_with_the_first() {
     let unique = "CREATE TABLE t (id INT NOT NULL, a INT DEFAULT NULL, PRIMARY KEY (id), UNIQUE KEY u (a))";
     assert_eq!(runs(PLAIN, &[PLAIN, unique], "ADD UNIQUE u (a)"), None);
     assert!(runs(PLAIN, &[unique], "ADD UNIQUE u (a)").is_some());
@@ -198,18 +207,18 @@ fn a_unique_key_comes_with_the_last_and_goes_with_the_first() {
 }
 
 #[test]
-fn another_primary_key_comes_once() {
+fn a_primary_key_change_is_applied_once() {
     let wider = "CREATE TABLE t (id INT NOT NULL, a INT NOT NULL, PRIMARY KEY (id, a))";
     let change = "DROP PRIMARY KEY, ADD PRIMARY KEY (id, a)";
-    let stands = Other { stopped: true, ..other(wider) };
-    let mut merge = Merge::new(table(PLAIN), PLAIN, vec![stands], Vec::new(), MergeNotes::default());
+    let waiting = OtherShard { stopped: true, ..other(wider) };
+    let mut merge = Merge::new(table(PLAIN), PLAIN, vec![waiting], Vec::new(), MergeNotes::default());
     let sql = format!("ALTER TABLE `d`.`t` {change}");
-    assert_eq!(merge.alter(&sql), Ok(Some(sql.clone())), "all stand at it");
-    assert_eq!(runs(wider, &[wider], change), None, "another shard has brought it");
+    assert_eq!(merge.alter(&sql), Ok(Some(sql.clone())), "all shards wait at the statement");
+    assert_eq!(runs(wider, &[wider], change), None, "another shard has applied it");
 }
 
 #[test]
-fn alike_tables_have_one_shape_which_reads_back() {
+fn equivalent_tables_have_one_shape_that_round_trips() {
     let a = table(
         "CREATE TABLE x (id BIGINT(20) UNSIGNED NOT NULL, E ENUM('a''b','c') DEFAULT 'c', v VARCHAR(9) COLLATE utf8mb4_bin, \
          g INT AS (id + 1) STORED, d DECIMAL(5,2), PRIMARY KEY (id), UNIQUE u (v(3)), FULLTEXT (v)) CHARSET=utf8mb4",
@@ -224,25 +233,25 @@ fn alike_tables_have_one_shape_which_reads_back() {
     assert!(lacks(&a, &read).is_empty() && lacks(&read, &a).is_empty(), "{}", a.shape());
 }
 
-/// They stand behind one another in one binlog, so that none may wait for a later one.
+/// The shards of one source share a binlog, so a shard must not wait for a later one.
 #[test]
 fn a_column_is_renamed_with_the_first_shard_of_a_source() {
-    let own = |create: &str| Other { ours: true, source: SourceOf::Same, ..other(create) };
-    let asked = |target: &str, others: Vec<Other>, notes: &MergeNotes, sql: &str| {
+    let own = |create: &str| OtherShard { ours: true, source: SourceOf::Same, ..other(create) };
+    let decide = |target: &str, others: Vec<OtherShard>, notes: &MergeNotes, sql: &str| {
         let mut merge = Merge::new(table(target), target, others, Vec::new(), notes.clone());
         let run = merge.alter(&format!("ALTER TABLE `d`.`t` {sql}"));
         (run, merge.renames().to_vec(), merge.into_notes())
     };
     let none = MergeNotes::default();
-    let (run, renames, notes) = asked(PLAIN, vec![own(PLAIN), own(PLAIN)], &none, "CHANGE a z BIGINT");
+    let (run, renames, notes) = decide(PLAIN, vec![own(PLAIN), own(PLAIN)], &none, "CHANGE a z BIGINT");
     assert_eq!(run.unwrap().unwrap(), "ALTER TABLE `d`.`t` CHANGE a z BIGINT");
     assert_eq!((renames, notes.renamed.len()), (vec![("a".to_owned(), "z".to_owned())], 0));
-    // Those that are behind have it under its new name, whatever is done to it.
+    // Every clause of a lagging shard uses the new column name.
     let target = "CREATE TABLE t (id INT NOT NULL, z BIGINT DEFAULT NULL, PRIMARY KEY (id))";
     let behind = MergeNotes { renamed: BTreeMap::from([("a".into(), "z".into())]), ..none.clone() };
     let shape = behind.standing(&table(PLAIN), "ALTER TABLE t ADD c INT");
     assert!(shape.contains("`z` INT") && !shape.contains("`a`"), "{shape}");
-    for (sql, runs, left) in [
+    for (sql, runs, mapping) in [
         ("CHANGE a z BIGINT", None, None),
         ("RENAME COLUMN a TO z", None, None),
         ("CHANGE a y INT", None, Some(("y", "z"))),
@@ -251,19 +260,19 @@ fn a_column_is_renamed_with_the_first_shard_of_a_source() {
         ("MODIFY COLUMN a BIGINT", Some("MODIFY COLUMN `z` BIGINT"), Some(("a", "z"))),
         ("DROP COLUMN a", None, None),
     ] {
-        let (run, renames, notes) = asked(target, vec![own(target)], &behind, sql);
+        let (run, renames, notes) = decide(target, vec![own(target)], &behind, sql);
         assert_eq!(run.unwrap(), runs.map(|sql| format!("ALTER TABLE `d`.`t` {sql}")), "{sql}");
-        let left = left.map(|(from, to)| (from.to_owned(), to.to_owned()));
-        assert_eq!((notes.renamed.into_iter().next(), renames.len()), (left, 0), "{sql}");
+        let mapping = mapping.map(|(from, to)| (from.to_owned(), to.to_owned()));
+        assert_eq!((notes.renamed.into_iter().next(), renames.len()), (mapping, 0), "{sql}");
     }
-    // Another source has to stand at the same change.
-    let theirs = |source: SourceOf| Other { ours: true, source, ..other(PLAIN) };
+    // A different source must be waiting at the same rename.
+    let theirs = |source: SourceOf| OtherShard { ours: true, source, ..other(PLAIN) };
     let rename = "CHANGE a z INT";
-    assert!(asked(PLAIN, vec![theirs(SourceOf::Goes)], &none, rename).0.is_err());
-    assert!(asked(PLAIN, vec![theirs(SourceOf::Stands(table(PLAIN)))], &none, rename).0.is_err());
-    assert!(asked(PLAIN, vec![theirs(SourceOf::Stands(table(target)))], &none, rename).0.is_ok());
-    // It has been executed then, and its own other shards learn of it now.
-    assert_eq!(asked(target, vec![own(PLAIN)], &none, rename).1.len(), 1);
+    assert!(decide(PLAIN, vec![theirs(SourceOf::Goes)], &none, rename).0.is_err());
+    assert!(decide(PLAIN, vec![theirs(SourceOf::Stands(table(PLAIN)))], &none, rename).0.is_err());
+    assert!(decide(PLAIN, vec![theirs(SourceOf::Stands(table(target)))], &none, rename).0.is_ok());
+    // The rename is already applied, and the other shards of this source learn the new name.
+    assert_eq!(decide(target, vec![own(PLAIN)], &none, rename).1.len(), 1);
 }
 
 mod histories {
@@ -276,14 +285,15 @@ mod histories {
     struct Shard {
         table: TableModel,
         notes: MergeNotes,
-        /// Statements that it has behind it.
+        /// The number of statements that the shard has completed.
         done: usize,
-        /// It stands at the next one, and has come there with this number.
+        /// Whether the shard waits at its next statement, at which it arrived with the sequence number
+        /// `since`.
         waits: bool,
         since: u64,
     }
 
-    /// Statements that fit one after another, as a person gives them to every shard.
+    /// Generates a valid sequence of ALTER TABLE statements, which every shard executes.
     fn script(random: &mut StdRng) -> Vec<String> {
         let mut table = table(PLAIN);
         let mut script = Vec::new();
@@ -311,8 +321,8 @@ mod histories {
         script
     }
 
-    /// Whatever the order in which shards come to the same statements: the target's table always takes the rows of all that are
-    /// written, whoever waits can go on in the end, and then it is what each of them is.
+    /// In whatever order shards reach the same statements, the target accepts the rows of all running shards,
+    /// every waiting shard eventually resumes, and the target ends with the shards' columns.
     #[test]
     fn every_order_ends_in_the_same_table() {
         let mut waited = 0;
@@ -328,7 +338,7 @@ mod histories {
                 since: 0,
             };
             let mut shards: Vec<Shard> = (0..random.random_range(2..5)).map(|_| shard()).collect();
-            let (mut log, mut in_vain, mut seen) = (Vec::new(), 0, 0);
+            let (mut log, mut failed_attempts, mut seen) = (Vec::new(), 0, 0);
             while shards.iter().any(|s| s.done < script.len()) {
                 let n = random.random_range(0..shards.len());
                 let Some(sql) = script.get(shards[n].done) else { continue };
@@ -340,7 +350,7 @@ mod histories {
                         shape = s.notes.standing(&after, &script[s.done]);
                     }
                     let shape = Some(table(&shape)).filter(|_| random.random_bool(0.95));
-                    Other {
+                    OtherShard {
                         name: i.to_string(),
                         shape,
                         stopped: s.waits,
@@ -348,7 +358,7 @@ mod histories {
                         source: SourceOf::Goes,
                     }
                 });
-                let others: Vec<Other> = others.collect();
+                let others: Vec<OtherShard> = others.collect();
                 if !shards[n].waits {
                     seen += 1;
                     shards[n].since = seen;
@@ -363,11 +373,11 @@ mod histories {
                 let run = merge.alter(sql);
                 log.push(format!("{n}: {sql} -> {run:?}"));
                 let Ok(run) = run else {
-                    (shards[n].waits, in_vain, waited) = (true, in_vain + 1, waited + 1);
-                    assert!(in_vain < 200, "seed {seed}: {log:#?}");
+                    (shards[n].waits, failed_attempts, waited) = (true, failed_attempts + 1, waited + 1);
+                    assert!(failed_attempts < 200, "seed {seed}: {log:#?}");
                     continue;
                 };
-                in_vain = 0;
+                failed_attempts = 0;
                 if let Some(run) = run {
                     target.apply_alter(&run, SqlMode::default()).unwrap();
                 }
@@ -383,7 +393,7 @@ mod histories {
             let names = |t: &TableModel| t.columns.iter().map(|c| c.name.clone()).collect::<BTreeSet<_>>();
             let (wanted, found) = (names(&shards[0].table), names(&target));
             assert!(wanted.is_subset(&found), "seed {seed}: {log:#?}");
-            // What a shard's definition was not known for may have stayed.
+            // A dropped column may remain if the definition of a shard was unknown.
             if !log.iter().any(|l| l.contains("DROP")) {
                 assert_eq!(wanted, found, "seed {seed}: {log:#?}");
             }

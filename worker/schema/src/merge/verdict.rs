@@ -1,4 +1,4 @@
-//! What of a shard's statement is executed at the target, and when.
+//! Decides which clauses of a shard's DDL run on the target, and when.
 
 use super::holds::{Incompatibility, disturbs, lacks, takes_absence};
 use super::notes::{MergeNotes, MergeTurn};
@@ -9,41 +9,43 @@ use crate::quote::quote_identifier;
 use crate::row::Fit;
 use crate::sql_mode::SqlMode;
 
-/// Another shard of the table, or several that are alike.
+/// Another shard of the merged table, or a group of shards with the same shape.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Other {
-    /// For people.
+pub struct OtherShard {
+    /// The name used in messages.
     pub name: String,
-    /// The definition that its next rows have; `None` where that is not known: then it may use all that the target has.
+    /// The definition of the shard's next rows. If it is unknown, the shard is assumed to use the whole
+    /// target table.
     pub shape: Option<TableModel>,
-    /// It stands at a statement about the table, and has the shape after it.
+    /// Whether the shard is waiting at a DDL statement. If so, `shape` is its definition after the statement.
     pub stopped: bool,
-    /// Whoever writes its rows knows of the change.
+    /// Whether the writer of the shard's rows learns of the change.
     pub ours: bool,
-    /// What its source does with its next statement about the table, at which it stands.
+    /// The state of the shard's source.
     pub source: SourceOf,
 }
 
-/// The source of another shard.
+/// The state of another shard's source.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum SourceOf {
-    /// Not known, or it does not stand still.
+    /// The source is replicating, or its state is unknown.
     #[default]
     Goes,
-    /// It stands at a statement that leaves one of its shards so.
+    /// The source is waiting at a statement that gives one of its shards this definition.
     Stands(TableModel),
-    /// It is that of the shard whose statement is looked at.
+    /// The source is the one whose statement is being merged.
     Same,
 }
 
-/// The target's table, and everybody whose rows it has to take.
+/// Merges the DDL of one shard into a target table that must keep accepting the rows of the other shards.
 #[derive(Debug, Clone)]
 pub struct Merge {
     pub(super) target: TableModel,
-    /// Its definition as the server shows it.
+    /// The `SHOW CREATE TABLE` output of the target table.
     pub(super) create: String,
-    pub(super) others: Vec<Other>,
-    /// Columns that a route fills: a person has made the table, and its keys.
+    pub(super) others: Vec<OtherShard>,
+    /// The columns that a route's extract rules fill. If there are any, the operator has created the table
+    /// and its keys.
     filled: Vec<String>,
     pub(super) notes: MergeNotes,
     turn: MergeTurn,
@@ -51,19 +53,21 @@ pub struct Merge {
 }
 
 impl Merge {
-    /// `filled`: columns that a route fills.
+    /// Starts a merge for one shard. `create` is the `SHOW CREATE TABLE` output of `target`, and
+    /// `extracted_columns` are filled by a route.
     pub fn new(
         target: TableModel,
         create: &str,
-        others: Vec<Other>,
-        filled: Vec<String>,
-        notes: MergeNotes,
+        others: Vec<OtherShard>,
+        extracted_columns: Vec<String>,
+        state: MergeNotes,
     ) -> Self {
         let (create, turn) = (create.to_owned(), MergeTurn::default());
-        Self { target, create, others, filled, notes, turn, renames: Vec::new() }
+        Self { target, create, others, filled: extracted_columns, notes: state, turn, renames: Vec::new() }
     }
 
-    /// Columns that have come to the target anew have no former values.
+    /// Sets the logical clock. Forgets the dropped columns that were since recreated on the target, because
+    /// their old values are gone.
     #[must_use]
     pub fn in_turn(mut self, turn: MergeTurn) -> Self {
         self.notes.left.retain(|column, seen| turn.made.get(column).is_none_or(|made| *made <= *seen));
@@ -71,30 +75,35 @@ impl Merge {
         self
     }
 
-    /// What is to be remembered after all statements.
+    /// Returns the shard state to store after the merged statements.
     pub fn into_notes(self) -> MergeNotes {
         self.notes
     }
 
-    /// Whether the rows of a shard that is made now have their place; the error names what they lack.
+    /// Checks that the target table accepts the rows of a newly created shard. The error describes the first
+    /// incompatibility.
     pub fn takes(&self, shard: &TableModel) -> Result<(), String> {
         let target = self.target.without_columns(self.filled.iter().map(String::as_str));
-        // Keys of the target are its own: they have been there before.
-        let lacking =
-            lacks(&target, shard).into_iter().find(|what| !matches!(what, Incompatibility::UniqueKey(_)));
-        lacking.map_or(Ok(()), |what| Err(format!("the target's table lacks {what}")))
+        // The target's unique keys existed before the shard, so they do not count.
+        let lacking = lacks(&target, shard)
+            .into_iter()
+            .find(|problem| !matches!(problem, Incompatibility::UniqueKey(_)));
+        lacking
+            .map_or(Ok(()), |problem| Err(format!("the new shard does not fit the merged table: {problem}")))
     }
 
-    /// The part of a statement (with the target's names) that is executed now; `None`: nothing of it. The error says what it has to
-    /// wait for; nothing is remembered then.
+    /// Returns the part of a routed statement to run on the target now, if any. An error is the reason why
+    /// the statement must wait, and leaves the state unchanged.
     pub fn alter(&mut self, sql: &str) -> Result<Option<String>, String> {
         let before = self.clone();
         self.parts(sql).inspect_err(|_| *self = before)
     }
 
+    /// Implements [`Self::merge_alter`], but may leave the state partly changed after an error.
     fn parts(&mut self, sql: &str) -> Result<Option<String>, String> {
-        let mut alter = Alter::parse(sql).ok_or("it can't be split into single changes of a table")?;
-        // A key may stand before its column.
+        let mut alter =
+            Alter::parse(sql).ok_or("the statement cannot be split into separate ALTER TABLE clauses")?;
+        // An index may be listed before the column that it uses.
         alter.parts.sort_by_key(|part| match part.change {
             Change::DropKey(_) | Change::DropConstraint(_) => 0,
             Change::Option => 1,
@@ -115,38 +124,41 @@ impl Merge {
         Ok(Some(sql))
     }
 
-    fn part(&mut self, alter: &Alter, part: &Part) -> Result<Option<String>, String> {
-        let part = &part.at_target(&self.notes.renamed);
-        let text = &part.text;
-        match &part.change {
+    /// Returns the clause to run now in place of `clause`, if any. The error is the reason to wait.
+    fn part(&mut self, alter: &Alter, clause: &Part) -> Result<Option<String>, String> {
+        let clause = &clause.at_target(&self.notes.renamed);
+        let text = &clause.text;
+        match &clause.change {
             Change::AddColumn(name) => self.add_column(alter, text, name),
             Change::DropColumn(name) => self.drop_column(alter, text, name),
             Change::Column(from, to) if from.eq_ignore_ascii_case(to) => self.change_column(alter, text, to),
             Change::Column(from, to) => self.rename_column(alter, text, from, to),
             Change::Default(name) => {
-                let there = self.target.column(name).is_some();
-                Ok(if there { self.take(alter, text.clone()).ok() } else { None })
+                let exists = self.target.column(name).is_some();
+                Ok(if exists { self.take(alter, text.clone()).ok() } else { None })
             }
             Change::AddKey => self.add_key(alter, text),
             Change::DropKey(name) => self.drop_key(alter, text, name),
             Change::RenameKey(from, _) => {
-                let there = self.target.keys.iter().any(|k| k.name.eq_ignore_ascii_case(from));
-                Ok(if there { self.take(alter, text.clone()).ok() } else { None })
+                let exists = self.target.keys.iter().any(|k| k.name.eq_ignore_ascii_case(from));
+                Ok(if exists { self.take(alter, text.clone()).ok() } else { None })
             }
             Change::AddForeign => self.add_foreign(alter, text),
             Change::DropConstraint(name) => self.drop_constraint(alter, text, name),
-            // The sources see to it.
+            // The sources enforce CHECK constraints.
             Change::Check | Change::How => Ok(None),
             Change::Partitions if self.create.contains("PARTITION BY") => {
-                Err("the partitions of the target's table hold the rows of all shards".to_owned())
+                Err("the partitions of the target table hold the rows of all shards".to_owned())
             }
             Change::Partitions => Ok(None),
             Change::Option => self.option(alter, text),
-            Change::Other => Err(format!("`{text}` can't be split from the rest of the statement")),
+            Change::Other => {
+                Err(format!("the clause `{text}` cannot be separated from the rest of the statement"))
+            }
         }
     }
 
-    /// The target's table after one part.
+    /// Returns the target table as it would be after the clause `text`.
     pub(super) fn after(&self, alter: &Alter, text: &str) -> Result<TableModel, String> {
         let mut next = self.target.clone();
         let sql = alter.statement(&[text.to_owned()]);
@@ -154,7 +166,8 @@ impl Merge {
         Ok(next)
     }
 
-    /// Executes a part, if all others can live with it.
+    /// Applies a clause to the model of the target and returns it. Fails without a change if another shard
+    /// conflicts with the clause.
     pub(super) fn take(&mut self, alter: &Alter, text: String) -> Result<String, String> {
         let next = self.after(alter, &text)?;
         for other in &self.others {
@@ -164,220 +177,253 @@ impl Merge {
         Ok(text)
     }
 
-    fn allows(&self, other: &Other, next: &TableModel) -> Result<(), String> {
+    /// Checks that the shard `other` can keep replicating if the target table changes to `next`.
+    fn allows(&self, other: &OtherShard, next: &TableModel) -> Result<(), String> {
         let shape = other.shape.as_ref().unwrap_or(&self.target);
         let before = lacks(&self.target, shape);
-        if let Some(what) = lacks(next, shape).into_iter().find(|what| !before.contains(what)) {
-            return Err(format!("the rows of {} would find {what}", other.name));
+        if let Some(problem) = lacks(next, shape).into_iter().find(|problem| !before.contains(problem)) {
+            return Err(format!("the rows of {} would not fit after the statement: {problem}", other.name));
         }
-        // What is not known of may lack any of them, and who stands at a statement is about to get them.
+        // A shard with an unknown shape may lack any column, and a waiting shard may only be about to add it.
         let lacks = |c: &&Column| other.shape.as_ref().is_none_or(|shape| shape.column(&c.name).is_none());
         let absent = |c: &&Column| other.stopped || lacks(c);
         let both = next.columns.iter().filter(absent).filter_map(|c| Some((c, self.target.column(&c.name)?)));
         for (after, before) in both {
             if Start::of(after) != Start::of(before) || (takes_absence(before) && !takes_absence(after)) {
                 let column = after.name.to_lowercase();
-                return Err(format!("{} has no column {column} yet, and gets its default", other.name));
+                return Err(format!(
+                    "{} has no column {column} yet and relies on its current default",
+                    other.name
+                ));
             }
         }
         match disturbs(&self.target, next).filter(|_| !other.stopped && !other.ours) {
-            Some(why) => Err(format!("{} writes to the table, and {why}", other.name)),
+            Some(reason) => Err(format!("{} writes to the table, and {reason}", other.name)),
             None => Ok(()),
         }
     }
 
-    /// The part as it is, or without the place of its column where the target does not know that.
+    /// Returns the clause, without its position if AFTER names a column that the target lacks.
     pub(super) fn placed(&self, alter: &Alter, text: &str) -> String {
         let bare = without_place(text);
         let lost = self.after(alter, text).is_err() && self.after(alter, &bare).is_ok();
         if lost { bare } else { text.to_owned() }
     }
 
+    /// Returns the clause to run now, if any, for a shard's ADD COLUMN. If another shard has already added
+    /// the column, the defaults must match, and the type is widened if necessary. The error is the reason to
+    /// wait.
     fn add_column(&mut self, alter: &Alter, text: &str, name: &str) -> Result<Option<String>, String> {
-        let Some(there) = self.target.column(name).cloned() else {
+        let Some(existing) = self.target.column(name).cloned() else {
             let text = self.placed(alter, text);
             let start = self.after(alter, &text)?.column(name).map(Start::of);
             if self.is_keyless() && matches!(start, Some(Start::Now | Start::Unknown)) {
-                // Nothing would tell rows of the others from those that have a value of their own there.
+                // Rows that got a non-constant default could not be distinguished from rows with an explicit
+                // value.
                 self.all_have(name)?;
             }
-            let taken = self.take(alter, text.clone()).or_else(|why| {
-                // Rows of the others leave it out: until they have it, it has the default that the servers put in anyway.
+            let applied = self.take(alter, text.clone()).or_else(|reason| {
+                // The other shards omit the column, so make its implicit default explicit until they have it.
                 let next = self.after(alter, &text)?;
                 let value = next.column(name).filter(|c| !takes_absence(c)).and_then(implicit);
-                let value = value.ok_or_else(|| why.clone())?;
-                self.take(alter, with_default(&text, &value)).map_err(|_| why)
+                let value = value.ok_or_else(|| reason.clone())?;
+                self.take(alter, with_default(&text, &value)).map_err(|_| reason)
             })?;
             self.has_made(name);
-            return Ok(Some(taken));
+            return Ok(Some(applied));
         };
         let lower = name.to_lowercase();
         if self.notes.left.contains_key(&lower) {
             return Err(format!(
-                "column {lower} was dropped from this shard, and the target still has it for others: rows of the shard would get \
-                 their former values back"
+                "column {lower} was dropped from this shard, but the target keeps it for other shards, so \
+                 adding it again would restore its old values"
             ));
         }
-        // The column as the shard has it.
+        // Derive the shard's definition of the column.
         let mut bare = self.target.without_columns(std::iter::once(name));
         let alone = alter.statement(&[without_place(text)]);
         bare.apply_alter(&alone, SqlMode::default()).map_err(|e| e.to_string())?;
-        let asked = bare.column(name).cloned().ok_or("the column can't be found")?;
-        let (ours, theirs) = (Start::of(&asked), Start::of(&there));
+        let requested = bare.column(name).cloned().ok_or("cannot find the column that the clause defines")?;
+        let (ours, theirs) = (Start::of(&requested), Start::of(&existing));
         if !ours.agrees(&theirs) {
             return Err(format!(
-                "column {lower} begins with another value at this shard ({}) than at the target ({})",
-                asked.default.as_deref().unwrap_or("no default"),
-                there.default.as_deref().unwrap_or("no default"),
+                "column {lower} has a different default on this shard ({}) than on the target ({})",
+                requested.default.as_deref().unwrap_or("no default"),
+                existing.default.as_deref().unwrap_or("no default"),
             ));
         }
-        // By now its rows may have what another statement has put there.
+        // Another statement may have changed the column in this shard's rows since it was added.
         self.distrust(name, ours != Start::Now)?;
-        if let Err(why) = Fit::of(&asked, &there) {
-            let wider = as_modify(text).ok_or_else(|| format!("column {lower}: {why}"))?;
-            return self.take(alter, wider).map(Some).map_err(|e| format!("column {lower}: {why}; {e}"));
+        if let Err(reason) = Fit::of(&requested, &existing) {
+            let wider = as_modify(text).ok_or_else(|| format!("column {lower}: {reason}"))?;
+            return self.take(alter, wider).map(Some).map_err(|e| format!("column {lower}: {reason}; {e}"));
         }
-        if !asked.nullable && asked.default.is_none() && there.default.is_some() {
-            // The last one: nobody needs the default any more.
+        if !requested.nullable && requested.default.is_none() && existing.default.is_some() {
+            // If this is the last shard, the temporary default can be removed.
             let bare = format!("ALTER COLUMN {} DROP DEFAULT", quote_identifier(name));
             return Ok(self.take(alter, bare).ok());
         }
         Ok(None)
     }
 
+    /// Returns the clause to run now, if any, for a shard's DROP COLUMN. While other shards need the column,
+    /// it is kept, with a default if necessary. The error is the reason to wait.
     fn drop_column(&mut self, alter: &Alter, text: &str, name: &str) -> Result<Option<String>, String> {
         let lower = name.to_lowercase();
         self.notes.loose.retain(|n| *n != lower);
-        self.notes.renamed.retain(|_, there| !there.eq_ignore_ascii_case(name));
+        self.notes.renamed.retain(|_, existing| !existing.eq_ignore_ascii_case(name));
         if self.turn.made.get(&lower).is_some_and(|made| *made >= self.turn.since) {
-            // While the shard stood here, another one has dropped the column for both, and made it anew.
+            // While this shard was waiting, another shard dropped and recreated the column for both.
             return Ok(None);
         }
-        let Some(there) = self.target.column(name).cloned() else {
+        let Some(existing) = self.target.column(name).cloned() else {
             self.notes.left.remove(&lower);
             return Ok(None);
         };
-        let why = match self.take(alter, text.to_owned()) {
+        let reason = match self.take(alter, text.to_owned()) {
             Ok(text) => {
                 self.notes.left.remove(&lower);
                 return Ok(Some(text));
             }
-            Err(why) => why,
+            Err(reason) => reason,
         };
         if self.is_keyless() {
-            return Err(format!("{why}; rows without a key are found by all columns"));
+            return Err(format!(
+                "{reason}; the drop cannot be deferred, because rows without a key are matched by all columns"
+            ));
         }
         let has = |key: &crate::model::Key| {
-            key.parts.iter().any(|p| p.column.as_ref().is_some_and(|c| there.is_named(c)))
+            key.parts.iter().any(|p| p.column.as_ref().is_some_and(|c| existing.is_named(c)))
         };
         if self.target.unique_keys().any(has) {
-            return Err(format!("{why}; a unique key has it"));
+            return Err(format!(
+                "{reason}; the drop cannot be deferred, because the column is part of a unique key"
+            ));
         }
-        let kept = match takes_absence(&there) {
+        let kept = match takes_absence(&existing) {
             true => None,
             false => {
-                let value = stand_in(&there).ok_or_else(|| why.clone())?;
+                let value = stand_in(&existing).ok_or_else(|| reason.clone())?;
                 let text = format!("ALTER COLUMN {} SET DEFAULT {value}", quote_identifier(name));
-                Some(self.take(alter, text).map_err(|_| why)?)
+                Some(self.take(alter, text).map_err(|_| reason)?)
             }
         };
         self.notes.left.insert(lower, self.turn.seen);
         Ok(kept)
     }
 
+    /// Returns the clause to run now, if any, for a shard's MODIFY COLUMN. A narrower type is deferred while
+    /// other shards need the wider one. The error is the reason to wait.
     pub(super) fn change_column(
         &mut self,
         alter: &Alter,
         text: &str,
         name: &str,
     ) -> Result<Option<String>, String> {
-        let there = self.column(name)?;
+        let existing = self.column(name)?;
         let text = self.placed(alter, text);
-        let asked = self.after(alter, &text)?.column(name).cloned().ok_or("the column can't be found")?;
-        if there.ty.kind.is_integer()
-            && asked.ty.kind.is_text()
+        let requested = self
+            .after(alter, &text)?
+            .column(name)
+            .cloned()
+            .ok_or("cannot find the column that the clause defines")?;
+        if existing.ty.kind.is_integer()
+            && requested.ty.kind.is_text()
             && self.create.to_lowercase().contains("zerofill")
         {
             return Err(format!(
-                "column {} may have leading zeros, which only a text keeps",
+                "column {} may be ZEROFILL, so converting it to a string type may add leading zeros",
                 name.to_lowercase()
             ));
         }
-        if Fit::of(&there, &asked).is_err() && Fit::of(&asked, &there).is_err() {
+        if Fit::of(&existing, &requested).is_err() && Fit::of(&requested, &existing).is_err() {
             self.all_have(name)?;
         }
-        // Shards without the column go on with its present default.
-        let none = || implicit(&there).filter(|_| !there.nullable).unwrap_or_else(|| "NULL".to_owned());
-        let default = there.default.clone().unwrap_or_else(none);
-        // NOT NULL DEFAULT NULL is no definition.
-        let same_default =
-            (asked.nullable || !default.eq_ignore_ascii_case("NULL")).then(|| with_default(&text, &default));
+        // Shards that lack the column rely on its current default.
+        let none = || implicit(&existing).filter(|_| !existing.nullable).unwrap_or_else(|| "NULL".to_owned());
+        let default = existing.default.clone().unwrap_or_else(none);
+        // NOT NULL DEFAULT NULL is invalid.
+        let same_default = (requested.nullable || !default.eq_ignore_ascii_case("NULL"))
+            .then(|| with_default(&text, &default));
         match self
             .take(alter, text)
-            .or_else(|why| same_default.and_then(|text| self.take(alter, text).ok()).ok_or(why))
+            .or_else(|reason| same_default.and_then(|text| self.take(alter, text).ok()).ok_or(reason))
         {
-            // Where nothing is left to change it costs nothing, and brings what is not looked at here, as a comment.
+            // A redundant MODIFY is cheap, and applies attributes that the model does not track, such as a
+            // comment.
             Ok(text) => Ok(Some(text)),
-            Err(why) => {
-                Fit::of(&asked, &there).map_err(|_| why)?;
-                // Wider than the shard needs it. What the narrower type does to a value is not seen at the target.
-                self.distrust(name, Fit::of(&there, &asked).is_ok())?;
+            Err(reason) => {
+                Fit::of(&requested, &existing).map_err(|_| reason)?;
+                // The target column stays wider, so it does not reflect how the narrower type has changed
+                // existing values.
+                self.distrust(name, Fit::of(&existing, &requested).is_ok())?;
                 Ok(None)
             }
         }
     }
 
+    /// Records that this shard has created a column on the target.
     pub(super) fn has_made(&mut self, column: &str) {
         let lower = column.to_lowercase();
         self.notes.left.remove(&lower);
         self.notes.made.insert(lower, self.turn.seen);
     }
 
-    /// Whoever lacks a column that has become another one may still be about to make the former.
+    /// Fails unless every other shard has the column. A shard without it may still be about to add its
+    /// previous definition.
     pub(super) fn all_have(&self, column: &str) -> Result<(), String> {
-        let lacks = |other: &&Other| other.shape.as_ref().is_none_or(|shape| shape.column(column).is_none());
+        let lacks =
+            |other: &&OtherShard| other.shape.as_ref().is_none_or(|shape| shape.column(column).is_none());
         let behind = self.others.iter().find(lacks);
         behind.map_or(Ok(()), |other| Err(format!("{} has not reached this change yet", other.name)))
     }
 
+    /// Returns a table option clause if it should run now. The error is the reason to wait.
     fn option(&mut self, alter: &Alter, text: &str) -> Result<Option<String>, String> {
         let next = self.after(alter, text)?;
         if next == self.target {
-            // What rebuilds a shard need not rebuild the table of all.
+            // Rebuilding one shard does not require rebuilding the merged table.
             let comment = text.trim_start().to_ascii_uppercase().starts_with("COMMENT");
             return Ok(comment.then(|| text.to_owned()));
         }
-        let Err(why) = self.take(alter, text.to_owned()) else { return Ok(Some(text.to_owned())) };
+        let Err(reason) = self.take(alter, text.to_owned()) else { return Ok(Some(text.to_owned())) };
         for column in &next.columns {
-            let there = self.column(&column.name)?;
-            if *column != there {
-                Fit::of(column, &there).map_err(|_| why.clone())?;
+            let existing = self.column(&column.name)?;
+            if *column != existing {
+                Fit::of(column, &existing).map_err(|_| reason.clone())?;
                 self.distrust(&column.name, true)?;
             }
         }
         Ok(None)
     }
 
+    /// Returns a copy of a column of the target table, or an error if it does not exist.
     pub(super) fn column(&self, name: &str) -> Result<Column, String> {
-        self.target.column(name).cloned().ok_or_else(|| format!("the target's table has no column {name}"))
+        self.target.column(name).cloned().ok_or_else(|| format!("the target table has no column {name}"))
     }
 
-    /// From now on rows of the shard are not told apart by the column. `equal`: its values are the same as far as is known, which is
-    /// enough where only the whole row says which is meant: there a miss stops the task.
-    fn distrust(&mut self, name: &str, equal: bool) -> Result<(), String> {
+    /// Stops using a column to match this shard's rows, because its values on the target may differ. If the
+    /// column is needed to identify rows, it stays in use, and this fails unless `values_equal` is set. In a
+    /// table without a key, a wrong assumption then stops the task.
+    fn distrust(&mut self, name: &str, values_equal: bool) -> Result<(), String> {
         let lower = name.to_lowercase();
         let Some((key, _)) = self.target.identity_key() else {
-            return match equal {
+            return match values_equal {
                 true => Ok(()),
-                false => {
-                    Err(format!("rows without a key are told apart by column {lower}, whose values differ"))
-                }
+                false => Err(format!(
+                    "the table has no key, so rows are matched by column {lower}, whose values may differ \
+                     on the target"
+                )),
             };
         };
         let in_key =
             |part: &crate::model::KeyPart| part.column.as_ref().is_some_and(|c| c.to_lowercase() == lower);
         if key.parts.iter().any(in_key) {
-            return if equal { Ok(()) } else { Err(format!("rows are found by column {lower}")) };
+            return if values_equal {
+                Ok(())
+            } else {
+                Err(format!("column {lower} identifies the rows, and its values may differ on the target"))
+            };
         }
         if !self.notes.loose.contains(&lower) {
             self.notes.loose.push(lower);
@@ -385,7 +431,7 @@ impl Merge {
         Ok(())
     }
 
-    pub(super) fn others(&self) -> &[Other] {
+    pub(super) fn others(&self) -> &[OtherShard] {
         &self.others
     }
 
@@ -393,6 +439,8 @@ impl Merge {
         self.target.identity_key().is_none()
     }
 
+    /// Returns whether the operator has defined the target's unique keys, so that shards must not change
+    /// them.
     pub(super) fn keys_are_given(&self) -> bool {
         !self.filled.is_empty()
     }

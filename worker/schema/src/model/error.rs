@@ -9,14 +9,14 @@ pub enum ModelError {
     #[error("cannot parse the table definition {0}")]
     Lex(#[from] LexError),
     /// The statement has an unknown or malformed clause.
-    #[error("cannot parse the table definition at byte {offset} (near {near:?}): {what}")]
+    #[error("cannot parse the table definition at byte {offset} (near {near:?}): {reason}")]
     Syntax {
         /// Byte offset.
         offset: usize,
         /// The text at the offset.
         near: String,
         /// The expected or unknown syntax.
-        what: &'static str,
+        reason: &'static str,
     },
     /// The change names a column that the model does not have.
     #[error("table {table} has no column {column}")]
@@ -43,11 +43,11 @@ pub enum ModelError {
         name: String,
     },
     /// A TABLE_MAP of the binlog differs from the model.
-    #[error("the binlog rows of table {table} do not match its tracked definition: {what}")]
+    #[error("the binlog rows of table {table} do not match its tracked definition: {reason}")]
     Mismatch {
         /// The quoted table name.
         table: String,
         /// The first difference.
-        what: String,
+        reason: String,
     },
 }

@@ -4,9 +4,9 @@ use super::error::ModelError;
 use crate::lex::Cursor;
 
 /// Creates a syntax error at the position of the cursor.
-pub(super) fn syntax(c: &Cursor<'_, '_>, what: &'static str) -> ModelError {
+pub(super) fn syntax(c: &Cursor<'_, '_>, reason: &'static str) -> ModelError {
     let near = c.peek().map_or_else(String::new, |t| t.text.chars().take(40).collect());
-    ModelError::Syntax { offset: c.offset(), near, what }
+    ModelError::Syntax { offset: c.offset(), near, reason }
 }
 
 pub(super) fn name(c: &mut Cursor<'_, '_>) -> Result<String, ModelError> {

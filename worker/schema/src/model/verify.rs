@@ -18,7 +18,7 @@ impl TableModel {
     /// signedness, names and members if the source logs them. After a mismatch, rows cannot be decoded
     /// reliably.
     pub fn verify_against(&self, map: &TableMap) -> Result<(), ModelError> {
-        let mismatch = |what: String| Err(ModelError::Mismatch { table: self.table_text(), what });
+        let mismatch = |reason: String| Err(ModelError::Mismatch { table: self.table_text(), reason });
         let hashes = map.columns.get(self.columns.len()..).unwrap_or_default();
         let has_hashes =
             hashes.len() == self.hash_columns() && hashes.iter().all(|c| c.kind == BinlogType::LongLong);
@@ -30,8 +30,8 @@ impl TableModel {
             ));
         }
         for (i, (column, meta)) in self.columns.iter().zip(&map.columns).enumerate() {
-            if let Some(what) = difference(column, meta) {
-                return mismatch(format!("column {} ({}): {what}", i + 1, column.name));
+            if let Some(reason) = difference(column, meta) {
+                return mismatch(format!("column {} ({}): {reason}", i + 1, column.name));
             }
         }
         Ok(())

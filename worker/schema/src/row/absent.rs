@@ -1,5 +1,6 @@
-//! Columns that the image of an INSERT leaves out: under `binlog_row_image=MINIMAL` only what the statement named is
-//! logged, and the rest took the source's defaults, which the target's need not be.
+//! Values for columns that the image of an INSERT omits. With `binlog_row_image=MINIMAL`, only the columns
+//! named in the statement are logged. The others got the source's defaults, which may differ from the
+//! target's.
 
 use super::byte_literal::{introducer, push_binary, push_characters};
 use crate::charset::{is_wide, normalise_charset};
@@ -8,12 +9,11 @@ use crate::model::{Column, TypeKind};
 use crate::quote::push_quoted_bytes;
 use crate::sql_mode::SqlMode;
 
-/// What to write for such a column.
+/// The value to write for a column that a row image omits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Absent {
-    /// Nothing: the target computes it.
+    /// No value is written, because the target computes it.
     LeaveOut,
-    /// `NULL`.
     Null,
     /// The source's default, a literal.
     Default(Vec<u8>),
@@ -22,6 +22,7 @@ pub(super) enum Absent {
 }
 
 impl Absent {
+    /// Determines the value that the source stored in a column that an INSERT omitted.
     pub fn of(source: &Column, target: &Column) -> Self {
         if target.is_generated() {
             return Absent::LeaveOut;
@@ -31,20 +32,20 @@ impl Absent {
         }
         let text = match source.default.as_deref().map(str::trim) {
             None if source.nullable => return Absent::Null,
-            // What a server without strict mode puts in.
+            // Only a server without strict mode fills in a value here.
             None => return Absent::Unknown,
             Some(text) => text,
         };
         if text.eq_ignore_ascii_case("NULL") {
             return Absent::Null;
         }
-        // A definition shows it in the time zone of whoever asked.
-        let moves =
+        // A TIMESTAMP default is printed in the time zone of the session that read the definition.
+        let depends_on_zone =
             source.ty.kind == TypeKind::Timestamp && !text.trim_matches('\'').starts_with("0000-00-00");
-        if moves { None } else { literal(source, text) }.map_or(Absent::Unknown, Absent::Default)
+        if depends_on_zone { None } else { literal(source, text) }.map_or(Absent::Unknown, Absent::Default)
     }
 
-    /// Bytes of another character set mean nothing to a target that takes UTF-8 only.
+    /// Turns a default in another character set into `Unknown` if the target accepts only UTF-8.
     pub fn for_target(self, target: &crate::model::TableModel) -> Self {
         let is_foreign = |text: &[u8]| {
             text.starts_with(b"_") && !text.starts_with(b"_utf8mb4") && !text.starts_with(b"_binary")
@@ -56,7 +57,8 @@ impl Absent {
     }
 }
 
-/// The value that a literal gives to the column, as every session and every character set understands it.
+/// Converts a DEFAULT to a literal that means the same in every session and character set. Returns `None` if
+/// it is not a constant with a certain value.
 fn literal(column: &Column, text: &str) -> Option<Vec<u8>> {
     let tokens = tokenize(text, SqlMode::default()).ok()?;
     let (charset, tokens) = match tokens.as_slice() {
@@ -83,7 +85,8 @@ fn literal(column: &Column, text: &str) -> Option<Vec<u8>> {
         Given::Number if kind == TypeKind::Binary => push_binary(&mut out, text.as_bytes(), width(column)),
         Given::Number => out.extend_from_slice(text.as_bytes()),
         Given::Text(value) if kind.is_binary() => {
-            // Other characters are bytes of a character set that is not known, and MariaDB shows them as question marks.
+            // The bytes of other characters depend on an unknown character set, and MariaDB prints them as
+            // question marks.
             let sure = value.is_ascii() && !value.contains('?');
             sure.then(|| push_binary(&mut out, value.as_bytes(), width(column)))?;
         }
@@ -100,24 +103,25 @@ fn literal(column: &Column, text: &str) -> Option<Vec<u8>> {
             out.extend_from_slice(introducer(charset.as_deref().or(column.charset.as_deref())?).as_bytes());
             push_quoted_bytes(&mut out, &bytes);
         }
-        // A number.
+        // In other columns, the literal is a number.
         Given::Bytes(_) => out.extend_from_slice(text.as_bytes()),
     }
     Some(out)
 }
 
-/// What stands in a definition as a default.
+/// A parsed DEFAULT literal.
 enum Given {
     Text(String),
     Bytes(Vec<u8>),
     Number,
 }
 
+/// Returns the length to which a BINARY column pads its values, and 0 for other types.
 fn width(column: &Column) -> usize {
     if column.ty.kind == TypeKind::Binary { column.ty.length.unwrap_or(1) as usize } else { 0 }
 }
 
-/// The bytes of `x'..'`, `0x..`, `b'..'` and `0b..`; digits that are missing at the front are 0.
+/// Decodes `x'..'`, `0x..`, `b'..'` or `0b..` to bytes, padding with leading zeros.
 fn bytes_of(token: &Token<'_>) -> Option<Vec<u8>> {
     let digits = token.text.get(2..)?.trim_end_matches('\'');
     let (size, radix) = if token.kind == TokenKind::Hex { (2, 16) } else { (8, 2) };
@@ -179,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn literals_in_digits_are_bytes_of_strings_and_values_of_numbers() {
+    fn hex_and_bit_defaults_are_bytes_in_strings_and_numbers_elsewhere() {
         let columns = "a BINARY(3) DEFAULT 0x41, b BINARY(3) DEFAULT 'A\\0\\0', c BINARY(2) DEFAULT b'1000001', d VARBINARY(3) DEFAULT x'4100', \
             e BINARY(2) DEFAULT 5, f VARBINARY(3) DEFAULT '?', g CHAR(3) DEFAULT 0x41, h VARCHAR(3) CHARACTER SET latin1 DEFAULT 0xE9, \
             i VARCHAR(3) DEFAULT _latin1 0x41, j VARCHAR(3) DEFAULT _latin1'abc', k INT DEFAULT 0x41, l BIT(8) DEFAULT 0b101, \

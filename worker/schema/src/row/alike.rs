@@ -1,28 +1,29 @@
-//! When two texts of a column mean the same value.
+//! Compares the text that the source and the target return for one column.
 
 use super::digits::vector;
 use super::json_numbers::comparable;
 use crate::model::TypeKind;
 
-/// Stands for a document that is too long to be read, and for whatever it says; no document itself.
+/// The placeholder for a JSON document that is too long to read. It is not valid JSON, and matches any
+/// document.
 pub(super) const UNREAD: &str = "(long)";
 
-/// How the texts of a column at both ends are compared.
+/// How the source and target values of a column are compared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Alike {
     /// Byte for byte.
     Bytes,
-    /// As numbers with all their digits.
+    /// As exact decimal numbers.
     Digits,
     /// As DOUBLE.
     Float,
-    /// As times, whose fractions may have more zeros.
+    /// As temporal values, ignoring trailing zeros in the fraction.
     Time,
     /// As sets of members.
     Members,
-    /// As what the document says.
+    /// As parsed JSON documents.
     Json,
-    /// As the numbers of a vector, which the target may give as text.
+    /// As vector elements, which the target may return as text.
     Vector,
 }
 
@@ -47,6 +48,7 @@ impl Alike {
         }
     }
 
+    /// Returns whether the source text `a` and the target text `b` represent the same value.
     pub fn same(self, a: &[u8], b: &[u8]) -> bool {
         if a == b {
             return true;
@@ -78,7 +80,7 @@ fn number(text: &[u8]) -> Option<f64> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Sign, digits before and after the point, without zeros that say nothing.
+/// Splits a decimal number into its sign, integer digits and fractional digits, without insignificant zeros.
 fn digits(text: &[u8]) -> (bool, &[u8], &[u8]) {
     let (negative, text) = text.strip_prefix(b"-").map_or((false, text), |rest| (true, rest));
     let point = text.iter().position(|b| *b == b'.').unwrap_or(text.len());
@@ -88,13 +90,14 @@ fn digits(text: &[u8]) -> (bool, &[u8], &[u8]) {
     (negative && !(whole.is_empty() && fraction.is_empty()), whole, fraction)
 }
 
+/// Removes trailing zeros from the fraction of a temporal value, and the time from a DATETIME at midnight.
 fn moment(text: &[u8]) -> &[u8] {
     let mut text = text;
     if text.contains(&b'.') {
         text = &text[..text.iter().rposition(|b| *b != b'0').map_or(0, |n| n + 1)];
         text = text.strip_suffix(b".").unwrap_or(text);
     }
-    // A DATE that became a DATETIME.
+    // A DATE may be stored in a DATETIME column.
     text.strip_suffix(b" 00:00:00").unwrap_or(text)
 }
 
@@ -103,7 +106,7 @@ mod tests {
     use super::Alike::{self, *};
 
     #[test]
-    fn texts_that_mean_the_same() {
+    fn different_spellings_of_a_value_are_equal() {
         let cases: [(Alike, &str, &str); 13] = [
             (Json, "[1e15, -0.0, 1.5e-7]", "[1000000000000000, 0, 0.00000015]"),
             (Digits, "00042", "42"),
@@ -119,13 +122,13 @@ mod tests {
             (Json, r#"{"a": 1.10, "b": [1, null]}"#, r#"{"b":[1.0,null],"a":1.1}"#),
             (Bytes, "x", "x"),
         ];
-        for (alike, a, b) in cases {
-            assert!(alike.same(a.as_bytes(), b.as_bytes()), "{alike:?} {a} {b}");
+        for (comparison, a, b) in cases {
+            assert!(comparison.same(a.as_bytes(), b.as_bytes()), "{comparison:?} {a} {b}");
         }
     }
 
     #[test]
-    fn texts_that_do_not() {
+    fn different_values_are_not_equal() {
         let cases: [(Alike, &str, &str); 14] = [
             (Json, "[25.529404008730594]", "[25.52940400873059]"),
             (Json, "[9007199254740993]", "[9007199254740992]"),
@@ -142,8 +145,8 @@ mod tests {
             (Json, r#"{"a": 1}"#, r#"{"a": 1, "b": null}"#),
             (Bytes, "x", "X"),
         ];
-        for (alike, a, b) in cases {
-            assert!(!alike.same(a.as_bytes(), b.as_bytes()), "{alike:?} {a} {b}");
+        for (comparison, a, b) in cases {
+            assert!(!comparison.same(a.as_bytes(), b.as_bytes()), "{comparison:?} {a} {b}");
         }
     }
 }

@@ -1,21 +1,23 @@
-//! An UPDATE of many rows whose key is one number. Sorted by it, the server finds each row's values with few comparisons.
+//! Sorts a multi-row UPDATE by its integer key, so that the server finds each row's values with few
+//! comparisons.
 
 use std::io::Write as _;
 
 use super::pieces::RowPieces;
 
-/// Fewer rows gain nothing.
+/// Sorting does not pay off for fewer rows.
 const LEAST_ROWS: usize = 20;
 
 /// Changes in the order of their keys.
 pub(super) struct ByNumber<'a> {
-    /// Quoted.
+    /// The quoted key column.
     column: &'a [u8],
     changes: Vec<(i128, &'a RowPieces)>,
 }
 
 impl<'a> ByNumber<'a> {
-    /// `key` gives a change's number as text. `None` for few changes.
+    /// Sorts changes by the integer whose text `key` returns. Returns `None` if there are too few changes or
+    /// a key is not an integer.
     pub(super) fn new<'k>(
         column: &'a [u8],
         changes: &'a [RowPieces],
@@ -30,11 +32,12 @@ impl<'a> ByNumber<'a> {
         Some(Self { column, changes })
     }
 
-    /// `CASE WHEN key<=10 THEN .. WHEN key<=20 THEN .. END`; `of_group` writes the value for some of the changes.
+    /// Appends `CASE WHEN key<=10 THEN .. WHEN key<=20 THEN .. END`. `push_group` appends the expression for
+    /// each group of changes.
     pub(super) fn case(
         &self,
         out: &mut Vec<u8>,
-        of_group: impl Fn(&mut Vec<u8>, &mut dyn Iterator<Item = &RowPieces>),
+        push_group: impl Fn(&mut Vec<u8>, &mut dyn Iterator<Item = &RowPieces>),
     ) {
         out.extend_from_slice(b"CASE");
         for group in self.changes.chunks(self.changes.len().isqrt()) {
@@ -43,14 +46,14 @@ impl<'a> ByNumber<'a> {
             out.extend_from_slice(self.column);
             // Writing to memory does not fail.
             let _ = write!(out, "<={last} THEN ");
-            of_group(out, &mut group.iter().map(|(_, change)| *change));
+            push_group(out, &mut group.iter().map(|(_, change)| *change));
         }
         out.extend_from_slice(b" END");
     }
 
-    /// The first key and the last one, if the rows are all that there can be between them.
+    /// Returns the first and the last key if all keys are consecutive.
     pub(super) fn range(&self) -> Option<(i128, i128)> {
-        let follow = self.changes.windows(2).all(|pair| pair[0].0 + 1 == pair[1].0);
-        Some((self.changes.first()?.0, self.changes.last()?.0)).filter(|_| follow)
+        let are_consecutive = self.changes.windows(2).all(|pair| pair[0].0 + 1 == pair[1].0);
+        Some((self.changes.first()?.0, self.changes.last()?.0)).filter(|_| are_consecutive)
     }
 }

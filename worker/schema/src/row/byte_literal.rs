@@ -1,14 +1,15 @@
-//! Strings as literals that say what their bytes are.
+//! String literals with a character set introducer.
 
 use crate::charset::normalise_charset;
 use crate::quote::push_quoted_bytes;
 
-/// Text where the servers refuse a byte string.
+/// Appends a `_utf8mb4'..'` literal, for contexts in which servers reject a binary string.
 pub(super) fn push_characters(out: &mut Vec<u8>, text: &[u8]) {
     out.extend_from_slice(b"_utf8mb4");
     push_quoted_bytes(out, text);
 }
 
+/// Appends a `_binary'..'` literal, padded with zero bytes to at least `length`.
 pub(super) fn push_binary(out: &mut Vec<u8>, bytes: &[u8], length: usize) {
     out.extend_from_slice(b"_binary");
     push_quoted_bytes(out, bytes);
@@ -21,7 +22,8 @@ pub(super) fn push_binary(out: &mut Vec<u8>, bytes: &[u8], length: usize) {
     }
 }
 
-/// The introducer of a character set. What is in utf8mb3 is the same in utf8mb4, whose name is not deprecated.
+/// Returns the introducer of a character set, such as `_latin1`. The deprecated utf8mb3 is introduced as its
+/// superset utf8mb4.
 pub(super) fn introducer(charset: &str) -> String {
     match normalise_charset(charset).as_str() {
         "utf8mb3" => "_utf8mb4".to_owned(),

@@ -1,16 +1,17 @@
-//! What character sets and text types can hold.
+//! The capacity of character sets and text types.
 
 use crate::charset::normalise_charset;
 use crate::model::{ColumnType, TypeKind};
 
-/// Sets with every character of Unicode.
+/// Character sets that cover all of Unicode.
 const ALL: [&str; 5] = ["utf8mb4", "utf16", "utf16le", "utf32", "gb18030"];
-/// Sets with the characters of the first plane, which hold those of all sets but the ones above.
+/// Character sets that cover the Basic Multilingual Plane, and thus every character set except the full
+/// Unicode ones.
 const FIRST_PLANE: [&str; 2] = ["utf8mb3", "ucs2"];
-/// Sets whose first 128 characters are not those of ASCII.
+/// Character sets whose first 128 characters differ from ASCII.
 const NOT_ASCII: [&str; 1] = ["swe7"];
 
-/// Every text of the first set can be written in the second one.
+/// Returns whether the character set `to` has every character of `from`.
 pub(super) fn charset_holds(from: &str, to: &str) -> bool {
     let (from, to) = (normalise_charset(from), normalise_charset(to));
     let (from, to) = (from.as_str(), to.as_str());
@@ -21,7 +22,8 @@ pub(super) fn charset_holds(from: &str, to: &str) -> bool {
         || from == "gb2312" && to == "gbk"
 }
 
-/// A text of so many characters, in the column's own set at most so many bytes, has a place in the column.
+/// Returns whether a string fits into a text column. `bytes` is its maximum size in the column's character
+/// set.
 pub(super) fn text_fits(column: &ColumnType, characters: u64, bytes: u64) -> bool {
     match column.kind {
         TypeKind::Char | TypeKind::VarChar => characters <= u64::from(column.length.unwrap_or(1)),

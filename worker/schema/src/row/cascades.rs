@@ -33,13 +33,14 @@ struct Link {
     on_update: Action,
     /// The child's `ON UPDATE CURRENT_TIMESTAMP` columns.
     timestamps: Vec<String>,
-    /// An update of the child's rows may set a timestamp there or further down.
+    /// Whether updating child rows may set a timestamp in the child or its descendants.
     update_matters: bool,
-    /// A deletion of the parent's rows may do so.
+    /// Whether deleting parent rows may set such a timestamp.
     delete_matters: bool,
 }
 
 impl Link {
+    /// Parses the referenced columns and the actions of a foreign key of `child`.
     fn of(child: &TableModel, key: &ForeignKey) -> Option<Self> {
         let quoted = |name: &str| quote_identifier(&name.to_lowercase());
         let tokens = tokenize(&key.rest.0, SqlMode::default()).ok()?;
@@ -97,7 +98,8 @@ struct Rows<'a> {
 }
 
 impl Cascades {
-    /// Returns `None` if no referential action in these tables can set a timestamp.
+    /// Collects the cascading foreign keys of the tables. Returns `None` if no referential action can set a
+    /// timestamp.
     pub fn of(descendants: &[TableModel]) -> Option<Self> {
         let keys =
             descendants.iter().flat_map(|child| child.foreign_keys.iter().map(move |key| (child, key)));
@@ -143,7 +145,9 @@ impl Cascades {
         Some(statements)
     }
 
-    /// Deeper tables come first, because their rows are found through the old values of the tables above them.
+    /// Recursively appends the UPDATE statements for the descendants of `rows`. Deeper tables come first,
+    /// because their rows are found through the old values of their ancestors. Returns `None` if `paths_left`
+    /// runs out.
     fn follow<'a>(
         &'a self,
         rows: &Rows<'a>,

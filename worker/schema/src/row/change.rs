@@ -1,28 +1,28 @@
-//! A change of one row, as the binlog has it.
+//! A row change from the binlog.
 
 use dm_binlog::Value;
 
-/// One row image: a value per column of the source table, None where the image leaves the column out.
+/// A row image with one entry per source column. The entry is `None` if the image omits the column.
 pub type RowImage<'r, 'v> = &'r [Option<Value<'v>>];
 
 /// A change of one row.
 #[derive(Debug, Clone, Copy)]
 pub enum RowChange<'r, 'v> {
-    /// A new row.
+    /// An inserted row.
     Insert {
-        /// The row.
+        /// The new row.
         after: RowImage<'r, 'v>,
     },
-    /// A changed row.
+    /// An updated row.
     Update {
-        /// The row as it was.
+        /// The row before the update.
         before: RowImage<'r, 'v>,
-        /// The row as it is.
+        /// The row after the update.
         after: RowImage<'r, 'v>,
     },
-    /// A row that is gone.
+    /// A deleted row.
     Delete {
-        /// The row as it was.
+        /// The row before the deletion.
         before: RowImage<'r, 'v>,
     },
 }

@@ -20,9 +20,9 @@ pub(super) struct CoarseKeys {
 
 #[derive(Debug, Clone)]
 struct Part {
-    /// The position in `columns` of [`CoarseKeys::of`].
+    /// The position in the `columns` argument of [`CoarseKeys::detect`].
     column: usize,
-    /// Its literals name their character set, so that they can be converted.
+    /// A plan whose literals have an introducer, so that they can be converted.
     plan: ColumnPlan,
     /// How the source compares the column, if the target's comparison is coarser.
     source: Option<Comparison>,
@@ -37,6 +37,8 @@ struct Comparison {
 }
 
 impl Comparison {
+    /// Returns how the source compares a text column, if the target's collation may treat more values as
+    /// equal.
     fn if_coarser(source: &Column, target: &Column) -> Option<Self> {
         if !source.ty.kind.is_text() || !target.ty.kind.is_text() {
             return None;
@@ -51,6 +53,8 @@ impl Comparison {
             .then(|| Self { ignores_case: is_named && from.ends_with("_ci"), pads: is_named && pads(from) })
     }
 
+    /// Appends `operand` as a binary string without the letter case and trailing spaces that this comparison
+    /// ignores.
     fn push_operand(self, out: &mut Vec<u8>, operand: &[u8]) {
         let (lower, trim) =
             (if self.ignores_case { "LOWER" } else { "" }, if self.pads { "RTRIM" } else { "" });
@@ -60,6 +64,7 @@ impl Comparison {
     }
 }
 
+/// Returns the collation of a column, or else the default collation of its character set.
 fn collation(column: &Column) -> Option<&str> {
     column.collation.as_deref().or_else(|| default_collation(column.charset.as_deref()?))
 }
@@ -76,17 +81,18 @@ impl Part {
 }
 
 impl CoarseKeys {
-    /// Returns `None` if no unique key is coarser. `columns` are the plans of the values that a row has.
+    /// Returns the target's unique keys if one of them is coarser than on the source. `columns` are the plans
+    /// of a row's values.
     pub fn of(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Option<Self> {
         let comparison = |name: &str| Comparison::if_coarser(source.column(name)?, target.column(name)?);
         let mut names =
             target.unique_keys().flat_map(|key| &key.parts).filter_map(|part| part.column.as_deref());
         names.find_map(comparison)?;
         let part = |index: usize| {
-            let there = &target.columns[index];
-            let column = columns.iter().position(|plan| there.is_named(&plan.name))?;
-            let (mut plan, compared) = (columns[column].clone(), comparison(&there.name));
-            if let (Some(_), Bytes::Same, Some(charset)) = (compared, &plan.bytes, &there.charset) {
+            let target_column = &target.columns[index];
+            let column = columns.iter().position(|plan| target_column.is_named(&plan.name))?;
+            let (mut plan, compared) = (columns[column].clone(), comparison(&target_column.name));
+            if let (Some(_), Bytes::Same, Some(charset)) = (compared, &plan.bytes, &target_column.charset) {
                 plan.bytes = Bytes::Introduced(introducer(charset));
             }
             Some(Part { column, plan, source: compared })
@@ -95,13 +101,13 @@ impl CoarseKeys {
         Some(Self { table: target.name.quoted(), keys: target.unique_keys().filter_map(parts).collect() })
     }
 
-    /// See [`ColumnPlan::set_offset`].
+    /// Sets the session's UTC offset, for which TIMESTAMP literals are written.
     pub fn set_offset(&mut self, minutes: i16) {
         self.keys.iter_mut().flatten().for_each(|part| part.plan.set_offset(minutes));
     }
 
-    /// Returns the DELETE statements that make room for a row. `literal` returns the literal of a column's value for
-    /// the given plan, or `None` for NULL, which conflicts with nothing.
+    /// Returns the DELETE statements that remove the rows which conflict with a new row. `literal` returns
+    /// the literal of a column's value, or `None` for NULL, which conflicts with nothing.
     pub fn deletions(&self, literal: impl Fn(usize, &ColumnPlan) -> Option<Vec<u8>>) -> Vec<Vec<u8>> {
         let deletion = |key: &Vec<Part>| {
             let mut sql = format!("DELETE FROM {}", self.table).into_bytes();
@@ -118,7 +124,8 @@ impl CoarseKeys {
         self.keys.iter().filter_map(deletion).collect()
     }
 
-    /// Appends to a condition on the `identity` columns what keeps it from matching another row of the source.
+    /// Extends a condition on the `identity` columns, so that it cannot match a row whose key is different on
+    /// the source.
     pub fn narrow(
         &self,
         out: &mut Vec<u8>,

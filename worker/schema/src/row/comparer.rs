@@ -1,4 +1,4 @@
-//! Whether a row is the same at both ends: how to ask each of them for it, and how to read the answers.
+//! Builds the queries that read one row from the source and the target, and compares the results.
 
 use super::alike::{Alike, UNREAD};
 use super::extracted::extend;
@@ -10,53 +10,55 @@ use crate::filter::Extracted;
 use crate::model::{Column, TableModel, TypeKind};
 use crate::quote::quote_identifier;
 
-/// Bytes of text and BLOBs above which their length and digest stand for them.
+/// Longer TEXT and BLOB values are compared by length and digest.
 const LONG: usize = 4096;
-/// JSON is compared by what it says, which a digest does not show; beyond this it is not compared.
+/// Longer JSON documents are not compared. A digest would not work, because equal documents can have
+/// different texts.
 const LONGEST_JSON: usize = 1 << 20;
 
-/// Why rows of a table can't be compared.
+/// The reason why the rows of a table cannot be compared.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Incomparable {
-    /// The source's key does not tell rows apart at the target.
-    #[error("no unique key of {table} at the target has the columns {key}")]
+    /// The source's key does not identify rows on the target.
+    #[error("target table {table} has no unique key on the source's key columns ({key})")]
     NoCommonKey {
         /// Target table, quoted.
         table: String,
         /// Columns of the source's key.
         key: String,
     },
-    /// One end has a definition that the other does not have yet, or has no more.
-    #[error("the definitions at source and target do not fit: {0}")]
+    /// The definitions differ, for example because a DDL statement is not yet applied on the target.
+    #[error("the table definitions on the source and the target are incompatible: {0}")]
     Definitions(String),
 }
 
-/// Asks for rows and compares the answers.
+/// Builds the validation queries of one table and compares their results.
 ///
-/// The sessions need `SET NAMES binary`, time zone +00:00 and a sql_mode without ANSI_QUOTES and NO_BACKSLASH_ESCAPES.
+/// The sessions need `SET NAMES binary`, time zone +00:00 and a sql_mode without ANSI_QUOTES and
+/// NO_BACKSLASH_ESCAPES.
 #[derive(Debug, Clone)]
 pub struct RowComparer {
     source: Vec<u8>,
     target: Vec<u8>,
-    /// What finds this source's row at the target beside its key.
+    /// The conditions on extracted columns, which select this shard's row on the target.
     rest: Vec<u8>,
     columns: Vec<(usize, Alike)>,
     names: Vec<String>,
 }
 
 impl RowComparer {
-    /// The columns that are compared, in the order of their values.
+    /// Returns the names of the compared columns, in the order of the select list.
     pub fn column_names(&self) -> &[String] {
         &self.names
     }
 
-    /// `whole`: all columns; else only whether the row is there.
+    /// Creates a comparer for one table. Without `compare_values`, it only checks that rows exist.
     pub fn new(
         source: &TableModel,
         target: &TableModel,
         extracted: &[Extracted],
         finder: &RowFinder,
-        whole: bool,
+        compare_values: bool,
     ) -> Result<Self, Incomparable> {
         let misfit = |e: super::error::WriteError| Incomparable::Definitions(e.to_string());
         let (extended, added) = extend(source, target, extracted).map_err(misfit)?;
@@ -68,15 +70,16 @@ impl RowComparer {
             push_exact_condition(&mut rest, plan, &value.value())
                 .map_err(|e| Incomparable::Definitions(e.to_string()))?;
         }
-        let (mut here, mut there, mut columns, mut names) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
-        for (index, column) in source.columns.iter().enumerate().filter(|_| whole) {
+        let (mut source_items, mut target_items, mut columns, mut names) =
+            (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        for (index, column) in source.columns.iter().enumerate().filter(|_| compare_values) {
             let Some(other) = target.column(&column.name) else { continue };
-            // What is computed follows from the rest.
+            // Generated columns are derived from the other columns.
             if column.is_generated() || other.is_generated() {
                 continue;
             }
-            here.push(read_as(column, other, target.utf8_only));
-            there.push(read_as(other, column, target.utf8_only));
+            source_items.push(read_as(column, other, target.utf8_only));
+            target_items.push(read_as(other, column, target.utf8_only));
             columns.push((index, Alike::of(column.ty.kind, other.ty.kind)));
             names.push(column.name.clone());
         }
@@ -84,58 +87,66 @@ impl RowComparer {
             let list = if list.is_empty() { "1".to_owned() } else { list.join(",") };
             format!("SELECT {list} FROM {} WHERE ", table.name.quoted()).into_bytes()
         };
-        Ok(Self { source: select(here, source), target: select(there, target), rest, columns, names })
+        Ok(Self {
+            source: select(source_items, source),
+            target: select(target_items, target),
+            rest,
+            columns,
+            names,
+        })
     }
 
-    /// Appends the question to the source, about the row of a condition.
+    /// Appends the SELECT that reads the row matching `condition` from the source.
     pub fn ask_source(&self, out: &mut Vec<u8>, condition: &[u8]) {
         out.extend_from_slice(&self.source);
         out.extend_from_slice(condition);
     }
 
-    /// Appends the question to the target.
+    /// Appends the SELECT that reads the row matching `condition` from the target.
     pub fn ask_target(&self, out: &mut Vec<u8>, condition: &[u8]) {
         out.extend_from_slice(&self.target);
         out.extend_from_slice(condition);
         out.extend_from_slice(&self.rest);
     }
 
-    /// Bits of the columns whose values differ; 0 where the row is the same.
+    /// Returns a bit mask of the columns whose values differ, which is 0 for equal rows.
     pub fn differences<B: AsRef<[u8]>>(&self, source: &[Option<B>], target: &[Option<B>]) -> u64 {
         self.misfits(source, target).fold(0, |bits, n| bits | column_bit(self.columns[n].0))
     }
 
-    /// Names of these columns.
+    /// Returns the names of the columns whose values differ.
     pub fn differing<B: AsRef<[u8]>>(&self, source: &[Option<B>], target: &[Option<B>]) -> Vec<&str> {
         self.misfits(source, target).map(|n| self.names[n].as_str()).collect()
     }
 
+    /// Returns the select list positions of the values that differ.
     fn misfits<'a, B: AsRef<[u8]>>(
         &'a self,
         source: &'a [Option<B>],
         target: &'a [Option<B>],
     ) -> impl Iterator<Item = usize> + 'a {
         let pairs = self.columns.iter().zip(source.iter().zip(target)).enumerate();
-        pairs.filter_map(|(n, ((_, alike), (a, b)))| {
+        pairs.filter_map(|(n, ((_, comparison), (a, b)))| {
             let same = match (a, b) {
                 (None, None) => true,
-                (Some(a), Some(b)) => alike.same(a.as_ref(), b.as_ref()),
+                (Some(a), Some(b)) => comparison.same(a.as_ref(), b.as_ref()),
                 _ => false,
             };
             (!same).then_some(n)
         })
     }
 
-    /// Bits of the columns whose values at the source are other ones in a second answer.
+    /// Returns a bit mask of the columns that changed between two reads of a source row.
     pub fn moved<B: AsRef<[u8]>>(&self, first: &[Option<B>], second: &[Option<B>]) -> u64 {
         let value = |v: &Option<B>| v.as_ref().map(|v| v.as_ref().to_vec());
         let pairs = self.columns.iter().zip(first.iter().zip(second));
-        let moved = pairs.filter(|(_, (a, b))| value(a) != value(b));
-        moved.fold(0, |bits, ((column, _), _)| bits | column_bit(*column))
+        let changed = pairs.filter(|(_, (a, b))| value(a) != value(b));
+        changed.fold(0, |bits, ((column, _), _)| bits | column_bit(*column))
     }
 }
 
-/// The key's columns, with those that the route fills, have to be a unique key of the target.
+/// Checks that the source's key columns, together with the extracted columns, cover a unique key of the
+/// target.
 fn check_key(target: &TableModel, extracted: &[Extracted], finder: &RowFinder) -> Result<(), Incomparable> {
     let key: Vec<String> = finder.key_columns().map(str::to_lowercase).collect();
     let filled: Vec<String> = extracted.iter().map(|e| e.column.to_lowercase()).collect();
@@ -150,7 +161,8 @@ fn check_key(target: &TableModel, extracted: &[Extracted], finder: &RowFinder) -
     Err(Incomparable::NoCommonKey { table: target.name.quoted(), key: key.join(", ") })
 }
 
-/// How a column is read so that equal values have texts that [`Alike`] finds equal.
+/// Returns the select expression for `column` whose result can be compared with that of `other` on the
+/// opposite server.
 fn read_as(column: &Column, other: &Column, utf8_only: bool) -> String {
     let name = quote_identifier(&column.name);
     let kind = column.ty.kind;
@@ -164,7 +176,7 @@ fn read_as(column: &Column, other: &Column, utf8_only: bool) -> String {
         return format!("IF(LENGTH({text})>{LONGEST_JSON},'{UNREAD}',{text})");
     }
     let text = match kind {
-        // As FLOAT the server prints six digits.
+        // The server prints only six digits of a FLOAT.
         TypeKind::Float => return format!("{name}*1e0"),
         TypeKind::Bit => return format!("CAST({name} AS UNSIGNED)"),
         kind if (kind.is_text() || matches!(kind, TypeKind::Enum | TypeKind::Set)) && !same_charset => {
@@ -174,7 +186,7 @@ fn read_as(column: &Column, other: &Column, utf8_only: bool) -> String {
     };
     let is_empty = |column: &Column| column.ty.labels.iter().any(|label| label.trim_end().is_empty());
     match kind {
-        // The value of index 0 reads as a member '' does.
+        // The error value (index 0) has the same text as an empty member.
         TypeKind::Enum if is_empty(column) || is_empty(other) => {
             format!("CONCAT(IF({name}=0,'0','1'),{text})", name = quote_identifier(&column.name))
         }

@@ -1,17 +1,16 @@
-//! Numbers and times as text.
+//! Helpers for the text of numbers and temporal values.
 
-/// What stands before the first such byte, and behind it.
-pub(super) fn split(text: &[u8], at: u8) -> (&[u8], &[u8]) {
-    let place = text.iter().position(|b| *b == at);
-    place.map_or((text, &[][..]), |n| (&text[..n], &text[n + 1..]))
+/// Splits `text` at the first `separator`. The second part is empty if there is none.
+pub(super) fn split(text: &[u8], separator: u8) -> (&[u8], &[u8]) {
+    let position = text.iter().position(|b| *b == separator);
+    position.map_or((text, &[][..]), |n| (&text[..n], &text[n + 1..]))
 }
 
-/// Without zeros at the end.
 pub(super) fn trimmed(digits: &[u8]) -> &[u8] {
     &digits[..digits.iter().rposition(|b| *b != b'0').map_or(0, |n| n + 1)]
 }
 
-/// A number without the zeros that ZEROFILL shows, as the binlog has it.
+/// Removes the leading zeros that ZEROFILL adds, so that a number has the same text as in the binlog.
 pub(super) fn without_zeros(text: &[u8]) -> &[u8] {
     let zeros = text.iter().take_while(|b| **b == b'0').count();
     match text.get(zeros) {
@@ -20,7 +19,7 @@ pub(super) fn without_zeros(text: &[u8]) -> &[u8] {
     }
 }
 
-/// The numbers of a vector as MySQL and MariaDB store it.
+/// Decodes the stored form of a VECTOR value.
 pub(super) fn vector(stored: &[u8]) -> Vec<f32> {
     stored.as_chunks().0.iter().map(|bytes| f32::from_le_bytes(*bytes)).collect()
 }

@@ -1,4 +1,5 @@
-//! Columns of unique keys: a form of their values that is the same for values which the target holds to be equal.
+//! Normalises the values of unique key columns, so that values that are equal on the target have the same
+//! bytes.
 
 use dm_binlog::Value;
 
@@ -7,44 +8,45 @@ use crate::charset::{default_collation, equality_is_bytes};
 use crate::collation::{Coding, Fold};
 use crate::model::{Column, TypeKind};
 
-/// What makes two values of a column equal.
+/// How the target compares the values of a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Equality {
-    /// The value itself.
+    /// Compares the exact values.
     Exact,
-    /// The bytes but for trailing spaces: PAD SPACE collations ignore them, and under NO PAD it does no harm.
+    /// Ignores trailing spaces, as PAD SPACE collations do. This is harmless under NO PAD.
     Spaces,
-    /// The bytes but for trailing zeros: BINARY(n) is logged without them.
+    /// Ignores trailing zero bytes, because BINARY(n) is logged without them.
     Zeros,
-    /// What a collation keeps.
+    /// Ignores the differences that a collation ignores.
     Folded(Fold),
 }
 
 /// One column of a unique key.
 #[derive(Debug, Clone)]
 pub(super) struct KeyColumn {
-    /// Column of the source.
+    /// The position of the column in the source table.
     pub index: usize,
     equality: Equality,
-    /// How the source's bytes are characters, where that is known.
+    /// The encoding of the source's bytes, if known.
     coding: Option<Coding>,
-    /// The key holds so many first characters, of byte strings bytes.
+    /// The prefix length of the key part: characters for text, and bytes for binary strings.
     prefix: Option<usize>,
 }
 
-/// Why a column gives no key tokens.
+/// The reason why conflict tokens cannot be computed from a column.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum NoKeyColumn {
-    /// The target's equality is not one that we have proved.
+    /// The target compares the column in a way that is not implemented here.
     Equality,
-    /// A prefix whose characters we can't count.
+    /// The key part is a prefix whose characters cannot be counted.
     Prefix,
-    /// Values of the source's column may become equal at the target, or equal ones look different here.
+    /// The source and the target may disagree about which values are equal.
     Differs,
 }
 
 impl KeyColumn {
-    /// `from` is column `index` of the source.
+    /// Creates the normaliser for the source column `from` at position `index`, which is written to the
+    /// target column `to`.
     pub fn new(index: usize, from: &Column, to: &Column, prefix: Option<u32>) -> Result<Self, NoKeyColumn> {
         let equality = equality(to).ok_or(NoKeyColumn::Equality)?;
         let coding = coding(from);
@@ -58,7 +60,7 @@ impl KeyColumn {
         Ok(KeyColumn { index, equality, coding, prefix: prefix.map(|n| n as usize) })
     }
 
-    /// Forgets the collation.
+    /// Ignores the collation, as a deliberate fault for tests.
     #[cfg(feature = "broken")]
     pub fn compare_bytes(&mut self) {
         if matches!(self.equality, Equality::Folded(_)) {
@@ -66,7 +68,8 @@ impl KeyColumn {
         }
     }
 
-    /// Appends a self-delimiting form that is the same for equal values. `Ok(false)`: the bytes are no text.
+    /// Appends a length-prefixed form of `value` that is the same for equal values. Returns `Ok(false)` if
+    /// the bytes are invalid in the character set.
     pub fn push(&self, out: &mut Vec<u8>, value: &Value<'_>) -> Result<bool, WriteError> {
         let start = out.len();
         out.extend_from_slice(&[0; 4]);
@@ -101,6 +104,8 @@ impl KeyColumn {
         Ok(true)
     }
 
+    /// Appends the normalised key prefix of a string. Returns `false` if the bytes are invalid in the
+    /// character set.
     fn push_bytes(&self, out: &mut Vec<u8>, bytes: &[u8]) -> bool {
         let coding = self.coding.unwrap_or(Coding::Bytes);
         let first = match self.prefix {
@@ -125,7 +130,7 @@ fn without(mut bytes: &[u8], padding: u8) -> &[u8] {
     bytes
 }
 
-/// How the target compares; `None` where we cannot promise anything.
+/// Returns how the target compares a column, or `None` if that comparison cannot be reproduced.
 fn equality(column: &Column) -> Option<Equality> {
     use TypeKind::*;
     match column.ty.kind {
@@ -145,6 +150,7 @@ fn equality(column: &Column) -> Option<Equality> {
     }
 }
 
+/// Returns the encoding of a string column, if it is supported.
 fn coding(column: &Column) -> Option<Coding> {
     if column.ty.kind.is_binary() {
         return Some(Coding::Bytes);
@@ -152,7 +158,7 @@ fn coding(column: &Column) -> Option<Coding> {
     column.charset.as_deref().and_then(Coding::of)
 }
 
-/// The target's column keeps the source's values apart and equal as they are.
+/// Returns whether equality in the target column can be decided from the values of the source column.
 fn same_values(source: &Column, target: &Column, equality: Equality) -> bool {
     let (from, to) = (&source.ty, &target.ty);
     let wide_enough = to.length >= from.length;
@@ -160,9 +166,9 @@ fn same_values(source: &Column, target: &Column, equality: Equality) -> bool {
         return true;
     }
     if from.kind.is_text() && to.kind.is_text() {
-        // (What does not fit is refused elsewhere.)
+        // Values that do not fit are rejected elsewhere.
         return match (equality, coding(source), coding(target)) {
-            // Both are characters of Unicode.
+            // Both encodings are folded as Unicode characters.
             (
                 Equality::Folded(_),
                 Some(Coding::Utf8 | Coding::Latin1),

@@ -1,13 +1,14 @@
-//! Why a row cannot be written.
+//! Errors from converting rows to SQL.
 
 use dm_binlog::DecodeError;
 
-/// A row or table that cannot be turned into SQL text without a guess.
+/// A row or table cannot be converted to SQL exactly.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub enum WriteError {
-    /// A column of the source is missing at the target.
+    /// A source column is missing on the target.
     #[error(
-        "target table {table} has no column {column}, and would answer: Error 1054 (42S22): Unknown column '{column}' in 'field list'"
+        "target table {table} has no column {column}, so writing to it would fail with Error 1054 \
+         (42S22): Unknown column '{column}' in 'field list'"
     )]
     NoTargetColumn {
         /// Target table, quoted.
@@ -15,21 +16,21 @@ pub enum WriteError {
         /// Column of the source.
         column: String,
     },
-    /// A column of the target can't hold every value of the source's.
+    /// A target column cannot hold the values of the source column.
     #[error("{0}")]
     DoesNotFit(Box<Misfit>),
-    /// A column that a route fills can't be.
-    #[error("a route can't fill column {column} of {table}: {why}")]
+    /// An extract rule of a route cannot fill its column.
+    #[error("the route's extract rule cannot fill column {column} of target table {table}: {reason}")]
     Extracted {
         /// Target table, quoted.
         table: String,
         /// The column.
         column: String,
-        /// Why.
-        why: String,
+        /// The reason.
+        reason: String,
     },
-    /// An image has another number of columns than the table.
-    #[error("a row of {table} has {got} columns, its definition has {expected}")]
+    /// A row image and the table definition have different numbers of columns.
+    #[error("a row for table {table} has {got} columns, but the table definition has {expected}")]
     ColumnCount {
         /// Target table, quoted.
         table: String,
@@ -40,46 +41,53 @@ pub enum WriteError {
     },
     /// The image lacks a column that is needed to find the row or to order its change
     /// (`binlog_row_image` is not FULL).
-    #[error("a row image of {table} lacks column {column}: binlog_row_image must be FULL here")]
+    #[error(
+        "a binlog row image for table {table} lacks column {column}: this table requires \
+     binlog_row_image=FULL on the source"
+    )]
     ImageNotFull {
         /// Target table, quoted.
         table: String,
         /// The column.
         column: String,
     },
-    /// A row would be replaced that has a column of which the source knows nothing.
-    #[error("target table {table} has a column {column} of its own, whose value a REPLACE would lose")]
+    /// Safe mode would replace a row that has a column which the source lacks.
+    #[error(
+        "column {column} of table {table} exists only on the target, and REPLACE in safe mode would lose its \
+     value"
+    )]
     TargetColumnOnly {
         /// Target table, quoted.
         table: String,
         /// The column.
         column: String,
     },
-    /// A change that may have been carried out before, in rows of other tables too.
+    /// A key change may already have been applied, together with its cascades to other tables.
     #[error(
-        "a key of {table} changes, and foreign keys with ON UPDATE or ON DELETE rules may refer to it: the change can't be repeated safely"
+        "cannot safely replay a key change in table {table}, because foreign keys with ON UPDATE or ON \
+         DELETE actions may reference the key"
     )]
     CascadingKey {
         /// Target table, quoted.
         table: String,
     },
     /// A value that no strict session accepts, or that does not fit the column's type.
-    #[error("a value of {table}, column {column}, cannot be written: {what}")]
+    #[error("cannot write a value to column {column} of table {table}: {reason}")]
     Value {
         /// Target table, quoted.
         table: String,
         /// The column.
         column: String,
-        /// Why.
-        what: String,
+        /// The reason.
+        reason: String,
     },
     /// A JSON or compressed value is damaged.
-    #[error("a value cannot be decoded: {0}")]
+    #[error("cannot decode a column value from the binlog: {0}")]
     Decode(#[from] DecodeError),
 }
 
 impl WriteError {
-    /// Names the row, by the condition on its key, in an error about a value that no wider column would take.
+    /// Adds the row's key condition to an error about a value that even a wider column would not accept.
     pub(super) fn in_row(mut self, key: &[u8]) -> Self {
         if let Self::DoesNotFit(misfit) = &mut self
             && misfit.remedy.is_some()
@@ -126,7 +134,7 @@ impl MisfitReason {
     }
 }
 
-/// Two columns, and what would get lost between them.
+/// A source column that does not fit into its target column.
 #[derive(Debug, Clone, Default, PartialEq, Eq, thiserror::Error)]
 #[error(
     "column {column} ({source_type}) of {source_table} does not fit into column {target_column} ({target_type}) of {table}: {why}"
@@ -136,17 +144,17 @@ pub struct Misfit {
     pub source_table: String,
     /// Column of the source.
     pub column: String,
-    /// Its type.
+    /// The data type of the source column.
     pub source_type: String,
     /// Target table, quoted.
     pub table: String,
     /// Column of the target.
     pub target_column: String,
-    /// Its type.
+    /// The data type of the target column.
     pub target_type: String,
     /// The category of the mismatch.
     pub kind: MisfitKind,
-    /// What would get lost.
+    /// The explanation for the user.
     pub why: String,
     /// The advice, if a wider type on the target would not help.
     pub remedy: Option<String>,

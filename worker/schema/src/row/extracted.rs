@@ -1,7 +1,7 @@
-//! Columns that only the target has, each with one value for all rows of a source table.
+//! Extracted columns: target columns that a route fills with one constant per source table.
 //!
-//! To the other files here they are columns of the source at the end of its table: keys that hold them order and find
-//! rows by them as by any other.
+//! The other modules see them as additional columns at the end of the source table, so keys that include them
+//! need no special handling.
 
 use dm_binlog::Value;
 
@@ -13,7 +13,7 @@ use crate::filter::Extracted;
 use crate::model::{Column, TableModel, TypeKind};
 use crate::row::capacity::text_fits;
 
-/// A value in the form that the binlog would have for it.
+/// The constant of an extracted column, in its binlog representation.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Fixed {
     Text(Vec<u8>),
@@ -37,12 +37,12 @@ impl Fixed {
     }
 }
 
-/// Why columns that a route fills can't be, one line each.
+/// Returns an error for each extracted column that a route cannot fill.
 pub fn extract_misfits(source: &TableModel, target: &TableModel, extracted: &[Extracted]) -> Vec<WriteError> {
     extracted.iter().filter_map(|e| column_and_value(source, target, e).err()).collect()
 }
 
-/// The source's table with these columns at its end, and their values.
+/// Returns the source table with the extracted columns appended, and their values.
 pub(super) fn extend(
     source: &TableModel,
     target: &TableModel,
@@ -58,36 +58,42 @@ pub(super) fn extend(
     Ok((extended, values))
 }
 
+/// Returns the definition and the value of an extracted column. Fails if the source has the column, the
+/// target lacks it, or the value does not fit.
 fn column_and_value(
     source: &TableModel,
     target: &TableModel,
     extracted: &Extracted,
 ) -> Result<(Column, Fixed), WriteError> {
-    let refuse = |why: String| WriteError::Extracted {
+    let error = |reason: String| WriteError::Extracted {
         table: target.name.quoted(),
         column: extracted.column.clone(),
-        why,
+        reason,
     };
     if source.column(&extracted.column).is_some() {
-        return Err(refuse(format!("{} at the source has a column of this name itself", source.name)));
+        return Err(error(format!("source table {} already has a column with this name", source.name)));
     }
     let column = target
         .column(&extracted.column)
-        .ok_or_else(|| refuse("the table at the target has no such column".to_owned()))?;
-    let value = fixed(column, &extracted.value)
-        .map_err(|why| refuse(format!("the value '{}' from {}: {why}", extracted.value, source.name)))?;
-    // The same definition on both sides: the value stands in it as it is.
+        .ok_or_else(|| error("the target table has no such column".to_owned()))?;
+    let value = fixed(column, &extracted.value).map_err(|reason| {
+        error(format!(
+            "cannot store the value '{}' for source table {}: {reason}",
+            extracted.value, source.name
+        ))
+    })?;
+    // Use the target's definition for both sides, so that the value is written unchanged.
     Ok((Column { nullable: false, ..column.clone() }, value))
 }
 
-/// The value as the column stores it, exactly; else why not.
+/// Converts extracted text to the column's type, or explains why the column cannot store it exactly.
 fn fixed(column: &Column, text: &str) -> Result<Fixed, String> {
     let kind = column.ty.kind;
     if column.is_generated() {
-        return Err("the target computes the column".to_owned());
+        return Err("the column is generated".to_owned());
     }
     match kind {
-        TypeKind::Char if text.ends_with(' ') => Err("CHAR loses blanks at the end".to_owned()),
+        TypeKind::Char if text.ends_with(' ') => Err("CHAR removes trailing spaces".to_owned()),
         kind if kind.is_text() => text_in(column, text),
         TypeKind::VarBinary => {
             let fits = column.ty.length.is_some_and(|n| text.len() <= n as usize);
@@ -95,25 +101,28 @@ fn fixed(column: &Column, text: &str) -> Result<Fixed, String> {
         }
         kind if kind.is_integer() => integer_in(column, text),
         TypeKind::Enum => {
-            let place = column.ty.labels.iter().position(|label| label == text);
-            let index = place.and_then(|n| u16::try_from(n + 1).ok());
-            index.map(Fixed::Enum).ok_or_else(|| "it is no member of the column's ENUM".to_owned())
+            let position = column.ty.labels.iter().position(|label| label == text);
+            let index = position.and_then(|n| u16::try_from(n + 1).ok());
+            index.map(Fixed::Enum).ok_or_else(|| "the value is not a member of the ENUM".to_owned())
         }
-        kind => Err(format!("a column of type {} can't take it", format!("{kind:?}").to_uppercase())),
+        kind => Err(format!("columns of type {} are not supported", format!("{kind:?}").to_uppercase())),
     }
 }
 
+/// Checks that extracted text fits the character set and length of a text column.
 fn text_in(column: &Column, text: &str) -> Result<Fixed, String> {
     let charset = column.charset.as_deref().unwrap_or_default();
     let held = match charset {
         "utf8mb4" => true,
         "utf8mb3" => text.chars().all(|c| u32::from(c) <= 0xFFFF),
-        // ASCII is the same in all the others that stand in bytes.
+        // The remaining character sets encode ASCII unchanged, unless they are wide.
         "" | "swe7" => false,
         other => text.is_ascii() && !is_wide(other),
     };
     if !held {
-        return Err(format!("character set `{charset}` can't hold it; please use utf8mb4"));
+        return Err(format!(
+            "the value is not supported in character set `{charset}`; change the column to utf8mb4"
+        ));
     }
     let characters = text.chars().count() as u64;
     let bytes = if text.is_ascii() { characters } else { characters * char_bytes(charset) };
@@ -123,17 +132,18 @@ fn text_in(column: &Column, text: &str) -> Result<Fixed, String> {
     }
 }
 
+/// Parses extracted text as an integer within the range of the column.
 fn integer_in(column: &Column, text: &str) -> Result<Fixed, String> {
-    let (least, greatest) = super::fit::bounds(&column.ty);
-    let number: i128 = text.parse().map_err(|_| "it is no whole number".to_owned())?;
-    if number < least || number > greatest {
-        return Err(format!("the column holds {least} to {greatest}"));
+    let (min, max) = super::fit::bounds(&column.ty);
+    let number: i128 = text.parse().map_err(|_| "the value is not an integer".to_owned())?;
+    if number < min || number > max {
+        return Err(format!("the range of the column is {min} to {max}"));
     }
     let fixed = match column.ty.unsigned {
         true => u64::try_from(number).map(Fixed::UInt),
         false => i64::try_from(number).map(Fixed::Int),
     };
-    fixed.map_err(|_| format!("the column holds {least} to {greatest}"))
+    fixed.map_err(|_| format!("the range of the column is {min} to {max}"))
 }
 
 #[cfg(test)]
@@ -167,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn values_stand_in_rows_and_conditions() {
+    fn extracted_values_appear_in_rows_and_conditions() {
         let w = writer("1", "s1");
         let before = w.extended(&[Some(Value::Int(7)), Some(Value::Bytes(b"a"))]);
         let after = w.extended(&[Some(Value::Int(7)), Some(Value::Bytes(b"b"))]);
@@ -206,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn the_load_writes_them_without_reading_them() {
+    fn the_load_writes_extracted_columns_without_selecting_them() {
         let columns = [extracted("shard", "-3"), extracted("src", "it's")];
         let load = LoadWriter::with_extracted(&source(), &target(), &columns).unwrap();
         assert_eq!(load.select_list(), "`id`,`v`");
@@ -221,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_refused() {
+    fn values_that_do_not_fit_are_rejected() {
         let target = model(
             "CREATE TABLE t (id INT, v VARCHAR(9), a TINYINT UNSIGNED, b VARCHAR(2), c CHAR(3), d ENUM('x','y'), e DATE, f \
              VARCHAR(9) CHARACTER SET latin1, g INT AS (id), h VARBINARY(2)) CHARSET=utf8mb4",
@@ -235,7 +245,7 @@ mod tests {
         assert!(ok("d", "y") && !ok("d", "Y") && !ok("e", "2020-01-01"));
         assert!(ok("f", "abc") && !ok("f", "\u{e4}"));
         assert!(!ok("g", "1") && ok("h", "ab") && !ok("h", "abc"));
-        // Both ends have it, or none.
+        // The column must exist on the target only.
         assert!(!ok("v", "1") && !ok("nothing", "1"));
     }
 }

@@ -1,4 +1,4 @@
-//! Which row a change of the source is about, in words that source and target understand alike.
+//! Builds a condition that finds a changed row on both the source and the target.
 
 use dm_binlog::{ColumnHint, TableMap, Value};
 
@@ -11,17 +11,19 @@ use super::predicate::push_key_condition;
 use crate::model::{TableModel, TypeKind};
 use crate::quote::quote_identifier;
 
-/// Bit of [`RowFinder::touched`] for the row itself: it came, or it went.
+/// The bit in a column mask that means that the row was inserted or deleted. See
+/// [`RowFinder::changed_columns`].
 pub const ROW_ITSELF: u64 = 1 << 63;
 
-/// The bit of a column; columns far to the right share theirs.
+/// Returns the bit of a column in a column mask. In tables with more than 63 columns, several columns share a
+/// bit.
 pub(super) fn column_bit(column: usize) -> u64 {
     1 << (column % 63)
 }
 
-/// Turns the key of row images into a condition that finds the row at either end.
+/// Turns the key of a row image into a condition that finds the row on the source and on the target.
 ///
-/// Text is compared by its characters, not by its collation: the ends may have different ones.
+/// Text is compared by its exact characters, because the servers may use different collations.
 #[derive(Debug, Clone)]
 pub struct RowFinder {
     table: String,
@@ -31,7 +33,8 @@ pub struct RowFinder {
 }
 
 impl RowFinder {
-    /// `None` for a table without a key that tells its rows apart exactly. Set `utf8_only` of the model where the target has it.
+    /// Creates a finder, or returns `None` if no key identifies rows exactly. The caller must copy the
+    /// target's `utf8_only` to `source`.
     pub fn new(source: &TableModel) -> Option<Self> {
         let all = plans(source, source).ok()?;
         let (_, columns) = source.identity_key()?;
@@ -55,17 +58,18 @@ impl RowFinder {
         Some(Self { table: source.name.quoted(), key, labels, hints: source.column_hints() })
     }
 
-    /// Names of the key's columns.
+    /// Returns the names of the key columns.
     pub fn key_columns(&self) -> impl Iterator<Item = &str> {
         self.key.iter().map(|(_, plan)| plan.name.as_str())
     }
 
-    /// What decoding the rows needs.
+    /// Returns the column hints for decoding row events.
     pub fn hints(&self) -> &[ColumnHint] {
         &self.hints
     }
 
-    /// Whether rows with this map have the key where it is now: the table may have got or lost columns behind it since.
+    /// Returns whether a TABLE_MAP event matches `source` up to the last key column. Later columns may have
+    /// been added or dropped since the event.
     pub fn fits(&self, source: &TableModel, map: &TableMap) -> bool {
         let needed = self.key.iter().map(|(i, _)| i + 1).max().unwrap_or(0);
         if map.columns.len() < needed {
@@ -77,19 +81,20 @@ impl RowFinder {
         head.verify_against(&first).is_ok()
     }
 
-    /// Appends the condition. An UPDATE's after image may leave out what it does not change: `rest` has it then.
+    /// Appends the condition on the key of `image`. Columns that the image omits are taken from `fallback`,
+    /// the before image of an UPDATE.
     ///
     /// # Errors
-    /// Neither image has a column of the key.
+    /// Fails if neither image has a key column.
     pub fn condition(
         &self,
         out: &mut Vec<u8>,
         image: RowImage<'_, '_>,
-        rest: Option<RowImage<'_, '_>>,
+        fallback: Option<RowImage<'_, '_>>,
     ) -> Result<(), WriteError> {
         for (n, ((index, plan), labels)) in self.key.iter().zip(&self.labels).enumerate() {
-            let in_rest = || rest.and_then(|rest| rest.get(*index).copied().flatten());
-            let value = image.get(*index).copied().flatten().or_else(in_rest);
+            let in_fallback = || fallback.and_then(|fallback| fallback.get(*index).copied().flatten());
+            let value = image.get(*index).copied().flatten().or_else(in_fallback);
             let value = value.ok_or_else(|| WriteError::ImageNotFull {
                 table: self.table.clone(),
                 column: plan.name.clone(),
@@ -97,7 +102,7 @@ impl RowFinder {
             if n > 0 {
                 out.extend_from_slice(b" AND ");
             }
-            // Numbers of members may differ between the ends, their names do not.
+            // ENUM indexes may differ between the source and the target, but labels do not.
             if let Some(label) = member(labels, &value) {
                 out.extend_from_slice(&plan.quoted);
                 out.extend_from_slice(b"=_utf8mb4");
@@ -117,7 +122,8 @@ impl RowFinder {
         Ok(())
     }
 
-    /// Bits of the columns that an UPDATE changes. Those of another definition count for all.
+    /// Returns a bit mask of the columns that an UPDATE changes. If the images have a different column count,
+    /// all columns count as changed.
     pub fn touched(&self, before: RowImage<'_, '_>, after: RowImage<'_, '_>) -> u64 {
         if before.len() != after.len()
             || before.len() != self.hints.iter().filter(|hint| !hint.hidden).count()
@@ -128,17 +134,18 @@ impl RowFinder {
         changed.fold(0, |bits, (column, _)| bits | column_bit(column))
     }
 
-    /// Whether an UPDATE gives the row another key.
+    /// Returns whether an UPDATE changes the row's key.
     pub fn moves(&self, before: RowImage<'_, '_>, after: RowImage<'_, '_>) -> bool {
         let at = |image: RowImage<'_, '_>, i: usize| image.get(i).copied().flatten().is_some();
         self.key.iter().any(|(i, _)| at(after, *i) && !same(before[*i], after[*i]))
     }
 }
 
+/// Returns the label of an ENUM value, or `None` for other values and for labels that are not known exactly.
 fn member<'a>(labels: &'a [String], value: &Value<'_>) -> Option<&'a String> {
     match value {
         Value::Enum(number) => {
-            // The server may have printed another character as `?`, and that label would find no row at either end.
+            // The server may have printed another character as `?`, and that label would match no row.
             labels
                 .get(usize::from(*number).checked_sub(1)?)
                 .filter(|label| !label.contains(['?', char::REPLACEMENT_CHARACTER]))

@@ -23,9 +23,9 @@ const MAX_COMPARISON_BYTES: usize = 64 << 10;
 pub struct CheckStatement {
     /// The statement.
     pub sql: Vec<u8>,
-    /// What is wrong if it matches a row.
+    /// The error message if the statement matches a row.
     pub finding: Arc<str>,
-    /// What the user can do then.
+    /// The workaround for that error.
     pub remedy: Arc<str>,
 }
 
@@ -43,7 +43,8 @@ pub(super) struct GeneratedCheck {
 }
 
 impl GeneratedCheck {
-    /// Returns `None` if the table has no such column, or no key. Without a key each check would scan the table.
+    /// Creates the check. Returns `None` if the table has no stored generated column, or no key, without
+    /// which each check would scan the table.
     pub fn of(source: &TableModel, target: &TableModel) -> Option<Self> {
         let is_stored = |column: &&Column| column.generated == Generated::Stored;
         let in_target = |(position, column): (usize, &Column)| {
@@ -76,8 +77,8 @@ impl GeneratedCheck {
             names.join(", ")
         );
         let remedy = format!(
-            "Please make them ordinary columns, which get the source's values: execute \"ALTER TABLE {table} {};\" on the \
-             target, then resume the task.",
+            "Convert the generated columns to ordinary columns, which receive the source's values: \
+             execute \"ALTER TABLE {table} {};\" on the target, then resume the task.",
             verified.iter().map(ordinary).collect::<Vec<_>>().join(", ")
         );
         let head = format!("UPDATE {table}{hint} SET {first}=DEFAULT WHERE ").into_bytes();
@@ -124,7 +125,7 @@ impl GeneratedCheck {
     }
 }
 
-/// Whether a table has stored generated columns and lacks the key that their check needs.
+/// Returns whether a table has stored generated columns but lacks the key that is needed to verify them.
 pub fn has_unchecked_generated_columns(table: &TableModel) -> bool {
     table.columns.iter().any(|column| column.generated == Generated::Stored)
         && GeneratedCheck::of(table, table).is_none()
@@ -138,7 +139,7 @@ pub struct CheckedRow {
 }
 
 impl CheckedRow {
-    /// The bytes that the row adds to the statement.
+    /// Returns the number of bytes that the row adds to the check statement.
     pub fn bytes(&self) -> usize {
         2 * self.key.len() + self.values.len() + 16
     }
@@ -176,6 +177,7 @@ impl CheckedRow {
         })
     }
 
+    /// Adds the comparison that `push` writes, unless it exceeds [`MAX_COMPARISON_BYTES`].
     fn push_comparison(
         &mut self,
         push: impl FnOnce(&mut Vec<u8>) -> Result<(), DecodeError>,
@@ -189,12 +191,14 @@ impl CheckedRow {
     }
 }
 
+/// Appends ` AND ` unless the condition is empty.
 fn begin_term(out: &mut Vec<u8>) {
     if !out.is_empty() {
         out.extend_from_slice(b" AND ");
     }
 }
 
+/// Adds the term that `push` writes to a conjunction.
 fn push_term(
     out: &mut Vec<u8>,
     push: impl FnOnce(&mut Vec<u8>) -> Result<(), DecodeError>,
@@ -203,10 +207,12 @@ fn push_term(
     push(out)
 }
 
+/// Appends a condition that the column has exactly `value`, allowing for different spellings of JSON numbers.
 fn push_comparison(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
     if push_json_value_condition(out, plan, value)? { Ok(()) } else { push_exact_condition(out, plan, value) }
 }
 
+/// Appends `column=value` for text that SELECT returned, shifting a TIMESTAMP by `offset` minutes.
 fn push_equality(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8], offset: i16) {
     out.extend_from_slice(&plan.quoted);
     out.push(b'=');

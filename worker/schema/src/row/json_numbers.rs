@@ -19,7 +19,7 @@ const MAX_DECIMAL_SCALE: usize = 30;
 /// MySQL rejects documents that are nested more deeply.
 const MAX_DEPTH: usize = 100;
 
-/// Whether MySQL's JSON parser may change a number of this document.
+/// Returns whether MySQL's JSON parser may change a number in this document.
 pub(super) fn needs_expression(document: &[u8]) -> bool {
     tokens(document).any(|token| as_number(&document[token]).is_some_and(|number| !is_parsed_exactly(number)))
 }
@@ -44,7 +44,8 @@ pub(super) fn expression(document: &[u8]) -> Option<Vec<u8>> {
     })
 }
 
-/// Whether the document has a DOUBLE such as `1.0`. MySQL 5.7 prints it as `1`, so a load has stored an integer.
+/// Returns whether the document has a DOUBLE such as `1.0`. MySQL 5.7 prints it as `1`, so a load has stored
+/// an integer.
 pub(super) fn has_integral_double(document: &[u8]) -> bool {
     tokens(document).any(|token| as_number(&document[token]).is_some_and(|number| number.ends_with(".0")))
 }
@@ -61,7 +62,7 @@ pub(super) fn other_spellings(document: &[u8]) -> Vec<Vec<u8>> {
     [respell(document, as_mysql_57), respell(document, as_earlier_releases)].into_iter().flatten().collect()
 }
 
-/// Returns `None` if `spell` replaces no number.
+/// Rewrites the numbers of a document with `spell`. Returns `None` if no number is replaced.
 fn respell(document: &[u8], spell: impl Fn(&str) -> Option<String>) -> Option<Vec<u8>> {
     let (mut text, mut copied) = (Vec::new(), 0);
     for token in tokens(document) {
@@ -74,7 +75,7 @@ fn respell(document: &[u8], spell: impl Fn(&str) -> Option<String>) -> Option<Ve
     (copied > 0).then(|| [&text, &document[copied..]].concat())
 }
 
-/// Whether a written value is the result of [`expression`].
+/// Returns whether SQL text is the result of [`exact_json_expression`].
 pub(super) fn is_expression(value: &[u8]) -> bool {
     value.starts_with(b"JSON_")
 }
@@ -155,6 +156,7 @@ fn split(number: &str) -> Option<(&str, &str, i64)> {
     Some((whole, fraction, i64::from(exponent.parse::<i32>().ok()?) - i64::try_from(fraction.len()).ok()?))
 }
 
+/// Returns whether MySQL's JSON parser reads the number without a rounding error.
 fn is_parsed_exactly(number: &str) -> bool {
     is_integer(number)
         || split(number).is_some_and(|(whole, fraction, power)| {
@@ -183,7 +185,7 @@ impl Decimal {
         Some(Self { negative: number.starts_with('-'), digits: digits.to_owned(), power: power + zeros })
     }
 
-    /// The shortest decimal number that identifies the DOUBLE, as the servers print it.
+    /// Returns the shortest decimal number that identifies the DOUBLE, as the servers print it.
     fn of_double(value: f64) -> Option<Self> {
         Self::of(&format!("{value:e}"))
     }
@@ -228,6 +230,8 @@ impl<T: Iterator<Item = Range<usize>>> Builder<'_, T> {
         Some(true)
     }
 
+    /// Writes the array or object that starts at byte `start`. Returns whether the JSON parser would read it
+    /// exactly, or `None` if it is nested too deeply.
     fn container(&mut self, start: usize, depth: usize) -> Option<bool> {
         if depth > MAX_DEPTH {
             return None;

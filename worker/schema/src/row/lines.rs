@@ -1,4 +1,4 @@
-//! Rows read with SELECT, written as the lines that `LOAD DATA` reads.
+//! Formats rows that were read with SELECT as input for `LOAD DATA`.
 
 use super::error::WriteError;
 use super::json_numbers::needs_expression;
@@ -8,10 +8,11 @@ use crate::model::TypeKind;
 use crate::name::TableName;
 use crate::quote::push_field;
 
-/// Turns rows of the text protocol into the lines of one `LOAD DATA LOCAL`, which costs the server less than INSERT; for the same
-/// sessions as [`super::LoadWriter`].
+/// Turns text protocol rows into the input of `LOAD DATA LOCAL`, which is cheaper for the server than INSERT.
+/// It needs the same session settings as [`super::LoadWriter`].
 ///
-/// LOCAL takes errors for warnings: who runs the statement has to refuse every one, and every missing row.
+/// LOCAL downgrades errors to warnings, so the caller must treat every warning and every missing row as an
+/// error.
 #[derive(Debug, Clone)]
 pub struct LineWriter {
     table: TableName,
@@ -20,9 +21,11 @@ pub struct LineWriter {
 }
 
 impl LineWriter {
-    /// `assigned`: what the target's own columns get. `None` where the server would misread lines, or warn of good ones.
+    /// Creates a writer. `assigned` are the assignments for target-only columns. Returns `None` if the server
+    /// would misread the lines or warn about valid ones.
     pub(super) fn new(target: &TableName, columns: &[ColumnPlan], assigned: &[String]) -> Option<Self> {
-        // An empty line says nothing of its only column, and a number's text may begin with zeros.
+        // An empty line is ambiguous in a single-column table, and a number that is stored as text may have
+        // leading zeros.
         if columns.len() < 2 || columns.iter().any(|plan| plan.quoted_value || plan.labels.is_some()) {
             return None;
         }
@@ -48,12 +51,12 @@ impl LineWriter {
         Some(Self { table: target.clone(), columns: columns.to_vec(), statement: statement.into_bytes() })
     }
 
-    /// The statement that reads the lines.
+    /// Returns the `LOAD DATA` statement.
     pub fn statement(&self) -> &[u8] {
         &self.statement
     }
 
-    /// Whether a line can carry this row exactly. Other rows need an INSERT.
+    /// Returns whether a line can represent this row exactly. Other rows need an INSERT.
     pub fn takes<B: AsRef<[u8]>>(&self, values: &[Option<B>]) -> bool {
         let needs_insert = |plan: &ColumnPlan, text: &[u8]| match plan.target_kind {
             TypeKind::Json => needs_expression(text),
@@ -64,7 +67,7 @@ impl LineWriter {
         !fields.any(|(plan, value)| value.as_ref().is_some_and(|text| needs_insert(plan, text.as_ref())))
     }
 
-    /// Appends one line.
+    /// Appends a row as one line. Fails if a value does not fit its target column.
     pub fn row<B: AsRef<[u8]>>(&self, out: &mut Vec<u8>, values: &[Option<B>]) -> Result<(), WriteError> {
         check_row(&self.table, &self.columns, values)?;
         for (i, (plan, value)) in self.columns.iter().zip(values).enumerate() {
@@ -84,7 +87,7 @@ impl LineWriter {
     }
 }
 
-/// Refuses a row that is another table's, and one with a value that would be cut.
+/// Rejects a row that has the wrong number of columns, or a value that does not fit its target column.
 pub(super) fn check_row<B: AsRef<[u8]>>(
     table: &TableName,
     columns: &[ColumnPlan],
@@ -103,11 +106,12 @@ pub(super) fn check_row<B: AsRef<[u8]>>(
     Ok(())
 }
 
-/// How a column gets its value from a field: as it is (`Some(None)`), or by an expression. `None`: not from a line.
+/// Returns the SET expression that converts the variable `field` for a column. `Some(None)` means that no
+/// conversion is needed, and `None` that `LOAD DATA` cannot load the column.
 fn expression(plan: &ColumnPlan, field: &str) -> Option<Option<String>> {
     let converted = |charset: &str| Some(Some(format!("CONVERT({field} USING {charset})")));
     match (plan.source_kind, &plan.bytes) {
-        // As text they are names of members first, or digits.
+        // As a string, the number would be read as a member name or as characters.
         (TypeKind::Bit | TypeKind::Enum | TypeKind::Set, _) => {
             Some(Some(format!("CAST({field} AS UNSIGNED)")))
         }

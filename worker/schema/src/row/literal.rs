@@ -1,4 +1,4 @@
-//! One value as a literal.
+//! Formats values as SQL literals.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -12,9 +12,9 @@ use super::plan::{Bytes, ColumnPlan};
 use crate::model::TypeKind;
 use crate::quote::push_quoted_bytes;
 
-/// Appends the literal of a value of the binlog.
+/// Appends the SQL literal of a binlog value.
 pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
-    // Else it would be compared as a number, by no key.
+    // An unquoted number would cause a numeric comparison, which cannot use the index of a text column.
     if plan.quoted_value && matches!(value, Value::Int(_) | Value::UInt(_) | Value::Decimal(_)) {
         let mut text = Vec::new();
         value.write_text(&mut text)?;
@@ -41,7 +41,7 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
         | Value::Time { .. }
         | Value::DateTime { .. }
         | Value::Timestamp { .. } => {
-            // Digits, signs, points, colons and blanks: nothing to escape.
+            // Temporal values contain no characters that need escaping.
             let start = out.len();
             out.push(b'\'');
             push_digits(out, plan, value)?;
@@ -49,7 +49,7 @@ pub(super) fn push_value(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>
             shift(out, start, plan.offset);
         }
         Value::Enum(_) | Value::Set(_) => push_member_number(out, plan, value),
-        // The nearest DOUBLE of a FLOAT's short text is another number.
+        // Parsing the shortest text of a FLOAT as a DOUBLE would give a different number.
         Value::Float(x) if plan.target_kind == TypeKind::Double => {
             Value::Double(f64::from(*x)).write_text(out)?;
         }
@@ -74,6 +74,7 @@ pub(super) fn label(plan: &ColumnPlan, value: &Value<'_>) -> Option<String> {
     }
 }
 
+/// Appends the text of an ENUM or SET value as a literal.
 fn push_label(out: &mut Vec<u8>, label: &str) {
     // The loader of dump files recognises index 0 by the plain empty literal.
     if label.is_empty() { out.extend_from_slice(b"''") } else { push_characters(out, label.as_bytes()) }
@@ -106,6 +107,8 @@ pub(super) fn shift(out: &mut Vec<u8>, start: usize, minutes: i16) {
     }
 }
 
+/// Appends the text of a numeric or temporal value, without trailing zeros that the target column cannot
+/// store.
 fn push_digits(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
     let from = out.len();
     value.write_text(out)?;
@@ -114,7 +117,7 @@ fn push_digits(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Resul
     Ok(())
 }
 
-/// A member's index (from 1) in the target's list; 0 is the error value.
+/// Maps an ENUM index from the source to the target. Indexes start at 1, and 0 is the error value.
 fn enum_index(fit: &Fit, index: u16) -> u16 {
     match (fit, index.checked_sub(1)) {
         (Fit::Members(map), Some(n)) => map.get(usize::from(n)).map_or(index, |to| to.saturating_add(1)),
@@ -122,11 +125,11 @@ fn enum_index(fit: &Fit, index: u16) -> u16 {
     }
 }
 
-/// The target's bits of a set.
+/// Maps the bit mask of a SET value from the source to the target.
 fn set_mask(fit: &Fit, mask: u64) -> u64 {
     let Fit::Members(map) = fit else { return mask };
     let bits = map.iter().enumerate().filter(|(n, _)| mask >> n & 1 == 1);
-    // A row with a member that the target lacks is not there.
+    // A member that the target lacks gives a mask that matches no row.
     bits.fold(0, |out, (_, to)| out | 1_u64.checked_shl(u32::from(*to)).unwrap_or(u64::MAX))
 }
 
@@ -141,7 +144,8 @@ pub(super) fn push_bytes(out: &mut Vec<u8>, plan: &ColumnPlan, bytes: &[u8]) {
         }
         Bytes::Transcoded(transcoder, _) => match transcoder.to_utf8(bytes) {
             Some(text) => push_utf8(out, plan, &text),
-            // Only in a condition: `ColumnPlan::check` lets no such value be written, so no row has it.
+            // This only occurs in a condition. `ColumnPlan::check_value` rejects such values, so no target
+            // row has one.
             None => out.extend_from_slice(b"NULL"),
         },
         Bytes::VectorText => {
@@ -177,7 +181,7 @@ pub(super) fn push_selected(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8]) {
         out.extend_from_slice(text);
     } else {
         match plan.bytes {
-            // These come as text here.
+            // SELECT returns these types as text.
             Bytes::Uuid | Bytes::Inet4 | Bytes::Inet6 => push_characters(out, text),
             Bytes::Binary if is_temporal(kind) => push_quoted_bytes(out, text),
             _ => push_bytes(out, plan, text),
@@ -185,7 +189,7 @@ pub(super) fn push_selected(out: &mut Vec<u8>, plan: &ColumnPlan, text: &[u8]) {
     }
 }
 
-/// The target's number for the value of an ENUM or SET whose list is another one there.
+/// Maps a selected ENUM index or SET mask to the target's. Returns `None` if no mapping is needed.
 pub(super) fn renumbered(plan: &ColumnPlan, text: &[u8]) -> Option<u64> {
     if !matches!(plan.fit, Fit::Members(_)) {
         return None;
@@ -223,7 +227,7 @@ fn is_temporal(kind: TypeKind) -> bool {
     matches!(kind, Year | Date | Time | DateTime | Timestamp)
 }
 
-/// Trailing zero bytes may be left out in the binlog.
+/// Pads a value with the trailing zero bytes that the binlog may omit.
 fn filled<const N: usize>(bytes: &[u8]) -> [u8; N] {
     let mut all = [0; N];
     let len = bytes.len().min(N);
@@ -231,9 +235,9 @@ fn filled<const N: usize>(bytes: &[u8]) -> [u8; N] {
     all
 }
 
-/// Text of a UUID from MariaDB's stored form: the segments of RFC 4122 versions 1 to 5 are stored last first so that
-/// they sort by time; other values (version above 5, or another variant) are stored as they are
-/// (MariaDB `sql_type_uuid.h`, since 10.11.5).
+/// Formats a UUID from MariaDB's stored form. RFC 4122 versions 1 to 5 are stored with their segments
+/// reversed, so that they sort by time. Other versions and variants are stored unchanged (`sql_type_uuid.h`,
+/// since MariaDB 10.11.5).
 pub(super) fn uuid_text(stored: &[u8; 16]) -> String {
     let swapped = stored[6] & 0x80 != 0 && stored[8] & 0x80 == 0;
     let mut memory = *stored;
@@ -263,7 +267,7 @@ mod tests {
     use crate::{SqlMode, TableDefaults, TableModel};
 
     #[test]
-    fn a_vector_goes_as_text_where_the_target_takes_no_other() {
+    fn a_vector_is_written_as_text_if_the_target_requires_it() {
         let source = TableModel::parse_create(
             "CREATE TABLE t (v VECTOR(2))",
             SqlMode::default(),

@@ -1,4 +1,4 @@
-//! Rows read with SELECT, written with INSERT.
+//! Formats rows that were read with SELECT as INSERT statements.
 
 use super::coarse_keys::CoarseKeys;
 use super::error::WriteError;
@@ -25,20 +25,20 @@ pub struct LoadWriter {
     columns: Vec<ColumnPlan>,
     select: String,
     insert: Vec<u8>,
-    /// What each row ends with: the columns that only the target has.
+    /// The values of the target-only columns, which end each row.
     rest: Vec<u8>,
-    /// The same as assignments.
+    /// The values of the target-only columns as assignments for `LOAD DATA`.
     assigned: Vec<String>,
     strict_mode: StrictMode,
     own_times: OwnTimes,
     coarse_keys: Option<CoarseKeys>,
     zone_search: Option<ZoneSearch>,
     generated_check: Option<LoadCheck>,
-    /// The literals of the columns that only the target has.
+    /// The literals of the extracted columns.
     added: Vec<Vec<u8>>,
 }
 
-/// The check of stored generated columns, with the places of its values in a selected row.
+/// The check of stored generated columns, with the positions of its values in a selected row.
 #[derive(Debug, Clone)]
 struct LoadCheck {
     check: GeneratedCheck,
@@ -58,12 +58,13 @@ impl LoadCheck {
 }
 
 impl LoadWriter {
-    /// The target has columns of its own that get the present time, see [`Self::at_time_zone`].
+    /// Returns whether the target has additional DATETIME columns that are set to the current time. See
+    /// [`Self::with_time_zone`].
     pub fn has_own_times(&self) -> bool {
         !self.own_times.is_empty()
     }
 
-    /// They get it in this zone, whose name the target has to know.
+    /// Makes target-only DATETIME columns get the current time in `zone`, which the target must know.
     pub fn at_time_zone(mut self, zone: &str) -> Self {
         const VALUES: &[u8] = b") VALUES ";
         self.own_times.set_zone(zone);
@@ -78,8 +79,8 @@ impl LoadWriter {
         self
     }
 
-    /// The same, for rows that may be there already, or others in their place: REPLACE. With [`Self::has_coarse_keys`]
-    /// it stays an INSERT, which has to follow the [`Self::deletions`] of its rows.
+    /// Returns a writer that uses REPLACE, for rows that may conflict with existing ones. With
+    /// [`Self::has_coarse_keys`] it still uses INSERT, which must follow the [`Self::deletions`] of its rows.
     pub fn replacing(&self) -> Self {
         if self.has_coarse_keys() {
             return self.clone();
@@ -88,12 +89,14 @@ impl LoadWriter {
         LoadWriter { insert: [b"REPLACE".as_slice(), rest].concat(), ..self.clone() }
     }
 
-    /// Whether a unique key of the target may treat different rows of the source as duplicates. REPLACE would lose one.
+    /// Returns whether a unique key of the target may treat distinct source rows as duplicates, so that
+    /// REPLACE would lose one.
     pub fn has_coarse_keys(&self) -> bool {
         self.coarse_keys.is_some()
     }
 
-    /// Returns the statements that remove what a row replaces, if the table [`Self::has_coarse_keys`].
+    /// Returns the DELETE statements for the rows that a row replaces, if the table
+    /// [`Self::has_coarse_keys`].
     pub fn deletions<B: AsRef<[u8]>>(&self, values: &[Option<B>]) -> Vec<Vec<u8>> {
         let literal = |column: usize, plan: &ColumnPlan| {
             let Some(value) = values.get(column) else {
@@ -106,22 +109,23 @@ impl LoadWriter {
         self.coarse_keys.as_ref().map(|keys| keys.deletions(literal)).unwrap_or_default()
     }
 
-    /// The same rows for `LOAD DATA`; `None` for a table that takes none.
+    /// Returns a writer that uses `LOAD DATA`, or `None` if the table's columns do not allow it.
     pub fn lines(&self) -> Option<LineWriter> {
         LineWriter::new(&self.target, &self.columns, &self.assigned)
     }
 
-    /// Whether each statement has to be followed by [`Self::generated_check`].
+    /// Returns whether each statement must be followed by [`Self::generated_check`].
     pub fn checks_generated_columns(&self) -> bool {
         self.generated_check.is_some()
     }
 
-    /// Generated columns are not written.
+    /// Creates a writer for all columns that the target does not generate. Fails if a target column is
+    /// missing or incompatible.
     pub fn new(source: &TableModel, target: &TableModel) -> Result<Self, WriteError> {
         Self::with_extracted(source, target, &[])
     }
 
-    /// With columns that only the target has.
+    /// Creates a writer that also fills the target columns of a route's extract rules.
     pub fn with_extracted(
         source: &TableModel,
         target: &TableModel,
@@ -170,7 +174,7 @@ impl LoadWriter {
         })
     }
 
-    /// The select list, such as `` `id`,`f`*1e0 ``; rows must come with exactly these columns.
+    /// Returns the select list with which rows must be read, such as `` `id`,`f`*1e0 ``.
     pub fn select_list(&self) -> &str {
         &self.select
     }
@@ -220,7 +224,7 @@ impl LoadWriter {
         minutes.ok_or_else(|| search.not_found())
     }
 
-    /// What a row asks of the session that writes it.
+    /// Returns the properties of a row that decide whether it is written in strict mode.
     pub fn needs<B: AsRef<[u8]>>(&self, values: &[Option<B>]) -> RowNeeds {
         let mut needs = RowNeeds::default();
         for (plan, text) in self.columns.iter().zip(values) {
@@ -231,17 +235,18 @@ impl LoadWriter {
         needs
     }
 
-    /// The same of a whole statement that a dump has for this table, with so many ENUM values of index 0.
-    pub fn needs_of_text(&self, text: &[u8], zeros: u64) -> RowNeeds {
-        self.strict_mode.of_text(&self.columns, text, zeros)
+    /// Returns the strict mode needs of an INSERT from a dump file that has `enum_zeros` ENUM values with
+    /// index 0.
+    pub fn needs_of_text(&self, text: &[u8], enum_zeros: u64) -> RowNeeds {
+        self.strict_mode.of_text(&self.columns, text, enum_zeros)
     }
 
-    /// How a statement for such rows has to be run; another number of warnings must stop the load.
+    /// Returns how a statement with these needs must run. An unexpected warning count must stop the load.
     pub fn terms(&self, needs: RowNeeds) -> Terms {
         self.strict_mode.terms(needs)
     }
 
-    /// These columns of a row, for people.
+    /// Formats the named columns of a row for a message, truncating long values.
     pub fn shown<B: AsRef<[u8]>>(&self, names: &[&str], values: &[Option<B>]) -> String {
         const LONGEST: usize = 40;
         let value = |value: &Option<B>| match value {
@@ -253,17 +258,12 @@ impl LoadWriter {
         wanted.map(|(plan, v)| format!("{} = {}", plan.name, value(v))).collect::<Vec<_>>().join(", ")
     }
 
-    /// Columns of the select list.
-    pub fn column_count(&self) -> usize {
-        self.columns.len()
-    }
-
     /// Appends `INSERT INTO t (..) VALUES `.
     pub fn begin(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.insert);
     }
 
-    /// Appends `(..)`, with a comma before it unless it is the statement's first row.
+    /// Appends the parenthesised values of a row, after a comma unless it is the statement's first row.
     pub fn row<B: AsRef<[u8]>>(
         &self,
         out: &mut Vec<u8>,
@@ -273,7 +273,7 @@ impl LoadWriter {
         self.row_with_offset(out, first, values, 0)
     }
 
-    /// The same for a session with this offset from UTC, in minutes.
+    /// Appends a row as [`Self::push_row`] does, for a session whose UTC offset is `offset` minutes.
     pub fn row_with_offset<B: AsRef<[u8]>>(
         &self,
         out: &mut Vec<u8>,
@@ -304,13 +304,14 @@ impl LoadWriter {
     }
 }
 
-/// How a column is read so that its text is exact.
+/// Returns the select expression that reads a column without losing precision.
 fn select_expression(plan: &ColumnPlan) -> String {
     let name = quote_identifier(&plan.name);
     match plan.source_kind {
-        // As FLOAT the server prints six digits. Times one, not plus zero: -0 keeps its sign.
+        // The server prints only six digits of a FLOAT. Multiplying by one, unlike adding zero, keeps the
+        // sign of -0.
         TypeKind::Float => format!("{name}*1e0"),
-        // Not `+0`, which goes by DOUBLE and spoils SETs above 2^53.
+        // `+0` would convert through DOUBLE and corrupt SET values above 2^53.
         TypeKind::Bit | TypeKind::Enum | TypeKind::Set => format!("CAST({name} AS UNSIGNED)"),
         _ => name,
     }

@@ -9,25 +9,29 @@ use crate::model::{Column, ColumnType, TypeKind};
 const DISTINGUISHING_COLLATIONS: [&str; 4] = ["_bin", "_0900_", "_520_", "_uca1400_"];
 
 impl ColumnType {
-    /// Whether the members that both types have agree by position, as far as printed definitions show them.
+    /// Returns whether the ENUM or SET members match at each position that both types have, allowing for
+    /// characters that are printed as `?`.
     pub fn members_agree(&self, other: &Self) -> bool {
         self.labels.iter().zip(&other.labels).all(|(one, other)| may_be_equal(one, other))
     }
 }
 
+/// Returns whether a character is outside the Basic Multilingual Plane.
 fn is_supplementary(c: char) -> bool {
     c.len_utf16() > 1
 }
 
-/// Servers remove trailing spaces from members.
+/// Removes trailing spaces from a member, as servers do.
 fn trimmed(label: &str) -> &str {
     label.trim_end_matches(' ')
 }
 
+/// Returns a label as `SHOW CREATE TABLE` prints it.
 fn printed(label: &str) -> String {
     label.replace(is_supplementary, "?")
 }
 
+/// Returns whether two labels are equal, or one may be the printed form of the other.
 fn may_be_equal(one: &str, other: &str) -> bool {
     let prints_as = |label: &str, text: &str| {
         // The model holds a member that is not UTF-8 as its hexadecimal digits after a replacement character.
@@ -60,8 +64,11 @@ pub(super) struct Labels {
 }
 
 impl Labels {
-    /// Labels are needed in two cases. An UPDATE on TiDB matches a number with the labels first. And a target does not
-    /// show whether it has a member with supplementary characters, but it rejects the label if it does not.
+    /// Returns the labels if a column must be written by label and each label is unambiguous.
+    ///
+    /// Labels are needed in two cases. An UPDATE on TiDB matches a number against the labels first. And a
+    /// target does not show whether it has a member with supplementary characters, but rejects the label if
+    /// it does not.
     pub fn of(source: &Column, target: &Column, is_tidb: bool) -> Option<Self> {
         let (from, to) = (&source.ty, &target.ty);
         let is_needed = is_tidb || from.labels.iter().any(|label| label.contains(is_supplementary));
@@ -78,7 +85,7 @@ impl Labels {
         labels.identify_members(target.collation.as_deref().unwrap_or_default()).then_some(labels)
     }
 
-    /// Whether each label selects exactly one member under the target's collation.
+    /// Returns whether each label selects exactly one member under the target's collation.
     fn identify_members(&self, collation: &str) -> bool {
         let distinguishes = DISTINGUISHING_COLLATIONS.iter().any(|part| collation.contains(part));
         let mut seen = std::collections::HashSet::new();

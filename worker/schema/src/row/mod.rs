@@ -1,4 +1,4 @@
-//! Row values to SQL text and conflict tokens.
+//! Converts rows to SQL text and conflict tokens.
 
 mod absent;
 mod alike;

@@ -1,5 +1,5 @@
-//! Columns of the target that can't hold everything that the source's can: each value is looked at before it is written. What a
-//! server would refuse is named here with its column; what it would cut or round in silence is only noticed here.
+//! Checks each value that is written to a target column which is narrower than the source column. This names
+//! the column in errors, and catches values that the server would silently truncate or round.
 
 use std::borrow::Cow;
 
@@ -13,23 +13,24 @@ use super::members::positions;
 use crate::charset::{char_bytes, is_wide, normalise_charset};
 use crate::model::{Column, ColumnType, TypeKind};
 
-/// Stands for a member that the target's list lacks: no row there has it.
+/// The position of a member that the target column lacks. It matches no target row.
 pub(super) const NO_MEMBER: u16 = u16::MAX;
-/// Digits of a decimal number that every DOUBLE keeps.
+/// The number of significant decimal digits that a DOUBLE always preserves.
 const DOUBLE_DIGITS: usize = 15;
 
-/// What a value has to be like.
+/// The constraints that a value must meet to fit a narrower target column.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Narrow {
     not_null: bool,
     rule: Rule,
-    /// What is said of a value that does not fit, but for the reason.
+    /// The template for errors, to which a rejected value adds its reason.
     pub misfit: Misfit,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Rule {
-    /// Only NULL is looked for, or the target itself refuses what does not fit.
+    /// Accepts any value, because only nullability differs or the target itself rejects values that do not
+    /// fit.
     Any,
     Integer {
         least: i128,
@@ -45,7 +46,7 @@ enum Rule {
         unsigned: bool,
     },
     Bits(u32),
-    /// Digits of a fraction; a DATE has no time at all.
+    /// Limits the fractional digits. A DATE target also requires the time to be midnight.
     Time {
         fraction: usize,
         date: bool,
@@ -54,23 +55,24 @@ enum Rule {
         to: ColumnType,
         from_charset: String,
         charset: String,
-        /// CHAR loses blanks at the end.
+        /// Whether the target is a CHAR column that would remove trailing spaces.
         blanks: bool,
-        /// What the bytes of the source are is not sure.
+        /// Whether the character set of the source's bytes is uncertain.
         doubted: bool,
     },
     Bytes {
         most: u32,
         exact: bool,
     },
-    /// Members of an ENUM that the target lacks, by their numbers from 1.
+    /// The indexes, starting at 1, of the ENUM members that the target lacks.
     NoMember(Vec<u64>),
-    /// Bits of the members of a SET that it lacks.
+    /// The bits of the SET members that the target lacks.
     NoBits(u64),
 }
 
 impl Narrow {
-    /// For columns of which [`Fit::of`] says that the target's does not hold all. `None`: not even single values can be told to fit.
+    /// Creates the check for columns that [`ColumnFit::between`] has rejected. Returns `None` if not even
+    /// individual values can be verified.
     pub fn of(source: &Column, target: &Column, misfit: Misfit) -> Option<(Fit, Self)> {
         if target.is_generated() {
             return None;
@@ -84,20 +86,20 @@ impl Narrow {
         Some((fit, Self { not_null, rule, misfit }))
     }
 
-    /// The source does not log character sets, and the definition may have another one than the row: only what is the same in all of
-    /// them is sure. Says whether that matters.
+    /// Accepts only ASCII if the target's character set is smaller, and returns whether it is. This is needed
+    /// if the source does not log character sets, so that a row's may differ from the definition's.
     pub fn doubt(&mut self) -> bool {
         let Rule::Text { from_charset, charset, doubted, .. } = &mut self.rule else { return false };
         *doubted = !charset_holds(from_charset, charset);
         *doubted
     }
 
-    /// Why a value of the binlog does not fit.
+    /// Returns the mismatch if a binlog value does not fit the target column.
     pub fn refuses(&self, value: &Value<'_>) -> Option<Misfit> {
         let text = match value {
             Value::Null => return self.refuses_text(None),
             Value::Bytes(bytes) => Cow::Borrowed(*bytes),
-            // Whatever can't be read fails where it is written.
+            // An undecodable value fails later, when it is written.
             Value::CompressedBytes(bytes) => Cow::Owned(dm_binlog::inflate_column(bytes).ok()?),
             Value::Float(x) => Cow::Owned(format!("{}", f64::from(*x)).into_bytes()),
             value => {
@@ -109,16 +111,18 @@ impl Narrow {
         self.refuses_text(Some(&text))
     }
 
-    /// The same of a text as SELECT returned it.
+    /// Returns the mismatch if a value that SELECT returned does not fit the target column.
     pub fn refuses_text(&self, text: Option<&[u8]>) -> Option<Misfit> {
-        let why = match text {
-            None => self.not_null.then(|| MisfitReason::data_type("a row has NULL there")),
+        let reason = match text {
+            None => self.not_null.then(|| MisfitReason::data_type("a value is NULL")),
             Some(text) => self.rule.why_not(text),
         };
-        why.map(|MisfitReason { kind, text }| Misfit { kind, why: text, ..self.misfit.clone() })
+        reason.map(|MisfitReason { kind, text }| Misfit { kind, why: text, ..self.misfit.clone() })
     }
 }
 
+/// Chooses the rule for values of `source` in the narrower `target`. Returns `None` if the conversion is
+/// unsupported.
 fn rule(source: &Column, target: &Column) -> Option<(Fit, Rule)> {
     use TypeKind::*;
     let (from, to) = (&source.ty, &target.ty);
@@ -167,7 +171,7 @@ fn rule(source: &Column, target: &Column) -> Option<(Fit, Rule)> {
                 MediumBlob => 16_777_215,
                 _ => u32::MAX,
             };
-            // BINARY(n) is logged without zeros at its end, and filled up to its own length.
+            // BINARY(n) is logged without trailing zero bytes, and is padded to its own length.
             if b == Binary && a == Binary {
                 return None;
             }
@@ -179,12 +183,13 @@ fn rule(source: &Column, target: &Column) -> Option<(Fit, Rule)> {
     Some((Fit::Wider, rule))
 }
 
-/// Values whose text is the same at every server.
+/// Returns whether every server converts values of this type to the same text.
 pub(super) fn becomes_text(kind: TypeKind) -> bool {
     use TypeKind::*;
     kind.is_integer() || matches!(kind, Decimal | Year | Date | Time | DateTime)
 }
 
+/// Returns the member mapping of an ENUM or SET, and a rule that rejects the members that the target lacks.
 fn members(from: &ColumnType, to: &ColumnType) -> (Fit, Rule) {
     let map: Vec<u16> = positions(from, to).into_iter().map(|n| n.unwrap_or(NO_MEMBER)).collect();
     let missing = map.iter().zip(0_u32..).filter(|(to, _)| **to == NO_MEMBER).map(|(_, n)| n);
@@ -196,10 +201,11 @@ fn members(from: &ColumnType, to: &ColumnType) -> (Fit, Rule) {
 }
 
 fn lacks() -> MisfitReason {
-    MisfitReason::data_type("the target's list lacks a member that a row has")
+    MisfitReason::data_type("a value uses a member that the target column lacks")
 }
 
 impl Rule {
+    /// Returns why a value violates this rule, or `None` if it fits.
     fn why_not(&self, text: &[u8]) -> Option<MisfitReason> {
         match self {
             Rule::Any => None,
@@ -208,21 +214,21 @@ impl Rule {
                 Some(_) => {
                     Some(MisfitReason::data_type(format!("a value is not between {least} and {greatest}")))
                 }
-                None => Some(MisfitReason::data_type("a value is no whole number")),
+                None => Some(MisfitReason::data_type("a value is not an integer")),
             },
             Rule::Decimal { whole, fraction, unsigned } => {
                 let Some(number) = Number::of(text) else {
-                    return Some(MisfitReason::data_type("a value is no number"));
+                    return Some(MisfitReason::data_type("a value is not a number"));
                 };
                 match () {
                     () if number.negative && *unsigned => {
                         Some(MisfitReason::data_type("a value is negative"))
                     }
                     () if number.whole.len() > *whole => Some(MisfitReason::data_type(format!(
-                        "a value has more than {whole} digits before the point"
+                        "a value has more than {whole} digits before the decimal point"
                     ))),
                     () if number.fraction.len() > *fraction => Some(MisfitReason::data_type(format!(
-                        "a value has more than {fraction} digits after the point"
+                        "a value has more than {fraction} digits after the decimal point"
                     ))),
                     () => None,
                 }
@@ -232,8 +238,8 @@ impl Rule {
                 let Some(x) = std::str::from_utf8(text).ok().and_then(|t| t.parse::<f64>().ok()) else {
                     return inexact();
                 };
-                // Integers and decimals come with all their digits.
-                let kept = match Number::of(text) {
+                // The text of an integer or decimal contains all its digits.
+                let is_exact = match Number::of(text) {
                     Some(n) if n.fraction.is_empty() => {
                         whole(text).is_some_and(|n| n.unsigned_abs() <= 1 << 53)
                     }
@@ -244,7 +250,7 @@ impl Rule {
                     () if x.is_sign_negative() && *unsigned => {
                         Some(MisfitReason::data_type("a value is negative"))
                     }
-                    () if !kept || (*single && f64::from(x as f32) != x) => inexact(),
+                    () if !is_exact || (*single && f64::from(x as f32) != x) => inexact(),
                     () => None,
                 }
             }
@@ -257,26 +263,28 @@ impl Rule {
                 let (moment, part) = split(text, b'.');
                 let part = trimmed(part);
                 if *date && (!part.is_empty() || !moment.ends_with(b" 00:00:00")) {
-                    return Some(MisfitReason::data_type("a value has a time"));
+                    return Some(MisfitReason::data_type("a value has a time part"));
                 }
                 (part.len() > *fraction).then(|| {
-                    MisfitReason::data_type(format!("a value has a fraction of more than {fraction} digits"))
+                    MisfitReason::data_type(format!(
+                        "a value has more than {fraction} digits of fractional seconds"
+                    ))
                 })
             }
             Rule::Text { to, from_charset, charset, blanks, doubted } => {
                 if *blanks && text.ends_with(b" ") {
-                    return Some(MisfitReason::data_type("a value ends with a blank, which CHAR loses"));
+                    return Some(MisfitReason::data_type("a value has a trailing space, which CHAR removes"));
                 }
-                let held = text.is_ascii()
+                let is_representable = text.is_ascii()
                     || !*doubted
                         && (charset_holds(from_charset, charset) || in_charset(text, from_charset, charset));
-                if !held {
+                if !is_representable {
                     return Some(MisfitReason::new(
                         MisfitKind::Charset,
                         format!("character set {charset} does not have all characters of a value"),
                     ));
                 }
-                // What can't be counted here the target refuses where it is too long.
+                // If the characters cannot be counted here, the target rejects a value that is too long.
                 let characters = characters(text, from_charset)?;
                 let bytes = match from_charset == charset || text.is_ascii() {
                     true => text.len() as u64,
@@ -287,8 +295,8 @@ impl Rule {
             }
             Rule::Bytes { most, exact } => {
                 let fits = if *exact { text.len() == *most as usize } else { text.len() <= *most as usize };
-                let than = if *exact { "not of" } else { "longer than" };
-                (!fits).then(|| MisfitReason::data_type(format!("a value is {than} {most} bytes")))
+                let relation = if *exact { "not exactly" } else { "longer than" };
+                (!fits).then(|| MisfitReason::data_type(format!("a value is {relation} {most} bytes")))
             }
             Rule::NoMember(missing) => {
                 let n: u64 = std::str::from_utf8(text).ok()?.parse().ok()?;
@@ -302,11 +310,11 @@ impl Rule {
     }
 }
 
-/// A number as people write it: no sign for what is not negative, and no zeros before it.
+/// A decimal number in canonical form, with no plus sign or leading zeros.
 struct Number<'t> {
     negative: bool,
     whole: &'t [u8],
-    /// Without zeros at its end.
+    /// The fractional digits, without trailing zeros.
     fraction: &'t [u8],
 }
 
@@ -321,6 +329,7 @@ impl<'t> Number<'t> {
     }
 }
 
+/// Parses a canonical decimal number whose fraction is zero.
 fn whole(text: &[u8]) -> Option<i128> {
     let number = Number::of(text).filter(|n| n.fraction.is_empty())?;
     let digits = if number.whole.is_empty() { "0" } else { std::str::from_utf8(number.whole).ok()? };
@@ -328,6 +337,7 @@ fn whole(text: &[u8]) -> Option<i128> {
     Some(if number.negative { -n } else { n })
 }
 
+/// Counts the characters of a string. Returns `None` for multi-byte character sets other than UTF-8.
 fn characters(text: &[u8], charset: &str) -> Option<u64> {
     match charset {
         "utf8mb4" | "utf8mb3" => Some(text.iter().filter(|b| **b & 0xC0 != 0x80).count() as u64),
@@ -335,7 +345,8 @@ fn characters(text: &[u8], charset: &str) -> Option<u64> {
     }
 }
 
-/// Whether the target's set has all characters. Of other sets than these it says so itself.
+/// Returns whether the character set `to` has all characters of a non-ASCII `text` in `from`. Returns `true`
+/// for conversions that are not implemented here, which the target checks itself.
 fn in_charset(text: &[u8], from: &str, to: &str) -> bool {
     let Some(text) = Some(text).filter(|_| from.starts_with("utf8")) else { return to != "ascii" };
     let Ok(text) = std::str::from_utf8(text) else { return false };
@@ -347,7 +358,7 @@ fn in_charset(text: &[u8], from: &str, to: &str) -> bool {
     })
 }
 
-/// What latin1, which is Windows' set, has in place of control characters.
+/// The characters that MySQL's latin1 (Windows-1252) has in place of control characters.
 const CP1252: &str = "\u{20ac}\u{201a}\u{192}\u{201e}\u{2026}\u{2020}\u{2021}\u{2c6}\u{2030}\u{160}\u{2039}\u{152}\u{17d}\u{2018}\u{2019}\u{201c}\u{201d}\u{2022}\u{2013}\u{2014}\u{2dc}\u{2122}\u{161}\u{203a}\u{153}\u{17e}\u{178}";
 
 #[cfg(test)]

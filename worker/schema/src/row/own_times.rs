@@ -1,9 +1,10 @@
-//! Columns that only the target has, and that get the present time by themselves: our sessions are in UTC, and a DATETIME has no zone.
+//! Target-only DATETIME columns that are set to the current time automatically. They need explicit values,
+//! because the worker's sessions use UTC and a DATETIME has no time zone.
 
 use crate::model::{Column, TableModel, TypeKind};
 use crate::quote::{quote_identifier, quote_string};
 
-/// Such columns of a table.
+/// The automatic target-only DATETIME columns of one table.
 #[derive(Debug, Clone, Default)]
 pub(super) struct OwnTimes(Vec<OwnTime>);
 
@@ -13,16 +14,17 @@ struct OwnTime {
     digits: u32,
     inserted: bool,
     updated: bool,
-    /// The present time in the wanted zone; empty: the zone is not given.
+    /// The SQL expression for the current time in the chosen zone. It is empty until a zone is set.
     value: String,
 }
 
 impl OwnTimes {
+    /// Finds the target-only DATETIME columns that have DEFAULT or ON UPDATE CURRENT_TIMESTAMP.
     pub fn of(source: &TableModel, target: &TableModel) -> Self {
-        let own = |c: &&Column| {
+        let is_target_only = |c: &&Column| {
             c.ty.kind == TypeKind::DateTime && !c.is_generated() && source.column(&c.name).is_none()
         };
-        let times = target.columns.iter().filter(own).map(|c| OwnTime {
+        let times = target.columns.iter().filter(is_target_only).map(|c| OwnTime {
             name: quote_identifier(&c.name),
             digits: c.ty.length.unwrap_or(0),
             inserted: c.default.as_deref().is_some_and(is_now),
@@ -36,6 +38,7 @@ impl OwnTimes {
         self.0.is_empty()
     }
 
+    /// Sets the time zone in which the columns get the current time.
     pub fn set_zone(&mut self, zone: &str) {
         for time in &mut self.0 {
             time.value =
@@ -43,28 +46,29 @@ impl OwnTimes {
         }
     }
 
-    /// Names and values for a new row.
+    /// Returns the column names and expressions to add to an INSERT.
     pub fn inserted(&self) -> impl Iterator<Item = (&str, &str)> {
         self.pairs(|t| t.inserted)
     }
 
-    /// The same for one that changes.
+    /// Returns the column names and expressions to add to an UPDATE.
     pub fn updated(&self) -> impl Iterator<Item = (&str, &str)> {
         self.pairs(|t| t.updated)
     }
 
+    /// Returns the names and expressions of the wanted columns, or nothing if no time zone is set.
     fn pairs(&self, wanted: fn(&OwnTime) -> bool) -> impl Iterator<Item = (&str, &str)> {
         let times = self.0.iter().filter(move |t| wanted(t) && !t.value.is_empty());
         times.map(|t| (t.name.as_str(), t.value.as_str()))
     }
 
-    /// Bytes that they add to each row at most.
+    /// Returns the maximum number of bytes that the columns add to each row.
     pub fn bytes(&self) -> usize {
         self.0.iter().map(|t| t.name.len() + t.value.len() + 2).sum()
     }
 }
 
-/// As the servers print it.
+/// Returns whether a printed default is CURRENT_TIMESTAMP or a synonym.
 fn is_now(default: &str) -> bool {
     let name = default.trim().split('(').next().unwrap_or_default();
     ["CURRENT_TIMESTAMP", "NOW", "LOCALTIME", "LOCALTIMESTAMP"]

@@ -1,114 +1,118 @@
-//! Row changes as text in pieces, which one statement or a statement for several rows is put together from.
+//! Row changes encoded as SQL fragments, from which single-row and multi-row statements are assembled.
 
 use dm_binlog::Value;
 
 use super::strict_mode::RowNeeds;
 
-/// What a change does.
+/// The kind of a row change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum RowKind {
-    /// A new row.
+    /// An inserted row.
     Insert,
-    /// A changed row.
+    /// An updated row.
     Update,
-    /// A row that is gone.
+    /// A deleted row.
     Delete,
 }
 
-/// The text of many row changes.
+/// A buffer with the SQL fragments of many row changes.
 #[derive(Debug, Clone, Default)]
 pub struct Pieces {
     pub(super) text: Vec<u8>,
-    /// Each piece begins where the one before ends.
+    /// The end offset of each fragment, at which the next one starts.
     pub(super) ends: Vec<usize>,
 }
 
-/// One row change: where its pieces are.
+/// One row change, as indexes into a [`SqlFragments`] buffer.
 #[derive(Debug, Clone, Copy)]
 pub struct RowPieces {
-    /// What it does.
+    /// The kind of the change.
     pub kind: RowKind,
     /// The condition on the identity key.
     pub(super) key: usize,
-    /// What else has to hold of the row; empty where the key says it all.
+    /// The condition on the other columns. It is empty if the key is sufficient.
     pub(super) rest: usize,
     /// The written values, in column order.
     pub(super) values: usize,
-    /// Columns with a value, one bit for each.
+    /// The bitmap of the columns that have a value.
     pub(super) included: usize,
-    /// Columns whose value is another one than before; in number.
+    /// The bitmap of the columns whose value changes.
     pub(super) changed: usize,
     pub(super) changes: usize,
-    /// The first of the statements that have to run before it, and their number.
+    /// The first of the statements that must run before the change, and their number.
     pub(super) preparations: (usize, usize),
-    /// The key of the written row, followed by the piece that compares its stored generated columns.
+    /// The key of the written row, followed by the fragment that compares its stored generated columns.
     pub(super) check: Option<usize>,
-    /// It has to be a statement of its own.
+    /// Whether the change needs a statement of its own.
     pub(super) alone: bool,
-    /// It may have been carried out before.
+    /// Whether the change may already have been applied.
     pub(super) again: bool,
-    /// What its values ask of the session.
+    /// The properties of the values that decide whether strict mode is used.
     pub(super) needs: RowNeeds,
-    /// Text that it takes in a statement for several rows, at most.
+    /// The maximum size of the change in a multi-row statement.
     pub(super) bytes: usize,
 }
 
 impl Pieces {
-    /// Bytes of text so far.
+    /// Returns the total size of the fragments in bytes.
     pub fn len(&self) -> usize {
         self.text.len()
     }
 
-    /// Nothing is there.
+    /// Returns whether the buffer has no text.
     pub fn is_empty(&self) -> bool {
         self.text.is_empty()
     }
 
-    /// Removes everything.
+    /// Removes all fragments.
     pub fn clear(&mut self) {
         self.text.clear();
         self.ends.clear();
     }
 
-    /// Takes over all pieces of another buffer; gives what [`RowPieces::moved`] needs.
+    /// Moves all fragments of `other` to this buffer. Returns the index offset to pass to
+    /// [`EncodedChange::shifted`].
     pub fn append(&mut self, other: &mut Pieces) -> usize {
         if self.ends.is_empty() {
-            // A large transaction's text is not copied.
+            // Swapping avoids copying the text of a large transaction.
             std::mem::swap(self, other);
             return 0;
         }
-        let (base, pieces) = (self.text.len(), self.ends.len());
+        let (base, fragments) = (self.text.len(), self.ends.len());
         self.text.append(&mut other.text);
         self.ends.extend(other.ends.drain(..).map(|end| end + base));
-        pieces
+        fragments
     }
 
-    pub(super) fn get(&self, piece: usize) -> &[u8] {
-        let start = piece.checked_sub(1).and_then(|p| self.ends.get(p)).copied().unwrap_or(0);
-        let end = self.ends.get(piece).copied().unwrap_or(start);
+    pub(super) fn get(&self, fragment: usize) -> &[u8] {
+        let start = fragment.checked_sub(1).and_then(|p| self.ends.get(p)).copied().unwrap_or(0);
+        let end = self.ends.get(fragment).copied().unwrap_or(start);
         self.text.get(start..end).unwrap_or_default()
     }
 
+    /// Returns the index that the next fragment will have.
     pub(super) fn next(&self) -> usize {
         self.ends.len()
     }
 
+    /// Ends the fragment that is being written.
     pub(super) fn end(&mut self) {
         self.ends.push(self.text.len());
     }
 
-    pub(super) fn cut(&mut self, text: usize, pieces: usize) {
+    /// Shortens the buffer to `text` bytes and the given number of fragments.
+    pub(super) fn cut(&mut self, text: usize, fragments: usize) {
         self.text.truncate(text);
-        self.ends.truncate(pieces);
+        self.ends.truncate(fragments);
     }
 }
 
-/// Whether a piece of bits has a column.
+/// Returns whether the bit of `column` is set in a bitmap.
 pub(super) fn has(bits: &[u8], column: usize) -> bool {
     bits.get(column / 8).is_some_and(|byte| byte >> (column % 8) & 1 == 1)
 }
 
-/// Appends a bit for each column; returns how many are wanted.
+/// Appends a bitmap of the wanted columns and returns their number.
 pub(super) fn push_bits(out: &mut Vec<u8>, columns: usize, wanted: impl Fn(usize) -> bool) -> usize {
     let mut count = 0;
     for first in (0..columns).step_by(8) {
@@ -122,7 +126,7 @@ pub(super) fn push_bits(out: &mut Vec<u8>, columns: usize, wanted: impl Fn(usize
 }
 
 impl RowPieces {
-    /// The same change after [`Pieces::append`] gave `by`.
+    /// Returns the change with its indexes shifted by the offset that [`SqlFragments::append`] returned.
     #[must_use]
     pub fn moved(mut self, by: usize) -> Self {
         self.key += by;
@@ -131,61 +135,64 @@ impl RowPieces {
         self.changed += by;
         self.values += by;
         self.preparations.0 += by;
-        self.check = self.check.map(|piece| piece + by);
+        self.check = self.check.map(|fragment| fragment + by);
         self
     }
 
-    /// Text that it takes in a statement, at most, in bytes.
+    /// Returns the maximum number of bytes that the change adds to a statement.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// It is written so that it may come again: foreign keys have nothing to do with it that they have not done before.
+    /// Returns whether the change is encoded for safe mode, in which foreign key actions must not be
+    /// repeated.
     pub fn comes_again(&self) -> bool {
         self.again
     }
 
-    /// It may be written with others: it finds its row by a key that it does not change, and touches no other row.
+    /// Returns whether the change may be part of a multi-row statement: it finds its row by a key that it
+    /// does not change, and affects no other row.
     pub fn may_merge(&self) -> bool {
         !self.alone
     }
 
-    /// Both can be rows of one statement, their tables being the same.
-    pub fn merges_with(&self, other: &Self, pieces: &Pieces) -> bool {
-        let like = self.kind == other.kind && self.again == other.again;
-        !self.alone && !other.alone && like && self.same_columns(other, pieces)
+    /// Returns whether two changes of the same table can be written in one statement.
+    pub fn merges_with(&self, other: &Self, fragments: &Pieces) -> bool {
+        let same_kind = self.kind == other.kind && self.again == other.again;
+        !self.alone && !other.alone && same_kind && self.same_columns(other, fragments)
     }
 
-    fn same_columns(&self, other: &Self, pieces: &Pieces) -> bool {
-        pieces.get(self.included) == pieces.get(other.included)
+    /// Returns whether both changes write the same columns.
+    fn same_columns(&self, other: &Self, fragments: &Pieces) -> bool {
+        fragments.get(self.included) == fragments.get(other.included)
     }
 
-    /// One change that does what `self` and then `next` do, if there is such a one. The caller has made sure that nothing
-    /// between them touched a key of this row.
+    /// Combines this change and the `next` change of the same row into one, if possible. The caller must
+    /// ensure that no change between them touches a key of the row.
     #[must_use]
-    pub fn then(&self, next: &Self, pieces: &mut Pieces) -> Option<Self> {
+    pub fn then(&self, next: &Self, fragments: &mut Pieces) -> Option<Self> {
         if self.alone
             || next.alone
             || self.again
             || next.again
-            || pieces.get(self.key) != pieces.get(next.key)
+            || fragments.get(self.key) != fragments.get(next.key)
         {
             return None;
         }
         match (self.kind, next.kind) {
-            // The row is looked for as it was before both.
-            (RowKind::Insert | RowKind::Update, RowKind::Update) if self.same_columns(next, pieces) => {
+            // The combined change matches the row as it was before both changes.
+            (RowKind::Insert | RowKind::Update, RowKind::Update) if self.same_columns(next, fragments) => {
                 let bytes = self.bytes.max(next.bytes);
                 let both = Self { values: next.values, needs: next.needs, check: next.check, bytes, ..*self };
-                if pieces.get(self.changed) == pieces.get(next.changed) {
+                if fragments.get(self.changed) == fragments.get(next.changed) {
                     return Some(both);
                 }
-                let bits = |piece| pieces.get(piece).to_vec();
+                let bits = |fragment| fragments.get(fragment).to_vec();
                 let (a, b) = (bits(self.changed), bits(next.changed));
-                let changed = pieces.next();
+                let changed = fragments.next();
                 let any = |i: usize| has(&a, i) || has(&b, i);
-                let changes = push_bits(&mut pieces.text, a.len().max(b.len()) * 8, any);
-                pieces.end();
+                let changes = push_bits(&mut fragments.text, a.len().max(b.len()) * 8, any);
+                fragments.end();
                 Some(Self { changed, changes, ..both })
             }
             (RowKind::Update, RowKind::Delete) => {
@@ -196,11 +203,11 @@ impl RowPieces {
     }
 }
 
-/// The value is not changed, or the after image leaves it out, which says the same.
+/// Returns whether a column is unchanged: its values are identical, or the after image omits it.
 pub(super) fn same(before: Option<Value<'_>>, after: Option<Value<'_>>) -> bool {
     match (before, after) {
         (_, None) => true,
-        // Equal numbers, but not the same: `0` and `-0`.
+        // Compare the bits, because `0` and `-0` are equal but not identical.
         (Some(Value::Float(a)), Some(Value::Float(b))) => a.to_bits() == b.to_bits(),
         (Some(Value::Double(a)), Some(Value::Double(b))) => a.to_bits() == b.to_bits(),
         (before, after) => before == after,

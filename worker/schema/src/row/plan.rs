@@ -1,4 +1,4 @@
-//! What is decided once per table: how each column is written.
+//! Plans, once per table, how each column is written.
 
 use std::sync::Arc;
 
@@ -21,15 +21,16 @@ use crate::transcode::Transcoder;
 pub(super) enum Bytes {
     /// The stored bytes as they are: the session's charset is binary, and both sides have the same charset.
     Same,
-    /// `_charset'..'`: the target converts.
+    /// Written as `_charset'..'`, which the target converts.
     Introduced(String),
-    /// `_utf8mb4'..'`, converted here; with what is said of a value that can't be.
+    /// Converted here and written as `_utf8mb4'..'`. The mismatch is reported for a value that cannot be
+    /// converted.
     Transcoded(Transcoder, Arc<Misfit>),
     /// A vector as `'[1,2]'`.
     VectorText,
     /// `_binary'..'`.
     Binary,
-    /// `_binary'..'`, filled up with zero bytes to this length (the binlog leaves them out).
+    /// Written as `_binary'..'`, padded to this length with the zero bytes that the binlog omits.
     Padded(usize),
     /// UUID bytes as the server stores them.
     Uuid,
@@ -39,18 +40,18 @@ pub(super) enum Bytes {
     Inet6,
 }
 
-/// One source column.
+/// How one source column is written to the target.
 #[derive(Debug, Clone)]
 pub(super) struct ColumnPlan {
     pub name: String,
-    /// Back-quoted name.
+    /// The quoted name of the target column.
     pub quoted: Vec<u8>,
     pub source_kind: TypeKind,
     pub target_kind: TypeKind,
     pub target_charset: Option<String>,
     pub bytes: Bytes,
     pub fit: Fit,
-    /// The target can't hold every value.
+    /// The check of each value, if the target column is narrower.
     pub narrow: Option<Arc<Narrow>>,
     /// The values of an ENUM or SET are written as these labels instead of as numbers.
     pub labels: Option<Arc<Labels>>,
@@ -58,45 +59,46 @@ pub(super) struct ColumnPlan {
     pub not_ascii: Option<Arc<Misfit>>,
     /// The offset from UTC, in minutes, of the session that writes the value. It is 0 except for TIMESTAMP columns.
     pub offset: i16,
-    /// A number that becomes text.
+    /// Whether a numeric or temporal value is written to a text column.
     pub quoted_value: bool,
-    /// The target computes the value: never written.
+    /// Whether the target computes the value, so that it is never written.
     pub generated: bool,
     /// The column is AUTO_INCREMENT on the target.
     pub auto_increment: bool,
-    /// For an INSERT whose image leaves the column out.
+    /// The value for an INSERT whose image omits the column.
     pub absent: Absent,
-    /// `ON UPDATE CURRENT_TIMESTAMP` at the target.
+    /// Whether the target column has `ON UPDATE CURRENT_TIMESTAMP`.
     pub on_update_now: bool,
-    /// The target may have another value: it does not tell rows apart, and every change of a row sets it.
+    /// Whether the value on the target may differ. Such a column is not used to match rows, and every change
+    /// sets it.
     pub loose: bool,
 }
 
-/// Plans for all source columns, in their order.
+/// Returns the plans of all source columns in order. Fails if a target column is missing or incompatible.
 pub(super) fn plans(source: &TableModel, target: &TableModel) -> Result<Vec<ColumnPlan>, WriteError> {
     source.columns.iter().map(|column| plan(source, column, target)).collect()
 }
 
-/// Every column of the source that the target lacks, or whose values have no place there.
+/// Returns an error for each source column that is missing or incompatible on the target.
 pub fn misfits(source: &TableModel, target: &TableModel) -> Vec<WriteError> {
     source.columns.iter().filter_map(|column| plan(source, column, target).err()).collect()
 }
 
-/// Every column of which the target holds some values and not all.
+/// Returns the columns of which the target can hold some values, but not all.
 pub fn narrower(source: &TableModel, target: &TableModel) -> Vec<Misfit> {
     let plans = source.columns.iter().filter_map(|column| plan(source, column, target).ok());
     plans.filter_map(|plan| Some(plan.narrow?.misfit.clone())).collect()
 }
 
 impl ColumnPlan {
-    /// Makes the literals fit a session with this offset from UTC.
+    /// Sets the session's UTC offset, for which TIMESTAMP literals are written.
     pub fn set_offset(&mut self, minutes: i16) {
         if self.target_kind == TypeKind::Timestamp {
             self.offset = minutes;
         }
     }
 
-    /// Refuses a value that the target would cut.
+    /// Rejects a binlog value that the target cannot store unchanged.
     pub fn check(&self, value: &Value<'_>) -> Result<(), WriteError> {
         match (value, &self.bytes) {
             (Value::Bytes(bytes), _) => self.check_characters(bytes)?,
@@ -110,7 +112,7 @@ impl ColumnPlan {
         refuse(self.narrow.as_ref().and_then(|narrow| narrow.refuses(value)))
     }
 
-    /// The same of a text as SELECT returned it.
+    /// Rejects a value from SELECT that the target cannot store unchanged.
     pub fn check_text(&self, text: Option<&[u8]>) -> Result<(), WriteError> {
         text.map_or(Ok(()), |text| self.check_characters(text))?;
         let Some(narrow) = &self.narrow else { return Ok(()) };
@@ -118,13 +120,15 @@ impl ColumnPlan {
         refuse(narrow.refuses_text(if number { text.map(without_zeros) } else { text }))
     }
 
+    /// Rejects a string that is invalid ASCII or cannot be converted to UTF-8, if the target requires either.
     fn check_characters(&self, stored: &[u8]) -> Result<(), WriteError> {
         refuse(self.not_ascii.as_deref().filter(|_| !stored.is_ascii()).cloned())?;
         let Bytes::Transcoded(transcoder, misfit) = &self.bytes else { return Ok(()) };
         refuse(transcoder.to_utf8(stored).is_none().then(|| Misfit::clone(misfit)))
     }
 
-    /// A value without the zeros for which the target has no digits: some servers warn that they cut them.
+    /// Removes trailing fractional zeros, and midnight for a DATE, if the target column is narrower. Some
+    /// servers warn about truncating them.
     pub fn without_idle_zeros<'t>(&self, text: &'t [u8]) -> &'t [u8] {
         use TypeKind::*;
         let digits = matches!(self.source_kind, Decimal | Time | DateTime | Timestamp);
@@ -145,12 +149,14 @@ fn refuse(misfit: Option<Misfit>) -> Result<(), WriteError> {
     misfit.map_or(Ok(()), |misfit| Err(WriteError::DoesNotFit(Box::new(misfit))))
 }
 
+/// Plans how a source column is written to the target column with the same name. Fails if that column is
+/// missing or incompatible.
 fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<ColumnPlan, WriteError> {
     let other = target.column(&column.name).ok_or_else(|| WriteError::NoTargetColumn {
         table: target.name.quoted(),
         column: column.name.clone(),
     })?;
-    let misfit = |kind, why| Misfit {
+    let misfit = |kind, reason| Misfit {
         source_table: source.name.quoted(),
         column: column.name.clone(),
         source_type: describe(column),
@@ -158,35 +164,36 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         target_column: other.name.clone(),
         target_type: describe(other),
         kind,
-        why,
+        why: reason,
         remedy: None,
     };
     let is_ascii = column.ty.kind.is_text() && column.charset.as_deref() == Some("ascii");
     // MySQL 5.7 and MariaDB store any byte in an ascii column.
     let not_ascii = (is_ascii && target.validates_ascii && other.charset.as_deref() != Some("latin1")).then(|| {
         let remedy = format!(
-            "Please change column {} of {} on the target to CHARACTER SET latin1, which stores the bytes unchanged, then resume the task.",
+            "Change column {} of {} on the target to CHARACTER SET latin1, which stores the bytes unchanged, then resume the task.",
             quote_identifier(&other.name),
             target.name.quoted()
         );
-        let why = "the value has a byte above 0x7F, which is not ASCII and which the target rejects";
-        Arc::new(Misfit { remedy: Some(remedy), ..misfit(MisfitKind::Encoding, why.to_owned()) })
+        let reason = "the value has a byte above 0x7F, which is not ASCII and which the target rejects";
+        Arc::new(Misfit { remedy: Some(remedy), ..misfit(MisfitKind::Encoding, reason.to_owned()) })
     });
     let needs_utf8 = |charset| target.utf8_only || (target.lacks_gb18030 && charset == "gb18030");
     let bytes = match column.charset.as_deref().unwrap_or("utf8mb4") {
         charset if needs_utf8(charset) && column.ty.kind.is_text() && !other.ty.kind.is_binary() => {
-            let why = format!(
-                "the target takes text as UTF-8, and a value in {charset} can't be converted exactly: the source's column has to become utf8mb4"
+            let reason = format!(
+                "the target requires UTF-8 text, and a value in {charset} cannot be converted exactly; \
+                 convert the source column to utf8mb4"
             );
-            Bytes::Transcoded(Transcoder::of(charset), Arc::new(misfit(MisfitKind::Encoding, why)))
+            Bytes::Transcoded(Transcoder::of(charset), Arc::new(misfit(MisfitKind::Encoding, reason)))
         }
         _ if target.utf8_only && other.ty.kind == TypeKind::Vector => Bytes::VectorText,
         _ => bytes_of(column, other),
     };
     let (fit, narrow) = match Fit::of(column, other) {
         Ok(fit) => (fit, None),
-        Err(why) => {
-            let misfit = misfit(why.kind, why.text);
+        Err(reason) => {
+            let misfit = misfit(reason.kind, reason.text);
             let narrow = Narrow::of(column, other, misfit.clone());
             let (fit, narrow) = narrow.ok_or_else(|| WriteError::DoesNotFit(Box::new(misfit)))?;
             (fit, Some(Arc::new(narrow)))
@@ -213,17 +220,18 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
     })
 }
 
-/// Character sets about whose mere name some servers warn.
+/// Introducers whose use alone causes a warning on some servers.
 pub(super) const WARNED_OF: [&str; 5] = ["_ucs2", "_macroman", "_macce", "_dec8", "_hp8"];
 
-/// A warning at a statement of this table can only mean that a value was changed: some column is another one at the
-/// target. (Where all are the same nothing can be cut, and a guard would only cost time.)
+/// Returns whether statements must be checked for warnings: a column differs on the target, and a warning can
+/// only mean that a value was changed. With identical columns, the check would only cost time.
 pub(super) fn warnings_count(plans: &[ColumnPlan]) -> bool {
     let written = || plans.iter().filter(|p| !p.generated);
     written().any(|p| p.fit != Fit::Same)
         && !written().any(|p| matches!(&p.bytes, Bytes::Introduced(i) if WARNED_OF.contains(&i.as_str())))
 }
 
+/// Chooses how the stored bytes of `source` become literals for `target`.
 fn bytes_of(source: &Column, target: &Column) -> Bytes {
     let kind = source.ty.kind;
     match kind {
@@ -233,7 +241,7 @@ fn bytes_of(source: &Column, target: &Column) -> Bytes {
         TypeKind::Binary => return Bytes::Padded(source.ty.length.unwrap_or(1) as usize),
         _ => {}
     }
-    // The servers refuse a binary string as JSON.
+    // Servers reject a binary string as JSON.
     if kind == TypeKind::Json || target.ty.kind == TypeKind::Json {
         let charset = source.charset.as_deref().unwrap_or("utf8mb4");
         return Bytes::Introduced(introducer(charset));
@@ -245,7 +253,8 @@ fn bytes_of(source: &Column, target: &Column) -> Bytes {
             (Some(from), Some(to)) if normalise_charset(from) != normalise_charset(to) => {
                 Bytes::Introduced(introducer(from))
             }
-            // A charset that a definition does not say was inherited; both sides got the same definition.
+            // An unspecified character set is inherited, and both tables were created from the same
+            // definition.
             _ => Bytes::Same,
         };
     }

@@ -8,7 +8,8 @@ use super::plan::{Bytes, ColumnPlan};
 use crate::model::TypeKind;
 use crate::quote::push_quoted_bytes;
 
-/// `column = value` as the column's type and collation compare, for the columns of a unique key.
+/// Appends `column=value` or `column IS NULL` for a key column. The comparison uses the column's type and
+/// collation.
 pub(super) fn push_key_condition(
     out: &mut Vec<u8>,
     plan: &ColumnPlan,
@@ -28,8 +29,8 @@ pub(super) fn push_key_condition(
     push_value(out, plan, value)
 }
 
-/// A condition that only this very stored value meets: strings by their bytes, floats by their stored value and the
-/// sign of zero, JSON by its text.
+/// Appends a condition that matches only this exact value: strings by their bytes, floats by their stored
+/// value and the sign of zero, and JSON by its text.
 pub(super) fn push_exact_condition(
     out: &mut Vec<u8>,
     plan: &ColumnPlan,
@@ -98,7 +99,8 @@ pub(super) fn push_json_value_condition(
     Ok(true)
 }
 
-/// Returns false, and appends nothing, if the document has only one spelling.
+/// Appends a condition that matches a text column against every spelling of a JSON document. Returns `false`,
+/// and appends nothing, if there is only one spelling.
 fn push_spellings_condition(out: &mut Vec<u8>, plan: &ColumnPlan, document: &[u8]) -> bool {
     let others = other_spellings(document);
     if others.is_empty() {
@@ -114,8 +116,8 @@ fn push_spellings_condition(out: &mut Vec<u8>, plan: &ColumnPlan, document: &[u8
     true
 }
 
-/// `-0` and `0` compare equal, so the sign is asked for apart: MySQL prints it, and MariaDB, which never shows it,
-/// prints both sides alike.
+/// Appends a condition that matches a floating-point zero with its sign. `-0` equals `0`, so the printed
+/// signs are compared. MariaDB never prints the sign, so both match there.
 fn zero_condition(out: &mut Vec<u8>, plan: &ColumnPlan, negative: bool) -> Result<(), DecodeError> {
     out.extend_from_slice(&plan.quoted);
     out.extend_from_slice(b"=0 AND ");
@@ -123,6 +125,7 @@ fn zero_condition(out: &mut Vec<u8>, plan: &ColumnPlan, negative: bool) -> Resul
     Ok(())
 }
 
+/// Appends a condition that compares a text column with `value` byte by byte, in a common character set.
 fn text_condition(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
     match plan.bytes {
         Bytes::Transcoded(..) => wrapped(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY)="),
@@ -151,7 +154,7 @@ fn text_condition(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Re
     Ok(())
 }
 
-/// Both sides as the target itself prints them.
+/// Appends a condition that compares a JSON column with `value`, both as the target prints them.
 fn json_condition(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Result<(), DecodeError> {
     wrapped(out, b"CAST(CONVERT(", plan, b" USING utf8mb4) AS BINARY)=");
     out.extend_from_slice(b"CAST(CONVERT(CAST(");
@@ -160,6 +163,7 @@ fn json_condition(out: &mut Vec<u8>, plan: &ColumnPlan, value: &Value<'_>) -> Re
     Ok(())
 }
 
+/// Appends the quoted column name between `before` and `after`.
 fn wrapped(out: &mut Vec<u8>, before: &[u8], plan: &ColumnPlan, after: &[u8]) {
     out.extend_from_slice(before);
     out.extend_from_slice(&plan.quoted);

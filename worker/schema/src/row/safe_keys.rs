@@ -1,18 +1,18 @@
-//! Which keys tell whether a change may be carried out again.
+//! The properties of a table that decide whether safe mode can replay a change.
 
 use crate::model::TableModel;
 
-/// What a table's keys allow when a change may have been applied before.
+/// The key columns and target-only columns that restrict safe mode.
 #[derive(Debug, Clone, Default)]
 pub(super) struct SafeKeys {
-    /// Source columns of all unique keys of the target; None where a key holds an expression, or a column that the
-    /// source does not have: then no two images are known to agree in it.
+    /// The source positions of the columns in the target's unique keys. It is `None` if a key has an
+    /// expression or a target-only column, so that images cannot be compared.
     pub unique: Option<Vec<usize>>,
-    /// The same for all keys, to which foreign keys may refer.
+    /// Like `unique`, but for all indexes, because foreign keys may reference any of them.
     pub keys: Option<Vec<usize>>,
-    /// A column that only the target has: REPLACE would write its default over what is in it.
+    /// A target-only column, which REPLACE would reset to its default.
     pub extra: Option<String>,
-    /// A test's doing: an image that leaves columns out passes for a whole one.
+    /// A deliberate fault for tests: partial row images are treated as full.
     #[cfg(feature = "broken")]
     pub partial: bool,
 }
@@ -34,14 +34,15 @@ impl SafeKeys {
         }
     }
 
+    /// Returns whether a test has enabled the replay of partial row images.
     #[cfg(feature = "broken")]
-    pub fn takes_partial(&self) -> bool {
+    pub fn allows_partial_images(&self) -> bool {
         self.partial
     }
 
     #[cfg(not(feature = "broken"))]
     #[allow(clippy::unused_self)] // the test-only variant reads it
-    pub fn takes_partial(&self) -> bool {
+    pub fn allows_partial_images(&self) -> bool {
         false
     }
 }

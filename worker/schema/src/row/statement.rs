@@ -1,4 +1,4 @@
-//! Pieces of row changes put together to statements.
+//! Assembles statements from the fragments of row changes.
 
 use super::by_number::ByNumber;
 use super::generated_check::CheckStatement;
@@ -6,34 +6,37 @@ use super::pieces::{Pieces, RowKind, RowPieces, has};
 use super::strict_mode::RowNeeds;
 use super::writer::{Expect, RowWriter};
 
-/// Rows of one INSERT or DELETE. Beyond it a statement gains nothing.
+/// The row limits of one INSERT and one DELETE. Larger statements are no faster.
 const MOST_ROWS: usize = 200;
 const MOST_DELETES: usize = 64;
-/// Comparisons that one row of an UPDATE for several rows costs, about twice: half of all rows' keys for each set column.
+/// Limits rows times assigned columns in a multi-row UPDATE. Each row costs about half as many comparisons,
+/// because each CASE scans half of the keys.
 const COMPARISONS: usize = 256;
-/// Rows of one UPDATE whose key is one number, and of any other (docs/decisions/007-merging.md).
+/// The row limits of one UPDATE with a single integer key and with any other key
+/// (docs/decisions/007-merging.md).
 const MOST_UPDATES_BY_NUMBER: usize = 100;
 const MOST_UPDATES: usize = 32;
 
 impl RowWriter {
-    /// How many changes like this one a statement should hold. More of them save less than their comparisons cost.
+    /// Returns how many changes like this one a statement should hold. With more rows, the comparisons cost
+    /// more than merging saves.
     pub fn most_rows(&self, change: &RowPieces) -> usize {
         match change.kind {
             RowKind::Insert => MOST_ROWS,
             RowKind::Delete => MOST_DELETES,
             RowKind::Update => {
-                let most = if self.number_key().is_some() { MOST_UPDATES_BY_NUMBER } else { MOST_UPDATES };
-                (COMPARISONS / change.changes.max(1)).clamp(4, most)
+                let limit = if self.number_key().is_some() { MOST_UPDATES_BY_NUMBER } else { MOST_UPDATES };
+                (COMPARISONS / change.changes.max(1)).clamp(4, limit)
             }
         }
     }
 
-    /// Appends one statement for changes that merge with each other (see [`RowPieces::merges_with`]), or for a single one;
-    /// without a `;`.
+    /// Appends one statement, without a `;`, and returns its expected result. The changes must be mergeable:
+    /// see [`EncodedChange::merges_with`].
     ///
-    /// A single UPDATE sets every column of its image, changed or not. One for several rows sets the columns that any of
-    /// them changes, which comes to the same where the rows are as the source had them.
-    pub fn statement(&self, out: &mut Vec<u8>, pieces: &Pieces, changes: &[RowPieces]) -> Expect {
+    /// A single-row UPDATE sets every column of its image. A multi-row UPDATE sets only the columns that one
+    /// of the rows changes, which is equivalent if the target rows match the source.
+    pub fn statement(&self, out: &mut Vec<u8>, fragments: &Pieces, changes: &[RowPieces]) -> Expect {
         let rows = changes.len() as u64;
         let any = changes.first().is_some_and(|c| c.again);
         let mut needs = RowNeeds::default();
@@ -42,30 +45,32 @@ impl RowWriter {
         match changes {
             [] => {}
             [first, ..] if first.kind == RowKind::Insert => {
-                self.inserts(out, pieces, changes, first);
+                self.inserts(out, fragments, changes, first);
                 return Expect { keyless: false, ..expect };
             }
-            [one] => self.one(out, pieces, one),
+            [one] => self.one(out, fragments, one),
             [first, ..] if first.kind == RowKind::Delete => {
-                // Only this form takes an index hint, without which a small table would be read, and locked, as a whole.
+                // Only the multi-table form accepts an index hint, without which the server would scan and
+                // lock all of a small table.
                 for part in [b"DELETE ".as_slice(), &self.table, b" FROM "] {
                     out.extend_from_slice(part);
                 }
                 self.with_index(out);
-                self.conditions(out, pieces, changes);
+                self.conditions(out, fragments, changes);
             }
-            [first, ..] => self.updates(out, pieces, changes, first),
+            [first, ..] => self.updates(out, fragments, changes, first),
         }
         expect
     }
 
-    /// Returns the statement that has to follow [`Self::statement`] if the table has stored generated columns.
-    pub fn generated_check(&self, pieces: &Pieces, changes: &[RowPieces]) -> Option<CheckStatement> {
+    /// Returns the statement that must follow [`Self::push_statement`] if the table has stored generated
+    /// columns.
+    pub fn generated_check(&self, fragments: &Pieces, changes: &[RowPieces]) -> Option<CheckStatement> {
         let check = self.generated_check.as_ref()?;
         let rows = changes
             .iter()
             .filter_map(|change| change.check)
-            .map(|key| (pieces.get(key), pieces.get(key + 1)));
+            .map(|key| (fragments.get(key), fragments.get(key + 1)));
         rows.clone().any(|(_, values)| !values.is_empty()).then(|| check.statement(rows))
     }
 
@@ -73,23 +78,24 @@ impl RowWriter {
     /// of rows. `cascades` says whether the source has performed foreign key actions with the change.
     pub fn preparations<'p>(
         &self,
-        pieces: &'p Pieces,
+        fragments: &'p Pieces,
         change: &RowPieces,
         cascades: bool,
     ) -> impl Iterator<Item = &'p [u8]> + use<'p> {
         let (first, count) = change.preparations;
         let count = if cascades || change.kind == RowKind::Insert { count } else { 0 };
-        (first..first + count).map(move |piece| pieces.get(piece))
+        (first..first + count).map(move |fragment| fragments.get(fragment))
     }
 
-    fn inserts(&self, out: &mut Vec<u8>, pieces: &Pieces, changes: &[RowPieces], first: &RowPieces) {
-        let included = pieces.get(first.included);
+    /// Appends a multi-row INSERT, or a REPLACE in safe mode.
+    fn inserts(&self, out: &mut Vec<u8>, fragments: &Pieces, changes: &[RowPieces], first: &RowPieces) {
+        let included = fragments.get(first.included);
         let replaces = first.again && self.coarse_keys.is_none();
         out.extend_from_slice(if replaces { b"REPLACE INTO " } else { b"INSERT INTO " });
         self.begin_insert(out, |i| has(included, i));
         for (n, change) in changes.iter().enumerate() {
             out.extend_from_slice(if n == 0 { b"(" } else { b",(" });
-            let values = self.written(pieces, change).map(|(_, piece)| pieces.get(piece));
+            let values = self.written(fragments, change).map(|(_, fragment)| fragments.get(fragment));
             let times = self.own_times.inserted().map(|(_, now)| now.as_bytes());
             for (n, value) in values.chain(times).enumerate() {
                 if n > 0 {
@@ -101,17 +107,18 @@ impl RowWriter {
         }
     }
 
-    /// Columns that a change writes, with their pieces.
+    /// Returns the position of each column that a change writes, with the index of its value fragment.
     fn written<'p>(
         &self,
-        pieces: &'p Pieces,
+        fragments: &'p Pieces,
         change: &RowPieces,
     ) -> impl Iterator<Item = (usize, usize)> + use<'p> {
-        let included = pieces.get(change.included);
+        let included = fragments.get(change.included);
         (0..self.columns.len()).filter(|i| has(included, *i)).zip(change.values..)
     }
 
-    fn one(&self, out: &mut Vec<u8>, pieces: &Pieces, change: &RowPieces) {
+    /// Appends a single-row UPDATE or DELETE.
+    fn one(&self, out: &mut Vec<u8>, fragments: &Pieces, change: &RowPieces) {
         if change.kind == RowKind::Delete {
             out.extend_from_slice(b"DELETE FROM ");
             out.extend_from_slice(&self.table);
@@ -120,7 +127,7 @@ impl RowWriter {
             out.extend_from_slice(&self.table);
             out.extend_from_slice(b" SET ");
             let mut comma = false;
-            let mut values = self.written(pieces, change).peekable();
+            let mut values = self.written(fragments, change).peekable();
             for (i, plan) in self.columns.iter().enumerate() {
                 let value = values.next_if(|(column, _)| *column == i);
                 if plan.generated || (value.is_none() && !plan.on_update_now) {
@@ -131,34 +138,34 @@ impl RowWriter {
                 }
                 out.extend_from_slice(&plan.quoted);
                 out.push(b'=');
-                out.extend_from_slice(value.map_or(&plan.quoted, |(_, piece)| pieces.get(piece)));
+                out.extend_from_slice(value.map_or(&plan.quoted, |(_, fragment)| fragments.get(fragment)));
             }
             self.set_times(out, comma);
         }
         out.extend_from_slice(b" WHERE ");
-        self.condition(out, pieces, change);
+        self.condition(out, fragments, change);
         if self.is_keyless() {
             out.extend_from_slice(b" LIMIT 1");
         }
     }
 
-    /// `UPDATE t SET a=CASE key WHEN 1 THEN 'x' WHEN 2 THEN 'y' END WHERE key IN (1,2)`. No row's key changes, so it
-    /// does not matter in which order the server takes them.
-    fn updates(&self, out: &mut Vec<u8>, pieces: &Pieces, changes: &[RowPieces], first: &RowPieces) {
+    /// Appends `UPDATE t SET a=CASE key WHEN 1 THEN 'x' WHEN 2 THEN 'y' END WHERE key IN (1,2)`. No key
+    /// changes, so the server may update the rows in any order.
+    fn updates(&self, out: &mut Vec<u8>, fragments: &Pieces, changes: &[RowPieces], first: &RowPieces) {
         out.extend_from_slice(b"UPDATE ");
         self.with_index(out);
         out.extend_from_slice(b" SET ");
         let key = self.number_key();
-        let sorted = key.and_then(|key| ByNumber::new(key, changes, |change| self.key_of(pieces, change)));
-        let changed = |i: usize| changes.iter().any(|c| has(pieces.get(c.changed), i));
-        // Where nothing has changed (the source logged it nevertheless) the rows still have to be found.
-        let none = changes.iter().all(|c| c.changes == 0);
+        let sorted = key.and_then(|key| ByNumber::new(key, changes, |change| self.key_of(fragments, change)));
+        let changed = |i: usize| changes.iter().any(|c| has(fragments.get(c.changed), i));
+        // The source may log an update that changes nothing. Its rows must still be matched.
+        let nothing_changed = changes.iter().all(|c| c.changes == 0);
         let mut comma = false;
-        let mut values = self.written(pieces, first).enumerate().map(|(n, (i, _))| (i, n)).peekable();
+        let mut values = self.written(fragments, first).enumerate().map(|(n, (i, _))| (i, n)).peekable();
         for (i, plan) in self.columns.iter().enumerate() {
             let value = values.next_if(|(column, _)| *column == i);
             let wanted = match value {
-                Some(_) => none || changed(i) || plan.on_update_now,
+                Some(_) => nothing_changed || changed(i) || plan.on_update_now,
                 None => plan.on_update_now,
             };
             if plan.generated || !wanted {
@@ -181,9 +188,9 @@ impl RowWriter {
                 }
                 for change in changes {
                     out.extend_from_slice(b" WHEN ");
-                    out.extend_from_slice(self.key_of(pieces, change));
+                    out.extend_from_slice(self.key_of(fragments, change));
                     out.extend_from_slice(b" THEN ");
-                    out.extend_from_slice(pieces.get(change.values + n));
+                    out.extend_from_slice(fragments.get(change.values + n));
                 }
                 out.extend_from_slice(b" END");
             };
@@ -193,7 +200,8 @@ impl RowWriter {
             }
         }
         self.set_times(out, comma);
-        // In another key the server would wait for the lock of the row behind the range, which may be another lane's.
+        // On a secondary index, the server would wait for the lock on the row after the range, which another
+        // lane may hold.
         let by_primary = self.index.as_deref() == Some(b"`PRIMARY`") && !self.whole_row;
         match key.zip(sorted.filter(|_| by_primary).and_then(|sorted| sorted.range())) {
             Some((key, (first, last))) => {
@@ -201,18 +209,19 @@ impl RowWriter {
                     out.extend_from_slice(part);
                 }
             }
-            None => self.conditions(out, pieces, changes),
+            None => self.conditions(out, fragments, changes),
         }
     }
 
-    /// Behind the other assignments, of which there are some.
-    fn set_times(&self, out: &mut Vec<u8>, some: bool) {
-        for (name, now) in self.own_times.updated().filter(|_| some) {
+    /// Appends the assignments of target-only DATETIME columns to a SET list, unless the list is empty.
+    fn set_times(&self, out: &mut Vec<u8>, has_assignments: bool) {
+        for (name, now) in self.own_times.updated().filter(|_| has_assignments) {
             out.extend_from_slice(format!(",{name}={now}").as_bytes());
         }
     }
 
-    /// The column of an identity key that is one number: compared without a comparison's text for each row.
+    /// Returns the quoted key column if the identity key is a single integer, which allows shorter
+    /// conditions.
     fn number_key(&self) -> Option<&[u8]> {
         match self.identity.as_deref() {
             Some(&[i]) => {
@@ -224,14 +233,15 @@ impl RowWriter {
         }
     }
 
-    /// The number, or the condition.
-    fn key_of<'p>(&self, pieces: &'p Pieces, change: &RowPieces) -> &'p [u8] {
-        let condition = pieces.get(change.key);
+    /// Returns the key value of a change if the key is a single integer, and otherwise its key condition.
+    fn key_of<'p>(&self, fragments: &'p Pieces, change: &RowPieces) -> &'p [u8] {
+        let condition = fragments.get(change.key);
         let number = self.number_key().and_then(|key| condition.strip_prefix(key)?.strip_prefix(b"="));
         number.unwrap_or(condition)
     }
 
-    fn conditions(&self, out: &mut Vec<u8>, pieces: &Pieces, changes: &[RowPieces]) {
+    /// Appends a WHERE clause that matches the rows of all changes.
+    fn conditions(&self, out: &mut Vec<u8>, fragments: &Pieces, changes: &[RowPieces]) {
         out.extend_from_slice(b" WHERE ");
         if let Some(key) = self.number_key().filter(|_| !self.whole_row) {
             out.extend_from_slice(key);
@@ -240,20 +250,21 @@ impl RowWriter {
                 if n > 0 {
                     out.push(b',');
                 }
-                out.extend_from_slice(self.key_of(pieces, change));
+                out.extend_from_slice(self.key_of(fragments, change));
             }
             out.push(b')');
             return;
         }
         for (n, change) in changes.iter().enumerate() {
             out.extend_from_slice(if n == 0 { b"(" } else { b" OR (" });
-            self.condition(out, pieces, change);
+            self.condition(out, fragments, change);
             out.push(b')');
         }
     }
 
-    fn condition(&self, out: &mut Vec<u8>, pieces: &Pieces, change: &RowPieces) {
-        let (key, rest) = (pieces.get(change.key), pieces.get(change.rest));
+    /// Appends the condition that matches the row of one change.
+    fn condition(&self, out: &mut Vec<u8>, fragments: &Pieces, change: &RowPieces) {
+        let (key, rest) = (fragments.get(change.key), fragments.get(change.rest));
         out.extend_from_slice(key);
         if !key.is_empty() && !rest.is_empty() {
             out.extend_from_slice(b" AND ");
@@ -261,7 +272,7 @@ impl RowWriter {
         out.extend_from_slice(rest);
     }
 
-    /// The table, read by its identity key.
+    /// Appends the table name with a FORCE INDEX hint for the identity key.
     fn with_index(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.table);
         if let Some(index) = &self.index {

@@ -1,8 +1,8 @@
-//! Values that a source has and a strict session refuses: the ENUM value of index 0, which a server without strict mode stores for
-//! what is no member, and what a generated column could hold only in part.
+//! Handles source values that strict mode rejects: the ENUM error value (index 0), and truncated results of
+//! generated columns.
 //!
-//! They are written without strict mode, where a server only warns of them. Whatever else it would cut then has to be known to be
-//! whole, or is found by the number of warnings.
+//! Such rows are written without strict mode, so that the server only warns. All other values must then be
+//! verified to fit, or their truncation must be detectable from the warning count.
 
 use std::ops::AddAssign;
 
@@ -12,17 +12,17 @@ use super::fit::Fit;
 use super::plan::{Bytes, ColumnPlan, WARNED_OF, warnings_count};
 use crate::model::{Column, ColumnType, TableModel, TypeKind};
 
-/// What rows ask of the session that writes them.
+/// The properties of rows that decide whether they are written in strict mode.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RowNeeds {
-    /// ENUM values of index 0 among those that are written.
+    /// The number of written ENUM values with index 0.
     zeros: u64,
-    /// A value may be one that the target can't hold as it is.
+    /// Whether the target might not store some value unchanged.
     unproved: bool,
 }
 
 impl RowNeeds {
-    /// A strict session refuses one of the values.
+    /// Returns whether there is an ENUM value with index 0, which strict mode rejects.
     pub(super) fn has_zeros(self) -> bool {
         self.zeros > 0
     }
@@ -35,114 +35,119 @@ impl AddAssign for RowNeeds {
     }
 }
 
-/// How a statement has to be run.
+/// Whether a statement runs in strict mode, and how many warnings it must produce.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Terms {
-    /// In a session without strict mode.
+    /// Whether strict mode must be off.
     pub non_strict: bool,
-    /// The target warns so many times if every value is stored as it is; `None`: the number says nothing.
+    /// The warning count if every value is stored unchanged, or `None` if the count is not checked.
     pub warnings: Option<u64>,
 }
 
-/// What is decided once per table.
+/// The properties of a table that decide when strict mode can be turned off.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct StrictMode {
-    /// Some column is another one at the target: a warning means that a value was cut.
+    /// Whether a column differs on the target, so that a warning means that a value was truncated.
     guarded: bool,
-    /// Warnings are of values only.
+    /// Whether only values can cause warnings.
     counts: bool,
-    /// The target can hold every value that is proved.
+    /// Whether the target can store every verified value.
     whole: bool,
-    /// The target computes columns as the source does.
+    /// Whether the target has generated columns, all of which match the source's.
     computes: bool,
 }
 
 impl StrictMode {
-    /// `columns`: the plans of all columns of the source.
+    /// Derives the policy of a table. `columns` are the plans of all source columns.
     pub fn of(source: &TableModel, target: &TableModel, columns: &[ColumnPlan]) -> Self {
         let warned =
             |p: &ColumnPlan| matches!(&p.bytes, Bytes::Introduced(i) if WARNED_OF.contains(&i.as_str()));
-        // MariaDB notes that it casts the last bit of a SET, where the whole row is asked for.
+        // MariaDB raises a note when a full-row condition casts the 64th bit of a SET.
         let noted = |c: &Column| c.ty.kind == TypeKind::Set && c.ty.labels.len() == 64;
-        let provable =
+        let verifiable =
             |p: &ColumnPlan| !p.source_kind.is_text() || proof(p.target_charset.as_deref()).is_some();
-        // As UTF-8 it may have more bytes than the same type holds.
+        // Text that is converted to UTF-8 may exceed the byte limit of the same type.
         let grows =
             |p: &ColumnPlan| matches!(p.bytes, Bytes::Transcoded(from, _) if from != crate::Transcoder::Utf8);
         let mut written = columns.iter().filter(|p| !p.generated);
         let mut computed = target.columns.iter().filter(|c| c.is_generated()).peekable();
-        let alike = |c: &Column| {
+        let matches_source = |c: &Column| {
             source.column(&c.name).is_some_and(|own| own.is_generated() && same_type(&own.ty, &c.ty))
         };
         Self {
             guarded: warnings_count(columns),
             counts: !columns.iter().any(warned) && !target.columns.iter().any(noted),
-            whole: written.all(|p| p.fit == Fit::Same && provable(p) && !grows(p))
+            whole: written.all(|p| p.fit == Fit::Same && verifiable(p) && !grows(p))
                 && target.columns.iter().all(|c| c.is_generated() || source.column(&c.name).is_some()),
-            computes: computed.peek().is_some() && computed.all(alike),
+            computes: computed.peek().is_some() && computed.all(matches_source),
         }
     }
 
-    /// Values have to be proved.
+    /// Returns whether values are verified here, because the warning count cannot be used.
     fn proves(self) -> bool {
         self.whole && (self.computes || !self.counts)
     }
 
-    /// What one value of a row image asks for.
+    /// Returns the strict mode needs of a binlog value.
     pub fn of_value(self, plan: &ColumnPlan, value: &Value<'_>) -> RowNeeds {
-        let unproved = self.proves()
+        let unverified = self.proves()
             && match value {
                 Value::Bytes(bytes) if plan.source_kind.is_text() => !is_proved(plan, bytes),
                 Value::CompressedBytes(_) => true,
                 Value::Timestamp { secs, .. } => i32::try_from(*secs).is_err(),
                 _ => false,
             };
-        RowNeeds { zeros: u64::from(matches!(value, Value::Enum(0))), unproved }
+        RowNeeds { zeros: u64::from(matches!(value, Value::Enum(0))), unproved: unverified }
     }
 
-    /// The same of a text as SELECT returned it.
+    /// Returns the strict mode needs of a value that SELECT returned.
     pub fn of_selected(self, plan: &ColumnPlan, text: &[u8]) -> RowNeeds {
-        let unproved = self.proves()
+        let unverified = self.proves()
             && match plan.source_kind {
                 kind if kind.is_text() => !is_proved(plan, text),
-                // Before 11.5 MariaDB's end there, as MySQL's do.
+                // This is the maximum TIMESTAMP of MySQL, and of MariaDB before 11.5.
                 TypeKind::Timestamp => text > b"2038-01-19 03:14:07.999999".as_slice(),
                 _ => false,
             };
-        RowNeeds { zeros: u64::from(plan.source_kind == TypeKind::Enum && text == b"0"), unproved }
+        RowNeeds {
+            zeros: u64::from(plan.source_kind == TypeKind::Enum && text == b"0"),
+            unproved: unverified,
+        }
     }
 
-    /// The same of a statement whose text is a dump's, with so many values of index 0.
-    pub fn of_text(self, columns: &[ColumnPlan], text: &[u8], zeros: u64) -> RowNeeds {
-        let proved = |plan: &ColumnPlan| match plan.source_kind {
+    /// Returns the strict mode needs of a statement from a dump file that has `enum_zeros` ENUM values with
+    /// index 0.
+    pub fn of_text(self, columns: &[ColumnPlan], text: &[u8], enum_zeros: u64) -> RowNeeds {
+        let verified = |plan: &ColumnPlan| match plan.source_kind {
             kind if kind.is_text() => is_proved(plan, text),
             TypeKind::Timestamp => !text.windows(5).any(|part| part[0] == b'\'' && part[1..] >= b"2038"[..]),
             _ => true,
         };
-        RowNeeds { zeros, unproved: self.proves() && !columns.iter().all(proved) }
+        RowNeeds { zeros: enum_zeros, unproved: self.proves() && !columns.iter().all(verified) }
     }
 
-    /// For a statement whose rows need all this.
+    /// Chooses how to run a statement whose rows have these combined needs.
     pub fn terms(self, needs: RowNeeds) -> Terms {
-        let asked = self.computes || needs.zeros > 0;
-        if asked && self.proves() && !needs.unproved {
+        let wants_non_strict = self.computes || needs.zeros > 0;
+        if wants_non_strict && self.proves() && !needs.unproved {
             Terms { non_strict: true, warnings: None }
         } else if needs.zeros > 0 && self.counts {
             Terms { non_strict: true, warnings: Some(needs.zeros) }
         } else {
-            // Where warnings say nothing a strict session decides, which refuses a value of index 0.
+            // If warnings are unreliable, stay in strict mode, which rejects an ENUM value with index 0.
             Terms { non_strict: false, warnings: self.guarded.then_some(0) }
         }
     }
 }
 
-/// The same values fit into both; servers show integers with a width or without.
+/// Returns whether two types are identical except for the display width of an integer.
 fn same_type(a: &ColumnType, b: &ColumnType) -> bool {
     let size = |ty: &ColumnType| if ty.kind.is_integer() { (None, None) } else { (ty.length, ty.decimals) };
     a.kind == b.kind && a.unsigned == b.unsigned && size(a) == size(b) && a.labels == b.labels
 }
 
-/// Whether these bytes are characters of the charset; `None`: it can't be told.
+/// Returns a function that checks whether bytes are valid in the character set, or `None` if there is no such
+/// check.
 fn proof(charset: Option<&str>) -> Option<fn(&[u8]) -> bool> {
     Some(match charset.unwrap_or("utf8mb4") {
         "utf8mb4" => |bytes| std::str::from_utf8(bytes).is_ok(),
@@ -154,8 +159,9 @@ fn proof(charset: Option<&str>) -> Option<fn(&[u8]) -> bool> {
     })
 }
 
+/// Returns whether the bytes are known to be valid in the character set of the target column.
 fn is_proved(plan: &ColumnPlan, bytes: &[u8]) -> bool {
-    proof(plan.target_charset.as_deref()).is_some_and(|proof| proof(bytes))
+    proof(plan.target_charset.as_deref()).is_some_and(|is_valid| is_valid(bytes))
 }
 
 #[cfg(test)]
@@ -195,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_value_of_index_0_is_written_without_strict_mode_and_nothing_else_is_warned_of() {
+    fn enum_index_0_is_written_without_strict_mode_and_warnings_are_counted() {
         let source = model("CREATE TABLE t (id INT PRIMARY KEY, e ENUM('a','b'), f ENUM('x') NOT NULL)");
         let w = RowWriter::new(&source, &source, RowWriterOptions::default()).unwrap();
         let row = |id, e, f| [Some(Value::Int(id)), Some(Value::Enum(e)), Some(Value::Enum(f))];
@@ -205,12 +211,12 @@ mod tests {
         assert_eq!(sql, "INSERT INTO `d`.`t` (`id`,`e`,`f`) VALUES (1,0,0),(2,0,1),(3,2,1)");
         assert_eq!(terms, warned(3));
         assert_eq!(written(&w, &[insert(&none)]).1, STRICT);
-        // Only what is written counts.
+        // Only written values count.
         assert_eq!(written(&w, &[RowChange::Update { before: &zeros, after: &none }]).1, STRICT);
         assert_eq!(written(&w, &[RowChange::Delete { before: &zeros }]).1, STRICT);
         let (sql, terms) = written(&w, &[RowChange::Update { before: &none, after: &one }]);
         assert_eq!((sql.as_str(), terms), ("UPDATE `d`.`t` SET `id`=2,`e`=0,`f`=1 WHERE `id`=3", warned(1)));
-        // With others it would be set by a CASE, whose warnings are others.
+        // A multi-row UPDATE would use CASE, which produces different warnings.
         let mut pieces = Pieces::default();
         let update = w.pieces(&mut pieces, RowChange::Update { before: &one, after: &one }).unwrap();
         assert!(!update.may_merge());
@@ -222,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn computed_columns_may_be_cut_and_others_not() {
+    fn only_generated_columns_may_be_truncated() {
         let create =
             |g: &str| model(&format!("CREATE TABLE t (a VARCHAR(9), s TIMESTAMP NULL{g}) CHARSET utf8mb4"));
         let source = create(", g CHAR(2) AS (a) STORED");
@@ -233,7 +239,7 @@ mod tests {
             written(&w, &[RowChange::Insert { after: &after }]).1
         };
         assert_eq!(terms(&source, b"123", 1), COMPUTED);
-        // A server without strict mode would cut these.
+        // A server without strict mode would truncate these values.
         assert_eq!(terms(&source, b"\xff", 1), STRICT);
         assert_eq!(terms(&source, b"123", u32::MAX), STRICT);
         assert_eq!(terms(&create(", g CHAR(1) AS (a) STORED"), b"123", 1), STRICT);

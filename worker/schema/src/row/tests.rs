@@ -1,4 +1,4 @@
-//! Statements and tokens.
+//! Tests of generated statements and conflict tokens.
 
 use dm_binlog::Value;
 
@@ -27,7 +27,7 @@ fn tokens(w: &RowWriter, row: &[Option<Value<'_>>]) -> Vec<u64> {
 }
 
 #[test]
-fn statements() {
+fn changes_become_statements() {
     let w = writer(
         "CREATE TABLE t (id INT PRIMARY KEY, a VARCHAR(5), g INT AS (id) STORED, u DATETIME ON UPDATE NOW())",
     );
@@ -43,7 +43,7 @@ fn statements() {
     );
     let update = RowChange::Update { before: &one, after: &two };
     assert_eq!(written(update).unwrap(), "UPDATE `x`.`y` SET `id`=2,`a`=NULL,`u`=NULL WHERE `id`=1");
-    // MINIMAL images: only what changed, and no automatic time.
+    // With MINIMAL images, only the changed columns are set, and the automatic timestamp is preserved.
     let (before, after) =
         ([Some(Value::Int(1)), None, None, None], [None, Some(Value::Bytes(b"z")), None, None]);
     let update = RowChange::Update { before: &before, after: &after };
@@ -51,14 +51,16 @@ fn statements() {
     let nothing = [None, None, None, None];
     assert!(matches!(written(RowChange::Delete { before: &nothing }), Err(WriteError::ImageNotFull { .. })));
     assert!(matches!(written(RowChange::Delete { before: &[None] }), Err(WriteError::ColumnCount { .. })));
-    // What failed half way leaves nothing behind.
-    let mut pieces = Pieces::default();
-    assert!(w.pieces(&mut pieces, RowChange::Delete { before: &nothing }).is_err() && pieces.is_empty());
+    // A failed change leaves no fragments in the buffer.
+    let mut fragments = Pieces::default();
+    assert!(
+        w.pieces(&mut fragments, RowChange::Delete { before: &nothing }).is_err() && fragments.is_empty()
+    );
 }
 
-/// Shards without a key: the other one's row may be the same but for a column that this one lacks.
+/// Without a key, another shard's row may differ only in a column that this shard lacks.
 #[test]
-fn rows_without_a_key_have_the_defaults_of_columns_that_only_others_have() {
+fn keyless_rows_match_the_defaults_of_other_shards_columns() {
     let shard = model("CREATE TABLE t (a INT)");
     let target = model(
         "CREATE TABLE t (a INT, b INT DEFAULT 3, c INT, d DATETIME DEFAULT NOW(), e TEXT DEFAULT (_utf8mb4''), \
@@ -75,11 +77,11 @@ fn rows_without_a_key_have_the_defaults_of_columns_that_only_others_have() {
 }
 
 fn merged(w: &RowWriter, changes: &[RowChange<'_, '_>]) -> String {
-    let mut pieces = Pieces::default();
-    let all: Vec<RowPieces> = changes.iter().map(|c| w.pieces(&mut pieces, *c).unwrap()).collect();
-    assert!(all.iter().all(|c| c.merges_with(&all[0], &pieces)), "they do not merge");
+    let mut fragments = Pieces::default();
+    let all: Vec<RowPieces> = changes.iter().map(|c| w.pieces(&mut fragments, *c).unwrap()).collect();
+    assert!(all.iter().all(|c| c.merges_with(&all[0], &fragments)), "they do not merge");
     let mut out = Vec::new();
-    assert_eq!(w.statement(&mut out, &pieces, &all).rows, changes.len() as u64);
+    assert_eq!(w.statement(&mut out, &fragments, &all).rows, changes.len() as u64);
     text(out)
 }
 
@@ -107,7 +109,7 @@ fn several_rows_in_one_statement() {
     let row =
         |id, a, b| [Some(Value::Int(id)), Some(Value::Bytes(a)), Some(Value::Int(b)), Some(Value::Null)];
     let (a1, a2, b1, b2) = (row(1, b"x", 5), row(1, b"y", 5), row(2, b"x", 5), row(2, b"x", 6));
-    // `a` changes in one, `b` in the other; `u` would take a time of its own.
+    // One row changes `a` and the other `b`. `u` must be set, or it would be updated automatically.
     assert_eq!(
         merged(
             &w,
@@ -121,7 +123,7 @@ fn several_rows_in_one_statement() {
         merged(&w, &[RowChange::Delete { before: &a1 }, RowChange::Delete { before: &b1 }]),
         "DELETE `x`.`y` FROM `x`.`y` FORCE INDEX (`PRIMARY`) WHERE `id` IN (1,2)"
     );
-    // Another key, and the whole row is asked for.
+    // A merged table with a composite key matches the full row.
     let m = model("CREATE TABLE t (a VARBINARY(5) NOT NULL, b INT, c INT NOT NULL, UNIQUE KEY k (c, a))");
     let w = RowWriter::new(&m, &m, RowWriterOptions { merged: true }).unwrap();
     let row = |a, b, c| [Some(Value::Bytes(a)), Some(Value::Int(b)), Some(Value::Int(c))];
@@ -137,9 +139,8 @@ fn several_rows_in_one_statement() {
     );
 }
 
-/// A partial image of a table of many columns is written as exactly as one of few.
 #[test]
-fn many_columns() {
+fn partial_images_work_with_more_than_64_columns() {
     let columns: Vec<String> = (0..70).map(|n| format!("c{n} INT")).collect();
     let w = writer(&format!("CREATE TABLE t (id INT PRIMARY KEY, {})", columns.join(", ")));
     let image = |set: &[(usize, i64)]| {
@@ -155,20 +156,20 @@ fn many_columns() {
         merged(&w, &[one, two]),
         "UPDATE `x`.`y` FORCE INDEX (`PRIMARY`) SET `c69`=CASE `id` WHEN 1 THEN 5 WHEN 2 THEN 6 END WHERE `id` IN (1,2)"
     );
-    let mut pieces = Pieces::default();
-    let (two, three) = (w.pieces(&mut pieces, two).unwrap(), w.pieces(&mut pieces, three).unwrap());
-    assert!(!two.merges_with(&three, &pieces) && two.then(&three, &mut pieces).is_none());
+    let mut fragments = Pieces::default();
+    let (two, three) = (w.pieces(&mut fragments, two).unwrap(), w.pieces(&mut fragments, three).unwrap());
+    assert!(!two.merges_with(&three, &fragments) && two.then(&three, &mut fragments).is_none());
 }
 
 #[test]
-fn what_stands_alone() {
+fn key_changes_and_keyless_rows_are_not_merged() {
     let alone = |sql: &str, before: [i64; 3], after: [i64; 3]| {
         let row = |v: [i64; 3]| v.map(|n| Some(Value::Int(n)));
         let (before, after) = (row(before), row(after));
         let w = writer(sql);
-        let mut pieces = Pieces::default();
+        let mut fragments = Pieces::default();
         let change = RowChange::Update { before: &before, after: &after };
-        !w.pieces(&mut pieces, change).unwrap().may_merge()
+        !w.pieces(&mut fragments, change).unwrap().may_merge()
     };
     let two_keys = "CREATE TABLE t (id INT PRIMARY KEY, u INT, c INT, UNIQUE KEY u (u))";
     assert!(!alone(two_keys, [1, 1, 1], [1, 1, 2]));
@@ -180,17 +181,17 @@ fn what_stands_alone() {
 }
 
 #[test]
-fn one_change_for_two() {
+fn two_changes_of_a_row_are_compacted() {
     let m = model("CREATE TABLE t (id INT PRIMARY KEY, a INT, d DOUBLE)");
     let w = RowWriter::new(&m, &m, RowWriterOptions { merged: true }).unwrap();
     let row = |id, a, d| [Some(Value::Int(id)), Some(Value::Int(a)), Some(Value::Double(d))];
     let (a, b, c, other) = (row(1, 1, 0.0), row(1, 2, 0.0), row(1, 2, -0.0), row(2, 3, 0.0));
     let both = |one, two| {
-        let mut pieces = Pieces::default();
-        let (one, two) = (w.pieces(&mut pieces, one).unwrap(), w.pieces(&mut pieces, two).unwrap());
+        let mut fragments = Pieces::default();
+        let (one, two) = (w.pieces(&mut fragments, one).unwrap(), w.pieces(&mut fragments, two).unwrap());
         let mut out = Vec::new();
-        let change = one.then(&two, &mut pieces)?;
-        w.statement(&mut out, &pieces, &[change]);
+        let change = one.then(&two, &mut fragments)?;
+        w.statement(&mut out, &fragments, &[change]);
         Some(text(out))
     };
     let (insert, update, again) = (
@@ -211,7 +212,7 @@ fn one_change_for_two() {
     assert!(both(insert, RowChange::Delete { before: &a }).is_none());
     assert!(both(update, RowChange::Update { before: &other, after: &other }).is_none());
     assert!(both(RowChange::Delete { before: &a }, insert).is_none());
-    // A sign of zero is a change.
+    // A change of the sign of zero counts as a change.
     let three = row(3, 0, 0.0);
     let (zero, minus) = (row(1, 2, 0.0), row(1, 2, -0.0));
     let changes = [
@@ -222,7 +223,7 @@ fn one_change_for_two() {
 }
 
 #[test]
-fn whole_row_in_merged_tables() {
+fn merged_tables_match_the_full_row() {
     let m = model("CREATE TABLE t (id INT PRIMARY KEY, a INT)");
     let w = RowWriter::new(&m, &m, RowWriterOptions { merged: true }).unwrap();
     let mut out = Vec::new();
@@ -319,7 +320,7 @@ fn values_equal_under_a_collation_have_equal_tokens() {
     let target = model(sql).renamed(TableName::new("x", "y"));
     let w = RowWriter::new(&latin1, &target, RowWriterOptions::default()).unwrap();
     assert_eq!(one, of(&w, b"stra\xdfe", Value::Bytes(b"\xe4b")));
-    // A key of prefixes counts characters, and these bytes are none.
+    // A prefix key counts characters, and these bytes are not valid UTF-8.
     let w = writer(sql);
     let damaged = [Some(Value::Int(1)), Some(Value::Null), Some(Value::Bytes(b"a\xff\xffb"))];
     assert!(w.tokens(RowChange::Insert { after: &damaged }, &mut Vec::new()).is_err());
@@ -338,41 +339,41 @@ fn secondary_keys_need_full_images() {
 }
 
 #[test]
-fn statements_that_may_be_run_again() {
+fn safe_mode_statements_are_idempotent() {
     let w = writer("CREATE TABLE t (id INT PRIMARY KEY, u INT UNIQUE, a INT, KEY (a))");
     let row = |id, u, a| [Some(Value::Int(id)), Some(Value::Int(u)), Some(Value::Int(a))];
     let (one, two) = (row(1, 1, 1), row(2, 2, 2));
-    let mut pieces = Pieces::default();
-    let mut again = |change| w.again(&mut pieces, change);
+    let mut fragments = Pieces::default();
+    let mut again = |change| w.again(&mut fragments, change);
     let (first, second) = (
         again(RowChange::Insert { after: &one }).unwrap(),
         again(RowChange::Insert { after: &two }).unwrap(),
     );
-    let gone = again(RowChange::Delete { before: &one }).unwrap();
-    let plain = w.pieces(&mut pieces, RowChange::Insert { after: &one }).unwrap();
+    let deleted = again(RowChange::Delete { before: &one }).unwrap();
+    let plain = w.pieces(&mut fragments, RowChange::Insert { after: &one }).unwrap();
     let mut out = Vec::new();
-    assert!(w.statement(&mut out, &pieces, &[first, second]).any);
+    assert!(w.statement(&mut out, &fragments, &[first, second]).any);
     assert_eq!(text(out), "REPLACE INTO `x`.`y` (`id`,`u`,`a`) VALUES (1,1,1),(2,2,2)");
     let mut out = Vec::new();
-    assert!(w.statement(&mut out, &pieces, &[gone]).any);
-    assert!(!w.statement(&mut out, &pieces, &[plain]).any && !plain.merges_with(&first, &pieces));
+    assert!(w.statement(&mut out, &fragments, &[deleted]).any);
+    assert!(!w.statement(&mut out, &fragments, &[plain]).any && !plain.merges_with(&first, &fragments));
     assert!(w.same_unique_keys(&one, &row(1, 1, 9)) && !w.same_keys(&one, &row(1, 1, 9)));
     assert!(w.same_keys(&one, &one));
     assert!(!w.same_unique_keys(&one, &row(1, 9, 1)), "a secondary unique key counts");
-    // What an image leaves out is not known.
-    let cut = [Some(Value::Int(1)), None, Some(Value::Int(1))];
-    assert!(!w.same_unique_keys(&cut, &cut));
-    let refused = w.again(&mut pieces, RowChange::Insert { after: &cut });
-    assert!(matches!(refused, Err(WriteError::ImageNotFull { .. })));
-    // Nothing is known of an expression either.
+    // The value of an omitted column is unknown.
+    let partial = [Some(Value::Int(1)), None, Some(Value::Int(1))];
+    assert!(!w.same_unique_keys(&partial, &partial));
+    let rejected = w.again(&mut fragments, RowChange::Insert { after: &partial });
+    assert!(matches!(rejected, Err(WriteError::ImageNotFull { .. })));
+    // The value of a key expression is also unknown.
     let w = writer("CREATE TABLE t (id INT PRIMARY KEY, u INT, a INT, UNIQUE ((u + 1)))");
     assert!(!w.same_unique_keys(&one, &one));
-    // A column of the target's own would lose its value.
+    // A target-only column would lose its value.
     let (source, target) = (
         model("CREATE TABLE t (id INT PRIMARY KEY)"),
         model("CREATE TABLE t (id INT PRIMARY KEY, own INT, g INT AS (id) STORED)"),
     );
     let w = RowWriter::new(&source, &target, RowWriterOptions::default()).unwrap();
-    let refused = w.again(&mut pieces, RowChange::Insert { after: &[Some(Value::Int(1))] });
-    assert!(matches!(refused, Err(WriteError::TargetColumnOnly { .. })));
+    let rejected = w.again(&mut fragments, RowChange::Insert { after: &[Some(Value::Int(1))] });
+    assert!(matches!(rejected, Err(WriteError::TargetColumnOnly { .. })));
 }

@@ -5,18 +5,20 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 use super::equality::{KeyColumn, NoKeyColumn};
 use crate::model::TableModel;
 
-/// Why a table's changes are ordered as a whole.
+/// The reason why all changes of a table share one conflict token, and so are applied in order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TableTokenReason {
-    /// No unique key of whole NOT NULL columns.
+    /// The table has no unique key on full NOT NULL columns.
     NoKey,
-    /// A unique key of expressions, or of prefixes whose characters we can't count; its name.
+    /// The named unique key has an expression, or a prefix whose characters cannot be counted.
     PrefixOrExpression(String),
-    /// A unique key over a column whose equality is not among those that we have proved; key and column.
+    /// A unique key has a column whose comparison is not implemented here. The fields name the key and the
+    /// column.
     Equality(String, String),
-    /// A unique key over a column that the source does not have, or has with another type; key and column.
+    /// A unique key has a column that is missing or has a different type on the source. The fields name the
+    /// key and the column.
     ColumnDiffers(String, String),
-    /// The caller asked for it.
+    /// The caller has requested it for the given reason.
     Asked(&'static str),
 }
 
@@ -29,16 +31,16 @@ pub enum TokenMode {
     Table {
         /// The token.
         token: u64,
-        /// Why.
+        /// The reason why key tokens are not used.
         reason: TableTokenReason,
     },
 }
 
-/// Promises that a test can break, to prove that the checkers would notice.
+/// Deliberate faults, with which tests prove that the checkers detect wrong tokens.
 #[cfg(feature = "broken")]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BrokenTokens {
-    /// Only the first unique key gives tokens.
+    /// Only the first unique key produces tokens.
     PrimaryOnly,
     /// Text is equal only when its bytes are, whatever the collation.
     Bytes,
@@ -60,6 +62,8 @@ pub(super) struct Tokens {
 }
 
 impl Tokens {
+    /// Uses key tokens if the table has an identity key and all unique keys support them, and otherwise one
+    /// table token.
     pub fn new(source: &TableModel, target: &TableModel, has_identity: bool) -> Self {
         let name = format!("{}\0{}", target.name.schema.to_lowercase(), target.name.table.to_lowercase());
         let table = xxh3_64(name.as_bytes());
@@ -77,12 +81,13 @@ impl Tokens {
         &self.mode
     }
 
+    /// Switches to one token for all changes: `shared`, or else the table's own.
     pub fn use_table(&mut self, reason: TableTokenReason, shared: Option<u64>) {
         self.mode = TokenMode::Table { token: shared.unwrap_or(self.table), reason };
         self.keys.clear();
     }
 
-    /// Breaks the promise that equal keys share a token.
+    /// Deliberately breaks the guarantee that equal keys share a token.
     #[cfg(feature = "broken")]
     pub fn break_promise(&mut self, broken: BrokenTokens) {
         match broken {
@@ -93,12 +98,14 @@ impl Tokens {
         }
     }
 
-    /// Whether every column of every key is one of these.
+    /// Returns whether `has` is true for the source position of every key column.
     pub fn all_columns(&self, has: impl Fn(usize) -> bool) -> bool {
         self.keys.iter().flat_map(|k| &k.columns).all(|c| has(c.index))
     }
 }
 
+/// Prepares the token computation for a unique key of the target, or returns why the table needs a table
+/// token.
 fn key_tokens(
     source: &TableModel,
     target: &TableModel,
@@ -109,9 +116,9 @@ fn key_tokens(
         .parts
         .iter()
         .map(|part| {
-            let plain = part.column.as_ref().and_then(|name| target.column(name));
-            let to = plain.ok_or_else(|| TableTokenReason::PrefixOrExpression(key.name.clone()))?;
-            let reason = |why| match why {
+            let column = part.column.as_ref().and_then(|name| target.column(name));
+            let to = column.ok_or_else(|| TableTokenReason::PrefixOrExpression(key.name.clone()))?;
+            let reason = |error| match error {
                 NoKeyColumn::Equality => TableTokenReason::Equality(key.name.clone(), to.name.clone()),
                 NoKeyColumn::Prefix => TableTokenReason::PrefixOrExpression(key.name.clone()),
                 NoKeyColumn::Differs => TableTokenReason::ColumnDiffers(key.name.clone(), to.name.clone()),

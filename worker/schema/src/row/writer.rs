@@ -1,4 +1,4 @@
-//! Row changes to statements.
+//! Converts row changes to SQL statements.
 
 use std::sync::Arc;
 
@@ -23,20 +23,21 @@ use crate::model::{Column, TableModel};
 use crate::name::TableName;
 use crate::quote::quote_identifier;
 
-/// What an appended statement must do at the target.
+/// The expected result of a statement on the target.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Expect {
-    /// Rows that must be found (matched, not changed: ask with CLIENT_FOUND_ROWS) or inserted.
+    /// The number of rows that must be inserted or matched. Counting matched rows requires CLIENT_FOUND_ROWS.
     pub rows: u64,
-    /// The row is found by all its values, for want of a key: a miss must always stop the task.
+    /// Whether the row is matched by all its values because the table has no key. A miss must then always
+    /// stop the task.
     pub keyless: bool,
-    /// How it has to be run; another number of warnings must stop the task.
+    /// How the statement must run. An unexpected warning count must stop the task.
     pub terms: Terms,
-    /// How many rows are found says nothing: the change may have been applied before.
+    /// Whether any row count is acceptable, because the change may already have been applied.
     pub any: bool,
 }
 
-/// Choices per table.
+/// The options of a [`RowWriter`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct RowWriterOptions {
     /// Several source tables feed the target: UPDATE and DELETE match the whole before image.
@@ -50,12 +51,12 @@ pub struct RowWriterOptions {
 #[derive(Debug, Clone)]
 pub struct RowWriter {
     name: TableName,
-    /// Back-quoted name.
+    /// The quoted table name.
     pub(super) table: Vec<u8>,
     pub(super) columns: Vec<ColumnPlan>,
-    /// Columns of the identity key, None for a table without one.
+    /// The source positions of the identity key's columns, if the table has such a key.
     pub(super) identity: Option<Vec<usize>>,
-    /// Back-quoted name of the identity key.
+    /// The quoted name of the identity key.
     pub(super) index: Option<Vec<u8>>,
     /// Columns of all unique keys.
     pub(super) key_columns: Vec<usize>,
@@ -63,9 +64,9 @@ pub struct RowWriter {
     pub(super) strict_mode: StrictMode,
     pub(super) tokens: Tokens,
     pub(super) safe: SafeKeys,
-    /// Values of the last columns, which only the target has.
+    /// The values of the extracted columns, which follow the source's columns.
     pub(super) added: Vec<Fixed>,
-    /// What else holds of its rows where no key finds them.
+    /// Conditions that the columns of other shards have their defaults, for a table without a key.
     pub(super) left_out: Vec<String>,
     pub(super) own_times: OwnTimes,
     pub(super) coarse_keys: Option<CoarseKeys>,
@@ -77,8 +78,9 @@ pub struct RowWriter {
 }
 
 impl RowWriter {
-    /// `source` is the definition that the row images have; `target` the one at the target, whose name, keys and
-    /// charsets count. Where the target was made by the source's own DDL, `source.renamed(target_name)` will do.
+    /// Creates a writer. `source` is the definition of the row images, and `target` determines the name, keys
+    /// and character sets. If the target was created by the source's DDL, `source.renamed(target_name)` is
+    /// sufficient.
     pub fn new(
         source: &TableModel,
         target: &TableModel,
@@ -87,7 +89,8 @@ impl RowWriter {
         Self::with_extracted(source, target, options, &[])
     }
 
-    /// With columns that only the target has. Images have to be [`Self::extended`] by their values.
+    /// Creates a writer that also fills a route's extracted columns. Row images must first pass through
+    /// [`Self::extend_image`].
     pub fn with_extracted(
         source: &TableModel,
         target: &TableModel,
@@ -130,12 +133,13 @@ impl RowWriter {
         })
     }
 
-    /// The target has columns of its own that get the present time, see [`Self::set_time_zone`].
+    /// Returns whether the target has additional DATETIME columns that are set to the current time. See
+    /// [`Self::set_time_zone`].
     pub fn has_own_times(&self) -> bool {
         !self.own_times.is_empty()
     }
 
-    /// In which zone they get it: the target has to know its name.
+    /// Makes target-only DATETIME columns get the current time in `zone`, which the target must know.
     pub fn set_time_zone(&mut self, zone: &str) {
         self.own_times.set_zone(zone);
     }
@@ -146,7 +150,8 @@ impl RowWriter {
         self.cascades = Cascades::of(descendants);
     }
 
-    /// Columns whose values at the target may be others than the source's before an image says so; names in any case.
+    /// Marks the columns whose values on the target may differ from the source's. They are always written and
+    /// never used to match rows. Names are case-insensitive, and identity key columns are ignored.
     pub fn distrust(&mut self, columns: &[String]) {
         let identity = self.identity.as_deref().unwrap_or_default();
         for (i, plan) in self.columns.iter_mut().enumerate() {
@@ -154,20 +159,23 @@ impl RowWriter {
         }
     }
 
-    /// Without a key, rows are told from those of other shards also by the columns that only these have. Of the columns in `left` the
-    /// shard had values once.
-    pub fn tell_apart(&mut self, target: &TableModel, left: &[String]) {
+    /// Keeps changes to a table without a key from matching the rows of other shards, by requiring defaults
+    /// in the columns that this shard lacks. The `dropped` columns are exempt, because they still hold this
+    /// shard's old values.
+    pub fn tell_apart(&mut self, target: &TableModel, dropped: &[String]) {
         if !self.is_keyless() {
             return;
         }
         let known = |c: &Column| {
-            self.columns.iter().any(|own| c.is_named(&own.name)) || left.iter().any(|name| c.is_named(name))
+            self.columns.iter().any(|own| c.is_named(&own.name))
+                || dropped.iter().any(|name| c.is_named(name))
         };
         self.left_out = target.columns.iter().filter(|c| !known(c)).filter_map(is_left_out).collect();
     }
 
-    /// Changes are ordered also by the unique keys that only the source's table has so far: another shard's worker may bring them to
-    /// the target at any moment. To be said before anything else of the order.
+    /// Also orders changes by the unique keys that only the source has so far, because another shard's worker
+    /// may create them on the target at any time. This resets the token mode, so call it before
+    /// [`Self::use_table_token`].
     pub fn expect_keys(
         &mut self,
         source: &TableModel,
@@ -185,60 +193,61 @@ impl RowWriter {
         Ok(())
     }
 
-    /// The source does not log character sets, and rows may be older than the definition: where the target's set is smaller, only what
-    /// is the same in all of them is written. Says whether there is such a column.
+    /// Accepts only ASCII in columns whose character set is smaller on the target, and returns whether there
+    /// are any. Use this if the source does not log character sets, because rows may be older than the
+    /// definition.
     pub fn doubt_charsets(&mut self) -> bool {
         let narrow = self.columns.iter_mut().filter_map(|plan| plan.narrow.as_mut());
-        // All of them: not only up to the first.
+        // Unlike `any`, `count` visits every column.
         narrow.map(|narrow| Arc::make_mut(narrow).doubt()).filter(|found| *found).count() > 0
     }
 
-    /// Images need [`Self::extended`] before they are written.
+    /// Returns whether row images must pass through [`Self::extend_image`] before they are written.
     pub fn adds_columns(&self) -> bool {
         !self.added.is_empty()
     }
 
-    /// The image with the values of the columns that only the target has.
+    /// Returns the image with the values of the extracted columns appended.
     pub fn extended<'a>(&'a self, image: RowImage<'_, 'a>) -> Vec<Option<Value<'a>>> {
         image.iter().copied().chain(self.added.iter().map(|fixed| Some(fixed.value()))).collect()
     }
 
-    /// Target table.
+    /// Returns the name of the target table.
     pub fn target(&self) -> &TableName {
         &self.name
     }
 
-    /// No key tells rows apart.
+    /// Returns whether the table has no key that identifies its rows.
     pub fn is_keyless(&self) -> bool {
         self.identity.is_none()
     }
 
-    /// Whether changes are ordered by their keys or by the table.
+    /// Returns whether changes are ordered per key value or per table.
     pub fn token_mode(&self) -> &TokenMode {
         self.tokens.mode()
     }
 
-    /// From now on every change of the table has one token: the table's own, or `shared` for tables that are joined by
-    /// cascading foreign keys or feed one target table with different token modes. Drain first: key tokens
-    /// given out before do not conflict with it.
+    /// Gives all further changes one conflict token: the table's own, or `shared` for tables that are linked
+    /// by cascading foreign keys or that feed one target table with different token modes. Drain pending
+    /// changes first, because their key tokens do not conflict with it.
     pub fn use_table_token(&mut self, reason: TableTokenReason, shared: Option<u64>) {
         self.tokens.use_table(reason, shared);
     }
 
-    /// Breaks a promise, for a test.
+    /// Injects a deliberate fault into the conflict tokens, for tests.
     #[cfg(feature = "broken")]
     pub fn break_tokens(&mut self, broken: super::tokens::BrokenTokens) {
         self.tokens.break_promise(broken);
     }
 
-    /// Appends any change as one statement.
+    /// Appends the statement for one change and returns its expected result.
     pub fn write(&self, out: &mut Vec<u8>, change: RowChange<'_, '_>) -> Result<Expect, WriteError> {
-        let mut pieces = Pieces::default();
-        let change = self.pieces(&mut pieces, change)?;
-        Ok(self.statement(out, &pieces, &[change]))
+        let mut fragments = Pieces::default();
+        let change = self.pieces(&mut fragments, change)?;
+        Ok(self.statement(out, &fragments, &[change]))
     }
 
-    /// `t (columns) VALUES `.
+    /// Appends `table (columns) VALUES ` for the included columns.
     pub(super) fn begin_insert(&self, out: &mut Vec<u8>, included: impl Fn(usize) -> bool) {
         out.extend_from_slice(&self.table);
         out.extend_from_slice(b" (");
@@ -262,7 +271,7 @@ impl RowWriter {
         out.extend_from_slice(b") VALUES ");
     }
 
-    /// A column that is written and that the image leaves out.
+    /// Returns the position of the first non-generated column that the image omits.
     pub(super) fn lacks(&self, image: RowImage<'_, '_>) -> Option<usize> {
         self.columns.iter().zip(image).position(|(plan, value)| !plan.generated && value.is_none())
     }
@@ -271,12 +280,12 @@ impl RowWriter {
         WriteError::ImageNotFull { table: self.name.quoted(), column: self.columns[column].name.clone() }
     }
 
-    /// A unique key needs the characters of this value, and its bytes are none.
+    /// Returns the error for a key value that is invalid in its character set.
     pub(super) fn no_text(&self, column: usize) -> WriteError {
         WriteError::Value {
             table: self.name.quoted(),
             column: self.columns[column].name.clone(),
-            what: "its bytes are not valid in its character set".to_owned(),
+            reason: "the bytes are not valid in the column's character set".to_owned(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Makes the pieces of a change.
+//! Encodes a row change as SQL fragments.
 
 use dm_binlog::Value;
 
@@ -26,12 +26,12 @@ pub(super) enum WriteMode {
 }
 
 impl RowWriter {
-    /// Appends the pieces of a change.
+    /// Appends the SQL fragments of a change to `out` and returns their indexes.
     pub fn pieces(&self, out: &mut Pieces, change: RowChange<'_, '_>) -> Result<RowPieces, WriteError> {
         self.append_pieces(out, change, WriteMode::Plain)
     }
 
-    /// Appends the pieces of an UPDATE that also resets the columns which its after image omits to their defaults.
+    /// Encodes an UPDATE that also resets the columns which its after image omits to their defaults.
     pub fn resetting_pieces(
         &self,
         out: &mut Pieces,
@@ -40,13 +40,14 @@ impl RowWriter {
         self.append_pieces(out, change, WriteMode::ResetOmitted)
     }
 
+    /// Encodes a change in the given mode. On an error, `out` is unchanged.
     pub(super) fn append_pieces(
         &self,
         out: &mut Pieces,
         change: RowChange<'_, '_>,
         mode: WriteMode,
     ) -> Result<RowPieces, WriteError> {
-        let (text, pieces) = (out.text.len(), out.ends.len());
+        let (text, fragments) = (out.text.len(), out.ends.len());
         let written = match change {
             RowChange::Insert { after } => self.pieces_of(out, RowKind::Insert, None, Some(after), mode),
             RowChange::Update { before, after } => {
@@ -54,13 +55,14 @@ impl RowWriter {
             }
             RowChange::Delete { before } => self.pieces_of(out, RowKind::Delete, Some(before), None, mode),
         };
-        // A change that failed half way leaves nothing behind.
         if written.is_err() {
-            out.cut(text, pieces);
+            out.cut(text, fragments);
         }
         written
     }
 
+    /// Appends the conditions, column bitmaps, values and auxiliary statements of a change. On an error,
+    /// `out` may contain some of them.
     fn pieces_of(
         &self,
         out: &mut Pieces,
@@ -72,13 +74,13 @@ impl RowWriter {
         for image in [before, after].into_iter().flatten() {
             self.check(image)?;
         }
-        let (again, resets) = (mode == WriteMode::Replay, mode == WriteMode::ResetOmitted);
+        let (is_replay, resets) = (mode == WriteMode::Replay, mode == WriteMode::ResetOmitted);
         let begin = out.text.len();
         let key = out.next();
         self.key_condition(&mut out.text, before, after)?;
-        // The row may be gone already, and the target's key would then find another one.
+        // The row may already be deleted, and the target's coarser key could then match another row.
         if let (true, Some(keys), Some(identity), Some(_)) =
-            (again, &self.coarse_keys, &self.identity, before)
+            (is_replay, &self.coarse_keys, &self.identity, before)
         {
             keys.narrow(&mut out.text, identity, |i, plan| key_literal(plan, value_of(before, i)));
         }
@@ -89,12 +91,12 @@ impl RowWriter {
             self.rest_condition(&mut out.text, before)?;
         }
         out.end();
-        // An INSERT writes the source's defaults for what its image leaves out.
+        // An INSERT writes the source's defaults for the columns that its image omits.
         let filled =
             |i: usize| (kind == RowKind::Insert || resets) && self.columns[i].absent != Absent::LeaveOut;
         let written = |i: usize| {
-            let there = value_of(after, i).is_some() || filled(i);
-            after.is_some() && there && !self.columns[i].generated
+            let has_value = value_of(after, i).is_some() || filled(i);
+            after.is_some() && has_value && !self.columns[i].generated
         };
         let included = out.next();
         let values_written = push_bits(&mut out.text, self.columns.len(), written);
@@ -130,7 +132,9 @@ impl RowWriter {
         }
         let statements = match (before, &self.coarse_keys) {
             (Some(before), _) => self.cascade_statements([out.get(key), out.get(rest)], before, after)?,
-            (None, Some(keys)) if again => keys.deletions(|i, plan| key_literal(plan, value_of(after, i))),
+            (None, Some(keys)) if is_replay => {
+                keys.deletions(|i, plan| key_literal(plan, value_of(after, i)))
+            }
             (None, _) => Vec::new(),
         };
         let preparations = (out.next(), statements.len());
@@ -143,13 +147,13 @@ impl RowWriter {
             _ => None,
         };
         let check = checked.as_ref().map(|_| out.next());
-        for piece in checked.iter().flat_map(|row| [&row.key, &row.values]) {
-            out.text.extend_from_slice(piece);
+        for fragment in checked.iter().flat_map(|row| [&row.key, &row.values]) {
+            out.text.extend_from_slice(fragment);
             out.end();
         }
         // A multi-row UPDATE sets values with CASE, which warns differently and can turn a JSON value into text.
         let needs_plain_update = kind == RowKind::Update && (resets || needs.has_zeros() || has_expression);
-        // `CASE WHEN key THEN value` for each column.
+        // A multi-row UPDATE repeats `WHEN key THEN` for each column.
         let repeated = if kind == RowKind::Update { values_written * (key_bytes + 12) } else { 0 };
         Ok(RowPieces {
             kind,
@@ -162,7 +166,7 @@ impl RowWriter {
             preparations,
             check,
             alone: self.stands_alone(kind, before, after) || needs_plain_update || !statements.is_empty(),
-            again,
+            again: is_replay,
             needs,
             bytes: out.text.len() - begin
                 + repeated
@@ -193,13 +197,14 @@ impl RowWriter {
         cascades.statements(&table, &condition, after.map(|_| assignments)).ok_or_else(|| WriteError::Value {
             table,
             column: "(foreign keys)".to_owned(),
-            what: "its cascades have too many paths to keep the child tables' ON UPDATE CURRENT_TIMESTAMP columns; \
-                   remove that attribute on the target"
-                .to_owned(),
+            reason:
+                "the foreign key cascades have too many paths to preserve the ON UPDATE CURRENT_TIMESTAMP \
+             columns of the child tables; remove that attribute on the target"
+                    .to_owned(),
         })
     }
 
-    /// Whether a change could get in the way of other rows' changes in one statement.
+    /// Returns whether a change could interfere with other rows in a multi-row statement.
     fn stands_alone(
         &self,
         kind: RowKind,
@@ -221,7 +226,7 @@ impl RowWriter {
         kind == RowKind::Update && (self.key_columns.iter().any(|&i| changes(i)) || recomputes())
     }
 
-    /// The identity key of the row as it was, or as it is where it was not there.
+    /// Appends the condition on the identity key, from the before image or, for an INSERT, the after image.
     fn key_condition(
         &self,
         out: &mut Vec<u8>,
@@ -232,7 +237,7 @@ impl RowWriter {
         for (n, &i) in self.identity.as_deref().unwrap_or_default().iter().enumerate() {
             let value = match &image[i] {
                 Some(value) => value,
-                // The target makes the key: nothing has to find the new row.
+                // The target generates the key, and an INSERT needs no condition.
                 None if before.is_none() => return Ok(()),
                 None => return Err(self.not_full(i)),
             };
@@ -244,7 +249,8 @@ impl RowWriter {
         Ok(())
     }
 
-    /// Where the whole row is asked for, every value that the key does not say.
+    /// Appends exact conditions on the columns that the key does not determine, if the writer matches full
+    /// rows.
     fn rest_condition(&self, out: &mut Vec<u8>, before: RowImage<'_, '_>) -> Result<(), WriteError> {
         if !self.whole_row {
             return Ok(());
@@ -252,17 +258,17 @@ impl RowWriter {
         let key = self.identity.as_deref().unwrap_or_default();
         let (mut and, mut preferred) = (false, Vec::new());
         for (i, (plan, value)) in self.columns.iter().zip(before).enumerate() {
-            // A text key is equal under its collation only; other key columns are said already.
-            let said = key.contains(&i) && !plan.target_kind.is_text();
+            // The key condition matches text only by collation, but other key columns exactly.
+            let is_covered_by_key = key.contains(&i) && !plan.target_kind.is_text();
             // Servers print a document in different ways, and with a key a change that finds no row does not stop the task.
             let is_printed_json =
                 !key.is_empty() && plan.target_kind.is_text() && matches!(value, Some(Value::Json(_)));
-            if plan.generated || plan.loose || said || is_printed_json {
+            if plan.generated || plan.loose || is_covered_by_key || is_printed_json {
                 continue;
             }
             let value: &Value<'_> = match value {
                 Some(value) => value,
-                // Without it the row might be another shard's.
+                // Without this column, the condition might match another shard's row.
                 None => return Err(self.not_full(i)),
             };
             if and {
@@ -298,7 +304,8 @@ fn value_of<'v>(image: Option<RowImage<'_, 'v>>, column: usize) -> Option<Value<
     image.and_then(|image| image[column])
 }
 
-/// Returns `None` for NULL and for a missing value. A damaged value fails where the row itself is written.
+/// Returns the SQL literal of a key value, or `None` if it is NULL or missing. A corrupt value fails when the
+/// row itself is written.
 fn key_literal(plan: &ColumnPlan, value: Option<Value<'_>>) -> Option<Vec<u8>> {
     let (value, mut literal) = (value.filter(|value| !matches!(value, Value::Null))?, Vec::new());
     push_value(&mut literal, plan, &value).ok()?;

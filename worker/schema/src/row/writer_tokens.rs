@@ -10,12 +10,12 @@ use super::tokens::TokenMode;
 use super::writer::RowWriter;
 
 impl RowWriter {
-    /// Whether images of these columns have what the tokens of every unique key need. Where they have not, the table has
-    /// to be ordered as a whole first, see [`Self::use_table_token`].
+    /// Returns whether images with these columns are sufficient to compute the tokens of every unique key. If
+    /// not, the caller must switch to [`Self::use_table_token`].
     pub fn has_key_columns(&self, before: Option<&ColumnSet>, after: Option<&ColumnSet>) -> bool {
         let logged = self.columns.len() - self.added.len();
         let has = |image: &ColumnSet, i: usize| i >= logged || image.contains(i);
-        // What an UPDATE's after image leaves out, the before image has.
+        // The before image supplies the columns that the after image of an UPDATE omits.
         match (before, after) {
             (Some(before), _) => before.is_full() || self.tokens.all_columns(|i| has(before, i)),
             (None, Some(after)) if !after.is_full() => {
@@ -35,6 +35,7 @@ impl RowWriter {
         found
     }
 
+    /// Appends the tokens of each image of a change. On an error, `out` may contain some of them.
     fn push_tokens(&self, change: RowChange<'_, '_>, out: &mut Vec<u64>) -> Result<(), WriteError> {
         match change {
             RowChange::Insert { after } => {
@@ -49,13 +50,14 @@ impl RowWriter {
                 self.check(before)?;
                 self.check(after)?;
                 self.tokens_of(before, None, |_| false, out)?;
-                // A column that the after image leaves out has not changed.
+                // A column that the after image omits has not changed.
                 self.tokens_of(after, Some(before), |_| false, out)
             }
         }
     }
 
-    /// Tokens of one image; columns that it leaves out are taken from `fallback`, or are NULL where `is_null` says so.
+    /// Appends the tokens of one image. An omitted column is taken from `fallback`, or counts as NULL if
+    /// `is_null` returns true.
     fn tokens_of(
         &self,
         image: RowImage<'_, '_>,
@@ -94,8 +96,8 @@ impl RowWriter {
     }
 }
 
-/// Repeated tokens are harmless. Those of the same row change are left out (the `recent` last ones): looking through all of
-/// a large transaction's would take longer than everything else.
+/// Appends a token unless it is among the last `recent` ones. Duplicates are harmless, and searching all
+/// tokens of a large transaction would be too slow.
 fn push(out: &mut Vec<u64>, token: u64, recent: usize) {
     if !out[out.len().saturating_sub(recent)..].contains(&token) {
         out.push(token);

@@ -7,13 +7,14 @@ use super::writer::RowWriter;
 use crate::model::TypeKind;
 
 impl RowWriter {
-    /// Whether a stored generated column depends on the session's time zone. Each new row image then needs an offset, from
-    /// [`Self::known_offset`] or [`Self::offset_query`].
+    /// Returns whether a stored generated column depends on the session's time zone. Each new row image then
+    /// needs a UTC offset, from [`Self::known_offset`] or [`Self::offset_query`].
     pub fn needs_offsets(&self) -> bool {
         self.zone_search.is_some()
     }
 
-    /// Returns the offset from UTC for a row, in minutes, if no server is needed to find it.
+    /// Returns the UTC offset, in minutes, in which a row must be written, if it can be found without a
+    /// query.
     pub fn known_offset(&self, row: RowImage<'_, '_>) -> Option<i16> {
         // The default of an omitted TIMESTAMP column is written in UTC.
         let omits = self
@@ -24,20 +25,21 @@ impl RowWriter {
         self.zone_search.as_ref().filter(|_| !omits).map_or(Some(0), |search| search.known_offset(row))
     }
 
-    /// Returns the part of [`Self::offset_query`] that stands for one row with the given number.
+    /// Returns the SELECT that represents one numbered row in [`Self::offset_query`].
     pub fn offset_query_row(&self, number: usize, row: RowImage<'_, '_>) -> Result<String, WriteError> {
         let list = self.zone_search.as_ref().map(|search| search.select_list(row)).transpose()?;
         Ok(format!("SELECT {number} `dm row`, {}", list.unwrap_or_default()))
     }
 
-    /// Returns a query for the target, in UTC. It yields the number of each row, and its offset or NULL.
+    /// Returns a query that yields the number of each row and the UTC offset that reproduces its generated
+    /// columns, or NULL. It must run on the target in UTC.
     pub fn offset_query(&self, rows: &[String]) -> String {
         let offset =
             self.zone_search.as_ref().map_or_else(|| "0".to_owned(), |search| search.offset_expression());
         format!("SELECT `dm row`, {offset} FROM ({}) changed", rows.join(" UNION ALL "))
     }
 
-    /// Returns the error for a row without an offset.
+    /// Returns the error for a row whose generated columns no UTC offset reproduces.
     pub fn no_offset(&self, row: RowImage<'_, '_>) -> WriteError {
         let mut key = Vec::new();
         for &i in self.identity.iter().flatten() {
@@ -60,7 +62,7 @@ impl RowWriter {
         writer
     }
 
-    /// The offset from UTC, in minutes, of the session that has to run this writer's statements.
+    /// Returns the UTC offset, in minutes, of the session that must run this writer's statements.
     pub fn offset(&self) -> i16 {
         self.offset
     }

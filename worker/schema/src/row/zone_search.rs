@@ -79,6 +79,7 @@ impl<'m> Builder<'m> {
         self.fragments.push(Fragment::Text(text.into()));
     }
 
+    /// Appends a column reference and records that the condition reads the column.
     fn column(&mut self, column: &'m Column) {
         let name = quote_identifier(&column.name);
         let is_timestamp = column.ty.kind == TypeKind::Timestamp;
@@ -92,7 +93,7 @@ impl<'m> Builder<'m> {
         let (text, mut copied) = (&column.expression.0, 0);
         self.text(before);
         for token in tokenize(text, SqlMode::default()).ok()? {
-            // It reads the stored value, which no offset changes.
+            // UNIX_TIMESTAMP reads the stored value, which no offset changes.
             if token.is_word("unix_timestamp") {
                 return None;
             }
@@ -147,6 +148,7 @@ fn collate(column: &Column) -> String {
 }
 
 impl Simple {
+    /// Recognises a generated column that applies one of [`SIMPLE_FUNCTIONS`] to a single column.
     fn of(source: &TableModel, column: &Column) -> Option<Self> {
         let tokens = tokenize(&column.expression.0, SqlMode::default()).ok()?;
         let words: Vec<&Token<'_>> = tokens.iter().filter(|t| !t.is_punct('(') && !t.is_punct(')')).collect();
@@ -162,7 +164,8 @@ impl Simple {
         })
     }
 
-    /// False also where it cannot tell.
+    /// Returns whether the function gives the row's stored value at this UTC offset. Returns `false` if that
+    /// cannot be determined.
     fn holds(&self, row: &[Option<Value<'_>>], offset: i16) -> bool {
         let text = |value: Value<'_>| {
             let mut text = Vec::new();
@@ -185,7 +188,8 @@ impl Simple {
 }
 
 impl ZoneSearch {
-    /// Returns `None` if no column needs the search. `printed` is `source` or `target`, whichever evaluates the SQL.
+    /// Prepares the search, or returns `None` if no stored generated column depends on the time zone.
+    /// `printed` is `source` or `target`, whichever evaluates the SQL.
     pub fn of(
         source: &TableModel,
         target: &TableModel,
@@ -203,7 +207,8 @@ impl ZoneSearch {
                 let index = source.column_index(&column.name)?;
                 let (plan, source_labels) =
                     (plans.get(index)?.clone(), source.columns[index].ty.labels.clone());
-                // A column that is a TIMESTAMP at one end only is not converted between zones at the other.
+                // If a column is a TIMESTAMP on only one server, the other does not convert it between time
+                // zones.
                 let agrees =
                     (plan.source_kind == TypeKind::Timestamp) == (plan.target_kind == TypeKind::Timestamp);
                 agrees.then(|| Input { index, column: Column::clone(column), plan, source_labels })
@@ -224,8 +229,9 @@ impl ZoneSearch {
         }
         let (own, stored) = first?;
         let remedy = format!(
-            "Please make the stored generated columns of {} that depend on a TIMESTAMP ordinary columns on the target, with \
-             ALTER TABLE .. MODIFY and without the AS clause, then resume the task. They then get the source's values.",
+            "On the target, convert the stored generated columns of {} that depend on a TIMESTAMP to \
+             ordinary columns (ALTER TABLE .. MODIFY without the AS clause), then resume the task. The \
+             columns then receive the source's values.",
             target.name.quoted()
         );
         let misfit = Misfit {
@@ -236,14 +242,14 @@ impl ZoneSearch {
             target_column: stored.name.clone(),
             target_type: describe(stored),
             kind: MisfitKind::Generated,
-            why: "in no time zone does the target compute the generated values that the source has stored"
+            why: "no time zone makes the target compute the generated values that the source has stored"
                 .to_owned(),
             remedy: Some(remedy),
         };
         Some(Self { condition, inputs, simple, misfit })
     }
 
-    /// The error for a row for which no offset was found.
+    /// Returns the error for a row whose generated columns no UTC offset reproduces.
     pub fn not_found(&self) -> WriteError {
         WriteError::DoesNotFit(Box::new(self.misfit.clone()))
     }

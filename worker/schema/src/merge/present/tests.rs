@@ -10,7 +10,7 @@ const THERE: &str = "CREATE TABLE `t` (\n  `id` int(11) NOT NULL,\n  `a` int(11)
      CONSTRAINT `f` FOREIGN KEY (`a`) REFERENCES `p` (`id`) ON DELETE CASCADE,\n  \
      CONSTRAINT `c` CHECK (`a` > 0)\n) ENGINE=InnoDB DEFAULT CHARSET=utf8mb4 COLLATE=utf8mb4_general_ci";
 
-/// What runs where the target has [`THERE`].
+/// Describes the part of `sql` that remains to be run on [`TARGET_TABLE`].
 fn runs(sql: &str) -> String {
     let sql = if sql.starts_with("ALTER") {
         sql.replacen("ALTER", "ALTER TABLE `d`.`t`", 1)
@@ -26,7 +26,7 @@ fn runs(sql: &str) -> String {
 }
 
 #[test]
-fn what_the_target_has_is_left_out() {
+fn applied_clauses_are_skipped() {
     for (sql, want) in [
         ("ALTER ADD y INT", "all"),
         ("ALTER ADD a INT, ADD y INT", "ADD y INT"),
@@ -68,19 +68,19 @@ fn what_the_target_has_is_left_out() {
 }
 
 #[test]
-fn a_second_key_of_the_same_columns_comes_where_the_source_has_two() {
+fn a_duplicate_index_is_added_if_the_source_has_both() {
     let source = table(&THERE.replace("  KEY `a` (`a`),", "  KEY `a` (`a`),\n  KEY `a_2` (`a`),"));
     let left = |source: Option<&TableModel>| {
         left_of("ALTER TABLE `d`.`t` ADD INDEX (a)", &table(THERE), THERE, source).unwrap()
     };
     assert_eq!(left(Some(&source)), Left::Whole);
     assert_eq!(left(Some(&table(THERE))), Left::Nothing);
-    assert_eq!(left(None), Left::Nothing, "nobody misses a second one");
+    assert_eq!(left(None), Left::Nothing, "a missing duplicate index is harmless");
 }
 
-/// `t_ibfk_1` of a table that has another name at the target.
+/// A generated name such as `t_ibfk_1` differs if the table is routed to another name.
 #[test]
-fn a_foreign_key_that_has_another_name_at_the_target_is_not_gone() {
+fn a_foreign_key_with_another_name_on_the_target_does_not_count_as_dropped() {
     let drop = |source: &str| {
         let sql = "ALTER TABLE `d`.`t` DROP FOREIGN KEY t_ibfk_1";
         left_of(sql, &table(THERE), THERE, Some(&table(source))).unwrap()
@@ -90,8 +90,8 @@ fn a_foreign_key_that_has_another_name_at_the_target_is_not_gone() {
 }
 
 #[test]
-fn something_else_of_the_same_name_is_told_with_both_definitions() {
-    for (sql, there) in [
+fn a_conflict_reports_both_definitions() {
+    for (sql, actual) in [
         ("ALTER ADD a BIGINT", "`a` int(11) DEFAULT NULL"),
         ("ALTER ADD a INT NOT NULL", "`a` int(11) DEFAULT NULL"),
         ("ALTER ADD a INT DEFAULT 5", "`a` int(11) DEFAULT NULL"),
@@ -110,8 +110,8 @@ fn something_else_of_the_same_name_is_told_with_both_definitions() {
         ),
         ("ALTER ADD CONSTRAINT c CHECK (a > 1)", "CONSTRAINT `c` CHECK (`a` > 0)"),
     ] {
-        let asked = sql.strip_prefix("ALTER ").unwrap();
-        let want = format!("the statement makes [{asked}], and the target has [{there}]");
+        let expected = sql.strip_prefix("ALTER ").unwrap();
+        let want = format!("the statement defines [{expected}], but the target has [{actual}]");
         assert_eq!(runs(sql), want, "{sql}");
     }
 }
@@ -126,11 +126,11 @@ fn tables_are_compared_as_a_whole() {
     assert!(same(&format!("CREATE TABLE t ({columns})")).unwrap().contains("foreign keys"));
     assert!(same(&format!("CREATE TABLE t ({columns}, z INT, {foreign})")).unwrap().contains("no column z"));
     assert!(
-        same("CREATE TABLE t (id INT PRIMARY KEY)").unwrap().contains("only the target's table has column a")
+        same("CREATE TABLE t (id INT PRIMARY KEY)").unwrap().contains("only the target table has column a")
     );
     assert!(
         same(&format!("CREATE TABLE t ({columns}, UNIQUE (a), {foreign})"))
             .unwrap()
-            .contains("no key like a")
+            .contains("no index equivalent to a")
     );
 }

@@ -15,7 +15,7 @@ fn narrow(from: &str, to: &str) -> Option<Narrow> {
 }
 
 #[test]
-fn a_value_passes_that_comes_out_as_it_was() {
+fn only_values_that_are_stored_unchanged_pass() {
     for (from, to, good, bad) in [
         ("BIGINT", "SMALLINT", "-32768 0 32767", "32768 -32769"),
         ("INT", "INT UNSIGNED", "0 7", "-1"),
@@ -65,7 +65,7 @@ fn a_value_passes_that_comes_out_as_it_was() {
 }
 
 #[test]
-fn what_is_something_else_at_the_target_is_refused_as_a_whole() {
+fn unsupported_conversions_reject_the_whole_column() {
     for (from, to) in [
         ("INT", "INT AS (1) STORED"),
         ("FLOAT", "FLOAT(7,2)"),
@@ -83,7 +83,7 @@ fn what_is_something_else_at_the_target_is_refused_as_a_whole() {
 }
 
 #[test]
-fn bytes_of_a_doubted_character_set_are_sure_where_they_are_ascii() {
+fn only_ascii_passes_if_the_charset_is_uncertain() {
     let mut narrow = narrow("VARCHAR(9) CHARACTER SET utf8mb4", "VARCHAR(9) CHARACTER SET latin1").unwrap();
     let e = "\u{e9}".as_bytes();
     assert_eq!(narrow.refuses_text(Some(e)), None);
