@@ -1,1 +1,144 @@
-//! Translates definitions into the target's dialect.
+//! Builds the translation from a source to its target, and applies it to statements and to the load's definitions.
+mod rename;
+
+use std::collections::{BTreeSet, HashSet};
+
+use dm_binlog::Flavor;
+use dm_proto::error::{Code, Scope};
+use dm_schema::{
+    Dialect, Extracted, ServerVersion, SqlMode, TableModel, TableName, Unnamed, becomes_innodb,
+    charset::default_collation, collation::KnownCollations, is_transactional, quote_string, with_innodb,
+};
+use dm_target::{DdlTracking, Feature, Profile};
+use tracing::warn;
+
+pub use self::rename::{SESSION, rename};
+use crate::{
+    catalog::Ask, context::SubtaskContext, failure::Failure, rules::Rules, transaction::text::short,
+};
+
+/// What servers leave out of the definitions that they print. Those with another default print it.
+const UNNAMED: Unnamed<'_> = Unnamed { utf8mb4: Some("utf8mb4_general_ci"), database: None };
+
+/// The translation of the statements in a subtask's binlog.
+pub fn of(context: &SubtaskContext) -> Dialect {
+    let source = &context.identity;
+    let mut dialect = between(source.flavor, &context.profile);
+    dialect.servers.source = ServerVersion::parse(source.flavor, &source.version);
+    dialect
+}
+
+/// The translation of printed definitions. The source's version does not matter: a server prints only what is in effect,
+/// and a dump may come from another version.
+pub fn between(source: Flavor, target: &Profile) -> Dialect {
+    let flavor = if target.mariadb { Flavor::MariaDb } else { Flavor::MySql };
+    let mut dialect = Dialect::between(source, flavor, KnownCollations::new(target.collations.clone()));
+    // The one that all versions of MySQL and MariaDB agree on.
+    dialect.other_defaults = target
+        .default_collations
+        .get("latin1")
+        .is_some_and(|own| Some(own.as_str()) != default_collation("latin1"));
+    dialect.other_algorithms = target.lacks.contains(&Feature::AlterAlgorithms);
+    dialect.servers.target = match target.ddl {
+        DdlTracking::Jobs => ServerVersion::TiDb,
+        DdlTracking::UserLock => ServerVersion::parse(flavor, &target.version),
+    };
+    dialect.servers.implicit_timestamps = target.implicit_timestamps;
+    dialect.servers.tablespaces = target.tablespaces.as_slice().into();
+    dialect.old_type_names |= target.version.starts_with("5.");
+    dialect
+}
+
+/// The statement in the target's dialect, for tables that take part in transactions.
+pub fn translate(dialect: &Dialect, sql: &str) -> String {
+    let warned = |from: &str, to: &str| {
+        warn!(from, to, "the target does not know a collation of the source and gets the closest one");
+    };
+    let adapted = dialect.adapt(sql, |what| log_omission(what, sql));
+    let sql = dialect.translate(&adapted, warned);
+    let of = sql.lines().next().unwrap_or_default();
+    let replaced = |what: &str| warn!(what, statement = %short(of), "the target's table is InnoDB, the source's has no transactions");
+    with_innodb(&sql, replaced).into_owned()
+}
+
+/// Logs a part of a statement that the translation has left out.
+pub fn log_omission(what: &str, sql: &str) {
+    let first_line = sql.lines().next().unwrap_or_default();
+    warn!(what, statement = %short(first_line), "a part of the definition is left out: the target does not have it");
+}
+
+/// The target's definition for one that the source has printed.
+pub fn as_made(
+    create: &str,
+    source: &TableName,
+    to: &TableName,
+    rules: &Rules,
+    dialect: &Dialect,
+) -> Result<String, Failure> {
+    Ok(translate(dialect, &routed(create, source, to, rules)?))
+}
+
+/// The same text as [`as_made`], without log lines. Omissions are reported to the caller instead.
+pub fn preview(
+    create: &str,
+    (source, to): (&TableName, &TableName),
+    rules: &Rules,
+    dialect: &Dialect,
+    omitted: impl FnMut(&str),
+) -> Result<String, Failure> {
+    let routed = routed(create, source, to, rules)?;
+    let adapted = dialect.adapt(&routed, omitted);
+    Ok(with_innodb(&dialect.translate(&adapted, |_, _| {}), |_| {}).into_owned())
+}
+
+fn routed(create: &str, source: &TableName, to: &TableName, rules: &Rules) -> Result<String, Failure> {
+    rename(&UNNAMED.write_into(create, SqlMode::default()), source, to, rules)
+}
+
+/// Returns those of the tables that the target has, and whose definitions are therefore not needed. The query reads only
+/// names, so it waits for no table lock.
+pub async fn existing_tables(
+    target: &mut impl Ask,
+    profile: &Profile,
+    tables: &[&TableName],
+) -> mysql_async::Result<HashSet<TableName>> {
+    let schemas: BTreeSet<String> =
+        tables.iter().map(|t| format!("LOWER({})", quote_string(&t.schema))).collect();
+    if schemas.is_empty() {
+        return Ok(HashSet::new());
+    }
+    let query = format!(
+        "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE LOWER(TABLE_SCHEMA) IN ({})",
+        Vec::from_iter(schemas).join(", ")
+    );
+    let key = |schema: &str, table: &str| match profile.folds_names {
+        true => TableName::new(schema.to_lowercase(), table.to_lowercase()),
+        false => TableName::new(schema, table),
+    };
+    let listed: Vec<(String, String)> = target.rows(query).await?;
+    let listed: HashSet<TableName> = listed.iter().map(|(schema, table)| key(schema, table)).collect();
+    Ok(tables.iter().filter(|t| listed.contains(&key(&t.schema, &t.table))).map(|t| (*t).clone()).collect())
+}
+
+/// A table to which a route adds columns is missing.
+pub fn no_extract_target(source: &TableName, target: &TableName, extracted: &[Extracted]) -> Failure {
+    let columns = extracted.iter().map(|e| e.column.as_str()).collect::<Vec<_>>().join(", ");
+    Failure::new(
+        Code::ExtractTarget,
+        format!("{target} does not exist at the target, and a route adds columns to the rows of {source}: {columns}"),
+    )
+    .scope(Scope::Downstream)
+    .workaround(format!(
+        "Please create {target} at the target like {source}, with the columns {columns} in it and usually in its primary key, then execute `resume-task`."
+    ))
+}
+
+/// Why a table has no place in a consistent snapshot, or none in a target that keeps every row exactly once.
+pub fn unfit(model: &TableModel) -> Option<String> {
+    if model.system_versioned {
+        return Some("it is system-versioned, and its history can't be replicated".to_owned());
+    }
+    let engine = model.engine.as_deref()?;
+    let own = is_transactional(engine) || becomes_innodb(engine);
+    (!own).then(|| format!("the rows of its engine {engine} are not its own"))
+}

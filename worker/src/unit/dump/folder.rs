@@ -4,18 +4,17 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use chrono::Utc;
 use dm_binlog::BinlogLocation;
 use dm_proto::error::Code;
-use time::{OffsetDateTime, format_description::BorrowedFormatItem, macros::format_description};
 use tokio::{fs, io::AsyncWriteExt};
 
-use super::format::{METADATA, check_format};
 use crate::{
     context::SubtaskContext,
+    dump_files::{METADATA, check_format, file_name, folder_of},
     failure::{Failure, Next},
 };
 
-const TIME: &[BorrowedFormatItem<'_>] = format_description!("[year]-[month]-[day] [hour]:[minute]:[second]");
 /// Between the name of a dump and the epoch of whoever writes it.
 const UNFINISHED: &str = ".unfinished-";
 
@@ -30,22 +29,6 @@ fn header(names: &str) -> String {
         "/*!40101 SET NAMES {names}*/;\n/*!40014 SET FOREIGN_KEY_CHECKS=0*/;\n\
          /*!40101 SET SQL_MODE='NO_AUTO_VALUE_ON_ZERO,ALLOW_INVALID_DATES'*/;\n/*!40103 SET TIME_ZONE='+00:00' */;\n"
     )
-}
-
-/// `dir` as it is written; where a task has several sources `<dir>.<source>`, since one worker may have them all.
-pub fn folder_of(context: &SubtaskContext) -> PathBuf {
-    folder(context, "")
-}
-
-/// The folder as earlier versions named it, with the task's name: files may lie there.
-pub fn former_folder_of(context: &SubtaskContext) -> PathBuf {
-    folder(context, &format!(".{}", file_name(&context.task)))
-}
-
-fn folder(context: &SubtaskContext, task: &str) -> PathBuf {
-    let path = format!("{}{task}", context.subtask.loader.dir.trim_end_matches('/'));
-    let source = file_name(&context.source_id);
-    PathBuf::from(if context.others.is_empty() { path } else { format!("{path}.{source}") })
 }
 
 /// The folder of one dump, see [`folder_of`].
@@ -107,7 +90,7 @@ impl Folder {
             at.position.file,
             at.position.pos,
             at.gtids,
-            now()?
+            now()
         );
         self.write_file(METADATA, &text).await?;
         let named = async {
@@ -225,21 +208,8 @@ fn unreadable(path: &Path, error: &io::Error) -> Failure {
 }
 
 /// The time in UTC, as `metadata` has it.
-pub fn now() -> Result<String, Failure> {
-    OffsetDateTime::now_utc().format(&TIME).map_err(|e| Failure::internal(format!("the time: {e}")))
-}
-
-/// A database's or table's name in a file name: what would end it, or means something to a file system, as `%XX`.
-fn file_name(name: &str) -> String {
-    let mut out = String::with_capacity(name.len());
-    for c in name.chars() {
-        if c.is_control() || "%./\\:*?\"<>|".contains(c) {
-            out.push_str(&format!("%{:02X}", u32::from(c)));
-        } else {
-            out.push(c);
-        }
-    }
-    out
+pub fn now() -> String {
+    Utc::now().format("%Y-%m-%d %H:%M:%S").to_string()
 }
 
 /// What could not be written where; a person has to look at the disk.
@@ -250,15 +220,4 @@ pub fn not_written(path: &std::path::Path, error: &std::io::Error) -> Failure {
         .workaround(
             "Please make room there, or set another `dir` in the task's `loaders`, and resume the task.",
         )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_name_cannot_leave_the_folder() {
-        assert_eq!(file_name("../a.b%"), "%2E%2E%2Fa%2Eb%25");
-        assert_eq!(file_name("größe_1"), "größe_1");
-    }
 }

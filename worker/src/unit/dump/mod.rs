@@ -3,11 +3,7 @@
 //! Names and form of the files are those that mydumper, myloader and DM know; nothing is written to the target. They are
 //! written into a folder of this attempt, which gets its name when everything is in: what has that name is whole.
 mod folder;
-mod format;
 mod table;
-
-pub use folder::{folder_of, former_folder_of};
-pub use format::{METADATA, check_format};
 
 use std::time::Duration;
 
@@ -65,7 +61,7 @@ async fn write(context: &SubtaskContext, progress: &Progress) -> Result<(), Fail
             "Please grant RELOAD (or FLUSH_TABLES) on the source to the account of the source configuration, then execute `resume-task`.",
         ));
     }
-    let started = folder::now()?;
+    let started = folder::now();
     let at = snapshot.at.clone();
     info!(file = %at.position.file, pos = at.position.pos, gtid = %at.gtids, method = snapshot.method, folder = %folder, "snapshot opened for a dump");
     progress.set_snapshot(snapshot.shown());

@@ -3,15 +3,15 @@ use std::collections::HashSet;
 
 use dm_binlog::Flavor;
 use dm_proto::error::{Code, Scope};
-use dm_schema::{Extracted, TableName, extract_misfits};
+use dm_schema::{TableName, extract_misfits};
 use dm_target::{Attachment, DdlClass, DdlObject, DdlStep, DdlTracking, TargetError, Verdict};
 
 use super::{
     deadline::{SCAN, within},
+    dialect::SESSION,
     dialect::{self, as_made, existing_tables},
     late_keys::without_late,
     plan::Plan,
-    rename::SESSION,
     sequences,
     sequences::{no_sequences, takes_values},
 };
@@ -20,6 +20,7 @@ use crate::{
     failure::{Failure, from_mysql},
     rules::Rules,
     target::TargetDefinitions,
+    translation::no_extract_target,
     unit::target_failure,
 };
 
@@ -194,17 +195,4 @@ pub async fn has_extracted(context: &SubtaskContext, plan: &Plan) -> Result<(), 
         }
     }
     Ok(())
-}
-
-/// A table to which a route adds columns is missing.
-pub fn no_extract_target(source: &TableName, target: &TableName, extracted: &[Extracted]) -> Failure {
-    let columns = extracted.iter().map(|e| e.column.as_str()).collect::<Vec<_>>().join(", ");
-    Failure::new(
-        Code::ExtractTarget,
-        format!("{target} does not exist at the target, and a route adds columns to the rows of {source}: {columns}"),
-    )
-    .scope(Scope::Downstream)
-    .workaround(format!(
-        "Please create {target} at the target like {source}, with the columns {columns} in it and usually in its primary key, then execute `resume-task`."
-    ))
 }

@@ -14,10 +14,10 @@ use tracing::info;
 
 use super::{
     dialect,
+    dialect::{SESSION, rename},
     job::Load,
     note::{Note, NotedTable},
     plan::Plan,
-    rename::{SESSION, rename},
     source_tables::parse,
 };
 use crate::{context::SubtaskContext, failure::Failure, rules::Rules, target::TargetDefinitions};

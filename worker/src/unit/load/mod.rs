@@ -14,7 +14,6 @@ mod copy;
 mod cut_key;
 mod deadline;
 mod definitions;
-pub mod dialect;
 mod families;
 mod former_rows;
 mod found;
@@ -30,7 +29,6 @@ mod pieces;
 mod plan;
 mod progress;
 mod read_lock;
-mod rename;
 mod restore;
 mod resume;
 mod sequences;
@@ -52,6 +50,7 @@ use dm_target::{Attachment, Feature, Resume, StartPoint, TargetError};
 use tokio::sync::{mpsc::unbounded_channel, watch};
 use tracing::{info, warn};
 
+pub use self::found::{Found, look}; // SHIM
 use self::{
     binlog_hold::BinlogHold,
     copy::{Copied, Copy},
@@ -71,18 +70,15 @@ pub(super) use self::{
     table::LoadTable,
     text_row::text_values,
 };
-pub use self::{
-    definitions::no_extract_target,
-    dialect::translate,
-    found::{Found, look},
-    sequences::SEQUENCES,
-    source_tables::unfit,
-};
 use super::{Unit, UnitEnd, added::AddedTo, start_point, target_failure, verify_source::still_has};
 use crate::{
     context::SubtaskContext,
     failure::{Failure, Next},
 };
+pub use crate::{
+    scan::SEQUENCES,
+    translation::{self as dialect, no_extract_target, translate, unfit},
+}; // SHIM
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(100);
 

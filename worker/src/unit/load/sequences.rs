@@ -10,19 +10,16 @@ use mysql_async::{Conn, Row};
 
 use super::{
     deadline::{ANSWER, within},
-    rename::{SESSION, rename},
+    dialect::{SESSION, rename},
     source_tables::show_create,
 };
 use crate::{
     context::SubtaskContext,
     failure::{Failure, from_mysql},
     rules::Rules,
+    scan::SEQUENCES,
     source::connect,
 };
-
-/// The sequences of a source, without those of the server.
-pub const SEQUENCES: &str =
-    "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'SEQUENCE'";
 
 /// What makes the task's sequences at the target, and gives them their values. It may run again: a value is set, not moved on.
 pub async fn steps(context: &SubtaskContext, rules: &Rules) -> Result<Vec<DdlStep>, Failure> {

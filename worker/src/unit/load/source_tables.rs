@@ -1,11 +1,12 @@
 //! The tables of the source, and their definitions as it prints them.
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
-use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, becomes_innodb, is_transactional, shown};
+use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, shown};
 use mysql_async::Conn;
 
 use super::deadline::{ANSWER, SCAN, within};
 use crate::failure::{Failure, Next, from_mysql};
+pub use crate::translation::unfit;
 
 /// A table as the server's statistics have it.
 pub struct Listed {
@@ -44,16 +45,6 @@ pub fn parse(create: &str, source: &TableName) -> Result<TableModel, Failure> {
                 )
         },
     )
-}
-
-/// Why a table has no place in a consistent snapshot, or none in a target that keeps every row exactly once.
-pub fn unfit(model: &TableModel) -> Option<String> {
-    if model.system_versioned {
-        return Some("it is system-versioned, and its history can't be replicated".to_owned());
-    }
-    let engine = model.engine.as_deref()?;
-    let own = is_transactional(engine) || becomes_innodb(engine);
-    (!own).then(|| format!("the rows of its engine {engine} are not its own"))
 }
 
 /// The definition as the source prints it; `object` is quoted.

@@ -14,11 +14,9 @@ use tokio::{fs, io::AsyncReadExt};
 use super::statements::{Insert, Statements};
 use crate::{
     context::SubtaskContext,
+    dump_files::{METADATA, check_format, decoded, folder_of, former_folder_of},
     failure::{Failure, Next},
-    unit::{
-        dump::{METADATA, check_format, folder_of, former_folder_of},
-        reload_advice::load_anew,
-    },
+    unit::reload_advice::load_anew,
 };
 
 /// So much of a table's first file tells how long its rows are.
@@ -258,27 +256,6 @@ fn kind(name: &str) -> Kind {
     }
     let found = TableName::new(decoded(schema), decoded(name));
     if definition { Kind::Table(found) } else { Kind::Rows(found) }
-}
-
-/// A name as dumpling and this program write it: bytes that mean something in file names are `%XX`.
-fn decoded(name: &str) -> String {
-    let mut out = String::with_capacity(name.len());
-    let mut rest = name;
-    while let Some(at) = rest.find('%') {
-        out.push_str(&rest[..at]);
-        let code = rest.get(at + 1..at + 3).and_then(|hex| u8::from_str_radix(hex, 16).ok());
-        match code.filter(u8::is_ascii) {
-            Some(byte) => {
-                out.push(char::from(byte));
-                rest = &rest[at + 3..];
-            }
-            None => {
-                out.push('%');
-                rest = &rest[at + 1..];
-            }
-        }
-    }
-    out + rest
 }
 
 /// Position of a dump's snapshot, from `metadata` as the tools write it: `Log: x`, or `File = x`, each with its position.
