@@ -4,7 +4,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use dm_proto::{config::SourceConfig, worker::Stage};
+use dm_proto::{UnitKind, config::SourceConfig, worker::Stage};
 use tokio::{sync::watch, time::timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -64,7 +64,7 @@ async fn ask_for_ever(
         let request = requests.begin();
         let requested = !requests.has_answered(request);
         let mut subtasks = process.statuses.subtasks(source_id);
-        subtasks.retain(|s| s.unit() == "Sync" && s.stage() != Stage::Stopped);
+        subtasks.retain(|s| s.unit() == Some(UnitKind::Sync) && s.stage() != Stage::Stopped);
         if !subtasks.is_empty() && (requested || Instant::now() >= next_poll) {
             let changed = config.has_changed().unwrap_or(false);
             let kept = reader.take().filter(|_| !changed);

@@ -2,7 +2,10 @@
 use std::{collections::HashMap, time::Instant};
 
 use dm_process::metrics::Metrics;
-use dm_proto::worker::{Report, Stage, SubtaskReport};
+use dm_proto::{
+    UnitKind,
+    worker::{Report, Stage, SubtaskReport},
+};
 use prometheus::{GaugeVec, Opts};
 
 use super::{catching_up::CatchingUp, load::LoadMetrics};
@@ -89,7 +92,8 @@ impl ReportedMetrics {
                 .set(1.0);
         }
         if let Some(load) = &subtask.load {
-            let in_progress = matches!(unit, "Dump" | "Load") && subtask.stage() != Stage::Finished;
+            let in_progress =
+                subtask.unit().is_some_and(UnitKind::copies_tables) && subtask.stage() != Stage::Finished;
             self.load.set([task, source], load, in_progress);
         }
         if let Some(shards) = &subtask.shards {

@@ -2,7 +2,10 @@
 
 use dm_net::Security;
 use dm_process::metrics::Description;
-use dm_proto::worker::{Report, Stage};
+use dm_proto::{
+    UnitKind,
+    worker::{Report, Stage},
+};
 use parking_lot::Mutex;
 use prometheus::{GaugeVec, IntCounterVec, IntGauge, IntGaugeVec, Opts};
 
@@ -14,7 +17,7 @@ pub struct Metrics {
     shown: dm_process::metrics::Metrics,
     worker: String,
     task_state: IntGaugeVec,
-    exits: [(&'static str, IntCounterVec); 3],
+    exits: [(UnitKind, IntCounterVec); 3],
     /// Requests that the target's fence rejected.
     refused_packets: IntCounterVec,
     operate_error: IntCounterVec,
@@ -50,9 +53,12 @@ impl Metrics {
                 &["task", "source_id", "worker"],
             )?)?,
             exits: [
-                ("Sync", registry.add(exit("dm_syncer_exit_with_error_count", "binlog replication")?)?),
-                ("Load", registry.add(exit("dm_loader_exit_with_error_count", "the full load")?)?),
-                ("Dump", registry.add(exit("dm_dumpling_exit_with_error_count", "the dump")?)?),
+                (
+                    UnitKind::Sync,
+                    registry.add(exit("dm_syncer_exit_with_error_count", "binlog replication")?)?,
+                ),
+                (UnitKind::Load, registry.add(exit("dm_loader_exit_with_error_count", "the full load")?)?),
+                (UnitKind::Dump, registry.add(exit("dm_dumpling_exit_with_error_count", "the dump")?)?),
             ],
             refused_packets: registry.add(IntCounterVec::new(
                 Opts::new(
@@ -145,9 +151,9 @@ impl Metrics {
         self.refused_packets.with_label_values(&labels);
     }
 
-    pub fn exited_with_error(&self, task: &str, source: &str, unit: &str, failure: &Failure) {
+    pub fn exited_with_error(&self, task: &str, source: &str, unit: Option<UnitKind>, failure: &Failure) {
         let resumable = if failure.error.retryable() { "true" } else { "false" };
-        if let Some((_, counter)) = self.exits.iter().find(|(name, _)| *name == unit) {
+        if let Some((_, counter)) = self.exits.iter().find(|(kind, _)| Some(*kind) == unit) {
             counter.with_label_values(&[task, source, resumable]).inc();
         }
     }

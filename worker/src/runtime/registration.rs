@@ -3,6 +3,7 @@ use std::{sync::Arc, time::Duration};
 
 use dm_proto::{
     error::Code,
+    error_text::has_code,
     metadata::{CLUSTER, INCARNATION},
     pb::{RegisterWorkerRequest, master_client::MasterClient},
 };
@@ -112,9 +113,8 @@ async fn register_at(process: &Process, address: &str) -> Result<(), Attempt> {
 /// Returns whether a retry or another master may accept the worker: there is no leader, the leader does not
 /// know yet whether the previous process of this name has exited, or the master belongs to another cluster.
 fn is_passing(response: &str) -> bool {
-    let has = |code: Code| response.contains(&format!("code={}:", code.entry().number));
-    let passing = [Code::NotLeader, Code::WorkerNameInDoubt, Code::WorkerOfOtherCluster];
-    passing.into_iter().any(has) || response.to_lowercase().contains("leader")
+    let transient = [Code::NotLeader, Code::WorkerNameInDoubt, Code::WorkerOfOtherCluster];
+    transient.into_iter().any(|code| has_code(response, code))
 }
 
 /// Logs the first few failed registrations and then every 30th, so that a starting cluster does not flood the
@@ -135,5 +135,6 @@ mod tests {
         assert!(is_passing(&Code::NotLeader.error("x").to_string()));
         assert!(is_passing(&Code::WorkerOfOtherCluster.error("x").to_string()));
         assert!(!is_passing(&Code::WorkerNameTaken.error("x").to_string()));
+        assert!(!is_passing(&Code::WorkerNameTaken.error("worker leaderboard").to_string()));
     }
 }

@@ -1,6 +1,7 @@
 //! The observed state of one subtask.
 use std::collections::{BTreeMap, BTreeSet};
 
+use dm_proto::UnitKind;
 use dm_proto::error::{Error, Scope, with_task};
 use dm_proto::worker::{
     LoadProgress, MetaStage, ProcessError, ShardDdl, ShardReport, Stage, StopPoint, SubtaskReport,
@@ -20,7 +21,7 @@ struct State {
     task_revision: u64,
     resume_serial: u64,
     stage: Stage,
-    unit: &'static str,
+    unit: Option<UnitKind>,
     errors: Vec<ProcessError>,
     /// Risks that do not stop the task, by the name of the check that reported them.
     findings: BTreeMap<&'static str, Vec<ProcessError>>,
@@ -94,25 +95,27 @@ impl SubtaskStatus {
     /// known.
     pub fn begins(&self) -> bool {
         let s = self.lock();
-        matches!(s.stage, Stage::New | Stage::Resuming | Stage::Running) && !matches!(s.unit, "Load" | "Dump")
+        matches!(s.stage, Stage::New | Stage::Resuming | Stage::Running)
+            && !s.unit.is_some_and(UnitKind::copies_tables)
     }
 
     pub fn set_stage(&self, stage: Stage) {
         self.change(|s| s.stage = stage);
     }
 
-    pub fn set_unit(&self, unit: &'static str) {
+    /// Sets the reported unit. It is `None` before the first attempt.
+    pub fn set_unit(&self, unit: Option<UnitKind>) {
         self.change(|s| s.unit = unit);
     }
 
-    pub fn unit(&self) -> &'static str {
+    pub fn unit(&self) -> Option<UnitKind> {
         self.lock().unit
     }
 
     /// Returns whether the subtask is running a load or a dump.
     pub fn loads(&self) -> bool {
         let s = self.lock();
-        matches!(s.unit, "Load" | "Dump") && s.stage == Stage::Running
+        s.unit.is_some_and(UnitKind::copies_tables) && s.stage == Stage::Running
     }
 
     /// Records the desired state that later reports acknowledge.
@@ -138,8 +141,8 @@ impl SubtaskStatus {
             s.stopped_at = failure.and_then(|f| f.at.clone());
             s.errors = failure.iter().map(|f| self.shown(&f.error)).collect();
             s.waits_for_server = failure.is_some_and(|f| f.next == Next::Unreachable);
-            s.source_unreachable = failure
-                .is_some_and(|f| f.next == Next::Unreachable && f.error.scope == Scope::Upstream.as_str());
+            s.source_unreachable =
+                failure.is_some_and(|f| f.next == Next::Unreachable && f.error.scope() == Scope::Upstream);
             s.epoch_found = match failure.map(|f| f.next) {
                 Some(Next::Fenced(epoch)) => epoch,
                 _ => 0,
@@ -274,7 +277,7 @@ impl SubtaskStatus {
             task_revision: s.task_revision,
             resume_serial: s.resume_serial,
             stage: s.stage.into(),
-            unit: s.unit.to_owned(),
+            unit: s.unit.map(String::from).unwrap_or_default(),
             errors: s.errors.clone(),
             findings: s.findings.values().flatten().cloned().collect(),
             waits_for_server: s.waits_for_server,
@@ -283,7 +286,7 @@ impl SubtaskStatus {
             target_profile: s.target_profile.clone(),
             epoch_found: s.epoch_found,
             load: s.load.clone(),
-            sync: (s.unit == "Sync").then(|| self.sync.progress()),
+            sync: (s.unit == Some(UnitKind::Sync)).then(|| self.sync.progress()),
             released: s.released,
             stopped_at: s.stopped_at.clone(),
             // The unit may report an operator again before it learns that the leader has deleted it.

@@ -2,6 +2,7 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use dm_proto::{
+    UnitKind,
     config::{SourceConfig, SubtaskConfig, TaskConfig, TaskMode},
     error::{Code, Error},
     worker::{DefinitionRequest, MetaStage, Stage},
@@ -17,20 +18,20 @@ use tracing::{info, warn};
 use super::take_overs::TakeOvers;
 use crate::{
     catalog::Reading,
+    checkpoint::{DmTables, reload_advice::with_tables},
     context::{Lessons, Process, SubtaskContext, lanes, target_address, target_spec},
     desired::Desired,
     failure::{Failure, Next},
     guards::{Watch, damage},
     source::{self, SourceIdentity, takes_start_time},
     status::{NeededBinlog, SubtaskStatus},
+    target::errors::target_failure,
     unit::{
         Unit, UnitEnd,
         added::to_load,
         dump::dump,
         load::LoadUnit,
-        reload_advice::with_tables,
-        sync::{DmTables, SyncUnit, edit_definition},
-        target_failure,
+        sync::{SyncUnit, edit_definition},
     },
 };
 
@@ -51,6 +52,22 @@ pub struct Attempt {
     pub drain: CancellationToken,
 }
 
+/// The unit that an attempt runs next.
+struct SelectedUnit {
+    kind: UnitKind,
+    unit: Box<dyn Unit>,
+}
+
+impl SelectedUnit {
+    fn load(unit: LoadUnit) -> Self {
+        Self { kind: UnitKind::Load, unit: Box::new(unit) }
+    }
+
+    fn sync(unit: Box<dyn Unit>) -> Self {
+        Self { kind: UnitKind::Sync, unit }
+    }
+}
+
 impl Attempt {
     /// Runs the units until the work is finished, drained or failed.
     pub async fn run(self) -> Result<UnitEnd, Failure> {
@@ -65,7 +82,7 @@ impl Attempt {
         };
         // A finished load-only task is not repeated by later attempts.
         let Some((unit, attachment, resume)) = chosen else { return Ok(UnitEnd::Finished) };
-        let was_load = unit.name() == "Load";
+        let was_load = unit.kind == UnitKind::Load;
         let end = self.run_unit(&context, unit, attachment, resume).await?;
         if !was_load || end == UnitEnd::Drained || !context.subtask.task_mode.syncs() {
             return Ok(end);
@@ -73,13 +90,13 @@ impl Attempt {
         let Some((attachment, resume)) = self.until_drained(self.main_stream(&context)).await? else {
             return Ok(UnitEnd::Drained);
         };
-        self.run_unit(&context, Box::new(SyncUnit), attachment, resume).await
+        self.run_unit(&context, SelectedUnit::sync(Box::new(SyncUnit)), attachment, resume).await
     }
 
     /// Runs a dump-only task and has the masters record its completion, so that a later owner does not repeat
     /// it.
     async fn dump(&self, context: &SubtaskContext) -> Result<UnitEnd, Failure> {
-        self.status.set_unit("Dump");
+        self.status.set_unit(Some(UnitKind::Dump));
         if self.desired.meta == MetaStage::MetaNone {
             if dump(context).await? == UnitEnd::Drained {
                 return Ok(UnitEnd::Drained);
@@ -133,7 +150,7 @@ impl Attempt {
 
     /// Builds the context from the configuration, the source's identity and the target's profile.
     async fn prepare(&self) -> Result<SubtaskContext, Failure> {
-        self.status.set_unit("Check");
+        self.status.set_unit(Some(UnitKind::Check));
         let source = Arc::new(SourceConfig::parse(&self.desired.source_config)?);
         let task = TaskConfig::parse(&self.desired.task_config)?;
         let subtask = Arc::new(subtask_of(&task, &self.source_id)?.with_source(&source));
@@ -255,7 +272,7 @@ impl Attempt {
     async fn choose(
         &self,
         context: &mut SubtaskContext,
-    ) -> Result<Option<(Box<dyn Unit>, Attachment, Resume)>, Failure> {
+    ) -> Result<Option<(SelectedUnit, Attachment, Resume)>, Failure> {
         let may_load = context.subtask.task_mode != TaskMode::Incremental;
         let connect_early = async {
             if may_load {
@@ -286,11 +303,11 @@ impl Attempt {
             if resume.checkpoint.is_some() {
                 return Err(Failure::internal("cannot start the load: a checkpoint for this source was written to the target concurrently").next(Next::Retry));
             }
-            return Ok(Some((Box::new(LoadUnit { added: None }), attachment, resume)));
+            return Ok(Some((SelectedUnit::load(LoadUnit { added: None }), attachment, resume)));
         }
         let (attachment, resume) = self.main_stream(context).await?;
         if resume.checkpoint.is_some() && !context.subtask.task_mode.syncs() {
-            self.status.set_unit("Load");
+            self.status.set_unit(Some(UnitKind::Load));
             let copied = match context.subtask.task_mode {
                 TaskMode::Full => to_load(context, &resume).await.map(drop),
                 _ => Ok(()),
@@ -301,7 +318,7 @@ impl Attempt {
         let added = Box::pin(to_load(context, &resume)).await?;
         let follows = resume.checkpoint.is_some() || context.subtask.task_mode == TaskMode::Incremental;
         if follows && added.is_none() {
-            return Ok(Some((sync_unit(), attachment, resume)));
+            return Ok(Some((SelectedUnit::sync(sync_unit()), attachment, resume)));
         }
         // A checkpoint of DM means that DM has already loaded this source.
         if !follows && DmTables::read(context, true).await?.checkpoint.is_some() {
@@ -310,14 +327,14 @@ impl Attempt {
                  the same name";
                 return Err(Failure::new(Code::DmCheckpointUnusable, message));
             }
-            return Ok(Some((Box::new(SyncUnit), attachment, resume)));
+            return Ok(Some((SelectedUnit::sync(Box::new(SyncUnit)), attachment, resume)));
         }
         // The load comes first, on its own lanes.
         if let Err(error) = attachment.close().await {
             warn!(%error, "cannot close the target connections before the load");
         }
         let (attachment, resume) = self.load_stream(context).await?;
-        Ok(Some((Box::new(LoadUnit { added }), attachment, resume)))
+        Ok(Some((SelectedUnit::load(LoadUnit { added }), attachment, resume)))
     }
 
     async fn load_stream(&self, context: &SubtaskContext) -> Result<(Attachment, Resume), Failure> {
@@ -375,7 +392,7 @@ impl Attempt {
     async fn run_unit(
         &self,
         context: &SubtaskContext,
-        unit: Box<dyn Unit>,
+        SelectedUnit { kind, unit }: SelectedUnit,
         attachment: Attachment,
         resume: Resume,
     ) -> Result<UnitEnd, Failure> {
@@ -383,8 +400,8 @@ impl Attempt {
             epoch = self.desired.epoch, unit = unit.name(),
             executed = %resume.executed, "unit starts"
         );
-        self.status.set_unit(unit.name());
-        let watch = match self.until_drained(Box::pin(start_watch(context, unit.name() == "Sync"))).await {
+        self.status.set_unit(Some(kind));
+        let watch = match self.until_drained(Box::pin(start_watch(context, kind == UnitKind::Sync))).await {
             Ok(watch) => watch.flatten(),
             Err(failure) => {
                 if let Err(error) = attachment.close().await {
