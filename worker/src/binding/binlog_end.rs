@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use crate::{
+    connection::QueryTimeout,
     context::Process,
     failure::Failure,
     source::{EndReader, SourceEnd},
@@ -24,7 +25,7 @@ const LOOK: Duration = Duration::from_secs(1);
 /// repeat.
 const KEEP: Duration = Duration::from_secs(10);
 /// After this timeout the poller reconnects. Requesters do not wait that long.
-const DEADLINE: Duration = Duration::from_secs(5);
+const DEADLINE: QueryTimeout = QueryTimeout::source(Duration::from_secs(5));
 /// How long a response waits for subtasks with little lag to reach the polled position.
 const CATCH_UP: Duration = Duration::from_millis(120);
 /// A response waits for the guards as long as their last check took, up to this limit, plus the slack.
@@ -70,12 +71,12 @@ async fn ask_for_ever(
             let kept = reader.take().filter(|_| !changed);
             let started = Instant::now();
             let result = match kept.map_or_else(|| open(&config.borrow_and_update()), Ok) {
-                Ok(mut opened) => match timeout(DEADLINE, opened.read()).await {
+                Ok(mut opened) => match timeout(DEADLINE.duration(), opened.read()).await {
                     Ok(result) => {
                         reader = Some(opened);
                         result.map_err(|failure| failure.to_string())
                     }
-                    Err(_) => Err(format!("the query timed out after {DEADLINE:?}")),
+                    Err(_) => Err(DEADLINE.expired("cannot read the source's binlog position").to_string()),
                 },
                 Err(failure) => Err(failure.to_string()),
             };

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{Lessons, Process};
-use crate::{catalog::Reading, desired::Desired, source::SourceIdentity, status::SubtaskStatus};
+use crate::{connection::Reading, desired::Desired, source::SourceIdentity, status::SubtaskStatus};
 
 /// The configuration and shared handles of one attempt. They are fixed while its units run.
 #[derive(Clone)]

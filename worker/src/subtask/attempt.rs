@@ -17,8 +17,8 @@ use tracing::{info, warn};
 
 use super::take_overs::TakeOvers;
 use crate::{
-    catalog::Reading,
     checkpoint::{DmTables, reload_advice::with_tables},
+    connection::Reading,
     context::{Lessons, Process, SubtaskContext, lanes, target_address, target_spec},
     desired::Desired,
     failure::{Failure, Next},

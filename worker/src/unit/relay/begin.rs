@@ -7,10 +7,11 @@ use dm_proto::{
     error::Code,
 };
 use dm_replication::StartAt;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::ending::Ending;
 use crate::{
+    connection::QueryTimeout,
     context::Process,
     failure::Failure,
     source::{Definitions, SourceIdentity, connect_binlog, effective_start, next_event},
@@ -20,7 +21,7 @@ use crate::{
 /// How long to wait for subtasks that start together with the relay log to read their checkpoints.
 const FIRST_NEEDS: Duration = Duration::from_secs(5);
 /// The server may have to scan its binlog files for a GTID set.
-const FIND: Duration = Duration::from_secs(30);
+const FIND: QueryTimeout = QueryTimeout::source(Duration::from_secs(30));
 
 /// Returns the start of the oldest existing binlog file that a subtask needs. Falls back to the configured
 /// relay start, and then to the source's newest file.
@@ -102,12 +103,11 @@ async fn file_of(source: &SourceConfig, identity: &SourceIdentity, at: StartAt) 
             _ => None,
         })
     };
-    match timeout(FIND, lookup).await {
-        Ok(Ok(file)) => file,
-        Ok(Err(failure)) => {
+    match FIND.run("cannot open the source's binlog", Box::pin(lookup)).await {
+        Ok(file) => file,
+        Err(failure) => {
             tracing::warn!(%failure, "cannot find the binlog file that a task resumes from; the relay log may start after it");
             None
         }
-        Err(_) => None,
     }
 }
