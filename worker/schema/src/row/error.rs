@@ -93,7 +93,7 @@ impl WriteError {
             && misfit.remedy.is_some()
             && !key.is_empty()
         {
-            misfit.why = format!("{}, in the row with {}", misfit.why, String::from_utf8_lossy(key));
+            misfit.reason = format!("{}, in the row with {}", misfit.reason, String::from_utf8_lossy(key));
         }
         self
     }
@@ -137,7 +137,7 @@ impl MisfitReason {
 /// A source column that does not fit into its target column.
 #[derive(Debug, Clone, Default, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "column {column} ({source_type}) of {source_table} does not fit into column {target_column} ({target_type}) of {table}: {why}"
+    "column {column} ({source_type}) of {source_table} does not fit into column {target_column} ({target_type}) of {table}: {reason}"
 )]
 pub struct Misfit {
     /// Source table, quoted.
@@ -155,7 +155,7 @@ pub struct Misfit {
     /// The category of the mismatch.
     pub kind: MisfitKind,
     /// The explanation for the user.
-    pub why: String,
+    pub reason: String,
     /// The advice, if a wider type on the target would not help.
     pub remedy: Option<String>,
 }

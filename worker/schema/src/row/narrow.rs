@@ -117,7 +117,7 @@ impl Narrow {
             None => self.not_null.then(|| MisfitReason::data_type("a value is NULL")),
             Some(text) => self.rule.why_not(text),
         };
-        reason.map(|MisfitReason { kind, text }| Misfit { kind, why: text, ..self.misfit.clone() })
+        reason.map(|MisfitReason { kind, text }| Misfit { kind, reason: text, ..self.misfit.clone() })
     }
 }
 

@@ -164,7 +164,7 @@ fn plan(source: &TableModel, column: &Column, target: &TableModel) -> Result<Col
         target_column: other.name.clone(),
         target_type: describe(other),
         kind,
-        why: reason,
+        reason,
         remedy: None,
     };
     let is_ascii = column.ty.kind.is_text() && column.charset.as_deref() == Some("ascii");

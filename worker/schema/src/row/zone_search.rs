@@ -242,7 +242,7 @@ impl ZoneSearch {
             target_column: stored.name.clone(),
             target_type: describe(stored),
             kind: MisfitKind::Generated,
-            why: "no time zone makes the target compute the generated values that the source has stored"
+            reason: "no time zone makes the target compute the generated values that the source has stored"
                 .to_owned(),
             remedy: Some(remedy),
         };

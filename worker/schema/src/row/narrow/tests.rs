@@ -60,7 +60,7 @@ fn only_values_that_are_stored_unchanged_pass() {
         assert_eq!(narrow.refuses(&Value::Null), None);
     }
     let strict = narrow("INT", "INT NOT NULL").unwrap();
-    assert!(strict.refuses(&Value::Null).is_some_and(|m| m.why.contains("NULL")));
+    assert!(strict.refuses(&Value::Null).is_some_and(|m| m.reason.contains("NULL")));
     assert_eq!(strict.refuses(&Value::Int(i64::MAX)), None);
 }
 
