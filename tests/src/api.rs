@@ -1,4 +1,4 @@
-//! Calls of the HTTP API.
+//! A minimal client for the masters' HTTP API.
 use anyhow::{Context, Result};
 use serde_json::Value;
 use tokio::{
@@ -6,18 +6,19 @@ use tokio::{
     net::TcpStream,
 };
 
-/// Asks the master at `host:port`; the path is what comes after `/api/v1`. Status and body of the answer, null where there is no body.
+/// Sends a request for `/api/v1{path}` to the master at `host:port`. Returns the status and the JSON body,
+/// which is null if the response has none.
 pub async fn call_api(master: &str, method: &str, path: &str, body: &Value) -> Result<(u16, Value)> {
     call_http(master, method, &format!("/api/v1{path}"), body).await
 }
 
-/// The same with a whole path.
+/// Sends a request like [`call_api`], but does not prefix `path`.
 pub async fn call_http(master: &str, method: &str, path: &str, body: &Value) -> Result<(u16, Value)> {
     let (status, body) = send_http(master, method, path, "Host: it", body).await?;
     Ok((status, if body.is_empty() { Value::Null } else { serde_json::from_str(&body)? }))
 }
 
-/// The same with these headers, one a line, and the body as it is.
+/// Sends a request with the given header lines, and returns the status and the unparsed response body.
 pub async fn send_http(
     master: &str,
     method: &str,
@@ -35,7 +36,7 @@ pub async fn send_http(
     stream.write_all((head + &body).as_bytes()).await?;
     let mut text = String::new();
     stream.read_to_string(&mut text).await?;
-    let (head, body) = text.split_once("\r\n\r\n").context("the answer ends early")?;
-    let status = head.split(' ').nth(1).context("the answer has no status")?.parse()?;
+    let (head, body) = text.split_once("\r\n\r\n").context("the HTTP response is truncated")?;
+    let status = head.split(' ').nth(1).context("the HTTP response has no status code")?.parse()?;
     Ok((status, body.to_owned()))
 }

@@ -1,4 +1,4 @@
-//! Certificates of a test.
+//! TLS certificates for tests.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -10,30 +10,30 @@ use rcgen::{
     Issuer, KeyPair, SanType,
 };
 
-/// Purposes of a program that others connect to and that connects to others.
+/// The extended key usages of a master or worker, which is both a server and a client.
 const NODE: [Purpose; 2] = [Purpose::ServerAuth, Purpose::ClientAuth];
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// A certificate authority in memory.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its own certificate, PEM.
+    /// The CA certificate in PEM format.
     pub pem: String,
 }
 
-/// A certificate with its key and what proves it, PEM.
+/// A certificate with its private key and its CA certificate, all in PEM format.
 #[derive(Debug, Clone)]
 pub struct Certificate {
-    /// Of the authority that issued it.
+    /// The certificate of the issuing authority.
     pub ca: String,
     /// The certificate.
     pub cert: String,
-    /// Its private key.
+    /// The private key.
     pub key: String,
 }
 
 impl Authority {
-    /// A new one with a key of its own.
+    /// Creates a self-signed authority with a new key.
     pub fn new(name: &str) -> Result<Self> {
         let mut params = named(name)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -42,55 +42,58 @@ impl Authority {
         Ok(Self { issuer: Issuer::new(params, key), pem })
     }
 
-    /// A certificate with this common name, and no host name, as databases have it.
+    /// Issues a certificate with the common name `name` and no host name, as is usual for database servers.
     pub fn issue(&self, name: &str) -> Result<Certificate> {
         self.sign(named(name)?)
     }
 
-    /// Writes `FILE.pem` and `FILE.key` into the folder: a master's or worker's.
+    /// Issues a certificate for a master or worker, and writes it to `{file}.pem` and `{file}.key` in `dir`.
     pub fn node(&self, dir: &Path, file: &str, common_name: &str) -> Result<()> {
         self.write(dir, file, common_name, &NODE, SystemTime::now() + 365 * DAY)
     }
 
-    /// Writes `NAME.pem` and `NAME.key` into the folder: a person's or tool's, no good for a server.
+    /// Issues a client-only certificate for an operator or a tool, and writes it to `{name}.pem` and
+    /// `{name}.key` in `dir`.
     pub fn person(&self, dir: &Path, name: &str) -> Result<()> {
         self.write(dir, name, name, &[Purpose::ClientAuth], SystemTime::now() + 365 * DAY)
     }
 
-    /// The same as [`Self::node`], and it expired yesterday.
+    /// Writes a certificate for a master or worker that expired yesterday.
     pub fn expired(&self, dir: &Path, file: &str, common_name: &str) -> Result<()> {
         self.write(dir, file, common_name, &NODE, SystemTime::now() - DAY)
     }
 
-    /// The value of `security` for a database with a certificate of this authority, to which we show `own`; in the form that DM's
-    /// dmctl makes of files, with more keys behind.
-    pub fn security(&self, own: Option<&Certificate>, more: &str) -> String {
+    /// Returns the YAML value of `security` for a database whose certificate this authority issued. The
+    /// certificates are embedded as bytes, as DM's dmctl embeds them, and `extra_keys` is appended.
+    pub fn security(&self, client: Option<&Certificate>, extra_keys: &str) -> String {
         let entry = |key: &str, pem: &str| {
             let bytes: Vec<String> = pem.bytes().map(|byte| byte.to_string()).collect();
             format!("ssl-{key}: /elsewhere/{key}.pem, ssl-{key}-bytes: [{}], ", bytes.join(","))
         };
-        let own = own.map_or(String::new(), |own| entry("cert", &own.cert) + &entry("key", &own.key));
-        format!("{{{}{own}{more}}}", entry("ca", &self.pem))
+        let client =
+            client.map_or(String::new(), |client| entry("cert", &client.cert) + &entry("key", &client.key));
+        format!("{{{}{client}{extra_keys}}}", entry("ca", &self.pem))
     }
 
+    /// Issues a certificate for localhost, and writes it to `{file}.pem` and `{file}.key` in `dir`.
     fn write(
         &self,
         dir: &Path,
         file: &str,
         common_name: &str,
         purposes: &[Purpose],
-        until: SystemTime,
+        expiry: SystemTime,
     ) -> Result<()> {
         let mut params = named(common_name)?;
         let san = SanType::DnsName("localhost".try_into()?);
         params.subject_alt_names = vec![san, SanType::IpAddress(Ipv4Addr::LOCALHOST.into())];
         params.extended_key_usages = purposes.to_vec();
         params.not_before = (SystemTime::now() - 10 * DAY).into();
-        params.not_after = until.into();
-        let made = self.sign(params)?;
-        // As an operator should: a file is whole or not there.
-        replace(&dir.join(format!("{file}.key")), &made.key)?;
-        replace(&dir.join(format!("{file}.pem")), &made.cert)
+        params.not_after = expiry.into();
+        let certificate = self.sign(params)?;
+        // Replace the files atomically, as an operator should.
+        replace(&dir.join(format!("{file}.key")), &certificate.key)?;
+        replace(&dir.join(format!("{file}.pem")), &certificate.cert)
     }
 
     fn sign(&self, params: CertificateParams) -> Result<Certificate> {
@@ -100,7 +103,7 @@ impl Authority {
     }
 }
 
-/// Puts a whole file in the place of another.
+/// Replaces the content of a file atomically, by renaming a temporary file.
 pub fn replace(path: &Path, text: &str) -> Result<()> {
     let new = path.with_extension("new");
     std::fs::write(&new, text)?;

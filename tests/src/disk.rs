@@ -1,4 +1,4 @@
-//! A file system of one folder's own, to be filled up or frozen.
+//! A separate file system for one directory, which a test can fill or freeze.
 use std::{
     path::{Path, PathBuf},
     process::Command,
@@ -16,61 +16,64 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// Unmounts the file systems of test processes that no longer exist.
     fn sweep() -> Result<()> {
         for line in std::fs::read_to_string("/proc/mounts")?.lines() {
-            let Some(folder) = line.split(' ').nth(1).filter(|f| f.contains("/raft-dm-")) else { continue };
-            let owner = folder.split_once("/raft-dm-").and_then(|(_, rest)| rest.split('-').next());
+            let Some(dir) = line.split(' ').nth(1).filter(|f| f.contains("/raft-dm-")) else { continue };
+            let owner = dir.split_once("/raft-dm-").and_then(|(_, rest)| rest.split('-').next());
             let Some(owner) = owner.and_then(|pid| pid.parse::<u32>().ok()) else { continue };
             if !Path::new(&format!("/proc/{owner}")).exists() {
-                drop(Command::new("fsfreeze").arg("-u").arg(folder).output());
-                run(Command::new("umount").arg("-l").arg(folder))?;
+                drop(Command::new("fsfreeze").arg("-u").arg(dir).output());
+                run(Command::new("umount").arg("-l").arg(dir))?;
             }
         }
         Ok(())
     }
 
-    /// Whether mounting is permitted here; unmounts first what processes left that did not live to do it.
+    /// Fails if this machine does not permit mounting. First unmounts the file systems that dead test
+    /// processes left behind.
     pub fn check() -> Result<()> {
         Self::sweep()?;
         let scratch = Scratch::new("disk")?;
         Self::mount(&scratch.path().join("disk"), 8).map(drop)
     }
 
-    /// Mounts a new one of this size over the folder, which is made when absent; an error where that is not permitted.
-    pub fn mount(folder: &Path, mib: u64) -> Result<Self> {
-        std::fs::create_dir_all(folder)?;
-        let image = folder.with_extension("image");
+    /// Mounts a new file system of `mib` MiB on `dir`, creating the directory if necessary. Fails if mounting
+    /// is not permitted.
+    pub fn mount(dir: &Path, mib: u64) -> Result<Self> {
+        std::fs::create_dir_all(dir)?;
+        let image = dir.with_extension("image");
         std::fs::File::create(&image)?.set_len(mib << 20)?;
         run(Command::new("mkfs.ext4").arg("-q").arg(&image))?;
-        run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(folder))
-            .context("a loop device can't be mounted here (run as root)")?;
-        let disk = Self { mounted: folder.to_owned(), image };
-        // Whoever gets the folder expects it to be empty.
-        std::fs::remove_dir(folder.join("lost+found"))?;
+        run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(dir))
+            .context("cannot mount a loop device (run as root)")?;
+        let disk = Self { mounted: dir.to_owned(), image };
+        // Callers expect an empty directory.
+        std::fs::remove_dir(dir.join("lost+found"))?;
         Ok(disk)
     }
 
-    /// From now on every write hangs.
+    /// Freezes the file system, so that every write blocks.
     pub fn freeze(&self) -> Result<()> {
         run(Command::new("fsfreeze").arg("-f").arg(&self.mounted))
     }
 
-    /// Writes go on.
+    /// Unfreezes the file system, so that writes continue.
     pub fn thaw(&self) -> Result<()> {
         run(Command::new("fsfreeze").arg("-u").arg(&self.mounted))
     }
 
-    /// Takes all the room that is left.
+    /// Uses up all free space with a filler file.
     pub fn fill(&self) -> Result<()> {
         use std::io::Write as _;
         let mut file = std::fs::File::create(self.filler())?;
-        // In ever smaller pieces, until not even one byte fits.
-        let mut piece = vec![1; 1 << 20];
-        while !piece.is_empty() {
-            match file.write(&piece) {
+        // Halve the write size until not even one byte fits.
+        let mut block = vec![1; 1 << 20];
+        while !block.is_empty() {
+            match file.write(&block) {
                 Ok(_) => {}
                 Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {
-                    piece.truncate(piece.len() / 2)
+                    block.truncate(block.len() / 2)
                 }
                 Err(error) => return Err(error.into()),
             }
@@ -78,7 +81,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Gives it back.
+    /// Frees the space that [`Self::fill`] used up.
     pub fn free(&self) -> Result<()> {
         Ok(std::fs::remove_file(self.filler())?)
     }
@@ -90,7 +93,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // Harmless when it is not frozen; a frozen one could not be unmounted.
+        // A frozen file system cannot be unmounted. Unfreezing is harmless if it is not frozen.
         drop(Command::new("fsfreeze").arg("-u").arg(&self.mounted).output());
         if let Err(error) = run(Command::new("umount").arg("-l").arg(&self.mounted)) {
             eprintln!("{error:#}");
@@ -99,9 +102,10 @@ impl Drop for Disk {
     }
 }
 
+/// Runs a command to completion. If the command fails, the error includes its standard error.
 fn run(command: &mut Command) -> Result<()> {
     let output = command.output().with_context(|| format!("cannot start {command:?}"))?;
-    let says = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{command:?}: {}", says.trim());
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{command:?}: {}", stderr.trim());
     Ok(())
 }

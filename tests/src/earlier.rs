@@ -1,4 +1,5 @@
-//! The programs of the earliest release, and a folder in which they are replaced by today's.
+//! The programs of the earliest release, and a directory in which upgrade tests replace them with the current
+//! build.
 
 use std::path::{Path, PathBuf};
 
@@ -6,25 +7,26 @@ use anyhow::{Result, ensure};
 
 use crate::{Scratch, cache_dir};
 
-/// The folder that `deploy/earlier-build.sh` fills with the programs of commit 9d37e4f. Without it a test says so and ends,
-/// and fails in CI.
+/// Returns the directory in which `deploy/earlier-build.sh` built the programs of commit 9d37e4f. If it is
+/// missing, fails in CI, and elsewhere prints a notice and returns `None` so that the test is skipped.
 pub fn earlier_programs() -> Result<Option<PathBuf>> {
-    let folder = cache_dir().join("build-9d37e4f");
-    if folder.is_dir() {
-        return Ok(Some(folder));
+    let dir = cache_dir().join("build-9d37e4f");
+    if dir.is_dir() {
+        return Ok(Some(dir));
     }
-    let why = format!("there is no {}: run deploy/earlier-build.sh", folder.display());
-    ensure!(std::env::var_os("CI").is_none(), why);
-    eprintln!("\n*** NOT TESTED: {why} ***\n");
+    let reason = format!("directory {} does not exist: run deploy/earlier-build.sh", dir.display());
+    ensure!(std::env::var_os("CI").is_none(), reason);
+    eprintln!("\n*** NOT TESTED: {reason} ***\n");
     Ok(None)
 }
 
-/// Links to programs. As with a package, a process that runs stays what it is, and the next start is of what is installed then.
+/// A directory of symbolic links to programs. As with a package upgrade, replacing a program affects its next
+/// start but no running process.
 #[derive(Debug)]
 pub struct Installed(Scratch);
 
 impl Installed {
-    /// With all three programs of a folder.
+    /// Installs `dm-master`, `dm-worker` and `dmctl` from the directory `from`.
     pub fn new(from: &Path) -> Result<Self> {
         let installed = Self(Scratch::new("programs")?);
         for program in ["dm-master", "dm-worker", "dmctl"] {
@@ -33,14 +35,14 @@ impl Installed {
         Ok(installed)
     }
 
-    /// Replaces one program by that of a folder.
+    /// Replaces one program with the version in the directory `from`.
     pub fn install(&self, program: &str, from: &Path) -> Result<()> {
         let new = self.path().join("new");
         std::os::unix::fs::symlink(std::path::absolute(from.join(program))?, &new)?;
         Ok(std::fs::rename(new, self.path().join(program))?)
     }
 
-    /// The folder, for [`crate::ClusterOptions::programs`].
+    /// Returns the directory to use as [`crate::ClusterOptions::programs`].
     pub fn path(&self) -> &Path {
         self.0.path()
     }

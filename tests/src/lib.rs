@@ -1,7 +1,8 @@
 //! Starts real databases and real clusters for tests, and compares databases.
 //!
-//! Everything here talks to real processes on free ports of 127.0.0.1 (or in namespaces of a [`Network`]), in scratch folders that are kept when a
-//! test fails, and waits by observing a state with a deadline, never by sleeping a guessed time.
+//! Cluster-level tests start from a [`Fixture`]. All processes listen on free ports of 127.0.0.1, or in the
+//! namespaces of a [`Network`]. They run in scratch directories, which are kept when a test fails. The
+//! harness waits by polling with a timeout, never by sleeping for a guessed time.
 
 mod api;
 mod certificates;

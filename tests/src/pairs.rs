@@ -13,9 +13,9 @@ pub const MYSQL_80_TO_84: Pair = (MySql80, MySql84);
 pub const MYSQL_57_TO_84: Pair = (MySql57, MySql84);
 /// A migration between the families.
 pub const MARIADB_TO_80: Pair = (MariaDb, MySql80);
-/// The way back after an upgrade to 8.4.
+/// The rollback of an upgrade to 8.4.
 pub const MYSQL_84_TO_80: Pair = (MySql84, MySql80);
-/// The way back after an upgrade to 8.0.
+/// The rollback of an upgrade to 8.0.
 pub const MYSQL_80_TO_57: Pair = (MySql80, MySql57);
 /// A migration between the families, in the other direction.
 pub const MYSQL_80_TO_MARIADB: Pair = (MySql80, MariaDb);

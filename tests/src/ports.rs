@@ -1,4 +1,4 @@
-//! Free ports.
+//! Allocates free TCP ports.
 
 use std::net::TcpListener;
 use std::ops::Range;
@@ -8,8 +8,8 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 use parking_lot::Mutex;
 use rand::RngExt as _;
 
-/// Ports below the kernel's ephemeral range (32768 and up): a server that is killed and started again on the same port
-/// must not find that some outgoing connection has been given its port meanwhile.
+/// Ports below the kernel's ephemeral range (32768 and up). Otherwise an outgoing connection could take the
+/// port of a server that is being restarted.
 const PORTS: Range<u16> = 12_000..32_000;
 
 /// Returns a port of 127.0.0.1 that nothing listens on, and reserves it for the life of this process. The caller listens
@@ -28,6 +28,6 @@ pub fn free_port() -> u16 {
             return port;
         }
     }
-    // The range is used up: let the kernel choose; a bind that fails there too gives 0, which no server accepts.
+    // The range is exhausted, so let the kernel choose. If that fails too, return 0, which no server accepts.
     TcpListener::bind(("127.0.0.1", 0)).and_then(|l| l.local_addr()).map_or(0, |a| a.port())
 }

@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, anyhow, bail};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 
-/// How long the kernel may take to end a process after SIGKILL, and to start one.
+/// How long the kernel may take to start a process, or to terminate it after SIGKILL.
 const KILLED: Duration = Duration::from_secs(30);
 
 /// Returns the path of a program of the calling test's crate: the copy in `DM_BIN_DIR`, which `tests/run.sh` may have
@@ -26,7 +26,7 @@ macro_rules! program_path {
     };
 }
 
-/// What to run: a program with arguments, environment and a file for its output.
+/// A reusable command: a program with its arguments, environment and output file.
 #[derive(Debug, Clone)]
 pub struct Program {
     program: PathBuf,
@@ -36,7 +36,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// A program by path or by name.
+    /// Creates a command for a program, given by path or by name.
     pub fn new(program: impl Into<PathBuf>) -> Self {
         Self { program: program.into(), args: Vec::new(), env: Vec::new(), output: None }
     }
@@ -55,24 +55,24 @@ impl Program {
         self
     }
 
-    /// Puts arguments before all others.
+    /// Inserts arguments before the existing arguments.
     #[must_use]
     pub fn before<S: AsRef<OsStr>>(mut self, args: impl IntoIterator<Item = S>) -> Self {
         self.args.splice(0..0, args.into_iter().map(|a| a.as_ref().to_owned()));
         self
     }
 
-    /// Has another program, with these arguments, start it.
+    /// Wraps the command in another program, so that it runs as `wrapper ARGS... PROGRAM ...`.
     #[must_use]
-    pub fn under<S: AsRef<OsStr>>(mut self, starter: &str, args: impl IntoIterator<Item = S>) -> Self {
-        let program = std::mem::replace(&mut self.program, starter.into());
+    pub fn under<S: AsRef<OsStr>>(mut self, wrapper: &str, args: impl IntoIterator<Item = S>) -> Self {
+        let program = std::mem::replace(&mut self.program, wrapper.into());
         self.before([program]).before(args)
     }
 
-    /// Leaves out the arguments that begin so.
+    /// Removes the arguments that start with `prefix`.
     #[must_use]
-    pub fn without(mut self, beginning: &str) -> Self {
-        self.args.retain(|arg| !arg.to_string_lossy().starts_with(beginning));
+    pub fn without(mut self, prefix: &str) -> Self {
+        self.args.retain(|arg| !arg.to_string_lossy().starts_with(prefix));
         self
     }
 
@@ -90,7 +90,7 @@ impl Program {
         self
     }
 
-    /// Starts it as a child that the kernel kills when this process dies, however it dies.
+    /// Starts the program as a child process, which the kernel kills when this process dies for any reason.
     pub fn start(&self) -> Result<Running> {
         // `setpriv` execs the program, so its pid is the program's; the parent-death signal is set without any
         // unsafe code of ours.
@@ -113,7 +113,7 @@ impl Program {
     }
 }
 
-/// Asks for one spawn and the channel for its answer.
+/// A command to spawn, and the channel for the result.
 type Request = (Command, mpsc::Sender<std::io::Result<Child>>);
 
 /// Spawns from one thread that lives as long as the process: the kernel sends the parent-death signal when the
@@ -123,19 +123,21 @@ fn spawn(command: Command) -> Result<Child> {
     let spawner = SPAWNER.get_or_init(|| {
         let (requests, inbox) = mpsc::channel::<Request>();
         std::thread::spawn(move || {
-            for (mut command, answer) in inbox {
-                if let Err(mpsc::SendError(Ok(mut orphan))) = answer.send(command.spawn()) {
+            for (mut command, reply) in inbox {
+                if let Err(mpsc::SendError(Ok(mut orphan))) = reply.send(command.spawn()) {
                     drop(orphan.kill());
                 }
             }
         });
         Mutex::new(requests)
     });
-    let (answer, answered) = mpsc::channel();
+    let (reply, response) = mpsc::channel();
     let requests = spawner.lock();
-    requests.send((command, answer)).map_err(|_| anyhow!("the spawner thread is gone"))?;
+    requests
+        .send((command, reply))
+        .map_err(|_| anyhow!("the thread that spawns child processes has exited"))?;
     drop(requests);
-    Ok(answered.recv_timeout(KILLED).context("the process has not been started")??)
+    Ok(response.recv_timeout(KILLED).context("timed out spawning the child process")??)
 }
 
 /// A child process; killed with SIGKILL and reaped when dropped.
@@ -147,12 +149,12 @@ pub struct Running {
 }
 
 impl Running {
-    /// Its process id.
+    /// Returns the process id.
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// How it ended, or `None` while it runs.
+    /// Returns the exit status, or `None` if the process is still running.
     pub fn try_ended(&mut self) -> Result<Option<ExitStatus>> {
         if self.ended.is_none() {
             self.ended = self.child.try_wait()?;
@@ -160,24 +162,24 @@ impl Running {
         Ok(self.ended)
     }
 
-    /// Sends a signal; an error when the process has been reaped.
+    /// Sends a signal. Fails if the process has been reaped.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         if self.ended.is_some() {
-            bail!("{} has ended", self.name);
+            bail!("cannot signal {}: the process has exited", self.name);
         }
         let raw = i32::try_from(self.child.id())?;
         let pid = Pid::from_raw(raw).context("a child with pid 0")?;
         kill_process(pid, signal).with_context(|| format!("cannot signal {} (pid {raw})", self.name))
     }
 
-    /// SIGKILL, then waits for the end.
+    /// Sends SIGKILL and waits until the process has exited.
     pub fn kill9(&mut self) -> Result<()> {
         if self.ended.is_none() {
             self.child.kill().with_context(|| format!("cannot kill {}", self.name))?;
             let end = Instant::now() + KILLED;
             while self.try_ended()?.is_none() {
                 if Instant::now() >= end {
-                    bail!("{} (pid {}) is still there {KILLED:?} after SIGKILL", self.name, self.pid());
+                    bail!("{} (pid {}) is still running {KILLED:?} after SIGKILL", self.name, self.pid());
                 }
                 std::thread::sleep(Duration::from_millis(1));
             }
@@ -185,13 +187,14 @@ impl Running {
         Ok(())
     }
 
-    /// SIGTERM, then waits for the end until the deadline; an error, and SIGKILL, when it has not ended by then.
-    pub async fn stop(&mut self, deadline: Duration) -> Result<ExitStatus> {
+    /// Sends SIGTERM and returns the exit status. If the process does not exit within `timeout`, kills it and
+    /// fails.
+    pub async fn stop(&mut self, timeout: Duration) -> Result<ExitStatus> {
         if let Some(status) = self.try_ended()? {
             return Ok(status);
         }
         self.signal(Signal::TERM)?;
-        match self.wait_ended(deadline).await {
+        match self.wait_ended(timeout).await {
             Ok(status) => Ok(status),
             Err(e) => {
                 self.kill9()?;
@@ -200,21 +203,21 @@ impl Running {
         }
     }
 
-    /// Waits until it ends by itself.
-    pub async fn wait_ended(&mut self, deadline: Duration) -> Result<ExitStatus> {
-        let end = Instant::now() + deadline;
+    /// Waits until the process exits by itself, for at most `timeout`.
+    pub async fn wait_ended(&mut self, timeout: Duration) -> Result<ExitStatus> {
+        let end = Instant::now() + timeout;
         loop {
             if let Some(status) = self.try_ended()? {
                 return Ok(status);
             }
             if Instant::now() >= end {
-                bail!("{} (pid {}) has not ended within {deadline:?}", self.name, self.pid());
+                bail!("{} (pid {}) did not exit within {timeout:?}", self.name, self.pid());
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
 
-    /// SIGSTOP, then waits until every thread has stopped: from then on it writes nothing.
+    /// Sends SIGSTOP and waits until every thread has stopped, so that the process writes nothing afterwards.
     pub fn freeze(&self) -> Result<()> {
         self.signal(Signal::STOP)?;
         let end = Instant::now() + Duration::from_secs(10);
@@ -227,7 +230,7 @@ impl Running {
         Ok(())
     }
 
-    /// SIGCONT.
+    /// Resumes the suspended process with SIGCONT.
     pub fn thaw(&self) -> Result<()> {
         self.signal(Signal::CONT)
     }
@@ -241,7 +244,7 @@ impl Drop for Running {
     }
 }
 
-/// Whether every thread of a process is in state T (stopped), by `/proc/PID/task/*/stat`.
+/// Returns whether every thread of a process is stopped or dead, according to `/proc/PID/task/*/stat`.
 fn all_threads_stopped(pid: u32) -> Result<bool> {
     for task in fs::read_dir(Path::new("/proc").join(pid.to_string()).join("task"))? {
         let stat = match fs::read_to_string(task?.path().join("stat")) {

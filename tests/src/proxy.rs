@@ -1,4 +1,4 @@
-//! A TCP proxy that can fail like a network.
+//! A TCP proxy that injects network faults.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -13,26 +13,27 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
-/// What the proxy does to its connections.
+/// The faults that the proxy currently injects.
 #[derive(Debug, Clone, Default)]
 struct Faults {
-    /// Nothing travels to the server.
+    /// Data for the server is held back.
     hold_to_server: bool,
-    /// Nothing travels to the client.
+    /// Data for the client is held back.
     hold_to_client: bool,
     /// One-way delay, in each direction.
     delay: Duration,
-    /// The same, and no fault: it stays when the proxy heals.
+    /// A one-way delay that is not a fault, so it remains when the proxy heals.
     distance: Option<Duration>,
     /// New connections are reset too.
     refuse: bool,
-    /// Counts the cuts: connections that are older than the last one are reset.
+    /// The number of resets so far. Incrementing it resets all existing connections.
     cuts: u64,
-    /// The last cut reset only the client's half; the server's half stays open, silent, until the proxy heals.
+    /// The last reset affected only the client side. The server side stays open and silent until the proxy
+    /// heals.
     spare_server: bool,
 }
 
-/// Listens on a free port and passes connections on; healthy at first. Ends when dropped.
+/// Forwards TCP connections, initially without faults. Dropping the proxy closes them.
 #[derive(Debug)]
 pub struct Proxy {
     addr: SocketAddr,
@@ -42,17 +43,18 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// A proxy to a port of 127.0.0.1.
+    /// Starts a proxy on a free port that forwards to `to_port` on 127.0.0.1.
     pub async fn start(to_port: u16) -> Result<Self> {
         Self::start_on(Ipv4Addr::LOCALHOST, to_port).await
     }
 
-    /// A proxy to a port of an address of ours, on the same address.
+    /// Starts a proxy on a free port of the local address `ip` that forwards to `to_port` on the same
+    /// address.
     pub async fn start_on(ip: Ipv4Addr, to_port: u16) -> Result<Self> {
         Self::start_at(ip, 0, to_port).await
     }
 
-    /// The same, listening on this port.
+    /// Starts a proxy that forwards from `port` to `to_port`, both on the local address `ip`.
     pub async fn start_at(ip: Ipv4Addr, port: u16, to_port: u16) -> Result<Self> {
         let to = SocketAddr::new(IpAddr::V4(ip), to_port);
         let listener = TcpListener::bind((ip, port)).await?;
@@ -61,7 +63,7 @@ impl Proxy {
         let round_trips = Arc::new(AtomicU64::new(0));
         let counted = Arc::clone(&round_trips);
         let acceptor = tokio::spawn(async move {
-            // Dropping the set with this task ends every connection.
+            // Aborting this task drops the set, which closes every connection.
             let mut connections = JoinSet::new();
             loop {
                 tokio::select! {
@@ -69,7 +71,7 @@ impl Proxy {
                         Ok((client, _)) => {
                             connections.spawn(serve(client, to, watched.clone(), Arc::clone(&counted)));
                         }
-                        Err(e) => eprintln!("proxy cannot accept: {e}"),
+                        Err(e) => eprintln!("the proxy cannot accept a connection: {e}"),
                     },
                     Some(_) = connections.join_next() => {}
                 }
@@ -78,7 +80,7 @@ impl Proxy {
         Ok(Self { addr, faults, acceptor, round_trips })
     }
 
-    /// The proxy's port.
+    /// Returns the port on which the proxy listens.
     pub fn port(&self) -> u16 {
         self.addr.port()
     }
@@ -92,7 +94,7 @@ impl Proxy {
         });
     }
 
-    /// Resets every connection on both sides once; new ones pass.
+    /// Resets both sides of every existing connection. New connections work.
     pub fn reset_connections(&self) {
         self.faults.send_modify(|f| {
             f.cuts += 1;
@@ -100,8 +102,8 @@ impl Proxy {
         });
     }
 
-    /// Resets the clients' halves once; the server sees nothing: its half stays open and silent until
-    /// [`Self::heal`]. New connections pass.
+    /// Resets the client side of every existing connection. The server side stays open and silent until
+    /// [`Self::heal`]. New connections work.
     pub fn abandon_server_side(&self) {
         self.faults.send_modify(|f| {
             f.cuts += 1;
@@ -109,17 +111,17 @@ impl Proxy {
         });
     }
 
-    /// Half-open connections: nothing travels, nothing is closed, until [`Self::heal`].
+    /// Holds back all data in both directions, without closing any connection, until [`Self::heal`].
     pub fn black_hole(&self) {
         self.faults.send_modify(|f| (f.hold_to_server, f.hold_to_client) = (true, true));
     }
 
-    /// Holds only what travels to the server.
+    /// Holds back the data for the server until [`Self::heal`].
     pub fn black_hole_to_server(&self) {
         self.faults.send_modify(|f| f.hold_to_server = true);
     }
 
-    /// Holds only what travels to the client.
+    /// Holds back the data for the client until [`Self::heal`].
     pub fn black_hole_to_client(&self) {
         self.faults.send_modify(|f| f.hold_to_client = true);
     }
@@ -129,18 +131,22 @@ impl Proxy {
         self.faults.send_modify(|f| f.delay = delay);
     }
 
-    /// Puts the server so far away, for good; TCP's own handshake is not delayed.
+    /// Simulates a distant server by adding a round-trip time that [`Self::heal`] does not remove. The TCP
+    /// handshake is not delayed.
     pub fn set_distance(&self, round_trip: Duration) {
         self.faults.send_modify(|f| f.distance = Some(round_trip / 2));
     }
 
-    /// Round trips so far that came one after the other, over all connections: a request counts one more than the last answer that
-    /// any client had got when it was sent. Those side by side count once, if the distance is much more than the server's own time.
+    /// Returns the number of sequential round trips so far, across all connections.
+    ///
+    /// A request is numbered one higher than the last response that any client had received when the request
+    /// was sent. Concurrent requests therefore count once, provided that the latency far exceeds the server's
+    /// processing time.
     pub fn round_trips(&self) -> u64 {
         self.round_trips.load(Ordering::Relaxed)
     }
 
-    /// Passes everything again; what was held goes on its way.
+    /// Clears all faults and delivers the data that was held back.
     pub fn heal(&self) {
         self.faults.send_modify(|f| *f = Faults { cuts: f.cuts, distance: f.distance, ..Faults::default() });
     }
@@ -152,20 +158,21 @@ impl Drop for Proxy {
     }
 }
 
-/// Serves one connection until an end closes it or it is cut.
+/// Forwards one connection until a peer closes it or the proxy resets it.
 async fn serve(
     mut client: TcpStream,
     to: SocketAddr,
     mut faults: watch::Receiver<Faults>,
     round_trips: Arc<AtomicU64>,
 ) {
-    // Of the connection's last request; at first that is the wait for the greeting.
+    // The round-trip number of this connection's last request. Waiting for the server's greeting counts as
+    // the first request.
     let number = AtomicU64::new(round_trips.load(Ordering::Relaxed) + 1);
-    let born = faults.borrow().cuts;
+    let initial_cuts = faults.borrow().cuts;
     let refused = faults.borrow().refuse;
     let connected = if refused { None } else { TcpStream::connect(to).await.ok() };
     let Some(mut server) = connected else {
-        // A server that is not there looks like one that resets.
+        // The client sees an unreachable server as a reset.
         drop(client.set_zero_linger());
         return;
     };
@@ -173,13 +180,14 @@ async fn serve(
     let cut = {
         let (client_read, client_write) = client.split();
         let (server_read, server_write) = server.split();
-        let asked = || number.store(round_trips.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
-        let answered = || _ = round_trips.fetch_max(number.load(Ordering::Relaxed), Ordering::Relaxed);
-        let up = pump(client_read, server_write, faults.clone(), |f| f.hold_to_server, (asked, || ()));
-        let down = pump(server_read, client_write, faults.clone(), |f| f.hold_to_client, (|| (), answered));
+        let on_request = || number.store(round_trips.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        let on_response = || _ = round_trips.fetch_max(number.load(Ordering::Relaxed), Ordering::Relaxed);
+        let up = pump(client_read, server_write, faults.clone(), |f| f.hold_to_server, (on_request, || ()));
+        let down =
+            pump(server_read, client_write, faults.clone(), |f| f.hold_to_client, (|| (), on_response));
         tokio::select! {
-            changed = faults.wait_for(|f| f.cuts > born) => changed.is_ok(),
-            // A broken half breaks the other; an orderly close of one direction leaves the other open.
+            changed = faults.wait_for(|f| f.cuts > initial_cuts) => changed.is_ok(),
+            // An error in one direction aborts the other. A graceful close leaves the other direction open.
             ended = futures::future::try_join(up, down) => ended.is_err(),
         }
     };
@@ -188,14 +196,14 @@ async fn serve(
         drop(client);
         let spare = faults.borrow().spare_server;
         if spare {
-            // Holds the server's half without reading it; ends too when the proxy is dropped.
+            // Keep the server side open without reading from it, until the proxy heals or is dropped.
             drop(faults.wait_for(|f| !f.spare_server).await);
         }
         drop(server.set_zero_linger());
     }
 }
 
-/// Copies one direction: reads, waits out the delay, waits while it is held, writes.
+/// Forwards one direction of a connection with the configured delay, pausing while `held` returns true.
 async fn pump(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
@@ -206,12 +214,13 @@ async fn pump(
     let (queue, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(64);
     let mut read_faults = faults.clone();
     let reader = async move {
-        // With the queue it is the window, which TCP opens wider over a distance.
+        // The buffer and the queue act as the TCP window, which is larger on a high-latency link.
         let far = read_faults.borrow().distance.is_some();
         let mut buffer = vec![0; if far { 64 << 10 } else { 16 << 10 }];
         loop {
-            // While held nothing is read either: the sender's own buffers fill, as behind a dead link.
-            read_faults.wait_for(|f| !held(f)).await.context("the proxy is gone")?;
+            // Stop reading while data is held back, so that the sender's buffers fill as they would on a dead
+            // link.
+            read_faults.wait_for(|f| !held(f)).await.context("the proxy has been dropped")?;
             let n = from.read(&mut buffer).await?;
             let Faults { delay, distance, .. } = *read_faults.borrow();
             let at = Instant::now() + delay + distance.unwrap_or_default();
@@ -225,15 +234,15 @@ async fn pump(
     let mut write_faults = faults;
     let writer = async move {
         while let Some((at, bytes)) = due.recv().await {
-            // The timer would round even no time up to a millisecond.
+            // The timer would round even a zero delay up to a millisecond.
             if at > Instant::now() {
                 tokio::time::sleep_until(at).await;
             }
-            write_faults.wait_for(|f| !held(f)).await.context("the proxy is gone")?;
+            write_faults.wait_for(|f| !held(f)).await.context("the proxy has been dropped")?;
             on_write();
             to.write_all(&bytes).await?;
         }
-        write_faults.wait_for(|f| !held(f)).await.context("the proxy is gone")?;
+        write_faults.wait_for(|f| !held(f)).await.context("the proxy has been dropped")?;
         to.shutdown().await?;
         Ok(())
     };

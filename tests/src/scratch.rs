@@ -1,4 +1,4 @@
-//! Scratch folders and the cache folder.
+//! Scratch directories and the cache directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result};
 
 static SERIAL: AtomicU64 = AtomicU64::new(0);
 
-/// Where things are kept between runs (database templates, the MySQL root): `RAFT_DM_CACHE`, or
-/// `$HOME/.cache/raft-dm`.
+/// Returns the directory that keeps database templates and server installations between runs:
+/// `RAFT_DM_CACHE`, or `$HOME/.cache/raft-dm`.
 pub fn cache_dir() -> PathBuf {
     if let Some(dir) = std::env::var_os("RAFT_DM_CACHE") {
         return PathBuf::from(dir);
@@ -18,8 +18,8 @@ pub fn cache_dir() -> PathBuf {
     home.join(".cache/raft-dm")
 }
 
-/// A folder of one test's own, removed when dropped; kept, and its path printed, when the test panics, when
-/// [`Scratch::keep`] was called or when `RAFT_DM_KEEP=1`.
+/// A temporary directory of one test, which is removed when dropped. It is kept, and its path is printed, if
+/// the test panics, [`Scratch::keep`] was called or `RAFT_DM_KEEP=1` is set.
 #[derive(Debug)]
 pub struct Scratch {
     path: PathBuf,
@@ -27,17 +27,17 @@ pub struct Scratch {
 }
 
 impl Scratch {
-    /// A new folder in the system's temporary folder (`TMPDIR`); `what` becomes part of its name.
-    pub fn new(what: &str) -> Result<Self> {
-        Self::new_in(&std::env::temp_dir(), what)
+    /// Creates a scratch directory in `TMPDIR`, with `label` in its name.
+    pub fn new(label: &str) -> Result<Self> {
+        Self::new_in(&std::env::temp_dir(), label)
     }
 
-    /// A new folder in `base`.
-    pub fn new_in(base: &Path, what: &str) -> Result<Self> {
+    /// Creates a scratch directory in `base`, with `label` in its name.
+    pub fn new_in(base: &Path, label: &str) -> Result<Self> {
         fs::create_dir_all(base).with_context(|| format!("cannot create {}", base.display()))?;
         loop {
             let serial = SERIAL.fetch_add(1, Ordering::Relaxed);
-            let path = base.join(format!("raft-dm-{}-{serial}-{what}", std::process::id()));
+            let path = base.join(format!("raft-dm-{}-{serial}-{label}", std::process::id()));
             match fs::create_dir(&path) {
                 Ok(()) => return Ok(Self { path, keep: AtomicBool::new(false) }),
                 Err(e) if e.kind() == std::io::ErrorKind::AlreadyExists => {}
@@ -46,12 +46,12 @@ impl Scratch {
         }
     }
 
-    /// The folder.
+    /// Returns the path of the directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Keeps the folder when this value is dropped.
+    /// Keeps the directory when this value is dropped.
     pub fn keep(&self) {
         self.keep.store(true, Ordering::Relaxed);
     }
@@ -63,7 +63,7 @@ impl Drop for Scratch {
             || std::thread::panicking()
             || std::env::var_os("RAFT_DM_KEEP").is_some_and(|v| v != "0" && !v.is_empty());
         if keep {
-            // A later sweep of what dead test processes left behind spares folders with this mark.
+            // The marker file protects the directory from the clean-up of later runs.
             let marked = fs::write(self.path.join(".keep"), b"");
             eprintln!(
                 "kept: {}{}",
@@ -76,7 +76,8 @@ impl Drop for Scratch {
     }
 }
 
-/// Removes the scratch folders in `base` whose test process is gone and that nobody asked to keep.
+/// Removes the scratch directories in `base` whose test process has exited, unless they are marked to be
+/// kept.
 pub(crate) fn sweep(base: &Path) {
     let Ok(entries) = fs::read_dir(base) else { return };
     for entry in entries.flatten() {
@@ -84,7 +85,7 @@ pub(crate) fn sweep(base: &Path) {
         let Some(rest) = name.to_str().and_then(|n| n.strip_prefix("raft-dm-")) else { continue };
         let Some(pid) = rest.split('-').next().and_then(|p| p.parse::<u32>().ok()) else { continue };
         if !Path::new(&format!("/proc/{pid}")).exists() && !entry.path().join(".keep").exists() {
-            // Another test process may be sweeping too; whatever stays is taken next time.
+            // Another test process may be removing the same directory. The next run removes whatever remains.
             drop(fs::remove_dir_all(entry.path()));
         }
     }

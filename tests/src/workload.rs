@@ -1,4 +1,4 @@
-//! Writers that change a source all the time.
+//! A continuous write workload for a source, and a check of its invariants.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,30 +13,30 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, timeout, timeout_at};
 
-/// Accounts that transfers go between; the sum of their balances never changes.
+/// The number of accounts. Transfers between them never change the sum of the balances.
 const ACCOUNTS: u32 = 1000;
-/// Each account's balance at first.
 const BALANCE: u64 = 1000;
 
-/// How long the source may take for one transaction or connection; its own bound on waiting for a lock is 50 s.
+/// Limits each transaction and connection attempt. It exceeds the server's lock wait timeout of 50 s.
 const ANSWER: Duration = Duration::from_secs(120);
 
-/// What to write, and how fast.
+/// The shape and rate of a workload.
 #[derive(Debug, Clone)]
 pub struct WorkloadOptions {
-    /// The schema; made when absent, with the tables `accounts`, `ledger`, `items` and `heap` (which has no unique key).
+    /// The schema, which is created if necessary with the tables `accounts`, `ledger`, `items` and `heap`
+    /// (which has no unique key).
     pub schema: String,
     /// Transactions per second over all connections.
     pub tps: u32,
-    /// Connections, each one writer.
+    /// The number of writers, each with its own connection.
     pub connections: u32,
     /// Seed of the writers' choices.
     pub seed: u64,
-    /// One of so many transactions changes `heap`. It has no unique key, so whoever applies the changes in parallel has
-    /// to keep all of these transactions in their order.
+    /// One in this many transactions changes `heap`. That table has no unique key, so a parallel applier must
+    /// keep these transactions in order.
     pub heap_in: u64,
-    /// `ledger` has no unique key, and `items` is left alone: nothing but exactly-once keeps a transaction from being
-    /// applied twice.
+    /// Creates `ledger` without a unique key and does not write `items`, so that no duplicate-key error can
+    /// stop a transaction from being applied twice.
     pub keyless: bool,
 }
 
@@ -46,20 +46,22 @@ impl Default for WorkloadOptions {
     }
 }
 
-/// What was written.
+/// The totals of a finished workload.
 #[derive(Debug, Clone, Default)]
 pub struct WorkloadCounts {
-    /// Transactions that the source answered as committed.
+    /// Transactions whose commit the source acknowledged.
     pub transactions: u64,
-    /// Transactions given up for a deadlock, a lost connection or another error (each was tried anew).
+    /// Transactions that were retried after a deadlock, a lost connection or another error.
     pub retries: u64,
-    /// Per writer the last serial that is committed in `ledger`; it has every serial from 1 to this one.
+    /// Each writer's last committed serial. `ledger` contains every serial from 1 up to that value.
     pub ledger: Vec<u64>,
 }
 
-/// Whether a server refuses a statement since it is about to end: what came of it is not known, and somebody may try again.
+/// Returns whether an error means that a shutdown, a kill or a lost connection interrupted the statement. The
+/// outcome is then unknown, and the caller may retry.
 pub fn is_ending(error: &mysql_async::ServerError) -> bool {
-    // Shutdown, connection or statement killed, commit or rollback interrupted, by the names of both servers.
+    // The MySQL and MariaDB codes for a shutdown, a killed connection or statement, and an interrupted commit
+    // or rollback.
     matches!(error.code, 1053 | 1077..=1080 | 1152 | 1158..=1161 | 1180 | 1181 | 1184 | 1317 | 1927 | 3168 | 3169 | 4031)
 }
 
@@ -75,10 +77,12 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// Makes the tables when absent and starts to write.
+    /// Creates the tables if necessary and starts the writers.
     pub async fn start(source: Opts, options: WorkloadOptions) -> Result<Self> {
         let prepared = timeout(ANSWER, prepare(&source, &options)).await;
-        prepared.context("the source does not answer")?.context("preparing the workload's tables")?;
+        prepared
+            .context("timed out creating the workload's tables")?
+            .context("cannot create the workload's tables")?;
         let (stop, stopped) = watch::channel(false);
         let (count, committed) = watch::channel(0);
         let held = Arc::new(AtomicBool::new(false));
@@ -96,7 +100,7 @@ impl Workload {
         Ok(Self { stop, held, slow_from, committed, writers })
     }
 
-    /// While this is set, the writers leave their transactions out.
+    /// Returns a flag that makes the writers skip their transactions while it is set.
     pub fn held(&self) -> Arc<AtomicBool> {
         self.held.clone()
     }
@@ -107,18 +111,20 @@ impl Workload {
         self.slow_from.store(self.committed().saturating_add(transactions), Ordering::Relaxed);
     }
 
-    /// Transactions committed until now.
+    /// Returns the number of transactions committed so far.
     pub fn committed(&self) -> u64 {
         *self.committed.borrow()
     }
 
-    /// Lets every writer end its transaction, and gives what was written.
+    /// Stops the writers after their current transactions, and returns the totals.
     pub async fn stop(mut self) -> Result<WorkloadCounts> {
         self.stop.send_replace(true);
         let mut total = WorkloadCounts { ledger: vec![0; self.writers.len()], ..WorkloadCounts::default() };
-        let end = Instant::now() + 2 * ANSWER;
+        let deadline = Instant::now() + 2 * ANSWER;
         loop {
-            let next = timeout_at(end, self.writers.join_next()).await.context("a writer does not end")?;
+            let next = timeout_at(deadline, self.writers.join_next())
+                .await
+                .context("timed out waiting for a writer to stop")?;
             let Some(ended) = next else { break };
             let (writer, counts) = ended??;
             total.transactions += counts.transactions;
@@ -129,20 +135,20 @@ impl Workload {
     }
 }
 
-/// Whether a schema that a workload wrote, at the source or at a target, is whole: the sum of the balances, and each
-/// writer's serials without a hole and without a repetition. Gives what is wrong.
+/// Checks the workload's invariants on a source or target, and returns the violations. The sum of the
+/// balances must be unchanged, and each writer's serials must have no gap or duplicate.
 pub async fn check_workload(opts: Opts, schema: &str) -> Result<Vec<String>> {
-    timeout(ANSWER, check(opts, schema)).await.context("the server does not answer")?
+    timeout(ANSWER, check(opts, schema)).await.context("timed out checking the workload's invariants")?
 }
 
 async fn check(opts: Opts, schema: &str) -> Result<Vec<String>> {
     let mut conn = Conn::new(opts).await?;
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     let sum: Option<u64> =
         conn.query_first(format!("SELECT CAST(SUM(balance) AS UNSIGNED) FROM {schema}.accounts")).await?;
-    let want = u64::from(ACCOUNTS) * BALANCE;
-    if sum != Some(want) {
-        wrong.push(format!("the balances sum up to {sum:?}, not to {want}"));
+    let expected = u64::from(ACCOUNTS) * BALANCE;
+    if sum != Some(expected) {
+        violations.push(format!("the balances sum up to {sum:?}, not to {expected}"));
     }
     let writers: Vec<(u32, u64, u64, u64)> = conn
         .query(format!(
@@ -151,11 +157,11 @@ async fn check(opts: Opts, schema: &str) -> Result<Vec<String>> {
         .await?;
     for (writer, count, min, max) in writers {
         if min != 1 || count != max {
-            wrong.push(format!("writer {writer}: {count} serials from {min} to {max}"));
+            violations.push(format!("writer {writer}: {count} serials from {min} to {max}"));
         }
     }
     conn.disconnect().await?;
-    Ok(wrong)
+    Ok(violations)
 }
 
 async fn prepare(source: &Opts, options: &WorkloadOptions) -> Result<()> {
@@ -182,7 +188,7 @@ async fn prepare(source: &Opts, options: &WorkloadOptions) -> Result<()> {
     Ok(())
 }
 
-/// One writer.
+/// Runs one writer until `stopped` is set, reconnecting after transient errors. Returns that writer's totals.
 async fn write(
     source: Opts,
     options: &WorkloadOptions,
@@ -212,7 +218,7 @@ async fn write(
             Some(pair) => pair,
             None => match connect(&source, &options.schema, writer).await {
                 Ok(pair) => pair,
-                // The source may be down on purpose: the next tick tries again.
+                // The test may have stopped the source deliberately, so retry at the next tick.
                 Err(_) => {
                     counts.retries += 1;
                     continue;
@@ -221,7 +227,7 @@ async fn write(
         };
         let written = conn.query_drop(transaction(&mut random, options, writer, serial + 1));
         let Ok(written) = timeout(ANSWER, written).await else {
-            bail!("the source has not answered a transaction for {ANSWER:?}");
+            bail!("a workload transaction timed out on the source after {ANSWER:?}");
         };
         match written {
             Ok(()) => {
@@ -229,7 +235,8 @@ async fn write(
                 count.send_modify(|n| *n += 1);
                 connected = Some((conn, serial + 1));
             }
-            // Whether it was committed is read back from the ledger on a new connection.
+            // After a transient error, the next connection reads the ledger to learn whether the transaction
+            // committed.
             Err(mysql_async::Error::Server(e)) if !is_ending(&e) && !matches!(e.code, 1205 | 1213 | 1290) => {
                 return Err(mysql_async::Error::Server(e).into());
             }
@@ -244,35 +251,37 @@ async fn write(
             conn.disconnect().await?;
             serial
         }
-        None => connect(&source, &options.schema, writer).await.context("reading the last serial")?.1,
+        None => {
+            connect(&source, &options.schema, writer).await.context("cannot read the writer's last serial")?.1
+        }
     };
     counts.ledger = vec![serial];
     Ok(counts)
 }
 
-/// A connection, and the writer's last committed serial.
+/// Connects to the source with a timeout, and returns the connection and the writer's last committed serial.
 async fn connect(source: &Opts, schema: &str, writer: u32) -> Result<(Conn, u64)> {
     let connecting = last_serial(source, schema, writer);
-    timeout(ANSWER, connecting).await.context("the source does not answer")?
+    timeout(ANSWER, connecting).await.context("timed out connecting to the source")?
 }
 
 async fn last_serial(source: &Opts, schema: &str, writer: u32) -> Result<(Conn, u64)> {
     let mut conn = Conn::new(source.clone()).await?;
     conn.query_drop("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
-    // FOR UPDATE waits for a transaction of this writer's former connection that still runs.
+    // FOR UPDATE waits for any transaction that is still running on this writer's previous connection.
     let sql =
         format!("SELECT COALESCE(MAX(serial), 0) FROM {schema}.ledger WHERE writer = {writer} FOR UPDATE");
     let serial: Option<u64> = conn.query_first(sql).await?;
     Ok((conn, serial.unwrap_or_default()))
 }
 
-/// One transaction in one packet.
+/// Generates a random transaction as one multi-statement request.
 fn transaction(random: &mut StdRng, options: &WorkloadOptions, writer: u32, serial: u64) -> String {
     let s = &options.schema;
     let mut sql = format!("BEGIN; INSERT INTO {s}.ledger VALUES ({writer}, {serial}, 'n{serial}');");
     let (a, b) = (random.random_range(0..ACCOUNTS), random.random_range(0..ACCOUNTS));
     if a != b {
-        // Always in the same order: transfers do not deadlock each other.
+        // Lock the accounts in ascending order, so that transfers cannot deadlock.
         let (low, high, amount) = (a.min(b), a.max(b), random.random_range(-9..10));
         sql += &format!(
             "UPDATE {s}.accounts SET balance=balance-({amount}) WHERE id={low};\
@@ -282,7 +291,7 @@ fn transaction(random: &mut StdRng, options: &WorkloadOptions, writer: u32, seri
     if options.keyless {
         return sql + "COMMIT";
     }
-    // Each writer has its own codes and key values, so that writers meet only in the accounts.
+    // Each writer has its own codes and key values, so that writers conflict only on `accounts`.
     let code = |n: u32| u64::from(writer) * 1_000_000 + u64::from(n);
     let n = random.random_range(0..5000);
     let name = ["a", "A", "é", "e", "ä ", "😀", "x'y\\\\z"][random.random_range(0..7)];

@@ -15,12 +15,12 @@ pub struct SourceFile {
     pub port: u16,
     /// User and password.
     pub user: (String, String),
-    /// More lines, as they stand.
+    /// Additional lines, appended verbatim.
     pub extra: Vec<String>,
 }
 
 impl SourceFile {
-    /// A source with GTIDs, read with the documented privileges.
+    /// Returns a source file that enables GTIDs and uses the account with the documented privileges.
     pub fn new(id: &str, database: &Database) -> Self {
         Self {
             id: id.to_owned(),
@@ -32,7 +32,7 @@ impl SourceFile {
         }
     }
 
-    /// The file's text.
+    /// Renders the file as YAML.
     pub fn yaml(&self) -> String {
         let (user, password) = &self.user;
         format!(
@@ -56,20 +56,21 @@ pub struct TaskFile {
     pub mode: String,
     /// Port of the target on 127.0.0.1.
     pub target_port: u16,
-    /// User and password at the target.
+    /// User and password on the target.
     pub target_user: (String, String),
     /// Ids of the sources.
     pub sources: Vec<String>,
     /// Schemas that are migrated (`do-dbs`).
     pub schemas: Vec<String>,
-    /// More settings of each source, as `key: value`.
+    /// Additional settings for each entry of `mysql-instances`, as `key: value`.
     pub instance: Vec<String>,
-    /// More top-level lines, as they stand.
+    /// Additional top-level lines, appended verbatim.
     pub extra: Vec<String>,
 }
 
 impl TaskFile {
-    /// A `task-mode: all` task from one source, with the documented privileges on the target.
+    /// Returns a `task-mode: all` task file for one source. It uses the target account with the documented
+    /// privileges.
     pub fn new(name: &str, source: &str, target: &Database, schemas: &[&str]) -> Self {
         Self {
             name: name.to_owned(),
@@ -83,7 +84,7 @@ impl TaskFile {
         }
     }
 
-    /// The file's text.
+    /// Renders the file as YAML.
     pub fn yaml(&self) -> String {
         let (user, password) = &self.target_user;
         let settings: String = self.instance.iter().map(|setting| format!("    {setting}\n")).collect();

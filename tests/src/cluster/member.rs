@@ -13,26 +13,26 @@ use tokio::net::TcpStream;
 
 use crate::{Network, Program, Running, wait_until_value};
 
-/// How long an orderly end may take.
+/// How long a graceful shutdown may take.
 const STOP: Duration = Duration::from_secs(60);
 
-/// What every member of a cluster is started with.
+/// The settings that all members of a cluster share.
 pub(super) struct Setup {
     pub bin_dir: PathBuf,
     pub dir: PathBuf,
     pub env: Vec<(String, String)>,
-    /// Masters are in it; workers are at its host.
+    /// Masters run in the namespaces of this network, and workers use its host address.
     pub network: Option<Arc<Network>>,
     pub sync_delay: Option<Duration>,
 }
 
 impl Setup {
-    /// A master's address.
+    /// Returns the IP address of a master.
     pub fn master_host(&self, name: &str) -> Result<Ipv4Addr> {
         self.network.as_ref().map_or(Ok(Ipv4Addr::LOCALHOST), |network| network.address(name))
     }
 
-    /// Where workers listen.
+    /// Returns the IP address on which workers listen.
     pub fn worker_host(&self) -> Ipv4Addr {
         self.network.as_ref().map_or(Ipv4Addr::LOCALHOST, |network| network.host())
     }
@@ -51,6 +51,7 @@ pub struct Member {
 }
 
 impl Member {
+    /// Prepares the command line of a master without starting it.
     pub(super) fn master(
         setup: &Setup,
         name: &str,
@@ -66,7 +67,7 @@ impl Member {
         ];
         let mut enter = setup.network.as_ref().map_or(Ok(Vec::new()), |network| network.enter(name))?;
         if let Some(delay) = setup.sync_delay {
-            // With -D the master keeps the process id, and strace ends with it.
+            // With -D the master keeps the process id, and strace exits when the master does.
             let strace = "strace -D -f -qq --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync -e inject=fsync,fdatasync";
             enter.extend(format!("{strace}:delay_exit={}", delay.as_micros()).split(' ').map(OsString::from));
         }
@@ -74,6 +75,7 @@ impl Member {
         Ok(Self::new(setup, (enter, "dm-master"), name, addr, &[&own, args].concat()))
     }
 
+    /// Prepares the command line of a worker without starting it.
     pub(super) fn worker(setup: &Setup, name: &str, (port, advertised): (u16, u16), args: &[String]) -> Self {
         let host = setup.worker_host();
         let own = [format!("--worker-addr={host}:{port}"), format!("--advertise-addr={host}:{advertised}")];
@@ -105,47 +107,48 @@ impl Member {
         Self { name: name.to_owned(), master, addr, program: command, log, output, process: None }
     }
 
-    /// Its name.
+    /// Returns the member's name, such as `m1` or `w2`.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// A master, not a worker.
+    /// Returns true for a master and false for a worker.
     pub fn is_master(&self) -> bool {
         self.master
     }
 
-    /// `host:port` that it serves clients, peers' forwards and metrics on.
+    /// Returns the `host:port` on which the member serves clients, forwarded requests and metrics.
     pub fn addr(&self) -> String {
         self.addr.to_string()
     }
 
-    /// The sum of its samples of one metric, from its `/metrics`; of those only that have this among their labels, as it is
-    /// written there.
+    /// Fetches `/metrics` and returns the sum of the samples of metric `name` whose labels contain the text
+    /// `label`.
     pub async fn metric(&self, name: &str, label: &str) -> Result<f64> {
         let mut stream = TcpStream::connect(self.addr()).await?;
         stream.write_all(b"GET /metrics HTTP/1.1\r\nHost: it\r\nConnection: close\r\n\r\n").await?;
         let mut text = String::new();
         stream.read_to_string(&mut text).await?;
-        let of = |line: &str| {
+        let is_selected = |line: &str| {
             line.strip_prefix(name).is_some_and(|l| l.starts_with(['{', ' ']) && l.contains(label))
         };
-        let samples = text.lines().filter(|l| of(l));
+        let samples = text.lines().filter(|l| is_selected(l));
         Ok(samples.filter_map(|l| l.rsplit_once(' ')?.1.parse::<f64>().ok()).sum())
     }
 
-    /// Its log file.
+    /// Returns the path of the member's log file.
     pub fn log(&self) -> PathBuf {
         self.log.clone()
     }
 
-    /// The whole text of its log file.
+    /// Reads the member's entire log file.
     pub fn log_text(&self) -> Result<String> {
-        let bytes = std::fs::read(&self.log).with_context(|| format!("no log of {}", self.name))?;
+        let bytes = std::fs::read(&self.log)
+            .with_context(|| format!("cannot read the log file of member {}", self.name))?;
         Ok(String::from_utf8_lossy(&bytes).into_owned())
     }
 
-    /// The last lines of its log and of its output.
+    /// Returns the last lines of the member's log followed by its console output.
     pub fn log_tail(&self, lines: usize) -> String {
         let mut text = self.log_text().unwrap_or_default();
         text += &std::fs::read_to_string(&self.output).unwrap_or_default();
@@ -153,73 +156,78 @@ impl Member {
         all[all.len().saturating_sub(lines)..].join("\n")
     }
 
-    /// Its process id; an error when it was killed or stopped.
+    /// Returns the process id. Fails if the member has been killed or stopped.
     pub fn pid(&self) -> Result<u32> {
         Ok(self.running()?.pid())
     }
 
-    /// Started, and neither killed nor stopped since (it may have ended by itself).
+    /// Returns whether the member was started and has not been killed or stopped since. It may have exited by
+    /// itself.
     pub fn was_started(&self) -> bool {
         self.process.is_some()
     }
 
-    /// How it ended by itself, or `None` while it runs or when it was stopped on purpose.
+    /// Returns the exit status if the process exited by itself, or `None` if it is running or was stopped
+    /// deliberately.
     pub fn ended(&mut self) -> Result<Option<ExitStatus>> {
         self.process.as_mut().map_or(Ok(None), Running::try_ended)
     }
 
-    /// Changes the environment for its next start.
+    /// Sets an environment variable for the member's next start.
     pub fn set_env(&mut self, key: &str, value: &str) {
         self.program = self.program.clone().env(key, value);
     }
 
-    /// Changes the command line of its next start.
+    /// Changes the command line for the member's next start.
     pub fn change(&mut self, change: impl FnOnce(Program) -> Program) {
         self.program = change(self.program.clone());
     }
 
-    /// From its next start on it asks these masters to be taken in, unless it is a member already.
+    /// Replaces the bootstrap flags with `--join={masters}` for the next start. A master that is already a
+    /// member ignores the flag.
     pub(super) fn join(&mut self, masters: &str) {
         let others = self.program.clone().without("--initial-cluster=").without("--join=");
         self.program = others.arg(format!("--join={masters}"));
     }
 
-    /// `dm-master recover --force-new-cluster` from a data directory, with the flags of this master; waits for its end.
+    /// Runs `dm-master recover --force-new-cluster` on the data directory `from` with this master's flags,
+    /// and waits until it exits.
     pub(super) async fn recover(&self, from: &Path) -> Result<()> {
         let program = self.program.clone().before(["recover", "--force-new-cluster"]);
         let mut recovery = program.arg(format!("--from={}", from.display())).start()?;
-        let status =
-            wait_until_value(STOP, "the end of the recovery", || std::future::ready(recovery.try_ended()))
-                .await?;
-        ensure!(status.success(), "the recovery ended with {status}: {}", self.log_tail(20));
+        let status = wait_until_value(STOP, "`dm-master recover` to exit", || {
+            std::future::ready(recovery.try_ended())
+        })
+        .await?;
+        ensure!(status.success(), "`dm-master recover` failed with {status}: {}", self.log_tail(20));
         Ok(())
     }
 
-    /// Starts it.
+    /// Starts the process. Fails if it has already been started.
     pub fn start(&mut self) -> Result<()> {
         if self.process.is_some() {
-            bail!("{} runs already", self.name);
+            bail!("{} is already running", self.name);
         }
         self.process = Some(self.program.start()?);
         Ok(())
     }
 
-    /// SIGKILL.
+    /// Kills the process with SIGKILL.
     pub fn kill9(&mut self) -> Result<()> {
-        self.process.take().with_context(|| format!("{} does not run", self.name))?.kill9()
+        self.process.take().with_context(|| format!("{} is not running", self.name))?.kill9()
     }
 
-    /// SIGTERM, and waits for the end; an error when it does not end with 0.
+    /// Sends SIGTERM and waits until the process exits. Fails unless the exit code is 0.
     pub async fn stop(&mut self) -> Result<()> {
-        let mut process = self.process.take().with_context(|| format!("{} does not run", self.name))?;
+        let mut process = self.process.take().with_context(|| format!("{} is not running", self.name))?;
         let status = process.stop(STOP).await?;
         if !status.success() {
-            bail!("{} ended with {status} after SIGTERM", self.name);
+            bail!("{} exited with {status} after SIGTERM", self.name);
         }
         Ok(())
     }
 
-    /// Starts it anew on the same ports and data; killed first when it runs.
+    /// Restarts the process with the same ports and data, killing it first if it is running.
     pub fn restart(&mut self) -> Result<()> {
         if let Some(mut process) = self.process.take() {
             process.kill9()?;
@@ -227,17 +235,17 @@ impl Member {
         self.start()
     }
 
-    /// SIGSTOP.
+    /// Suspends the process with SIGSTOP.
     pub fn freeze(&self) -> Result<()> {
         self.running()?.freeze()
     }
 
-    /// SIGCONT.
+    /// Resumes the suspended process with SIGCONT.
     pub fn thaw(&self) -> Result<()> {
         self.running()?.thaw()
     }
 
     fn running(&self) -> Result<&Running> {
-        self.process.as_ref().with_context(|| format!("{} does not run", self.name))
+        self.process.as_ref().with_context(|| format!("{} is not running", self.name))
     }
 }

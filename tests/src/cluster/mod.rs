@@ -1,4 +1,4 @@
-//! A cluster of the real programs.
+//! A cluster of real `dm-master` and `dm-worker` processes.
 
 mod dmctl;
 mod files;
@@ -17,66 +17,69 @@ pub use member::Member;
 
 use crate::{Disk, Network, Scratch, free_port, wait_until_value};
 
-/// How long masters and workers may take until they serve.
+/// How long masters and workers may take to become ready.
 const READY: Duration = Duration::from_secs(60);
 
-/// What a cluster consists of.
+/// The size and settings of a cluster.
 #[derive(Debug, Clone, Default)]
 pub struct ClusterOptions {
     /// Masters, named `m1`, `m2`, ...
     pub masters: usize,
     /// Workers, named `w1`, `w2`, ...
     pub workers: usize,
-    /// Per worker the port it listens on and the one it tells the masters (a proxy's, for instance); where nothing is
-    /// said, both are one free port.
+    /// The listening port and the advertised port (a proxy's, for instance) of each worker. A worker without
+    /// an entry uses one free port for both.
     pub worker_ports: Vec<(u16, u16)>,
-    /// Per master its client port and its peer port; free ones where nothing is said.
+    /// The client port and the peer port of each master. A master without an entry uses free ports.
     pub master_ports: Vec<(u16, u16)>,
-    /// The folder with the programs, in place of [`bin_dir`].
+    /// The directory that contains the programs. The default is [`bin_dir`].
     pub programs: Option<PathBuf>,
-    /// More arguments for each master.
+    /// Additional arguments for each master.
     pub master_args: Vec<String>,
-    /// More arguments for each worker.
+    /// Additional arguments for each worker.
     pub worker_args: Vec<String>,
     /// Environment of every process (failpoints, for instance).
     pub env: Vec<(String, String)>,
-    /// Size in MiB of a file system of its own for each member's folder.
+    /// If set, each member's data directory is a separate file system of this many MiB.
     pub disks: Option<u64>,
-    /// Each `fsync` and `fdatasync` of a master takes so much longer; needs strace.
+    /// The delay added to each `fsync` and `fdatasync` of a master. Requires strace.
     pub sync_delay: Option<Duration>,
-    /// Each member's wall clock can be moved ([`Cluster::move_clock`]); needs [`clocks_can_move`].
+    /// Enables [`Cluster::move_clock`]. Requires [`clocks_can_move`].
     pub clocks: bool,
-    /// Folder with `ca.pem`, and `node.pem` and `node.key` of every member: all connections are encrypted.
+    /// Enables TLS on all connections. The directory contains `ca.pem`, and the `node.pem` and `node.key`
+    /// that all members share.
     pub certificates: Option<PathBuf>,
-    /// Masters run in it, each in the namespace of its name; workers at its host. 127.0.0.1 for all where there is none.
+    /// The network in which each master has its own namespace, while workers use the host address. Without a
+    /// network, all members listen on 127.0.0.1.
     pub network: Option<Arc<Network>>,
 }
 
-/// Where libfaketime is, which moves the clocks of members.
+/// Returns the path of libfaketime, if it is installed.
 fn faketime() -> Option<PathBuf> {
     let libraries = std::fs::read_dir("/usr/lib").ok()?.filter_map(|entry| Some(entry.ok()?.path()));
     libraries.map(|dir| dir.join("faketime/libfaketimeMT.so.1")).find(|library| library.is_file())
 }
 
-/// Whether a member's clock can be moved on this machine.
+/// Returns whether libfaketime, which shifts the members' clocks, is installed.
 pub fn clocks_can_move() -> bool {
     faketime().is_some()
 }
 
-/// Real `dm-master` and `dm-worker` processes on free ports with a scratch folder of their own; killed when dropped.
+/// Real `dm-master` and `dm-worker` processes on free ports, with their own scratch directory. Dropping the
+/// cluster kills them.
 #[derive(Debug)]
 pub struct Cluster {
     options: ClusterOptions,
     bin_dir: PathBuf,
     members: Vec<Member>,
-    // After the processes that use them.
+    // Declared after `members`, so that the processes are killed before their disks are unmounted.
     disks: Vec<(String, Disk)>,
-    // Last: the folder goes after the processes.
+    // Declared last, so that the processes are killed before the directory is removed.
     scratch: Scratch,
 }
 
 impl Cluster {
-    /// Starts so many masters and workers, and waits until there is a leader and every worker is registered.
+    /// Starts a cluster of the given size, and waits until there is a leader and every worker is registered.
     pub async fn start(masters: usize, workers: usize) -> Result<Self> {
         Self::start_with(ClusterOptions { masters, workers, ..ClusterOptions::default() }).await
     }
@@ -119,7 +122,7 @@ impl Cluster {
                 member.set_env("LD_PRELOAD", &library.display().to_string());
                 member.set_env("FAKETIME_TIMESTAMP_FILE", &file.display().to_string());
                 member.set_env("FAKETIME_CACHE_DURATION", "1");
-                // Only the wall clock jumps, as when somebody sets it.
+                // Only the wall clock jumps, as when an operator sets the time.
                 member.set_env("DONT_FAKE_MONOTONIC", "1");
             }
         }
@@ -134,19 +137,19 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Starts one more worker, with additional arguments.
+    /// Starts another worker with additional arguments, and waits until it is registered.
     pub async fn add_worker(&mut self, name: &str, args: &[String]) -> Result<()> {
         self.start_worker(name, args)?;
         self.wait_ready().await
     }
 
-    /// The same; does not wait until it is registered.
+    /// Starts another worker without waiting for its registration.
     pub fn start_worker(&mut self, name: &str, args: &[String]) -> Result<()> {
         self.push_worker(name, args);
         self.member_mut(name)?.start()
     }
 
-    /// Starts one more master, which asks the others to take it in. Does not wait until it serves.
+    /// Starts another master, which joins the cluster. Does not wait until the master is ready.
     pub fn add_master(&mut self, name: &str) -> Result<()> {
         let mut args = vec![format!("--join={}", self.master_addrs())];
         args.extend(self.options.master_args.iter().cloned());
@@ -157,10 +160,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// SIGKILL for one member, whose data folder is empty afterwards.
+    /// Kills a member with SIGKILL and empties its data directory.
     pub fn lose_disk(&mut self, name: &str) -> Result<()> {
         self.kill9(name)?;
-        // The folder itself may be where a disk is mounted.
+        // Keep the directory itself, which may be a mount point.
         for entry in std::fs::read_dir(self.scratch.path().join(name))? {
             let path = entry?.path();
             if path.is_dir() { std::fs::remove_dir_all(path)? } else { std::fs::remove_file(path)? }
@@ -168,7 +171,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Removes a master that has lost its disk, and starts it as a new one that asks the others to take it in.
+    /// Removes a master that has lost its disk from the cluster, and starts it again to join as a new member.
     pub async fn replace_master(&mut self, name: &str) -> Result<()> {
         self.dmctl(&["offline-member", "--master", "--name", name]).await?.success()?;
         let others = self.members.iter().filter(|m| m.is_master() && m.name() != name);
@@ -178,18 +181,18 @@ impl Cluster {
         member.start()
     }
 
-    /// Every master is lost but for the data directory of this one. It begins a new cluster with that, and the others come to it as
-    /// new ones. Does not wait until they serve.
+    /// Simulates disaster recovery: wipes all other masters, forces a new cluster from the data directory of
+    /// master `name`, and lets the others join. Does not wait until the masters are ready.
     pub async fn recover_from(&mut self, name: &str) -> Result<()> {
         let others: Vec<String> = self.names(true).into_iter().filter(|other| other != name).collect();
         for other in &others {
             self.lose_disk(other)?;
         }
         self.kill9(name)?;
-        let left = self.scratch.path().join(format!("{name}.left"));
-        std::fs::rename(self.scratch.path().join(name), &left)?;
+        let surviving_dir = self.scratch.path().join(format!("{name}.left"));
+        std::fs::rename(self.scratch.path().join(name), &surviving_dir)?;
         let member = self.member_mut(name)?;
-        member.recover(&left).await?;
+        member.recover(&surviving_dir).await?;
         member.start()?;
         let first = member.addr();
         for other in &others {
@@ -200,91 +203,98 @@ impl Cluster {
         Ok(())
     }
 
-    /// The scratch folder.
+    /// Returns the cluster's scratch directory.
     pub fn dir(&self) -> &Path {
         self.scratch.path()
     }
 
-    /// Keeps the scratch folder.
+    /// Keeps the scratch directory after the cluster is dropped.
     pub fn keep(&self) {
         self.scratch.keep();
     }
 
-    /// What the masters are in.
+    /// Returns the masters' network. Fails if [`ClusterOptions::network`] is not set.
     pub fn network(&self) -> Result<&Network> {
-        self.options.network.as_deref().context("the masters have no network of their own")
+        self.options.network.as_deref().context("the cluster was started without the `network` option")
     }
 
-    /// A member by name.
+    /// Returns the master or worker with this name.
     pub fn member(&self, name: &str) -> Result<&Member> {
-        self.members.iter().find(|m| m.name() == name).with_context(|| format!("no member {name}"))
+        self.members
+            .iter()
+            .find(|m| m.name() == name)
+            .with_context(|| format!("the cluster has no member {name}"))
     }
 
-    /// A member by name.
+    /// Returns the master or worker with this name, mutably.
     pub fn member_mut(&mut self, name: &str) -> Result<&mut Member> {
-        self.members.iter_mut().find(|m| m.name() == name).with_context(|| format!("no member {name}"))
+        self.members
+            .iter_mut()
+            .find(|m| m.name() == name)
+            .with_context(|| format!("the cluster has no member {name}"))
     }
 
-    /// The file system of a member's folder, see [`ClusterOptions::disks`].
+    /// Returns the file system of a member's data directory. Requires [`ClusterOptions::disks`].
     pub fn disk(&self, name: &str) -> Result<&Disk> {
-        let disk = self.disks.iter().find(|(of, _)| of == name);
-        disk.map(|(_, disk)| disk).with_context(|| format!("{name} has no file system of its own"))
+        let disk = self.disks.iter().find(|(owner, _)| owner == name);
+        disk.map(|(_, disk)| disk).with_context(|| format!("member {name} has no separate file system"))
     }
 
-    /// Moves a member's wall clock to so many seconds from the true time, within a second; see [`ClusterOptions::clocks`].
+    /// Offsets a member's wall clock by `seconds` from the real time. The change takes effect within a
+    /// second. Requires [`ClusterOptions::clocks`].
     pub fn move_clock(&self, name: &str, seconds: i64) -> Result<()> {
         let file = self.scratch.path().join(format!("{name}.clock"));
-        // It is read at any moment: whole or not at all.
+        // libfaketime may read the file at any moment, so replace it atomically.
         let new = file.with_extension("clock.new");
         std::fs::write(&new, format!("{seconds:+}"))?;
         Ok(std::fs::rename(new, file)?)
     }
 
-    /// The names of the masters or of the workers.
+    /// Returns the names of the masters if `masters` is true, and otherwise those of the workers.
     pub fn names(&self, masters: bool) -> Vec<String> {
         self.members.iter().filter(|m| m.is_master() == masters).map(|m| m.name().to_owned()).collect()
     }
 
-    /// Every master's client address, comma-separated, as `--master-addr` takes them.
+    /// Returns the masters' client addresses, separated by commas as `--master-addr` expects.
     pub fn master_addrs(&self) -> String {
         let masters = self.members.iter().filter(|m| m.is_master());
         masters.map(Member::addr).collect::<Vec<_>>().join(",")
     }
 
-    /// Writes a file into the scratch folder, for `dmctl` to read.
+    /// Writes a file into the scratch directory for `dmctl` to read, and returns its path.
     pub fn write(&self, name: &str, text: &str) -> Result<PathBuf> {
         let path = self.scratch.path().join(name);
         std::fs::write(&path, text)?;
         Ok(path)
     }
 
-    /// SIGKILL for one member.
+    /// Kills a member with SIGKILL.
     pub fn kill9(&mut self, name: &str) -> Result<()> {
         self.member_mut(name)?.kill9()
     }
 
-    /// SIGTERM for one member; waits for its end.
+    /// Sends SIGTERM to a member and waits until it exits.
     pub async fn stop(&mut self, name: &str) -> Result<()> {
         self.member_mut(name)?.stop().await
     }
 
-    /// SIGSTOP for one member.
+    /// Suspends a member with SIGSTOP.
     pub fn freeze(&self, name: &str) -> Result<()> {
         self.member(name)?.freeze()
     }
 
-    /// SIGCONT for one member.
+    /// Resumes a suspended member with SIGCONT.
     pub fn thaw(&self, name: &str) -> Result<()> {
         self.member(name)?.thaw()
     }
 
-    /// Starts a member that was killed or stopped (kills it first when it runs), with the same data and ports. Does
-    /// not wait until it serves.
+    /// Restarts a member with the same data and ports, killing it first if it is running. Does not wait until
+    /// the member is ready.
     pub fn restart(&mut self, name: &str) -> Result<()> {
         self.member_mut(name)?.restart()
     }
 
-    /// The leader's name, waited for.
+    /// Waits until the cluster has a leader, and returns its name.
     pub async fn leader(&self) -> Result<String> {
         wait_until_value(READY, "a leader", || async {
             let members = self.list_member().await?;
@@ -292,13 +302,13 @@ impl Cluster {
                 .and_then(|l| l["name"].as_str())
                 .filter(|name| !name.is_empty())
                 .map(str::to_owned);
-            // A leader that a lagging member still names may be dead.
+            // A lagging master may still report a leader that has been killed.
             Ok(leader.filter(|name| self.member(name).is_ok_and(Member::was_started)))
         })
         .await
     }
 
-    /// The worker that a source is bound to, or `None`.
+    /// Returns the worker that a source is bound to, if any.
     pub async fn bound_worker(&self, source: &str) -> Result<Option<String>> {
         let members = self.list_member().await?;
         let workers =
@@ -309,39 +319,39 @@ impl Cluster {
         Ok(bound.and_then(|w| w["name"].as_str()).map(str::to_owned))
     }
 
-    /// Waits until a leader is named that hears every master that runs, and every worker that runs is registered and not
-    /// offline.
+    /// Waits until there is a leader that reports every running master as alive and every running worker as
+    /// online. Fails at once if a member has already exited unexpectedly.
     pub async fn wait_ready(&mut self) -> Result<()> {
         for member in &mut self.members {
             if let Some(status) = member.ended()? {
-                bail!("{} ended: {status}", member.name());
+                bail!("member {} exited unexpectedly: {status}", member.name());
             }
         }
-        let runs = |masters: bool| -> Vec<&str> {
+        let running_names = |masters: bool| -> Vec<&str> {
             let running = self.members.iter().filter(|m| m.is_master() == masters && m.was_started());
             running.map(Member::name).collect()
         };
-        let (masters, workers) = (runs(true), runs(false));
+        let (masters, workers) = (running_names(true), running_names(false));
         wait_until_value(READY, "a leader and every worker", || async {
             let members = self.list_member().await?;
-            let led = section(&members, "leader")
+            let has_leader = section(&members, "leader")
                 .is_some_and(|l| l["name"].as_str().is_some_and(|n| !n.is_empty()));
-            let heard = section(&members, "master").and_then(|m| m["masters"].as_array());
-            let heard =
-                |name: &&str| heard.into_iter().flatten().any(|m| m["name"] == *name && m["alive"] == true);
+            let alive = section(&members, "master").and_then(|m| m["masters"].as_array());
+            let alive =
+                |name: &&str| alive.into_iter().flatten().any(|m| m["name"] == *name && m["alive"] == true);
             let listed = section(&members, "worker").and_then(|w| w["workers"].as_array());
-            let here = |name: &&str| {
+            let online = |name: &&str| {
                 let mut of_name = listed.into_iter().flatten().filter(|w| w["name"] == *name);
                 of_name.any(|w| w["stage"] == "free" || w["stage"] == "bound")
             };
-            let whole = led && masters.iter().all(heard) && workers.iter().all(here);
-            anyhow::ensure!(whole, "the members are: {members}");
+            let ready = has_leader && masters.iter().all(alive) && workers.iter().all(online);
+            anyhow::ensure!(ready, "not all members are ready: {members}");
             Ok(Some(()))
         })
         .await
     }
 
-    /// The last log lines of every member, for an error.
+    /// Returns the last log lines of every member, for use in an error message.
     pub fn last_words(&self) -> String {
         self.members.iter().map(|m| format!("--- {}\n{}\n", m.name(), m.log_tail(15))).collect()
     }
@@ -353,7 +363,8 @@ impl Cluster {
             .with_context(|| format!("logs in {}\n{}", self.dir().display(), self.last_words()))
     }
 
-    /// The words that give a program the certificate with this name; none without TLS.
+    /// Returns the `--ssl-*` arguments that select the certificate `name`, or no arguments if the cluster
+    /// does not use TLS.
     pub fn certificate(&self, name: &str) -> Vec<String> {
         let dir = self.options.certificates.as_ref().map(|dir| dir.display());
         let words = dir.map(|dir| {
@@ -376,6 +387,7 @@ impl Cluster {
         }
     }
 
+    /// Adds a worker to the list of members without starting it.
     fn push_worker(&mut self, name: &str, args: &[String]) {
         let mut all = vec![format!("--join={}", self.master_addrs())];
         all.extend(self.options.worker_args.iter().chain(args).cloned());
@@ -391,25 +403,27 @@ impl Cluster {
     }
 }
 
-/// One section (`leader`, `master`, `worker`) of what list-member prints.
+/// Returns one section (`leader`, `master` or `worker`) of the output of `list-member`.
 fn section<'a>(members: &'a Json, name: &str) -> Option<&'a Json> {
     members["members"].as_array()?.iter().find_map(|m| m.get(name))
 }
 
-/// Where the programs are: `DM_BIN_DIR`, or the build folder that this test program lies in.
+/// Returns the directory of the programs: `DM_BIN_DIR`, or the build directory that contains this test
+/// executable.
 pub fn bin_dir() -> Result<PathBuf> {
     if let Some(dir) = std::env::var_os("DM_BIN_DIR") {
         return Ok(dir.into());
     }
     let exe = std::env::current_exe()?;
-    // target/debug/deps/NAME-HASH or target/debug/NAME.
+    // The executable is target/debug/deps/NAME-HASH or target/debug/NAME.
     for dir in exe.ancestors().skip(1) {
         if dir.join("dm-master").is_file() && dir.join("dm-worker").is_file() && dir.join("dmctl").is_file() {
             return Ok(dir.to_owned());
         }
     }
     bail!(
-        "dm-master, dm-worker and dmctl are not built beside {}: run `cargo build --workspace`",
+        "cannot find dm-master, dm-worker and dmctl in the build directory of {}: run `cargo build \
+         --workspace`",
         exe.display()
     )
 }

@@ -1,4 +1,4 @@
-//! Whether two databases hold the same rows: each table as a multiset of bytes.
+//! Compares the data of two servers, treating each table as a multiset of rows.
 
 mod row;
 mod table;
@@ -14,14 +14,14 @@ pub use table::TableDiff;
 
 use crate::Database;
 
-/// How two databases differ.
+/// The differences between a source and a target.
 #[derive(Debug, Default)]
 pub struct Diff {
     /// Tables (`schema.table`) that only the source has.
     pub only_in_source: Vec<String>,
     /// Tables that only the target has.
     pub only_in_target: Vec<String>,
-    /// Tables that both have and that differ in columns or rows.
+    /// Tables that exist on both servers but differ in columns or rows.
     pub tables: Vec<TableDiff>,
     /// How many tables were compared.
     pub tables_compared: usize,
@@ -30,7 +30,7 @@ pub struct Diff {
 }
 
 impl Diff {
-    /// No difference.
+    /// Returns whether the comparison found no difference.
     pub fn is_equal(&self) -> bool {
         self.only_in_source.is_empty() && self.only_in_target.is_empty() && self.tables.is_empty()
     }
@@ -57,43 +57,44 @@ pub async fn compare_databases(source: &Database, target: &Database, schemas: &[
     compare(source.opts(), target.opts(), schemas).await
 }
 
-/// Compares these schemas of two servers, table by table, each as a multiset of rows of exact bytes: no collation,
-/// no rounding of floats, no order; generated and invisible columns too. JSON is compared as a value, since one of the
-/// servers keeps its text and the other doesn't. Memory is bounded whatever the tables' size. Neither side may
-/// change meanwhile.
+/// Compares `schemas` on two servers, treating each table as a multiset of rows.
+///
+/// Values are compared byte for byte, without collations or rounding, and include generated and invisible
+/// columns. JSON is compared by value, because MariaDB preserves its text and MySQL does not. Memory use is
+/// bounded regardless of table size. Neither server may be modified during the comparison.
 pub async fn compare(source: Opts, target: Opts, schemas: &[&str]) -> Result<Diff> {
     let mut sides = (connect(source).await?, connect(target).await?);
     let mut diff = Diff::default();
     for schema in schemas {
-        let mut ours = columns(&mut sides.0, schema).await?;
-        let mut theirs = columns(&mut sides.1, schema).await?;
-        for (name, columns) in std::mem::take(&mut ours) {
-            let Some(other) = theirs.remove(&name) else {
+        let mut source_tables = columns(&mut sides.0, schema).await?;
+        let mut target_tables = columns(&mut sides.1, schema).await?;
+        for (name, columns) in std::mem::take(&mut source_tables) {
+            let Some(target_columns) = target_tables.remove(&name) else {
                 diff.only_in_source.push(format!("{schema}.{name}"));
                 continue;
             };
             let full_name = format!("{schema}.{name}");
-            let compared = table::compare(&mut sides, schema, &name, &columns, &other).await;
-            let (rows, found) = compared.with_context(|| format!("comparing {full_name}"))?;
+            let compared = table::compare(&mut sides, schema, &name, &columns, &target_columns).await;
+            let (rows, found) = compared.with_context(|| format!("cannot compare table {full_name}"))?;
             diff.tables_compared += 1;
             diff.rows_compared += rows;
             diff.tables.extend(found);
         }
-        diff.only_in_target.extend(theirs.into_keys().map(|name| format!("{schema}.{name}")));
+        diff.only_in_target.extend(target_tables.into_keys().map(|name| format!("{schema}.{name}")));
     }
     sides.0.disconnect().await?;
     sides.1.disconnect().await?;
     Ok(diff)
 }
 
-/// A connection that gets columns as the bytes they are stored as.
+/// Opens a connection that returns values without character set conversion.
 async fn connect(opts: Opts) -> Result<Conn> {
     let mut conn = Conn::new(opts).await?;
     conn.query_drop("SET character_set_results=NULL, time_zone='+00:00', sql_mode=''").await?;
     Ok(conn)
 }
 
-/// Columns (name, data type) of every base table of a schema.
+/// Returns the columns (name and data type) of every base table in a schema.
 async fn columns(conn: &mut Conn, schema: &str) -> Result<BTreeMap<String, Vec<(String, String)>>> {
     let rows: Vec<(Vec<u8>, Vec<u8>, Vec<u8>)> = conn
         .exec(

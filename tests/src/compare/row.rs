@@ -1,11 +1,11 @@
-//! One row as bytes and as text.
+//! Encodes rows for hashing and formats them for display.
 
 use std::fmt::Write as _;
 
 use mysql_async::{Row, Value};
 
-/// Appends a row's exact value: per column a tag, the length, the bytes. `json[i]` says that column `i` is compared
-/// as a JSON value.
+/// Replaces `out` with an exact encoding of the row: a type tag, a length and the bytes of each column.
+/// Column `i` is normalised as JSON if `json[i]` is true.
 pub(super) fn encode(row: &Row, json: &[bool], out: &mut Vec<u8>) {
     out.clear();
     for (i, json) in json.iter().enumerate() {
@@ -23,7 +23,8 @@ pub(super) fn encode(row: &Row, json: &[bool], out: &mut Vec<u8>) {
                     1
                 }
             },
-            // The two servers do not agree on which integer types are unsigned (YEAR); the number is what counts.
+            // MySQL and MariaDB disagree on which integer types are unsigned (YEAR), so only the number is
+            // encoded.
             Some(Value::Int(n)) => {
                 out.extend_from_slice(&i128::from(*n).to_le_bytes());
                 3
@@ -59,14 +60,14 @@ pub(super) fn encode(row: &Row, json: &[bool], out: &mut Vec<u8>) {
     }
 }
 
-/// JSON with sorted keys and without blanks; `None` when it is none.
+/// Returns the JSON text with sorted keys and without whitespace, or `None` if `bytes` is not valid JSON.
 fn canonical_json(bytes: &[u8]) -> Option<String> {
     let mut value: serde_json::Value = serde_json::from_slice(bytes).ok()?;
     value.sort_all_objects();
     Some(value.to_string())
 }
 
-/// A row for a person to read, cut at a few hundred characters.
+/// Formats a row as `name=value` pairs, truncated to a few hundred characters.
 pub(super) fn render(row: &Row, names: &[String]) -> String {
     let mut text = String::new();
     for (i, name) in names.iter().enumerate() {

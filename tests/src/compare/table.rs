@@ -1,4 +1,4 @@
-//! One table of both sides.
+//! Compares one table on the source and on the target.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -13,23 +13,23 @@ use super::row::{encode, render};
 
 /// How many differing rows of each side are shown.
 const SHOWN: usize = 5;
-/// How many row hashes are held at once while differing rows are looked for.
+/// How many row hashes are kept in memory during the search for differing rows.
 const HELD: u64 = 4_000_000;
 
-/// How one table differs.
+/// The differences in one table.
 #[derive(Debug)]
 pub struct TableDiff {
     /// `schema.table`.
     pub name: String,
-    /// Rows at the source and at the target.
+    /// The row counts on the source and on the target.
     pub rows: (u64, u64),
-    /// The columns, when they differ.
+    /// Both column lists, if they differ.
     pub columns: Option<String>,
-    /// How many rows only the source has (a row that is there more often counts as often).
+    /// How many rows only the source has. Each surplus copy of a duplicate row counts.
     pub only_in_source: u64,
     /// How many rows only the target has.
     pub only_in_target: u64,
-    /// The first of them, `-` only in the source, `+` only in the target.
+    /// The first differing rows, marked `-` if only the source has them and `+` if only the target does.
     pub shown: Vec<String>,
 }
 
@@ -37,7 +37,7 @@ impl fmt::Display for TableDiff {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{}: {} rows at the source, {} at the target; {} only in the source, {} only in the target",
+            "{}: {} rows on the source, {} on the target; {} only on the source, {} only on the target",
             self.name, self.rows.0, self.rows.1, self.only_in_source, self.only_in_target
         )?;
         if let Some(columns) = &self.columns {
@@ -47,26 +47,27 @@ impl fmt::Display for TableDiff {
     }
 }
 
-/// What is read of a table, the same for both sides.
+/// The query that reads a table on both servers.
 struct Query {
     sql: String,
     json: Vec<bool>,
     names: Vec<String>,
 }
 
-/// Gives the source's row count and the difference, if any.
+/// Compares a table over the source and target connections in `sides`. Returns the source's row count and the
+/// differences, if any.
 pub(super) async fn compare(
     sides: &mut (Conn, Conn),
     schema: &str,
     table: &str,
-    ours: &[(String, String)],
-    theirs: &[(String, String)],
+    source_columns: &[(String, String)],
+    target_columns: &[(String, String)],
 ) -> Result<(u64, Option<TableDiff>)> {
     let name = format!("{schema}.{table}");
-    let names: Vec<String> = ours.iter().map(|(name, _)| name.clone()).collect();
-    let other: Vec<String> = theirs.iter().map(|(name, _)| name.clone()).collect();
-    if names != other {
-        let columns = Some(format!("{} | {}", names.join(","), other.join(",")));
+    let names: Vec<String> = source_columns.iter().map(|(name, _)| name.clone()).collect();
+    let target_names: Vec<String> = target_columns.iter().map(|(name, _)| name.clone()).collect();
+    if names != target_names {
+        let columns = Some(format!("{} | {}", names.join(","), target_names.join(",")));
         let diff = TableDiff {
             name,
             rows: (0, 0),
@@ -77,7 +78,8 @@ pub(super) async fn compare(
         };
         return Ok((0, Some(diff)));
     }
-    let json = ours.iter().zip(theirs).map(|(a, b)| a.1 == "json" || b.1 == "json").collect();
+    let json =
+        source_columns.iter().zip(target_columns).map(|(a, b)| a.1 == "json" || b.1 == "json").collect();
     let quoted: Vec<String> = names.iter().map(|name| quote(name)).collect();
     let sql = format!("SELECT {} FROM {}.{}", quoted.join(","), quote(schema), quote(table));
     let query = Query { sql, json, names };
@@ -101,7 +103,7 @@ pub(super) async fn compare(
     Ok((a.0, Some(diff)))
 }
 
-/// Row count and the sum of the rows' 128-bit hashes: the same for the same multiset, whatever the order.
+/// Returns the row count and the sum of the rows' 128-bit hashes, which does not depend on row order.
 async fn summary(conn: &mut Conn, query: &Query) -> Result<(u64, u128)> {
     let (mut rows, mut sum) = (0, 0_u128);
     each(conn, query, |_, hash| {
@@ -112,7 +114,8 @@ async fn summary(conn: &mut Conn, query: &Query) -> Result<(u64, u128)> {
     Ok((rows, sum))
 }
 
-/// Counts, among the rows whose hash falls into this part, those that one side has more often, and shows some.
+/// Adds the number of differing rows, and some samples, to `diff`. Considers only rows whose hash modulo
+/// `parts` equals `part`, which bounds memory use.
 async fn find(
     sides: &mut (Conn, Conn),
     query: &Query,
@@ -121,15 +124,15 @@ async fn find(
     diff: &mut TableDiff,
 ) -> Result<()> {
     let mut surplus: HashMap<u128, i64> = HashMap::new();
-    let mine = |hash: u128| hash % parts == part;
+    let in_part = |hash: u128| hash % parts == part;
     each(&mut sides.0, query, |_, hash| {
-        if mine(hash) {
+        if in_part(hash) {
             *surplus.entry(hash).or_default() += 1;
         }
     })
     .await?;
     each(&mut sides.1, query, |_, hash| {
-        if mine(hash) {
+        if in_part(hash) {
             *surplus.entry(hash).or_default() -= 1;
         }
     })
@@ -151,7 +154,8 @@ async fn find(
     Ok(())
 }
 
-/// Streams the table; the binary protocol gives floats and times exactly.
+/// Streams the table and calls `visit` with each row and its hash. Uses the binary protocol, which returns
+/// floats and times exactly.
 async fn each(conn: &mut Conn, query: &Query, mut visit: impl FnMut(&Row, u128)) -> Result<()> {
     let mut rows = conn.exec_stream::<Row, _, _>(query.sql.as_str(), ()).await?;
     let mut bytes = Vec::new();

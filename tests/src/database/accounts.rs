@@ -16,8 +16,8 @@ pub const SOURCE_PRIVILEGES: &str = "SELECT, TRIGGER, EVENT, EXECUTE";
 pub const TARGET_PRIVILEGES: &str =
     "SELECT, INSERT, UPDATE, DELETE, CREATE, ALTER, DROP, INDEX, REFERENCES, TRIGGER, EVENT, EXECUTE";
 
-/// The server's `init-file`, one statement per line. It runs at each start, so a restored data directory gets the
-/// accounts too.
+/// Returns the server's `init-file`, which creates the accounts with one statement per line. It runs at each
+/// start, so a restored data directory gets the accounts too.
 pub(super) fn init_file() -> String {
     let root = "'root'@'127.0.0.1'";
     let mut statements = vec![

@@ -1,4 +1,4 @@
-//! What a server is started with.
+//! The configuration of a test server.
 
 use std::fs;
 use std::path::Path;
@@ -9,33 +9,34 @@ use super::installation::Installation;
 use super::{Flavor, Server, accounts};
 use crate::Certificate;
 
-/// What a commit that was answered survives.
+/// The durability of acknowledged commits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Flush {
-    /// A `kill -9`, not a power cut: written to the kernel at each commit, never synced
-    /// (`innodb_flush_log_at_trx_commit=2`, `sync_binlog=0`).
+    /// Commits survive `kill -9` but not a power failure: the log is written at each commit without being
+    /// synced (`innodb_flush_log_at_trx_commit=2`, `sync_binlog=0`).
     Relaxed,
-    /// Not even a `kill -9`: up to a second of answered commits may be gone
-    /// (`innodb_flush_log_at_trx_commit=0`, `sync_binlog=0`).
+    /// Even `kill -9` may lose up to a second of commits (`innodb_flush_log_at_trx_commit=0`,
+    /// `sync_binlog=0`).
     Lossy,
-    /// A power cut (`innodb_flush_log_at_trx_commit=1`, `sync_binlog=1`).
+    /// Commits survive a power failure (`innodb_flush_log_at_trx_commit=1`, `sync_binlog=1`).
     Durable,
 }
 
-/// How to start a server.
+/// The settings of a test server.
 #[derive(Debug, Clone)]
 pub struct DatabaseOptions {
     /// GTIDs: MySQL `gtid_mode=ON` (else `OFF`), MariaDB `gtid_strict_mode=1` (else 0). On by default.
     pub gtid: bool,
     /// Whether there is a binlog (in ROW format with FULL images). On by default.
     pub binlog: bool,
-    /// What a commit survives. `Relaxed` by default.
+    /// The durability of commits. `Relaxed` by default.
     pub flush: Flush,
     /// `server_id`; a random one by default.
     pub server_id: Option<u32>,
-    /// What it shows over TLS, which everybody needs who comes over TCP then.
+    /// The server's certificate. If it is set, all TCP connections must use TLS.
     pub certificate: Option<Certificate>,
-    /// More lines for the `[mysqld]` section of `my.cnf`; they come last and win.
+    /// Additional lines for the `[mysqld]` section of `my.cnf`. They come last, so they override the other
+    /// settings.
     pub extra: Vec<String>,
 }
 
@@ -61,7 +62,8 @@ impl DatabaseOptions {
     }
 }
 
-/// Options that shape the data directory, so a server has to start with those that its template was initialised with.
+/// Returns the options that affect the data directory. A server must start with the same values that its
+/// template was initialised with.
 pub(super) fn storage_options(server: Server) -> Vec<String> {
     let (redo_log, character_set): (_, &[&str]) = match server {
         // The builds of conda-forge default to utf8mb3; these are the vendor's defaults.
@@ -96,8 +98,8 @@ pub(super) fn write(
     let mut lines = vec![
         "[mysqld]".to_owned(),
         format!("datadir={inner}/data"),
-        // Its own: MariaDB removes everybody's temporary tables from the folder when it starts, and a server that
-        // lost one under its feet fails statements or crashes.
+        // Each server needs its own tmpdir. At startup MariaDB deletes all temporary tables in that
+        // directory, which would make other servers fail statements or crash.
         format!("tmpdir={inner}/tmp"),
         format!("socket={inner}/sock"),
         format!("pid-file={inner}/pid"),
@@ -108,7 +110,8 @@ pub(super) fn write(
         "bind-address=127.0.0.1".to_owned(),
         "skip-name-resolve".to_owned(),
         "max-connections=400".to_owned(),
-        // Instead of a day: whoever waits for a table that nobody lets go of is told so.
+        // With the default of a day, a metadata lock that is never released would hang the test instead of
+        // failing it.
         "lock-wait-timeout=60".to_owned(),
         "max-allowed-packet=64M".to_owned(),
         "innodb-buffer-pool-size=96M".to_owned(),

@@ -1,4 +1,4 @@
-//! Copies of a server's data folder: putting a target back into its past.
+//! Copies and restores a server's data directory, for example to roll a target back to an earlier state.
 
 use std::fs;
 
@@ -9,14 +9,15 @@ use super::template::{copy_tree, forget_identity, instances_dir};
 use super::{Database, DatabaseOptions, Flavor};
 use crate::Scratch;
 
-/// A copy of a data folder as it was at one moment; removed when dropped.
+/// A point-in-time copy of a data directory, which is removed when dropped.
 #[derive(Debug)]
 pub struct DataCopy {
     scratch: Scratch,
 }
 
 impl Database {
-    /// The server's own program that prints its whole binlog, with the rows as comments; it shares no code with us.
+    /// Returns the `mysqlbinlog` or `mariadb-binlog` command line that prints all binlog files with decoded
+    /// rows. That program shares no code with raft-dm.
     pub fn binlog_reader(&self) -> Result<Vec<String>> {
         let data = self.scratch.path().join("data");
         let installation = Installation::of(self.server)?;
@@ -41,8 +42,8 @@ impl Database {
         Ok(words)
     }
 
-    /// Copies the data folder. A running server is frozen meanwhile and thawed afterwards: the copy is what a
-    /// `kill -9` at that moment would have left.
+    /// Copies the data directory. A running server is suspended during the copy, so the result is what `kill
+    /// -9` would have left at that moment.
     pub fn copy_datadir(&mut self) -> Result<DataCopy> {
         let copy =
             DataCopy { scratch: Scratch::new_in(&instances_dir(self.server, self.options.flush)?, "copy")? };
@@ -57,17 +58,18 @@ impl Database {
         copied.map(|()| copy)
     }
 
-    /// Starts another server, with an identity and a port of its own, on a copy of this one's data.
+    /// Starts another server on a copy of this server's data, with its own UUID, server id and port.
     pub async fn start_copy(&self, copy: DataCopy) -> Result<Self> {
         forget_identity(&copy.scratch.path().join("data"))?;
         let options = DatabaseOptions { server_id: None, ..self.options.clone() };
         Self::start_in(self.server, options, copy.scratch).await
     }
 
-    /// Replaces the data folder of a stopped or killed server by a copy; [`Database::restart`] starts from it.
+    /// Replaces the data directory of a stopped or killed server with a copy, which [`Database::restart`]
+    /// then uses.
     pub fn restore_datadir(&mut self, copy: &DataCopy) -> Result<()> {
         if self.is_running()? {
-            bail!("stop or kill the server before its data folder is replaced");
+            bail!("cannot restore the data directory of a running server: stop or kill the server first");
         }
         let data = self.scratch.path().join("data");
         fs::remove_dir_all(&data).with_context(|| format!("cannot remove {}", data.display()))?;

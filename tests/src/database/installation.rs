@@ -41,7 +41,7 @@ impl Installation {
         Ok(Self::Chroot(root))
     }
 
-    /// The command line that starts one of the server's programs, without its arguments.
+    /// Returns the command line that starts one of the server's programs, without its arguments.
     pub(super) fn command(&self, program: &str) -> Result<Vec<String>> {
         let root = match self {
             Self::System => return Ok(vec![find_program(program)?]),
@@ -71,7 +71,8 @@ impl Installation {
         })
     }
 
-    /// Server options that locate the installation's own files. MySQL 5.7 does not find them by itself.
+    /// Returns the server options that locate the installation's files. MySQL 5.7 does not find them by
+    /// itself.
     pub(super) fn path_options(&self) -> Vec<String> {
         let Self::Conda(prefix) = self else { return Vec::new() };
         let prefix = prefix.display();
@@ -86,7 +87,8 @@ impl Installation {
         }
     }
 
-    /// The directory that holds the scratch directories of running servers. The temporary directory may be in memory.
+    /// Returns the parent of the servers' scratch directories. `on_disk` avoids the temporary directory,
+    /// which may be in memory.
     pub(super) fn instances_dir(&self, on_disk: bool) -> PathBuf {
         match self {
             Self::Chroot(root) => root.join("tmp"),
@@ -95,7 +97,7 @@ impl Installation {
         }
     }
 
-    /// The directory that holds initialised data directories.
+    /// Returns the directory that holds initialised data directories.
     pub(super) fn templates_dir(&self) -> PathBuf {
         match self {
             Self::Chroot(root) => root.join("var/lib/raft-dm-templates"),

@@ -27,16 +27,17 @@ use crate::{Running, Scratch, free_port};
 
 /// How long a server may take to start; crash recovery on a loaded machine is the slowest case.
 const START: Duration = Duration::from_secs(120);
-/// How long one connection may take to come up: a frozen server, or another program on the port, never answers.
+/// Limits a connection attempt, because a frozen server or another program on the port never responds.
 const CONNECT: Duration = Duration::from_secs(30);
-/// How long one try to talk to a starting server may take.
+/// Limits each probe of a server that is starting.
 const ANSWER: Duration = Duration::from_secs(5);
 /// How long one statement of [`Database::run`] may take.
 const STATEMENT: Duration = Duration::from_secs(300);
-/// How long a server may take to end after SIGTERM.
+/// How long a server may take to exit after SIGTERM.
 const STOP: Duration = Duration::from_secs(120);
 
-/// A real server with a data folder of its own, on a free port of 127.0.0.1; killed and removed when dropped.
+/// A real server with its own data directory, on a free port of 127.0.0.1. Dropping it kills the server and
+/// removes the directory.
 #[derive(Debug)]
 pub struct Database {
     server: Server,
@@ -44,12 +45,13 @@ pub struct Database {
     server_id: u32,
     port: u16,
     process: Option<Running>,
-    // Last: the folder goes after the process.
+    // Declared last, so that the process is killed before the directory is removed.
     scratch: Scratch,
 }
 
 impl Database {
-    /// Starts a new empty server and waits until it answers. A [`Flavor`] selects its default source version.
+    /// Starts an empty server and waits until it accepts connections. A [`Flavor`] selects its default source
+    /// version.
     pub async fn start(server: impl ServerChoice, options: DatabaseOptions) -> Result<Self> {
         let server = server.as_source();
         let scratch = Scratch::new_in(&template::instances_dir(server, options.flush)?, server.name())?;
@@ -57,12 +59,12 @@ impl Database {
         Self::start_in(server, options, scratch).await
     }
 
-    /// Like [`Self::start`], but a [`Flavor`] selects its default target version.
+    /// Starts a server like [`Self::start`], but a [`Flavor`] selects its default target version.
     pub async fn start_target(server: impl ServerChoice, options: DatabaseOptions) -> Result<Self> {
         Self::start(server.as_target(), options).await
     }
 
-    /// Starts a server on the data in a scratch folder.
+    /// Starts a server on the data in `scratch`. Retries on another port if the port is in use.
     async fn start_in(server: Server, options: DatabaseOptions, scratch: Scratch) -> Result<Self> {
         let server_id = options.server_id.unwrap_or_else(|| rand::rng().random_range(1_000..2_000_000_000));
         let mut database = Self { server, options, server_id, port: free_port(), process: None, scratch };
@@ -76,63 +78,65 @@ impl Database {
                 }
             }
         }
-        bail!("{server} lost the race for a port five times")
+        bail!("cannot start {server}: five ports in a row were already in use")
     }
 
-    /// The server's family.
+    /// Returns whether the server is MySQL or MariaDB.
     pub fn flavor(&self) -> Flavor {
         self.server.flavor()
     }
 
-    /// The server's version.
+    /// Returns the server's version.
     pub fn server(&self) -> Server {
         self.server
     }
 
-    /// Its port on 127.0.0.1; the same after a restart.
+    /// Returns the server's port on 127.0.0.1, which a restart preserves.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// Its `server_id`.
+    /// Returns the server's `server_id`.
     pub fn server_id(&self) -> u32 {
         self.server_id
     }
 
-    /// The password of `root`@`127.0.0.1`, who has all privileges, and of [`SOURCE_USER`] and [`TARGET_USER`].
+    /// Returns the password shared by `root`@`127.0.0.1` (which has all privileges), [`SOURCE_USER`] and
+    /// [`TARGET_USER`].
     pub fn password(&self) -> &'static str {
         PASSWORD
     }
 
-    /// Its Unix socket, as seen from outside the MySQL root.
+    /// Returns the path of the server's Unix socket, as seen from outside any chroot.
     pub fn socket(&self) -> PathBuf {
         self.scratch.path().join("sock")
     }
 
-    /// Its scratch directory, as the server itself sees it.
+    /// Returns the scratch directory as the server sees it, which differs under chroot.
     pub fn inner_dir(&self) -> Result<PathBuf> {
         installation::Installation::of(self.server)?.inner_path(self.dir())
     }
 
-    /// Its error log.
+    /// Returns the path of the server's error log.
     pub fn log(&self) -> PathBuf {
         self.scratch.path().join("error.log")
     }
 
-    /// Its scratch folder, with `data`, `my.cnf`, `error.log`, `sock`.
+    /// Returns the scratch directory, which contains `data`, `my.cnf`, `error.log` and `sock`.
     pub fn dir(&self) -> &Path {
         self.scratch.path()
     }
 
-    /// Connection options of root over TCP.
+    /// Returns the options for connecting as root.
     pub fn opts(&self) -> Opts {
         self.opts_for("root", PASSWORD)
     }
 
-    /// Connection options of a user over TCP.
+    /// Returns the options for connecting as `user`: over TCP, or over the Unix socket if the server requires
+    /// TLS.
     pub fn opts_for(&self, user: &str, password: &str) -> Opts {
-        // No socket: mysql_async would otherwise ask the server for its path, and MySQL lives in a chroot.
-        // A socket is as good as TLS for a server that takes nothing in clear.
+        // `prefer_socket` is off because mysql_async would query the server for the socket's path, which is
+        // wrong under chroot. A server that requires secure transport accepts a socket in place of TLS.
         let socket = self.options.certificate.as_ref().map(|_| self.socket().display().to_string());
         OptsBuilder::default()
             .socket(socket)
@@ -145,32 +149,32 @@ impl Database {
             .into()
     }
 
-    /// `mysql://root:...@127.0.0.1:port/?prefer_socket=false`.
+    /// Returns the URL for connecting as root over TCP.
     pub fn url(&self) -> String {
         format!("mysql://root:{PASSWORD}@127.0.0.1:{}/?prefer_socket=false", self.port)
     }
 
-    /// A new connection of root.
+    /// Opens a connection as root.
     pub async fn conn(&self) -> Result<Conn> {
         let connected = tokio::time::timeout(CONNECT, Conn::new(self.opts())).await;
-        let connected = connected.with_context(|| format!("{} does not answer", self.server))?;
+        let connected = connected.with_context(|| format!("timed out connecting to {}", self.server))?;
         connected.with_context(|| format!("cannot connect to {}", self.server))
     }
 
-    /// Runs statements one after the other on a new connection of root.
+    /// Executes statements in order on a new root connection, stopping at the first error.
     pub async fn run(&self, statements: &[&str]) -> Result<()> {
         let mut conn = self.conn().await?;
         for sql in statements {
             let done = tokio::time::timeout(STATEMENT, conn.query_drop(*sql)).await;
-            let done = done.with_context(|| format!("{} does not answer: {sql}", self.server))?;
+            let done = done.with_context(|| format!("statement timed out on {}: {sql}", self.server))?;
             done.with_context(|| format!("{}: {sql}", self.server))?;
         }
         conn.disconnect().await?;
         Ok(())
     }
 
-    /// Creates user `name`@`%` with the given privileges on `*.*` (`"ALL"`, `"SELECT, REPLICATION SLAVE"`), outside
-    /// the binlog.
+    /// Creates user `name`@`%` with the given privileges on `*.*` (`"ALL"`, `"SELECT, REPLICATION SLAVE"`),
+    /// without writing to the binlog.
     pub async fn create_user(&self, name: &str, password: &str, privileges: &str) -> Result<()> {
         self.run(&[
             "SET sql_log_bin=0",
@@ -180,12 +184,12 @@ impl Database {
         .await
     }
 
-    /// Its process id; an error when it does not run.
+    /// Returns the process id. Fails if the server is not running.
     pub fn pid(&self) -> Result<u32> {
         Ok(self.running()?.pid())
     }
 
-    /// Whether its process runs.
+    /// Returns whether the server process is running.
     pub fn is_running(&mut self) -> Result<bool> {
         match &mut self.process {
             Some(process) => Ok(process.try_ended()?.is_none()),
@@ -193,24 +197,24 @@ impl Database {
         }
     }
 
-    /// SIGKILL; gives when it is gone.
+    /// Kills the server with SIGKILL and waits until it has exited.
     pub fn kill9(&mut self) -> Result<()> {
         match self.process.take() {
             Some(mut process) => process.kill9(),
-            None => bail!("{} does not run", self.server),
+            None => bail!("{} is not running", self.server),
         }
     }
 
-    /// An orderly shutdown.
+    /// Shuts the server down gracefully.
     pub async fn stop(&mut self) -> Result<()> {
         match self.process.take() {
             Some(mut process) => process.stop(STOP).await.map(drop),
-            None => bail!("{} does not run", self.server),
+            None => bail!("{} is not running", self.server),
         }
     }
 
-    /// Starts it again on the same port and data, after [`Self::kill9`] or [`Self::stop`] (killed first when it
-    /// still runs), and waits until it answers.
+    /// Restarts the server with the same port and data, killing it first if it is running, and waits until it
+    /// accepts connections.
     pub async fn restart(&mut self) -> Result<()> {
         if let Some(mut process) = self.process.take() {
             process.kill9()?;
@@ -218,7 +222,8 @@ impl Database {
         self.launch().await
     }
 
-    /// Listens where the other one did, which has ended for good; from the next restart on.
+    /// Makes this server listen on the port of `other` after its next restart. `other` must have stopped
+    /// permanently.
     pub fn take_port_of(&mut self, other: &Self) {
         self.port = other.port;
     }
@@ -228,18 +233,18 @@ impl Database {
         self.options.extra = lines;
     }
 
-    /// SIGSTOP: connections stay open and nothing answers.
+    /// Suspends the server with SIGSTOP. Connections stay open but get no response.
     pub fn freeze(&self) -> Result<()> {
         self.running()?.freeze()
     }
 
-    /// SIGCONT.
+    /// Resumes the suspended server with SIGCONT.
     pub fn thaw(&self) -> Result<()> {
         self.running()?.thaw()
     }
 
     fn running(&self) -> Result<&Running> {
-        self.process.as_ref().with_context(|| format!("{} does not run", self.server))
+        self.process.as_ref().with_context(|| format!("{} is not running", self.server))
     }
 
     /// Writes `my.cnf`, starts the process and waits until root can connect.
@@ -247,24 +252,28 @@ impl Database {
         config::write(self.server, &self.options, self.server_id, self.port, self.scratch.path())?;
         let program = template::server_program(self.server, self.scratch.path())?;
         let mut process = program.output_to(self.scratch.path().join("output.log")).start()?;
-        let end = Instant::now() + START;
+        let deadline = Instant::now() + START;
         loop {
             if let Some(status) = process.try_ended()? {
-                bail!("{} ended at start, {status}:\n{}", self.server, self.log_tail());
+                bail!("{} exited during startup with {status}:\n{}", self.server, self.log_tail());
             }
-            // Another program may have been given the port meanwhile; one that waits for its client to speak first would
-            // be waited for in vain, and another test's server has the same password.
+            // Another program may have taken the port. The timeout covers a program that waits for its client
+            // to send first. The server id exposes another test's server, which has the same password.
             let error = match tokio::time::timeout(ANSWER, self.who_answers()).await {
                 Ok(Ok(id)) if id == Some(self.server_id) => {
                     self.process = Some(process);
                     return Ok(());
                 }
-                Ok(Ok(id)) => anyhow!("a server with id {id:?} answers on port {}", self.port),
+                Ok(Ok(id)) => anyhow!("another server (server_id {id:?}) is listening on port {}", self.port),
                 Ok(Err(e)) => e,
-                Err(_) => anyhow!("connected to port {}, but nothing is said there", self.port),
+                Err(_) => anyhow!("timed out waiting for a response on port {}", self.port),
             };
-            if Instant::now() >= end {
-                bail!("{} does not answer after {START:?}: {error:#}\n{}", self.server, self.log_tail());
+            if Instant::now() >= deadline {
+                bail!(
+                    "{} did not accept connections within {START:?}: {error:#}\n{}",
+                    self.server,
+                    self.log_tail()
+                );
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -277,6 +286,7 @@ impl Database {
         Ok(id)
     }
 
+    /// Returns whether the error log shows that the server could not bind its port.
     fn lost_its_port(&self) -> Result<bool> {
         Ok(std::fs::read_to_string(self.log())?.contains("Address already in use"))
     }

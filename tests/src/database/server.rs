@@ -15,10 +15,10 @@ pub enum Flavor {
 }
 
 impl Flavor {
-    /// Both.
+    /// Both families.
     pub const ALL: [Self; 2] = [Self::MariaDb, Self::MySql];
 
-    /// `mysql` or `mariadb`, as DM's source configuration writes it.
+    /// Returns `mysql` or `mariadb`, the value of `flavor` in a source file.
     pub fn name(self) -> &'static str {
         match self {
             Self::MySql => "mysql",
@@ -58,7 +58,7 @@ impl Server {
         Self::MariaDb118,
     ];
 
-    /// The family of this version.
+    /// Returns the family of this version.
     pub fn flavor(self) -> Flavor {
         match self {
             Self::MySql57 | Self::MySql80 | Self::MySql84 | Self::MySql97 => Flavor::MySql,
@@ -66,7 +66,7 @@ impl Server {
         }
     }
 
-    /// The name that `dm-chaos` takes on its command line.
+    /// Returns the name that `dm-chaos` accepts on its command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::MySql57 => "mysql-5.7",
@@ -89,17 +89,17 @@ impl Server {
         if name == Flavor::MySql.name() { Ok(Flavor::MySql.as_target()) } else { name.parse() }
     }
 
-    /// The statement that returns the current binlog file and position.
+    /// Returns the statement that shows the current binlog file and position.
     pub fn show_binlog_status(self) -> &'static str {
         if self.has_master_statements() { "SHOW MASTER STATUS" } else { "SHOW BINARY LOG STATUS" }
     }
 
-    /// The statement that deletes every binlog file and the GTID history.
+    /// Returns the statement that deletes every binlog file and the GTID history.
     pub fn reset_binlog(self) -> &'static str {
         if self.has_master_statements() { "RESET MASTER" } else { "RESET BINARY LOGS AND GTIDS" }
     }
 
-    /// The `my.cnf` line that sets the size of the redo log.
+    /// Returns the `my.cnf` line that sets the size of the redo log.
     pub fn redo_log_size(self, size: &str) -> String {
         match self {
             Self::MySql80 | Self::MySql84 | Self::MySql97 => format!("innodb-redo-log-capacity={size}"),
@@ -107,7 +107,7 @@ impl Server {
         }
     }
 
-    /// MySQL 8.4 removed the statements that contain the word MASTER.
+    /// Returns whether this version has the statements with the word MASTER, which MySQL 8.4 removed.
     fn has_master_statements(self) -> bool {
         !matches!(self, Self::MySql84 | Self::MySql97)
     }
@@ -130,9 +130,9 @@ impl FromStr for Server {
 
 /// Selects a server: either an exact version, or a family, whose default version depends on the role.
 pub trait ServerChoice: Copy {
-    /// The version to start as a source.
+    /// Returns the version to start as a source.
     fn as_source(self) -> Server;
-    /// The version to start as a target.
+    /// Returns the version to start as a target.
     fn as_target(self) -> Server;
 }
 

@@ -18,7 +18,8 @@ use crate::scratch::sweep;
 /// roots lack.
 const TIME_ZONE: &str = "CET-1CEST,M3.5.0,M10.5.0/3";
 
-/// The directory that holds the scratch directories of servers, without those that dead test processes left.
+/// Returns the parent of the servers' scratch directories. The first call removes what dead test processes
+/// left there.
 pub(super) fn instances_dir(server: Server, flush: Flush) -> Result<PathBuf> {
     static SWEPT: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
     // In /dev/shm MariaDB maps its redo log into memory, and then loses no commit when it is killed.
@@ -30,7 +31,7 @@ pub(super) fn instances_dir(server: Server, flush: Flush) -> Result<PathBuf> {
     Ok(dir)
 }
 
-/// The server process for a directory with a `my.cnf`, ready to be started.
+/// Returns the command that starts a server with the `my.cnf` in `dir`.
 pub(super) fn server_program(server: Server, dir: &Path) -> Result<Program> {
     let installation = Installation::of(server)?;
     let config = format!("--defaults-file={}", installation.inner_path(&dir.join("my.cnf"))?.display());
@@ -52,7 +53,7 @@ pub(super) fn copy_to(server: Server, data: &Path) -> Result<()> {
     forget_identity(data)
 }
 
-/// A server's identity is its own, not that of the one whose data it was given.
+/// Deletes `auto.cnf` from a copied data directory, so that the server generates its own UUID.
 pub(super) fn forget_identity(data: &Path) -> Result<()> {
     match fs::remove_file(data.join("auto.cnf")) {
         Err(e) if e.kind() != std::io::ErrorKind::NotFound => Err(e.into()),
@@ -109,7 +110,7 @@ fn template(server: Server) -> Result<PathBuf> {
     Ok(done)
 }
 
-/// Runs a short command to its end. Its output becomes part of an error.
+/// Runs a short command to completion. If the command fails, the error includes its output.
 fn run(command: &mut Command) -> Result<()> {
     let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot run {command:?}"))?;
     if !output.status.success() {

@@ -1,4 +1,4 @@
-//! What one direction between two ports of the switch does to frames.
+//! Frame loss and delay between the ports of the switch.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -6,20 +6,20 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-/// One direction between two of a network's members; healthy by default.
+/// The faults of one direction between two members of a network. The default has none.
 #[derive(Debug, Clone, Copy, PartialEq, Default)]
 pub struct Link {
-    /// Share of frames that never arrive, 0 to 1. Nobody is told, as on a wire that is cut.
+    /// The fraction of frames that are dropped silently, from 0 to 1.
     pub loss: f64,
-    /// How much later each frame arrives.
+    /// The latency added to each frame.
     pub delay: Duration,
-    /// Nothing of the connections that exist already arrives, as when a firewall has forgotten them; those that are
-    /// made later work.
+    /// Drops the frames of established connections, like a firewall that has lost its state. New connections
+    /// work.
     pub forgets: bool,
 }
 
 impl Link {
-    /// Nothing arrives.
+    /// A link that drops every frame.
     pub const CUT: Self = Self { loss: 1.0, delay: Duration::ZERO, forgets: false };
 }
 
@@ -30,17 +30,17 @@ pub(super) enum Fate {
     Arrives { port: usize, after: Duration },
 }
 
-/// Both ends of a TCP connection, the smaller one first.
+/// The two endpoints (address and port) of a TCP connection, in ascending order.
 type Connection = ([u8; 6], [u8; 6]);
 
 /// Every link between the ports.
 #[derive(Debug)]
 pub(super) struct Links {
-    /// Per port of the sender and of the receiver.
+    /// The links, indexed by sending port and then by receiving port.
     links: Vec<Vec<Link>>,
-    /// The way between two ports that are not ours, which no fault shortens.
+    /// The one-way latency between any two ports other than the host's. Link delays are added to it.
     pub distance: Duration,
-    /// Connections made since a link has forgotten the others.
+    /// The connections opened since a link began to drop established connections.
     fresh: HashSet<Connection>,
     random: StdRng,
 }
@@ -55,20 +55,22 @@ impl Links {
         }
     }
 
+    /// Sets the faults of the direction from one port to another. Ignores unknown ports.
     pub fn set(&mut self, from: usize, to: usize, link: Link) {
         if let Some(old) = self.links.get_mut(from).and_then(|l| l.get_mut(to)) {
             *old = link;
         }
     }
 
+    /// Clears the faults of all links. The base latency remains.
     pub fn heal(&mut self) {
         self.links.iter_mut().flatten().for_each(|link| *link = Link::default());
         self.fresh.clear();
     }
 
-    /// What becomes of a frame that this port has sent.
+    /// Decides whether a frame sent from port `from` is dropped, or else where and when it is delivered.
     pub fn fate(&mut self, from: usize, frame: &[u8]) -> Fate {
-        // Every neighbour is known by configuration: nothing but unicast is needed.
+        // The neighbour tables are static, so only unicast frames need forwarding.
         let Some(port) = frame.get(..6).and_then(port_of) else { return Fate::Lost };
         let Some(link) = self.links.get(from).and_then(|l| l.get(port)).copied() else { return Fate::Lost };
         if link.forgets
@@ -89,10 +91,10 @@ impl Links {
     }
 }
 
-/// First bytes of every interface's hardware address (locally administered); the last one is the port.
+/// The prefix of every interface's locally administered MAC address. The remaining byte is the port.
 const MAC: [u8; 5] = [0x02, 0x64, 0x6d, 0, 0];
 
-/// The hardware address of a port's interface.
+/// Returns the MAC address of a port's interface.
 pub(super) fn mac(port: u8) -> String {
     MAC.iter().chain([&port]).map(|b| format!("{b:02x}")).collect::<Vec<_>>().join(":")
 }
@@ -101,7 +103,7 @@ fn port_of(mac: &[u8]) -> Option<usize> {
     mac.strip_prefix(&MAC[..]).and_then(|rest| rest.first()).map(|port| usize::from(*port))
 }
 
-/// The TCP connection that a frame belongs to, and whether it is the packet that opens it.
+/// Returns the TCP connection that an Ethernet frame belongs to, and whether the frame is its initial SYN.
 fn connection(frame: &[u8]) -> Option<(Connection, bool)> {
     const SYN: u8 = 2;
     const ACK: u8 = 16;
@@ -123,7 +125,7 @@ fn connection(frame: &[u8]) -> Option<(Connection, bool)> {
 mod tests {
     use super::*;
 
-    /// A TCP packet between two ports of the switch, in a frame.
+    /// Builds an Ethernet frame with a TCP segment between two ports of the switch.
     fn frame(from: u8, to: u8, tcp_ports: (u16, u16), flags: u8) -> Vec<u8> {
         let mut frame = [&MAC[..], &[to], &MAC[..], &[from], &[8, 0]].concat();
         let mut ip = [0; 20];
@@ -154,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_share_is_lost_and_the_rest_is_late() {
+    fn lossy_link_drops_some_frames_and_delays_the_rest() {
         let mut links = Links::new(2, 7);
         let delay = Duration::from_millis(30);
         links.set(0, 1, Link { loss: 0.25, delay, ..Link::default() });
@@ -165,20 +167,24 @@ mod tests {
     }
 
     #[test]
-    fn forgotten_connections_are_silent_and_new_ones_work() {
+    fn established_connections_are_dropped_and_new_ones_work() {
         let mut links = Links::new(2, 0);
         let forgets = Link { forgets: true, ..Link::default() };
         links.set(0, 1, forgets);
         links.set(1, 0, forgets);
         assert_eq!(links.fate(0, &frame(0, 1, (5, 80), 16)), Fate::Lost);
-        assert_eq!(links.fate(1, &frame(1, 0, (80, 6), 2 | 16)), Fate::Lost, "an answer opens nothing");
+        assert_eq!(
+            links.fate(1, &frame(1, 0, (80, 6), 2 | 16)),
+            Fate::Lost,
+            "a SYN-ACK does not open a connection"
+        );
         assert_eq!(links.fate(0, &frame(0, 1, (6, 80), 2)), arrives(1));
         assert_eq!(links.fate(1, &frame(1, 0, (80, 6), 2 | 16)), arrives(0));
         assert_eq!(links.fate(0, &frame(0, 1, (5, 80), 16)), Fate::Lost);
     }
 
     #[test]
-    fn what_is_for_nobody_here_is_lost() {
+    fn frames_for_unknown_ports_are_dropped() {
         let mut links = Links::new(2, 0);
         assert_eq!(links.fate(0, &[0xff; 60]), Fate::Lost);
         assert_eq!(links.fate(0, &frame(0, 9, (1, 2), 16)), Fate::Lost);

@@ -18,36 +18,38 @@ use self::{
     switch::Switch,
 };
 
-/// The host's name: our own namespace, where databases, workers and `dmctl` are.
+/// The name of the test's own namespace, in which databases, workers and `dmctl` run.
 pub const HOST: &str = "host";
 
-/// Networks of one machine that can be there at once, of 256 addresses each. 198.18.0.0/15 is set aside for tests of
-/// networks (RFC 2544) and routed nowhere.
+/// The number of /24 networks that can exist concurrently on one machine. 198.18.0.0/15 is reserved for
+/// network tests (RFC 2544) and is not routed.
 const SUBNETS: u32 = 512;
 const FIRST: u32 = 0xc612_0000;
 
-/// A namespace for each master, with an address of its own, and one address for ourselves; in between a switch in user
-/// space, which loses and delays frames as it is told. It needs root and `/dev/net/tun`. Everything is gone when this is
-/// dropped, and when the process dies, however it does.
+/// A network namespace for each master, connected to the host by a user-space switch that can drop and delay
+/// frames.
+///
+/// The network requires root and `/dev/net/tun`. It disappears when this value is dropped or the process
+/// dies.
 #[derive(Debug)]
 pub struct Network {
-    // First: it reads from interfaces that go with the namespaces.
+    // Declared first, because the switch reads from interfaces that disappear with the namespaces.
     switch: Switch,
     namespaces: Vec<Namespace>,
-    /// Our own, and then the members.
+    /// The name of each port: the host first, then the masters.
     names: Vec<String>,
     subnet: u32,
 }
 
 impl Network {
-    /// A network of so many masters, named as a cluster names them; an error, with the reason, where the machine does not
-    /// allow it. The seed decides which frames of a lossy link are lost.
+    /// Creates a network for the masters `m1`, `m2` and so on. Fails if the machine does not permit it.
+    /// `seed` determines which frames a lossy link drops.
     pub async fn start(masters: usize, seed: u64) -> Result<Self> {
         let names: Vec<String> =
             std::iter::once(HOST.to_owned()).chain((1..=masters).map(|n| format!("m{n}"))).collect();
-        ensure!(names.len() < 200, "too many masters");
+        ensure!(names.len() < 200, "a test network supports at most 198 masters");
         let mut failed = None;
-        // Another process of ours may have the first choice.
+        // Another test process may already be using the subnet.
         for n in 0..8 {
             let subnet = (std::process::id() + n * 61) % SUBNETS;
             let interfaces = (0..names.len()).map(|port| interface(subnet, port)).collect();
@@ -60,9 +62,11 @@ impl Network {
                 Err(e) => failed = Some(e),
             }
         }
-        Err(failed.context("no subnet")?)
+        Err(failed.context("cannot find a free subnet")?)
     }
 
+    /// Creates the namespaces, moves each master's interface into its namespace and configures all
+    /// interfaces.
     async fn connect(&mut self) -> Result<()> {
         for _ in 1..self.names.len() {
             self.namespaces.push(Namespace::new().await?);
@@ -78,8 +82,8 @@ impl Network {
         Ok(())
     }
 
-    /// What makes a port's interface ready. Neighbours are entered by hand: an address that is not found is an error to
-    /// whoever sends, and a network that loses everything tells nobody.
+    /// Returns the `ip` commands that configure a port's interface. Neighbour entries are static, because a
+    /// failed ARP lookup would report an error to the sender, whereas a partition must be silent.
     fn settings(&self, port: usize) -> Vec<String> {
         let name = interface(self.subnet, port);
         let mut lines = vec![
@@ -94,62 +98,69 @@ impl Network {
         lines
     }
 
-    /// Our own address in it.
+    /// Returns the host's address in this network.
     pub fn host(&self) -> Ipv4Addr {
         self.ip(0)
     }
 
-    /// A member's address.
+    /// Returns a member's address in this network.
     pub fn address(&self, member: &str) -> Result<Ipv4Addr> {
         Ok(self.ip(self.port(member)?))
     }
 
-    /// The command that runs another command where a member is.
+    /// Returns the command prefix that runs a program in a member's namespace. The prefix is empty for
+    /// [`HOST`].
     pub fn enter(&self, member: &str) -> Result<Vec<OsString>> {
         let port = self.port(member)?;
         let namespace = port.checked_sub(1).and_then(|n| self.namespaces.get(n));
         Ok(namespace.map(Namespace::enter).unwrap_or_default())
     }
 
-    /// Changes one direction between two of them ([`HOST`] is ourselves).
+    /// Sets the faults of one direction between two members, either of which may be [`HOST`].
     pub fn set(&self, from: &str, to: &str, link: Link) -> Result<()> {
         let (from, to) = (self.port(from)?, self.port(to)?);
         self.switch.links(|links| links.set(from, to, link));
         Ok(())
     }
 
-    /// Changes both directions.
+    /// Sets the faults of both directions between two members.
     pub fn set_both(&self, one: &str, other: &str, link: Link) -> Result<()> {
         self.set(one, other, link)?;
         self.set(other, one, link)
     }
 
-    /// From now on a round trip between two members takes so long, and what their links add.
+    /// Sets the base round-trip time between any two masters. Link delays are added to it.
     pub fn set_round_trip(&self, round_trip: Duration) {
         self.switch.links(|links| links.distance = round_trip / 2);
     }
 
-    /// All links are as new.
+    /// Clears the faults of all links.
     pub fn heal(&self) {
         self.switch.links(link::Links::heal);
     }
 
-    /// Everybody but this one, ourselves included.
+    /// Returns the names of all members except `member`, including [`HOST`].
     pub fn others<'a>(&'a self, member: &'a str) -> impl Iterator<Item = &'a str> {
         self.names.iter().map(String::as_str).filter(move |name| *name != member)
     }
 
+    /// Returns the switch port that a member is connected to.
     fn port(&self, member: &str) -> Result<usize> {
-        self.names.iter().position(|name| name == member).with_context(|| format!("{member} has no port"))
+        self.names
+            .iter()
+            .position(|name| name == member)
+            .with_context(|| format!("{member} is not a member of the test network"))
     }
 
+    /// Returns the IP address of a switch port.
     fn ip(&self, port: usize) -> Ipv4Addr {
         let port = u32::try_from(port).unwrap_or_default();
         Ipv4Addr::from_bits(FIRST + self.subnet * 256 + 1 + port)
     }
 }
 
-/// An interface is named after the subnet that it claims: the kernel lets nobody else have it.
+/// Returns the name of a port's interface. The kernel rejects duplicate names, so including the subnet in the
+/// name reserves that subnet.
 fn interface(subnet: u32, port: usize) -> String {
     format!("raftdm{subnet}-{port}")
 }

@@ -10,47 +10,49 @@ use tokio::process::Command;
 
 use crate::{Program, Running, wait_until};
 
-/// Bound on one command, and on a namespace to be there.
+/// Limits each `ip` command and the creation of a namespace.
 const COMMAND: Duration = Duration::from_secs(10);
 
-/// A namespace without a name: a sleeping process holds it, and dies with ours. With the last process in it the kernel
-/// takes the namespace and its interfaces away, so that nothing is left to clean up, also after SIGKILL.
+/// An anonymous network namespace, kept alive by a sleeping process that dies with the test. The kernel
+/// removes the namespace and its interfaces when its last process exits, so nothing needs cleaning up, even
+/// after SIGKILL.
 #[derive(Debug)]
 pub(super) struct Namespace {
     holder: Running,
 }
 
 impl Namespace {
-    /// A new one; an error when the machine does not let us.
+    /// Creates a namespace. Fails if the machine does not permit it.
     pub async fn new() -> Result<Self> {
         let mut holder = Program::new("unshare").args(["--net", "--", "sleep", "infinity"]).start()?;
-        let ours = std::fs::read_link("/proc/self/ns/net").context("no network namespaces")?;
-        let theirs = file(holder.pid());
-        let there = wait_until(COMMAND, "a network namespace", async || {
-            Ok(std::fs::read_link(&theirs).is_ok_and(|ns| ns != ours))
+        let host_namespace = std::fs::read_link("/proc/self/ns/net")
+            .context("this machine does not support network namespaces")?;
+        let holder_namespace = file(holder.pid());
+        let created = wait_until(COMMAND, "a network namespace", async || {
+            Ok(std::fs::read_link(&holder_namespace).is_ok_and(|ns| ns != host_namespace))
         });
         tokio::select! {
-            there = there => there?,
+            created = created => created?,
             ended = holder.wait_ended(COMMAND) => {
-                ensure!(false, "unshare --net ended with {}", ended?);
+                ensure!(false, "`unshare --net` exited with {}", ended?);
             }
         }
         Ok(Self { holder })
     }
 
-    /// Process id of the holder, as `ip link set ... netns` wants it.
+    /// Returns the process id that identifies the namespace in `ip link set ... netns`.
     pub fn pid(&self) -> u32 {
         self.holder.pid()
     }
 
-    /// The command that runs another command inside.
+    /// Returns the command prefix that runs a program inside the namespace.
     pub fn enter(&self) -> Vec<OsString> {
         let mut net = OsString::from("--net=");
         net.push(file(self.pid()));
         vec!["nsenter".into(), net, "--".into()]
     }
 
-    /// Runs `ip` with each line inside.
+    /// Runs `ip` inside the namespace, once for each line of arguments.
     pub async fn ip(&self, lines: &[String]) -> Result<()> {
         for line in lines {
             ip(&self.enter(), line).await?;
@@ -63,7 +65,7 @@ fn file(pid: u32) -> PathBuf {
     Path::new("/proc").join(pid.to_string()).join("ns/net")
 }
 
-/// Runs `ip` behind a prefix.
+/// Runs `ip` with the space-separated arguments in `line`, under a command prefix such as `nsenter`.
 pub(super) async fn ip(prefix: &[OsString], line: &str) -> Result<()> {
     let words = prefix.iter().cloned().chain(["ip".into()]).chain(line.split(' ').map(OsString::from));
     let words: Vec<OsString> = words.collect();
@@ -71,9 +73,9 @@ pub(super) async fn ip(prefix: &[OsString], line: &str) -> Result<()> {
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(COMMAND, command.output()).await;
-    let output = output.with_context(|| format!("`ip {line}` takes too long"))?;
+    let output = output.with_context(|| format!("`ip {line}` timed out"))?;
     let output = output.with_context(|| format!("cannot run `ip {line}`"))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "`ip {line}`: {}", said.trim());
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "`ip {line}`: {}", stderr.trim());
     Ok(())
 }

@@ -12,15 +12,15 @@ use tokio_tun::Tun;
 
 use super::link::{Fate, Links};
 
-/// Frames on their way from one port to another; more are lost, as in a switch.
+/// The limit on frames queued from one port to another. Further frames are dropped, as in a real switch.
 const QUEUE: usize = 512;
-/// Longest frame: an interface's MTU of 1500 bytes and the header, with room for a tag.
+/// An MTU of 1500 bytes plus the Ethernet header, with room for a tag.
 const FRAME: usize = 1600;
-/// What a write answers while an interface is not up (EIO).
+/// The error number (EIO) of a write to an interface that is down.
 const DOWN: i32 = 5;
 
-/// One TAP interface per port, and the thread that carries frames between them. The interfaces belong to no file and
-/// vanish with the process, however it ends.
+/// One TAP interface per port, and the thread that forwards frames between them. The interfaces are not
+/// persistent, so they disappear when the process exits.
 #[derive(Debug)]
 pub(super) struct Switch {
     links: Arc<Mutex<Links>>,
@@ -30,40 +30,41 @@ pub(super) struct Switch {
 }
 
 impl Switch {
-    /// Makes an interface for each name; an error when the machine does not let us, or when one is there already.
+    /// Creates a TAP interface for each name and starts forwarding. Fails if the machine does not permit it
+    /// or an interface already exists.
     pub async fn start(names: Vec<String>, seed: u64) -> Result<Self> {
         let links = Arc::new(Mutex::new(Links::new(names.len(), seed)));
         let (stop, stopped) = oneshot::channel();
-        let (made, ready) = oneshot::channel();
+        let (created, ready) = oneshot::channel();
         let shared = Arc::clone(&links);
-        // A thread of its own: the network is not to be slower because writers are busy.
+        // Use a dedicated thread, so that busy writers do not slow the network down.
         let thread = std::thread::Builder::new().name("switch".to_owned()).spawn(move || {
             let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime,
-                Err(e) => return drop(made.send(Err(e.into()))),
+                Err(e) => return drop(created.send(Err(e.into()))),
             };
             runtime.block_on(async {
                 match interfaces(&names) {
                     Ok(taps) => {
-                        if made.send(Ok(())).is_ok() {
-                            let mut carriers = carry(&taps, &shared);
-                            // Whoever ends it drops its half; a carrier ends only by an error.
+                        if created.send(Ok(())).is_ok() {
+                            let mut forwarders = carry(&taps, &shared);
+                            // Dropping the sender stops the switch. A forwarding task ends only on an error.
                             tokio::select! {
                                 _ = stopped => {}
-                                Some(ended) = carriers.join_next() => eprintln!("the switch: {ended:?}"),
+                                Some(ended) = forwarders.join_next() => eprintln!("the network switch stopped forwarding: {ended:?}"),
                             }
                         }
                     }
-                    Err(e) => drop(made.send(Err(e))),
+                    Err(e) => drop(created.send(Err(e))),
                 }
             });
         })?;
         let switch = Self { links, stop: Some(stop), thread: Some(thread) };
-        ready.await.map_err(|_| anyhow!("the switch has ended"))??;
+        ready.await.map_err(|_| anyhow!("the thread of the network switch exited during startup"))??;
         Ok(switch)
     }
 
-    /// Changes links.
+    /// Applies `change` to the links under their lock.
     pub fn links(&self, change: impl FnOnce(&mut Links)) {
         change(&mut self.links.lock());
     }
@@ -80,34 +81,35 @@ impl Drop for Switch {
 
 fn interfaces(names: &[String]) -> Result<Vec<Arc<Tun>>> {
     let tap = |name: &String| -> Result<Arc<Tun>> {
-        let made = Tun::builder().name(name).tap().close_on_exec().build();
-        let made = made.with_context(|| format!("cannot make the TAP interface {name}"))?;
-        Ok(Arc::new(made.into_iter().next().context("no interface")?))
+        let created = Tun::builder().name(name).tap().close_on_exec().build();
+        let created = created.with_context(|| format!("cannot create TAP interface {name}"))?;
+        Ok(Arc::new(created.into_iter().next().context("no interface")?))
     };
     names.iter().map(tap).collect()
 }
 
-/// One task per port that reads, and one per pair of ports that writes.
+/// Spawns a reading task for each port and a writing task for each pair of ports.
 fn carry(taps: &[Arc<Tun>], links: &Arc<Mutex<Links>>) -> JoinSet<Result<()>> {
     let mut tasks = JoinSet::new();
     for (from, tap) in taps.iter().enumerate() {
-        let mut ways = Vec::new();
+        let mut queues = Vec::new();
         for to in taps {
-            let (way, frames) = mpsc::channel(QUEUE);
+            let (queue, frames) = mpsc::channel(QUEUE);
             tasks.spawn(deliver(Arc::clone(to), frames));
-            ways.push(way);
+            queues.push(queue);
         }
-        tasks.spawn(accept(Arc::clone(tap), from, ways, Arc::clone(links)));
+        tasks.spawn(accept(Arc::clone(tap), from, queues, Arc::clone(links)));
     }
     tasks
 }
 
 type Frame = (Instant, Vec<u8>);
 
+/// Reads the frames of port `from`, and queues each for its destination unless the link drops it.
 async fn accept(
     tap: Arc<Tun>,
     from: usize,
-    ways: Vec<mpsc::Sender<Frame>>,
+    queues: Vec<mpsc::Sender<Frame>>,
     links: Arc<Mutex<Links>>,
 ) -> Result<()> {
     let mut buffer = vec![0; FRAME];
@@ -115,14 +117,15 @@ async fn accept(
         let n = tap.recv(&mut buffer).await.context("cannot read from a TAP interface")?;
         let fate = links.lock().fate(from, &buffer[..n]);
         if let Fate::Arrives { port, after } = fate
-            && let Some(way) = ways.get(port)
+            && let Some(queue) = queues.get(port)
         {
-            // A full queue loses the frame, as a switch does.
-            drop(way.try_send((Instant::now() + after, buffer[..n].to_vec())));
+            // A full queue drops the frame, as in a real switch.
+            drop(queue.try_send((Instant::now() + after, buffer[..n].to_vec())));
         }
     }
 }
 
+/// Writes each queued frame to the interface when its delay has elapsed.
 async fn deliver(tap: Arc<Tun>, mut frames: mpsc::Receiver<Frame>) -> Result<()> {
     while let Some((due, frame)) = frames.recv().await {
         tokio::time::sleep_until(due).await;

@@ -1,20 +1,22 @@
-//! Which ALTER TABLE with several changes TiDB refuses.
+//! TiDB's restrictions on an ALTER TABLE with several changes.
 
 use super::state::Refusal;
 use super::statement::Statement;
 
 const KEYS: [&str; 8] = ["KEY", "INDEX", "UNIQUE", "PRIMARY", "FULLTEXT", "CONSTRAINT", "FOREIGN", "CHECK"];
 
-/// Names of columns in one statement.
+/// The columns that one ALTER TABLE refers to.
 #[derive(Default)]
 struct Columns {
     changed: Vec<String>,
-    /// They are there before the statement or after it, and not both.
+    /// The names that exist either before or after the statement, but not both.
     come_or_go: Vec<String>,
     after: Vec<String>,
     in_keys: Vec<String>,
 }
 
+/// Returns TiDB's error for an ALTER TABLE that changes a column twice, or that uses a column in AFTER or in
+/// an index while also adding or removing it.
 pub(super) fn refusal(sql: &Statement<'_>) -> Option<Refusal> {
     if !sql.is(0, "ALTER TABLE") {
         return None;
@@ -35,6 +37,7 @@ pub(super) fn refusal(sql: &Statement<'_>) -> Option<Refusal> {
 }
 
 impl Columns {
+    /// Records the columns of the ALTER TABLE clause in the tokens `at..end`.
     fn take(&mut self, sql: &Statement<'_>, at: usize, end: usize) {
         if sql.is_any(at + 1, &KEYS) {
             self.in_keys.extend((at..end).skip_while(|at| !sql.is(*at, "(")).map(|at| sql.name(at)));

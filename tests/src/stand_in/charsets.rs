@@ -20,7 +20,8 @@ const COLLATIONS: [&str; 13] = [
     "utf8mb4_0900_ai_ci",
     "utf8mb4_0900_bin",
 ];
-/// TiDB's latin1 holds UTF-8. So MySQL has such a column in utf8mb4, with this collation, which TiDB lacks, as its mark.
+/// TiDB stores UTF-8 in latin1 columns. The stand-in therefore creates them as utf8mb4, and marks them with
+/// this collation, which TiDB lacks.
 const FOR_LATIN1: &str = "utf8mb4_0900_as_cs";
 
 fn collations(state: &State) -> impl Iterator<Item = &'static str> {
@@ -35,7 +36,8 @@ fn default_of(charset: &str) -> String {
     }
 }
 
-/// A query with the rows of a table of `information_schema`.
+/// Returns a query that produces TiDB's rows of the `information_schema` table `name`, or `None` if MySQL's
+/// table is used.
 pub(super) fn table(name: &str, state: &State) -> Option<String> {
     let rows: Vec<String> = match name {
         "collations" if state.has(Switch::FewCollations) => {
@@ -51,7 +53,7 @@ pub(super) fn table(name: &str, state: &State) -> Option<String> {
     Some(rows.join(" UNION ALL "))
 }
 
-/// Introducers of literals.
+/// Rewrites or rejects the character set introducers of literals, such as `_latin1`, to match TiDB.
 pub(super) fn literals(sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
     for at in 0..sql.count() {
         let [b'_', charset @ ..] = sql.token(at) else { continue };
@@ -69,7 +71,7 @@ pub(super) fn literals(sql: &mut Statement<'_>, state: &mut State) -> Result<(),
     Ok(())
 }
 
-/// Names in definitions and settings.
+/// Rewrites or rejects the character set and collation names in a DDL or SET statement, to match TiDB.
 pub(super) fn names(sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
     let values = |words: &str| -> Vec<usize> {
         let behind = sql.positions(words).into_iter().map(|at| at + words.split(' ').count());
@@ -104,7 +106,7 @@ pub(super) fn names(sql: &mut Statement<'_>, state: &mut State) -> Result<(), Re
     Ok(())
 }
 
-/// MySQL's definition with TiDB's names.
+/// Replaces the character set and collation names in MySQL's output with those that TiDB would show.
 pub(super) fn shown(create: &str) -> String {
     let create = create.replace(FOR_LATIN1, "latin1_bin").replace("utf8mb3", "utf8");
     create

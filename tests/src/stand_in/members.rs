@@ -12,7 +12,8 @@ pub(super) fn defined(sql: &Statement<'_>) -> BTreeSet<String> {
     types.into_iter().filter_map(|at| Some(sql.name(at.checked_sub(1)?))).collect()
 }
 
-/// Quotes the numbers. MySQL then does what TiDB does: it looks for such a label, and only then for such an index.
+/// Quotes the numbers that an UPDATE assigns to `columns`. MySQL then behaves like TiDB: it matches each
+/// number against the labels first, and only then uses it as an index.
 pub(super) fn quote_numbers(sql: &mut Statement<'_>, columns: &BTreeSet<String>, state: &mut State) {
     for (column, first, last) in sql.assignments() {
         if !columns.contains(&sql.name(column)) {

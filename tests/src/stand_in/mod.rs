@@ -1,5 +1,5 @@
-//! A stand-in for TiDB: a proxy in front of a real MySQL that has TiDB's manners, as far as [`Switch`] names them. It reads SQL with a
-//! lexer of its own, so that it shares no mistake with the product.
+//! A stand-in for TiDB: a proxy in front of a real MySQL server that imitates the TiDB behaviours listed in
+//! [`Switch`]. It has its own SQL lexer, so that it shares no bugs with the product.
 
 mod alter;
 mod cascades;
@@ -24,7 +24,8 @@ pub use self::state::Job;
 use self::state::Shared;
 pub use self::switch::Switch;
 
-/// Listens on a free port of 127.0.0.1; accounts are those of the MySQL behind it. Ends when dropped.
+/// A TiDB stand-in on a free port of 127.0.0.1, which uses the accounts of the MySQL server behind it. It
+/// stops when dropped.
 #[derive(Debug)]
 pub struct StandIn {
     port: u16,
@@ -33,21 +34,21 @@ pub struct StandIn {
 }
 
 impl StandIn {
-    /// In front of the MySQL on this port.
-    pub async fn start(mysql: u16, switches: &[Switch]) -> Result<Self> {
+    /// Starts a stand-in with the given behaviours in front of the MySQL server on `mysql_port`.
+    pub async fn start(mysql_port: u16, switches: &[Switch]) -> Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let port = listener.local_addr()?.port();
         let shared = Arc::new(Shared::default());
         shared.lock().switches = switches.iter().copied().collect();
         let state = Arc::clone(&shared);
         let acceptor = tokio::spawn(async move {
-            // Dropping the set with this task ends every connection.
+            // Aborting this task drops the set, which closes every connection.
             let mut sessions = JoinSet::new();
             loop {
                 tokio::select! {
                     accepted = listener.accept() => match accepted {
-                        Ok((client, _)) => drop(sessions.spawn(session::serve(client, mysql, Arc::clone(&state)))),
-                        Err(e) => eprintln!("the stand-in cannot accept: {e}"),
+                        Ok((client, _)) => drop(sessions.spawn(session::serve(client, mysql_port, Arc::clone(&state)))),
+                        Err(e) => eprintln!("the TiDB stand-in cannot accept a connection: {e}"),
                     },
                     // A session that ends with an error closes its connection, which its client sees.
                     Some(_) = sessions.join_next() => {}
@@ -57,12 +58,12 @@ impl StandIn {
         Ok(Self { port, shared, acceptor })
     }
 
-    /// Its port.
+    /// Returns the port on which the stand-in listens.
     pub fn port(&self) -> u16 {
         self.port
     }
 
-    /// From the next statement on.
+    /// Turns a TiDB behaviour on or off, starting with the next statement.
     pub fn set(&self, switch: Switch, on: bool) {
         let switches = &mut self.shared.lock().switches;
         if on {
@@ -72,52 +73,54 @@ impl StandIn {
         };
     }
 
-    /// How often a switch has changed what MySQL would have done.
+    /// Returns how often a switch has changed what MySQL would have done.
     pub fn hits(&self, switch: Switch) -> u64 {
         self.shared.lock().hits.get(&switch).copied().unwrap_or(0)
     }
 
-    /// Each packet waits so long, as the round trip to a distant server does.
+    /// Delays each request by `round_trip`, to simulate a distant server.
     pub fn delay(&self, round_trip: Duration) {
         self.shared.lock().delay = round_trip;
     }
 
-    /// While this is on, every login fails with 1105, as it does at a TiProxy that has no TiDB server.
+    /// Makes every login fail with error 1105 while `on` is true, like a TiProxy that has no TiDB server.
     pub fn refuse_logins(&self, on: bool) {
         self.shared.lock().refuses_logins = on;
     }
 
-    /// The number of logins that [`Self::refuse_logins`] has rejected.
+    /// Returns the number of logins that [`Self::refuse_logins`] has rejected.
     pub fn refused_logins(&self) -> u64 {
         self.shared.lock().refused_logins
     }
 
-    /// All DDL so far, oldest first.
+    /// Returns all DDL jobs so far, oldest first.
     pub fn jobs(&self) -> Vec<Job> {
         self.shared.lock().jobs.clone()
     }
 
-    /// The next job with this in its text stays `running`, without an effect, until [`Self::release`].
+    /// Keeps the next DDL job that contains `text` in the state `running`, without executing it, until
+    /// [`Self::release`].
     pub fn hold_job(&self, text: &str) {
         self.shared.lock().hold_job = Some(text.to_owned());
     }
 
-    /// The next statement with these tokens, given with blanks between them, is not begun until [`Self::release`]: it is still on its way.
+    /// Holds back the next statement that contains the space-separated tokens in `text` until
+    /// [`Self::release`], as if it were still in transit.
     pub fn hold_statement(&self, text: &str) {
         self.shared.lock().hold_statement = Some(text.to_owned());
     }
 
-    /// Whether something is held.
+    /// Returns whether a job or statement is currently held.
     pub fn holds(&self) -> bool {
         self.shared.released.receiver_count() > 0
     }
 
-    /// Lets what is held go on.
+    /// Lets the held jobs and statements continue.
     pub fn release(&self) {
         self.shared.released.send_replace(());
     }
 
-    /// Ends every connection as KILL does.
+    /// Closes every connection, as KILL does.
     pub fn kill_all(&self) {
         self.shared.lock().sessions.values().for_each(|killed| _ = killed.send_replace(true));
     }

@@ -1,4 +1,4 @@
-//! Changes a statement, and its answer, so that MySQL does what TiDB would; or refuses it.
+//! Rewrites or rejects statements, and rewrites their responses, so that MySQL behaves like TiDB.
 
 use super::state::{Refusal, State, Table};
 use super::statement::{Statement, find, hex};
@@ -18,14 +18,14 @@ const VARIABLES: [(&str, &str); 5] = [
     (EXPLICIT_RANDOM, "OFF"),
 ];
 
-/// What one connection has done so far.
+/// The session state that determines how one connection's statements are rewritten.
 #[derive(Default)]
 pub(super) struct Rewriter {
-    /// MySQL's.
+    /// The connection id on the MySQL server.
     pub id: u64,
     pub has_locks: bool,
     optimistic: bool,
-    /// Bytes of the open transaction.
+    /// The size in bytes of the open transaction, if there is one.
     written: Option<usize>,
     explicit_random: bool,
     skips_statistics: bool,
@@ -40,6 +40,8 @@ impl Rewriter {
         Self { id, ..Self::default() }
     }
 
+    /// Applies the enabled TiDB behaviours to a statement. Returns TiDB's error if TiDB would reject the
+    /// statement.
     pub fn statement(&mut self, sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
         self.tables(sql, state)?;
         charsets::literals(sql, state)?;
@@ -86,7 +88,8 @@ impl Rewriter {
         Ok(())
     }
 
-    /// The first name with its database is the statement's table.
+    /// Tracks created and dropped tables, and imitates AUTO_RANDOM, ENUM assignment and case-insensitive
+    /// names. The first qualified name is taken as the statement's table.
     fn tables(&self, sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
         let Some(dot) = (1..sql.count()).find(|at| sql.token(*at) == b".") else { return Ok(()) };
         let (key, name) = ((sql.name(dot - 1), sql.name(dot + 1)), sql.spelled(dot + 1));
@@ -101,16 +104,16 @@ impl Rewriter {
             table.member_columns.extend(members::defined(sql));
         }
         let member_columns = table.member_columns.clone();
-        let (made_as, gives_random) =
+        let (created_as, inserts_auto_random) =
             (table.name.clone(), table.auto_random && sql.is_any(0, &["INSERT", "REPLACE"]));
-        if gives_random && !self.explicit_random && state.applies(Switch::AutoRandom) {
+        if inserts_auto_random && !self.explicit_random && state.applies(Switch::AutoRandom) {
             return Err((8216, "Explicit insertion on auto_random column is disabled".to_owned()));
         }
         if !member_columns.is_empty() {
             members::quote_numbers(sql, &member_columns, state);
         }
-        if made_as != name && state.applies(Switch::FoldedNames) {
-            sql.replace(dot + 1, dot + 1, format!("`{made_as}`"));
+        if created_as != name && state.applies(Switch::FoldedNames) {
+            sql.replace(dot + 1, dot + 1, format!("`{created_as}`"));
         }
         if sql.is_any(0, &["DROP TABLE", "RENAME TABLE"]) {
             state.tables.remove(&key);
@@ -118,6 +121,7 @@ impl Rewriter {
         Ok(())
     }
 
+    /// Adds TiDB's statistics timeout warning to `@@warning_count` after an UPDATE or DELETE.
     fn statistics(&mut self, sql: &mut Statement<'_>, state: &mut State) {
         if self.warned {
             for at in sql.positions("@@warning_count") {
@@ -129,6 +133,7 @@ impl Rewriter {
             && state.applies(Switch::StatisticsTimeouts);
     }
 
+    /// Rejects a write that exceeds the row size limit or the transaction size limit.
     fn sizes(&mut self, sql: &Statement<'_>, state: &mut State) -> Result<(), Refusal> {
         let repeated = sql.positions("REPEAT (").into_iter().filter_map(|at| sql.name(at + 4).parse().ok());
         let mut largest: usize = repeated.max().unwrap_or(0);
@@ -149,6 +154,8 @@ impl Rewriter {
         Ok(())
     }
 
+    /// Tracks the session variables that a SET changes, turns TiDB-only settings into no-ops, and evaluates
+    /// subqueries eagerly.
     fn set(&mut self, sql: &mut Statement<'_>, state: &mut State) {
         for at in sql.positions("foreign_key_checks =") {
             self.skips_foreign_keys = sql.is_any(at + 2, &["0", "OFF"]);
@@ -165,6 +172,8 @@ impl Rewriter {
         sql.replace(0, 0, head);
     }
 
+    /// Rewrites the functions and system variables whose results differ on TiDB, such as `CONNECTION_ID()`
+    /// and the locking functions.
     fn functions(&mut self, sql: &mut Statement<'_>, state: &mut State) {
         for at in sql.positions("@@hostname").into_iter().filter(|_| state.applies(Switch::SeveralServers)) {
             sql.replace(at, at, format!("'tidb-{}'", self.id));
@@ -188,7 +197,8 @@ impl Rewriter {
     }
 }
 
-/// TiDB ignores LINEAR. Its hash function for KEY differs from MySQL's, for which MySQL's other KEY method stands here.
+/// Changes the partitioning method, so that rows go to other partitions than on MySQL. TiDB ignores LINEAR,
+/// and LINEAR KEY stands in for its different KEY hash function.
 fn partitions(sql: &mut Statement<'_>, state: &mut State) {
     for at in
         sql.positions("PARTITION BY LINEAR").into_iter().filter(|_| state.applies(Switch::OtherPartitions))
@@ -201,6 +211,7 @@ fn partitions(sql: &mut Statement<'_>, state: &mut State) {
     }
 }
 
+/// Kills the stand-in session that a KILL statement names, and replaces the statement with a no-op.
 fn kill(sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
     let id = sql.name(sql.count() - 1).parse::<u64>().ok().and_then(|id| id.checked_sub(state.id_base()));
     if let Some(killed) = id.and_then(|id| state.sessions.get(&id)) {
@@ -212,6 +223,8 @@ fn kill(sql: &mut Statement<'_>, state: &mut State) -> Result<(), Refusal> {
     Ok(())
 }
 
+/// Rewrites references to `information_schema`, so that queries see TiDB's DDL jobs, sessions, collations and
+/// foreign keys.
 fn information_schema(sql: &mut Statement<'_>, state: &mut State) {
     for (parents, own) in
         [("UNIQUE_CONSTRAINT_SCHEMA", "CONSTRAINT_SCHEMA"), ("REFERENCED_TABLE_SCHEMA", "TABLE_SCHEMA")]
@@ -250,21 +263,22 @@ fn information_schema(sql: &mut Statement<'_>, state: &mut State) {
     }
 }
 
-/// Of a statement that MySQL has executed.
-pub(super) fn answer(sql: &Statement<'_>, answer: &mut Answer, state: &State) {
+/// Rewrites MySQL's response to a successful query for variables or definitions into what TiDB would return.
+pub(super) fn answer(sql: &Statement<'_>, response: &mut Answer, state: &State) {
     if sql.is(0, "SHOW VARIABLES") {
-        answer.change_rows(|rows| {
+        response.change_rows(|rows| {
             for row in rows
                 .iter_mut()
                 .filter(|row| row[0] == "lower_case_table_names" && state.has(Switch::FoldedNames))
             {
                 row[1] = "2".to_owned();
             }
-            let asked = VARIABLES.into_iter().filter(|(name, _)| find(sql.text, name.as_bytes()).is_some());
-            rows.extend(asked.map(|(name, value)| vec![name.to_owned(), value.to_owned()]));
+            let requested =
+                VARIABLES.into_iter().filter(|(name, _)| find(sql.text, name.as_bytes()).is_some());
+            rows.extend(requested.map(|(name, value)| vec![name.to_owned(), value.to_owned()]));
         });
     } else if sql.is(0, "SELECT @@character_set_database , @@collation_database") {
-        answer.change_rows(|rows| {
+        response.change_rows(|rows| {
             rows[0][1] = charsets::shown(&rows[0][1]);
             rows[0][0] = rows[0][1].split('_').next().unwrap_or_default().to_owned();
         });
@@ -274,7 +288,7 @@ pub(super) fn answer(sql: &Statement<'_>, answer: &mut Answer, state: &State) {
             Some((key, rest)) => format!("{key}) /*T![clustered_index] CLUSTERED */{rest}"),
             None => line.to_owned(),
         };
-        answer.change_rows(|rows| {
+        response.change_rows(|rows| {
             rows[0][1] = charsets::shown(&rows[0][1]).split_inclusive('\n').map(clustered).collect()
         });
     }

@@ -1,4 +1,4 @@
-//! One client's connection: its packets, statement by statement.
+//! Serves one client connection, executing each request statement by statement.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use super::statement::{Statement, hex, statements};
 use super::switch::Switch;
 use super::wire::{Answer, PING, QUERY, Wire, log_in};
 
-/// Stands for the hour after which a user lock is lost.
+/// Stands in for the hour after which TiDB loses a user-level lock.
 const LOCK_LIFE: Duration = Duration::from_secs(1);
-/// Longer than a new take-over needs to reach the same row.
+/// This delay is longer than a new takeover needs to reach the same row.
 const LATE_COMMIT: Duration = Duration::from_secs(1);
-/// One of so many commits.
+/// One in this many commits fails with a conflict.
 const CONFLICTS: u64 = 11;
 const UNKNOWN: u64 = 53;
 const SYNTAX_ERROR: u16 = 1064;
@@ -32,6 +32,7 @@ struct Session {
     killed: watch::Receiver<bool>,
 }
 
+/// Logs a client in to the MySQL server on `port`, and serves the client until it disconnects or is killed.
 pub(super) async fn serve(client: TcpStream, port: u16, shared: Arc<Shared>) -> Result<()> {
     let mut client = Wire::new(client)?;
     let mut mysql = Wire::new(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?)?;
@@ -50,10 +51,12 @@ pub(super) async fn serve(client: TcpStream, port: u16, shared: Arc<Shared>) -> 
 }
 
 impl Session {
+    /// Executes a statement on the MySQL server without rewriting it.
     async fn query(&mut self, sql: impl AsRef<[u8]>) -> Result<Answer> {
         self.mysql.command(QUERY, sql.as_ref(), &mut self.client).await
     }
 
+    /// Initialises the session, then handles the client's commands until the connection is closed or killed.
     async fn commands(&mut self) -> Result<()> {
         for (switch, set) in [
             (Switch::NoGapLocks, "SET transaction_isolation = 'READ-COMMITTED'"),
@@ -67,7 +70,7 @@ impl Session {
             tokio::select! {
                 biased;
                 _ = self.killed.changed() => return Ok(()),
-                // It only speaks unasked when it ends the connection.
+                // MySQL sends unsolicited data only when it closes the connection.
                 _ = self.mysql.readable() => return Ok(()),
                 _ = self.client.readable() => {}
                 () = tokio::time::sleep(LOCK_LIFE), if self.rewriter.has_locks => {
@@ -92,12 +95,13 @@ impl Session {
         }
     }
 
-    /// Gives the last answer; those before it are queued.
+    /// Executes the statements of a request up to the first error. Returns the last response, after queueing
+    /// the earlier responses for the client.
     async fn packet(&mut self, text: &[u8]) -> Result<Answer> {
         let mut all = statements(text);
         let count = all.len();
         if count > 1 && self.shared.applies(Switch::ParseFirst) {
-            // Rows are left to MySQL: it would read them twice.
+            // Skip the syntax check for DML, because MySQL would parse the row data twice.
             for sql in all
                 .iter()
                 .filter(|sql| !sql.writes_rows() && !sql.is_any(0, &["BEGIN", "COMMIT", "ROLLBACK"]))
@@ -120,16 +124,18 @@ impl Session {
         Ok((1065, "Query was empty".to_owned()).into())
     }
 
+    /// Executes one statement with the enabled TiDB behaviours. An SQL error is returned as a response,
+    /// whereas `Err` closes the connection.
     async fn statement(&mut self, sql: &mut Statement<'_>) -> Result<Answer> {
-        let is_meant = |words: &mut String| !sql.positions(words).is_empty();
-        if self.shared.lock().hold_statement.take_if(is_meant).is_some() {
+        let should_hold = |words: &mut String| !sql.positions(words).is_empty();
+        if self.shared.lock().hold_statement.take_if(should_hold).is_some() {
             let mut released = self.shared.released.subscribe();
             tokio::select! { _ = released.changed() => {}, _ = self.killed.changed() => {} }
         }
         ensure!(!*self.killed.borrow(), "killed");
         ensure!(
             !self.client.is_gone() || self.shared.applies(Switch::OrphanedPackets),
-            "the client has gone"
+            "the client has disconnected"
         );
         if let Err(refusal) = self.rewriter.statement(sql, &mut self.shared.lock()) {
             return Ok(refusal.into());
@@ -170,6 +176,8 @@ impl Session {
         Ok(())
     }
 
+    /// Sets the `ON UPDATE CURRENT_TIMESTAMP` columns of the child rows that the statement's referential
+    /// actions will change, as TiDB does.
     async fn touch_children(&mut self, sql: &Statement<'_>) -> Result<()> {
         let cascades = {
             let state = self.shared.lock();
@@ -189,6 +197,8 @@ impl Session {
         Ok(())
     }
 
+    /// Commits the transaction. If the switches are on, periodically injects a conflict or a disconnect with
+    /// an unknown outcome.
     async fn commit(&mut self) -> Result<Answer> {
         let number = {
             let mut state = self.shared.lock();
@@ -201,7 +211,7 @@ impl Session {
                 tokio::time::sleep(after).await;
                 self.query("COMMIT").await?;
             }
-            bail!("the outcome of a commit is not known");
+            bail!("closed the connection to simulate a commit with an unknown outcome");
         }
         if number.is_multiple_of(CONFLICTS) && self.shared.applies(Switch::CommitConflicts) {
             self.query("ROLLBACK").await?;
@@ -210,6 +220,7 @@ impl Session {
         self.query("COMMIT").await
     }
 
+    /// Executes a DDL statement as a job that a test can hold, and records its state in the job list.
     async fn job(&mut self, sql: &mut Statement<'_>) -> Result<Answer> {
         let text = String::from_utf8_lossy(sql.text).into_owned();
         let (id, held) = {
@@ -224,7 +235,7 @@ impl Session {
             match self.query(sql.rewritten()).await {
                 Ok(answer) if answer.error().is_none() => ("synced", Ok(answer)),
                 Ok(answer) => ("rollback done", Ok(answer)),
-                // MySQL has died, and nobody knows. A TiDB would.
+                // MySQL has died, so the outcome is unknown. A real TiDB would know it.
                 lost => ("unknown to the stand-in", lost),
             }
         };
@@ -233,7 +244,8 @@ impl Session {
         answer
     }
 
-    /// Whether a job that is held is still to be executed when it is released.
+    /// Waits while a DDL job is held. Returns true when the job is released, or false if a KILL or a
+    /// disconnect cancels it.
     async fn outlasts_hold(&mut self) -> bool {
         let mut released = self.shared.released.subscribe();
         let mut has_client = true;

@@ -1,4 +1,4 @@
-//! What all connections of a stand-in share.
+//! The state that all connections of a stand-in share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,12 +8,12 @@ use tokio::sync::watch;
 
 use super::switch::Switch;
 
-/// One DDL statement.
+/// An entry in the list of DDL jobs.
 #[derive(Debug, Clone)]
 pub struct Job {
-    /// As it was sent, with its comments.
+    /// The statement as the client sent it, including comments.
     pub text: String,
-    /// In TiDB's words: `running`, `synced`, `cancelled`, `rollback done`.
+    /// TiDB's name for the job's state: `running`, `synced`, `cancelled` or `rollback done`.
     pub state: &'static str,
 }
 
@@ -23,7 +23,7 @@ pub(super) struct State {
     pub hits: BTreeMap<Switch, u64>,
     pub delay: Duration,
     pub jobs: Vec<Job>,
-    /// By MySQL's id, with what kills each.
+    /// The kill signal of each session, by MySQL connection id.
     pub sessions: BTreeMap<u64, watch::Sender<bool>>,
     pub hold_job: Option<String>,
     pub hold_statement: Option<String>,
@@ -32,13 +32,13 @@ pub(super) struct State {
     pub refused_logins: u64,
     /// Some DDL has created a foreign key. Until then no statement needs a catalog query for its cascades.
     pub has_foreign_keys: bool,
-    /// By database and name in lower case.
+    /// The tables created through the stand-in, by lower-case database and table name.
     pub tables: BTreeMap<(String, String), Table>,
 }
 
 #[derive(Debug)]
 pub(super) struct Table {
-    /// As it was spelled when it was made.
+    /// The name as spelled in CREATE TABLE.
     pub name: String,
     pub auto_random: bool,
     /// The names of its ENUM and SET columns, in lower case.
@@ -46,18 +46,19 @@ pub(super) struct Table {
 }
 
 impl State {
+    /// Returns whether the switch is on, without counting a hit.
     pub fn has(&self, switch: Switch) -> bool {
         self.switches.contains(&switch)
     }
 
-    /// Whether the switch is on; counts that it has had its effect.
+    /// Returns whether the switch is on, and counts a hit if it is.
     pub fn applies(&mut self, switch: Switch) -> bool {
         let on = self.has(switch);
         *self.hits.entry(switch).or_default() += u64::from(on);
         on
     }
 
-    /// What is added to MySQL's connection ids.
+    /// Returns the offset that the stand-in adds to MySQL's connection ids.
     pub fn id_base(&self) -> u64 {
         if self.has(Switch::WideIds) { 1 << 62 } else { 0 }
     }
@@ -74,10 +75,11 @@ impl Shared {
         self.state.lock()
     }
 
+    /// Returns whether the switch is on, and counts a hit if it is.
     pub fn applies(&self, switch: Switch) -> bool {
         self.lock().applies(switch)
     }
 }
 
-/// An error that the stand-in answers by itself: number and text.
+/// The code and message of an error that the stand-in itself returns.
 pub(super) type Refusal = (u16, String);

@@ -1,33 +1,35 @@
-//! A packet's statements, and their tokens.
+//! Splits a request into statements and tokens. Positions in a statement are token indexes.
 
 use std::ops::Range;
 
-/// One statement, with the changes that are to be made to its text.
+/// A tokenised statement with pending replacements.
 pub(super) struct Statement<'a> {
     pub text: &'a [u8],
-    /// Without blanks and comments.
+    /// The byte range of each token. Whitespace and comments are not tokens.
     tokens: Vec<Range<usize>>,
     changes: Vec<(Range<usize>, Vec<u8>)>,
 }
 
-pub(super) fn statements(mut packet: &[u8]) -> Vec<Statement<'_>> {
+/// Splits a multi-statement request at its semicolons, skipping empty statements.
+pub(super) fn statements(mut request: &[u8]) -> Vec<Statement<'_>> {
     let mut all = Vec::new();
-    while !packet.is_empty() {
+    while !request.is_empty() {
         let (mut tokens, mut at) = (Vec::new(), 0);
-        while at < packet.len() && packet[at] != b';' {
-            let (length, counts) = token(&packet[at..]);
-            tokens.extend(counts.then_some(at..at + length));
+        while at < request.len() && request[at] != b';' {
+            let (length, is_token) = token(&request[at..]);
+            tokens.extend(is_token.then_some(at..at + length));
             at += length;
         }
         if !tokens.is_empty() {
-            all.push(Statement { text: &packet[..at], tokens, changes: Vec::new() });
+            all.push(Statement { text: &request[..at], tokens, changes: Vec::new() });
         }
-        packet = packet.get(at + 1..).unwrap_or_default();
+        request = request.get(at + 1..).unwrap_or_default();
     }
     all
 }
 
-/// The length of what begins here, and whether it is a token.
+/// Returns the length of the lexical element at the start of `rest`, and whether it is a token rather than
+/// whitespace or a comment.
 fn token(rest: &[u8]) -> (usize, bool) {
     let in_word = |b: &u8| b.is_ascii_alphanumeric() || matches!(b, b'_' | b'@' | b'$' | 0x80..);
     match rest {
@@ -54,7 +56,7 @@ pub(super) fn find(text: &[u8], part: &[u8]) -> Option<usize> {
     text.windows(part.len()).position(|window| window == part)
 }
 
-/// A string literal that needs no escapes.
+/// Formats bytes as a hexadecimal literal, which needs no escaping.
 pub(super) fn hex(text: &[u8]) -> String {
     let digits =
         text.iter().flat_map(|byte| [byte >> 4, byte & 15]).filter_map(|n| char::from_digit(n.into(), 16));
@@ -66,30 +68,32 @@ impl<'a> Statement<'a> {
         self.tokens.len()
     }
 
-    /// Empty behind the last one.
+    /// Returns the token at index `at`, or an empty slice past the last token.
     pub fn token(&self, at: usize) -> &'a [u8] {
         self.tokens.get(at).map_or(&[], |token| &self.text[token.clone()])
     }
 
-    /// A token without its quotes.
+    /// Returns a token without its quotes.
     pub fn spelled(&self, at: usize) -> String {
         String::from_utf8_lossy(self.token(at)).trim_matches(['`', '\'']).to_owned()
     }
 
-    /// The same in lower case.
+    /// Returns a token without its quotes, in lower case.
     pub fn name(&self, at: usize) -> String {
         self.spelled(at).to_lowercase()
     }
 
-    /// Whether these tokens, with blanks between them, stand here.
+    /// Returns whether the tokens starting at `at` equal the space-separated `words`, ignoring case.
     pub fn is(&self, at: usize, words: &str) -> bool {
         words.split(' ').zip(at..).all(|(word, at)| self.token(at).eq_ignore_ascii_case(word.as_bytes()))
     }
 
+    /// Returns whether the tokens starting at `at` match any of the `choices`.
     pub fn is_any(&self, at: usize, choices: &[&str]) -> bool {
         choices.iter().any(|words| self.is(at, words))
     }
 
+    /// Returns every token index at which the space-separated `words` occur.
     pub fn positions(&self, words: &str) -> Vec<usize> {
         let first = words.split(' ').next().unwrap_or_default().len();
         (0..self.count()).filter(|at| self.tokens[*at].len() == first && self.is(*at, words)).collect()
@@ -103,7 +107,8 @@ impl<'a> Statement<'a> {
         self.is_any(0, &["INSERT", "REPLACE", "UPDATE", "DELETE"])
     }
 
-    /// The assignments of an UPDATE: the positions of the column and of the first and last token of its value.
+    /// Returns, for each assignment of an UPDATE, the token indexes of the column and of the first and last
+    /// token of the value.
     pub fn assignments(&self) -> Vec<(usize, usize, usize)> {
         let mut found = Vec::new();
         let Some(set) = self.positions("SET").first().copied().filter(|_| self.is(0, "UPDATE")) else {
@@ -119,7 +124,8 @@ impl<'a> Statement<'a> {
         found
     }
 
-    /// Where the item of a list ends that begins here: at a comma, a closing parenthesis, or the end.
+    /// Returns the index of the comma, closing parenthesis or end of statement that terminates the list item
+    /// starting at `at`.
     pub fn item_end(&self, mut at: usize) -> usize {
         loop {
             at = match self.token(at) {
@@ -130,7 +136,7 @@ impl<'a> Statement<'a> {
         }
     }
 
-    /// The parenthesis that closes this one.
+    /// Returns the index of the parenthesis that closes the parenthesis at `open`.
     pub fn closing(&self, open: usize) -> usize {
         let mut at = self.item_end(open + 1);
         while self.token(at) == b"," {
@@ -139,21 +145,23 @@ impl<'a> Statement<'a> {
         at
     }
 
+    /// Returns the byte range of the tokens `first..=last`.
     fn span(&self, first: usize, last: usize) -> Range<usize> {
         let end = self.text.len();
         self.tokens.get(first).map_or(end, |t| t.start)..self.tokens.get(last).map_or(end, |t| t.end)
     }
 
-    /// The text from one token to another, with both.
+    /// Returns the original text of the tokens `first..=last`.
     pub fn between(&self, first: usize, last: usize) -> &'a [u8] {
         &self.text[self.span(first, last)]
     }
 
+    /// Records a replacement of the tokens `first..=last`, which [`Self::rewritten`] applies.
     pub fn replace(&mut self, first: usize, last: usize, text: impl Into<Vec<u8>>) {
         self.changes.push((self.span(first, last), text.into()));
     }
 
-    /// The text with all changes.
+    /// Returns the statement's text with all replacements applied.
     pub fn rewritten(&mut self) -> Vec<u8> {
         self.changes.sort_by_key(|(span, _)| span.start);
         let (mut out, mut at) = (Vec::with_capacity(self.text.len()), 0);

@@ -1,77 +1,85 @@
-//! The ways in which the stand-in differs from MySQL. Each names where TiDB has it: a file below `pkg/` of pingcap/tidb, a page of its
-//! documentation, or "inferred" where it was concluded and not read.
+//! The TiDB behaviours in which the stand-in differs from MySQL. Each cites its origin: a file under `pkg/`
+//! in pingcap/tidb, a page of the TiDB documentation, or "inferred" if neither states it.
 
 macro_rules! switches {
     ($($(#[$doc:meta])+ $name:ident,)+) => {
-        /// One of TiDB's manners.
+        /// A TiDB behaviour that the stand-in can imitate.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Switch { $($(#[$doc])+ $name,)+ }
 
         impl Switch {
-            /// All of them.
+            /// Every switch.
             pub const ALL: &[Self] = &[$(Self::$name,)+];
         }
     };
 }
 
 switches! {
-    /// A SET executes its subqueries also in a branch that is not taken (planner/core/expression_rewriter.go).
+    /// SET executes its subqueries even in a branch that is not taken (planner/core/expression_rewriter.go).
     EagerSubqueries,
-    /// A syntax error anywhere in a packet executes none of it (server/conn.go).
+    /// A syntax error anywhere in a multi-statement request prevents all of its statements from running
+    /// (server/conn.go).
     ParseFirst,
-    /// Each connection has another `@@hostname`, as behind a balancer (inferred).
+    /// Each connection has a different `@@hostname`, as behind a load balancer (inferred).
     SeveralServers,
     /// Connection ids have 64 bits (page "KILL").
     WideIds,
     /// KILL of an unknown id succeeds (executor/simple.go).
     SilentKill,
-    /// `IS_USED_LOCK` gives 1 and not the holder (page "Locking Functions").
+    /// `IS_USED_LOCK` returns 1 instead of the holder's connection id (page "Locking Functions").
     AnonymousLocks,
-    /// `GET_LOCK` waits at least a second (same page), and a lock is lost without a word after an hour, here a second (inferred).
+    /// `GET_LOCK` waits at least a second (same page). A lock is silently lost after an hour, which is a
+    /// second here (inferred).
     FadingLocks,
     /// `ROW_COUNT()` is 0 after LOAD DATA (executor/executor.go).
     UncountedLoad,
     /// LOAD DATA commits the open transaction, up to 7.5 (page "LOAD DATA").
     CommittingLoad,
-    /// A DDL goes on when its client is lost (page "ADMIN SHOW DDL").
+    /// DDL continues after its client disconnects (page "ADMIN SHOW DDL").
     DetachedDdl,
     /// There is `information_schema.ddl_jobs` (infoschema/tables.go).
     JobList,
-    /// KILL cancels the connection's job; without this the job outlives it, as at a shutdown (ddl/executor.go).
+    /// KILL cancels the connection's DDL job. Without this switch the job outlives the connection, as in a
+    /// shutdown (ddl/executor.go).
     KillCancelsJob,
     /// Each change of an ALTER is checked against the table as it was before (ddl/multi_schema_change.go).
     SeparateChanges,
-    /// Few character sets and collations, and these by name only (page "Character Set and Collation", sessionctx/variable/varsutil.go).
+    /// Only a few character sets and collations are supported, and only by name (page "Character Set and
+    /// Collation", sessionctx/variable/varsutil.go).
     FewCollations,
-    /// Nor those of MySQL 8, before 7.4 (same page).
+    /// The `0900` collations of MySQL 8 are unsupported too, as before 7.4 (same page).
     OldCollations,
     /// Default collations are the binary ones (same page).
     BinaryDefaults,
-    /// latin1 is not converted (parser/charset/encoding_latin1.go). Bytes that TiDB would keep as broken UTF-8 are refused here.
+    /// latin1 is not converted (parser/charset/encoding_latin1.go). The stand-in rejects bytes that TiDB
+    /// would store as invalid UTF-8.
     RawLatin1,
     /// A row has at most 6 MiB (page "TiDB Limitations").
     RowLimit,
-    /// A transaction has a limit, here 1 MiB (page "TiDB Configuration File").
+    /// The size of a transaction is limited, here to 1 MiB (page "TiDB Configuration File").
     TransactionLimit,
-    /// Now and then a COMMIT fails with 9007, 8022 or 8028 (page "Error Codes").
+    /// COMMIT occasionally fails with error 9007, 8022 or 8028 (page "Error Codes").
     CommitConflicts,
-    /// Now and then a connection ends at COMMIT: committed, not committed, or committed a little later (server/conn.go).
+    /// The connection occasionally closes during COMMIT. The transaction commits at once, a little later or
+    /// never (server/conn.go).
     UnknownCommits,
-    /// A packet is executed to its end when its client has gone (server/conn.go).
+    /// A multi-statement request runs to completion after its client disconnects (server/conn.go).
     OrphanedPackets,
-    /// Table names that differ in letter case mean one table (page "MySQL Compatibility").
+    /// Table names are case-insensitive (page "MySQL Compatibility").
     FoldedNames,
     /// There are no gap locks (page "Pessimistic Transaction Mode").
     NoGapLocks,
-    /// A plain BEGIN is optimistic, as in old clusters and in DM's sessions (same page). What would need a lock there is refused here.
+    /// A plain BEGIN is optimistic, as in old clusters and in DM's sessions (same page). The stand-in rejects
+    /// statements that would need a lock in such a transaction.
     OptimisticBegin,
-    /// An AUTO_RANDOM column takes given values only where the session allows it (page "Error Codes", 8216).
+    /// An AUTO_RANDOM column accepts explicit values only if the session allows them (page "Error Codes",
+    /// 8216).
     AutoRandom,
     /// The parent of a foreign key is listed with its child's database (executor/infoschema_reader.go).
     MislistedParents,
     /// There are no invisible columns; that they are a syntax error is inferred.
     VisibleColumns,
-    /// Foreign keys are said to be off, as before 6.6 (page "FOREIGN KEY").
+    /// Foreign keys are reported as disabled, as before 6.6 (page "FOREIGN KEY").
     NoForeignKeys,
     /// An UPDATE converts a number for an ENUM or SET column to text, which matches a label before an index (pingcap/tidb#56832).
     NumbersAsLabels,
@@ -91,16 +99,16 @@ switches! {
 }
 
 impl Switch {
-    /// Faults, and a limit that is far lower than TiDB's.
+    /// The switches that a healthy TiDB lacks: injected faults, and a limit far below the real one.
     const TROUBLES: [Self; 4] =
         [Self::CommitConflicts, Self::UnknownCommits, Self::StatisticsTimeouts, Self::TransactionLimit];
 
-    /// A healthy TiDB 6.5.
+    /// Returns the switches that imitate a healthy TiDB 6.5.
     pub fn tidb_6() -> Vec<Self> {
         Self::ALL.iter().copied().filter(|switch| !Self::TROUBLES.contains(switch)).collect()
     }
 
-    /// A healthy TiDB 8.5.
+    /// Returns the switches that imitate a healthy TiDB 8.5.
     pub fn tidb_8() -> Vec<Self> {
         let old = [Self::CommittingLoad, Self::OldCollations, Self::NoForeignKeys];
         Self::tidb_6().into_iter().filter(|switch| !old.contains(switch)).collect()

@@ -1,4 +1,4 @@
-//! As much of the MySQL protocol as it takes to pass statements on one by one.
+//! The subset of the MySQL protocol that is needed to forward statements one at a time.
 
 use anyhow::{Context as _, Result};
 use futures::FutureExt as _;
@@ -14,10 +14,11 @@ const OK: u8 = 0;
 const WANTS_FILE: u8 = 0xfb;
 const EOF: u8 = 0xfe;
 const ERROR: u8 = 0xff;
-/// Compression, TLS, session tracking, results without EOF, and query attributes: not offered, so that all answers have one form.
+/// The capabilities hidden from clients so that all responses have one format: compression, TLS, session
+/// tracking, results without EOF, and query attributes.
 const WITHHELD: u32 = 1 << 5 | 1 << 11 | 1 << 23 | 1 << 24 | 1 << 26 | 1 << 27;
 
-/// One end of a connection.
+/// A connection that reads and writes MySQL packets.
 pub(super) struct Wire {
     stream: BufReader<TcpStream>,
     sequence: u8,
@@ -30,7 +31,7 @@ impl Wire {
         Ok(Self { stream: BufReader::new(stream), sequence: 0, unsent: Vec::new() })
     }
 
-    /// Waits until something has come; false: the peer has gone.
+    /// Waits until data is available. Returns false if the peer has disconnected.
     pub async fn readable(&mut self) -> bool {
         self.stream.fill_buf().await.is_ok_and(|bytes| !bytes.is_empty())
     }
@@ -39,6 +40,7 @@ impl Wire {
         self.readable().now_or_never() == Some(false)
     }
 
+    /// Reads one payload, reassembling it if it spans several packets.
     pub async fn read(&mut self) -> Result<Vec<u8>> {
         let mut payload = Vec::new();
         loop {
@@ -53,11 +55,12 @@ impl Wire {
         }
     }
 
+    /// Splits a payload into packets and buffers them until the next flush.
     pub fn queue(&mut self, payload: &[u8]) {
-        for piece in payload.chunks(LONGEST).chain(payload.len().is_multiple_of(LONGEST).then_some(&[][..])) {
-            self.unsent.extend_from_slice(&piece.len().to_le_bytes()[..3]);
+        for part in payload.chunks(LONGEST).chain(payload.len().is_multiple_of(LONGEST).then_some(&[][..])) {
+            self.unsent.extend_from_slice(&part.len().to_le_bytes()[..3]);
             self.unsent.push(self.sequence);
-            self.unsent.extend_from_slice(piece);
+            self.unsent.extend_from_slice(part);
             self.sequence = self.sequence.wrapping_add(1);
         }
     }
@@ -75,7 +78,8 @@ impl Wire {
         Ok(self.stream.shutdown().await?)
     }
 
-    /// Sends a command to the server; a file that it asks for comes from the client.
+    /// Sends a command to the server and reads the complete response. Relays the file from `client` if the
+    /// server requests one for LOAD DATA LOCAL.
     pub async fn command(&mut self, kind: u8, text: &[u8], client: &mut Self) -> Result<Answer> {
         self.sequence = 0;
         self.send(&[&[kind], text].concat()).await?;
@@ -88,14 +92,14 @@ impl Wire {
             }
             first = self.read().await?;
         }
-        // Of a result: one behind the columns, one behind the rows.
-        let mut ends = if matches!(first.first(), Some(&(OK | ERROR))) { 0 } else { 2 };
+        // A result set has two EOF packets: one after the columns and one after the rows.
+        let mut pending_eofs = if matches!(first.first(), Some(&(OK | ERROR))) { 0 } else { 2 };
         let mut packets = vec![first];
-        while ends > 0 {
+        while pending_eofs > 0 {
             let packet = self.read().await?;
             match packet.first() {
-                Some(&ERROR) => ends = 0,
-                Some(&EOF) if packet.len() < 9 => ends -= 1,
+                Some(&ERROR) => pending_eofs = 0,
+                Some(&EOF) if packet.len() < 9 => pending_eofs -= 1,
                 _ => {}
             }
             packets.push(packet);
@@ -104,15 +108,18 @@ impl Wire {
     }
 }
 
-/// Lets the client log in at the server; gives the server's id of the connection. A `refusal` answers the client's
-/// handshake response instead.
+/// Relays the handshake between client and server, and returns the server's connection id. If `refusal` is
+/// set, sends that error to the client instead of authenticating it, and fails.
 pub(super) async fn log_in(client: &mut Wire, server: &mut Wire, refusal: Option<Refusal>) -> Result<u64> {
     let mut greeting = server.read().await?;
     if greeting.first() == Some(&ERROR) {
         client.send(&greeting).await?;
-        anyhow::bail!("MySQL takes no connection");
+        anyhow::bail!("the MySQL server rejected the connection");
     }
-    let id_at = 1 + greeting.iter().position(|b| *b == 0).context("a greeting without a version")?;
+    let id_at = 1 + greeting
+        .iter()
+        .position(|b| *b == 0)
+        .context("the MySQL server's greeting has no version string")?;
     let id = u32::from_le_bytes(greeting[id_at..id_at + 4].try_into()?);
     for (at, bits) in [13, 14, 18, 19].into_iter().zip(WITHHELD.to_le_bytes()) {
         greeting[id_at + at] &= !bits;
@@ -121,7 +128,7 @@ pub(super) async fn log_in(client: &mut Wire, server: &mut Wire, refusal: Option
     if let Some(refusal) = refusal {
         client.read().await?;
         client.send(&Answer::from(refusal).0.concat()).await?;
-        anyhow::bail!("the login is refused");
+        anyhow::bail!("the TiDB stand-in rejected the login");
     }
     loop {
         tokio::select! {
@@ -137,7 +144,7 @@ pub(super) async fn log_in(client: &mut Wire, server: &mut Wire, refusal: Option
     }
 }
 
-/// The packets that answer one statement.
+/// The packets of the response to one statement.
 pub(super) struct Answer(pub Vec<Vec<u8>>);
 
 impl From<Refusal> for Answer {
@@ -154,7 +161,7 @@ impl Answer {
         }
     }
 
-    /// Says that the answer of another statement follows.
+    /// Sets the status flag that tells the client that another result follows.
     pub fn announce_more(&mut self) {
         const MORE_RESULTS: u8 = 8;
         let Some(last) = self.0.last_mut() else { return };
@@ -162,7 +169,7 @@ impl Answer {
         last[status] |= MORE_RESULTS;
     }
 
-    /// The rows of a result that has text in all columns.
+    /// Returns the rows of a result set without NULL values. Fails if the response is an error.
     pub fn into_rows(mut self) -> Result<Vec<Vec<String>>> {
         anyhow::ensure!(self.error().is_none(), "{}", String::from_utf8_lossy(&self.0.concat()));
         let mut found = Vec::new();
@@ -170,7 +177,7 @@ impl Answer {
         Ok(found)
     }
 
-    /// Changes the rows of a result that has text in all columns.
+    /// Applies `change` to the rows of a result set without NULL values.
     pub fn change_rows(&mut self, change: impl FnOnce(&mut Vec<Vec<String>>)) {
         let rows = usize::from(self.0[0][0]) + 2..self.0.len() - 1;
         let decode = |row: &Vec<u8>| {
@@ -189,7 +196,7 @@ impl Answer {
     }
 }
 
-/// A number of variable length, and where it ends.
+/// Decodes the length-encoded integer at offset `at`, and returns its value and the offset after it.
 fn number(packet: &[u8], at: usize) -> (usize, usize) {
     let bytes = match packet[at] {
         0xfc => 2,
