@@ -168,6 +168,18 @@ wire_enum! {
     }
 }
 
+wire_enum! {
+    /// The kind of rule that a pre-check item refers to. It is the first word of `CheckItem::rule`.
+    RuleKind {
+        /// An entry of `routes`.
+        Route = "route",
+        /// An entry of `filters`.
+        Filter = "filter",
+        /// An entry of `block-allow-list`.
+        BlockAllowList = "block-allow-list",
+    }
+}
+
 impl worker::SubtaskReport {
     /// Returns the unit that the subtask is running, or `None` if it has not started one.
     pub fn unit(&self) -> Option<UnitKind> {
@@ -176,6 +188,20 @@ impl worker::SubtaskReport {
 }
 
 impl worker::CheckItem {
+    /// Returns the path of keys in the task file to the rule that the item refers to, or `None` if it refers to no rule.
+    pub fn rule_path(&self) -> Option<Vec<&str>> {
+        // Examples of the format: "route `orders`" and "block-allow-list `shop`: do-dbs `a`".
+        let mut parts = self.rule.split('`');
+        let (kind, name) = (RuleKind::parse(parts.next()?.trim())?, parts.next()?);
+        Some(match kind {
+            RuleKind::Route => vec!["routes", name],
+            RuleKind::Filter => vec!["filters", name],
+            RuleKind::BlockAllowList => {
+                vec!["block-allow-list", name, parts.next().unwrap_or_default().trim_matches([':', ' '])]
+            }
+        })
+    }
+
     /// Returns the result of the check. An unknown value counts as a failure.
     pub fn state(&self) -> CheckState {
         CheckState::parse(&self.state).unwrap_or(CheckState::Failure)

@@ -56,7 +56,7 @@ impl Eq for worker::Validation {}
 
 pub use ddl_text::normal_ddl;
 pub use kept::KeptConfigs;
-pub use kinds::{CheckState, FindingKind, MemberKind, UnitKind, WorkerStage};
+pub use kinds::{CheckState, FindingKind, MemberKind, RuleKind, UnitKind, WorkerStage};
 
 /// All wire files as an encoded `FileDescriptorSet`, for printing messages by reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

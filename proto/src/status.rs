@@ -2,15 +2,17 @@
 use std::time::Duration;
 
 use crate::{
+    UnitKind,
     ddl_text::normal_ddl,
+    error::Scope,
     pb::{
-        DumpStatus, LoadStatus, ProcessResult, RelayStatus, Stage as PbStage, SubTaskStatus, SyncStatus,
-        TableLoadStatus, UnitType, sub_task_status::Status as Detail,
+        DumpStatus, LoadStatus, ProcessResult, RelayStatus, Stage as PbStage, SubTaskStatus, SubtaskState,
+        SyncStatus, TableLoadStatus, UnitType, sub_task_status::Status as Detail,
     },
     validated::validation_status,
     worker::{
         LoadProgress, ProcessError, RelayReport, ShardDdl, SourceEnd, Stage, SubtaskReport, SyncProgress,
-        TableProgress,
+        TableProgress, Verdict,
     },
 };
 
@@ -32,36 +34,104 @@ pub fn end_not_known(source: &str, end: Option<&SourceEnd>, since: Duration) -> 
     format!("whether it is synced is not known, and `synced` is false: {why}{age}")
 }
 
-/// One subtask as its worker reported it. `current`: its source was asked where its binlog ends after the status was asked for.
-pub fn reported(source: &str, report: &SubtaskReport, current: bool) -> SubTaskStatus {
-    let unit = unit(&report.unit);
-    let detail = match unit {
-        UnitType::Sync => report.sync.as_ref().map(|sync| {
-            let mut status = sync_status(sync);
-            status.synced = current && sync.reached_end;
-            if let Some(ddl) = report.shards.as_ref().and_then(|shards| shards.ddl.as_ref()) {
-                status.blocking_dd_ls = vec![normal_ddl(&ddl.ddl)];
-                if ddl.waits {
-                    status.conflict_msg.clone_from(&ddl.reason);
+/// The status of a subtask: its last report, and how far that report can be trusted.
+///
+/// `query-status`, the HTTP API and the overview are all derived from this type, so that they agree on the stage, the lag and
+/// `synced`.
+#[derive(Clone, Copy, Debug)]
+pub struct ObservedSubtask<'a> {
+    /// The ID of the source.
+    pub source: &'a str,
+    /// The last report of the worker.
+    pub report: &'a SubtaskReport,
+    /// Whether the report is recent enough to describe the present.
+    pub is_fresh: bool,
+    /// Whether the worker read the end position of the source's binlog after the status was requested.
+    pub end_confirmed: bool,
+}
+
+impl ObservedSubtask<'_> {
+    /// Returns DM's stage of the subtask.
+    pub fn stage(&self) -> PbStage {
+        stage(self.report.stage())
+    }
+
+    /// Returns true if the target has everything that was in the source's binlog when the status was requested.
+    pub fn is_synced(&self) -> bool {
+        self.end_confirmed && self.report.sync.as_ref().is_some_and(|sync| sync.reached_end)
+    }
+
+    /// Returns the replication lag, or `None` if it is unknown.
+    pub fn lag_seconds(&self) -> Option<u64> {
+        let report = self.report;
+        // An unreachable source may have written events that the worker has not seen.
+        let source_unreachable =
+            report.waits_for_server && report.errors.iter().any(|e| e.scope() == Scope::Upstream);
+        (self.is_fresh && !source_unreachable).then_some(report.sync.as_ref()?.seconds_behind)
+    }
+
+    /// Returns the number of binlog rows applied per second, or 0 if the report is stale.
+    pub fn applied_rows_per_second(&self) -> u64 {
+        self.report.sync.as_ref().filter(|_| self.is_fresh).map_or(0, recent_rps)
+    }
+
+    /// Returns the state of a subtask that is meant to run. `waits_for_shards` is true if it is blocked at a shard DDL lock.
+    pub fn state(&self, waits_for_shards: bool) -> SubtaskState {
+        let report = self.report;
+        let has_error = !report.errors.is_empty();
+        let is_resumed =
+            !report.waits_for_server && report.errors.iter().any(|e| e.verdict() != Verdict::Retryable);
+        match (report.stage(), report.unit()) {
+            (Stage::Paused, _) if has_error && !report.waits_for_server => SubtaskState::Failed,
+            // The error from before a resume stays in the reports until the task runs.
+            _ if is_resumed => SubtaskState::Starting,
+            _ if has_error => SubtaskState::Retrying,
+            (Stage::Finished, _) => SubtaskState::Done,
+            (Stage::Running, Some(UnitKind::Sync)) if waits_for_shards => SubtaskState::WaitsAtLock,
+            (Stage::Running, Some(UnitKind::Sync)) => SubtaskState::Replicating,
+            (Stage::Running, Some(UnitKind::Load | UnitKind::Dump)) => SubtaskState::Loading,
+            _ => SubtaskState::Starting,
+        }
+    }
+}
+
+/// Converts a report that the worker has just built to DM's status message. See [`ObservedSubtask::end_confirmed`].
+pub fn reported(source: &str, report: &SubtaskReport, end_confirmed: bool) -> SubTaskStatus {
+    ObservedSubtask { source, report, is_fresh: true, end_confirmed }.into()
+}
+
+impl From<ObservedSubtask<'_>> for SubTaskStatus {
+    fn from(subtask: ObservedSubtask<'_>) -> Self {
+        let ObservedSubtask { source, report, .. } = subtask;
+        let unit = report.unit().map_or(UnitType::InvalidUnit, UnitType::from);
+        let detail = match unit {
+            UnitType::Sync => report.sync.as_ref().map(|sync| {
+                let mut status = sync_status(sync);
+                status.synced = subtask.is_synced();
+                if let Some(ddl) = report.shards.as_ref().and_then(|shards| shards.ddl.as_ref()) {
+                    status.blocking_dd_ls = vec![normal_ddl(&ddl.ddl)];
+                    if ddl.waits {
+                        status.conflict_msg.clone_from(&ddl.reason);
+                    }
                 }
-            }
-            Detail::Sync(status)
-        }),
-        UnitType::Load => report.load.as_ref().map(|load| Detail::Load(load_status(load))),
-        UnitType::Dump => report.load.as_ref().map(|load| Detail::Dump(dump_status(load))),
-        _ => None,
-    };
-    let ddl = report.shards.as_ref().and_then(|shards| shards.ddl.as_ref());
-    SubTaskStatus {
-        name: report.task.clone(),
-        unresolved_ddl_lock_id: ddl.map(|ddl| lock_id(&report.task, ddl)).unwrap_or_default(),
-        stage: stage(report.stage()).into(),
-        unit: unit.into(),
-        result: outcome(report.stage(), &report.errors),
-        status: detail,
-        target_profile: Some(report.target_profile.clone()).filter(|text| !text.is_empty()),
-        validation: report.validation.as_ref().map(|v| validation_status(&report.task, source, v)),
-        findings: report.findings.iter().cloned().map(Into::into).collect(),
+                Detail::Sync(status)
+            }),
+            UnitType::Load => report.load.as_ref().map(|load| Detail::Load(load_status(load))),
+            UnitType::Dump => report.load.as_ref().map(|load| Detail::Dump(dump_status(load))),
+            _ => None,
+        };
+        let ddl = report.shards.as_ref().and_then(|shards| shards.ddl.as_ref());
+        SubTaskStatus {
+            name: report.task.clone(),
+            unresolved_ddl_lock_id: ddl.map(|ddl| lock_id(&report.task, ddl)).unwrap_or_default(),
+            stage: subtask.stage().into(),
+            unit: unit.into(),
+            result: outcome(report.stage(), &report.errors),
+            status: detail,
+            target_profile: Some(report.target_profile.clone()).filter(|text| !text.is_empty()),
+            validation: report.validation.as_ref().map(|v| validation_status(&report.task, source, v)),
+            findings: report.findings.iter().cloned().map(Into::into).collect(),
+        }
     }
 }
 
@@ -95,10 +165,6 @@ fn stage(stage: Stage) -> PbStage {
     PbStage::try_from(stage as i32).unwrap_or(PbStage::InvalidStage)
 }
 
-fn unit(name: &str) -> UnitType {
-    UnitType::from_str_name(name).unwrap_or(UnitType::InvalidUnit)
-}
-
 /// Null while it runs without an error; `isCanceled` where a person made it pause.
 fn outcome(stage: Stage, errors: &[ProcessError]) -> Option<ProcessResult> {
     let paused = matches!(stage, Stage::Paused | Stage::Stopped);
@@ -117,7 +183,7 @@ fn signed(n: u64) -> i64 {
 }
 
 /// Rows that are applied in a second. Workers of earlier versions count transactions only.
-pub fn recent_rps(sync: &SyncProgress) -> u64 {
+fn recent_rps(sync: &SyncProgress) -> u64 {
     sync.recent_rps.unwrap_or(sync.recent_tps)
 }
 
