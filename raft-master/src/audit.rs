@@ -7,9 +7,44 @@ use dm_proto::{
 };
 use dm_state::State;
 
-const TRANSFER: &str = "transfer-source ";
 /// Characters of a command that are kept: it may name a thousand sources.
 const MAX_CHARS: usize = 500;
+/// Ends the text of a truncated command.
+const ELLIPSIS: char = '…';
+const TRANSFER: &str = "transfer-source ";
+const PAUSE: &str = "pause-task ";
+
+/// A command that the leader reads back from the audit log.
+///
+/// An entry stores its command as a line of text in the replicated state, which masters of all releases must keep identical. The
+/// lines that this module writes are therefore a stored format.
+enum LoggedCommand<'a> {
+    TransferSource,
+    /// The arguments are `TASK on SOURCE, SOURCE`, and may be truncated.
+    PauseTask {
+        arguments: &'a str,
+    },
+    Other,
+}
+
+impl<'a> LoggedCommand<'a> {
+    /// Decodes the command of an audit entry.
+    fn decode(action: &'a AuditedAction) -> Self {
+        match action.what.strip_prefix(PAUSE) {
+            Some(arguments) => Self::PauseTask { arguments },
+            None if action.what.starts_with(TRANSFER) => Self::TransferSource,
+            None => Self::Other,
+        }
+    }
+
+    /// Returns true if the command pauses `task` on `source`. A truncated list is assumed to contain the source.
+    fn pauses(&self, task: &str, source: &str) -> bool {
+        let Self::PauseTask { arguments } = self else { return false };
+        let sources = arguments.strip_prefix(task).and_then(|rest| rest.strip_prefix(" on "));
+        sources
+            .is_some_and(|sources| sources.ends_with(ELLIPSIS) || sources.split(", ").any(|id| id == source))
+    }
+}
 
 /// The entry for a command that `who` has given; `None` for commands that only the leader gives.
 pub fn of_command(who: &str, body: &Body) -> Option<AuditedAction> {
@@ -26,7 +61,7 @@ pub fn of_command(who: &str, body: &Body) -> Option<AuditedAction> {
         Body::StartTask(c) if c.stopped && c.replaces => format!("update-task {}{}", c.task, on(&c.sources)),
         Body::StartTask(c) if c.stopped => format!("keep task {}{}", c.task, on(&c.sources)),
         Body::StartTask(c) => format!("start-task {}{}", c.task, on(&c.sources)),
-        Body::SetStage(c) if c.stage() == Stage::Paused => format!("pause-task {}{}", c.task, on(&c.sources)),
+        Body::SetStage(c) if c.stage() == Stage::Paused => format!("{PAUSE}{}{}", c.task, on(&c.sources)),
         Body::SetStage(c) => format!("resume-task {}{}", c.task, on(&c.sources)),
         Body::RemoveSubtasks(c) => format!("stop-task {}{}", c.task, on(&c.sources)),
         Body::SetRelay(c) => {
@@ -82,19 +117,18 @@ pub fn of_command(who: &str, body: &Body) -> Option<AuditedAction> {
 
 /// When a person has last chosen the worker of a source, in milliseconds since 1970. What the leader does by itself has no name.
 pub fn moved_by_hand_at(state: &State) -> Option<u64> {
-    let by_hand = |action: &AuditedAction| !action.who.is_empty() && action.what.starts_with(TRANSFER);
+    let by_hand = |action: &AuditedAction| {
+        !action.who.is_empty() && matches!(LoggedCommand::decode(action), LoggedCommand::TransferSource)
+    };
     let entry = state.audit.iter().rev().find(|e| e.code == 0 && e.action.as_ref().is_some_and(by_hand));
     entry.map(|entry| entry.at_ms)
 }
 
 /// Who has paused a subtask last, and when; `None` where the audit log does not go back so far.
 pub fn paused_by(state: &State, task: &str, source: &str) -> Option<(String, u64)> {
-    let command = format!("pause-task {task} on ");
     state.audit.iter().rev().filter(|entry| entry.code == 0).find_map(|entry| {
         let action = entry.action.as_ref()?;
-        let sources = action.what.strip_prefix(&command)?;
-        let meant = sources.ends_with('…') || sources.split(", ").any(|named| named == source);
-        meant.then(|| (person(&action.who), entry.at_ms))
+        LoggedCommand::decode(action).pauses(task, source).then(|| (person(&action.who), entry.at_ms))
     })
 }
 
@@ -106,7 +140,7 @@ pub fn person(who: &str) -> String {
 /// An entry with a text of its own.
 pub fn of_text(who: &str, what: &str) -> AuditedAction {
     let what = match what.char_indices().nth(MAX_CHARS) {
-        Some((end, _)) => format!("{}…", &what[..end]),
+        Some((end, _)) => format!("{}{ELLIPSIS}", &what[..end]),
         None => what.to_owned(),
     };
     AuditedAction { who: who.to_owned(), what }

@@ -6,6 +6,7 @@ pub mod call;
 pub mod context;
 pub mod duties;
 pub mod history;
+pub mod history_recorder;
 pub mod http;
 pub mod leader;
 pub mod machine;
@@ -17,6 +18,7 @@ pub mod problem;
 pub mod recover;
 pub mod server;
 pub mod settings;
+pub mod status;
 #[cfg(feature = "test-switches")]
 pub mod test_switches;
 pub mod vault;

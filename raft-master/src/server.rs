@@ -17,8 +17,8 @@ use tracing::{error, info, warn};
 use crate::{
     api::{MasterService, RelayWorkers},
     duties,
-    history::{self, History},
-    http,
+    history::History,
+    history_recorder, http,
     machine::ClusterMachine,
     metrics::{Metrics, MetricsError},
     node::Node,
@@ -177,7 +177,7 @@ impl Server {
             () = stop => Ok(()),
             never = self.node.settings.security.follow() => match never {},
             // Nothing that a simulation checks depends on it.
-            never = history::keep(&self.node), if !cfg!(feature = "simulation") => match never {},
+            never = history_recorder::keep(&self.node), if !cfg!(feature = "simulation") => match never {},
             ended = &mut self.port => {
                 Err(FatalError::Engine(format!("the client port was lost: {ended:?}")))
             }

@@ -1,9 +1,9 @@
 //! `audit`.
+use chrono::DateTime;
 use dm_proto::{
     pb::{AuditedCommand, ShowAuditRequest, ShowAuditResponse},
     raft::{AuditEntry, AuditedAction},
 };
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use crate::{context::LeaderContext, problem::Problem};
 
@@ -20,16 +20,28 @@ pub async fn handle(ctx: LeaderContext, request: ShowAuditRequest) -> Result<Sho
 }
 
 fn shown(entry: &AuditEntry) -> AuditedCommand {
-    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(entry.at_ms) * 1_000_000).ok();
     let AuditedAction { who, what: command } = entry.action.clone().unwrap_or_default();
     let outcome = match entry.code {
         0 => "done".to_owned(),
         code => format!("refused [code={code}]: {}", entry.refused),
     };
-    AuditedCommand {
-        time: at.and_then(|at| at.format(&Rfc3339).ok()).unwrap_or_default(),
-        who,
-        command,
-        outcome,
+    AuditedCommand { time: format_time(entry.at_ms).unwrap_or_default(), who, command, outcome }
+}
+
+/// Formats a Unix time in milliseconds as RFC 3339 in UTC, without trailing zeros in the fraction.
+fn format_time(ms: u64) -> Option<String> {
+    let time = DateTime::from_timestamp_millis(i64::try_from(ms).ok()?)?;
+    let text = time.format("%Y-%m-%dT%H:%M:%S%.3f").to_string();
+    Some(format!("{}Z", text.trim_end_matches('0').trim_end_matches('.')))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::format_time;
+
+    #[test]
+    fn times_have_no_trailing_zeros() {
+        assert_eq!(format_time(1_651_406_400_000).unwrap(), "2022-05-01T12:00:00Z");
+        assert_eq!(format_time(1_651_406_400_120).unwrap(), "2022-05-01T12:00:00.12Z");
     }
 }

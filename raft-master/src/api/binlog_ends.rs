@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 use dm_proto::{status::end_not_known, worker::SourceReport};
 use tokio::time::Instant;
 
-use crate::context::LeaderContext;
+use crate::{context::LeaderContext, status::ObservedSource};
 
 /// How long an answer waits for a source.
 const WAIT: Duration = Duration::from_millis(250);
@@ -20,6 +20,13 @@ pub struct BinlogEnds {
 }
 
 impl BinlogEnds {
+    /// Sets [`ObservedSource::end_confirmed`]. Returns the reason if the worker's report lacks a current end position.
+    pub fn confirm(&self, source: &mut ObservedSource<'_>) -> Option<String> {
+        let checked = self.check(source.id, source.report()?, source.report_age.unwrap_or_default());
+        source.end_confirmed = checked.is_ok();
+        checked.err()
+    }
+
     /// Asks the workers of those sources that the task follows, and waits for their answers for a short time. An empty name means all tasks.
     pub async fn ask(ctx: &LeaderContext, sources: impl IntoIterator<Item = &String>, task: &str) -> Self {
         let begun = Instant::now();
@@ -58,7 +65,7 @@ impl BinlogEnds {
 
     /// Checks that a report compares the source's tasks with the present end of its binlog. The error is a remark for the status; it is empty
     /// where no task follows the binlog.
-    pub fn check(&self, source: &str, report: &SourceReport, age: Duration) -> Result<(), String> {
+    fn check(&self, source: &str, report: &SourceReport, age: Duration) -> Result<(), String> {
         match self.asked.get(source) {
             None => Err(String::new()),
             Some(None) => Err(format!(

@@ -1,5 +1,6 @@
 //! Pre-checks. Workers run them, because masters never open a database connection.
 use dm_proto::{
+    CheckState,
     config::Flavor,
     error::{Code, Error},
     worker::{CheckItem, CheckRequest, worker_session_client::WorkerSessionClient},
@@ -60,7 +61,7 @@ pub async fn source(
     let items = no_failure(ctx, worker, source_id, config, |_| true).await?;
     let told = |flavor: &Flavor| items.iter().any(|i| i.name == FLAVOR && i.message == flavor.as_str());
     let flavor = [Flavor::MySql, Flavor::MariaDb].into_iter().find(told);
-    let warnings = items.into_iter().filter(|item| item.state == "warning");
+    let warnings = items.into_iter().filter(|item| item.state() == CheckState::Warning);
     let warnings = warnings.map(|item| format!("{}. {}", item.message, item.instruction)).collect();
     Ok(CheckedSource { warnings, flavor })
 }
@@ -126,5 +127,5 @@ pub fn first_failure(items: &[CheckItem]) -> Option<Error> {
 
 /// Whether an item is a failure; a state that this version does not know counts as one.
 pub fn is_failure(item: &CheckItem) -> bool {
-    !matches!(item.state.as_str(), "success" | "warning")
+    item.state() == CheckState::Failure
 }

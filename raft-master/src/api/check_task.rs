@@ -2,6 +2,7 @@
 use std::collections::BTreeSet;
 
 use dm_proto::{
+    CheckState,
     config::TaskConfig,
     pb::{CheckTaskRequest, CheckTaskResponse},
 };
@@ -39,7 +40,8 @@ pub async fn handle(ctx: LeaderContext, request: CheckTaskRequest) -> Result<Che
     for warning in &config.warnings {
         msg.push_str(&format!("\nwarning: {warning}"));
     }
-    if let Some(item) = items.iter().find(|item| item.name == PROFILE && item.state == "success") {
+    if let Some(item) = items.iter().find(|item| item.name == PROFILE && item.state() == CheckState::Success)
+    {
         msg.push_str(&format!("\ntarget: {}", item.message));
     }
     for item in items.iter().filter(|item| item.name == INFORMATION) {

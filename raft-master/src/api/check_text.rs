@@ -1,5 +1,6 @@
 //! Pre-check results as DM's text, which dmctl prints raw.
 use dm_proto::{
+    CheckState,
     error::{Code, Error},
     worker::CheckItem,
 };
@@ -40,7 +41,7 @@ pub struct Verdict {
 /// Folds the items of all sources.
 pub fn verdict(items: &[CheckItem], most: Most) -> Verdict {
     let failed = items.iter().filter(|i| is_failure(i)).count();
-    let warnings = items.iter().filter(|i| i.state == "warning").count();
+    let warnings = items.iter().filter(|i| i.state() == CheckState::Warning).count();
     if failed + warnings == 0 {
         return Verdict { passed: true, text: PASSED.into(), left_out: (0, 0) };
     }
@@ -48,10 +49,10 @@ pub fn verdict(items: &[CheckItem], most: Most) -> Verdict {
     let (mut errors_left, mut warnings_left) = (limit(most.errors), limit(most.warnings));
     let left_out = (failed.saturating_sub(errors_left), warnings.saturating_sub(warnings_left));
     let mut shown = |item: &CheckItem| {
-        let left = match item.state.as_str() {
-            "success" => return false,
-            "warning" => &mut warnings_left,
-            _ => &mut errors_left,
+        let left = match item.state() {
+            CheckState::Success => return false,
+            CheckState::Warning => &mut warnings_left,
+            CheckState::Failure => &mut errors_left,
         };
         let shown = *left > 0;
         *left = left.saturating_sub(1);

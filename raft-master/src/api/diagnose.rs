@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use dm_proto::pb::{DiagnoseRequest, DiagnoseResponse, Finding, GetOverviewResponse, Severity};
+use dm_proto::{
+    FindingKind,
+    pb::{DiagnoseRequest, DiagnoseResponse, Finding, GetOverviewResponse, Severity},
+};
 use futures::{StreamExt, future::join_all, stream};
 use tokio::time::Instant;
 
@@ -99,6 +102,11 @@ fn not_examined(object: &str, cause: String) -> Finding {
         "Nothing is known of what will hurt there. Please run `dmctl doctor` again when the cause is gone.";
     Finding {
         cause,
-        ..Finding::advising(Severity::Warning, "not-examined", format!("not examined: {object}"), advice)
+        ..Finding::advising(
+            Severity::Warning,
+            FindingKind::NotExamined,
+            format!("not examined: {object}"),
+            advice,
+        )
     }
 }

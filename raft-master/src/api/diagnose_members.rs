@@ -2,6 +2,7 @@
 use std::collections::BTreeMap;
 
 use dm_proto::{
+    FindingKind,
     finding::is_loopback,
     pb::{Finding, GetOverviewResponse, ProcessFacts, Remedy, Severity},
 };
@@ -42,13 +43,13 @@ pub fn of_numbers(overview: &GetOverviewResponse) -> Vec<Finding> {
                 "Without a majority nothing fails over and no command works. Please start those that are offline."
             }
         };
-        found.push(Finding::advising(Severity::Warning, "no-spare-master", summary, advice));
+        found.push(Finding::advising(Severity::Warning, FindingKind::NoSpareMaster, summary, advice));
     }
     if masters > 2 && masters.is_multiple_of(2) {
         let summary = format!("{masters} masters survive no more failures than {}", masters - 1);
         found.push(Finding::advising(
             Severity::Notice,
-            "even-masters",
+            FindingKind::EvenMasters,
             summary,
             "Please add a master, or remove one.",
         ));
@@ -61,15 +62,18 @@ pub fn of_numbers(overview: &GetOverviewResponse) -> Vec<Finding> {
         _ => None,
     };
     let advice = "Please start a dm-worker on another host.";
-    found.extend(
-        summary.map(|summary| Finding::advising(Severity::Warning, "no-spare-worker", summary, advice)),
-    );
+    found
+        .extend(summary.map(|summary| {
+            Finding::advising(Severity::Warning, FindingKind::NoSpareWorker, summary, advice)
+        }));
     if !overview.balance.is_empty() {
         let summary = "some workers have more sources than others".to_owned();
         let advice = "Each source that moves pauses for a moment.";
         let remedies = vec![Remedy { action: "balance".into(), command: "dmctl balance-sources".into() }];
-        found
-            .push(Finding { remedies, ..Finding::advising(Severity::Notice, "unbalanced", summary, advice) });
+        found.push(Finding {
+            remedies,
+            ..Finding::advising(Severity::Notice, FindingKind::Unbalanced, summary, advice)
+        });
     }
     found
 }
@@ -84,7 +88,7 @@ pub fn of_processes(members: &[Answered]) -> Vec<Finding> {
     if let Some(names) = those(|_, facts| facts.certificate_expires_ms == 0 && !is_loopback(&facts.listen)) {
         found.push(Finding::advising(
             Severity::Warning,
-            "no-tls",
+            FindingKind::NoTls,
             format!("ports beyond loopback are open without TLS: {names}"),
             "Passwords cross the network in clear. Unless the members have `join-token-path`, whoever reaches the ports can also change tasks, \
              or register as a worker and be sent the passwords. Please give every member `ssl-ca`, `ssl-cert` and `ssl-key`.",
@@ -93,7 +97,7 @@ pub fn of_processes(members: &[Answered]) -> Vec<Finding> {
     if let Some(names) = those(|member, facts| member.is_master && !facts.has_secret_key) {
         found.push(Finding::advising(
             Severity::Warning,
-            "no-secret-key",
+            FindingKind::NoSecretKey,
             format!("masters without a secret key store the databases' passwords in clear: {names}"),
             "Please make a key with `openssl rand -hex 32`, and give every master that file as `secret-key-path`.",
         ));
@@ -117,7 +121,7 @@ fn versions(members: &[Answered]) -> Option<Finding> {
     let advice = "Please finish the upgrade: a task that moves to an older worker may stop there.";
     (groups.len() > 1).then(|| Finding {
         cause: groups.join("; "),
-        ..Finding::advising(Severity::Warning, "mixed-versions", summary, advice)
+        ..Finding::advising(Severity::Warning, FindingKind::MixedVersions, summary, advice)
     })
 }
 
@@ -133,7 +137,7 @@ fn of_process(member: &Answered, facts: &ProcessFacts) -> Vec<Finding> {
         };
         found.push(Finding::advising(
             if left < URGENT_MS { Severity::Critical } else { Severity::Warning },
-            "certificate-expires",
+            FindingKind::CertificateExpires,
             format!("the certificate of {it} {when}"),
             "Nobody accepts a new connection with it then. Please replace its files; they are read again without a restart.",
         ));
@@ -141,7 +145,7 @@ fn of_process(member: &Answered, facts: &ProcessFacts) -> Vec<Finding> {
     if facts.certificate_stale {
         found.push(Finding::advising(
             Severity::Warning,
-            "certificate-files",
+            FindingKind::CertificateFiles,
             format!("the certificate files of {it} have changed and can't be used"),
             "It goes on with the former ones, and would not start again. Its log says what is wrong with the files.",
         ));
@@ -150,7 +154,7 @@ fn of_process(member: &Answered, facts: &ProcessFacts) -> Vec<Finding> {
     if skew > CLOCK_TOLERANCE_MS {
         found.push(Finding::advising(
             Severity::Warning,
-            "clock",
+            FindingKind::ClockSkew,
             format!("the clock of {it} differs from the leader's by {} s", (skew + 500) / 1000),
             "Please run NTP on both hosts. No row depends on it, but times in logs mislead, and new certificates may be refused.",
         ));

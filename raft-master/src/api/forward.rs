@@ -5,6 +5,7 @@ use dm_consensus::Member;
 use dm_net::Caller;
 use dm_proto::{
     error::{Code, Error},
+    error_text::has_code,
     pb::master_client::MasterClient,
 };
 use parking_lot::Mutex;
@@ -187,7 +188,7 @@ impl Forwarder {
                 Err(status) if status.code() == tonic::Code::Unavailable || is_transport(&status) => {
                     Attempt::interrupted(format!("{}: {status}", leader.client_addr))
                 }
-                Err(status) if status.message().contains("code=38043") => match self.still_leads(&leader) {
+                Err(status) if has_code(status.message(), Code::NotLeader) => match self.still_leads(&leader) {
                     true => Attempt::GaveUp,
                     false => Attempt::interrupted(status.message()),
                 },

@@ -1,8 +1,10 @@
 //! The pre-check for an editor: each result with the setting that it speaks of, and where each table goes.
-use std::collections::BTreeSet;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use dm_proto::{
+    CheckState,
     config::{TaskConfig, kept},
+    error::Scope,
     pb::{CheckLine, InspectTaskRequest, InspectTaskResponse, TableRoute},
     worker::CheckItem,
 };
@@ -55,17 +57,17 @@ pub async fn handle(ctx: LeaderContext, request: InspectTaskRequest) -> Result<I
     // Each source finds the same about the target.
     let mut seen = BTreeSet::new();
     answer.lines.retain(|line| seen.insert((line.name.clone(), line.state.clone(), line.message.clone())));
-    answer.lines.sort_by_key(|line| (line.state != "failure", line.state != "warning"));
+    answer.lines.sort_by_key(|line| Reverse(line.state()));
     Ok(answer)
 }
 
 fn warning(name: &str, message: String) -> CheckLine {
-    CheckLine { name: name.to_owned(), state: "warning".to_owned(), message, ..Default::default() }
+    CheckLine { name: name.to_owned(), state: CheckState::Warning.into(), message, ..Default::default() }
 }
 
 fn line(item: CheckItem) -> CheckLine {
     let setting = setting(&item).into_iter().map(str::to_owned).collect();
-    let state = if is_failure(&item) { "failure".to_owned() } else { item.state };
+    let state = item.state().into();
     let message = match item.error.filter(|error| !error.raw_cause.is_empty()) {
         Some(error) => format!("{}: {}", item.message, error.raw_cause),
         None => item.message,
@@ -75,17 +77,10 @@ fn line(item: CheckItem) -> CheckLine {
 
 /// The keys that lead to what a person would change.
 fn setting(item: &CheckItem) -> Vec<&str> {
-    // A rule is named as in: route `orders`, block-allow-list `shop`: do-dbs `a`.
-    let mut words = item.rule.split('`');
-    match (words.next().map(str::trim), words.next(), words.next()) {
-        (Some("route"), Some(name), _) => return vec!["routes", name],
-        (Some("filter"), Some(name), _) => return vec!["filters", name],
-        (Some("block-allow-list"), Some(name), list) => {
-            return vec!["block-allow-list", name, list.unwrap_or_default().trim_matches([':', ' '])];
-        }
-        _ => {}
+    if let Some(path) = item.rule_path() {
+        return path;
     }
-    let scope = item.error.as_ref().map(|error| error.scope.as_str());
+    let scope = item.error.as_ref().map(|error| error.scope());
     match item.name.as_str() {
         "task_config" | "deadline" => vec![],
         "target_session" => vec!["target-database", "session"],
@@ -95,7 +90,7 @@ fn setting(item: &CheckItem) -> Vec<&str> {
         "online_ddl" => vec!["online-ddl"],
         "table_map" | "rules" | "table_schema" | "table_keys" | "table_engine" | "foreign_keys"
         | "sequences" | "collations" | "added_tables" | "target_columns" => vec!["block-allow-list"],
-        name if name.starts_with("target_") || scope == Some("downstream") => vec!["target-database"],
+        name if name.starts_with("target_") || scope == Some(Scope::Downstream) => vec!["target-database"],
         _ => vec!["mysql-instances"],
     }
 }

@@ -5,9 +5,12 @@ use std::{
 };
 
 use dm_consensus::Member;
-use dm_proto::pb::{
-    ListLeaderMember, ListMasterMember, ListMemberRequest, ListMemberResponse, ListWorkerMember, MasterInfo,
-    Members, WorkerInfo, members,
+use dm_proto::{
+    WorkerStage,
+    pb::{
+        ListLeaderMember, ListMasterMember, ListMemberRequest, ListMemberResponse, ListWorkerMember,
+        MasterInfo, Members, WorkerInfo, members,
+    },
 };
 use dm_state::Condition;
 
@@ -93,9 +96,9 @@ fn workers(ctx: &LeaderContext, shown: impl Fn(&str) -> bool) -> Result<ListWork
             };
             let offline = offline || worker.incarnation == 0;
             let stage = match (offline, sources.is_empty()) {
-                (true, _) => "offline",
-                (false, true) => "free",
-                (false, false) => "bound",
+                (true, _) => WorkerStage::Offline,
+                (false, true) => WorkerStage::Free,
+                (false, false) => WorkerStage::Bound,
             };
             // DM's field holds one source, and scripts compare it: a worker has an entry for each.
             let entries = if sources.is_empty() { vec![""] } else { sources };

@@ -49,7 +49,6 @@ pub use binlog_ends::BinlogEnds;
 pub use forward::MAX_MESSAGE_BYTES;
 pub use relay_workers::RelayWorkers;
 pub use service::MasterService;
-pub use show_locks::listed_locks;
 pub use transfer_source::{check_worker, hand_over, lock_source};
 
 /// Kind of the documents that are task templates.

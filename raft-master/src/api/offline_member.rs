@@ -3,6 +3,7 @@ use std::time::Instant;
 
 use dm_consensus::MembershipError;
 use dm_proto::{
+    MemberKind,
     error::{Code, Error},
     pb::{OfflineMemberRequest, OfflineMemberResponse},
     raft::{RemoveWorker, command::Body},
@@ -17,11 +18,11 @@ pub async fn handle(
     ctx: LeaderContext,
     request: OfflineMemberRequest,
 ) -> Result<OfflineMemberResponse, Problem> {
-    match request.r#type.as_str() {
-        "worker" => worker(&ctx, &request.name).await?,
-        "master" => master(&ctx, &request.name).await?,
-        other => {
-            let message = format!("offline-member type `{other}` is not known");
+    match MemberKind::parse(&request.r#type) {
+        Some(MemberKind::Worker) => worker(&ctx, &request.name).await?,
+        Some(MemberKind::Master) => master(&ctx, &request.name).await?,
+        None => {
+            let message = format!("offline-member type `{}` is not known", request.r#type);
             return Err(Error::new(Code::InvalidOperation, message).into());
         }
     }

@@ -11,7 +11,7 @@ use dm_proto::{
         self, ProcessResult, QueryStatusListRequest, QueryStatusListResponse, QueryStatusResponse,
         SourceStatus,
     },
-    status::{not_started, relay_status, reported},
+    status::not_started,
     worker::Stage,
 };
 use dm_state::Binding;
@@ -22,12 +22,11 @@ use crate::{
     context::LeaderContext,
     leader::{shards_too_large, too_old},
     problem::Problem,
+    status::ObservedSource,
 };
 
 /// Longest wait of a new leader for the first reports.
 const FIRST_REPORTS: Duration = Duration::from_secs(1);
-/// The answer says so when a report is older. Workers report at least every second.
-const STALE: Duration = Duration::from_secs(3);
 
 /// The answer; its metadata tell the age of the oldest report in it.
 pub async fn handle(
@@ -116,8 +115,9 @@ fn status(
         let tasks = state.tasks_of(source).map(|(name, _)| name.clone());
         tasks.filter(|name| task.is_empty() || name == task).collect()
     });
-    let (mut answer, age) = match ctx.binding(source).filter(|b| !ctx.is_dead(b)) {
-        Some(binding) => bound(ctx, ends, source, task, wanted, &binding),
+    let observed = ctx.state(|state| ObservedSource::capture(ctx, state, source));
+    let (mut answer, age) = match observed.filter(|observed| observed.is_alive) {
+        Some(observed) => bound(ctx, ends, observed, task, wanted),
         None => {
             let mut answer = unbound(source, wanted);
             if let Some(pause) = ctx.leader.move_limit.pause(source, Instant::now()) {
@@ -167,58 +167,50 @@ fn unbound(source: &str, wanted: Vec<String>) -> QueryStatusResponse {
 fn bound(
     ctx: &LeaderContext,
     ends: &BinlogEnds,
-    source: &str,
+    mut observed: ObservedSource<'_>,
     task: &str,
     wanted: Vec<String>,
-    binding: &Binding,
 ) -> (QueryStatusResponse, Duration) {
+    let unconfirmed = ends.confirm(&mut observed);
+    let (source, binding, age) = (observed.id, &observed.binding, observed.report_age);
     let mut answer = QueryStatusResponse {
         result: true,
         source_status: Some(SourceStatus {
             source: source.to_owned(),
             worker: binding.worker.clone(),
+            relay_status: observed.relay(),
             ..Default::default()
         }),
         ..Default::default()
     };
-    let observation = ctx.owner(binding);
-    let age = observation
-        .as_ref()
-        .and_then(|s| s.report.as_ref())
-        .map(|(_, at)| Instant::now().duration_since(*at));
     let mut tasks = wanted;
     if tasks.is_empty() && !task.is_empty() {
         tasks.push(task.to_owned());
     }
-    let of_source = observation.as_ref().and_then(|o| o.source(source, binding.epoch));
-    let current = match of_source {
-        Some(report) => ends.check(source, report, age.unwrap_or_default()),
-        None => Err(String::new()),
-    };
     let mut remarks = Vec::new();
     for name in &tasks {
-        let report = observation.as_ref().and_then(|o| o.subtask(source, binding.epoch, name));
-        let shards = report.and_then(|report| report.shards.as_ref());
+        let subtask = observed.subtask(name);
+        let shards = subtask.and_then(|subtask| subtask.report.shards.as_ref());
         if let Some(remark) =
             shards.and_then(|s| shards_too_large(s, ctx.node.settings.consensus.max_command))
         {
             remarks.push(format!("task {name}: {remark}"));
         }
-        answer.sub_task_status.push(match report {
-            Some(report) => reported(source, report, current.is_ok()),
+        answer.sub_task_status.push(match subtask {
+            Some(subtask) => subtask.into(),
             None => not_started(name, true),
         });
     }
     if tasks.is_empty() {
         answer.msg = "no sub task started".into();
     }
-    remarks.extend(current.err().filter(|remark| !remark.is_empty()));
+    remarks.extend(unconfirmed.filter(|remark| !remark.is_empty()));
     if !remarks.is_empty() {
         answer.msg = remarks.join("; ");
     }
     match age {
         None => answer.msg = format!("worker {} has not reported yet", binding.worker),
-        Some(age) if age >= STALE => {
+        Some(age) if !observed.is_fresh() => {
             answer.msg = format!(
                 "stale: the last report of worker {} is {:.1} s old",
                 binding.worker,
@@ -227,11 +219,7 @@ fn bound(
         }
         Some(_) => {}
     }
-    let relay = of_source.and_then(|s| s.relay.as_ref());
-    if let (Some(relay), Some(status)) = (relay, &mut answer.source_status) {
-        status.relay_status = Some(relay_status(relay));
-    }
-    let error = of_source.and_then(|s| s.error.as_ref());
+    let error = observed.report().and_then(|s| s.error.as_ref());
     if let (Some(error), Some(status)) = (error, &mut answer.source_status) {
         answer.msg = Error::from(error.clone()).to_string();
         if let Some(remark) = ctx.leader.unreachable.remark(source) {

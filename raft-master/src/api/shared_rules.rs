@@ -1,7 +1,7 @@
 //! Warnings about rules that several sources of a task share. Each worker checks one source only.
 use std::collections::{HashMap, HashSet};
 
-use dm_proto::worker::CheckItem;
+use dm_proto::{CheckState, worker::CheckItem};
 
 /// Merges the results of all sources. A warning that a rule matches nothing stays only if the rule matches nothing at every source, and is
 /// given once.
@@ -9,7 +9,7 @@ pub fn merge(items: Vec<CheckItem>) -> Vec<CheckItem> {
     let of_rule = |item: &CheckItem| !item.rule.is_empty();
     let used: HashSet<String> = items
         .iter()
-        .filter(|item| of_rule(item) && item.state == "success")
+        .filter(|item| of_rule(item) && item.state() == CheckState::Success)
         .map(|item| item.rule.clone())
         .collect();
     let mut times_given: HashMap<String, usize> = HashMap::new();

@@ -5,9 +5,9 @@ use dm_proto::{
     normal_ddl,
     pb::{DdlLock, ShowDdlLocksRequest, ShowDdlLocksResponse},
 };
-use dm_state::{Shard, ShardLock, State, shard_locks};
+use dm_state::{Shard, ShardLock};
 
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, leader::listed_locks, problem::Problem};
 
 /// The locks, from the replicated state.
 pub async fn handle(
@@ -25,23 +25,6 @@ pub async fn handle(
     };
     let locks = locks.iter().map(|lock| shown(lock, mode(&ctx, &lock.task))).collect();
     Ok(ShowDdlLocksResponse { result: true, msg, locks })
-}
-
-/// The locks of a task, or of all; without those whose shards differ as a person wants it.
-pub fn listed_locks(state: &State, task: &str) -> Vec<ShardLock> {
-    let mut locks = shard_locks(state, task);
-    locks.retain(|lock| {
-        !lock.at_ddl.is_empty() || state.documents.get(UNLOCKED, &lock.id()) != Some(&noted(lock))
-    });
-    locks
-}
-
-/// Kind of the documents that say up to which statements a lock was unlocked.
-pub(super) const UNLOCKED: &str = "unlocked shard lock";
-
-/// What such a document says.
-pub(super) fn noted(lock: &ShardLock) -> String {
-    lock.ddls.join(";\n")
 }
 
 /// The shard mode of a task; pessimistic where its configuration can't be read.

@@ -12,8 +12,12 @@ use dm_state::{SHARDS_SINCE, Shard, ShardAtDdl, ShardLock, shard_locks, shard_or
 use tokio::time::{Instant, timeout_at};
 use tracing::info;
 
-use super::show_locks::{UNLOCKED, mode, named, noted};
-use crate::{context::LeaderContext, problem::Problem};
+use super::show_locks::{mode, named};
+use crate::{
+    context::LeaderContext,
+    leader::{UNLOCKED, noted},
+    problem::Problem,
+};
 
 /// As DM waits for it.
 const DONE_WITHIN: Duration = Duration::from_secs(10);

@@ -1,6 +1,7 @@
 //! `validation start, stop, status, show-error, ignore-error, resolve-error, clear-error, update`.
 //!
 //! What a command changes is committed; what it shows comes from the workers' reports.
+use chrono::DateTime;
 use dm_proto::{
     config::ValidationMode,
     error::{Code, shell_word},
@@ -15,7 +16,6 @@ use dm_proto::{
     validated::{judged, row_error, validated_tables, validation_status},
     worker::{RowVerdict, RowVerdictKind, Stage, ValidationReport},
 };
-use time::{OffsetDateTime, macros::format_description};
 use tracing::info;
 
 use super::{
@@ -23,7 +23,7 @@ use super::{
     rows::good,
     validated_tasks::{ChosenSource, chosen_tasks},
 };
-use crate::{context::LeaderContext, problem::Problem};
+use crate::{context::LeaderContext, problem::Problem, status::ObservedSource};
 
 /// Cluster version from which on every master knows the commands.
 const SINCE: u64 = 6;
@@ -243,16 +243,15 @@ async fn last_reports(ctx: &LeaderContext, name: &str) -> Result<Reports, Proble
     first_reports(ctx, &sources.iter().map(|s| s.id.clone()).collect()).await?;
     let (mut reports, mut away) = (Vec::new(), String::new());
     for source in sources {
-        let binding = ctx.binding(&source.id).filter(|b| !ctx.is_dead(b));
-        if binding.is_none() && source.was_started {
+        let observed = ctx
+            .state(|state| ObservedSource::capture(ctx, state, &source.id))
+            .filter(|observed| observed.is_alive);
+        if observed.is_none() && source.was_started {
             away.push_str(&format!("{} relevant worker-client not found; ", source.id));
             continue;
         }
-        let owner = binding.as_ref().and_then(|b| ctx.owner(b));
-        let report = match (&binding, &owner) {
-            (Some(b), Some(owner)) => owner.subtask(&source.id, b.epoch, name),
-            _ => None,
-        };
+        let report =
+            observed.as_ref().and_then(|observed| observed.subtask(name)).map(|subtask| subtask.report);
         let desired = ctx.state(|state| {
             let subtask = state.subtask(name, &source.id);
             subtask.and_then(|s| s.validation.clone())
@@ -261,7 +260,7 @@ async fn last_reports(ctx: &LeaderContext, name: &str) -> Result<Reports, Proble
         let verdicts = desired.map(|w| w.verdicts).unwrap_or_default();
         let stage = if source.mode.is_some() { Stage::Running } else { Stage::Stopped };
         match (report.and_then(|r| r.validation.as_ref()), source.mode.or(known.then(String::new))) {
-            (Some(report), _) => reports.push((source.id, judged(report, &verdicts))),
+            (Some(report), _) => reports.push((source.id.clone(), judged(report, &verdicts))),
             (None, Some(mode)) => {
                 let error = Code::ValidationWaits
                     .error(format!("task {name} does not follow the binlog of {} now", source.id));
@@ -271,7 +270,7 @@ async fn last_reports(ctx: &LeaderContext, name: &str) -> Result<Reports, Proble
                     error: Some((&error).into()),
                     ..ValidationReport::default()
                 };
-                reports.push((source.id, report));
+                reports.push((source.id.clone(), report));
             }
             (None, None) => {}
         }
@@ -300,9 +299,8 @@ fn is_time(text: &str) -> bool {
 
 /// `2022-05-01 12:00:00` in UTC.
 fn date(ms: u64) -> String {
-    let at = OffsetDateTime::from_unix_timestamp_nanos(i128::from(ms) * 1_000_000).ok();
-    let form = format_description!("[year]-[month]-[day] [hour]:[minute]:[second]");
-    at.and_then(|at| at.format(&form).ok()).unwrap_or_default()
+    let time = i64::try_from(ms).ok().and_then(DateTime::from_timestamp_millis);
+    time.map(|time| time.format("%Y-%m-%d %H:%M:%S").to_string()).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -74,7 +74,9 @@ fn is_calm(subtask: &Subtask, report: Option<&SubtaskReport>) -> bool {
     }
     report.is_some_and(|report| {
         let stage = match report.stage() {
-            Stage::Running => subtask.desired == Stage::Running && report.unit == "Sync",
+            Stage::Running => {
+                subtask.desired == Stage::Running && report.unit() == Some(dm_proto::UnitKind::Sync)
+            }
             Stage::Paused => subtask.desired == Stage::Paused,
             stage => stage == Stage::Finished,
         };

@@ -2,10 +2,8 @@
 //!
 //! It is observed, not wanted, so it is not in Raft. Followers copy it from the leader, and it is lost only when all masters are down at once.
 
-mod keeper;
-mod moves;
 mod samples;
 mod store;
 
-pub use keeper::keep;
+pub use samples::STEP_MS;
 pub use store::{Announced, History};

@@ -1,14 +1,14 @@
 //! `/api/v1/progress`: everything that runs, with rates and remaining times, as one JSON document.
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use dm_proto::{
     error::Error,
-    status::percent,
-    worker::{LoadProgress, SubtaskReport, SyncProgress},
+    status::{ObservedSubtask, percent},
+    worker::{LoadProgress, SyncProgress},
 };
 use serde_json::{Value, json};
 
-use crate::{api::BinlogEnds, context::LeaderContext, problem::Problem};
+use crate::{api::BinlogEnds, context::LeaderContext, problem::Problem, status::ObservedSource};
 
 /// Made from the last reports of the workers; `report_age_ms` is their age. `synced` is false where it is not known.
 pub async fn of(ctx: &LeaderContext) -> Result<Value, Problem> {
@@ -36,40 +36,34 @@ pub async fn of(ctx: &LeaderContext) -> Result<Value, Problem> {
 }
 
 fn source(ctx: &LeaderContext, ends: &BinlogEnds, id: &str, tasks: &[String]) -> Result<Value, Problem> {
-    let Some(binding) = ctx.binding(id) else {
+    let Some(mut observed) = ctx.state(|state| ObservedSource::capture(ctx, state, id)) else {
         return Ok(json!({ "source": id, "worker": null, "tasks": [] }));
     };
-    let observation = ctx.owner(&binding);
-    let age = observation.as_ref().and_then(|s| s.report.as_ref()).map(|(_, at)| at.elapsed().as_millis());
-    let report = observation.as_ref().and_then(|o| o.source(id, binding.epoch));
-    let current = report.is_some_and(|report| ends.check(id, report, Duration::ZERO).is_ok());
+    ends.confirm(&mut observed);
     let tasks: Vec<Value> = tasks
         .iter()
-        .map(|name| {
-            let report = observation.as_ref().and_then(|o| o.subtask(id, binding.epoch, name));
-            report.map_or_else(|| json!({ "task": name, "stage": "New" }), |report| subtask(report, current))
-        })
+        .map(|name| observed.subtask(name).map_or_else(|| json!({ "task": name, "stage": "New" }), subtask))
         .collect();
     Ok(json!({
         "source": id,
-        "worker": binding.worker,
-        "epoch": binding.epoch,
-        "alive": !ctx.is_dead(&binding),
-        "report_age_ms": age.and_then(|ms| u64::try_from(ms).ok()),
+        "worker": observed.binding.worker,
+        "epoch": observed.binding.epoch,
+        "alive": observed.is_alive,
+        "report_age_ms": observed.report_age.and_then(|age| u64::try_from(age.as_millis()).ok()),
         "tasks": tasks,
     }))
 }
 
-fn subtask(report: &SubtaskReport, current: bool) -> Value {
-    let stage = dm_proto::pb::Stage::try_from(report.stage).unwrap_or_default();
+fn subtask(observed: ObservedSubtask<'_>) -> Value {
+    let report = observed.report;
     let errors: Vec<String> = report.errors.iter().map(|e| Error::from(e.clone()).to_string()).collect();
     json!({
         "task": report.task,
-        "stage": stage.as_str_name(),
+        "stage": observed.stage().as_str_name(),
         "unit": report.unit,
         "errors": errors,
         "load": report.load.as_ref().map(load),
-        "sync": report.sync.as_ref().map(|progress| sync(progress, current)),
+        "sync": report.sync.as_ref().map(|progress| sync(progress, observed.is_synced())),
     })
 }
 
@@ -102,7 +96,7 @@ fn load(load: &LoadProgress) -> Value {
     })
 }
 
-fn sync(sync: &SyncProgress, current: bool) -> Value {
+fn sync(sync: &SyncProgress, synced: bool) -> Value {
     json!({
         "source_binlog": sync.source_binlog,
         "source_gtid": sync.source_binlog_gtid,
@@ -115,6 +109,6 @@ fn sync(sync: &SyncProgress, current: bool) -> Value {
         "receive_lag_seconds": sync.receive_lag_seconds,
         "rows_missed": sync.rows_missed,
         "rows_filtered": sync.rows_filtered,
-        "synced": current && sync.reached_end,
+        "synced": synced,
     })
 }

@@ -27,6 +27,6 @@ pub use observation::{Link, Observation};
 pub use operation_locks::{OperationLock, OperationLocks};
 pub use questions::Questions;
 pub use reports::{WorkerReport, owner_reports};
-pub use shards::shards_too_large;
+pub use shards::{UNLOCKED, listed_locks, noted, shards_too_large};
 pub use state::LeaderState;
 pub use workers::ObservedWorkers;

@@ -1,5 +1,6 @@
 //! The bound on what a worker reports of its merged tables.
 use dm_proto::worker::ShardReport;
+use dm_state::{ShardLock, State, shard_locks};
 use prost::Message;
 
 /// Bytes of a command beside the report in it.
@@ -15,4 +16,21 @@ pub fn shards_too_large(report: &ShardReport, max_command: usize) -> Option<Stri
              masters can store: their DDL waits, and the DDL of other shards does not consider them; divide the tables among several tasks"
         )
     })
+}
+
+/// The locks of a task, or of all; without those whose shards differ as a person wants it.
+pub fn listed_locks(state: &State, task: &str) -> Vec<ShardLock> {
+    let mut locks = shard_locks(state, task);
+    locks.retain(|lock| {
+        !lock.at_ddl.is_empty() || state.documents.get(UNLOCKED, &lock.id()) != Some(&noted(lock))
+    });
+    locks
+}
+
+/// Kind of the documents that say up to which statements a lock was unlocked.
+pub const UNLOCKED: &str = "unlocked shard lock";
+
+/// What such a document says.
+pub fn noted(lock: &ShardLock) -> String {
+    lock.ddls.join(";\n")
 }

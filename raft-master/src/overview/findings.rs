@@ -1,6 +1,8 @@
 //! What needs a person, in words and with the commands that help.
 use dm_proto::{
+    FindingKind,
     error::{Error, shell_word},
+    error_text::{has_origin_sql, strip_locations},
     pb::{
         Finding, LockView, MasterView, ProcessError, Severity, SourceView, Stage, SubtaskState, SubtaskView,
         WorkerView,
@@ -17,28 +19,18 @@ const PATIENCE_MS: u64 = 60_000;
 /// A disk is short of room below a tenth of it, unless that is more than this.
 const ENOUGH_BYTES: u64 = 10 << 30;
 
-fn finding(severity: Severity, kind: &str, summary: String) -> Finding {
-    Finding { severity: severity.into(), kind: kind.to_owned(), summary, ..Default::default() }
+fn finding(severity: Severity, kind: FindingKind, summary: String) -> Finding {
+    Finding { severity: severity.into(), kind: kind.into(), summary, ..Default::default() }
 }
 
 fn with_error(finding: Finding, error: ProcessError) -> Finding {
     // The database's words say most, and a finding has its place apart.
-    let message = without_locations(&error.message);
+    let message = strip_locations(&error.message);
     let cause = match error.raw_cause.as_str() {
         "" => message.to_owned(),
         cause => format!("{cause}\n{message}"),
     };
     Finding { cause, advice: error.workaround, code: error.err_code, ..finding }
-}
-
-/// Without DM's `startLocation: [..], endLocation: [..]` at its beginning.
-fn without_locations(mut message: &str) -> &str {
-    for location in ["startLocation: [", "endLocation: ["] {
-        if let Some((_, rest)) = message.strip_prefix(location).and_then(|rest| rest.split_once(']')) {
-            message = rest.trim_start_matches([',', ':', ' ']);
-        }
-    }
-    message
 }
 
 fn advised(finding: Finding, advice: impl Into<String>) -> Finding {
@@ -47,7 +39,10 @@ fn advised(finding: Finding, advice: impl Into<String>) -> Finding {
 
 /// Makes critical what stops rows and has not passed by itself.
 pub fn escalate(finding: &mut Finding, now_ms: u64) {
-    let stops_rows = ["task-retrying", "shard-lock", "no-report"].contains(&finding.kind.as_str());
+    let stops_rows = matches!(
+        finding.kind(),
+        Some(FindingKind::TaskRetrying | FindingKind::ShardLock | FindingKind::NoReport)
+    );
     if stops_rows && finding.since_ms + PATIENCE_MS <= now_ms {
         finding.set_severity(Severity::Critical);
     }
@@ -64,20 +59,30 @@ pub fn of_subtask(view: &SubtaskView, report: Option<&SubtaskReport>) -> Vec<Fin
             shell_word(task)
         );
         let remedies = vec![remedy("show-rows", &["validation", "show-error", task])];
-        found.push(Finding { remedies, advice, ..finding(Severity::Critical, "rows-differ", summary) });
+        found.push(Finding {
+            remedies,
+            advice,
+            ..finding(Severity::Critical, FindingKind::RowsDiffer, summary)
+        });
     }
     if let Some(error) = view.validation.as_ref().and_then(|v| v.result.as_ref()?.errors.first()) {
         let summary = format!("the validation of {it} does not get on, and tries again");
-        found.push(with_error(finding(Severity::Warning, "validation-error", summary), error.clone()));
+        found.push(with_error(
+            finding(Severity::Warning, FindingKind::ValidationError, summary),
+            error.clone(),
+        ));
     }
     for risk in report.iter().flat_map(|report| &report.findings) {
         let summary = format!("{it}: a check found a risk to the data (code {})", risk.code);
-        found.push(with_error(finding(Severity::Warning, "task-finding", summary), risk.clone().into()));
+        found.push(with_error(
+            finding(Severity::Warning, FindingKind::TaskFinding, summary),
+            risk.clone().into(),
+        ));
     }
     if let Some(missed) = report.and_then(|r| r.sync.as_ref()).map(|s| s.rows_missed).filter(|n| *n > 0) {
         let summary = format!("{it}: changes have not found their row at the target ({missed})");
         let advice = "Somebody else may write to these tables at the target. The worker's log names them.";
-        found.push(advised(finding(Severity::Warning, "rows-missed", summary), advice));
+        found.push(advised(finding(Severity::Warning, FindingKind::RowsMissed, summary), advice));
     }
     found
         .into_iter()
@@ -91,30 +96,38 @@ fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, it: &str) -> Opt
     let resume = remedy("resume", &["resume-task", task, "-s", source]);
     Some(match view.state() {
         SubtaskState::Failed => {
-            let stopped = finding(Severity::Critical, "task-error", format!("{it} has stopped"));
+            let stopped = finding(Severity::Critical, FindingKind::TaskError, format!("{it} has stopped"));
             let mut stopped = Finding { remedies: vec![resume], ..with_error(stopped, error()?) };
             if let Some(at) = &report?.stopped_at {
                 let place = format!("{}:{}", at.file, at.pos);
                 stopped.remedies.push(remedy("skip", &["binlog", "skip", task, "-s", source, "-b", &place]));
                 // Only a statement can be replaced.
-                if stopped.cause.contains("origin SQL: [") {
+                if has_origin_sql(&stopped.cause) {
                     let words = ["binlog", "replace", task, "-s", source, "-b", &place, "STATEMENT"];
                     stopped.remedies.push(remedy("replace", &words));
                 }
                 // The remedies have these commands.
-                stopped.advice.truncate(stopped.advice.find(" To skip it:").unwrap_or(usize::MAX));
+                stopped.advice = at.strip_commands(&stopped.advice).to_owned();
                 stopped.place = place;
             }
             stopped
         }
         SubtaskState::Retrying => with_error(
-            finding(Severity::Warning, "task-retrying", format!("{it} has an error, and tries again")),
+            finding(
+                Severity::Warning,
+                FindingKind::TaskRetrying,
+                format!("{it} has an error, and tries again"),
+            ),
             error()?,
         ),
         SubtaskState::StateUnknown if view.report_age_ms > 0 => Finding {
             member: worker.clone(),
             ..advised(
-                finding(Severity::Warning, "no-report", format!("worker {worker} does not report on {it}")),
+                finding(
+                    Severity::Warning,
+                    FindingKind::NoReport,
+                    format!("worker {worker} does not report on {it}"),
+                ),
                 "The source moves to another worker when this one stays silent.",
             )
         },
@@ -123,12 +136,12 @@ fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, it: &str) -> Opt
                 if view.paused_by.is_empty() { String::new() } else { format!(" by {}", view.paused_by) };
             Finding {
                 remedies: vec![resume],
-                ..finding(Severity::Notice, "paused", format!("{it} is paused{by}"))
+                ..finding(Severity::Notice, FindingKind::Paused, format!("{it} is paused{by}"))
             }
         }
         SubtaskState::Replicating => {
             let lag = view.lag_seconds.filter(|lag| *lag >= LAG_SECONDS)?;
-            let mut behind = finding(Severity::Warning, "lag", format!("{it} is {lag} s behind"));
+            let mut behind = finding(Severity::Warning, FindingKind::Lag, format!("{it} is {lag} s behind"));
             if let Some(ddl) =
                 report?.sync.as_ref().map(|sync| &sync.blocking_ddl).filter(|ddl| !ddl.is_empty())
             {
@@ -152,7 +165,7 @@ pub fn of_source(
     let source = &view.source;
     let found = if view.worker.is_empty() {
         let severity = if has_tasks { Severity::Critical } else { Severity::Warning };
-        let found = finding(severity, "no-worker", format!("source {source} has no worker"));
+        let found = finding(severity, FindingKind::NoWorker, format!("source {source} has no worker"));
         match too_old() {
             Some(error) => Finding {
                 cause: error.message.clone(),
@@ -165,7 +178,7 @@ pub fn of_source(
         let relay = view.relay.as_ref()?;
         let error = relay.result.as_ref()?.errors.first()?.clone();
         let summary = format!("the relay log of source {source} is not written");
-        let mut found = with_error(finding(Severity::Warning, "relay-error", summary), error);
+        let mut found = with_error(finding(Severity::Warning, FindingKind::RelayError, summary), error);
         if relay.stage() == Stage::Paused {
             found.remedies.push(remedy("resume-relay", &["resume-relay", "-s", source]));
         }
@@ -187,7 +200,7 @@ pub fn of_lock(lock: &LockView) -> impl Iterator<Item = Finding> {
             advice: "It goes on by itself when the other shards have had the DDL, or when the target's table takes the rows of all."
                 .to_owned(),
             remedies: shard.remedies.clone(),
-            ..finding(Severity::Warning, "shard-lock", summary)
+            ..finding(Severity::Warning, FindingKind::ShardLock, summary)
         }
     })
 }
@@ -201,12 +214,12 @@ pub fn of_worker(view: &WorkerView) -> Option<Finding> {
                 view.address
             ),
             remedies: vec![remedy("remove-worker", &["offline-member", "--worker", "--name", name])],
-            ..finding(Severity::Warning, "worker-offline", format!("worker {name} is offline"))
+            ..finding(Severity::Warning, FindingKind::WorkerOffline, format!("worker {name} is offline"))
         }
     } else if view.disk_free_bytes < ENOUGH_BYTES.min(view.disk_bytes / 10) {
         let summary = format!("the disk of worker {name} has {} MiB left", view.disk_free_bytes >> 20);
         advised(
-            finding(Severity::Warning, "disk-low", summary),
+            finding(Severity::Warning, FindingKind::DiskLow, summary),
             "Relay logs and large transactions stop when it is full.",
         )
     } else {
@@ -224,6 +237,6 @@ pub fn of_master(view: &MasterView) -> Option<Finding> {
             view.address
         ),
         remedies: vec![remedy("remove-master", &["offline-member", "--master", "--name", name])],
-        ..finding(Severity::Warning, "master-offline", format!("master {name} is offline"))
+        ..finding(Severity::Warning, FindingKind::MasterOffline, format!("master {name} is offline"))
     })
 }

@@ -1,79 +1,51 @@
 //! The true state of a subtask.
-use std::time::{Duration, Instant};
-
 use dm_proto::{
-    pb::{ComparedTable, SubtaskState, SubtaskView},
-    status::{load_status, recent_rps},
+    pb::{ComparedTable, SourceView, SubtaskState, SubtaskView},
+    status::load_status,
     validated::{judged, validation_status},
-    worker::{RowCounts, Stage, SubtaskReport, Verdict},
+    worker::{RowCounts, Stage},
 };
-use dm_state::{Binding, Subtask};
+use dm_state::Subtask;
 
-use crate::leader::Observation;
+use crate::status::ObservedSource;
 
-/// A report says nothing about the present when it is older. Workers report at least every second.
-const STALE: Duration = Duration::from_secs(3);
-
-/// What is known of a source.
-pub struct Served {
-    /// Its owner, unless that counts as dead.
-    pub owner: Option<(Binding, Observation)>,
-    pub enabled: bool,
-}
-
-impl Served {
-    pub fn worker(&self) -> String {
-        self.owner.as_ref().map(|(binding, _)| binding.worker.clone()).unwrap_or_default()
-    }
-
-    /// The age of the owner's last report.
-    fn age(&self, now: Instant) -> Option<Duration> {
-        let (_, at) = self.owner.as_ref()?.1.report.as_ref()?;
-        Some(now.saturating_duration_since(*at))
-    }
-
-    pub fn report(&self, source: &str, task: &str) -> Option<&SubtaskReport> {
-        let (binding, observation) = self.owner.as_ref()?;
-        observation.subtask(source, binding.epoch, task)
-    }
-}
-
-/// Without what only configuration, audit log and history know. `waits`: a shard of it waits at a DDL.
+/// Builds the view of `task` on `source` from its desired and its observed state. `observed` is `None` if the source has no live
+/// worker. The caller adds the fields that come from the task file, the audit log and the history.
 pub fn view(
-    (task, source): (&str, &str),
+    task: &str,
+    source: &SourceView,
     wanted: &Subtask,
-    served: &Served,
-    waits: bool,
-    now: Instant,
+    observed: Option<&ObservedSource<'_>>,
+    waits_for_shards: bool,
 ) -> SubtaskView {
-    let age = served.age(now);
-    let fresh = age.is_some_and(|age| age < STALE);
-    let report = served.report(source, task).filter(|report| report.task_revision == wanted.revision);
+    let subtask = observed.and_then(|observed| observed.subtask(task));
+    let subtask = subtask.filter(|subtask| subtask.report.task_revision == wanted.revision);
     let state = match wanted.desired {
-        Stage::Stopped | Stage::Paused if !served.enabled => SubtaskState::SourceDisabled,
+        Stage::Stopped | Stage::Paused if !source.enabled => SubtaskState::SourceDisabled,
         Stage::Stopped => SubtaskState::NotStarted,
         Stage::Paused => SubtaskState::PausedByUser,
-        _ if served.owner.is_none() => SubtaskState::NoWorker,
-        _ if !fresh => SubtaskState::StateUnknown,
-        _ => match report.filter(|report| report.resume_serial >= wanted.resume_serial) {
-            Some(report) => reported_state(report, waits),
+        _ if observed.is_none() => SubtaskState::NoWorker,
+        _ if !observed.is_some_and(ObservedSource::is_fresh) => SubtaskState::StateUnknown,
+        _ => match subtask.filter(|subtask| subtask.report.resume_serial >= wanted.resume_serial) {
+            Some(subtask) => subtask.state(waits_for_shards),
             None => SubtaskState::Starting,
         },
     };
     let mut view = SubtaskView {
         task: task.to_owned(),
-        source: source.to_owned(),
-        worker: served.worker(),
+        source: source.source.clone(),
+        worker: source.worker.clone(),
         state: state.into(),
-        report_age_ms: age.map_or(0, |age| age.as_millis() as u64),
+        report_age_ms: observed
+            .and_then(|observed| observed.report_age)
+            .map_or(0, |age| age.as_millis() as u64),
         ..Default::default()
     };
-    let Some(report) = report else { return view };
+    let Some(subtask) = subtask else { return view };
+    let report = subtask.report;
     if let Some(sync) = &report.sync {
-        // While the source is away, nobody knows what it has written.
-        let source_is_away = report.waits_for_server && report.errors.iter().any(|e| e.scope == "upstream");
-        view.lag_seconds = (fresh && !source_is_away).then_some(sync.seconds_behind);
-        view.rows_per_second = if fresh { recent_rps(sync) } else { 0 };
+        view.lag_seconds = subtask.lag_seconds();
+        view.rows_per_second = subtask.applied_rows_per_second();
         view.position.clone_from(&sync.applied_binlog);
         view.gtid.clone_from(&sync.applied_binlog_gtid);
     } else if let Some(load) = &report.load {
@@ -84,7 +56,7 @@ pub fn view(
         let verdicts = wanted.validation.as_ref().map(|v| v.verdicts.as_slice()).unwrap_or_default();
         let validation = judged(validation, verdicts);
         let rows = |counts: Option<RowCounts>| counts.map_or(0, |c| c.inserted + c.updated + c.deleted);
-        view.validation = Some(validation_status(task, source, &validation));
+        view.validation = Some(validation_status(task, subtask.source, &validation));
         (view.rows_validated, view.rows_pending) = (rows(validation.processed), rows(validation.pending));
         view.rows_differing = validation.errors_new;
         let differing = validation.tables.into_iter().filter(|table| !table.columns.is_empty());
@@ -92,21 +64,4 @@ pub fn view(
             differing.map(|t| ComparedTable { table: t.source, columns: t.columns }).collect();
     }
     view
-}
-
-fn reported_state(report: &SubtaskReport, waits: bool) -> SubtaskState {
-    let has_error = !report.errors.is_empty();
-    let is_resumed =
-        !report.waits_for_server && report.errors.iter().any(|e| e.verdict() != Verdict::Retryable);
-    match (report.stage(), report.unit.as_str()) {
-        (Stage::Paused, _) if has_error && !report.waits_for_server => SubtaskState::Failed,
-        // The error from before a resume stays in the reports until the task runs.
-        _ if is_resumed => SubtaskState::Starting,
-        _ if has_error => SubtaskState::Retrying,
-        (Stage::Finished, _) => SubtaskState::Done,
-        (Stage::Running, "Sync") if waits => SubtaskState::WaitsAtLock,
-        (Stage::Running, "Sync") => SubtaskState::Replicating,
-        (Stage::Running, "Load" | "Dump") => SubtaskState::Loading,
-        _ => SubtaskState::Starting,
-    }
 }

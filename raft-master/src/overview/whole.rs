@@ -6,22 +6,19 @@ use std::{
 };
 
 use dm_proto::{
+    FindingKind,
     pb::{GetOverviewResponse, SourceView, SubtaskState},
-    status::relay_status,
     worker::Stage,
 };
 use dm_state::State;
 
-use super::{
-    findings, locks, members,
-    subtasks::{self, Served},
-};
+use super::{findings, locks, members, subtasks};
 use crate::{
-    api::listed_locks,
     audit::paused_by,
     context::LeaderContext,
-    leader::{SourceFacts, TaskFacts, too_old},
+    leader::{SourceFacts, TaskFacts, listed_locks, too_old},
     node::now_ms,
+    status::ObservedSource,
 };
 
 /// The whole cluster, from the last reports of the workers.
@@ -57,23 +54,20 @@ fn add_observed(
     });
     let waiting: BTreeSet<(&String, &String)> = waiting.collect();
     let live = ctx.leader.workers.live(now);
-    for (id, source) in &state.sources {
-        let binding = source.binding.clone().filter(|b| state.binding_is_current(b) && !ctx.is_dead(b));
-        let owner = binding.and_then(|binding| ctx.owner(&binding).map(|observation| (binding, observation)));
-        let served = Served { owner, enabled: sources.get(id).is_none_or(|facts| facts.enabled) };
-        let relay = served.owner.as_ref().and_then(|(b, owner)| owner.source(id, b.epoch)?.relay.as_ref());
-        let view = SourceView {
+    for id in state.sources.keys() {
+        let observed = ObservedSource::capture(ctx, state, id);
+        let observed = observed.as_ref().filter(|observed| observed.is_alive && observed.is_monitored());
+        let source = SourceView {
             source: id.clone(),
             address: sources.get(id).map(|facts| facts.address.clone()).unwrap_or_default(),
-            enabled: served.enabled,
-            worker: served.worker(),
-            relay: relay.map(relay_status),
+            enabled: sources.get(id).is_none_or(|facts| facts.enabled),
+            worker: observed.map(|observed| observed.binding.worker.clone()).unwrap_or_default(),
+            relay: observed.and_then(ObservedSource::relay),
         };
         let has_tasks = state.tasks_of(id).any(|(_, subtask)| subtask.desired == Stage::Running);
-        all.findings.extend(findings::of_source(&view, has_tasks, || too_old(state, id, &live)));
-        all.sources.push(view);
+        all.findings.extend(findings::of_source(&source, has_tasks, || too_old(state, id, &live)));
         for (task, wanted) in state.tasks_of(id) {
-            let mut view = subtasks::view((task, id), wanted, &served, waiting.contains(&(task, id)), now);
+            let mut view = subtasks::view(task, &source, wanted, observed, waiting.contains(&(task, id)));
             let facts = tasks.get(task).cloned().unwrap_or_default();
             let limit = wanted.load_limit.or(facts.load_limits.get(id).copied()).unwrap_or_default();
             (view.rows_limit, view.bytes_limit) = (limit.rows_per_second, limit.bytes_per_second);
@@ -82,11 +76,16 @@ fn add_observed(
                 (view.paused_by, view.since_ms) = paused_by(state, task, id).unwrap_or_default();
             }
             let since_ms = view.since_ms;
-            let mut found = findings::of_subtask(&view, served.report(id, task));
-            found.iter_mut().filter(|finding| finding.kind == "paused").for_each(|f| f.since_ms = since_ms);
+            let report = observed.and_then(|observed| observed.subtask(task)).map(|subtask| subtask.report);
+            let mut found = findings::of_subtask(&view, report);
+            found
+                .iter_mut()
+                .filter(|finding| finding.kind() == Some(FindingKind::Paused))
+                .for_each(|f| f.since_ms = since_ms);
             all.findings.extend(found);
             all.subtasks.push(view);
         }
+        all.sources.push(source);
     }
     all.subtasks.sort_by(|a, b| (&a.task, &a.source).cmp(&(&b.task, &b.source)));
 }

@@ -4,7 +4,10 @@ use axum::{
     http::StatusCode,
     response::{IntoResponse, Response},
 };
-use dm_proto::error::{Code, Error};
+use dm_proto::{
+    error::{Code, Error},
+    error_text::code_numbers,
+};
 
 use super::schema::ErrorWithMessage;
 
@@ -30,8 +33,7 @@ impl ApiError {
 
     /// From an error text of the gRPC service: `[code=N:...], Message: ...`.
     pub fn of_text(text: &str) -> Self {
-        let number = text.split_once("[code=").and_then(|(_, rest)| rest.split(':').next()?.parse().ok());
-        let code = number.unwrap_or(0);
+        let code = code_numbers(text).next().unwrap_or(0);
         Self { status: status(Code::from_number(code)), code, message: text.to_owned() }
     }
 }

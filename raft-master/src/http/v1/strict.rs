@@ -4,12 +4,12 @@ use std::cell::RefCell;
 use serde::{
     Deserializer,
     de::{
-        Error as _, IntoDeserializer, Visitor,
+        IntoDeserializer, Visitor,
         value::{MapDeserializer, SeqDeserializer},
     },
     forward_to_deserialize_any,
 };
-use serde_json::{Error, Value};
+use serde_json::Value;
 
 /// A value that is read as a struct only where it is an object. Its errors name the field and never a value.
 pub struct Strict<'a> {
@@ -26,17 +26,36 @@ impl<'a> Strict<'a> {
         Self { value, field: "body".to_owned(), unknown }
     }
 
+    /// Runs `read` on the value, and attributes an error that names no field yet to this field.
     fn read<T>(self, read: impl FnOnce(Value) -> Result<T, Error>) -> Result<T, Error> {
         let field = self.field;
-        read(self.value).map_err(|error| match error.to_string() {
-            text if NAMED.iter().any(|kind| text.starts_with(kind)) => error,
-            _ => Error::custom(format!("unfit value of `{field}`")),
+        read(self.value).map_err(|error| match error {
+            Error::InvalidValue => Error::InvalidField(field),
+            named => named,
         })
     }
 }
 
-/// Beginnings of errors that name a field.
-const NAMED: [&str; 2] = ["missing field `", "unfit value of `"];
+/// Why a request body does not match its type. serde's own messages are dropped, because they can quote a password.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("missing field `{0}`")]
+    MissingField(&'static str),
+    #[error("invalid value for field `{0}`")]
+    InvalidField(String),
+    #[error("invalid value")]
+    InvalidValue,
+}
+
+impl serde::de::Error for Error {
+    fn custom<T: std::fmt::Display>(_: T) -> Self {
+        Self::InvalidValue
+    }
+
+    fn missing_field(field: &'static str) -> Self {
+        Self::MissingField(field)
+    }
+}
 
 impl IntoDeserializer<'_, Error> for Strict<'_> {
     type Deserializer = Self;
@@ -61,7 +80,7 @@ impl<'de> Deserializer<'de> for Strict<'_> {
                     |(field, value): (String, Value)| (field.clone(), Strict { value, field, unknown });
                 visitor.visit_map(MapDeserializer::new(items.into_iter().map(item)))
             }
-            value => value.deserialize_any(visitor),
+            value => value.deserialize_any(visitor).map_err(|_| Error::InvalidValue),
         })
     }
 
@@ -77,7 +96,7 @@ impl<'de> Deserializer<'de> for Strict<'_> {
     ) -> Result<V::Value, Error> {
         match self.value {
             Value::Object(_) => self.deserialize_any(visitor),
-            _ => self.read(|_| Err(Error::custom("an object is needed"))),
+            _ => self.read(|_| Err(Error::InvalidValue)),
         }
     }
 
@@ -87,7 +106,7 @@ impl<'de> Deserializer<'de> for Strict<'_> {
         variants: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, Error> {
-        self.read(|value| value.deserialize_enum(name, variants, visitor))
+        self.read(|value| value.deserialize_enum(name, variants, visitor).map_err(|_| Error::InvalidValue))
     }
 
     /// serde asks for this where a struct has no such field.
@@ -126,7 +145,7 @@ mod tests {
         assert!(read(json!({ "foreign_key_checks": "0" })).is_ok() && unknown.borrow().is_empty());
         for bad in [json!(["0"]), json!("hunter2"), json!({ "foreign_key_checks": "hunter2" })] {
             let error = read(bad).unwrap_err().to_string();
-            assert!(error.starts_with("unfit value of `") && !error.contains("hunter2"), "{error}");
+            assert!(error.starts_with("invalid value for field `") && !error.contains("hunter2"), "{error}");
         }
         assert!(read(json!({ "sql_mode": { "more": ["hunter2"] } })).is_ok());
         assert_eq!(*unknown.borrow(), ["sql_mode"]);

@@ -12,10 +12,11 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Endpoint;
 use tracing::debug;
 
-use super::{moves::Moves, samples::STEP_MS};
+use super::moves::Moves;
 use crate::{
     api::MAX_MESSAGE_BYTES,
     context::LeaderContext,
+    history::STEP_MS,
     leader::LeaderState,
     node::{Node, now_ms},
     overview,
