@@ -1,11 +1,13 @@
-//! The loop: event by event from the reader to whole transactions, and each of those to the job that it is for.
+//! The main loop of the sync unit: assembles binlog events into transactions and dispatches each transaction.
 //!
-//! | job | type | what it gets |
-//! |---|---|---|
-//! | transactions from events | [`Assembler`] | events, and operators that void some |
-//! | prepared XA transactions | [`PreparedXa`] | the transactions that prepare and decide them |
-//! | proof of the source's binlog | [`ProofCandidates`] | times in events, whole transactions |
-//! | rows, DDL, statements of operators | [`Applier`] | whole transactions that are not applied |
+//! | component | handles |
+//! |---|---|
+//! | [`Assembler`] | events, until their transaction is complete |
+//! | [`PreparedXa`] | XA transactions, from XA PREPARE to XA COMMIT or XA ROLLBACK |
+//! | [`ProofCandidates`] | transactions that can serve as the source fingerprint |
+//! | [`RowApplier`] | row events |
+//! | [`DdlExecutor`] | DDL statements |
+//! | [`OperatorExecutor`] | transactions for which a binlog operator is set |
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
@@ -47,13 +49,14 @@ use crate::{
     },
 };
 
-/// Heartbeats come once a second while there is nothing else: how many until the end of the binlog is asked for.
+/// The number of heartbeats between two queries for the end of the binlog. An idle source sends one per
+/// second.
 const HEARTBEATS_PER_LOOK: u32 = 10;
 
-/// How long a run that is asked to end waits for its DDL.
+/// How long a stopping subtask that merges shards waits for its concurrent DDL statement.
 const LAST_DDL: Duration = Duration::from_secs(5);
 
-/// One attempt: reads whole transactions, and hands each to the job that it is for.
+/// Reads and applies the binlog during one attempt of the sync unit.
 pub struct Pipeline<'a> {
     context: &'a SubtaskContext,
     metrics: &'a SubtaskSyncMetrics,
@@ -62,7 +65,7 @@ pub struct Pipeline<'a> {
     recent: &'a RecentTransactions,
     decoder: Decoder,
     assembler: Assembler,
-    /// What was applied when the stream began: members are passed over.
+    /// The executed set when the stream started. Its transactions are skipped.
     executed: ExecutedSet,
     candidates: ProofCandidates,
     prepared_xa: PreparedXa,
@@ -73,9 +76,9 @@ pub struct Pipeline<'a> {
     operators: Operators<'a>,
     side_effects: SideEffectGuard<'a>,
     ddl_origins: DdlOrigins,
-    /// Since the source was last asked for the end of its binlog.
+    /// The heartbeats since the last query for the end of the binlog.
     heartbeats: u32,
-    /// Kept only while a DDL runs.
+    /// The event after which a lost stream resumes. It is tracked only while a concurrent DDL statement runs.
     last_event: LastEvent,
 }
 
@@ -124,7 +127,8 @@ impl<'a> Pipeline<'a> {
         })
     }
 
-    /// Follows the source until it fails or `context.drain` is cancelled; then everything read whole is handed over.
+    /// Applies the binlog until an error occurs or `context.drain` is cancelled. Submits all completely read
+    /// transactions to the target before it returns.
     pub async fn run(&mut self, reader: &mut Reader) -> Result<(), Failure> {
         if reader.began_relayed {
             self.order.begins_with_its_file();
@@ -141,34 +145,39 @@ impl<'a> Pipeline<'a> {
             failed => failed,
         };
         if result.is_ok() && self.state.catalog().merges_shards {
-            // Others wait for the turn of a DDL that is still executed.
+            // Other shards are blocked until a running DDL statement has released its turn.
             let ended = tokio::time::timeout(LAST_DDL, self.state.wait_for_concurrent_ddl()).await;
             result = ended.unwrap_or(Ok(()));
         }
         if let Err(failure) = &mut result
             && failure.error.is(Code::SourceLacksTransactions)
         {
-            let position =
-                format!("after {}, read up to {}", self.target.low(), self.assembler.position().text());
+            let position = format!(
+                "executed set {}, binlog read up to {}",
+                self.target.low(),
+                self.assembler.position().text()
+            );
             *failure = failure.clone().context(position);
         }
         if let Err(failure) = &result
             && let Err(error) = self.state.flush().await
         {
-            // Whole transactions from before the failure; where the target itself is the reason, they are read again.
-            tracing::debug!(%failure, %error, "transactions that were read before the failure can't be sent to the target: they are read again");
+            tracing::debug!(%failure, %error, "cannot send the transactions read before the error to the target; the next attempt reads \
+             them again");
         }
         if let Err(failure) = &result
             && matches!(failure.next, Next::Retry | Next::Unreachable)
             && self.target.has_ddl()
         {
-            warn!(%failure, "the next attempt waits for the end of the DDL at the target");
-            // Whatever is wrong with the target, the unit hears it from there.
+            warn!(%failure, "waiting for the running DDL on the target before retrying");
+            // The result can be ignored, because the unit receives errors of the target from the attachment.
             self.context.drain.run_until_cancelled(self.target.ddl_ended()).await;
         }
         result
     }
 
+    /// Handles events until the subtask is stopped. Flushes the open batch whenever no event is ready and a
+    /// lane is idle.
     async fn follow(&mut self, reader: &mut Reader) -> Result<(), Failure> {
         loop {
             // Checkpoints and progress reports run in this task too. While events are always ready, nothing else here yields.
@@ -176,7 +185,7 @@ impl<'a> Pipeline<'a> {
             let event = match reader.try_next() {
                 Some(event) => event,
                 None if !self.state.has_open_batch() => {
-                    // Of a transaction that comes in pieces the rest is missing.
+                    // The stream is not drained while the rest of a transaction has yet to arrive.
                     self.context.status.sync.set_drained(!self.assembler.is_open());
                     let _waiting = self.metrics.read_duration.start_timer();
                     tokio::select! {
@@ -191,7 +200,8 @@ impl<'a> Pipeline<'a> {
                 }
                 None => tokio::select! {
                     biased;
-                    // Caught up: nothing waits for company. While every lane is busy it costs no time to wait for more.
+                    // The task has caught up, so a small batch is sent at once. While all lanes are busy,
+                    // waiting for more events adds no latency.
                     () = self.target.idle_lane() => {
                         self.state.flush().await?;
                         continue;
@@ -219,13 +229,14 @@ impl<'a> Pipeline<'a> {
         }
     }
 
-    /// A new attempt would end the DDL that runs, perhaps for hours already, and begin it anew. So while one runs, a lost stream is
-    /// continued here. The error is the stream's own: no DDL runs (any more), or the stream can't be continued.
+    /// Reopens a lost binlog stream while a concurrent DDL statement runs. A new attempt would abort and
+    /// restart that statement, which may have run for hours. Returns the stream's error `lost` if no DDL is
+    /// running, if the DDL finishes first, or if the stream cannot be resumed.
     async fn reconnect(&mut self, reader: &mut Reader, lost: Failure) -> Result<(), Failure> {
         if !self.state.has_concurrent_ddl() || lost.next != Next::Unreachable {
             return Err(lost);
         }
-        warn!(failure = %lost, "the stream is lost; the DDL at the target goes on");
+        warn!(failure = %lost, "lost the binlog connection; reconnecting while the DDL on the target continues");
         self.state.flush().await?;
         self.context.status.sync.set_drained(false);
         let continued = tokio::select! {
@@ -234,11 +245,12 @@ impl<'a> Pipeline<'a> {
             () = self.context.drain.cancelled() => None,
         };
         std::mem::replace(reader, continued.ok_or(lost)?).stop().await;
-        // A stream by position does not leave out what is applied.
+        // The new stream starts at a file position, so the source does not omit the applied transactions.
         self.order.begins_with_its_file();
         Ok(())
     }
 
+    /// Decodes one binlog event, and applies the transaction that the event completes, if any.
     async fn event(&mut self, raw: &Bytes) -> Result<(), Failure> {
         let begin = self.assembler.position().pos;
         let decoded = self.decoder.decode(raw);
@@ -250,14 +262,14 @@ impl<'a> Pipeline<'a> {
             self.order.file_follows(&list.gtids);
         }
         if let Event::Heartbeat(file) = &event {
-            let mut here = self.assembler.position().clone();
+            let mut position = self.assembler.position().clone();
             let pos = u64::from(header.log_pos);
-            if *file == here.file.as_bytes() && pos >= here.pos && !self.assembler.is_open() {
-                // The source has sent everything before it, or knows that we have it.
-                here.pos = pos;
-                self.idle_at(&here);
+            if *file == position.file.as_bytes() && pos >= position.pos && !self.assembler.is_open() {
+                // The source has sent every event before this position, or has omitted it as already applied.
+                position.pos = pos;
+                self.idle_at(&position);
             }
-            self.context.status.sync.event(0, &here);
+            self.context.status.sync.event(0, &position);
             self.state.refresh_shard_report()?;
             return self.heartbeat().await;
         }
@@ -279,7 +291,8 @@ impl<'a> Pipeline<'a> {
             stopped(failure, self.context, at, gtid)
         })?;
         if finished.is_some() {
-            // First of all: who sees the new place must not take what ends there for applied.
+            // Clear the flag before the position advances. A status report would otherwise show this
+            // transaction as applied.
             self.context.status.sync.set_drained(false);
         }
         self.context.status.sync.event(header.timestamp, self.assembler.position());
@@ -295,8 +308,8 @@ impl<'a> Pipeline<'a> {
         self.transaction(txn, transaction).await?;
         self.context.status.sync.closed();
         self.state.refresh_shard_report()?;
-        // Offered only when it is handed over: it becomes the proof once it is applied.
-        // Not a DDL beside rows: that may take hours, and would keep what comes after it from being the proof.
+        // A submitted transaction becomes the source fingerprint once it is applied. A concurrent DDL
+        // statement is no candidate: it can take hours, and would hold back the later candidates.
         if let Some(candidate) = candidate
             && !(self.state.has_concurrent_ddl() && self.recent.ddl_of(&candidate.txn).is_some())
         {
@@ -305,8 +318,8 @@ impl<'a> Pipeline<'a> {
         Ok(())
     }
 
-    /// The source has nothing more behind this place. What the task needs of the binlog moves on with it, also where no transaction comes:
-    /// the files before it may be purged.
+    /// Advances the checkpoint to the end of an idle source's binlog, so that earlier files can be purged
+    /// even if no transaction arrives.
     fn idle_at(&self, position: &BinlogPosition) {
         let checkpoint = self.checkpoint;
         checkpoint.dm.passed(position, !matches!(self.executed, ExecutedSet::Position(_)));
@@ -317,7 +330,9 @@ impl<'a> Pipeline<'a> {
         }
     }
 
-    /// The source is idle, or its dump thread reads a file that was reset under it and is shorter now than what was read.
+    /// Counts a heartbeat, and periodically fails if the source's binlog ends before the position already
+    /// read. After a reset of the binlog, the dump thread can keep sending heartbeats as if the source were
+    /// idle.
     async fn heartbeat(&mut self) -> Result<(), Failure> {
         self.heartbeats += 1;
         if self.context.status.sync.is_relayed() || self.heartbeats < HEARTBEATS_PER_LOOK {
@@ -325,27 +340,30 @@ impl<'a> Pipeline<'a> {
         }
         self.heartbeats = 0;
         let end = self.state.tables_mut().source().end().await?.position;
-        let here = self.assembler.position();
-        if end >= *here {
+        let read_position = self.assembler.position();
+        if end >= *read_position {
             return Ok(());
         }
-        // The next connect finds out what became of the transactions that are applied.
+        // The next attempt checks whether the source still has the applied transactions.
         Err(Failure::new(
             Code::BinlogRead,
             format!(
-                "the source's binlog ends at {}, and it was read up to {} before: it may have been reset",
+                "the source's binlog may have been reset: it ends at {}, but the task has already read up \
+                 to {}",
                 end.text(),
-                here.text()
+                read_position.text()
             ),
         )
         .next(Next::Retry))
     }
 
+    /// Checks a complete transaction and applies it as rows, as DDL or through its binlog operator. Skips a
+    /// transaction that is already in the executed set.
     async fn transaction(&mut self, txn: TxnId, mut transaction: Transaction) -> Result<(), Failure> {
         let operator = transaction.operator.take();
-        let known = self.executed.contains(&txn);
-        self.checkpoint.dm.ended(&txn, &transaction.end, known);
-        if known {
+        let is_executed = self.executed.contains(&txn);
+        self.checkpoint.dm.ended(&txn, &transaction.end, is_executed);
+        if is_executed {
             if let Some(operator) = operator {
                 self.operators.consumed(&operator, "its event is in the executed set");
             }
@@ -366,8 +384,8 @@ impl<'a> Pipeline<'a> {
             .check_statement_writes(self.state.tables_mut(), &transaction)
             .await
             .map_err(stop)?;
-        let joins = match transaction.xa.take() {
-            // An operator that replaces it has it join as it is.
+        let prepare_txn = match transaction.xa.take() {
+            // A skipped or replaced XA PREPARE is not held: it enters the executed set at once.
             Some(Xa::Prepare(xid)) if !replaced => {
                 return match operator {
                     None => self.hold(xid, txn, transaction).map_err(stop),
@@ -382,14 +400,15 @@ impl<'a> Pipeline<'a> {
             }
         };
         self.recent.note(&txn, &start, transaction.end.pos);
-        if let Some(joins) = joins {
+        if let Some(prepare_txn) = prepare_txn {
             if replaced {
-                // Should the worker die in between, the operator is still there.
+                // Record the XA PREPARE first. If the worker crashes afterwards, the binlog operator is still
+                // pending.
                 self.state.wait_for_concurrent_ddl().await?;
                 self.state.flush().await?;
-                self.target.skip(&joins).await?;
+                self.target.skip(&prepare_txn).await?;
             } else {
-                self.state.batcher_mut().join(joins);
+                self.state.batcher_mut().join(prepare_txn);
             }
         }
         if !replaced {
@@ -418,7 +437,8 @@ impl<'a> Pipeline<'a> {
         result.map_err(stop)
     }
 
-    /// Puts a prepared XA transaction aside: it stays a hole in the executed set until it is decided.
+    /// Keeps a prepared XA transaction until its commit or rollback. It remains a gap in the executed set
+    /// until then.
     fn hold(&mut self, xid: Xid, txn: TxnId, transaction: Transaction) -> Result<(), Failure> {
         let start = transaction.start.clone();
         self.prepared_xa.hold(xid, txn.clone(), transaction)?;
@@ -430,9 +450,6 @@ impl<'a> Pipeline<'a> {
 }
 
 fn cannot_inject() -> Failure {
-    Failure::new(
-        Code::InvalidOperation,
-        "statements can't be injected before an XA transaction that is only prepared",
-    )
-    .workaround("Please inject them before its XA COMMIT.")
+    Failure::new(Code::InvalidOperation, "cannot inject statements before the XA PREPARE of a transaction")
+        .workaround("Inject the statements at the position of the transaction's XA COMMIT.")
 }

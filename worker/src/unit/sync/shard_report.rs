@@ -1,4 +1,4 @@
-//! Tables that become one at the target with others: what the masters are told of them.
+//! Reports this source's shards to the masters, which use the reports to coordinate shard DDL.
 use std::collections::HashMap;
 
 use dm_binlog::{BinlogPosition, GtidSet};
@@ -48,7 +48,8 @@ impl<'a> ShardReporter<'a> {
     }
 }
 
-/// All merged tables, and up to where some of their definitions may be newer than the rows that come.
+/// Builds the report of all shards. Definitions that are ahead of the stream are withheld; the second result
+/// is the position from which all of those are valid.
 fn build_shard_report(
     catalog: &Catalog,
     applied: &BinlogPosition,
@@ -90,18 +91,20 @@ fn build_shard_report(
     Ok((report, withheld_until))
 }
 
-/// What the masters are told of a definition; empty for one that can't be understood, which stops the task when its rows come.
+/// Returns the text by which the masters compare a shard's definition. The text is empty if the definition
+/// cannot be parsed; the task then stops at the table's next row.
 fn shape_of(stored: &StoredTable) -> String {
     stored.written().map(|model| model.shape()).unwrap_or_default()
 }
 
-/// The definition may be of a later time than the next rows.
+/// Returns whether a definition was read from the source at a position that the stream has not reached, so
+/// that the next rows may still use an older definition.
 pub fn is_newer(stored: &StoredTable, applied: &BinlogPosition, executed: &ExecutedSet) -> bool {
     let known = BinlogPosition { file: stored.known_file.clone(), pos: stored.known_pos };
     if known.file.is_empty() || *applied >= known {
         return false;
     }
-    // Another server has other places.
+    // Compare GTIDs too, because the position may belong to another server after a failover.
     let executed = match executed {
         ExecutedSet::MySql(set) => set.clone(),
         ExecutedSet::MariaDb(set) => GtidSet::MariaDb(set.low().clone()),

@@ -1,4 +1,4 @@
-//! The target as the jobs of the sync unit know it: an error of the target protocol is a failure of the subtask.
+//! Wraps the target protocol for the sync unit, and converts its errors to failures of the subtask.
 use dm_binlog::BinlogPosition;
 use dm_target::{
     Attachment, Batch, CheckpointUpdate, DdlBeside, DdlStep, Distance, ExecutedSet, TargetError, TxnId,
@@ -18,33 +18,37 @@ impl<'a> Target<'a> {
         Self { attachment, context }
     }
 
+    /// Converts an error of the target protocol to a failure of this subtask.
     fn failure(&self, error: &TargetError) -> Failure {
         target_failure(&self.context.process, &self.context.task, &self.context.source_id, error)
     }
 
-    /// Everything that is applied.
+    /// Returns the set of all transactions that the target has applied.
     pub fn executed(&self) -> ExecutedSet {
         self.attachment.executed()
     }
 
-    /// Everything that is applied below the first hole.
+    /// Returns the applied transactions before the first gap in the executed set.
     pub fn low(&self) -> ExecutedSet {
         self.attachment.low()
     }
 
+    /// Sets the encoded replication-loop marker that is written before the DDL of a transaction.
     pub fn set_ddl_origins(&self, txn: &TxnId, origins: Vec<u8>) {
         self.attachment.set_ddl_origins(txn, origins);
     }
 
+    /// Returns the maximum size of a request to the target, in bytes.
     pub fn max_packet(&self) -> usize {
         self.attachment.max_packet()
     }
 
+    /// Returns the network latency to the target, by which batches are sized.
     pub fn distance(&self) -> Distance {
         self.attachment.distance()
     }
 
-    /// Hands over a batch of rows.
+    /// Queues a batch of rows for a lane, without waiting for its commit.
     pub async fn submit(&self, batch: Batch) -> Result<(), Failure> {
         self.attachment.submit(batch).await.map_err(|e| self.failure(&e))
     }
@@ -54,53 +58,53 @@ impl<'a> Target<'a> {
         self.attachment.idle_lane().await;
     }
 
-    /// Waits until fewer batches than this are on their way.
+    /// Waits until fewer than `batches` batches are queued or being applied.
     pub async fn below(&self, batches: u64) {
         self.attachment.below(batches).await;
     }
 
-    /// Waits until everything that was handed over is applied.
+    /// Waits until all submitted batches are applied.
     pub async fn drain(&self) -> Result<(), Failure> {
         self.attachment.drain().await.map_err(|e| self.failure(&e))
     }
 
-    /// The same of the changes of these tables.
+    /// Waits until the submitted changes of the tables with these ids are applied.
     pub async fn settled(&self, tables: &[u64]) -> Result<(), Failure> {
         self.attachment.settled(tables).await.map_err(|e| self.failure(&e))
     }
 
-    /// Runs a DDL for which everything waits.
+    /// Executes a DDL step that blocks the rows of all tables, and waits for it.
     pub async fn ddl(&self, step: DdlStep) -> Result<(), Failure> {
         self.attachment.ddl(step).await.map_err(|e| self.failure(&e))
     }
 
-    /// Begins with a DDL while rows of other tables go on.
+    /// Starts a DDL statement during which the rows of other tables continue to be applied.
     pub async fn begin_ddl(&self, ddl: DdlBeside) -> Result<(), Failure> {
         self.attachment.begin_ddl(ddl).await.map_err(|e| self.failure(&e))
     }
 
-    /// Whether such a DDL is being executed.
+    /// Returns whether the target is still executing a concurrent DDL statement.
     pub fn has_ddl(&self) -> bool {
         self.attachment.has_ddl()
     }
 
-    /// Waits for its end.
+    /// Waits until the target has finished the concurrent DDL statement.
     pub async fn ddl_ended(&self) -> Result<(), Failure> {
         self.attachment.ddl_ended().await.map_err(|e| self.failure(&e))
     }
 
-    /// Makes a transaction a member of the executed set without applying anything of it.
+    /// Adds a transaction to the executed set without applying it.
     pub async fn skip(&self, txn: &TxnId) -> Result<(), Failure> {
         self.attachment.skip(txn).await.map_err(|e| self.failure(&e))
     }
 
-    /// Leaves a hole in the executed set for a transaction that begins there and joins later.
+    /// Leaves a gap in the executed set for a transaction that begins at `start` and is applied later.
     pub fn hold(&self, txn: &TxnId, start: &BinlogPosition) -> Result<(), Failure> {
         self.attachment.hold(txn, start).map_err(|e| self.failure(&e))
     }
 
-    /// Moves on the position from which a stream by position is read again, where no transaction ends; false while something before it is on
-    /// its way.
+    /// Advances the file position from which the stream would resume, although no transaction ends there.
+    /// Returns `false` while an earlier transaction is still in flight.
     pub fn pass(&self, position: &BinlogPosition) -> bool {
         self.attachment.pass(position)
     }

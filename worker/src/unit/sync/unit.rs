@@ -1,4 +1,4 @@
-//! The unit itself: starts, watches, drains.
+//! Runs one attempt of the sync unit: opens the binlog, reports progress, and shuts down.
 use std::{
     sync::{
         Arc,
@@ -35,16 +35,17 @@ use crate::{
     },
 };
 
-/// Bound on closing the attachment after an error: the take-over that follows does not need it.
+/// How long to wait for the attachment to close after an error. The next takeover does not need a clean
+/// close.
 const CLOSE_AFTER_ERROR: Duration = Duration::from_secs(3);
 
-/// The servers' number for a row whose key another one has.
+/// MySQL's error number `ER_DUP_ENTRY`.
 const DUPLICATE_KEY: u16 = 1062;
 
-/// Bound on the wait for what was submitted before the end; closing the attachment has one of its own.
+/// How long a stopping unit waits for its submitted batches. Closing the attachment has its own timeout.
 const DRAIN: Duration = Duration::from_secs(10);
 
-/// DM's sync unit.
+/// The unit that replicates the binlog.
 pub struct SyncUnit;
 
 #[tonic::async_trait]
@@ -65,7 +66,7 @@ impl Unit for SyncUnit {
         let checkpoint = CheckpointWriter::new(Target::new(&attachment, context));
         let counted = AtomicU64::new(0);
         let recent = RecentTransactions::default();
-        let told = Mutex::new(None);
+        let pipeline_failure = Mutex::new(None);
         let validation = ValidationTask::start(context, Arc::clone(&checkpoint.validation));
         let end = tokio::select! {
             biased;
@@ -73,8 +74,8 @@ impl Unit for SyncUnit {
             error = checkpoint.run(&metrics.flush_interval, || observe(context, &attachment, &checkpoint, &metrics, &counted)) => Err(error),
             end = Box::pin(async {
                 let end =
-                    Box::pin(follow(context, &attachment, &resume, &checkpoint, &metrics, &recent, &told)).await;
-                *told.lock() = end.as_ref().err().cloned();
+                    Box::pin(follow(context, &attachment, &resume, &checkpoint, &metrics, &recent, &pipeline_failure)).await;
+                *pipeline_failure.lock() = end.as_ref().err().cloned();
                 drop(checkpoint.pause().await);
                 end
             }) => end,
@@ -82,7 +83,7 @@ impl Unit for SyncUnit {
         validation.stop().await;
         match end {
             Ok(()) => {
-                // What DM's form of the checkpoint says of a clean stop holds only once everything is applied.
+                // The DM-compatible checkpoint can record a clean stop only after everything is applied.
                 if let Ok(drained) = tokio::time::timeout(DRAIN, attachment.drain()).await {
                     drained.map_err(target)?;
                 }
@@ -93,7 +94,7 @@ impl Unit for SyncUnit {
             }
             Err(failure) => {
                 if let Ok(Err(error)) = tokio::time::timeout(CLOSE_AFTER_ERROR, attachment.close()).await {
-                    warn!(%error, "the connections to the target could not be closed in order after an error");
+                    warn!(%error, "cannot close the connections to the target gracefully after an error");
                 }
                 if attachment.failure().is_some_and(|error| error.refuses_ddl() && error.passes()) {
                     context.lessons.ddl_was_refused(context.epoch);
@@ -103,8 +104,8 @@ impl Unit for SyncUnit {
                 {
                     return Err(failure.next(Next::Retry));
                 }
-                let told = told.into_inner();
-                let mut failure = blame(told.unwrap_or(failure), context, &attachment, &recent);
+                let pipeline_failure = pipeline_failure.into_inner();
+                let mut failure = blame(pipeline_failure.unwrap_or(failure), context, &attachment, &recent);
                 if matches!(attachment.failure(), Some(TargetError::Sql { code: DUPLICATE_KEY, .. })) {
                     failure = Box::pin(explained(context, failure)).await;
                 }
@@ -117,35 +118,35 @@ impl Unit for SyncUnit {
     }
 }
 
-/// Finds the transaction that the target refused. Of a batch of several it is not known which: then they are sent one by
-/// one, once.
+/// Returns the failure with the position of the transaction that the target has rejected. If the rejected
+/// batch had several transactions, requests a retry with smaller batches to isolate the transaction.
 fn blame(
     failure: Failure,
     context: &SubtaskContext,
     attachment: &Attachment,
     recent: &RecentTransactions,
 ) -> Failure {
-    // Prepared XA transactions join with the one that decides them; only that one can be refused.
-    let refused: Vec<_> = attachment.refused();
-    let known: Vec<_> = refused.iter().filter(|txn| recent.start_of(txn).is_some()).cloned().collect();
-    let refused = if known.is_empty() || recent.may_lack(&refused) { refused } else { known };
-    let Some(error) = attachment.failure().filter(|_| !refused.is_empty()) else { return failure };
-    // The pipeline hears of it while it is busy with a later transaction.
+    // An XA PREPARE shares the batch of its XA COMMIT, and only the commit can be rejected.
+    let rejected: Vec<_> = attachment.refused();
+    let known: Vec<_> = rejected.iter().filter(|txn| recent.start_of(txn).is_some()).cloned().collect();
+    let rejected = if known.is_empty() || recent.may_lack(&rejected) { rejected } else { known };
+    let Some(error) = attachment.failure().filter(|_| !rejected.is_empty()) else { return failure };
+    // Rebuild the failure: the pipeline has attributed it to the later transaction that it was working on.
     let mut failure = target_failure(&context.process, &context.task, &context.source_id, &error);
-    let ddl = refused.first().and_then(|txn| recent.ddl_of(txn));
+    let ddl = rejected.first().and_then(|txn| recent.ddl_of(txn));
     if let Some(ddl) = &ddl {
         failure = failure.context(format!("execute SQL: [{}]", ddl.sql));
     }
-    // The same statement may be as slow every time, until the trying ends.
-    let slow = matches!(error, TargetError::Unanswered { .. });
-    if failure.next != Next::Person && !slow {
+    // A statement that has timed out may do so on every retry, so it is isolated as well.
+    let timed_out = matches!(error, TargetError::Unanswered { .. });
+    if failure.next != Next::Person && !timed_out {
         return failure;
     }
-    match refused.as_slice() {
+    match rejected.as_slice() {
         [] => failure,
         [txn] => {
-            if slow {
-                // Alone the next time too, so that it is the same failure.
+            if timed_out {
+                // Send the transaction alone on the retry too, so that the failures count as identical.
                 context.lessons.send_one_by_one();
             }
             let Some(start) = recent.start_of(txn) else {
@@ -159,30 +160,32 @@ fn blame(
                 ddl.map(|ddl| ddl.place).or_else(|| recent.location_of(txn, gtid)).unwrap_or_default();
             stopped(failure.context(position), context, &start, gtid)
         }
-        // A prepared XA transaction may join beyond a batch's bound.
+        // Prepared XA transactions can take a batch of the usual size beyond its limit, hence the factor.
         grown if grown.len() as u64 > 2 * usual_rows(context) => {
-            warn!(transactions = grown.len(), error = %failure, "the target refused a large batch: its transactions are sent in smaller ones, to find the one that it refuses");
+            warn!(transactions = grown.len(), error = %failure, "the target rejected a large batch; retrying with smaller batches to find the failing \
+             transaction");
             context.lessons.send_usual_batches();
             failure.next(Next::Retry)
         }
         several => {
-            warn!(transactions = several.len(), error = %failure, "the target refused a batch: its transactions are sent one by one, to find the one that it refuses");
+            warn!(transactions = several.len(), error = %failure, "the target rejected a batch; retrying its transactions one by one to find the failing \
+             transaction");
             context.lessons.send_one_by_one();
             failure.next(Next::Retry)
         }
     }
 }
 
-/// Begins where this server's binlog is known to be applied, else by the executed set: then the server reads the whole file
-/// that has the place, which can take seconds.
+/// Opens the binlog at the applied file position if that is known and valid on this server, and otherwise by
+/// the executed set. The second way can take seconds, because the server scans a binlog file.
 async fn open(context: &SubtaskContext, start: &mut Start) -> Result<Reader, Failure> {
     if let Some(known) = start.known.take() {
         let at = StartAt::at_or_before(known.clone());
-        // Whatever is wrong with the place, the other way tells.
+        // The error can be ignored: opening by the executed set reports any real problem.
         if let Ok(feed) = Feed::open(context, at.clone()).await {
             let (reader, verified) = verified(context, start, feed).await?;
             if verified == Verified::InPlace {
-                info!(place = %known.text(), "the binlog is read from the position up to which it is applied");
+                info!(place = %known.text(), "reading the binlog from the last applied position");
                 (start.at, start.position) = (at, Some(known));
                 return Ok(reader);
             }
@@ -193,7 +196,8 @@ async fn open(context: &SubtaskContext, start: &mut Start) -> Result<Reader, Fai
     verified(context, start, feed).await.map(|(reader, _)| reader)
 }
 
-/// The stream is open already: a reset that comes after the proof was read would go unseen.
+/// Starts a reader on an open stream and verifies the source fingerprint. The stream must be opened first, or
+/// a binlog reset right after the verification would go unnoticed.
 async fn verified(
     context: &SubtaskContext,
     start: &Start,
@@ -210,7 +214,8 @@ async fn verified(
     }
 }
 
-/// The source is contacted only now, after the take-over.
+/// Opens the binlog, initialises the checkpoint writer and runs the pipeline. This is the first contact with
+/// the source after the takeover. The pipeline's error is also stored in `pipeline_failure`.
 async fn follow(
     context: &SubtaskContext,
     attachment: &Attachment,
@@ -218,7 +223,7 @@ async fn follow(
     checkpoint: &CheckpointWriter<'_>,
     metrics: &SubtaskSyncMetrics,
     recent: &RecentTransactions,
-    told: &Mutex<Option<Failure>>,
+    pipeline_failure: &Mutex<Option<Failure>>,
 ) -> Result<(), Failure> {
     let beginning = async {
         let mut start = prepare(context, attachment, resume).await?;
@@ -236,7 +241,7 @@ async fn follow(
     checkpoint.proof.begin(start.proof.clone().filter(|proof| proof.server == context.identity.text()));
     checkpoint.validation.begin(origin(&start));
     if start.dm_table {
-        // After a first start nothing above it is applied.
+        // On the first start, nothing after the start position has been applied.
         let until = match start.fresh {
             true => None,
             false => {
@@ -250,7 +255,8 @@ async fn follow(
         checkpoint.dm.begin(context, until);
     } else {
         warn!(
-            "the target has no table for DM's form of the checkpoint: going back to DM will need a new load"
+            "the DM-compatible checkpoint table is missing on the target; switching back to DM will \
+             require a new load"
         );
     }
     let identity = context.identity.text();
@@ -262,13 +268,14 @@ async fn follow(
         Ok(mut pipeline) => pipeline.run(&mut reader).await,
         Err(failure) => Err(failure),
     };
-    // The dead attachment may be seen before the reader has ended; what was being done is known only here.
-    *told.lock() = result.as_ref().err().cloned();
+    // The caller may notice a failed attachment and cancel this future while the reader stops. Save the error
+    // first, because only this one names the operation that failed.
+    *pipeline_failure.lock() = result.as_ref().err().cloned();
     reader.stop().await;
     result
 }
 
-/// Nothing before it is applied by this attempt.
+/// Returns the position from which this attempt applies transactions, for the validator.
 fn origin(start: &Start) -> Origin {
     let gtids = match start.executed.resume_point() {
         ResumePoint::Gtid(set) => Some(set),
@@ -277,7 +284,8 @@ fn origin(start: &Start) -> Origin {
     Origin { at: start.at.clone(), gtids }
 }
 
-/// Moves what the attachment knows into progress and metrics.
+/// Copies the attachment's statistics into the subtask's status and metrics. `counted` is the number of
+/// transactions that earlier calls have reported.
 fn observe(
     context: &SubtaskContext,
     attachment: &Attachment,
@@ -303,7 +311,6 @@ fn observe(
     let times = attachment.take_times();
     times.rows.iter().for_each(|took| metrics.transaction_duration.observe(took.as_secs_f64()));
     times.ddl.iter().for_each(|took| metrics.ddl_duration.observe(took.as_secs_f64()));
-    // The attachment counts from 0; what was counted of it before is in the metric already.
     let before = counted.swap(stats.transactions, Ordering::Relaxed);
     metrics.finished_transactions.inc_by(stats.transactions.saturating_sub(before));
 }

@@ -1,4 +1,4 @@
-//! DDL that is executed while rows of other tables go on.
+//! Decides whether a DDL statement can run concurrently with the row changes of other tables.
 use dm_schema::{TableName, ddl::DdlKind};
 
 use super::plan::Plan;
@@ -13,11 +13,12 @@ use crate::{
     },
 };
 
-/// The tables of the target, in lower case, that a DDL has to do with, where it may be executed while rows of all others
-/// go on; `None`: everything waits for it.
+/// Returns the lower-case names of the target tables whose rows must wait for the plan, including tables
+/// connected by foreign keys. Returns `None` if all tables must wait.
 pub async fn affected_tables(tables: &mut Tables, plan: &Plan) -> Result<Option<Vec<TableName>>, Failure> {
-    let alone = !plan.steps.is_empty() && plan.steps.iter().all(|s| s.beside && !s.objects.is_empty());
-    if !alone {
+    let is_single_table =
+        !plan.steps.is_empty() && plan.steps.iter().all(|s| s.beside && !s.objects.is_empty());
+    if !is_single_table {
         return Ok(None);
     }
     let mut targets = Vec::new();
@@ -29,7 +30,7 @@ pub async fn affected_tables(tables: &mut Tables, plan: &Plan) -> Result<Option<
     Ok(covers(&tables.catalog.rules, &connected, &plan.pending)?.then_some(connected))
 }
 
-/// Nothing of a statement is replicated, whatever the definitions are.
+/// Returns whether no part of a statement is replicated, regardless of the table definitions.
 pub fn is_excluded(rules: &Rules, statement: &Statement) -> Result<bool, Failure> {
     for part in &statement.statements {
         if matches!(part.kind, DdlKind::Skip(_)) {
@@ -48,7 +49,8 @@ pub fn is_excluded(rules: &Rules, statement: &Statement) -> Result<bool, Failure
     Ok(true)
 }
 
-/// Whether all that a DDL leaves is about tables that wait for it, or that have no rows at the target.
+/// Returns whether every definition that `pending` changes belongs to a table that is routed to one of
+/// `targets` or is not replicated.
 fn covers(rules: &Rules, targets: &[TableName], pending: &PendingDdl) -> Result<bool, Failure> {
     let gone = pending.gone.iter().map(|(schema, table)| TableName::new(schema, table));
     for name in pending.after.iter().map(StoredTable::name).chain(gone) {

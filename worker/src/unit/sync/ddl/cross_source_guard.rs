@@ -1,5 +1,8 @@
-//! What the task's other sources do while a statement is decided. One that removes a table at the target and one that makes a table of
-//! the same name there would not see each other: so both are stored before they are executed, and look for the other one then.
+//! Prevents one source of a task from removing a target table while another source creates a table of the
+//! same name.
+//!
+//! Neither source would see the other's statement during planning. So each stores its intent in its
+//! checkpoint, and reads the other checkpoints before it executes the statement.
 use std::time::Duration;
 
 use dm_proto::error::Code;
@@ -22,7 +25,7 @@ use crate::{
     },
 };
 
-/// How long a new table waits for the end of another source's statement, before the attempt ends.
+/// How long the creation of a table waits for another source's removal before the attempt fails.
 const WAIT: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 
@@ -34,7 +37,8 @@ fn retried(message: impl Into<String>, advice: &str) -> Failure {
     Failure::new(Code::DdlUnparseable, message).next(Next::Unreachable).workaround(advice)
 }
 
-/// Between storing what a statement leaves and executing it.
+/// Fails with a retryable error if another source uses a target table that this statement removes, or removes
+/// one that it creates. Must be called after the intent is recorded and before the statement is executed.
 pub async fn check_other_sources(
     context: &SubtaskContext,
     state: &mut ApplyState<'_>,
@@ -49,18 +53,18 @@ pub async fn check_other_sources(
         removed.iter().map(|target| others_with(facts, target)).find_map(Result::transpose).transpose()
     });
     if let Some(other) = found.await? {
-        let message = format!("{other} has come to a table that is about to be removed at the target");
+        let message = format!("cannot remove a table on the target yet: it is now also used by {other}");
         return Err(retried(message, NO_ACTION));
     }
-    let made = shared_targets_of_new_tables(state.catalog(), pending)?;
-    if made.is_empty() {
+    let created = shared_targets_of_new_tables(state.catalog(), pending)?;
+    if created.is_empty() {
         return Ok(());
     }
-    let (until, mut waited) = (tokio::time::Instant::now() + WAIT, false);
-    while let Some((source, target)) = runner.run(state, |facts| removing(facts, &made)).await? {
-        if tokio::time::Instant::now() > until || context.drain.is_cancelled() {
+    let (deadline, mut waited) = (tokio::time::Instant::now() + WAIT, false);
+    while let Some((source, target)) = runner.run(state, |facts| removing(facts, &created)).await? {
+        if tokio::time::Instant::now() > deadline || context.drain.is_cancelled() {
             let message = format!(
-                "source {source} is removing {target} at the target, which this source makes anew, and does not come to an end"
+                "cannot create a table on the target yet: source {source} is still removing {target}"
             );
             let advice = format!(
                 "This source continues by itself when source {source} has executed its statement. If that source is paused, resolve its error and resume it."
@@ -71,29 +75,32 @@ pub async fn check_other_sources(
         tokio::time::sleep(LOOK_AGAIN).await;
     }
     if waited {
-        // What is left to do of the statement was decided with the former table.
-        let message = "another source has removed a table at the target that this one makes: the statement is looked at again";
+        // The plan is out of date, because it was made while the removed table still existed.
+        let message = "the DDL statement must be planned again: another source has just removed the target table that \
+         it creates";
         return Err(retried(message, NO_ACTION));
     }
     Ok(())
 }
 
-/// Which other source removes one of these tables of the target, or their database.
-fn removing(facts: &Facts<'_>, made: &[TableName]) -> Result<Option<(String, TableName)>, Stop> {
+/// Returns the id of another source that is removing one of the `created` target tables or its database, and
+/// the removed object.
+fn removing(facts: &Facts<'_>, created: &[TableName]) -> Result<Option<(String, TableName)>, Stop> {
     for (id, source) in facts.other_sources()? {
         let mut removes = source.iter().flat_map(|source| &source.removes);
-        if let Some(target) = removes.find(|target| made.iter().any(|made| is_in(made, target))) {
+        if let Some(target) = removes.find(|target| created.iter().any(|created| is_in(created, target))) {
             return Ok(Some((id.clone(), target.clone())));
         }
     }
     Ok(None)
 }
 
-/// Tables of the target that get rows of a new table, and that other sources may write to.
+/// Returns the target tables of the source tables that a statement creates, if other sources may write to
+/// them too.
 fn shared_targets_of_new_tables(catalog: &Catalog, pending: &PendingDdl) -> Result<Vec<TableName>, Failure> {
-    let mut made = Vec::new();
+    let mut created = Vec::new();
     for name in pending.after.iter().map(StoredTable::name).filter(|name| catalog.get(name).is_none()) {
-        made.extend(catalog.rules.target_of(&name)?.filter(|target| catalog.others_write_to(target)));
+        created.extend(catalog.rules.target_of(&name)?.filter(|target| catalog.others_write_to(target)));
     }
-    Ok(made)
+    Ok(created)
 }

@@ -1,4 +1,4 @@
-//! Follows DDL statements through chains of tasks. See [`crate::unit::origins`].
+//! Follows DDL statements through chains of tasks. See [`crate::guards::loops`].
 use std::collections::BTreeSet;
 
 use dm_schema::{TableName, ddl::DdlKind};

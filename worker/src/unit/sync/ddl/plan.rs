@@ -1,4 +1,4 @@
-//! What one DDL event means for the target.
+//! The plan of a DDL event, and its steps.
 use dm_binlog::BinlogPosition;
 use dm_proto::error::Code;
 use dm_schema::{
@@ -22,25 +22,28 @@ pub struct DdlEvent<'a> {
     pub statement: &'a Statement,
 }
 
-/// The statements to be executed, and what is left of the source's definitions.
+/// The statements to execute on the target for one DDL event, and the resulting changes to the source's
+/// definitions.
 #[derive(Debug, Clone)]
 pub struct Plan {
-    /// In order; empty when everything is filtered out.
+    /// The statements in execution order. The list is empty if the whole event is filtered out.
     pub steps: Vec<DdlStep>,
+    /// The changes that take effect in the catalog once the steps have run.
     pub pending: PendingDdl,
-    /// What it leaves has to be stored before anything later.
+    /// Whether the event advances an online schema change. Its state must be stored before any later event is
+    /// applied.
     pub keeps: bool,
-    /// The steps are the remembered statements of an online schema change.
+    /// Whether the steps are the recorded statements of an online schema change, replayed at its cutover.
     pub remembered: bool,
     pub notes: Vec<Note>,
 }
 
-/// For the log: what is done otherwise than the statement says.
+/// A log message about a difference between the source's statement and what the target executes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Note {
     pub sql: String,
     pub text: String,
-    /// A person may want to look after it.
+    /// Whether the difference may need the operator's attention.
     pub warns: bool,
 }
 
@@ -52,10 +55,12 @@ pub struct Mismatch {
 }
 
 impl Note {
+    /// Creates a note on the statement `sql` that is logged at the INFO level.
     pub fn info(sql: &str, text: impl Into<String>) -> Self {
         Self { sql: short(sql), text: text.into(), warns: false }
     }
 
+    /// Creates a note on the statement `sql` that is logged at the WARN level.
     pub fn warning(sql: &str, text: impl Into<String>) -> Self {
         Self { warns: true, ..Self::info(sql, text) }
     }
@@ -66,13 +71,13 @@ impl Plan {
         Self { steps, pending, keeps: false, remembered: false, notes: Vec::new() }
     }
 
-    /// Its statements, for people.
+    /// Returns the SQL of all steps, separated by semicolons.
     pub fn text(&self) -> String {
         let text: Vec<_> = self.steps.iter().map(|s| String::from_utf8_lossy(&s.sql)).collect();
         text.join("; ")
     }
 
-    /// Logs what is done otherwise than the statements say.
+    /// Logs the plan's notes and removes them.
     pub fn log_notes(&mut self) {
         for Note { sql, text, warns } in self.notes.drain(..) {
             if warns {
@@ -84,15 +89,15 @@ impl Plan {
     }
 }
 
-/// The statement is not executed, and the task stops at it.
-pub fn refused(statement: &Statement, end: &BinlogPosition, why: &str) -> Failure {
-    refused_as(Code::DdlUnparseable, statement, end, why)
+/// Builds the failure that stops the task at a statement, with the end position and the SQL in DM's format.
+pub fn refused(statement: &Statement, end: &BinlogPosition, reason: &str) -> Failure {
+    refused_as(Code::DdlUnparseable, statement, end, reason)
 }
 
-/// The same with another code.
-pub fn refused_as(code: Code, statement: &Statement, end: &BinlogPosition, why: &str) -> Failure {
+/// Builds the same failure as [`ddl_rejection`] with a specific error code.
+pub fn refused_as(code: Code, statement: &Statement, end: &BinlogPosition, reason: &str) -> Failure {
     let (end, sql) = (end.text(), short(&statement.sql));
-    Failure::new(code, format!("endLocation: [position: {end}], origin SQL: [{sql}]: {why}"))
+    Failure::new(code, format!("endLocation: [position: {end}], origin SQL: [{sql}]: {reason}"))
 }
 
 /// Stores the binlog position of a transaction in its pending catalog changes.
@@ -102,6 +107,8 @@ pub fn set_event_position(pending: &mut PendingDdl, transaction: &Transaction) {
     pending.statement_pos = Some(transaction.position().pos);
 }
 
+/// Builds the step that executes `sql`, the target's form of `part`. `ordinal` identifies the step within its
+/// transaction.
 pub fn step(
     txn: &TxnId,
     ordinal: usize,
@@ -122,6 +129,7 @@ pub fn step(
     }
 }
 
+/// Returns how crash recovery treats a statement: by comparing definitions, by repeating it, or neither.
 pub fn class_of(part: &DdlStatement) -> dm_target::DdlClass {
     match part.class {
         DdlClass::Decidable => dm_target::DdlClass::Decidable,
@@ -143,7 +151,8 @@ pub fn table_of(step: &DdlStep) -> Option<TableName> {
     Some(TableName::new(&object.schema, object.table.as_ref()?))
 }
 
-/// What is another after the statement than before. A parent of a foreign key or a LIKE model stays as it is.
+/// Returns the target tables and databases that a statement changes. These exclude the parent of a foreign
+/// key and the template of CREATE TABLE ... LIKE.
 pub fn objects(part: &DdlStatement, catalog: &Catalog) -> Result<Vec<DdlObject>, Failure> {
     part.subject()
         .into_iter()
@@ -156,7 +165,8 @@ pub fn objects(part: &DdlStatement, catalog: &Catalog) -> Result<Vec<DdlObject>,
         .collect()
 }
 
-/// Whether nothing but its own table has anything to do with a statement. Making a table, or a database, takes no time.
+/// Returns whether a statement affects only one existing table, so that other tables need not wait for it.
+/// Creating a table or database is fast enough to block the stream.
 fn is_of_one_table(part: &DdlStatement) -> bool {
     use DdlKind::{AlterTable, CreateIndex, DropIndex, DropTable, TruncateTable};
     let kinds = [AlterTable, CreateIndex, DropIndex, DropTable, TruncateTable];

@@ -1,4 +1,4 @@
-//! Asks the servers for what the rules of a DDL have to know.
+//! Runs the queries that the DDL rules need.
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_dial::Query as _;
@@ -42,13 +42,14 @@ impl<'a> RuleRunner<'a> {
         &self.dialect
     }
 
-    /// Calls a rule until it has all answers that it needs.
+    /// Calls a rule repeatedly, fetching the missing fact each time, until the rule returns a result or
+    /// rejects the statement.
     pub async fn run<T>(
         &mut self,
         state: &mut ApplyState<'_>,
         rule: impl Fn(&Facts<'_>) -> Result<T, Stop>,
     ) -> Result<T, Failure> {
-        let mut answers = Answers::default();
+        let mut cache = Answers::default();
         loop {
             let facts = Facts {
                 catalog: state.catalog(),
@@ -56,95 +57,98 @@ impl<'a> RuleRunner<'a> {
                 target: &self.context.profile,
                 dialect: &self.dialect,
                 task_time_zone: self.context.subtask.timezone.as_deref(),
-                answers: &answers,
+                answers: &cache,
             };
             match rule(&facts) {
                 Ok(decision) => return Ok(decision),
                 Err(Stop::Refuse(failure)) => return Err(*failure),
-                Err(Stop::Ask(question)) => self.ask(state, question, &mut answers).await?,
+                Err(Stop::Ask(request)) => self.ask(state, request, &mut cache).await?,
             }
         }
     }
 
+    /// Queries the source or the target for one fact, and stores the result in `cache`.
     async fn ask(
         &mut self,
         state: &mut ApplyState<'_>,
-        question: Question,
-        answers: &mut Answers,
+        request: Question,
+        cache: &mut Answers,
     ) -> Result<(), Failure> {
         let servers = &mut state.tables_mut().servers;
-        match question {
+        match request {
             Question::SourceTable(name) => {
                 let model = servers.source_model(&name).await?;
-                answers.source_tables.insert(name, model);
+                cache.source_tables.insert(name, model);
             }
-            Question::SourceTableNames => answers.source_table_names = Some(servers.source.tables().await?),
+            Question::SourceTableNames => cache.source_table_names = Some(servers.source.tables().await?),
             Question::SourceCharsets => {
-                answers.source_charsets = Some(servers.source.schema_charsets().await?);
+                cache.source_charsets = Some(servers.source.schema_charsets().await?);
             }
             Question::SourceText(name) => {
                 let text = servers.source.read(&name).await?.map(|definition| definition.create);
-                answers.source_texts.insert(name, text);
+                cache.source_texts.insert(name, text);
             }
             Question::SourceGlobal(variable) => {
                 let sql = format!("SHOW GLOBAL VARIABLES WHERE Variable_name = {}", quote_string(variable));
-                let doing = format!("fail to read the source's {variable}");
+                let message = format!("cannot read the global variable {variable} on the source");
                 let mut conn = connect(self.context, Side::Source).await?;
                 let mut rows: Vec<(String, String)> =
-                    within(QUERY_TIMEOUT, Side::Source, doing, conn.query(sql)).await?;
+                    within(QUERY_TIMEOUT, Side::Source, message, conn.query(sql)).await?;
                 close(conn).await;
-                answers.source_globals.insert(variable, rows.pop().map(|(_, value)| value));
+                cache.source_globals.insert(variable, rows.pop().map(|(_, value)| value));
             }
             Question::TimeZone(side, name) => {
                 let key = (side, name);
                 if !self.time_zones.contains_key(&key) {
-                    let doing = format!("fail to read the rules of time zone {}", key.1);
+                    let message = format!("cannot read the rules of time zone {}", key.1);
                     let mut conn = connect(self.context, side).await?;
-                    let rules = within(QUERY_TIMEOUT, side, doing, read_zone(&mut conn, &key.1)).await?;
+                    let rules = within(QUERY_TIMEOUT, side, message, read_zone(&mut conn, &key.1)).await?;
                     close(conn).await;
                     self.time_zones.insert(key, rules);
                 }
-                answers.time_zones.clone_from(&self.time_zones);
+                cache.time_zones.clone_from(&self.time_zones);
             }
             Question::TargetScan(scan) => {
                 let sql = &scan.query;
                 state.drain().await?;
-                let doing = format!("fail to examine the rows that a DDL statement converts: [{sql}]");
+                let message =
+                    format!("cannot check the rows that a DDL statement converts on the target: [{sql}]");
                 let mut conn = connect(self.context, Side::Target).await?;
                 if let Some(setup) = &scan.setup {
-                    within(QUERY_TIMEOUT, Side::Target, doing.clone(), conn.query_drop(setup.as_str()))
+                    within(QUERY_TIMEOUT, Side::Target, message.clone(), conn.query_drop(setup.as_str()))
                         .await?;
                 }
-                let rows = within(SCAN_TIMEOUT, Side::Target, doing, conn.query(sql.as_str())).await?;
+                let rows = within(SCAN_TIMEOUT, Side::Target, message, conn.query(sql.as_str())).await?;
                 close(conn).await;
-                answers.target_scans.insert(scan, rows);
+                cache.target_scans.insert(scan, rows);
             }
             Question::TargetTable(name) => {
                 let model = servers.target.model(&name).await?;
-                answers.target_tables.insert(name, model);
+                cache.target_tables.insert(name, model);
             }
             Question::TargetText { table, zone } => {
                 let text = servers.target.read_in(&table, zone.as_deref()).await?;
-                answers.target_texts.insert((table, zone), text);
+                cache.target_texts.insert((table, zone), text);
             }
             Question::TargetDatabase(schema) => {
                 let contents = servers.target.contents(&schema).await?;
-                answers.target_databases.insert(schema, contents);
+                cache.target_databases.insert(schema, contents);
             }
             Question::TargetRows(name) => {
-                // Rows from before the statement may be on their way.
+                // Rows from before the statement may still be in flight.
                 state.drain().await?;
                 let mut conn = target::connect(&self.context.subtask).await?;
                 let found = look(&mut conn, &name.quoted()).await?;
                 close(conn).await;
-                answers.target_rows.insert(name, found == Found::Rows);
+                cache.target_rows.insert(name, found == Found::Rows);
             }
-            Question::OtherSources => answers.other_sources = Some(servers.others.now().await?),
+            Question::OtherSources => cache.other_sources = Some(servers.others.now().await?),
         }
         Ok(())
     }
 }
 
+/// Opens a new connection to the source or the target.
 async fn connect(context: &SubtaskContext, side: Side) -> Result<Conn, Failure> {
     match side {
         Side::Source => source::connect(&context.source).await,
@@ -160,13 +164,13 @@ async fn close(conn: Conn) {
 async fn within<T>(
     limit: Duration,
     side: Side,
-    doing: String,
+    message: String,
     query: impl Future<Output = mysql_async::Result<T>>,
 ) -> Result<T, Failure> {
     let scope = if side == Side::Source { Scope::Upstream } else { Scope::Downstream };
     match tokio::time::timeout(limit, query).await {
-        Ok(result) => result.map_err(|error| from_mysql(&error, scope, doing)),
-        Err(_) => Err(Failure::new(Code::DatabaseQuery, doing)
+        Ok(result) => result.map_err(|error| from_mysql(&error, scope, message)),
+        Err(_) => Err(Failure::new(Code::DatabaseQuery, message)
             .scope(scope)
             .cause(format!("no answer within {limit:?}"))
             .next(Next::Unreachable)),

@@ -1,4 +1,7 @@
-//! The rules of a time zone in the range of TIMESTAMP.
+//! The rules of a time zone in the range of TIMESTAMP, and the queries that read them from a server.
+//!
+//! Zones are compared by their rules and not by their names: SYSTEM differs between machines, and time zone
+//! tables have versions.
 use std::ops::RangeInclusive;
 
 use dm_dial::Query as _;
@@ -20,16 +23,18 @@ pub struct ZoneRules {
 }
 
 impl ZoneRules {
+    /// Creates a time zone with a constant offset from UTC, in seconds.
     pub fn fixed(offset: i64) -> Self {
         Self { initial_offset: offset, transitions: Vec::new() }
     }
 
+    /// Returns the offset from UTC at a Unix time, in seconds.
     pub fn offset_at(&self, instant: i64) -> i64 {
         let passed = self.transitions.partition_point(|(at, _)| *at <= instant);
         self.transitions[..passed].last().map_or(self.initial_offset, |(_, offset)| *offset)
     }
 
-    /// Whether both zones have the same offset at every instant of a period.
+    /// Returns whether both zones have the same offset at every instant of a period.
     pub fn agrees_with(&self, other: &Self, period: &Period) -> bool {
         let changes = self.transitions.iter().chain(&other.transitions).map(|(at, _)| *at);
         let mut instants = changes.filter(|at| period.contains(at)).chain([*period.start()]);
@@ -55,7 +60,8 @@ pub fn offset_text(seconds: i64) -> String {
 /// The search for transitions narrows from four days to a minute. No zone changes twice within four days.
 const SEARCH_STEPS: [i64; 3] = [4 * 86_400, 3600, 60];
 
-/// Returns `None` if the server does not know the name. The connection keeps the time zone.
+/// Reads the rules of a time zone from a server, or returns `None` if the server does not know the name.
+/// Needs no privilege, and leaves the connection in that time zone.
 pub async fn read_zone(conn: &mut Conn, name: &str) -> Result<Option<ZoneRules>> {
     const UNKNOWN_TIME_ZONE: u16 = 1298;
     match conn.query_drop(format!("SET time_zone = {}", quote_string(name))).await {
@@ -77,6 +83,7 @@ pub async fn read_zone(conn: &mut Conn, name: &str) -> Result<Option<ZoneRules>>
     Ok(Some(ZoneRules { initial_offset, transitions }))
 }
 
+/// Builds the SQL expression for the session's offset from UTC at a Unix time, in seconds.
 fn offset_expression(instant: &str) -> String {
     format!("(TIMESTAMPDIFF(SECOND, '1970-01-01 00:00:00', FROM_UNIXTIME({instant})) - ({instant}))")
 }
@@ -95,6 +102,7 @@ fn changing_intervals(intervals: &[(i64, i64)], count: i64, step: i64) -> String
     )
 }
 
+/// Builds a query that returns the values as the rows of a column `n`.
 fn numbers(values: impl Iterator<Item = i64>) -> String {
     values.map(|n| format!("SELECT {n} AS n")).collect::<Vec<_>>().join(" UNION ALL ")
 }

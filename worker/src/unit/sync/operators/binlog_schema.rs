@@ -1,4 +1,4 @@
-//! `dmctl binlog-schema`: a person looks at, sets or removes the stored definition of a source table.
+//! Implements `dmctl binlog-schema`, which shows, sets or removes the stored definition of a source table.
 use std::sync::Arc;
 
 use dm_proto::{
@@ -31,7 +31,8 @@ use crate::{
     },
 };
 
-/// Does it on a fresh attachment of a subtask that does not run; gives the text that is stored then.
+/// Shows, sets or removes a table definition in the checkpoint, and returns the resulting definition. The
+/// subtask must not be running, and `attachment` must be newly opened.
 pub async fn edit_definition(
     context: &SubtaskContext,
     attachment: &Attachment,
@@ -39,7 +40,10 @@ pub async fn edit_definition(
     request: &DefinitionRequest,
 ) -> Result<String, Failure> {
     let Some(checkpoint) = &resume.checkpoint else {
-        return Err(Failure::new(Code::WorkerStage, "the task has not begun to follow the binlog"));
+        return Err(Failure::new(
+            Code::WorkerStage,
+            "cannot access the stored table definitions: the task has not started to replicate the binlog",
+        ));
     };
     let (before, at_target) = AtTarget::read(checkpoint)?;
     let pending = before.pending.clone();
@@ -55,12 +59,16 @@ pub async fn edit_definition(
             shown(&stored, &name)?
         }
         DefinitionOp::DefinitionRemove => {
-            // Also where there is none: then it is looked up at the source when rows come, which is what is wanted.
+            // A missing definition is not an error: in both cases it is read from the source when the next
+            // row arrives.
             stored.tables.retain(|t| t.name() != name);
             String::new()
         }
         DefinitionOp::DefinitionInvalid => {
-            return Err(Failure::new(Code::InvalidOperation, "no operation on a table definition"));
+            return Err(Failure::new(
+                Code::InvalidOperation,
+                "the binlog-schema request does not specify an operation",
+            ));
         }
     };
     let mut update = CheckpointUpdate::default();
@@ -72,11 +80,18 @@ pub async fn edit_definition(
     Ok(text)
 }
 
-/// One CREATE TABLE on one line: the text that created the table, or, where it was altered since, its present model.
+/// Returns a table's stored definition as a CREATE TABLE statement on one line. The original text is used
+/// unless the table has changed since.
 fn shown(stored: &StoredTables, name: &TableName) -> Result<String, Failure> {
     let Some(table) = stored.tables.iter().find(|t| t.name() == *name) else {
-        return Err(Failure::new(Code::TargetTableMissing, format!("no definition of {name} is stored"))
-            .workaround("It is read at the source when the next row of the table comes."));
+        return Err(Failure::new(
+            Code::TargetTableMissing,
+            format!("no definition of table {name} is stored in the checkpoint"),
+        )
+        .workaround(
+            "No action is needed: the definition is read from the source when the table's next row change \
+             arrives.",
+        ));
     };
     let model = table.model()?;
     let mode = SqlMode::from_bits(table.mode);
@@ -90,29 +105,34 @@ fn shown(stored: &StoredTables, name: &TableName) -> Result<String, Failure> {
     }
 }
 
-/// Nothing may be left out of what a person gives, or be meant for another table.
+/// Checks that the user's text is exactly one CREATE TABLE statement for table `name`. Returns the reason if
+/// it is not.
 fn only_create(create: &str, name: &TableName) -> Result<(), String> {
     let statements = parse(create, SqlMode::default(), &name.schema).map_err(|e| e.to_string())?;
-    let Some(statement) = statements.first() else { return Err("it is empty".to_owned()) };
+    let Some(statement) = statements.first() else { return Err("the text is empty".to_owned()) };
     match (statement.kind, statement.subject()) {
         (DdlKind::CreateTable, Some(subject)) if lower(subject) == lower(name) => Ok(()),
-        (DdlKind::CreateTable, Some(subject)) => Err(format!("it is a definition of {subject}")),
+        (DdlKind::CreateTable, Some(subject)) => Err(format!("the statement defines table {subject}")),
         (DdlKind::Unsupported("several statements in one event"), _) => {
-            Err("it has more than one statement".to_owned())
+            Err("the text contains more than one statement".to_owned())
         }
-        _ => Err("it is not a CREATE TABLE with columns".to_owned()),
+        _ => Err("the statement is not a CREATE TABLE with column definitions".to_owned()),
     }
 }
 
-/// The new text; refused where it can't be understood.
+/// Returns the CREATE TABLE statement to store, taken from the source, the target or the request itself.
+/// Fails if it cannot be parsed.
 async fn given(
     context: &SubtaskContext,
     request: &DefinitionRequest,
     name: &TableName,
 ) -> Result<String, Failure> {
-    let missing = |where_: &str| {
-        Failure::new(Code::TargetTableMissing, format!("{name} does not exist at the {where_}"))
-            .workaround("Please check the names of database and table.")
+    let missing = |server: &str| {
+        Failure::new(
+            Code::TargetTableMissing,
+            format!("cannot read the definition of table {name}: the table does not exist on the {server}"),
+        )
+        .workaround("Check the database name and the table name.")
     };
     let create = if request.from_source {
         let definition = Definitions::new(Arc::clone(&context.source)).read(name).await?;
@@ -124,22 +144,20 @@ async fn given(
     } else {
         request.create.trim().trim_end_matches(';').to_owned()
     };
-    let by_hand = !request.from_source && !request.from_target;
-    let refused = |cause: &dyn std::fmt::Display| {
-        Failure::new(Code::DdlUnparseable, format!("the definition given for {name} can't be understood"))
+    let from_user = !request.from_source && !request.from_target;
+    let invalid = |cause: &dyn std::fmt::Display| {
+        Failure::new(Code::DdlUnparseable, format!("cannot parse the definition given for table {name}"))
             .cause(cause)
-            .workaround(format!(
-                "Please give one CREATE TABLE statement of {name}, with all columns and keys."
-            ))
+            .workaround(format!("Specify one CREATE TABLE statement for {name}, with all columns and keys."))
     };
-    if by_hand {
-        only_create(&create, name).map_err(|why| refused(&why))?;
+    if from_user {
+        only_create(&create, name).map_err(|reason| invalid(&reason))?;
     }
     let model =
         TableModel::parse_create(&create, SqlMode::default(), &name.schema, &TableDefaults::default())
-            .map_err(|e| refused(&e))?;
+            .map_err(|e| invalid(&e))?;
     if model.columns.is_empty() {
-        return Err(refused(&"it has no columns"));
+        return Err(invalid(&"the table has no columns"));
     }
     let table = StoredTable {
         schema: name.schema.clone(),

@@ -1,4 +1,4 @@
-//! What operators do: skip, replace, inject.
+//! Executes the binlog operators skip, replace and inject.
 use dm_proto::{
     error::Code,
     worker::{ErrorOperator, OperatorKind},
@@ -25,7 +25,7 @@ use crate::{
     },
 };
 
-/// STRICT_TRANS_TABLES: for statements that a person gives for an event that has no mode.
+/// The `sql_mode` flag for the user's statements if the event has no `sql_mode` of its own.
 const STRICT: u64 = 1 << 21;
 
 /// Applies one transaction for which a binlog operator is set.
@@ -48,8 +48,9 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         Self { context, state, rows, ddl, operators }
     }
 
-    /// The event as its operator wants it. The operator is consumed by what makes the transaction a member of the executed
-    /// set: from then on it is passed over, with or without an operator.
+    /// Skips the transaction, replaces it, or injects statements before it. The binlog operator is consumed
+    /// when the transaction enters the executed set, because the transaction is never applied again after
+    /// that.
     pub async fn apply_operator(
         &mut self,
         operator: &ErrorOperator,
@@ -64,13 +65,13 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                 let pending = left_behind(transaction, self.state.catalog(), txn, |t| {
                     t.has(transaction.gtid.as_ref(), &transaction.end)
                 });
-                self.audit("an event is replaced by an operator's statements", txn, transaction);
+                self.audit("binlog operator: replacing an event", txn, transaction);
                 self.ddl.execute_plan(self.state, Plan::new(steps, pending), txn, transaction, None).await?;
             }
             OperatorKind::OperatorInject => {
-                // They are the target's alone: the source's definitions stay.
+                // Injected statements change only the target, so they do not affect the source's definitions.
                 let steps = self.given(operator, txn, transaction).await?;
-                self.audit("an operator's statements come before an event", txn, transaction);
+                self.audit("binlog operator: injecting statements before an event", txn, transaction);
                 match &transaction.ddl {
                     Some(statement) => {
                         let event = DdlEvent { txn, transaction, statement };
@@ -83,17 +84,21 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
                 }
             }
             OperatorKind::OperatorInvalid => {
-                return Err(Failure::new(Code::InvalidOperation, "an operator without a kind"));
+                return Err(Failure::new(
+                    Code::InvalidOperation,
+                    "the binlog operator is none of skip, replace and inject",
+                ));
             }
         }
         self.operators.consumed(operator, "the event is in the executed set");
         Ok(())
     }
 
-    /// The whole transaction joins the set, and nothing of it is applied.
+    /// Adds the transaction to the executed set without applying it. The stored definitions still follow its
+    /// DDL.
     async fn skip(&mut self, txn: &TxnId, transaction: &Transaction) -> Result<(), Failure> {
         self.state.drain().await?;
-        self.audit("a transaction is skipped by an operator", txn, transaction);
+        self.audit("binlog operator: skipping a transaction", txn, transaction);
         let mut pending = left_behind(transaction, self.state.catalog(), txn, |t| {
             t.has(transaction.gtid.as_ref(), &transaction.end)
         });
@@ -104,7 +109,8 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         self.state.finish_ddl().await
     }
 
-    /// The statements that a person gave, with names of the source, filtered and routed as the source's own.
+    /// Returns the steps for a binlog operator's statements. The statements use the source's table names, and
+    /// are filtered and routed like those of the binlog.
     async fn given(
         &mut self,
         operator: &ErrorOperator,
@@ -113,29 +119,34 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
     ) -> Result<Vec<DdlStep>, Failure> {
         let mut steps = Vec::new();
         for sql in &operator.sqls {
-            let broken = |why: &dyn std::fmt::Display| {
+            let invalid = |reason: &dyn std::fmt::Display| {
                 Failure::new(
                     Code::DdlUnparseable,
-                    format!("the statement given for the event can't be run: [{}]", short(sql)),
+                    format!("cannot execute the statement of the binlog operator: [{}]", short(sql)),
                 )
-                .cause(why)
+                .cause(reason)
             };
-            let statement = &self.read(sql, transaction).map_err(|why| broken(&why))?;
+            let statement = &self.read(sql, transaction).map_err(|reason| invalid(&reason))?;
             let event = DdlEvent { txn, transaction, statement };
-            steps.extend(self.ddl.plan_user_statement(self.state, event, broken).await?);
+            steps.extend(self.ddl.plan_user_statement(self.state, event, invalid).await?);
         }
         for (number, step) in steps.iter_mut().enumerate() {
             step.ordinal = ordinal(operator, number);
-            // The operator is done with once they are executed, and not before.
+            // The steps must block the stream, because the binlog operator may be consumed only after they
+            // have finished.
             step.beside = false;
         }
         if steps.len() > 255 {
-            return Err(Failure::new(Code::InvalidOperation, "more than 255 statements for one event"));
+            return Err(Failure::new(
+                Code::InvalidOperation,
+                "a binlog operator cannot execute more than 255 statements for one event",
+            ));
         }
         Ok(steps)
     }
 
-    /// A statement that a person gave, in the event's default schema. The event's own, as people copy it, means what it means there.
+    /// Parses a binlog operator's statement in the event's default database. A copy of the event's own
+    /// statement keeps the event's whole session.
     fn read(&self, sql: &str, transaction: &Transaction) -> Result<Statement, String> {
         let bare = |sql: &str| sql.trim().trim_end_matches(';').trim_end().to_owned();
         let event = transaction.ddl.as_ref();
@@ -149,9 +160,9 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
             statements = statements.into_iter().map(DdlStatement::in_lower_case).collect();
         }
         if statements.iter().flat_map(|s| &s.tables).any(|t| t.schema.is_empty()) {
-            let why =
-                "the event has no default database: every table needs the name of its database before it";
-            return Err(why.to_owned());
+            let reason =
+                "the event has no default database, so every table name must be qualified with its database";
+            return Err(reason.to_owned());
         }
         Ok(Statement {
             sql: sql.to_owned(),
@@ -173,11 +184,12 @@ impl<'s, 'a> OperatorExecutor<'s, 'a> {
         })
     }
 
-    fn audit(&self, what: &str, txn: &TxnId, transaction: &Transaction) {
+    /// Logs a warning with the position and the SQL of the transaction that a binlog operator changes.
+    fn audit(&self, action: &str, txn: &TxnId, transaction: &Transaction) {
         let sql = transaction.ddl.as_ref().map_or(transaction.passed.as_str(), |d| d.sql.as_str());
         warn!(
             transaction = %txn,
-            start = %transaction.start.text(), end = %transaction.end.text(), sql = %short(sql), "{what}"
+            start = %transaction.start.text(), end = %transaction.end.text(), sql = %short(sql), "{action}"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The operators of one attempt that are not consumed yet, and which of them meets a transaction.
+//! Tracks the binlog operators that have not been consumed yet.
 use std::sync::Arc;
 
 use dm_binlog::{BinlogPosition, Gtid};
@@ -9,7 +9,7 @@ use tracing::info;
 
 use crate::{context::SubtaskContext, desired::Desired};
 
-/// The pending operators, as the leader's last word has them.
+/// The pending binlog operators, according to the leader's latest assignment.
 pub struct Operators<'a> {
     context: &'a SubtaskContext,
     desired: watch::Receiver<Option<Desired>>,
@@ -23,15 +23,17 @@ impl<'a> Operators<'a> {
         operators
     }
 
+    /// Copies the list of binlog operators from the latest assignment.
     fn read(&mut self) {
         let list = self.desired.borrow_and_update().as_ref().map(|d| Arc::clone(&d.operators));
-        // A withdrawn desired state ends the run; until then nothing is new.
+        // A withdrawn assignment stops the subtask. The previous list stays valid until then.
         if let Some(list) = list {
             self.list = list;
         }
     }
 
-    /// Looks for news; costs next to nothing without any.
+    /// Returns the new list of binlog operators if the assignment has changed. It is cheap enough to call for
+    /// every event.
     pub fn refresh(&mut self) -> Option<&Arc<[ErrorOperator]>> {
         if !self.desired.has_changed().unwrap_or(false) {
             return None;
@@ -40,24 +42,26 @@ impl<'a> Operators<'a> {
         Some(&self.list)
     }
 
+    /// Returns the binlog operators as of the last refresh.
     pub fn list(&self) -> &Arc<[ErrorOperator]> {
         &self.list
     }
 
-    /// The leader may forget the operator.
-    pub fn consumed(&self, operator: &ErrorOperator, why: &str) {
+    /// Reports to the leader that a binlog operator can be deleted, and logs the reason once.
+    pub fn consumed(&self, operator: &ErrorOperator, reason: &str) {
         if self.context.status.has_operator_done(operator.id) {
             return;
         }
         info!(
             operator = operator.id,
             kind = operator.kind().as_str_name(), place = %format!("{}:{}", operator.file, operator.pos),
-            "operator is consumed: {why}"
+            "binlog operator consumed: {reason}"
         );
         self.context.status.operator_done(operator.id);
     }
 
-    /// Operators of transactions that are applied: the source does not send them again.
+    /// Consumes the binlog operators whose GTIDs are in the executed set. The source does not send those
+    /// transactions again.
     pub fn forget_executed(&self, executed: &ExecutedSet) {
         for operator in self.list.iter().filter(|o| !o.gtid.is_empty()) {
             if executed.contains_text(&operator.gtid) {
@@ -66,20 +70,22 @@ impl<'a> Operators<'a> {
         }
     }
 
-    /// Operators at positions where no event begins would wait for ever: those before `end`, the last that was read, but for the one that
-    /// was just met. An event that the stream has passed and that is not in the executed set, as those that begin at `open`, is met again
-    /// by the next attempt.
+    /// Consumes the binlog operators at file positions before `end`, which match no event and would stay
+    /// pending forever.
+    ///
+    /// Two kinds are kept: the one that has just `matched`, and those at the positions of `unfinished`
+    /// transactions, which the next attempt would read again.
     pub fn forget_passed<'p>(
         &self,
         end: &BinlogPosition,
-        met: Option<&ErrorOperator>,
-        open: impl Iterator<Item = &'p BinlogPosition> + Clone,
+        matched: Option<&ErrorOperator>,
+        unfinished: impl Iterator<Item = &'p BinlogPosition> + Clone,
     ) {
         let by_position = self.list.iter().filter(|o| o.gtid.is_empty());
-        for operator in by_position.filter(|o| met.is_none_or(|met| met.id != o.id)) {
+        for operator in by_position.filter(|o| matched.is_none_or(|matched| matched.id != o.id)) {
             let at = BinlogPosition::new(&operator.file, operator.pos);
-            if at < *end && !open.clone().any(|start| *start == at) {
-                self.consumed(operator, "the stream has gone past its position, and no event begins there");
+            if at < *end && !unfinished.clone().any(|start| *start == at) {
+                self.consumed(operator, "the stream has passed its position, at which no event starts");
             }
         }
     }
@@ -103,15 +109,16 @@ pub fn replaces_event(operator: &ErrorOperator) -> bool {
     matches!(operator.kind(), OperatorKind::OperatorSkip | OperatorKind::OperatorReplace)
 }
 
-/// Number of a given statement in its transaction: above those of the event's own, and another for every operator.
+/// Returns the step ordinal for the statement with index `number` of a binlog operator. It is greater than
+/// the ordinals of the event's own steps, and differs between binlog operators.
 pub fn ordinal(operator: &ErrorOperator, number: usize) -> u32 {
     let id = u32::try_from(operator.id & 0x3F_FFFF).unwrap_or(0);
     (1 << 30) | (id << 8) | u32::try_from(number.min(255)).unwrap_or(255)
 }
 
-/// Whether a record is of a statement that this operator gave.
-pub fn gave(operator: &ErrorOperator, record: u32) -> bool {
-    record >> 8 == ordinal(operator, 0) >> 8
+/// Returns whether the step ordinal of a DDL record belongs to a statement of this binlog operator.
+pub fn gave(operator: &ErrorOperator, recorded_ordinal: u32) -> bool {
+    recorded_ordinal >> 8 == ordinal(operator, 0) >> 8
 }
 
 #[cfg(test)]
@@ -119,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn statements_of_operators_have_numbers_of_their_own() {
+    fn each_operator_has_its_own_step_ordinals() {
         let (a, b) = (
             ErrorOperator { id: 7, ..ErrorOperator::default() },
             ErrorOperator { id: 8, ..ErrorOperator::default() },

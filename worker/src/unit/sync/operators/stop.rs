@@ -1,4 +1,4 @@
-//! What an error about one transaction says of the operators that end it.
+//! Adds the `dmctl binlog` commands to an error about one transaction.
 use dm_binlog::{BinlogPosition, Gtid};
 use dm_proto::{
     error::{Code, Verdict, shell_word},
@@ -16,13 +16,14 @@ pub fn is_of_one_event(failure: &Failure) -> bool {
     !others.iter().any(|c| failure.error.is(*c))
 }
 
-/// Skipping is bad advice for these errors. With a full disk it loses the event's rows. In a loop it skips only one of
-/// many transactions, and can let a DDL statement through.
+/// Returns whether skipping the event would be harmful advice. With a full disk, skipping loses the event's
+/// rows. In a replication loop, it skips only one of many transactions, and can let a DDL statement through.
 fn must_not_skip(failure: &Failure) -> bool {
     [Code::SpoolFull, Code::TargetFull, Code::ReplicationLoop].iter().any(|c| failure.error.is(*c))
 }
 
-/// Puts the place and the commands that end it to an error about one transaction.
+/// Adds the transaction's position to a failure, and the commands that skip or replace the transaction to its
+/// workaround. Returns other failures, such as a lost connection, unchanged.
 pub fn stopped(
     failure: Failure,
     context: &SubtaskContext,
@@ -30,8 +31,9 @@ pub fn stopped(
     gtid: Option<&Gtid>,
 ) -> Failure {
     let code = &failure.error;
-    let ends = matches!(failure.next, Next::Person | Next::Retry) && code.verdict != Verdict::Fatal;
-    if at.file.is_empty() || !ends || !is_of_one_event(&failure) {
+    let can_be_resolved =
+        matches!(failure.next, Next::Person | Next::Retry) && code.verdict != Verdict::Fatal;
+    if at.file.is_empty() || !can_be_resolved || !is_of_one_event(&failure) {
         return failure;
     }
     let stop = StopPoint {
@@ -43,10 +45,10 @@ pub fn stopped(
         return failure.at(stop);
     }
     let [task, source] = [&context.task, &context.source_id].map(|name| shell_word(name));
-    let place = format!("{}:{}", at.file, at.pos);
+    let position = format!("{}:{}", at.file, at.pos);
     let commands = format!(
-        "To skip it: `dmctl binlog skip {task} --binlog-pos {place} -s {source}`; to run other statements in its place: \
-         `dmctl binlog replace {task} --binlog-pos {place} -s {source} \"SQL;\"`."
+        "To skip it: `dmctl binlog skip {task} --binlog-pos {position} -s {source}`; to run other statements in its place: \
+         `dmctl binlog replace {task} --binlog-pos {position} -s {source} \"SQL;\"`."
     );
     let workaround = match failure.error.workaround.as_ref() {
         "" => commands,

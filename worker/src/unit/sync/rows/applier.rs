@@ -1,4 +1,4 @@
-//! Rows on their way through the pipeline: into the batch, or in parts where a transaction is larger than one.
+//! Applies the row events of a transaction.
 use dm_binlog::{BinlogPosition, EventHeader, RowsEvent, position_before};
 use dm_target::TxnId;
 use tracing::info;
@@ -44,7 +44,8 @@ impl<'a> RowApplier<'a> {
         &self.loops
     }
 
-    /// Rows into the batch; a large transaction leaves in parts.
+    /// Adds the row changes of a transaction to the open batch. A transaction that is too large for one batch
+    /// is submitted in parts; parts that an earlier attempt has applied are skipped.
     pub async fn apply_rows(
         &mut self,
         state: &mut ApplyState<'_>,
@@ -56,8 +57,8 @@ impl<'a> RowApplier<'a> {
         let mut changes = Changes::default();
         let applied = state.batcher_mut().applied_part(txn).cloned();
         let mut total = 0;
-        // What did not fit in memory is no single packet either.
-        let mut cut = transaction.events.is_on_disk();
+        // A transaction that was spooled to disk does not fit into one request either.
+        let mut is_split = transaction.events.is_on_disk();
         let mut events = transaction.events.read()?;
         while let Some(held) = events.advance()? {
             let skip = applied.as_ref().is_some_and(|p| changes.ordinal < p.ordinal);
@@ -70,8 +71,8 @@ impl<'a> RowApplier<'a> {
             if let Some(part) = applied.as_ref().filter(|p| skip && changes.ordinal >= p.ordinal) {
                 check_part(part, &changes)?;
             }
-            if state.batcher_mut().too_large(&changes, cut) {
-                cut = true;
+            if state.batcher_mut().too_large(&changes, is_split) {
+                is_split = true;
                 state.batcher_mut().check_fits(&changes)?;
                 state.batcher_mut().part(txn, &mut changes).await?;
             }
@@ -79,32 +80,33 @@ impl<'a> RowApplier<'a> {
         self.metrics.batch_rows.observe(total as f64);
         state.batcher_mut().add(txn.clone(), &mut changes, total).await?;
         if state.stage_changed_definitions().await {
-            // Perhaps of a shard that the others do not know yet.
+            // The new definition may belong to a shard that the other sources do not know yet.
             state.publish_shards(self.context.status.shard_ddl())?;
         }
         Ok(())
     }
 
-    /// Writes one event; gives the number of its rows. What is applied already is only counted.
+    /// Appends the rows of one event to `changes`, and returns their number. Rows that are filtered out or
+    /// `already_applied` only advance the transaction's row count.
     async fn row_event(
         &mut self,
         state: &mut ApplyState<'_>,
         held: &HeldRows,
         transaction: &Transaction,
         changes: &mut Changes,
-        skip: bool,
+        already_applied: bool,
     ) -> Result<u64, Failure> {
         let ends = || event_end(&transaction.end, &held.event);
         let rows = held.read().map_err(|e| damaged(ends(), e))?;
         let Some(replay) = self.safe_mode.of_table(&rows.table) else {
-            // The load has copied what they did, perhaps under a later definition.
+            // The load has already copied the result of these changes, possibly with a later definition.
             changes.pass(&rows);
             return Ok(0);
         };
         changes.replay = replay;
         changes.resets_omitted = held.resets_omitted;
         if state.tables_mut().waits(&rows.table)? && !is_ddl_ordering_disabled() {
-            info!(table = %rows.table.table_lossy(), "rows wait for a DDL of their table");
+            info!(table = %rows.table.table_lossy(), "row changes are waiting for the running DDL on their table");
             state.wait_for_concurrent_ddl().await?;
         }
         let mut table = match state.tables_mut().resolved(&rows.table) {
@@ -127,7 +129,7 @@ impl<'a> RowApplier<'a> {
             table.filter.set_now(at, state.tables_mut().source().ahead_of_utc(zone, at).await?);
         }
         match table {
-            Some(table) if !skip && !table.filter.skips(&rows, &table.source)? => {
+            Some(table) if !already_applied && !table.filter.skips(&rows, &table.source)? => {
                 let origin = self.loops.check(&table.source, table.writer.target(), &transaction.marker)?;
                 if changes.origins.is_empty() {
                     changes.origins.extend(&transaction.marker.origins);
@@ -147,7 +149,7 @@ impl<'a> RowApplier<'a> {
             }
             table => {
                 let count = changes.pass(&rows);
-                if !skip && state.tables_mut().filters(&rows.table, table.as_deref()) {
+                if !already_applied && state.tables_mut().filters(&rows.table, table.as_deref()) {
                     self.context.status.sync.filtered(count);
                 }
                 Ok(0)
@@ -173,12 +175,12 @@ pub fn is_ddl_ordering_disabled() -> bool {
     false
 }
 
-/// Where an event of a transaction ends; its header has been read before.
+/// Formats the end position of an event for an error message. `end` is the end of its transaction.
 fn event_end(end: &BinlogPosition, event: &[u8]) -> String {
-    // Where it does not say so, the transaction's end has to do.
+    // Fall back to the end of the transaction if the header has no position.
     let bits = EventHeader::parse(event).ok().and_then(|header| header.next_position());
     let pos = bits.map_or(end.pos, |bits| position_before(end.pos, bits));
-    format!("the event ends at {}", BinlogPosition { file: end.file.clone(), pos }.text())
+    format!("in the event that ends at {}", BinlogPosition { file: end.file.clone(), pos }.text())
 }
 
 /// Returns the offset from UTC in which each row is written, or `None` for a row whose values no offset reproduces.
@@ -207,8 +209,9 @@ async fn offsets(
     if !unknown.is_empty() {
         let queries: Vec<String> =
             unknown.chunks(MAX_QUERY_ROWS).map(|rows| writer.offset_query(rows)).collect();
-        let doing = format!("fail to evaluate the generated columns of {} on the target", writer.target());
-        for (number, offset) in target.evaluate::<(usize, Option<i16>)>(&doing, &queries).await? {
+        let message =
+            format!("cannot evaluate the generated columns of table {} on the target", writer.target());
+        for (number, offset) in target.evaluate::<(usize, Option<i16>)>(&message, &queries).await? {
             if let Some(slot) = offsets.get_mut(number) {
                 *slot = offset;
             }

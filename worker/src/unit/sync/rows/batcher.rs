@@ -1,4 +1,4 @@
-//! Whole transactions to batches.
+//! Collects complete transactions into batches.
 use std::collections::HashMap;
 
 use dm_proto::error::Code;
@@ -10,29 +10,33 @@ use crate::{
     unit::sync::target::Target,
 };
 
-/// Least row bound of a batch while behind, whatever the task file says. The fence, the commit and the wake-ups of both sides
-/// are paid once for a batch.
+/// The lowest row limit of a batch, regardless of the task file. Each batch costs a fence check, a commit and
+/// a wake-up on both sides.
 const LEAST_ROWS: u64 = 1000;
-/// No batch is larger than this, however large packets may be: it bounds what a lane holds.
+/// The maximum size of a batch regardless of `max_allowed_packet`. It bounds the memory of a lane.
 const MOST_BYTES: usize = 8 << 20;
-/// Transactions are collected up to here only: what waits for the lanes has to be several batches.
+/// The size at which a batch takes no more transactions. It is small enough for several batches to fit into
+/// the lanes' queue.
 const COLLECT_BYTES: usize = 2 << 20;
 
-/// Parts that are sent or wait for it: one runs, one is ready.
+/// The parts of a large transaction that may be in flight: one executing and one queued.
 const PARTS_IN_FLIGHT: u64 = 2;
 
-/// More transactions than a refused batch may have had, with those in flight beside it.
+/// How many transactions are sent individually after the target has rejected a batch. It covers that batch
+/// and all others in flight.
 const CAREFUL: u64 = 10_000;
 
-/// The same where batches had grown for a distant target.
+/// How many transactions are sent in batches of the base size after the target has rejected a batch that was
+/// enlarged for high latency.
 const CAREFUL_GROWN: u64 = 300_000;
 
-/// Row changes of a batch for a target nearby.
+/// Returns the maximum number of row changes in a batch for a target with low latency.
 pub fn usual_rows(context: &SubtaskContext) -> u64 {
     u64::from(context.subtask.syncer.batch).max(LEAST_ROWS)
 }
 
-/// Collects transactions; caught up a batch is one, behind it grows to its bounds.
+/// Collects transactions into batches. A batch holds one transaction while the task is caught up, and grows
+/// to its limits while the task lags.
 pub struct Batcher<'a> {
     target: Target<'a>,
     sync: &'a SyncStats,
@@ -40,25 +44,23 @@ pub struct Batcher<'a> {
     txns: Vec<TxnId>,
     merger: Merger,
     marker: Marker,
-    /// A change that matches no row stops the task, also where a key says which row is meant.
+    /// Whether a change that matches no row stops the task even in a table with a key.
     strict: bool,
     max_rows: u64,
-    /// Batches grow with it.
+    /// The latency to the target. Higher latency enlarges the batches.
     distance: Distance,
-    /// So many of the next transactions travel in batches that have not grown.
+    /// The number of upcoming transactions whose batches are not enlarged.
     usual: u64,
     max_bytes: usize,
     packet: usize,
-    /// Parts that are applied of a transaction that is not.
+    /// The progress of the large transactions that an earlier attempt has applied in part.
     parts: HashMap<TxnId, PartMark>,
-    /// So many of the next transactions travel alone: the target has refused a batch, and which of it is not known.
+    /// The number of upcoming transactions that are sent individually, to find the one that the target
+    /// rejects.
     alone: u64,
-    /// They join the set with the next transaction.
+    /// Transactions that enter the executed set together with the next added transaction.
     joins: Vec<TxnId>,
 }
-
-/// What has to be known of parts that were applied before.
-pub type Applied<'a> = Option<&'a PartMark>;
 
 impl<'a> Batcher<'a> {
     pub fn new(target: Target<'a>, context: &'a SubtaskContext, resume: &Resume) -> Self {
@@ -82,8 +84,8 @@ impl<'a> Batcher<'a> {
         }
     }
 
-    /// The part of this transaction that is applied already.
-    pub fn applied_part(&self, txn: &TxnId) -> Applied<'_> {
+    /// Returns how far an earlier attempt has applied a large transaction, if it has started it.
+    pub fn applied_part(&self, txn: &TxnId) -> Option<&PartMark> {
         self.parts.get(txn)
     }
 
@@ -91,15 +93,16 @@ impl<'a> Batcher<'a> {
         self.txns.is_empty()
     }
 
-    /// True when the changes of one transaction are more than one packet may hold; once it is `cut`, its parts are smaller,
-    /// since each of them is held in several copies.
-    pub fn too_large(&self, changes: &Changes, cut: bool) -> bool {
-        changes.sql_bytes() > if cut { self.max_bytes.min(COLLECT_BYTES) } else { self.max_bytes }
+    /// Returns whether a transaction's changes must be submitted as a separate part. The limit is lower once
+    /// the transaction `is_split`, because each part is held in several copies.
+    pub fn too_large(&self, changes: &Changes, is_split: bool) -> bool {
+        changes.sql_bytes() > if is_split { self.max_bytes.min(COLLECT_BYTES) } else { self.max_bytes }
     }
 
-    /// The target would end the connection at such a packet, again and again: said before it is sent.
+    /// Fails if the changes exceed the target's `max_allowed_packet`. The target would otherwise close the
+    /// connection on every retry.
     pub fn check_fits(&self, changes: &Changes) -> Result<(), Failure> {
-        // What the fence and the record of a batch add to it.
+        // Room for the fence check and the batch's progress record.
         const REST: usize = 128 << 10;
         if changes.sql_bytes().saturating_add(REST) <= self.packet {
             return Ok(());
@@ -107,15 +110,17 @@ impl<'a> Batcher<'a> {
         Err(Failure::new(
             Code::TargetFull,
             format!(
-                "rows of one event are {} bytes of text, more than the target's max_allowed_packet of {} takes",
+                "cannot write the rows of one event to the target: their {} bytes of SQL do not fit into \
+                 its max_allowed_packet of {}",
                 changes.sql_bytes(),
                 self.packet
             ),
         )
-        .workaround("Please set max_allowed_packet of the target to 1G and resume the task."))
+        .workaround("Set `max_allowed_packet` to 1G on the target, then resume the task."))
     }
 
-    /// Hands over one part of a large transaction; its commit event has been read.
+    /// Submits `changes` as one part of a large transaction. The transaction's commit event must have been
+    /// read.
     pub async fn part(&mut self, txn: &TxnId, changes: &mut Changes) -> Result<(), Failure> {
         self.flush().await?;
         self.target.below(PARTS_IN_FLIGHT).await;
@@ -129,12 +134,14 @@ impl<'a> Batcher<'a> {
         self.target.submit(batch).await
     }
 
-    /// A transaction that joins the set with the next one that is added.
+    /// Makes a transaction, such as an XA PREPARE, enter the executed set atomically with the next added
+    /// transaction.
     pub fn join(&mut self, txn: TxnId) {
         self.joins.push(txn);
     }
 
-    /// Adds a whole transaction, or the rest of one; `rows` is how many changes it had.
+    /// Adds a complete transaction, or its last part, to the batch, and submits the batch if it is full.
+    /// `rows` is the transaction's total number of changes.
     pub async fn add(&mut self, txn: TxnId, changes: &mut Changes, rows: u64) -> Result<(), Failure> {
         let distance = if self.usual > 0 { Distance::default() } else { self.distance };
         self.usual = self.usual.saturating_sub(1);
@@ -156,7 +163,7 @@ impl<'a> Batcher<'a> {
         Ok(())
     }
 
-    /// Hands over what is there.
+    /// Submits the collected transactions to the target as one batch, without waiting for the commit.
     pub async fn flush(&mut self) -> Result<(), Failure> {
         if self.is_empty() {
             return Ok(());
@@ -170,7 +177,8 @@ impl<'a> Batcher<'a> {
     }
 }
 
-/// Compares what is skipped of a transaction with what its part's record says.
+/// Checks that the skipped row changes of a partly applied transaction match the count and the checksum
+/// recorded on the target.
 pub fn check_part(part: &PartMark, changes: &Changes) -> Result<(), Failure> {
     if part.ordinal == changes.ordinal && part.checksum == changes.checksum {
         return Ok(());
@@ -178,7 +186,8 @@ pub fn check_part(part: &PartMark, changes: &Changes) -> Result<(), Failure> {
     Err(Failure::new(
         Code::SourceLacksTransactions,
         format!(
-            "transaction {} was applied up to its row change {}, and the source now gives other changes for it",
+            "cannot resume transaction {}: its first {} row changes were already applied, but the source \
+             now sends different changes for it",
             part.txn, part.ordinal
         ),
     ))

@@ -1,4 +1,4 @@
-//! Row images of one transaction as text and conflict tokens.
+//! Converts the row images of one transaction to SQL fragments and conflict tokens.
 use std::{collections::BTreeSet, sync::Arc};
 
 use dm_binlog::{DecodeError, RowsEvent, RowsKind, TableMap};
@@ -15,24 +15,26 @@ use crate::{
     unit::sync::tables::{table::Table, unwritable_value},
 };
 
-/// One row change.
+/// One row change as SQL fragments.
 pub struct Written {
     pub table: Arc<Table>,
     pub change: RowPieces,
-    /// So many of [`Changes::tokens`], after those of the changes before it.
+    /// The number of this change's conflict tokens, which follow those of the previous changes in the shared
+    /// list.
     pub tokens: usize,
-    /// The source has carried out foreign keys' rules itself and logged nothing of it.
+    /// Whether the source may have run foreign key actions for this change without logging them.
     pub cascades: bool,
 }
 
-/// The changes of one transaction, or of a part, until it is known into which batch they go.
+/// The changes of one transaction, or of one part, before they are added to a batch.
 #[derive(Default)]
 pub struct Changes {
     pub pieces: Pieces,
     pub written: Vec<Written>,
     pub tokens: Vec<u64>,
+    /// The conflict tokens of the change that is being encoded.
     own_tokens: Vec<u64>,
-    /// Tokens of all of them.
+    /// Conflict tokens that apply to all of the changes.
     pub(super) extra_tokens: Vec<u64>,
     /// The tables from which the changes were read, here and earlier in a chain of tasks.
     pub origins: BTreeSet<Origin>,
@@ -42,60 +44,62 @@ pub struct Changes {
     zoned: Vec<(Arc<Table>, Arc<Table>)>,
     pub rows: u64,
     bytes: usize,
-    /// Whether they may have been applied before.
+    /// Whether the next changes may have been applied before.
     pub(super) replay: Replay,
     /// The next event resets the columns that its after images omit to their defaults.
     pub(super) resets_omitted: bool,
-    /// Row changes seen, before filters, and a checksum over what they were: they name a part.
+    /// The number of row changes so far, before filtering. With `checksum`, it identifies the end of a part.
     pub ordinal: u64,
     pub checksum: u64,
 }
 
 /// Flag of a row event: the source's session had `foreign_key_checks=0`.
 pub const NO_FOREIGN_KEY_CHECKS: u16 = 2;
-/// About what a statement's words and its guard add, if it holds one change only.
+/// The approximate size of the keywords and the row count check of a single-row statement.
 const STATEMENT_BYTES: usize = 160;
 
 impl Changes {
-    /// What was written so far is ordered by this token too.
+    /// Adds a conflict token that also orders the changes encoded so far.
     pub fn add_token(&mut self, token: u64) {
         self.extra_tokens.push(token);
     }
 
-    /// Text that it will take in a packet, at most, in bytes.
+    /// Returns an upper bound of the size of the changes as SQL, in bytes.
     pub fn sql_bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Everything has been taken over.
+    /// Resets the byte and row counts after the changes have been moved into a batch.
     pub fn taken(&mut self) {
         self.bytes = 0;
         self.rows = 0;
     }
 
-    /// Counts an event's rows without writing them: they are filtered out, or applied already.
+    /// Counts the rows of an event that is filtered out or already applied, and returns their number.
     pub fn pass(&mut self, rows: &RowsEvent<'_>) -> u64 {
         let count = rows.count();
         self.count(rows, count);
         count
     }
 
-    /// Counts rows that were not kept.
+    /// Counts the rows of an event that the assembler has discarded.
     pub fn passed(&mut self, passed: &Passed) {
         self.note(passed.kind, &passed.table, passed.rows);
     }
 
-    /// Writes an event's rows; gives how many were written, and how many an expression filter skipped.
+    /// Encodes an event's rows as SQL. Returns the number of encoded rows and the number that an expression
+    /// filter has skipped.
     pub fn write(&mut self, rows: &RowsEvent<'_>, table: &Arc<Table>) -> Result<(u64, u64), Failure> {
         self.replay.check(table)?;
         let before = self.rows;
         let skipped = self.changes(rows, table)?;
         let written = self.rows - before;
-        // Parts are named by what the event holds, whatever the filters of this start are.
+        // Filtered rows count too, so that a part is still recognised after the filters have changed.
         self.count(rows, written + skipped);
         Ok((written, skipped))
     }
 
+    /// Decodes, filters and encodes each row of an event. Returns the number of filtered rows.
     fn changes(&mut self, rows: &RowsEvent<'_>, table: &Arc<Table>) -> Result<u64, Failure> {
         let mut skipped = 0;
         let mut cursor = rows.cursor(&table.hints);
@@ -137,6 +141,7 @@ impl Changes {
         Ok(skipped)
     }
 
+    /// Returns a cached copy of a table whose rows are written in a time zone `minutes` ahead of UTC.
     fn with_offset(&mut self, table: &Arc<Table>, minutes: i16) -> Arc<Table> {
         let mut known = self.zoned.iter();
         if let Some((_, zoned)) =
@@ -149,14 +154,16 @@ impl Changes {
         zoned
     }
 
-    /// Takes one row change; `cascades`: the source has carried out foreign keys' rules with it.
+    /// Encodes one row change with its conflict tokens. `cascades` means that the target must run the foreign
+    /// key actions, as the source has.
     pub fn change(
         &mut self,
         change: RowChange<'_, '_>,
         table: &Arc<Table>,
         cascades: bool,
     ) -> Result<(), WriteError> {
-        // Not at the end of the others: a token of the change before would be left out.
+        // Use a separate list: appending to the shared one would omit a token that the previous change also
+        // has.
         self.own_tokens.clear();
         table.writer.tokens(change, &mut self.own_tokens)?;
         self.rows += 1;
@@ -171,14 +178,14 @@ impl Changes {
         Ok(())
     }
 
-    /// Writes a change so that it may come again.
+    /// Encodes a row change for safe mode, so that applying it twice has the same result as applying it once.
     fn again(
         &mut self,
         change: RowChange<'_, '_>,
         table: &Arc<Table>,
         cascades: bool,
     ) -> Result<(), WriteError> {
-        let (gone, row) = match change {
+        let (deleted, row) = match change {
             RowChange::Insert { after } => (None, Some(after)),
             RowChange::Delete { before } => (Some(before), None),
             RowChange::Update { before, after }
@@ -193,9 +200,9 @@ impl Changes {
             }
             RowChange::Update { before, after } => (Some(before), Some(after)),
         };
-        if let Some(before) = gone {
+        if let Some(before) = deleted {
             let pieces = table.writer.again(&mut self.pieces, RowChange::Delete { before })?;
-            // Where a row takes its place the rules have nothing to do.
+            // Foreign key actions must not run if a new row replaces the deleted one.
             self.push(table, pieces, cascades && row.is_none());
         }
         if let Some(after) = row {
@@ -205,6 +212,7 @@ impl Changes {
         Ok(())
     }
 
+    /// Appends an encoded change with the current conflict tokens.
     pub fn push(&mut self, table: &Arc<Table>, change: RowPieces, cascades: bool) {
         self.tokens.extend_from_slice(&self.own_tokens);
         self.bytes += change.bytes() + STATEMENT_BYTES;
@@ -216,10 +224,12 @@ impl Changes {
         });
     }
 
+    /// Adds `count` rows of an event to the transaction's row count and checksum.
     fn count(&mut self, rows: &RowsEvent<'_>, count: u64) {
         self.note(rows.kind, &rows.table, count);
     }
 
+    /// Advances the transaction's row count, and mixes the event's kind, table and size into the checksum.
     fn note(&mut self, kind: RowsKind, table: &TableMap, count: u64) {
         self.ordinal += count;
         let kind = kind as u64;
@@ -228,6 +238,7 @@ impl Changes {
     }
 }
 
+/// Returns an insert, update or delete, depending on which row images are present.
 fn change_of<'r, 'v>(
     before: Option<RowImage<'r, 'v>>,
     after: Option<RowImage<'r, 'v>>,
@@ -240,28 +251,38 @@ fn change_of<'r, 'v>(
     }
 }
 
+/// Converts an error in encoding a row of `table` to a failure of the subtask.
 pub(super) fn failed(table: &Table, error: WriteError) -> Failure {
     match error {
         WriteError::Decode(error) => decode_failed(table, error),
         error @ WriteError::DoesNotFit(_) => {
             unwritable_value(&table.source, table.writer.target(), error, table.other_charset.as_deref())
         }
-        WriteError::ImageNotFull { .. } => {
-            Failure::new(Code::RowImageIncomplete, format!("rows of {} are not whole", table.source))
-                .cause(error)
-        }
-        WriteError::TargetColumnOnly { .. } | WriteError::CascadingKey { .. } => Failure::new(
-            Code::ReplayNotPossible,
-            format!("changes of {} may have been applied already and can't be applied again", table.source),
+        WriteError::ImageNotFull { .. } => Failure::new(
+            Code::RowImageIncomplete,
+            format!(
+                "cannot apply a row change of table {}: the binlog does not contain the full row image",
+                table.source
+            ),
         )
         .cause(error),
-        other => {
-            Failure::new(Code::ColumnCountMismatch, format!("a row of {} can't be written", table.source))
-                .cause(other)
-        }
+        WriteError::TargetColumnOnly { .. } | WriteError::CascadingKey { .. } => Failure::new(
+            Code::ReplayNotPossible,
+            format!(
+                "cannot safely replay changes of table {} that may already have been applied",
+                table.source
+            ),
+        )
+        .cause(error),
+        other => Failure::new(
+            Code::ColumnCountMismatch,
+            format!("cannot write a row of table {} to the target", table.source),
+        )
+        .cause(other),
     }
 }
 
+/// Builds the failure for a corrupt row image of `table`.
 fn decode_failed(table: &Table, error: DecodeError) -> Failure {
     damaged(format!("rows of {}", table.source), error)
 }

@@ -1,8 +1,8 @@
-//! What a load has brought that took several snapshots, table by table.
+//! Determines which binlog changes a load with several snapshots has already copied.
 //!
-//! The stream begins at the first of them. A table that was copied from a later one alone has everything up to there, and
-//! one that was copied from several may have it: such changes are written so that it does not matter. Where the tables
-//! were added to a task that had run, the stream begins before the first one.
+//! The stream starts at the first snapshot, or earlier if the tables were added to an existing task. A table
+//! that was copied entirely from a later snapshot contains all changes up to that snapshot. A table that was
+//! copied from several snapshots may contain them, so those changes are applied idempotently.
 use std::collections::BTreeMap;
 
 use dm_binlog::{GtidSet, TableMap};
@@ -26,19 +26,20 @@ use crate::{
     },
 };
 
-/// What a transaction is to a table.
+/// Whether the loaded copy of a table contains a transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Part {
-    /// It came after everything that was copied.
+    /// The transaction is newer than all snapshots of the table.
     New,
-    /// It may have been copied.
+    /// Only some snapshots of the table contain the transaction.
     Perhaps,
-    /// It was.
+    /// All snapshots of the table contain the transaction.
     Copied,
-    /// Its rows do not matter any more.
+    /// The table no longer existed at a later snapshot, so its rows do not matter.
     Gone,
 }
 
+/// The snapshots of one load, and the range of snapshots from which each table was copied.
 pub struct LoadedTables {
     points: Vec<(ServerLocation, Option<GtidSet>)>,
     tables: BTreeMap<TableName, LoadedTable>,
@@ -53,8 +54,11 @@ impl LoadedTables {
             let gtids = match point.at.gtids.as_str() {
                 "" => None,
                 text => Some(GtidSet::parse(context.identity.flavor, text).map_err(|e| {
-                    Failure::new(Code::CheckpointBroken, "the GTIDs of a snapshot of the load can't be read")
-                        .cause(e)
+                    Failure::new(
+                        Code::CheckpointBroken,
+                        "cannot parse the GTID set of a load snapshot in the checkpoint",
+                    )
+                    .cause(e)
                 })?),
             };
             points.push((point, gtids));
@@ -64,7 +68,7 @@ impl LoadedTables {
         Ok(Self { points, tables, added, server: context.identity.text() })
     }
 
-    /// The first snapshot that has a transaction.
+    /// Returns the index of the first snapshot that contains a transaction.
     pub fn first_with(&self, transaction: &Transaction) -> Option<usize> {
         let has = |(point, gtids): &(ServerLocation, Option<GtidSet>)| {
             if let (Some(gtids), Some(gtid)) = (gtids, &transaction.gtid) {
@@ -72,12 +76,13 @@ impl LoadedTables {
             }
             point.server == self.server && transaction.start < point.at.position
         };
-        // Once the stream has passed the last of them the others need not be asked.
+        // Check the last snapshot first, because the stream has usually passed all of them.
         self.points.last().filter(|last| has(last))?;
         self.points.iter().position(has)
     }
 
-    /// How rows of a transaction that this snapshot was the first to have are written; `None`: not at all.
+    /// Returns how to apply a table's rows in a transaction that first appears in `snapshot`, or `None` to
+    /// skip them. `ordinary` is the mode for rows that the load has not copied.
     pub fn of_table(&self, map: &TableMap, snapshot: usize, ordinary: Replay) -> Option<Replay> {
         match self.part(&TableName::new(map.schema_lossy(), map.table_lossy()), snapshot) {
             Part::New => Some(ordinary),
@@ -86,6 +91,7 @@ impl LoadedTables {
         }
     }
 
+    /// Returns whether a table's copy contains the transactions that first appear in `snapshot`.
     fn part(&self, name: &TableName, snapshot: usize) -> Part {
         match self.tables.get(name) {
             Some(table) if table.gone && snapshot <= table.may => Part::Gone,
@@ -96,8 +102,9 @@ impl LoadedTables {
         }
     }
 
-    /// True for a DDL of tables that were copied after it. One that moves rows between such a table and others can neither be
-    /// left out nor executed.
+    /// Returns whether the load has copied a DDL statement's tables after the statement. Fails if the
+    /// statement involves both such a table and another one, because it can then be neither skipped nor
+    /// executed.
     pub fn has_ddl(
         &self,
         statement: &Statement,
@@ -112,20 +119,20 @@ impl LoadedTables {
                 Changed::Both(name) => Err(between(name, statement, transaction)),
             };
         }
-        let aside = |name: &TableName| rules.online(name) != Online::No;
+        let is_auxiliary = |name: &TableName| rules.online(name) != Online::No;
         let (mut copied, mut others) = (None, false);
         for part in &statement.statements {
             let names = self.concerned(part);
-            let names: Vec<&TableName> = names.into_iter().filter(|name| !aside(name)).collect();
-            let parts: Vec<Part> = names.iter().map(|name| self.part(name, snapshot)).collect();
+            let names: Vec<&TableName> = names.into_iter().filter(|name| !is_auxiliary(name)).collect();
+            let states: Vec<Part> = names.iter().map(|name| self.part(name, snapshot)).collect();
             let drops = part.kind == DdlKind::DropDatabase;
-            if !parts.is_empty() && !drops && parts.iter().all(|p| *p == Part::Copied) {
+            if !states.is_empty() && !drops && states.iter().all(|p| *p == Part::Copied) {
                 copied = names.first().copied();
                 continue;
             }
             let moved = match drops {
-                true => parts.contains(&Part::Copied),
-                false => parts.len() > 1 && parts.iter().any(|p| *p != Part::New),
+                true => states.contains(&Part::Copied),
+                false => states.len() > 1 && states.iter().any(|p| *p != Part::New),
             };
             if let Some(name) = names.first().filter(|_| moved) {
                 return Err(between(name, statement, transaction));
@@ -138,7 +145,7 @@ impl LoadedTables {
         }
     }
 
-    /// The tables whose rows or definitions a statement changes.
+    /// Returns the tables whose rows or definitions a statement changes.
     fn concerned<'s>(&'s self, part: &'s DdlStatement) -> Vec<&'s TableName> {
         let Some(subject) = part.subject() else { return Vec::new() };
         if part.kind == DdlKind::DropDatabase {
@@ -148,12 +155,13 @@ impl LoadedTables {
     }
 }
 
+/// Builds the failure for a DDL statement that the load has copied for only some of its tables.
 fn between(name: &TableName, statement: &Statement, transaction: &Transaction) -> Failure {
     Failure::new(
         Code::ReplayNotPossible,
         format!(
-            "endLocation: [position: {}], origin SQL: [{}]: it moves tables while {name} was being copied, and the load went on \
-             after it from another snapshot",
+            "endLocation: [position: {}], origin SQL: [{}]: cannot apply or skip the statement: it moves \
+             tables while {name} was being copied, and the load resumed from a snapshot taken after it",
             transaction.end.text(),
             short(&statement.sql)
         ),

@@ -1,4 +1,4 @@
-//! Row changes of a batch in as few statements as give the same rows.
+//! Merges the row changes of a batch into as few statements as possible without changing the result.
 use std::{collections::HashMap, sync::Arc};
 
 use dm_schema::{Pieces, RowKind, RowPieces, Terms};
@@ -8,12 +8,12 @@ use nohash_hasher::IntMap;
 use super::changes::Changes;
 use crate::unit::sync::tables::table::Table;
 
-/// Text of one statement, about. An INSERT may be longer by its last row.
+/// The approximate maximum size of a statement. An INSERT can exceed it by its last row.
 const STATEMENT_BYTES: usize = 256 << 10;
-/// About what a statement's own words and its guard add.
+/// The approximate size of a statement's keywords and row count check.
 const STATEMENT_EXTRA: usize = 200;
 
-/// Where a token was used last.
+/// The group and the change that last used a conflict token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Touch {
     group: usize,
@@ -23,48 +23,51 @@ struct Touch {
 /// Changes that become one statement.
 struct Group {
     table: Arc<Table>,
-    /// The target does what the source's foreign keys did.
+    /// Whether the target must run foreign key actions, as the source has.
     cascades: bool,
     /// Indices into [`Merger::changes`].
     changes: Vec<usize>,
     bytes: usize,
-    /// First and last transaction.
+    /// The indexes of the group's first and last transaction in the batch.
     txns: (usize, usize),
 }
 
-/// Collects the changes of a batch, in source order, and puts them into groups.
+/// Collects the changes of a batch in source order, and groups them into statements.
 ///
-/// A change joins an earlier group of its table and kind if no group after that one shares a token with it: then the rows
-/// that it touches are the same as in its own place, whatever stands between. Several changes of one row become one where
-/// nothing else touched any of its keys. Readers of the target see a batch whole or not at all, so they can't tell.
+/// A change joins an earlier group of the same table and kind if no later group shares a conflict token with
+/// it, because it then affects the same rows as in its original position. Several changes of one row are
+/// combined if no other change has touched any of its keys. A batch commits atomically, so readers of the
+/// target cannot observe the reordering.
 #[derive(Default)]
 pub struct Merger {
     pieces: Pieces,
-    /// `None`: a later change says it all.
+    /// The changes; `None` for one that was combined into a later change.
     changes: Vec<Option<RowPieces>>,
     groups: Vec<Group>,
     last: IntMap<u64, Touch>,
     /// Tokens of the whole batch.
     tokens: Vec<u64>,
-    /// The latest group of each table and kind; tables by their address, which their groups keep alive.
+    /// The latest group for each table and kind. A table is identified by its address, which its groups keep
+    /// valid.
     latest: HashMap<(usize, RowKind), usize>,
     bytes: usize,
     rows: u64,
 }
 
 impl Merger {
-    /// Text that it will take in a packet, at most, in bytes.
+    /// Returns an upper bound of the size of the batch as SQL, in bytes.
     pub fn bytes(&self) -> usize {
-        // Texts of changes that became one with a later one are still held.
+        // The text of combined changes still occupies memory.
         self.bytes.max(self.pieces.len())
     }
 
-    /// Row changes of the source so far.
+    /// Returns the number of source row changes added so far, before merging.
     pub fn rows(&self) -> u64 {
         self.rows
     }
 
-    /// Takes over the changes of one transaction, or of a part; `txn` is its place in the batch.
+    /// Moves the changes of one transaction or part into the merger. `txn` is the transaction's index in the
+    /// batch.
     pub fn add(&mut self, changes: &mut Changes, txn: usize) {
         let by = self.pieces.append(&mut changes.pieces);
         self.rows += changes.rows;
@@ -80,6 +83,7 @@ impl Merger {
         self.tokens.append(&mut changes.extra_tokens);
     }
 
+    /// Combines a change with the previous change of the same row if possible, and assigns it to a group.
     fn change(
         &mut self,
         table: &Arc<Table>,
@@ -90,23 +94,23 @@ impl Merger {
     ) {
         let touched = tokens.iter().filter_map(|token| self.last.get(token).copied());
         let conflict = touched.clone().map(|t| t.group).max();
-        // The one change that touched all of its keys, and the last to touch any.
+        // Find the single change that was the last to touch each of this change's keys.
         let mut all = tokens.iter().map(|token| self.last.get(token).copied());
         let before = all.next().flatten().filter(|first| all.all(|other| other == Some(*first)));
         if let Some(before) = before.filter(|_| !cascades)
-            && let Some(former) = self.changes.get(before.change).copied().flatten()
+            && let Some(previous) = self.changes.get(before.change).copied().flatten()
             && let Some(group) = self.groups.get_mut(before.group)
             && Arc::ptr_eq(&group.table, table)
-            && let Some(both) = former.then(&change, &mut self.pieces)
+            && let Some(combined) = previous.then(&change, &mut self.pieces)
         {
-            if both.kind == former.kind {
+            if combined.kind == previous.kind {
                 group.txns.1 = txn;
-                self.bytes += both.bytes().saturating_sub(former.bytes());
-                self.changes[before.change] = Some(both);
+                self.bytes += combined.bytes().saturating_sub(previous.bytes());
+                self.changes[before.change] = Some(combined);
                 return;
             }
             self.changes[before.change] = None;
-            change = both;
+            change = combined;
         }
         let group = self.group(table, &change, conflict, cascades);
         let number = self.changes.len();
@@ -122,7 +126,8 @@ impl Merger {
         }
     }
 
-    /// The group that a change joins, after the last one that it conflicts with.
+    /// Returns the index of the group that a change joins. `conflict` is the last group that shares a token
+    /// with the change.
     fn group(
         &mut self,
         table: &Arc<Table>,
@@ -134,7 +139,7 @@ impl Merger {
         if let Some(&latest) = self.latest.get(&key)
             && let Some(group) = self.groups.get(latest)
         {
-            // Rows of an INSERT keep their order, and it is all the same in which order rows are deleted.
+            // The rows of an INSERT keep their order, and the order of deletions does not matter.
             let after = |conflict| match change.kind {
                 RowKind::Insert | RowKind::Delete => conflict <= latest,
                 RowKind::Update => conflict < latest,
@@ -164,14 +169,16 @@ impl Merger {
         number
     }
 
+    /// Returns the change with this index, unless it was combined into a later one.
     fn first_shape(&self, change: usize) -> Option<RowPieces> {
         self.changes.get(change).copied().flatten()
     }
 
-    /// Moves everything into a batch, whose transactions are known.
+    /// Writes one statement for each group into `batch`, and resets the merger. With `strict`, any change
+    /// that matches no row fails the batch.
     pub fn move_into(&mut self, batch: &mut Batch, strict: bool) {
-        let usual = self.groups.first().is_some_and(|group| group.table.checked);
-        let (mut checks, mut offset) = (usual, 0);
+        let default_checks = self.groups.first().is_some_and(|group| group.table.checked);
+        let (mut checks, mut offset) = (default_checks, 0);
         let mut changes = Vec::new();
         for group in self.groups.drain(..) {
             changes.clear();
@@ -186,9 +193,10 @@ impl Merger {
                 offset = group.table.writer.offset();
                 batch.set_time_zone(offset);
             }
-            // A row that takes its own place again is no loss to its children; what the rules did at the source they do here.
-            let again = changes.first().is_some_and(RowPieces::comes_again);
-            let wanted = group.cascades || (usual && !again);
+            // A replayed row replaces itself, which must not cascade to its children. Foreign key actions
+            // that ran on the source must run on the target.
+            let is_replayed = changes.first().is_some_and(RowPieces::comes_again);
+            let wanted = group.cascades || (default_checks && !is_replayed);
             for sql in
                 changes.iter().flat_map(|c| group.table.writer.preparations(&self.pieces, c, group.cascades))
             {
@@ -206,7 +214,8 @@ impl Merger {
             }
             batch.write_statement(group.txns, |sql| {
                 let expect = group.table.writer.statement(sql, &self.pieces, &changes);
-                // Without a key a miss means that the target differs already: always stop.
+                // In a table without a key, a missing row means that the target has diverged, so the task
+                // always stops.
                 let rows = (!expect.any).then_some(expect.rows);
                 let strict = rows.is_some() && (expect.keyless || strict);
                 let Terms { non_strict, warnings } = expect.terms;
@@ -219,8 +228,8 @@ impl Merger {
         if offset != 0 {
             batch.set_time_zone(0);
         }
-        if checks != usual {
-            batch.check_foreign_keys(usual);
+        if checks != default_checks {
+            batch.check_foreign_keys(default_checks);
         }
         batch.tokens.append(&mut self.tokens);
         batch.tokens.extend(self.last.drain().map(|(token, _)| token));

@@ -1,4 +1,4 @@
-//! Merged statements leave the same rows as the changes one by one.
+//! Tests that merged statements produce the same rows as the individual changes.
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_binlog::Value;
@@ -42,10 +42,10 @@ fn image(row: Row) -> [Option<Value<'static>>; 3] {
     [Some(Value::Int(id)), Some(u.map_or(Value::Null, Value::Int)), Some(Value::Int(v))]
 }
 
-/// What the serial source did: (table, before, after).
+/// One change on the source: the table index, the before image and the after image.
 type Step = (usize, Option<Row>, Option<Row>);
 
-/// Turns plans into changes that a server with these keys would have accepted.
+/// Converts random inputs to changes that respect the unique keys. Also returns the final rows.
 fn history(plans: &[(usize, u8, i64, i64)]) -> (Vec<Step>, Vec<Rows>) {
     let mut target: Vec<Rows> = vec![Rows::new(), Rows::new()];
     let mut steps = Vec::new();
@@ -100,7 +100,7 @@ fn changes(tables: &[Arc<Table>], steps: &[Step]) -> Changes {
     changes
 }
 
-/// The batch's statements.
+/// Returns the SQL statements of a batch.
 fn statements(batch: &Batch) -> Vec<String> {
     batch.texts().map(|text| String::from_utf8(text.to_vec()).unwrap()).collect()
 }
@@ -109,7 +109,8 @@ fn number(text: &str) -> Option<i64> {
     (text != "NULL").then(|| text.parse().unwrap())
 }
 
-/// Carries out the few forms that the writer has, as a server would: every row refused that meets a key in use.
+/// Executes a generated statement on in-memory tables, and returns the number of affected rows. Fails on a
+/// duplicate key.
 fn execute(target: &mut [Rows], sql: &str) -> Result<usize, String> {
     let rows = &mut target[usize::from(sql.contains("`d`.`b`"))];
     let tuples = |text: &str| -> Vec<Vec<Option<i64>>> {
@@ -195,10 +196,10 @@ fn batch_of(tables: &[Arc<Table>], transactions: &[&[Step]]) -> Batch {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(3000))]
 
-    /// Two unique keys, key changes, values that move from row to row, deleted and inserted again: the merged statements
-    /// meet no key in use, find each a row for every change that is left, and leave what the source has.
+    /// The histories change keys, move unique values between rows, and reinsert deleted rows. Each merged
+    /// statement must match a row and cause no duplicate key, and the result must equal the source.
     #[test]
-    fn the_same_rows(
+    fn merged_statements_produce_the_source_rows(
         plans in prop::collection::vec((0_usize..2, any::<u8>(), 0_i64..6, 0_i64..40), 1..60),
         cut in 1_usize..8,
         batches in 1_usize..4,
@@ -221,9 +222,9 @@ proptest! {
     }
 }
 
-/// One row many times, and many rows once: one statement each.
+/// Many updates of one row become one statement, and so do single updates of many rows.
 #[test]
-fn as_few_as_can_be() {
+fn changes_merge_into_the_fewest_statements() {
     let tables = tables();
     let hot: Vec<Step> = (0..100).map(|n| (0, Some((1, None, n)), Some((1, None, n + 1)))).collect();
     let batch = batch_of(&tables, &hot.chunks(1).collect::<Vec<_>>());
@@ -231,8 +232,8 @@ fn as_few_as_can_be() {
     let many: Vec<Step> = (0..20).map(|n| (0, Some((n, None, 0)), Some((n, None, n)))).collect();
     let other: Vec<Step> = (0..20).map(|n| (1, Some((n, None, 0)), Some((n, None, n)))).collect();
     let both: Vec<Step> = many.iter().zip(&other).flat_map(|(a, b)| [*a, *b]).collect();
-    assert_eq!(batch_of(&tables, &both.chunks(2).collect::<Vec<_>>()).statements(), 2, "tables by turns");
-    // A value that goes from row to row keeps its order.
+    assert_eq!(batch_of(&tables, &both.chunks(2).collect::<Vec<_>>()).statements(), 2, "alternating tables");
+    // Updates that move a unique value between rows keep their order.
     let swap: Vec<Step> = vec![
         (0, Some((1, Some(1), 0)), Some((1, Some(9), 0))),
         (0, Some((2, Some(2), 0)), Some((2, Some(1), 0))),

@@ -1,8 +1,7 @@
-//! Keys of text as a server tells them apart, and the few statements that the writer has, as a server carries them out.
+//! A test model of a server that compares string keys by collation and executes the generated statements.
 use dm_schema::collation::{Coding, Fold};
 
-/// What keys are made of. Under collations that fold, each of 'ss', 'ß', 'SS' and 'sS ' may be one key, and so may the
-/// rest of each line; of the prefixes too.
+/// The key values. Depending on the collation, the values on one line, or their prefixes, can be equal.
 pub const TEXTS: [&str; 22] = [
     "", " ", "  ", //
     "a", "A", "á", "a ", "Á ", //
@@ -15,13 +14,13 @@ pub const TEXTS: [&str; 22] = [
 /// A row: id (the key), u (a unique key, or NULL), v.
 pub type Row = (&'static str, Option<&'static str>, i64);
 
-/// How a server tells keys apart.
+/// The rules by which a server compares keys.
 #[derive(Debug, Clone, Copy)]
 pub struct Collation {
     pub name: &'static str,
-    /// Case and accents count, as do all differences in [`TEXTS`].
+    /// Whether case, accents and all other differences in [`TEXTS`] are significant.
     exact: bool,
-    /// Spaces at the end do not.
+    /// Whether trailing spaces are ignored.
     pads: bool,
 }
 
@@ -32,7 +31,8 @@ const GENERAL: Collation = Collation { name: "utf8mb4_general_ci", exact: false,
 const BINARY: Collation = Collation { name: "utf8mb4_bin", exact: true, pads: true };
 
 impl Collation {
-    /// Equal for equal strings, and only for them: the folds keep all letters here, and say nothing of spaces.
+    /// Returns a value that is equal exactly for strings whose first `prefix` characters are equal in this
+    /// collation. Words are folded separately, because folding ignores spaces.
     fn key(self, text: &str, prefix: usize) -> Vec<Vec<u8>> {
         let first: String = text.chars().take(prefix).collect();
         let text = if self.pads { first.trim_end_matches(' ') } else { first.as_str() };
@@ -48,7 +48,7 @@ impl Collation {
     }
 }
 
-/// Keys of a table: the id, and of `u` so many characters.
+/// The collations of a table's two keys, and the prefix length of the key on `u`.
 #[derive(Debug, Clone, Copy)]
 pub struct Keys {
     pub id: Collation,
@@ -56,7 +56,7 @@ pub struct Keys {
     pub prefix: usize,
 }
 
-/// No prefix.
+/// A prefix length that covers every value.
 pub const ALL: usize = 99;
 pub const KEYS: [Keys; 5] = [
     Keys { id: UNICODE, u: UNICODE, prefix: 2 },
@@ -75,29 +75,29 @@ impl Keys {
         a.zip(b).is_some_and(|(a, b)| self.u.key(a, self.prefix) == self.u.key(b, self.prefix))
     }
 
-    /// Adds a row, as a server does: refused where it meets a key in use.
+    /// Inserts a row, or fails on a duplicate key.
     pub fn insert(&self, rows: &mut Vec<Row>, row: Row) -> Result<(), String> {
         if let Some(other) = rows.iter().find(|r| self.same_id(r.0, row.0) || self.same_u(r.1, row.1)) {
-            return Err(format!("{row:?} meets {other:?}"));
+            return Err(format!("{row:?} duplicates {other:?}"));
         }
         rows.push(row);
         Ok(())
     }
 }
 
-/// A literal; `None` for NULL.
+/// Returns the value of a string literal, or `None` for NULL.
 fn text(literal: &str) -> Option<&'static str> {
     let (_, rest) = literal.split_once('\'')?;
     let (inner, _) = rest.split_once('\'').unwrap();
     Some(TEXTS.into_iter().find(|t| *t == inner).unwrap_or_else(|| panic!("{literal}")))
 }
 
-/// Carries out the few forms that the writer has, as a server would.
+/// Executes a generated statement on in-memory tables, and returns the number of affected rows.
 pub fn execute(target: &mut [Vec<Row>], sql: &str) -> Result<usize, String> {
     let number = sql.split_once("`d`.`t").unwrap().1.chars().next().unwrap();
     let number = number.to_digit(10).unwrap() as usize;
     let (keys, rows) = (&KEYS[number], &mut target[number]);
-    let failed = |why: String| format!("{why}: {sql}");
+    let failed = |reason: String| format!("{reason}: {sql}");
     if let Some(values) = sql.split(") VALUES ").nth(1).filter(|_| sql.starts_with("INSERT")) {
         let tuples: Vec<Vec<&str>> =
             values.trim_matches(['(', ')']).split("),(").map(|t| t.split(',').collect()).collect();
@@ -108,7 +108,7 @@ pub fn execute(target: &mut [Vec<Row>], sql: &str) -> Result<usize, String> {
         return Ok(tuples.len());
     }
     let (head, condition) = sql.split_once(" WHERE ").unwrap();
-    // A column is compared as its collation says, unless both sides are cast to bytes.
+    // A column is compared by its collation, unless both sides are cast to BINARY.
     let meets = |row: &Row, condition: &str| {
         let inner = condition.strip_prefix('(').and_then(|c| c.strip_suffix(')')).unwrap_or(condition);
         inner.split(" AND ").all(|c| match c.split_once('=').unwrap_or((c, "")) {
@@ -153,9 +153,8 @@ pub fn execute(target: &mut [Vec<Row>], sql: &str) -> Result<usize, String> {
     Ok(found.len())
 }
 
-/// The keys of the test are what is said of them.
 #[test]
-fn keys_are_told_apart_as_servers_do() {
+fn the_model_compares_keys_like_a_server() {
     let same = |c: Collation, a: &str, b: &str, prefix| c.key(a, prefix) == c.key(b, prefix);
     for (collation, a, b, equal) in [
         (UNICODE, "ß", "SS", true),

@@ -1,4 +1,4 @@
-//! As in `merge_tests`, with keys of text: equal is what the collation says, and tokens are coarser than that.
+//! Tests merging with string keys, whose conflict tokens are coarser than equality in their collation.
 use std::sync::Arc;
 
 use dm_binlog::Value;
@@ -13,10 +13,10 @@ use super::{
 };
 use crate::unit::sync::tables::table::Table;
 
-/// What the serial source did: (table, before, after).
+/// One change on the source: the table index, the before image and the after image.
 type Step = (usize, Option<Row>, Option<Row>);
 
-/// Tables with these keys; `change` may break what their writers promise.
+/// Builds a table for each entry of `KEYS`. `change` can break the row writers for a negative control.
 fn tables(change: impl Fn(&mut RowWriter)) -> Vec<Arc<Table>> {
     let table = |(number, keys): (usize, &Keys)| {
         let text = |c: Collation| format!("VARCHAR(20) CHARACTER SET utf8mb4 COLLATE {}", c.name);
@@ -50,7 +50,7 @@ fn tables(change: impl Fn(&mut RowWriter)) -> Vec<Arc<Table>> {
     KEYS.iter().enumerate().map(table).collect()
 }
 
-/// Turns plans into changes that a server with these keys would have accepted.
+/// Converts random inputs to changes that respect the unique keys. Also returns the final rows.
 fn history(plans: &[Plan]) -> (Vec<Step>, Vec<Vec<Row>>) {
     let mut target = vec![Vec::new(); KEYS.len()];
     let mut steps = Vec::new();
@@ -63,12 +63,12 @@ fn history(plans: &[Plan]) -> (Vec<Step>, Vec<Vec<Row>>) {
         let after = match (before, what % 6) {
             (None, _) => Some((id, u, v)),
             (Some(_), 0) => None,
-            // Another spelling of the same key, or nothing new but the value.
+            // Change the spelling of the key, or only other columns.
             (Some(old), 1) => Some((id, old.1, v)),
             (Some(old), 2) => Some((old.0, old.1, v)),
             (Some(old), 3) => Some((old.0, u, v)),
             (Some(_), 4) => Some((id, u, v)),
-            // Another key.
+            // Change the primary key.
             (Some(old), _) => Some((TEXTS[(u.map_or(0, str::len) + v as usize) % TEXTS.len()], old.1, v)),
         };
         match after.map_or(Ok(()), |row| keys.insert(rows, row)) {
@@ -108,7 +108,7 @@ fn batch_of(tables: &[Arc<Table>], transactions: &[&[Step]]) -> Batch {
     batch
 }
 
-/// The batch's statements.
+/// Returns the SQL statements of a batch.
 fn statements(batch: &Batch) -> Vec<String> {
     batch.texts().map(|text| String::from_utf8(text.to_vec()).unwrap()).collect()
 }
@@ -124,7 +124,8 @@ fn plans() -> impl Strategy<Value = Vec<Plan>> {
     prop::collection::vec((0..KEYS.len(), any::<u8>(), any::<usize>(), any::<usize>()), 1..80)
 }
 
-/// The merged statements meet no key in use, each finds a row, and what is left is the source's, byte for byte.
+/// Checks that each merged statement matches a row and causes no duplicate key, and that the result equals
+/// the source byte for byte.
 fn check(tables: &[Arc<Table>], plans: &[Plan], cut: usize, batches: usize) -> Result<(), TestCaseError> {
     let (steps, end) = history(plans);
     let mut target = vec![Vec::new(); KEYS.len()];
@@ -146,14 +147,16 @@ fn check(tables: &[Arc<Table>], plans: &[Plan], cut: usize, batches: usize) -> R
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(3000))]
 
-    /// Spellings of one key, keys that only their tokens take for one, prefixes.
+    /// The histories include different spellings of one key, distinct keys with equal tokens, and prefix
+    /// keys.
     #[test]
-    fn the_same_rows(plans in plans(), cut in 1_usize..8, batches in 1_usize..4) {
+    fn merged_statements_produce_the_source_rows(plans in plans(), cut in 1_usize..8, batches in 1_usize..4) {
         check(&tables(|_| {}), &plans, cut, batches)?;
     }
 }
 
-/// The test would notice tokens that tell spellings of one key apart, and those of one key only.
+/// Negative control: the check fails if tokens distinguish the spellings of one key, or cover only the
+/// primary key.
 #[cfg(feature = "test-switches")]
 #[test]
 fn broken_tokens_are_noticed() {

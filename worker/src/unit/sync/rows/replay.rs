@@ -1,4 +1,4 @@
-//! Changes that may have been applied before: whether they can be written so that it does not matter.
+//! Decides whether changes that may have been applied before can be applied idempotently.
 use std::sync::atomic::Ordering;
 
 use dm_proto::error::Code;
@@ -9,39 +9,44 @@ use crate::{failure::Failure, unit::sync::tables::table::Table};
 /// Whether the changes of a transaction may have been applied before.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Replay {
-    /// They have not.
+    /// The changes are new.
     #[default]
     No,
-    /// A person wants it. Tables without a key stay as they are: nothing could be done again there.
+    /// The user has requested safe mode. Tables without a key cannot be written idempotently, and are written
+    /// as usual.
     Asked,
-    /// They may have, and a table where that would show has to stop the task.
+    /// The changes may have been applied. A table that cannot be written idempotently stops the task.
     Window,
-    /// The same, by a load that took several snapshots.
+    /// Like `Required`, for changes that a load with several snapshots may have copied.
     Loaded,
 }
 
 impl Replay {
-    /// Whether a table's changes are written so that they may come again.
+    /// Returns whether a table's changes are rewritten so that they can be applied twice.
     pub fn rewrites(self, table: &Table) -> bool {
         self != Self::No && !table.writer.is_keyless()
     }
 
-    /// Refuses what can't be done again without a difference.
+    /// Fails if this mode requires idempotent writes and the table does not allow them.
     pub fn check(self, table: &Table) -> Result<(), Failure> {
         if self == Self::No || table.sequence {
             return Ok(());
         }
         if self == Self::Loaded && table.shared {
-            return Err(impossible(table, "other sources of the task may write to the same table by now"));
+            return Err(impossible(
+                table,
+                "other sources of the task may have written to the same target table since",
+            ));
         }
         if table.writer.is_keyless() {
             return match self {
                 Self::Window | Self::Loaded => {
-                    Err(impossible(table, "it has no key that tells its rows apart"))
+                    Err(impossible(table, "the table has no key that identifies its rows"))
                 }
                 _ => {
                     if !table.noted.swap(true, Ordering::Relaxed) {
-                        warn!(table = %table.source, "safe mode does not help a table without a key: its rows that were applied before are inserted a second time");
+                        warn!(table = %table.source, "safe mode has no effect on a table without a key: rows that were already applied \
+                         are inserted again");
                     }
                     Ok(())
                 }
@@ -51,11 +56,12 @@ impl Replay {
     }
 }
 
-fn impossible(table: &Table, why: &str) -> Failure {
+/// Builds the failure for a table whose changes cannot be applied twice.
+fn impossible(table: &Table, reason: &str) -> Failure {
     Failure::new(
         Code::ReplayNotPossible,
         format!(
-            "changes of {} may have been applied already and can't be applied again: {why}",
+            "cannot safely replay changes of table {} that may already have been applied: {reason}",
             table.source
         ),
     )

@@ -1,7 +1,7 @@
-//! Safe mode: changes that may have been applied before, written so that it does not matter.
+//! Safe mode applies changes idempotently if the target may already have them.
 //!
-//! What was applied before the stream began may come again: by DM, whose checkpoint was the start; for a person who chose a start
-//! before what the target has; by a load that took several snapshots (`load_snapshots.rs`).
+//! That is the case after a start from DM's checkpoint, after a start position that the user has chosen too
+//! early, and after a load with several snapshots (see [`super::load_snapshots`]).
 use dm_binlog::{GtidSet, TableMap};
 use dm_proto::error::Code;
 use tracing::info;
@@ -15,14 +15,17 @@ use crate::{
     unit::applied_before::{AppliedBefore, Window},
 };
 
-/// Decides for each transaction.
+/// Chooses the replay mode of each transaction.
 pub struct SafeMode {
+    /// Whether the task file sets `safe-mode`.
     asked: bool,
+    /// The range of transactions that may have been applied before, with its parsed GTID set.
     window: Option<(Window, Option<GtidSet>)>,
-    /// Each load, with its first snapshot that has the transaction whose rows are being written.
+    /// Each load, with its first snapshot that contains the current transaction.
     loads: Vec<(LoadedTables, Option<usize>)>,
     now: Replay,
     server: String,
+    /// Whether safe mode was enabled for the previous transaction. Only changes are logged.
     on: Option<bool>,
 }
 
@@ -44,7 +47,7 @@ impl SafeMode {
                 let gtids = GtidSet::parse(context.identity.flavor, &window.end.at.gtids).map_err(|e| {
                     Failure::new(
                         Code::CheckpointBroken,
-                        "the GTIDs of changes that may have been applied before can't be read",
+                        "cannot parse the GTID set in the checkpoint at which safe mode ends",
                     )
                     .cause(e)
                 })?;
@@ -62,8 +65,8 @@ impl SafeMode {
         })
     }
 
-    /// Decides how this transaction is written, see [`Self::of_table`]. It is decided by what it is and not by when it comes: a restart, or a source that
-    /// sends another order, changes nothing.
+    /// Chooses the replay mode for a transaction. The mode depends only on its GTID or position, so neither a
+    /// restart nor a different order of transactions changes it.
     pub fn begin(&mut self, transaction: &Transaction) {
         let replay = match &self.window {
             Some((window, gtids)) if self.inside(window, gtids.as_ref(), transaction) => {
@@ -88,7 +91,8 @@ impl SafeMode {
         self.now = replay;
     }
 
-    /// The same of one table's rows in the transaction that was asked for last; `None`: the load has copied what they did.
+    /// Returns the replay mode for a table's rows in the current transaction, or `None` if the load has
+    /// already copied their result.
     pub fn of_table(&self, map: &TableMap) -> Option<Replay> {
         self.loads.iter().try_fold(self.now, |replay, (loaded, snapshot)| match snapshot {
             Some(snapshot) => loaded.of_table(map, *snapshot, replay),
@@ -96,7 +100,7 @@ impl SafeMode {
         })
     }
 
-    /// Whether a load has copied what a DDL did.
+    /// Returns whether a load has already copied the result of a DDL statement.
     pub fn has_ddl(
         &self,
         statement: &Statement,
@@ -111,11 +115,13 @@ impl SafeMode {
         Ok(false)
     }
 
+    /// Returns whether a transaction lies in the range that may have been applied before.
     fn inside(&self, window: &Window, gtids: Option<&GtidSet>, transaction: &Transaction) -> bool {
         if let (Some(gtids), Some(gtid)) = (gtids, &transaction.gtid) {
             return gtids.contains(gtid);
         }
-        // Another server's positions say nothing: whatever comes from there may have been applied.
+        // Positions of different servers are not comparable, so any transaction of another server may have
+        // been applied.
         window.end.server != self.server || transaction.start < window.end.at.position
     }
 }

@@ -39,7 +39,9 @@ impl<'a> SideEffectGuard<'a> {
         self.harmless_objects.check(&transaction.statement_changes, tables.source()).await
     }
 
-    /// Runs before any part of the transaction is applied.
+    /// Rejects a transaction that may have fired a trigger hidden from the task's account, or a foreign key
+    /// cascade that the target would miss. Must be called before any part of the transaction is applied. A
+    /// DDL statement only clears the caches.
     pub async fn check_side_effects(
         &mut self,
         tables: &mut Tables,
@@ -65,6 +67,8 @@ impl<'a> SideEffectGuard<'a> {
         Ok(())
     }
 
+    /// Returns the failure of a check, if there is one. For a task that predates the checks, records it as a
+    /// warning instead.
     fn stop_unless_legacy(&self, check: &'static str, failure: Option<Failure>) -> Result<(), Failure> {
         let Some(failure) = failure else { return Ok(()) };
         let status = &self.context.status;
@@ -78,7 +82,8 @@ impl<'a> SideEffectGuard<'a> {
         Ok(())
     }
 
-    /// Finding no trigger or function behind a statement-format write proves nothing if the account cannot see them.
+    /// Returns a failure if the account lacks the privileges to see the triggers and functions behind a
+    /// statement-format write. Finding none would prove nothing in that case.
     async fn hidden_side_effects(
         &mut self,
         tables: &mut Tables,
@@ -94,12 +99,19 @@ impl<'a> SideEffectGuard<'a> {
         let reading = async {
             visibility::read_grants(&mut source::connect(&self.context.source).await?, Scope::Upstream).await
         };
-        let grants = within(Scope::Upstream, "fail to read the grants", reading).await?;
+        let grants = within(
+            Scope::Upstream,
+            "cannot read the privileges of the task's account on the source",
+            reading,
+        )
+        .await?;
         let hidden = changes.hidden_from(&grants);
         tables.source_grants = Some(grants);
         Ok(hidden)
     }
 
+    /// Returns a failure if the transaction changes a parent table whose foreign key cascade the filters keep
+    /// from the target.
     async fn lost_cascade(
         &mut self,
         tables: &mut Tables,

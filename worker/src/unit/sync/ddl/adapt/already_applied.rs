@@ -1,4 +1,5 @@
-//! DDL of which the target has something already: people make a column or a table there first, and at the source after it.
+//! Skips the DDL whose result the target already has. Users often add a column or a table on the target
+//! before the source.
 use dm_proto::error::{Code, Scope};
 use dm_schema::{
     Left, SqlMode, TableDefaults, TableModel, TableName,
@@ -19,17 +20,19 @@ use crate::{
     },
 };
 
-/// A table of the target, and its definition as the server shows it.
+/// A table that exists on the target.
 struct There {
-    /// `None` where it can't be understood: then the target says what is wrong with a statement.
+    /// The parsed definition. If parsing has failed, the statement runs unchanged and the target reports any
+    /// conflict.
     model: Option<TableModel>,
     create: String,
 }
 
-/// Leaves of the statements what the target lacks. Where it has something else of the same name the task stops.
+/// Removes the steps and clauses whose result the target already has. Rejects the statement if the target has
+/// a different object of the same name.
 pub fn leave_out(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), Stop> {
-    let mut left = Vec::with_capacity(plan.steps.len());
-    // What an earlier statement of the event makes of a table is not at the target yet.
+    let mut remaining_steps = Vec::with_capacity(plan.steps.len());
+    // The target does not show the changes of earlier steps yet, so their tables cannot be compared.
     let mut changed: Vec<TableName> = Vec::new();
     for mut step in std::mem::take(&mut plan.steps) {
         let sql = String::from_utf8_lossy(&step.sql).into_owned();
@@ -37,33 +40,33 @@ pub fn leave_out(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), Stop> {
         let names: Vec<TableName> = step.objects.iter().filter_map(name).collect();
         let known = !names.is_empty() && !names.iter().any(|name| changed.contains(name));
         let part = parse(&sql, SqlMode::default(), "").ok().filter(|parts| known && parts.len() == 1);
-        let to_do = match part.and_then(|mut parts| parts.pop()) {
+        let remaining = match part.and_then(|mut parts| parts.pop()) {
             Some(part) => lacking(facts, &part, &step, &plan.pending)?,
             None => Left::Whole,
         };
-        match to_do {
+        match remaining {
             Left::Whole => {}
             Left::Nothing => {
-                let text = "the target's definition is what the statement makes already: nothing is executed";
+                let text = "skipping DDL: the target already has its result";
                 plan.notes.push(Note::info(&sql, text));
                 continue;
             }
             Left::Part(rest) => {
                 let text = format!(
-                    "the target has a part of what the statement makes already: the rest is executed, [{rest}]"
+                    "the target already has part of the statement's result; executing the rest: [{rest}]"
                 );
                 plan.notes.push(Note::warning(&sql, text));
                 step.sql = rest.into_bytes();
             }
         }
         changed.extend(names);
-        left.push(step);
+        remaining_steps.push(step);
     }
-    plan.steps = left;
+    plan.steps = remaining_steps;
     Ok(())
 }
 
-/// What of a statement with the target's names is left to do there.
+/// Returns how much of a routed statement still has to be executed on the target.
 fn lacking(
     facts: &Facts<'_>,
     part: &DdlStatement,
@@ -71,60 +74,71 @@ fn lacking(
     pending: &PendingDdl,
 ) -> Result<Left, Stop> {
     let Some(subject) = part.subject().filter(|s| !s.is_schema()) else { return Ok(Left::Whole) };
-    // Merged shards were compared with all others before.
+    // The shard coordinator has already compared a merged table with the target.
     if part.sequences == Sequences::Subject || facts.catalog.is_merged(subject) {
         return Ok(Left::Whole);
     }
     let zone = SessionVariable::TimeZone.find_statement(&step.session);
-    let there = there(facts, subject, zone)?;
+    let existing = there(facts, subject, zone)?;
     let nothing_if = |done: bool| if done { Left::Nothing } else { Left::Whole };
     if let Some(new) = &part.new_name {
-        if !new.only || part.if_exists || there.is_some() {
+        if !new.only || part.if_exists || existing.is_some() {
             return Ok(Left::Whole);
         }
-        let Some(there) = self::there(facts, &new.name, zone)? else { return Ok(Left::Whole) };
-        return Ok(nothing_if(is_renamed(facts, &new.name, &there, pending)?));
+        let Some(existing) = self::there(facts, &new.name, zone)? else { return Ok(Left::Whole) };
+        return Ok(nothing_if(is_renamed(facts, &new.name, &existing, pending)?));
     }
-    let there = match (part.kind, there) {
+    let existing = match (part.kind, existing) {
         (DdlKind::DropTable, None) => return Ok(nothing_if(!part.if_exists)),
-        (_, there) => there.and_then(|there| Some((there.model?, there.create))),
+        (_, existing) => existing.and_then(|existing| Some((existing.model?, existing.create))),
     };
-    let Some((model, create)) = there else { return Ok(Left::Whole) };
+    let Some((model, create)) = existing else { return Ok(Left::Whole) };
     if matches!(part.kind, DdlKind::CreateTable | DdlKind::CreateTableLike) {
         not_another_table(facts, subject, &create)?;
     }
     match part.kind {
         DdlKind::CreateTable | DdlKind::CreateTableLike if !part.if_not_exists && !part.replaces() => {
-            let Some(asked) = made(facts, part, step, zone)? else { return Ok(Left::Whole) };
-            match same_table(&asked, &model) {
+            let Some(expected) = made(facts, part, step, zone)? else { return Ok(Left::Whole) };
+            match same_table(&expected, &model) {
                 None => Ok(Left::Nothing),
-                Some(why) => Err(differs(subject, &why, part.canonical(), &create).into()),
+                Some(reason) => Err(differs(subject, &reason, part.canonical(), &create).into()),
             }
         }
         DdlKind::AlterTable | DdlKind::CreateIndex | DdlKind::DropIndex => {
             let after = after(facts, subject, pending);
-            left_of(part.canonical(), &model, &create, after.as_ref())
-                .map_err(|d| differs(subject, "something else has the name", &d.asked, &d.there).into())
+            left_of(part.canonical(), &model, &create, after.as_ref()).map_err(|d| {
+                differs(
+                    subject,
+                    "a different column, index or constraint has the same name",
+                    &d.asked,
+                    &d.there,
+                )
+                .into()
+            })
         }
         _ => Ok(Left::Whole),
     }
 }
 
-/// A target that takes names without regard to letter case shows another table of the task under the new one's name.
+/// Fails if a case-insensitive target resolves the name of a new table to another table of the task. `create`
+/// is the target's `SHOW CREATE TABLE` for the new name.
 fn not_another_table(facts: &Facts<'_>, new: &TableName, create: &str) -> Result<(), Failure> {
-    let shown = model(create, &new.schema).map(|model| model.name).filter(|shown| shown != new);
-    let Some(shown) = shown else { return Ok(()) };
-    let goes_there =
-        |name: &&TableName| matches!(facts.catalog.rules.target_of(name), Ok(Some(to)) if to == shown);
-    let Some(other) = facts.catalog.names().find(goes_there) else { return Ok(()) };
+    let resolved_name =
+        model(create, &new.schema).map(|model| model.name).filter(|resolved_name| resolved_name != new);
+    let Some(resolved_name) = resolved_name else { return Ok(()) };
+    let is_routed_here = |name: &&TableName| matches!(facts.catalog.rules.target_of(name), Ok(Some(to)) if to == resolved_name);
+    let Some(other) = facts.catalog.names().find(is_routed_here) else { return Ok(()) };
     let message = format!(
-        "{new} and {shown}, which has the rows of {other}, are one table at the target: letter case does not count there"
+        "cannot create table {new}: the target ignores letter case in table names, and {resolved_name} already \
+         holds the rows of {other}"
     );
     Err(Failure::new(Code::DatabaseExecute, message).scope(Scope::Downstream).workaround(
-        "Please execute `stop-task`, set `case-sensitive: true`, give the new table a route to another name, then execute `start-task`.",
+        "Run `stop-task`, set `case-sensitive: true`, route the new table to another name, then run \
+         `start-task`.",
     ))
 }
 
+/// Returns a target table's definition, or `None` if the table does not exist.
 fn there(facts: &Facts<'_>, name: &TableName, zone: Option<&str>) -> Result<Option<There>, Stop> {
     Ok(facts.target_text(name, zone)?.map(|create| There {
         model: model(create, &name.schema).map(|model| model.renamed(name.clone())),
@@ -132,7 +146,7 @@ fn there(facts: &Facts<'_>, name: &TableName, zone: Option<&str>) -> Result<Opti
     }))
 }
 
-/// The table that a `CREATE TABLE` makes.
+/// Returns the definition that a CREATE TABLE statement would produce on the target.
 fn made(
     facts: &Facts<'_>,
     part: &DdlStatement,
@@ -141,26 +155,27 @@ fn made(
 ) -> Result<Option<TableModel>, Stop> {
     if part.kind == DdlKind::CreateTableLike {
         let Some(like) = part.tables.get(1) else { return Ok(None) };
-        // Foreign keys are not taken over.
-        let model = there(facts, like, zone)?.and_then(|there| there.model);
+        // CREATE TABLE ... LIKE does not copy foreign keys.
+        let model = there(facts, like, zone)?.and_then(|existing| existing.model);
         return Ok(model.map(|model| TableModel { foreign_keys: Vec::new(), ..model }));
     }
     let schema = step.objects.first().map(|object| object.schema.as_str()).unwrap_or_default();
     Ok(model(part.canonical(), schema))
 }
 
-/// The source's table after the statement, where it is known. What it is now may be of a later time.
+/// Returns the tracked definition, right after the statement, of the source table that is routed to `target`.
+/// The source's current definition could be newer.
 fn after(facts: &Facts<'_>, target: &TableName, pending: &PendingDdl) -> Option<TableModel> {
     let rules = &facts.catalog.rules;
-    let goes_there = |name: &TableName| matches!(rules.target_of(name), Ok(Some(to)) if to == *target);
-    pending.after.iter().find(|after| goes_there(&after.name()))?.model().ok()
+    let is_routed_here = |name: &TableName| matches!(rules.target_of(name), Ok(Some(to)) if to == *target);
+    pending.after.iter().find(|after| is_routed_here(&after.name()))?.model().ok()
 }
 
-/// Whether the table that the target has under a new name is the one that the source renames.
+/// Checks that the target table under a rename's new name is the renamed table. Fails if its columns differ.
 fn is_renamed(
     facts: &Facts<'_>,
     to: &TableName,
-    there: &There,
+    existing: &There,
     pending: &PendingDdl,
 ) -> Result<bool, Failure> {
     for after in &pending.after {
@@ -168,14 +183,14 @@ fn is_renamed(
         if facts.catalog.rules.target_of(&name)?.as_ref() != Some(to) {
             continue;
         }
-        let (Ok(asked), Some(model)) = (after.model(), &there.model) else { break };
-        if same_columns(&asked, &facts.catalog.without_extracted(&name, model.clone())?) {
+        let (Ok(expected), Some(model)) = (after.model(), &existing.model) else { break };
+        if same_columns(&expected, &facts.catalog.without_extracted(&name, model.clone())?) {
             return Ok(true);
         }
-        let why = "the table of the new name has other columns";
-        return Err(differs(to, why, &asked.shape(), &there.create));
+        let reason = "a table with the new name exists and has different columns";
+        return Err(differs(to, reason, &expected.shape(), &existing.create));
     }
-    // Without a definition the first row tells whether it fits.
+    // No definition is stored. The table's first row will reveal a mismatch.
     Ok(true)
 }
 
@@ -183,18 +198,21 @@ fn model(create: &str, schema: &str) -> Option<TableModel> {
     TableModel::parse_create(create, SqlMode::default(), schema, &TableDefaults::default()).ok()
 }
 
-fn differs(table: &TableName, why: &str, asked: &str, there: &str) -> Failure {
+/// Builds the failure for a target table that conflicts with the result of a statement.
+fn differs(table: &TableName, reason: &str, expected: &str, existing: &str) -> Failure {
     let line = |text: &str| text.lines().map(str::trim).collect::<Vec<_>>().join(" ");
     Failure::new(
         Code::DatabaseExecute,
         format!(
-            "{table} at the target is not what the statement makes: {why}. The statement makes [{}], and the target has [{}]",
-            line(asked),
-            line(there)
+            "the statement conflicts with table {table} on the target: {reason}; the statement defines [{}], \
+             but the target has [{}]",
+            line(expected),
+            line(existing)
         ),
     )
     .scope(Scope::Downstream)
     .workaround(format!(
-        "If the definition at the target is right, skip the statement. If not, take it back at the target, and execute `resume-task`: then the statement changes {table}."
+        "If the target's definition is correct, skip the statement. Otherwise undo the conflicting change \
+         to {table} on the target, then run `resume-task`."
     ))
 }

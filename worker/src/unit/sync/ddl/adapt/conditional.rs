@@ -22,7 +22,8 @@ use crate::{
     },
 };
 
-/// Rewrites the plan's steps, and removes those that have no effect.
+/// Resolves the conditional clauses of each step against the target's tables, and removes the steps that have
+/// no effect.
 pub fn resolve(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), Stop> {
     let text = |step: &DdlStep| String::from_utf8_lossy(&step.sql).into_owned();
     if facts.target.mariadb {
@@ -70,15 +71,18 @@ pub fn resolve(facts: &Facts<'_>, plan: &mut Plan) -> Result<(), Stop> {
     Ok(())
 }
 
+/// Returns the columns, indexes, constraints and partitions of a target table, or `None` if it does not
+/// exist.
 fn existing(facts: &Facts<'_>, name: &TableName) -> Result<Option<TableObjects>, Stop> {
     let Some(create) = facts.target_text(name, None)? else { return Ok(None) };
     let unreadable = || {
-        let message = format!("the definition of {name} on the target cannot be parsed");
+        let message = format!("cannot parse the definition of table {name} on the target");
         Failure::new(Code::DdlUnparseable, message).into()
     };
     TableObjects::of_definition(create).map(Some).ok_or_else(unreadable)
 }
 
+/// Returns whether a statement has a clause that can be resolved only with the table's definition.
 fn depends_on_table(sql: &str) -> bool {
     let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
     let mut c = Cursor::new(&tokens);
@@ -90,7 +94,7 @@ fn depends_on_table(sql: &str) -> bool {
         || tokens.windows(2).any(|t| t[0].is_word("DROP") && is_any_keyword(&t[1], &["CONSTRAINT", "CHECK"]))
 }
 
-/// Returns the statement for the target, or `None` if it has no effect.
+/// Returns the statement with its conditions resolved against `table`, or `None` if it has no effect.
 fn resolved(
     facts: &Facts<'_>,
     part: &DdlStatement,

@@ -1,4 +1,4 @@
-//! Statements whose outcome can be told from definitions after all: names that the server makes up, and swapped columns.
+//! Finds the steps for which the table's definition shows, after a crash, whether they were executed.
 use std::collections::HashMap;
 
 use dm_schema::{SqlMode, TableModel, TableName};
@@ -6,16 +6,20 @@ use dm_target::{DdlClass, DdlStep};
 
 use crate::unit::sync::ddl::facts::{Facts, Stop};
 
-/// By their text alone, statements of one table such as `ADD INDEX (a)` or `CHANGE a b .., CHANGE b a ..` need not change what
-/// `SHOW CREATE TABLE` says: an index may take the place, and the name, of one that a foreign key has made, and swapped
-/// columns may be put back into their places. Where they change the target's definition they are decidable.
+/// Marks the steps that visibly change the target's definition as decidable, so that crash recovery can tell
+/// whether they ran.
+///
+/// The text alone does not show this for `ADD INDEX (a)` or `CHANGE a b .., CHANGE b a ..`. An index can
+/// replace the implicit index of a foreign key under the same name, and swapped columns can be moved back to
+/// their positions.
 pub fn classify(facts: &Facts<'_>, steps: &mut [DdlStep]) -> Result<(), Stop> {
     if steps.iter().all(|step| step.class != DdlClass::Neither) {
         return Ok(());
     }
     let mut models: HashMap<TableName, TableModel> = HashMap::new();
     for step in steps {
-        // What stands before a later statement is not known if an earlier one can't be followed.
+        // Stop at a step that cannot be modelled, because the definitions before the later steps are then
+        // unknown.
         let [object] = step.objects.as_slice() else { return Ok(()) };
         let Some(table) = &object.table else { return Ok(()) };
         let name = TableName::new(&object.schema, table);
@@ -36,8 +40,9 @@ pub fn classify(facts: &Facts<'_>, steps: &mut [DdlStep]) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Whether names or places of columns, names of keys or the number of foreign keys differ. Indexes that the server made for
-/// foreign keys come and go by rules of its own: keys count only where there are none.
+/// Returns whether the names or order of the columns, the names of the keys, or the number of foreign keys
+/// differ. Keys count only in tables without foreign keys, because the server manages their implicit indexes
+/// itself.
 fn shows(before: &TableModel, after: &TableModel) -> bool {
     let columns = |m: &TableModel| m.columns.iter().map(|c| c.name.to_lowercase()).collect::<Vec<_>>();
     let keys = |m: &TableModel| {
@@ -65,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_definitions_show() {
+    fn detects_changes_that_the_definition_shows() {
         let plain = "CREATE TABLE t (a INT, b INT, KEY a (a))";
         assert!(visible(plain, "ALTER TABLE `d`.`t` ADD INDEX (a)"), "a_2");
         assert!(visible(plain, "ALTER TABLE `d`.`t` ADD FOREIGN KEY (a) REFERENCES q (id)"));
@@ -75,7 +80,7 @@ mod tests {
         let child = "CREATE TABLE t (a INT, KEY a (a), CONSTRAINT f FOREIGN KEY (a) REFERENCES p (id))";
         assert!(
             !visible(child, "ALTER TABLE `d`.`t` ADD INDEX (a)"),
-            "perhaps in place of the one of the foreign key"
+            "the index may replace the implicit index of the foreign key"
         );
     }
 }

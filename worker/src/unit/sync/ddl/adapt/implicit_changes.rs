@@ -62,8 +62,10 @@ pub fn write_out(facts: &Facts<'_>, step: &mut DdlStep, statement: &Statement) -
     Ok(())
 }
 
-/// A server drops the index that it created for a foreign key as soon as another index starts with the same columns. The
-/// load has created that index explicitly, so the target would keep it.
+/// Returns DROP KEY clauses for the implicit foreign key indexes that the source has dropped.
+///
+/// A server drops such an index as soon as another index starts with the same columns. The load has created
+/// the index explicitly, so the target would keep it.
 fn drop_implicit_indexes(facts: &Facts<'_>, alteration: &Alteration<'_>) -> Result<Vec<String>, Stop> {
     let Alteration { sql, source_name, before, after, .. } = alteration;
     let mut drops = Vec::new();
@@ -94,7 +96,8 @@ fn drop_implicit_indexes(facts: &Facts<'_>, alteration: &Alteration<'_>) -> Resu
     Ok(drops)
 }
 
-/// An implicit index has the columns of a foreign key, and the name of that key or of its first column.
+/// Returns whether the server may have created an index for a foreign key: it has that key's columns, and the
+/// name of the key or of its first column.
 fn may_be_implicit(table: &TableModel, key: &Key) -> bool {
     !key.unique
         && table.foreign_keys.iter().any(|foreign| {
@@ -103,13 +106,16 @@ fn may_be_implicit(table: &TableModel, key: &Key) -> bool {
         })
 }
 
+/// Returns whether the leading columns of `key` are those of `prefix`.
 fn starts_with(key: &Key, prefix: &Key) -> bool {
     let column = |part: &KeyPart| (part.column.as_deref().map(str::to_lowercase), part.prefix);
     key.parts.iter().take(prefix.parts.len()).map(column).eq(prefix.parts.iter().map(column))
 }
 
-/// With `explicit_defaults_for_timestamp=OFF`, any ALTER TABLE adds `ON UPDATE CURRENT_TIMESTAMP` to the first TIMESTAMP
-/// column if that is NOT NULL without a default. [`crate::unit::sync::ddl::timestamps`] handles the columns that the statement defines.
+/// Returns the column to which the source may have added `ON UPDATE CURRENT_TIMESTAMP`.
+///
+/// With `explicit_defaults_for_timestamp=OFF`, any ALTER TABLE does so for the first TIMESTAMP column if that
+/// is NOT NULL without a default. `normalise::timestamps` handles the columns that the statement defines.
 fn promotable_timestamp<'a>(alteration: &'a Alteration<'_>) -> Option<&'a Column> {
     let first = alteration.after.columns.iter().find(|column| column.ty.kind == TypeKind::Timestamp)?;
     let is_bare = !first.nullable && first.default.is_none() && !first.on_update_now && !first.is_generated();

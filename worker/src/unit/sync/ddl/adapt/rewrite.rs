@@ -1,4 +1,4 @@
-//! Statements that the target's table needs in other words than the source's.
+//! Rewrites steps whose text would fail or have a different result on the target.
 use std::collections::HashSet;
 
 use dm_binlog::Flavor;
@@ -25,7 +25,8 @@ use crate::{
     },
 };
 
-/// Has each ALTER TABLE do at the target's table what it has done at the source's.
+/// Rewrites and splits the steps so that they have the same result on the target's tables as the statement
+/// had on the source's.
 pub fn for_target(
     facts: &Facts<'_>,
     mut steps: Vec<DdlStep>,
@@ -43,8 +44,8 @@ pub fn for_target(
             continue;
         };
         let Some(model) = facts.target_table(&TableName::new(&object.schema, table))? else { continue };
-        if let Some(here) = model.alter_here(&sql, before_key) {
-            step.sql = here.into_bytes();
+        if let Some(rewritten) = model.alter_here(&sql, before_key) {
+            step.sql = rewritten.into_bytes();
         }
     }
     if let [step] = steps.as_mut_slice() {
@@ -76,7 +77,7 @@ fn drop_and_create(step: DdlStep) -> Vec<DdlStep> {
     vec![DdlStep { sql: drop.into_bytes(), ..step }, create]
 }
 
-/// Completes the translation of the statements of one event.
+/// Applies the part of the dialect translation that depends on the target's table or session.
 fn complete_translation(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Vec<DdlStep>, Stop> {
     steps.retain(|step| !is_alter_database_without_options(&String::from_utf8_lossy(&step.sql)));
     let (dialect, mut altered) = (facts.dialect, HashSet::new());
@@ -102,14 +103,19 @@ fn complete_translation(facts: &Facts<'_>, mut steps: Vec<DdlStep>) -> Result<Ve
     Ok(steps)
 }
 
-fn refuse(sql: &str, why: Option<String>) -> Result<(), Failure> {
-    let Some(why) = why else { return Ok(()) };
-    Err(Failure::new(Code::DefinitionRejected, format!("[{}] was not executed: {why}", short(sql)))
-        .scope(Scope::Downstream)
-        .workaround("Please replace the statement with one that has the source's result on the target."))
+/// Fails if there is a `reason` why the statement cannot be translated for the target.
+fn refuse(sql: &str, reason: Option<String>) -> Result<(), Failure> {
+    let Some(reason) = reason else { return Ok(()) };
+    Err(Failure::new(
+        Code::DefinitionRejected,
+        format!("cannot translate [{}] for the target: {reason}", short(sql)),
+    )
+    .scope(Scope::Downstream)
+    .workaround("Replace the statement with one that has the same result on the target."))
 }
 
-/// The translation has removed the statement's only option, and no server accepts what is left.
+/// Returns whether the translation has removed the only option of an ALTER DATABASE. No server accepts what
+/// is left.
 fn is_alter_database_without_options(sql: &str) -> bool {
     let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
     matches!(tokens.as_slice(), [alter, kind, _] if alter.is_word("ALTER") && (kind.is_word("DATABASE") || kind.is_word("SCHEMA")))
@@ -118,12 +124,16 @@ fn is_alter_database_without_options(sql: &str) -> bool {
 /// Keeps the ordinal of the RENAME apart from that of a `second_step` of the ALTER TABLE.
 const RENAME_ORDINAL: u32 = 1 << 21;
 
-/// Moves the RENAME clause of a MySQL 8 source into a statement of its own if the target has that defect.
+/// Moves the RENAME clause of a MySQL 8 source's ALTER TABLE into a separate step for MySQL 5.7 and MariaDB.
+///
+/// When one statement both copies and renames a table, these servers lose the table's foreign keys and leave
+/// those of its children with the old name. MariaDB can also leave the old table behind.
 fn split_rename_clause(facts: &Facts<'_>, step: DdlStep) -> Vec<DdlStep> {
     let is_needed = facts.source_is_mysql_8() && (facts.target.mariadb || facts.target_is_mysql_57());
     is_needed.then(|| alter_then_rename(&step)).flatten().unwrap_or_else(|| vec![step])
 }
 
+/// Splits a step into an ALTER TABLE and a RENAME TABLE. Returns `None` unless the step does both.
 fn alter_then_rename(step: &DdlStep) -> Option<Vec<DdlStep>> {
     let [old, DdlObject { schema, table: Some(table) }] = step.objects.as_slice() else { return None };
     let new_name = TableName::new(schema, table);

@@ -13,7 +13,7 @@ pub struct Servers {
 
 /// A conversion that gives different values on the two servers for some rows.
 pub struct Hazard {
-    /// Matches those rows on the target.
+    /// The SQL condition that selects those rows on the target.
     pub condition: String,
     /// How the results differ.
     pub difference: &'static str,
@@ -22,10 +22,12 @@ pub struct Hazard {
 }
 
 impl Hazard {
+    /// Creates a hazard that the user can resolve with an UPDATE on the target before the conversion.
     pub fn new(condition: String, difference: &'static str) -> Self {
         Self { condition, difference, can_update: true }
     }
 
+    /// Creates a hazard that no UPDATE before the conversion can resolve.
     pub fn without_update(condition: String, difference: &'static str) -> Self {
         Self { condition, difference, can_update: false }
     }
@@ -43,6 +45,8 @@ pub struct Cast<'a> {
 }
 
 impl Cast<'_> {
+    /// Returns the rows that the two servers would convert differently, or `None` if they agree on all
+    /// values.
     pub fn hazard(&self) -> Option<Hazard> {
         match self.from.kind {
             kind if kind.is_text() || kind.is_binary() => self.of_string(),
@@ -54,10 +58,12 @@ impl Cast<'_> {
         }
     }
 
+    /// Builds the SQL condition that matches the column's text against a regular expression.
     fn matches(&self, pattern: &str) -> String {
         format!("CONVERT({} USING utf8mb4) REGEXP '{pattern}'", self.column)
     }
 
+    /// Returns how the servers differ when they convert a string column, if they do.
     fn of_string(&self) -> Option<Hazard> {
         let Servers { one_is_mariadb, one_is_mysql_8 } = self.servers;
         let (condition, difference) = match self.to.kind {
@@ -82,6 +88,7 @@ impl Cast<'_> {
         Some(Hazard::new(condition, difference))
     }
 
+    /// Returns how the servers differ when they convert a JSON column to a number, if they do.
     fn of_json(&self) -> Option<Hazard> {
         let to_number = is_number(self.to.kind) || self.to.kind == TypeKind::Bit;
         let same = if self.to.kind.is_integer() { "^-?[0-9]+$" } else { "^-?[0-9][-+.0-9e]*$" };
@@ -90,6 +97,7 @@ impl Cast<'_> {
         })
     }
 
+    /// Returns how the servers differ when they convert a DATE, DATETIME or TIMESTAMP column, if they do.
     fn of_date(&self) -> Option<Hazard> {
         let column = self.column;
         let has_fraction = self.from.length.is_some_and(|digits| digits > 0);
@@ -113,6 +121,7 @@ impl Cast<'_> {
         Some(Hazard::new(condition, OUT_OF_RANGE))
     }
 
+    /// Returns the differences between the servers that are specific to converting a FLOAT column.
     fn of_float(&self) -> Option<Hazard> {
         let (column, to) = (self.column, self.to.kind);
         if to.is_integer() && self.servers.one_is_mariadb {
@@ -130,6 +139,7 @@ impl Cast<'_> {
         })
     }
 
+    /// Returns how MySQL and MariaDB differ when they convert a numeric or YEAR column, if they do.
     fn of_number(&self) -> Option<Hazard> {
         let column = self.column;
         let has_numeric_label = self.to.labels.iter().any(|label| label.parse::<f64>().is_ok());
@@ -159,6 +169,7 @@ impl Cast<'_> {
         Some(Hazard::new(condition, OUT_OF_RANGE))
     }
 
+    /// Builds the SQL condition for numbers with more bits than the new SET type has members.
     fn exceeds_members(&self) -> String {
         format!("{} >= POW(2, {})", self.column, self.to.labels.len())
     }
@@ -168,6 +179,7 @@ const OUT_OF_RANGE: &str = "MySQL and MariaDB store different values for one tha
 const EXCESS_BITS: &str =
     "MySQL stores the empty set for a number with excess bits, where MariaDB ignores those bits";
 
+/// Returns whether the type is DATE, DATETIME or TIMESTAMP.
 pub fn has_date(kind: TypeKind) -> bool {
     matches!(kind, TypeKind::Date | TypeKind::DateTime | TypeKind::Timestamp)
 }

@@ -16,7 +16,7 @@ use crate::{
 /// The flag of MariaDB's `old_mode` that gives a TIME value the zero date instead of the current date.
 pub const ZERO_DATE_TIME_CAST: &str = "ZERO_DATE_TIME_CAST";
 
-/// Refuses a statement that would convert a row of the target differently than the source has.
+/// Rejects a statement that would convert an existing row differently on the target than on the source.
 pub fn check(
     facts: &Facts<'_>,
     steps: &[DdlStep],
@@ -45,7 +45,7 @@ pub fn check(
                 } else {
                     format!(
                         "On the target, give the rows of {table} that match [{condition}] the values that the source has, then \
-                         execute `resume-task`. If the values may differ, replace the statement with itself."
+                         run `resume-task`. If the values may differ, replace the statement with itself."
                     )
                 };
                 return Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into());
@@ -55,7 +55,8 @@ pub fn check(
     Ok(())
 }
 
-/// The binlog does not record `old_mode`, so the source's global value is the only evidence.
+/// Returns whether the source converts TIME values with the zero date. The binlog does not record `old_mode`,
+/// so the global value stands in for the session's.
 pub fn casts_time_to_zero_date(facts: &Facts<'_>) -> bool {
     facts.source.variable("old_mode").contains(ZERO_DATE_TIME_CAST)
 }
@@ -97,6 +98,7 @@ fn hazards(
     Ok(found)
 }
 
+/// Returns how the servers differ when they cast the values of column `old` to the type of `new`, if they do.
 fn cast(
     facts: &Facts<'_>,
     statement: &Statement,
@@ -118,7 +120,8 @@ fn cast(
     Ok(Cast { column, from, to: &new.ty, strict: statement.sql_mode.is_strict(), servers }.hazard())
 }
 
-/// A TIME value that becomes a date type gets the session's current date.
+/// Returns a hazard if the target cannot reproduce the date that TIME values get when they become a date
+/// type. That date is normally the session's current date.
 fn current_date(facts: &Facts<'_>, statement: &Statement, old: &Column) -> Option<Hazard> {
     let difference = if casts_time_to_zero_date(facts) && !facts.target.mariadb {
         "the source's old_mode gives a TIME value the zero date, which the target cannot do"
@@ -131,7 +134,8 @@ fn current_date(facts: &Facts<'_>, statement: &Statement, old: &Column) -> Optio
     (old.ty.kind == TypeKind::Time).then_some(Hazard::without_update(condition, difference))
 }
 
-/// MySQL replaces NULL with the type's zero value. MariaDB can use the column's previous default.
+/// Returns a hazard for a column that becomes NOT NULL. MySQL replaces NULL with the type's zero value, while
+/// MariaDB can use the column's previous default.
 fn nulls(facts: &Facts<'_>, old: &Column, new: &Column) -> Option<Hazard> {
     let has_default =
         |column: &Column| column.default.as_deref().is_some_and(|text| !text.eq_ignore_ascii_case("NULL"));
@@ -144,7 +148,8 @@ fn nulls(facts: &Facts<'_>, old: &Column, new: &Column) -> Option<Hazard> {
     })
 }
 
-/// Of 400 bytes, MySQL 5.7 leaves 144 in a TINYTEXT, and MariaDB 255.
+/// Returns a hazard for a TEXT or BLOB column that shrinks. Of 400 bytes, MySQL 5.7 keeps 144 in a TINYTEXT,
+/// and MariaDB 255.
 fn truncation(old: &Column, new: &Column) -> Option<Hazard> {
     let (old_limit, limit) = (capacity(old.ty.kind)?, capacity(new.ty.kind)?);
     (old_limit > limit).then(|| {
@@ -155,7 +160,8 @@ fn truncation(old: &Column, new: &Column) -> Option<Hazard> {
     })
 }
 
-/// MySQL truncates a value at the first byte that is not a character, and MariaDB replaces each such byte with `?`.
+/// Returns a hazard for a binary column that becomes text. MySQL truncates a value at the first invalid byte,
+/// while MariaDB replaces each such byte with `?`.
 fn invalid_characters(old: &Column, new: &Column, charset: Option<&str>) -> Option<Hazard> {
     let has_bytes = old.ty.kind.is_binary() || matches!(old.ty.kind, TypeKind::Geometry | TypeKind::Bit);
     let bytes = format!("CAST({} AS BINARY)", quote_identifier(&old.name));
@@ -166,7 +172,8 @@ fn invalid_characters(old: &Column, new: &Column, charset: Option<&str>) -> Opti
     ))
 }
 
-/// MySQL 5.7 prints the DOUBLE `1.0` in a JSON document as `1`, and other servers as `1.0`.
+/// Returns a hazard for a JSON column that becomes a string. MySQL 5.7 prints the DOUBLE `1.0` as `1`, and
+/// other servers as `1.0`.
 fn json_numbers(facts: &Facts<'_>, old: &Column) -> Option<Hazard> {
     let source_is_57 = facts.source_is_mysql_57();
     if old.ty.kind != TypeKind::Json || source_is_57 == facts.target_is_mysql_57() {

@@ -1,4 +1,5 @@
-//! New columns to which each server would give values of its own: rows were not the same any more, and later changes would hit others.
+//! Rejects new columns that each server would fill with different values. Existing rows would differ, and
+//! later changes would match the wrong rows.
 use dm_binlog::BinlogPosition;
 use dm_schema::{
     SqlMode, TableModel, TableName,
@@ -14,8 +15,8 @@ use crate::{
     },
 };
 
-/// Functions that give other values at another server, with the statement's own session too. (Defaults from sequences are refused
-/// anyway.)
+/// Functions whose results differ between servers even in identical sessions. Defaults that use sequences are
+/// rejected elsewhere.
 const OWN: [&str; 18] = [
     "CONNECTION_ID",
     "CURRENT_ROLE",
@@ -37,7 +38,7 @@ const OWN: [&str; 18] = [
     "VERSION",
 ];
 
-/// Refuses statements that would make rows differ. Whoever gives them in place of an event knows it.
+/// Rejects a statement that adds a column with nondeterministic values to a table that has rows.
 pub fn check(
     facts: &Facts<'_>,
     steps: &[DdlStep],
@@ -50,50 +51,54 @@ pub fn check(
         let Some(table) = &object.table else { continue };
         let target = TableName::new(&object.schema, table);
         let Some(model) = facts.target_table(&target)? else { continue };
-        let Some((column, why)) = differs(model, &sql) else { continue };
+        let Some((column, reason)) = differs(model, &sql) else { continue };
         if !facts.target_has_rows(&target)? {
             continue;
         }
-        let what =
-            format!("the rows of {target} would get other values of {column} than at the source: {why}");
-        return Err(refused(statement, end, &what)
+        let message = format!(
+            "the existing rows of table {target} would get different values in column {column} than on \
+             the source: {reason}"
+        );
+        return Err(refused(statement, end, &message)
             .workaround(format!(
-                "Please exclude the table from this task with block-allow-list, remove {target} at the target, and load it anew \
-                 with a task of its own. If the values may differ, replace the statement with itself."
+                "Exclude the table from this task with `block-allow-list`, drop {target} on the target, \
+                 and load it again with a separate task. If the values may differ, replace the statement \
+                 with itself."
             ))
             .into());
     }
     Ok(())
 }
 
-/// A quick look at the words.
+/// Returns whether the keywords of a statement call for the full check, which queries the target.
 fn may_differ(sql: &str) -> bool {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return false };
     let words = || tokens.iter().filter(|t| t.kind == TokenKind::Word);
     let counts = || words().any(|t| t.is_word("AUTO_INCREMENT") || t.is_word("SERIAL"));
-    words().any(|t| t.is_word("ADD")) && (counts() || words().any(|t| OWN.iter().any(|own| t.is_word(own))))
+    words().any(|t| t.is_word("ADD"))
+        && (counts() || words().any(|t| OWN.iter().any(|function| t.is_word(function))))
 }
 
-/// The new column whose values another server would not give to the same rows, and why.
+/// Returns the first added column whose values would differ between servers, with the reason.
 fn differs(before: &TableModel, sql: &str) -> Option<(String, &'static str)> {
-    // What can't be followed is not executed either.
+    // A statement that does not fit the definition is not executed anyway.
     let added = before.columns_added(sql, SqlMode::default()).ok()?;
     added.into_iter().find_map(|column| {
         if column.auto_increment && before.identity_key().is_none() {
             return Some((
                 column.name,
-                "the table has no key, and each server numbers its rows in an order of its own",
+                "the table has no key, so each server numbers the rows in its own order",
             ));
         }
         let default = column.default.as_deref().unwrap_or_default();
         let tokens = tokenize(default, SqlMode::default()).ok()?;
-        let calls = |own: &&str| {
+        let calls = |function: &&str| {
             tokens.iter().enumerate().any(|(i, t)| {
                 let called = tokens.get(i + 1).is_some_and(|next| next.is_punct('('));
-                t.is_word(own) && (called || own.starts_with("CURRENT_"))
+                t.is_word(function) && (called || function.starts_with("CURRENT_"))
             })
         };
-        OWN.iter().any(calls).then_some((column.name, "each server makes up its own"))
+        OWN.iter().any(calls).then_some((column.name, "the default value is nondeterministic"))
     })
 }
 
@@ -110,20 +115,20 @@ mod tests {
     }
 
     #[test]
-    fn values_of_new_columns_differ_or_do_not() {
+    fn detects_new_columns_with_nondeterministic_values() {
         let (plain, keyed) = ("CREATE TABLE t (a INT, KEY a (a))", "CREATE TABLE t (a INT PRIMARY KEY)");
         for (create, change, differs) in [
             (plain, "ADD id INT AUTO_INCREMENT PRIMARY KEY", true),
             (plain, "ADD COLUMN (id SERIAL)", true),
             (keyed, "ADD id INT AUTO_INCREMENT UNIQUE", false),
-            // Its values are there.
+            // The column already has its values.
             (plain, "MODIFY a INT AUTO_INCREMENT PRIMARY KEY", false),
             (plain, "CHANGE a id INT AUTO_INCREMENT PRIMARY KEY, ADD b INT", false),
             (keyed, "ADD id CHAR(36) DEFAULT (uuid())", true),
             (keyed, "ADD id VARCHAR(99) DEFAULT current_user", true),
             (keyed, "ADD id VARCHAR(9) DEFAULT 'uuid()', ADD uuid INT DEFAULT 3", false),
             (keyed, "ADD id DATETIME(6) DEFAULT CURRENT_TIMESTAMP(6)", false),
-            // For rows to come, whose values are in the binlog.
+            // The default applies only to future rows, whose values are in the binlog.
             (keyed, "ALTER a SET DEFAULT (uuid()), ADD id INT", false),
         ] {
             let found = column(create, &format!("ALTER TABLE `d`.`t` {change}"));

@@ -34,7 +34,7 @@ enum Method {
     Key(Vec<String>),
 }
 
-/// Refuses TRUNCATE, EXCHANGE and DROP PARTITION if they would remove other rows than on the source.
+/// Rejects TRUNCATE, EXCHANGE and DROP PARTITION if they would remove different rows than on the source.
 pub fn check(
     facts: &Facts<'_>,
     steps: &[DdlStep],
@@ -47,21 +47,24 @@ pub fn check(
         return Ok(());
     };
     let Some(partitions) = emptied_partitions(part.canonical()) else { return Ok(()) };
-    let Some(why) = difference(facts, source, &target, &partitions)? else { return Ok(()) };
+    let Some(cause) = difference(facts, source, &target, &partitions)? else { return Ok(()) };
     if !facts.target_has_rows(&target)? {
         return Ok(());
     }
     let reason =
-        format!("the partitions of {target} hold other rows on the target than on the source: {why}");
+        format!("the partitions of {target} hold different rows on the target than on the source: {cause}");
     let advice = format!(
-        "Please delete from {target} on the target the rows that the partition held on the source, then skip the statement. \
+        "Delete from {target} on the target the rows that the partition held on the source, then skip the statement. \
          For DROP PARTITION, replace it with a REORGANIZE PARTITION that merges the partition into the next one."
     );
     Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into())
 }
 
-/// With the COPY algorithm, MySQL 8 moves the rows of a dropped partition to the next partition instead of deleting them.
-/// `old_alter_table` selects that algorithm. The binlog does not record the variable, so the source's global value counts.
+/// Makes DROP PARTITION keep or delete the rows as on the source, or returns a mismatch if the target cannot.
+///
+/// With the COPY algorithm, MySQL 8 moves the rows to the next partition instead of deleting them.
+/// `old_alter_table` selects that algorithm. The binlog does not record the variable, so the source's global
+/// value is used.
 pub fn adapt_drop(
     facts: &Facts<'_>,
     step: &mut DdlStep,
@@ -156,7 +159,7 @@ fn difference(
     }
 }
 
-/// Whether KEY partitioning gives a value of the target's column the same hash as on the source.
+/// Returns whether KEY partitioning gives a value of the target's column the same hash as on the source.
 fn hashes_alike(facts: &Facts<'_>, source: &TableName, column: &Column) -> Result<bool, Stop> {
     let kind = column.ty.kind;
     if !kind.is_text() {
@@ -169,7 +172,7 @@ fn hashes_alike(facts: &Facts<'_>, source: &TableName, column: &Column) -> Resul
     Ok(on_source.map_or(facts.dialect.is_same(), |own| own == collation(column)))
 }
 
-/// Whether the values of a string column have the same order on both servers.
+/// Returns whether the values of a string column have the same order on both servers.
 pub fn sorts_alike(
     facts: &Facts<'_>,
     source: &TableName,
@@ -189,10 +192,12 @@ pub fn sorts_alike(
     Ok(facts.target_scan(others)?.is_empty())
 }
 
+/// Returns the current collation of the column of the same name in the source table, if it still exists.
 fn source_collation(facts: &Facts<'_>, source: &TableName, column: &Column) -> Result<Option<String>, Stop> {
     Ok(facts.source_table(source)?.and_then(|model| model.column(&column.name)).map(collation))
 }
 
+/// Returns a column's explicit collation, or else the default of its character set.
 fn collation(column: &Column) -> String {
     let charset = column.charset.as_deref().unwrap_or_default();
     let default =

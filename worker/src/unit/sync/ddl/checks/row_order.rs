@@ -20,7 +20,8 @@ use crate::{
     },
 };
 
-/// Refuses an ALTER TABLE that numbers existing rows or deletes duplicates, if the order is not certain and matters.
+/// Rejects an ALTER TABLE that numbers existing rows or deletes duplicates, if the row order matters and may
+/// differ between the servers.
 pub fn check(
     facts: &Facts<'_>,
     steps: &[DdlStep],
@@ -43,14 +44,16 @@ pub fn check(
             continue;
         };
         let advice = format!(
-            "Please exclude the table from this task with `block-allow-list`, drop {table} on the target, and load it again \
-             with a task of its own. If the rows may differ, replace the statement with itself."
+            "Exclude the table from this task with `block-allow-list`, drop {table} on the target, and load it again \
+             with a separate task. If the rows may differ, replace the statement with itself."
         );
         return Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into());
     }
     Ok(())
 }
 
+/// Describes what a different row order on the target would change in a statement's result. Returns `None` if
+/// the order is the same or does not matter.
 fn order_dependent_effect(
     facts: &Facts<'_>,
     table: &TableName,
@@ -104,6 +107,7 @@ fn order_dependent_effect(
     Ok(None)
 }
 
+/// Returns whether the source and the target are certain to store a table's rows in the same order.
 fn has_same_order(
     facts: &Facts<'_>,
     statement: &Statement,
@@ -133,8 +137,8 @@ fn has_same_order(
     Ok(true)
 }
 
-/// Whether a new column takes over the counter of a column that stays. Rolled back and ignored rows advance the source's
-/// counter, and never reach the target.
+/// Returns whether a new column takes over the AUTO_INCREMENT counter of an existing column in a table with
+/// rows. The counters can differ, because rolled back and ignored rows advance only the source's.
 fn continues_counter(facts: &Facts<'_>, table: &TableName, sql: &str) -> Result<bool, Stop> {
     let defined = defined_columns(sql);
     let Some(new) = defined.iter().find(|d| d.column.auto_increment && d.previous.is_none()) else {

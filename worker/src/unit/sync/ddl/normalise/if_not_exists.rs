@@ -1,4 +1,4 @@
-//! `CREATE .. IF NOT EXISTS`: whether it has made anything at the source.
+//! Determines whether `CREATE ... IF NOT EXISTS` has created an object on the source.
 use dm_schema::{
     SqlMode, TableDefaults, TableModel, TableName,
     ddl::{DdlKind, DdlStatement},
@@ -12,8 +12,11 @@ use crate::{
     },
 };
 
-/// Marks the statements that have made something. Newer servers say it; else the target has what the source had at this position: what it
-/// lacks is made now, and what is made twice, since the worker died in between, is the same.
+/// Marks each `CREATE ... IF NOT EXISTS` that has created its object on the source.
+///
+/// Newer servers record this in the event. Otherwise the target shows what the source had at this position:
+/// the object is new if the target lacks it. A target table with the same columns counts as new too, because
+/// the worker may have created it just before a crash.
 pub fn settle(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {
     let effective = statement.effective;
     for part in statement.statements.iter_mut().filter(|part| part.if_not_exists) {
@@ -26,7 +29,7 @@ pub fn settle(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> 
             DdlKind::CreateDatabase => facts.target_database(&target.schema)?.is_none(),
             DdlKind::CreateTable | DdlKind::CreateTableLike => match facts.target_table(&target)? {
                 None => true,
-                Some(there) => made(part, &target).is_some_and(|made| same_columns(&made, there)),
+                Some(existing) => made(part, &target).is_some_and(|created| same_columns(&created, existing)),
             },
             _ => false,
         };
@@ -34,7 +37,7 @@ pub fn settle(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> 
     Ok(())
 }
 
-/// The table of a statement that says all of it.
+/// Parses the table that a CREATE TABLE defines. Returns `None` if the statement has no complete definition.
 fn made(part: &DdlStatement, target: &TableName) -> Option<TableModel> {
     let defaults = TableDefaults::default();
     TableModel::parse_create(part.canonical(), SqlMode::default(), &target.schema, &defaults).ok()

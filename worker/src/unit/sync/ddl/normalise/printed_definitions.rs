@@ -19,7 +19,8 @@ use crate::{
     },
 };
 
-/// Restores what the server has lost in printing, or refuses the statement if the table could store other values.
+/// Restores what the server has omitted from a CREATE TABLE that it generated for the binlog. Rejects the
+/// statement if the target table could store different values.
 pub fn complete(facts: &Facts<'_>, statement: &mut Statement, end: &BinlogPosition) -> Result<(), Stop> {
     let (Some(printed), [part]) = (statement.printed, statement.statements.as_mut_slice()) else {
         return Ok(());
@@ -49,8 +50,8 @@ pub fn complete(facts: &Facts<'_>, statement: &mut Statement, end: &BinlogPositi
     }
 }
 
-/// A later statement may have converted the present table. So a character set other than the database's stops the task:
-/// with the wrong one, the target would store other characters.
+/// Adds the source table's current character set to a CREATE TABLE that was logged without one. Returns a
+/// mismatch if it differs from the database's, because a later statement may have converted the table.
 fn add_table_charset(
     facts: &Facts<'_>,
     part: &mut DdlStatement,
@@ -119,12 +120,14 @@ fn literals<'a>(tokens: &[Token<'a>], span: &Range<usize>) -> Vec<Token<'a>> {
     tokens.iter().filter(|token| span.contains(&token.start)).filter(is_literal).copied().collect()
 }
 
+/// Returns whether `logged` is the string `exact` with its four-byte characters replaced by `?`.
 fn has_lost_characters(logged: &Token<'_>, exact: &Token<'_>) -> bool {
     let printable =
         |token: &Token<'_>| Some(token.string_value()?.replace(|c: char| c == '?' || c.len_utf8() == 4, ""));
     logged.text.contains('?') && printable(logged) == printable(exact)
 }
 
+/// Returns whether two numbers are equal in the six significant digits with which a FLOAT is printed.
 fn is_rounded(logged: &Token<'_>, exact: &Token<'_>) -> bool {
     let six_digits =
         |token: &Token<'_>| token.text.trim_matches('\'').parse::<f64>().ok().map(|n| format!("{n:.5e}"));

@@ -1,5 +1,6 @@
-//! `b INT REFERENCES p`: MySQL since 9.0 makes a foreign key to the parent's primary key of it, MariaDB since 10.5 one to the column of
-//! the same name, and older servers nothing. The target gets what the source has made.
+//! Inline references such as `b INT REFERENCES p`. MySQL 9.0 and later create a foreign key to the parent's
+//! primary key, MariaDB 10.5 and later one to the column of the same name, and older servers ignore the
+//! clause.
 use dm_binlog::Flavor;
 use dm_schema::{
     SqlMode, TableDefaults, TableModel,
@@ -12,7 +13,7 @@ use crate::{
     unit::sync::ddl::facts::{Facts, Stop},
 };
 
-/// Writes out foreign keys, so that every server makes the same of them.
+/// Rewrites each REFERENCES clause as an explicit foreign key, or removes it if the source has ignored it.
 pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {
     let (flavor, obeys) = (facts.source.flavor, facts.source.obeys_references());
     for part in &mut statement.statements {
@@ -21,7 +22,7 @@ pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Sto
             continue;
         }
         let original = part.clone();
-        // From the last one on: places before it stay.
+        // Edit the last clause first, so that the positions of the others stay valid.
         for reference in references(original.canonical()).iter().rev() {
             if reference.of_column && !obeys {
                 part.cut(reference.start..reference.end);
@@ -38,7 +39,7 @@ pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Sto
     Ok(())
 }
 
-/// Of the table that a clause names, as the source has it.
+/// Returns the primary key columns of the source table that a REFERENCES clause names.
 fn primary_key(
     facts: &Facts<'_>,
     part: &DdlStatement,
@@ -61,7 +62,8 @@ fn primary(table: &TableModel) -> Option<Vec<String>> {
     key.parts.iter().map(|part| part.column.clone()).collect()
 }
 
-/// What to add: the parent's columns, and before the clause of a column the words that make a key of it.
+/// Returns the texts, with their offsets, that turn a REFERENCES clause into a FOREIGN KEY clause with the
+/// `parent` columns.
 fn written_out(reference: &Reference, parent: Option<Vec<String>>) -> Vec<(usize, String)> {
     let list = |names: &[String]| names.iter().map(|n| quote_identifier(n)).collect::<Vec<_>>().join(", ");
     let mut added = Vec::new();
@@ -80,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_written_out() {
+    fn inline_references_become_explicit_foreign_keys() {
         for (sql, expected) in [
             (
                 "CREATE TABLE t (a INT, b INT NOT NULL REFERENCES p ON DELETE CASCADE, c INT)",

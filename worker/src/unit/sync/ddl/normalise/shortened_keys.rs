@@ -1,4 +1,4 @@
-//! Columns that leave a unique key: MySQL makes the key shorter, MariaDB refuses the statement.
+//! Dropping a column of a composite unique key. MySQL shortens the key, while MariaDB rejects the statement.
 use dm_schema::{
     Key, SqlMode, TableModel,
     ddl::DdlKind,
@@ -11,7 +11,8 @@ use crate::{
     unit::sync::ddl::facts::{Facts, Stop},
 };
 
-/// Writes out the keys that a statement makes shorter, where the target does not do that by itself.
+/// Adds clauses that redefine each unique key from which an ALTER TABLE drops a column, if the target is
+/// MariaDB and the source is not.
 pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {
     for part in &mut statement.statements {
         let drops = part.canonical().to_ascii_uppercase().contains("DROP");
@@ -28,10 +29,10 @@ pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Sto
     Ok(())
 }
 
-/// What an ALTER TABLE has to say, too.
+/// Returns the DROP and ADD clauses for the unique keys that a statement shortens, each preceded by a comma.
 fn shorter_keys(before: &TableModel, sql: &str) -> String {
     let mut after = before.clone();
-    // What can't be followed is not executed either.
+    // A statement that does not fit the definition is not executed anyway.
     if after.apply_alter(sql, SqlMode::default()).is_err() {
         return String::new();
     }
@@ -58,7 +59,7 @@ fn shorter_keys(before: &TableModel, sql: &str) -> String {
     added
 }
 
-/// The statement drops the key itself.
+/// Returns whether a statement drops the key explicitly.
 fn is_dropped(sql: &str, key: &Key) -> bool {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return true };
     let mut c = Cursor::new(&tokens);
@@ -85,7 +86,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_without_its_column_is_made_anew() {
+    fn a_key_that_loses_a_column_is_redefined() {
         let create = "CREATE TABLE t (a INT, b INT, c VARCHAR(9), d INT, PRIMARY KEY (d, a), UNIQUE KEY k (a, c(3)), KEY p (a, b), UNIQUE u (b))";
         let before =
             TableModel::parse_create(create, SqlMode::default(), "d", &TableDefaults::default()).unwrap();

@@ -14,8 +14,9 @@ use crate::{
     },
 };
 
-/// Whether the subject of a CREATE TABLE or ALTER TABLE has such an engine on the source. `default_storage_engine` is not
-/// logged, so the present table decides where no statement has named one.
+/// Returns whether the table of a CREATE TABLE or ALTER TABLE has an engine such as MyISAM on the source.
+/// `named` is the statement's ENGINE option. `default_storage_engine` is not logged, so the current table
+/// decides if no statement has named an engine.
 pub fn is_non_transactional(
     facts: &Facts<'_>,
     part: &DdlStatement,
@@ -82,6 +83,7 @@ pub fn remove_ignored_foreign_keys(facts: &Facts<'_>, statement: &mut Statement)
     Ok(())
 }
 
+/// Returns whether a statement has foreign keys and all of them are inside `/*! ... */` comments.
 fn has_foreign_keys_only_in_comments(sql: &str) -> bool {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return false };
     let is_in_comment =
@@ -97,6 +99,7 @@ struct Item {
     with_separator: std::ops::Range<usize>,
 }
 
+/// Returns the byte ranges of the foreign keys that a statement defines.
 fn foreign_key_items(sql: &str) -> Vec<Item> {
     let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
     let mut items = Vec::new();
@@ -122,6 +125,7 @@ fn foreign_key_items(sql: &str) -> Vec<Item> {
     items
 }
 
+/// Formats an index as a `KEY name (columns)` clause.
 fn index_definition(index: &Key) -> String {
     let columns: Vec<String> =
         index.parts.iter().filter_map(|part| part.column.as_deref()).map(quote_identifier).collect();

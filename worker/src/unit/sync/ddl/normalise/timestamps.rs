@@ -1,5 +1,6 @@
-//! TIMESTAMP columns whose definition leaves something open. What the source made of them depends on its session's
-//! `explicit_defaults_for_timestamp`, which only a privileged user may set at the target: it stands in the text instead.
+//! The implicit attributes of TIMESTAMP columns. They depend on the session's
+//! `explicit_defaults_for_timestamp`, which only a privileged user can set on the target, so they are written
+//! into the statement instead.
 use dm_schema::{ddl::DdlKind, open_timestamps};
 
 use crate::{
@@ -10,7 +11,7 @@ use crate::{
     },
 };
 
-/// Writes out what the columns have by default.
+/// Adds the NULL, DEFAULT and ON UPDATE attributes that the source has implied for TIMESTAMP columns.
 pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {
     let explicit = facts.source.explicit_timestamps(statement.explicit_timestamps);
     if statement.garbled {
@@ -22,24 +23,24 @@ pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Sto
         if !defines || !text.to_ascii_uppercase().contains("TIMESTAMP") {
             continue;
         }
-        let open = match part.subject().filter(|_| part.kind == DdlKind::AlterTable) {
+        let insertions = match part.subject().filter(|_| part.kind == DdlKind::AlterTable) {
             None => open_timestamps(text, None, explicit),
             Some(table) => {
                 let known = facts.catalog.get(table).map(StoredTable::model).transpose()?;
                 match known.and_then(|known| open_timestamps(text, Some(&known), explicit)) {
-                    Some(open) => Some(open),
-                    // It is not known, or newer than the statement.
+                    Some(insertions) => Some(insertions),
+                    // The stored definition is missing or newer than the statement.
                     None => match facts.catalog.rules.target_of(table)? {
                         Some(target) => facts
                             .target_table(&target)?
-                            .and_then(|there| open_timestamps(text, Some(there), explicit)),
+                            .and_then(|on_target| open_timestamps(text, Some(on_target), explicit)),
                         None => None,
                     },
                 }
             }
         };
-        if let Some(open) = open.filter(|open| !open.is_empty()) {
-            part.insert(&open);
+        if let Some(insertions) = insertions.filter(|insertions| !insertions.is_empty()) {
+            part.insert(&insertions);
         }
     }
     Ok(())

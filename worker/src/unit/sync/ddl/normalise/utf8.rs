@@ -1,5 +1,5 @@
-//! What a MariaDB source has meant by the character set `utf8`. The session's `old_mode` decides, which is not logged, and the target's
-//! decides for itself: the statement says it instead.
+//! Resolves the character set alias `utf8` of a MariaDB source. Its meaning depends on the session's
+//! `old_mode`, which the binlog does not record and which can differ on the target.
 use dm_schema::{
     SqlMode, TableDefaults, TableModel, TableName, Unnamed,
     charset::default_collation,
@@ -18,23 +18,24 @@ use crate::{
 const NARROW: &str = "utf8mb3";
 const WIDE: &str = "utf8mb4";
 
-/// Writes out the character set's whole name where it is utf8mb4.
+/// Replaces `utf8` by `utf8mb4` in a statement if the source has interpreted it that way.
 pub fn write_out(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {
-    let Some(usual) = facts.source.utf8_is_utf8mb4() else { return Ok(()) };
+    let Some(by_default) = facts.source.utf8_is_utf8mb4() else { return Ok(()) };
     for part in statement.statements.iter_mut().filter(|part| part.kind.is_ddl()) {
-        let places = utf8_names(part.canonical());
-        if places.is_empty() || !shows_utf8mb4(facts, part)?.unwrap_or(usual) {
+        let offsets = utf8_names(part.canonical());
+        if offsets.is_empty() || !shows_utf8mb4(facts, part)?.unwrap_or(by_default) {
             continue;
         }
-        let whole: Vec<_> = places.into_iter().map(|at| (at, "mb4".to_owned())).collect();
-        part.insert(&whole);
+        let suffixes: Vec<_> = offsets.into_iter().map(|at| (at, "mb4".to_owned())).collect();
+        part.insert(&suffixes);
         let defaults = Unnamed { utf8mb4: default_collation(WIDE), database: None };
         part.insert(&defaults.insertions(part.canonical(), SqlMode::default()));
     }
     Ok(())
 }
 
-/// What has become of it at the source, if that can still be seen there.
+/// Returns whether the source's current table or database shows that `utf8` meant utf8mb4, or `None` if there
+/// is no evidence.
 fn shows_utf8mb4(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<bool>, Stop> {
     let Some(subject) = part.subject() else { return Ok(None) };
     if facts.catalog.rules.target_of(subject)?.is_none() {
@@ -45,17 +46,18 @@ fn shows_utf8mb4(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<bool>,
         return Ok(own.and_then(|(_, charset)| is_wide(&normalise_charset(charset))));
     }
     let name = part.new_name.as_ref().map_or(subject, |new| &new.name);
-    let Some(now) = facts.source_table(name)? else { return Ok(None) };
+    let Some(current) = facts.source_table(name)? else { return Ok(None) };
     let before = facts.catalog.get(subject).filter(|_| part.kind == DdlKind::AlterTable);
     let before = before.map(StoredTable::model).transpose()?;
-    Ok(compared(part, before.as_ref(), now, subject))
+    Ok(compared(part, before.as_ref(), current, subject))
 }
 
-/// Compares the columns to which the statement gives the character set with what they are now.
+/// Returns whether the columns that a statement declares as `utf8` are utf8mb4 in the `current` definition.
+/// Returns `None` if they disagree or none can be compared.
 fn compared(
     part: &DdlStatement,
     before: Option<&TableModel>,
-    now: &TableModel,
+    current: &TableModel,
     name: &TableName,
 ) -> Option<bool> {
     let (sql, mode) = (part.canonical(), SqlMode::default().read_by(true));
@@ -72,12 +74,14 @@ fn compared(
     };
     let given = after.columns.iter().filter(|c| c.charset.as_deref() == Some(NARROW) && !had(&c.name));
     // A column with another type has been converted since, so its present character set is no evidence.
-    let unchanged = given.filter_map(|c| now.column(&c.name).filter(|present| present.ty.kind == c.ty.kind));
-    let mut shown = unchanged.filter_map(|c| is_wide(c.charset.as_deref()?));
-    let first = shown.next()?;
-    shown.all(|other| other == first).then_some(first)
+    let unchanged =
+        given.filter_map(|c| current.column(&c.name).filter(|present| present.ty.kind == c.ty.kind));
+    let mut evidence = unchanged.filter_map(|c| is_wide(c.charset.as_deref()?));
+    let first = evidence.next()?;
+    evidence.all(|other| other == first).then_some(first)
 }
 
+/// Returns `true` for utf8mb4, `false` for utf8mb3, and `None` for other character sets.
 fn is_wide(charset: &str) -> Option<bool> {
     match charset {
         WIDE => Some(true),

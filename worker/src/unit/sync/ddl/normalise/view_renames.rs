@@ -1,4 +1,4 @@
-//! DDL of views, triggers, routines and events, which is not replicated.
+//! Recognises views in RENAME TABLE. Views are not replicated.
 use dm_schema::{
     TableName,
     ddl::{DdlKind, StoredObject},
@@ -27,8 +27,8 @@ pub fn skip_view_renames(facts: &Facts<'_>, statement: &Statement) -> Result<Sta
     Ok(statement)
 }
 
-/// A renamed object is a view if the task knows no such table, the target has none to rename, and the source has no
-/// table of the new name. The view itself may be gone from the source by now.
+/// Returns whether a renamed object is a view: the task knows no such table, the target has none to rename,
+/// and the source has no table of the new name. The view itself may have been dropped since.
 fn is_view(facts: &Facts<'_>, old: &TableName, new: &TableName) -> Result<bool, Stop> {
     let rules = &facts.catalog.rules;
     if facts.catalog.get(old).is_some() || [old, new].iter().any(|name| rules.online(name) != Online::No) {

@@ -1,4 +1,4 @@
-//! What statements leave of the source's definitions.
+//! Computes how DDL statements change the stored definitions of the source's tables.
 use std::collections::BTreeMap;
 
 use dm_proto::error::Code;
@@ -21,19 +21,19 @@ use crate::{
     },
 };
 
-/// Nothing changes.
+/// Returns the pending changes of a transaction that changes no definition.
 pub fn no_effects(txn: &TxnId) -> PendingDdl {
     PendingDdl { transaction: txn.to_string(), ..PendingDdl::default() }
 }
 
-/// The definitions after the statements so far.
+/// The changes that the parts of an event have made so far, as an overlay on the unchanged catalog.
 pub struct Effects<'a> {
     catalog: &'a Catalog,
     after: Vec<StoredTable>,
     gone: Vec<(String, String)>,
-    /// All online schema changes, once one of them is another.
+    /// The new list of all online schema changes, or `None` if it is unchanged.
     online: Option<Vec<StoredChange>>,
-    /// Databases that have another default character set.
+    /// The new default character sets, by database.
     charsets: BTreeMap<String, String>,
 }
 
@@ -42,17 +42,19 @@ impl<'a> Effects<'a> {
         Self { catalog, after: Vec::new(), gone: Vec::new(), online: None, charsets: BTreeMap::new() }
     }
 
+    /// Converts the changes to the form that the checkpoint stores.
     pub fn pending(self, txn: &TxnId) -> PendingDdl {
         let Self { after, gone, online, charsets, .. } = self;
         PendingDdl { after, gone, online, charsets, ..no_effects(txn) }
     }
 
-    /// Follows the default character set of a database, whatever becomes of the statement at the target: new tables have it.
+    /// Tracks the default character set of a database, which its new tables inherit. This is needed even if
+    /// the target skips the statement.
     pub fn follow_charset(&mut self, part: &DdlStatement) {
         let Some(schema) = part.subject().map(|s| &s.schema) else { return };
         let known = self.charset_of(schema);
         let charset = match part.kind {
-            // It may have been there.
+            // With IF NOT EXISTS, the statement may have left an existing database unchanged.
             DdlKind::CreateDatabase if known.is_empty() || part.makes || !part.if_not_exists => {
                 part.database_charset()
             }
@@ -66,38 +68,41 @@ impl<'a> Effects<'a> {
         }
     }
 
-    /// Empty where it is not known.
+    /// Returns the default character set of a source database, or an empty string if it is unknown.
     fn charset_of(&self, schema: &str) -> String {
         let known = self.charsets.get(schema).map(String::as_str);
         known.or_else(|| self.catalog.charset(schema)).unwrap_or_default().to_owned()
     }
 
-    /// The online schema change of this shadow.
+    /// Returns the online schema change that uses this shadow table.
     pub fn change(&self, shadow: &TableName) -> Option<&StoredChange> {
         self.online().iter().find(|c| c.shadow() == *shadow)
     }
 
+    /// Returns the online schema changes in progress.
     fn online(&self) -> &[StoredChange] {
         self.online.as_deref().unwrap_or(self.catalog.online())
     }
 
+    /// Stops tracking the online schema change that uses this shadow table.
     pub fn forget(&mut self, shadow: &TableName) {
         if self.change(shadow).is_some() {
             self.online = Some(self.online().iter().filter(|c| c.shadow() != *shadow).cloned().collect());
         }
     }
 
-    /// A statement of an online schema change; `session` is what a statement that is remembered has to run in.
+    /// Applies one statement of an online schema change to the tracked state. `session` is stored with a
+    /// recorded statement for its replay at the cutover.
     pub fn online_part(
         &mut self,
         part: &DdlStatement,
-        handling: &Handling,
+        action: &Handling,
         session: Vec<String>,
         mode: SqlMode,
         included: &impl Fn(&StoredTable) -> bool,
     ) -> Result<(), Failure> {
         let Some(subject) = part.subject() else { return Ok(()) };
-        match handling {
+        match action {
             Handling::Begin => {
                 self.forget(subject);
                 if let Online::Shadow(real) = self.catalog.rules.online(subject) {
@@ -122,7 +127,8 @@ impl<'a> Effects<'a> {
                     });
                     self.online = Some(online);
                 }
-                // It may have been made like a table that a load has copied after the swap.
+                // The statement may not fit: the shadow's template can be a definition that the load has
+                // copied after the cutover.
                 self.follow(part, mode, included);
                 Ok(())
             }
@@ -150,6 +156,7 @@ impl<'a> Effects<'a> {
         }
     }
 
+    /// Returns a table's definition including the changes so far, or `None` if it is unknown or removed.
     pub fn get(&self, name: &TableName) -> Option<StoredTable> {
         if let Some(table) = self.after.iter().find(|t| t.name() == *name) {
             return Some(table.clone());
@@ -177,7 +184,8 @@ impl<'a> Effects<'a> {
         self.put(table);
     }
 
-    /// As [`Effects::apply`]; what can't be followed is looked up when rows come.
+    /// Applies a statement to the definitions. If that fails, removes the table's definition, so that it is
+    /// read from the source when the next row arrives.
     pub fn follow(&mut self, part: &DdlStatement, mode: SqlMode, included: &impl Fn(&StoredTable) -> bool) {
         if self.apply(part, mode, included).is_err()
             && let Some(subject) = part.subject()
@@ -186,6 +194,8 @@ impl<'a> Effects<'a> {
         }
     }
 
+    /// Applies a statement to the definitions. An ALTER is ignored for a table for which `included` returns
+    /// true, because its definition was read after the statement.
     pub fn apply(
         &mut self,
         part: &DdlStatement,
@@ -194,15 +204,15 @@ impl<'a> Effects<'a> {
     ) -> Result<(), Failure> {
         let Some(subject) = part.subject() else { return Ok(()) };
         if part.sequences == Sequences::Subject {
-            // All sequences have one definition, which is looked up when a value comes.
+            // All sequences have the same definition, which is read when the first value arrives.
             self.remove(subject);
             return Ok(());
         }
-        // Canonical text needs no quoting modes; what REAL means stays.
+        // The canonical text does not depend on the quoting modes, but it still depends on REAL_AS_FLOAT.
         let mode = mode.of_canonical().bits();
         match part.kind {
             DdlKind::CreateTable if part.if_not_exists && !part.makes && !self.is_new_shard(subject)? => {
-                // It may have existed: the definition is looked up when rows come.
+                // The table may have existed before, so its definition is read when its first row arrives.
             }
             DdlKind::CreateTable => self.put(StoredTable {
                 schema: subject.schema.clone(),
@@ -251,12 +261,15 @@ impl<'a> Effects<'a> {
         Ok(())
     }
 
-    /// All shards are looked up when the stream begins: one that is not known then did not exist.
+    /// Returns whether a table is a shard that did not exist before. All existing shards are registered when
+    /// the stream starts.
     fn is_new_shard(&self, name: &TableName) -> Result<bool, Failure> {
         let target = self.catalog.rules.target_of(name)?;
         Ok(self.get(name).is_none() && target.is_some_and(|target| self.catalog.is_merged(&target)))
     }
 
+    /// Appends an ALTER TABLE or index statement to a stored definition. Fails if the statement does not fit
+    /// the definition.
     fn alter(&mut self, mut table: StoredTable, part: &DdlStatement, mode: u64) -> Result<(), Failure> {
         let before = table.name();
         let mut model = table.model()?;
@@ -271,7 +284,10 @@ impl<'a> Effects<'a> {
         model.apply_alter(&sql, SqlMode::from_bits(mode)).map_err(|e| {
             Failure::new(
                 Code::DdlUnparseable,
-                format!("the change of {before} can't be followed: {}", short(&sql)),
+                format!(
+                    "cannot apply the statement to the stored definition of table {before}: {}",
+                    short(&sql)
+                ),
             )
             .cause(e)
         })?;

@@ -1,5 +1,5 @@
-//! Statements on whole databases. They go where the tables of the database go, and at the target they touch only what the task has
-//! brought there: others may have tables beside them.
+//! CREATE, ALTER and DROP DATABASE. These statements are routed like the database's tables. They must affect
+//! only what the task has migrated, because a target database can hold other objects too.
 use std::collections::HashMap;
 
 use dm_binlog::BinlogPosition;
@@ -29,7 +29,7 @@ use crate::{
     },
 };
 
-/// The statement for each database of the target that it is about.
+/// Returns one step for each target database to which the source `database` is routed.
 pub fn for_each_target(
     part: &DdlStatement,
     database: &TableName,
@@ -78,7 +78,7 @@ pub fn remove_read_only(statement: &mut Statement) -> Option<Note> {
     Some(Note::warning(&sql, "the READ ONLY option of a database is not replicated"))
 }
 
-/// One statement on a database, and one database of the target that it is about.
+/// A statement on a source database, routed to one target database.
 struct OfDatabase<'a> {
     part: &'a DdlStatement,
     source: &'a TableName,
@@ -87,7 +87,8 @@ struct OfDatabase<'a> {
     end: &'a BinlogPosition,
 }
 
-/// Leaves of a statement on a database what may be executed.
+/// Removes or rewrites the steps of a database statement that are unnecessary or would affect objects that
+/// the task has not migrated. Rejects the statement if the user has to decide.
 pub fn limit(
     facts: &Facts<'_>,
     plan: &mut Plan,
@@ -101,37 +102,38 @@ pub fn limit(
     for mut step in std::mem::take(&mut plan.steps) {
         let Some(object) = step.objects.first() else { continue };
         let target = TableName::schema_only(&object.schema);
-        let asked = OfDatabase { part, source, target, statement, end };
+        let ddl = OfDatabase { part, source, target, statement, end };
         let sql = String::from_utf8_lossy(&step.sql).into_owned();
         // TiDB has no routines and events.
         let uncertain = facts
-            .target_database(&asked.target.schema)?
+            .target_database(&ddl.target.schema)?
             .filter(|db| db.hides_objects && !facts.target_is_tidb());
         let creates = part.kind == DdlKind::CreateDatabase && !part.replaces();
         if creates
             && (!part.if_not_exists || statement.effective)
-            && uncertain.is_some_and(|there| there.is_empty() && !makes(&sql, there))
-            && !is_shared(facts.catalog, source, &asked.target)?
+            && uncertain.is_some_and(|existing| existing.is_empty() && !makes(&sql, existing))
+            && !is_shared(facts.catalog, source, &ddl.target)?
         {
-            // An earlier DROP DATABASE has left it.
+            // An earlier DROP DATABASE has dropped only the tables, so the database still has its old
+            // options.
             plan.steps.extend(as_alter(&step, &sql));
             continue;
         }
-        match keeps_out(facts, &asked, &sql, &mut plan.notes)? {
-            Some(why) => {
-                let text = format!("a statement on a database is not executed at the target: {why}");
+        match keeps_out(facts, &ddl, &sql, &mut plan.notes)? {
+            Some(reason) => {
+                let text = format!("skipping a database statement on the target: {reason}");
                 plan.notes.push(Note::warning(&sql, text));
             }
             None => {
-                if is_shared(facts.catalog, source, &asked.target)? {
-                    // Another source may be making it now.
+                if is_shared(facts.catalog, source, &ddl.target)? {
+                    // Another source may be creating the database concurrently.
                     step.sql = if_absent(&step.sql);
                 }
-                if part.kind == DdlKind::DropDatabase && facts.catalog.others_write_to(&asked.target) {
-                    plan.pending.removes.push((asked.target.schema.clone(), String::new()));
+                if part.kind == DdlKind::DropDatabase && facts.catalog.others_write_to(&ddl.target) {
+                    plan.pending.removes.push((ddl.target.schema.clone(), String::new()));
                 }
                 match uncertain.filter(|_| part.kind == DdlKind::DropDatabase || part.replaces()) {
-                    Some(there) => drop_tables_only(plan, step, &sql, there),
+                    Some(existing) => drop_tables_only(plan, step, &sql, existing),
                     None => plan.steps.push(step),
                 }
             }
@@ -142,13 +144,13 @@ pub fn limit(
 
 /// Replaces a statement that drops a database by one that drops its tables, which all belong to the task. The server
 /// would also drop the routines and events that the account cannot see.
-fn drop_tables_only(plan: &mut Plan, step: DdlStep, sql: &str, there: &Contents) {
+fn drop_tables_only(plan: &mut Plan, step: DdlStep, sql: &str, existing: &Contents) {
     let schema = step.objects.first().map(|object| object.schema.as_str()).unwrap_or_default();
     let text = "the tables are dropped, but the database is kept on the target: without the privileges EXECUTE and \
                 EVENT the account cannot see whether the database holds routines or events";
     plan.notes.push(Note::warning(sql, text));
     let tables: Vec<String> =
-        there.tables.iter().map(|table| TableName::new(schema, table).quoted()).collect();
+        existing.tables.iter().map(|table| TableName::new(schema, table).quoted()).collect();
     let alter = as_alter(&step, sql);
     if !tables.is_empty() {
         let drop = format!("DROP TABLE IF EXISTS {}", tables.join(", "));
@@ -170,148 +172,153 @@ fn as_alter(step: &DdlStep, sql: &str) -> Option<DdlStep> {
         .then(|| second_step(step, format!("ALTER DATABASE {}", &sql[c.offset()..]), DdlClass::Repeatable))
 }
 
-/// Why there is nothing to do at this database of the target; `None`: the statement is to be executed. An error where only a person can
-/// decide.
+/// Returns why a statement is skipped for one target database, or `None` if it must be executed. Fails if the
+/// user has to decide.
 fn keeps_out(
     facts: &Facts<'_>,
-    asked: &OfDatabase<'_>,
+    ddl: &OfDatabase<'_>,
     sql: &str,
     notes: &mut Vec<Note>,
 ) -> Result<Option<String>, Stop> {
-    let contents = facts.target_database(&asked.target.schema)?;
-    let replaces = asked.part.replaces();
-    match (asked.part.kind, contents) {
+    let contents = facts.target_database(&ddl.target.schema)?;
+    let replaces = ddl.part.replaces();
+    match (ddl.part.kind, contents) {
         (DdlKind::CreateDatabase, None) => Ok(None),
-        (DdlKind::CreateDatabase, Some(there)) if !replaces => Ok(is_there(facts, asked, sql, there)?),
+        (DdlKind::CreateDatabase, Some(existing)) if !replaces => Ok(is_there(facts, ddl, sql, existing)?),
         (_, None) => Ok(Some("the target has no such database".to_owned())),
-        (DdlKind::AlterDatabase, Some(there)) => {
-            let (own, _) = brought(facts.catalog, asked.source, &asked.target, there)?;
-            let strange = own.is_empty() && !there.is_empty();
-            Ok(strange.then(|| "the task has brought nothing of what is there".to_owned()))
+        (DdlKind::AlterDatabase, Some(existing)) => {
+            let (migrated, _) = brought(facts.catalog, ddl.source, &ddl.target, existing)?;
+            let is_unrelated = migrated.is_empty() && !existing.is_empty();
+            Ok(is_unrelated.then(|| "the database holds no table that this task has migrated".to_owned()))
         }
-        (_, Some(there)) => may_go(facts, asked, there, notes),
+        (_, Some(existing)) => may_go(facts, ddl, existing, notes),
     }
 }
 
-/// The target has the database that a statement makes.
+/// Returns why CREATE DATABASE is skipped for a database that exists on the target. Fails if the character
+/// set or collation conflicts.
 fn is_there(
     facts: &Facts<'_>,
-    asked: &OfDatabase<'_>,
+    ddl: &OfDatabase<'_>,
     sql: &str,
-    there: &Contents,
+    existing: &Contents,
 ) -> Result<Option<String>, Failure> {
-    let target = &asked.target;
-    // Families have other defaults: there only what the statement itself names counts.
-    let text = if facts.dialect.is_same() { sql } else { asked.statement.sql.as_str() };
-    // Where several databases become one the first of them has made it.
-    let shared = is_shared(facts.catalog, asked.source, target)?;
-    if asked.part.if_not_exists || shared || makes(text, there) {
-        return Ok(Some("the target has the database already".to_owned()));
+    let target = &ddl.target;
+    // MySQL and MariaDB have different defaults, so between them only the explicit options are compared.
+    let text = if facts.dialect.is_same() { sql } else { ddl.statement.sql.as_str() };
+    // If several databases are merged, the first of them has determined the options.
+    let shared = is_shared(facts.catalog, ddl.source, target)?;
+    if ddl.part.if_not_exists || shared || makes(text, existing) {
+        return Ok(Some("the database already exists on the target".to_owned()));
     }
-    let why = format!(
-        "the target has a database {target} with another character set or collation: the statement makes [{sql}], and the target has [{}]",
-        there.create
+    let reason = format!(
+        "database {target} already exists on the target with a different character set or collation; the \
+         statement is [{sql}], but the target has [{}]",
+        existing.create
     );
-    Err(refused_as(Code::DatabaseExecute, asked.statement, asked.end, &why)
-    .workaround(format!(
-        "Please give {target} at the target the character set and collation of the source's (ALTER DATABASE) and execute `resume-task`, or \
-         skip the statement to leave {target} as it is."
+    Err(refused_as(Code::DatabaseExecute, ddl.statement, ddl.end, &reason).workaround(format!(
+        "Use ALTER DATABASE to give {target} on the target the source's character set and collation, then \
+         run `resume-task`. To leave {target} unchanged, skip the statement."
     )))
 }
 
-/// Whether a database may be dropped at the target: only if that takes nothing else than what the task has brought from this
-/// database of the source.
+/// Returns why DROP DATABASE is skipped, or `None` if it drops only tables migrated from this source
+/// database. Fails if other data would be lost.
 fn may_go(
     facts: &Facts<'_>,
-    asked: &OfDatabase<'_>,
-    there: &Contents,
+    ddl: &OfDatabase<'_>,
+    existing: &Contents,
     notes: &mut Vec<Note>,
 ) -> Result<Option<String>, Stop> {
-    let OfDatabase { part, source, target, statement, end } = asked;
+    let OfDatabase { part, source, target, statement, end } = ddl;
     if let Some(other) = other_writer_to(facts, source, target)? {
         if keeps_rows(facts.catalog, part, &other, notes) {
-            return Ok(Some("other shards have their rows there".to_owned()));
+            return Ok(Some("the database also holds the rows of other shards".to_owned()));
         }
         return Err(would_remove(&other, statement, end).into());
     }
-    let (own, beyond) = brought(facts.catalog, source, target, there)?;
-    for name in own.iter().filter(|_| !facts.catalog.rules.events.is_empty()) {
+    let (migrated, other_objects) = brought(facts.catalog, source, target, existing)?;
+    for name in migrated.iter().filter(|_| !facts.catalog.rules.events.is_empty()) {
         let drop = parse(&format!("DROP TABLE {}", name.quoted()), SqlMode::default(), "");
         let kept = drop.unwrap_or_default().iter().try_fold(false, |kept, drop| {
             skipped(drop, None, &facts.catalog.rules, None).map(|skips| kept || skips)
         })?;
         if kept {
-            return Ok(Some(format!("a filter keeps {name} there")));
+            return Ok(Some(format!("an event filter prevents dropping table {name}")));
         }
     }
-    if beyond.is_empty() {
+    if other_objects.is_empty() {
         return Ok(None);
     }
-    let tables = own.iter().map(TableName::quoted).collect::<Vec<_>>().join(", ");
-    let rest = match own.is_empty() {
-        true => "To keep it, skip the statement.".to_owned(),
-        false => format!(
-            "To remove only what the task has brought, replace the statement with [DROP TABLE {tables}]."
-        ),
+    let tables = migrated.iter().map(TableName::quoted).collect::<Vec<_>>().join(", ");
+    let rest = match migrated.is_empty() {
+        true => "To keep the database, skip the statement.".to_owned(),
+        false => {
+            format!("To drop only the migrated tables, replace the statement with [DROP TABLE {tables}].")
+        }
     };
-    let why = format!(
-        "with {target} the target would also lose what this task has not brought there from {source}: {}",
-        short(&beyond.join(", "))
+    let reason = format!(
+        "dropping database {target} on the target would also drop objects that this task has not migrated \
+         from {source}: {}",
+        short(&other_objects.join(", "))
     );
-    Err(refused(statement, end, &why)
-        .workaround(format!("{rest} If all of it may go, replace the statement with itself."))
+    Err(refused(statement, end, &reason)
+        .workaround(format!("{rest} To drop everything, replace the statement with itself."))
         .into())
 }
 
-/// Tables of several databases may go to this one of the target, or those of the source's to several.
+/// Returns whether the target database may receive tables of several databases, or the source database is
+/// routed to several targets.
 fn is_shared(catalog: &Catalog, source: &TableName, target: &TableName) -> Result<bool, Failure> {
     Ok(catalog.rules.databases(source)?.len() > 1
         || catalog.rules.routes_to(target)
         || catalog.others_write_to(target))
 }
 
-/// What of a database of the target comes from the tables of this one of the source, by their names at the source; and what
-/// else there is, for people.
+/// Splits the objects of a target database. Returns the source names of the tables migrated from the `source`
+/// database, and descriptions of all other objects.
 fn brought(
     catalog: &Catalog,
     source: &TableName,
     target: &TableName,
-    there: &Contents,
+    existing: &Contents,
 ) -> Result<(Vec<TableName>, Vec<String>), Failure> {
     let mut known = HashMap::new();
     for name in catalog.tables_of(&source.schema) {
         if let Some(to) = catalog.rules.target_of(name)?.filter(|to| to.schema == target.schema) {
-            known.insert(there.folded(&to.table), name);
+            known.insert(existing.folded(&to.table), name);
         }
     }
-    let (mut own, mut beyond) = (Vec::new(), Vec::new());
-    for table in &there.tables {
-        match known.get(&there.folded(table)) {
-            Some(name) => own.push(TableName::clone(name)),
-            None => beyond.push(format!("table {}", dm_schema::quote_identifier(table))),
+    let (mut migrated, mut other_objects) = (Vec::new(), Vec::new());
+    for table in &existing.tables {
+        match known.get(&existing.folded(table)) {
+            Some(name) => migrated.push(TableName::clone(name)),
+            None => other_objects.push(format!("table {}", dm_schema::quote_identifier(table))),
         }
     }
-    beyond.extend(there.others.iter().cloned());
-    Ok((own, beyond))
+    other_objects.extend(existing.others.iter().cloned());
+    Ok((migrated, other_objects))
 }
 
-/// `CREATE DATABASE`, where another source may have made it.
+/// Adds IF NOT EXISTS to a CREATE DATABASE statement, because another source may have created the database.
+/// Returns other statements unchanged.
 pub fn if_absent(sql: &[u8]) -> Vec<u8> {
     let text = String::from_utf8_lossy(sql);
     let mut words = text.splitn(3, ' ');
     let (Some(create), Some(database), Some(rest)) = (words.next(), words.next(), words.next()) else {
         return sql.to_vec();
     };
-    let makes = create.eq_ignore_ascii_case("CREATE")
+    let creates = create.eq_ignore_ascii_case("CREATE")
         && ["DATABASE", "SCHEMA"].iter().any(|word| database.eq_ignore_ascii_case(word));
-    if !makes || rest.trim_start().to_ascii_uppercase().starts_with("IF ") {
+    if !creates || rest.trim_start().to_ascii_uppercase().starts_with("IF ") {
         return sql.to_vec();
     }
     format!("{create} {database} IF NOT EXISTS {rest}").into_bytes()
 }
 
-/// Whether a `CREATE DATABASE` makes what is there, as far as it says.
-fn makes(sql: &str, there: &Contents) -> bool {
+/// Returns whether an existing database has the character set and collation that a CREATE DATABASE statement
+/// specifies.
+fn makes(sql: &str, existing: &Contents) -> bool {
     let Ok(tokens) = tokenize(sql, SqlMode::default()) else { return false };
     let mut c = Cursor::new(&tokens);
     let mut same = true;
@@ -328,11 +335,11 @@ fn makes(sql: &str, there: &Contents) -> bool {
         same &= match collation {
             true => {
                 let name = charset::normalise_collation(&name);
-                let there = charset::normalise_collation(&there.collation);
-                // MariaDB's short names go with any character set.
-                there == name || (name.starts_with("uca") && there.ends_with(&name))
+                let existing = charset::normalise_collation(&existing.collation);
+                // MariaDB's short collation names apply to any character set.
+                existing == name || (name.starts_with("uca") && existing.ends_with(&name))
             }
-            false => charset::normalise_charset(&name) == charset::normalise_charset(&there.charset),
+            false => charset::normalise_charset(&name) == charset::normalise_charset(&existing.charset),
         };
     }
     same
@@ -343,8 +350,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_database_is_what_the_statement_makes_as_far_as_it_says() {
-        let there =
+    fn only_explicit_database_options_are_compared() {
+        let existing =
             Contents { charset: "utf8".to_owned(), collation: "utf8_bin".to_owned(), ..Contents::default() };
         for (sql, same) in [
             ("CREATE DATABASE `d`", true),
@@ -353,7 +360,7 @@ mod tests {
             ("CREATE DATABASE `d` CHARACTER SET = latin1", false),
             ("CREATE DATABASE `d` COLLATE utf8_general_ci", false),
         ] {
-            assert_eq!(makes(sql, &there), same, "{sql}");
+            assert_eq!(makes(sql, &existing), same, "{sql}");
         }
     }
 }

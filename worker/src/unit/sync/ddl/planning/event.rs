@@ -1,4 +1,4 @@
-//! What becomes of a DDL event at the target.
+//! Plans one DDL event: normalises it, routes it, and checks that the target will get the source's result.
 use dm_binlog::BinlogPosition;
 use dm_proto::error::Code;
 use dm_schema::{
@@ -36,7 +36,7 @@ use crate::{
     },
 };
 
-/// The statements to be executed at the target, and what the event leaves of the source's definitions.
+/// Returns the plan for a DDL event, or rejects an event that cannot be replicated safely.
 pub fn decide(
     facts: &Facts<'_>,
     txn: &TxnId,
@@ -51,40 +51,41 @@ pub fn decide(
     if_not_exists::settle(facts, &mut statement)?;
     let mut notes = Vec::from_iter(databases::remove_read_only(&mut statement));
     let original = (statement.statements.len() == 1).then_some(statement.sql.as_str());
-    let handled = handlings(&statement.statements, &catalog.rules, catalog.online())?;
-    let (mut left_out, mut removes) = (Vec::new(), Vec::new());
-    for (ordinal, (part, handling)) in statement.statements.iter().zip(&handled).enumerate() {
-        match handling {
+    let actions = handlings(&statement.statements, &catalog.rules, catalog.online())?;
+    let (mut skipped_ordinals, mut removes) = (Vec::new(), Vec::new());
+    for (ordinal, (part, action)) in statement.statements.iter().zip(&actions).enumerate() {
+        match action {
             Handling::CutOver(real) => is_known(facts, part, real, &statement, end)?,
             Handling::Begin => has_real(facts, part, &statement, end)?,
             Handling::Nothing if part.kind == DdlKind::CreateTable => {
-                let text = "the table is left out: by its name it belongs to an online schema change";
+                let text =
+                    "the table is not replicated: its name marks it as part of an online schema change";
                 notes.push(Note::warning(part.canonical(), text));
             }
             _ => {}
         }
-        if *handling != Handling::Ordinary {
+        if *action != Handling::Ordinary {
             continue;
         }
-        let of_database = part.subject().is_some_and(TableName::is_schema);
+        let is_database_ddl = part.subject().is_some_and(TableName::is_schema);
         let before = part.subject().and_then(|subject| catalog.get(subject));
         if skipped(part, original, &catalog.rules, before)? {
-            if of_database {
-                let text = "a filter leaves the database at the target as it is";
+            if is_database_ddl {
+                let text = "an event filter skips the statement, so the database on the target is unchanged";
                 notes.push(Note::info(part.canonical(), text));
             }
             continue;
         }
         check_made(facts, part, &mut notes)?;
-        if of_database {
-            // Looked at once it is known where it goes.
+        if is_database_ddl {
+            // Statements on databases are checked below, once they are routed.
             continue;
         }
         if let Some(other) = other_writer(facts, part)? {
             if !keeps_rows(catalog, part, &other, &mut notes) {
                 return Err(would_remove(&other, &statement, end).into());
             }
-            left_out.push(u32::try_from(ordinal).unwrap_or(u32::MAX));
+            skipped_ordinals.push(u32::try_from(ordinal).unwrap_or(u32::MAX));
         } else if let Some(target) = taken(facts, part)?.filter(|target| catalog.others_write_to(target)) {
             removes.push((target.schema, target.table));
         }
@@ -93,7 +94,7 @@ pub fn decide(
     let mut plan = routing::plan(&statement, catalog, txn, end, included, facts.dialect)?;
     plan.notes = notes;
     plan.pending.removes = removes;
-    plan.steps.retain(|step| !left_out.contains(&step.ordinal));
+    plan.steps.retain(|step| !skipped_ordinals.contains(&step.ordinal));
     databases::limit(facts, &mut plan, &statement, end)?;
     if !plan.steps.is_empty() {
         refuse_if_failed(&statement, end)?;
@@ -114,7 +115,8 @@ pub fn decide(
     }
 }
 
-/// The statement with everything written out that the source's server and session have implied: the target's may imply something else.
+/// Returns the statement with the implicit defaults of the source's server and session made explicit, because
+/// the target may have other defaults.
 pub fn written_out(facts: &Facts<'_>, statement: &Statement) -> Result<Statement, Stop> {
     let mut statement = statement.clone();
     default_charset::write_out(facts, &mut statement)?;
@@ -125,8 +127,11 @@ pub fn written_out(facts: &Facts<'_>, statement: &Statement) -> Result<Statement
     Ok(statement)
 }
 
-/// A server without atomic DDL also logs a statement that has failed in part. For example, MySQL 5.7 logs all tables of a
-/// DROP TABLE, including one that a foreign key has kept. The event does not record which part took effect.
+/// Rejects a statement that the source has logged with an error code.
+///
+/// A server without atomic DDL also logs a statement that has failed in part. For example, MySQL 5.7 logs all
+/// tables of a DROP TABLE, including one that a foreign key has kept. The event does not record which part
+/// took effect.
 fn refuse_if_failed(statement: &Statement, end: &BinlogPosition) -> Result<(), Stop> {
     /// A DROP TABLE with this error has dropped all of its tables that existed.
     const UNKNOWN_TABLE: u16 = 1051;
@@ -141,7 +146,8 @@ fn refuse_if_failed(statement: &Statement, end: &BinlogPosition) -> Result<(), S
     Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into())
 }
 
-/// A tool makes a shadow of a table that exists; another table only has a name like that, and would be left out.
+/// Rejects the creation of a shadow table whose original table is missing on the target. It is probably an
+/// ordinary table with a similar name, which would silently not be replicated.
 fn has_real(
     facts: &Facts<'_>,
     part: &DdlStatement,
@@ -155,18 +161,20 @@ fn has_real(
     if facts.target_text(&target, None)?.is_some() {
         return Ok(());
     }
-    let why = format!(
-        "by its name {shadow} is made in place of {real}, and there is no table {target} at the target"
+    let reason = format!(
+        "table {shadow} is named like the shadow table of an online schema change of {real}, but table \
+         {target} does not exist on the target"
     );
-    Err(refused(statement, end, &why)
+    Err(refused(statement, end, &reason)
         .workaround(
-            "If it is a table like any other, please give the task narrower `shadow-table-rules` or `online-ddl: false`; if \
-             it is to be left out, skip the statement.",
+            "To replicate it as an ordinary table, narrow `shadow-table-rules` or set `online-ddl: false` \
+             in the task file. To exclude it, skip the statement.",
         )
         .into())
 }
 
-/// A swap of a shadow whose making was not read: what altered it is not known, but perhaps the target has it.
+/// Rejects the cutover of an online schema change whose start the task has not read, unless the target table
+/// already has the source's columns and keys.
 fn is_known(
     facts: &Facts<'_>,
     part: &DdlStatement,
@@ -181,21 +189,23 @@ fn is_known(
     {
         return Ok(());
     }
-    let why = format!(
-        "the task has not seen how {shadow} was made and altered, and {target} at the target has other columns or keys than {real} has now"
+    let reason = format!(
+        "cannot complete the online schema change: the task has not seen the statements that created and \
+         altered {shadow}, and the columns or keys of {target} on the target differ from those of {real} \
+         on the source"
     );
-    Err(refused(statement, end, &why)
+    Err(refused(statement, end, &reason)
         .workaround(format!(
-            "Please replace the statement with the ALTER TABLE of {real} that the tool was given, or skip it where the target's \
-             table needs no change."
+            "Replace the statement with the ALTER TABLE of {real} that was passed to gh-ost or \
+             pt-online-schema-change. If the target table needs no change, skip the statement."
         ))
         .into())
 }
 
-/// Whether a table has the same columns and keys now at the source and at the target.
+/// Returns whether a source table and its target table currently have the same columns and keys.
 fn same_at_both_ends(facts: &Facts<'_>, name: &TableName, target: &TableName) -> Result<bool, Stop> {
     let Some(model) = facts.source_table(name)? else { return Ok(false) };
-    let Some(there) = facts.target_table(target)? else { return Ok(false) };
-    let there = facts.catalog.without_extracted(name, there.clone())?;
-    Ok(same_columns(model, &there) && same_keys(model, &there))
+    let Some(on_target) = facts.target_table(target)? else { return Ok(false) };
+    let on_target = facts.catalog.without_extracted(name, on_target.clone())?;
+    Ok(same_columns(model, &on_target) && same_keys(model, &on_target))
 }

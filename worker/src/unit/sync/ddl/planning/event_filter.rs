@@ -9,8 +9,10 @@ use crate::{
     failure::Failure, rules::Rules, transaction::assembler::short, unit::sync::tables::stored::StoredTable,
 };
 
-/// Whether event filters skip a statement. The target is not changed then; the source's definition is another one all the
-/// same. `original` is the event's whole text, where the statement is all of it; `table` the subject before it.
+/// Returns whether the binlog event filters skip a statement, and fails if a filter stops the task.
+///
+/// `original` is the event's text if the event has only this part. `table` is the changed table's definition
+/// before the statement.
 pub fn skipped(
     part: &DdlStatement,
     original: Option<&str>,
@@ -36,10 +38,13 @@ pub fn skipped(
     for event in of_table.filter(|_| !database) {
         verdicts.push(rules.events.decide(&subject.schema, &subject.table, event, &texts));
     }
-    let stop = |name: &str, why: &str| {
+    let stop = |name: &str, reason: &str| {
         Err(Failure::new(
             Code::FilterStops,
-            format!("filter `{name}`: {why}, origin SQL: [{}]", short(part.canonical())),
+            format!(
+                "event filter `{name}` stops the task: {reason}, origin SQL: [{}]",
+                short(part.canonical())
+            ),
         ))
     };
     let skip = verdicts.iter().find_map(|v| match v {
@@ -53,7 +58,8 @@ pub fn skipped(
                 return stop(
                     name,
                     &format!(
-                        "it asks what the statement changes in {subject}, whose definition before it is not known"
+                        "the filter depends on what the statement changes in table {subject}, whose \
+                         previous definition is unknown"
                     ),
                 );
             }
@@ -61,13 +67,15 @@ pub fn skipped(
         }
     }
     match skip {
-        Some(name) if verdicts.contains(&Verdict::Keep) => {
-            stop(name, "it skips one part of the statement and not the others, which can't be executed apart")
-        }
+        Some(name) if verdicts.contains(&Verdict::Keep) => stop(
+            name,
+            "the filter skips only some clauses of the statement, which cannot be executed separately",
+        ),
         skip => Ok(skip.is_some()),
     }
 }
 
+/// Returns a table's definition before and after an ALTER statement, or `None` if either cannot be computed.
 fn before_and_after(table: &StoredTable, part: &DdlStatement) -> Option<(TableModel, TableModel)> {
     let before = table.model().ok()?;
     let mut after = before.clone();

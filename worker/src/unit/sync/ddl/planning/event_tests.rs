@@ -23,8 +23,8 @@ use crate::{
     },
 };
 
-/// Decides about one statement with these answers of the servers.
-fn decided(sql: &str, version: &str, answers: &Answers) -> Result<Plan, Stop> {
+/// Plans one statement of a source with this version, using the given query results.
+fn decided(sql: &str, version: &str, cache: &Answers) -> Result<Plan, Stop> {
     let task = "name: t\ntask-mode: all\ntarget-database:\n  host: h\n  port: 1\n  user: u\nmysql-instances:\n  - source-id: s\n";
     let rules = Rules::new(&TaskConfig::parse(task).unwrap().subtasks[0]).unwrap();
     let catalog = Catalog::new(rules, Vec::new(), false, StoredTables::default());
@@ -34,7 +34,7 @@ fn decided(sql: &str, version: &str, answers: &Answers) -> Result<Plan, Stop> {
         dialect: &Dialect::between(Flavor::MySql, Flavor::MySql, KnownCollations::default()),
         target: &Profile::default(),
         task_time_zone: None,
-        answers,
+        answers: cache,
     };
     let statement = Statement {
         sql: sql.to_owned(),
@@ -65,15 +65,15 @@ fn t() -> TableName {
     TableName::new("d", "t")
 }
 
-fn question(decided: Result<Plan, Stop>) -> Question {
-    match decided {
+fn question(result: Result<Plan, Stop>) -> Question {
+    match result {
         Err(Stop::Ask(question)) => question,
         other => panic!("{other:?}"),
     }
 }
 
-fn refusal(decided: Result<Plan, Stop>) -> String {
-    match decided {
+fn refusal(result: Result<Plan, Stop>) -> String {
+    match result {
         Err(Stop::Refuse(failure)) => failure.error.message.clone(),
         other => panic!("{other:?}"),
     }
@@ -83,10 +83,10 @@ fn refusal(decided: Result<Plan, Stop>) -> String {
 fn a_plain_alter_table_needs_only_the_definition_on_the_target() {
     // The table may have stored generated columns, which a copy would compute again.
     let sql = "ALTER TABLE t ADD v INT";
-    let mut answers = Answers::default();
-    assert_eq!(question(decided(sql, "8.0.36", &answers)), Question::TargetTable(t()));
-    answers.target_tables.insert(t(), Some(table("CREATE TABLE t (id INT PRIMARY KEY)")));
-    let plan = decided(sql, "8.0.36", &answers).unwrap();
+    let mut cache = Answers::default();
+    assert_eq!(question(decided(sql, "8.0.36", &cache)), Question::TargetTable(t()));
+    cache.target_tables.insert(t(), Some(table("CREATE TABLE t (id INT PRIMARY KEY)")));
+    let plan = decided(sql, "8.0.36", &cache).unwrap();
     assert_eq!((plan.steps.len(), plan.notes.len()), (1, 0));
 }
 
@@ -99,46 +99,44 @@ fn a_plain_create_or_drop_needs_no_query() {
 }
 
 #[test]
-fn new_columns_with_values_of_each_server_are_for_empty_tables() {
+fn nondeterministic_defaults_require_an_empty_table() {
     let sql = "ALTER TABLE t ADD u CHAR(36) DEFAULT (uuid())";
-    let mut answers = Answers::default();
-    assert_eq!(question(decided(sql, "8.0.36", &answers)), Question::TargetTable(t()));
-    answers.target_tables.insert(t(), Some(table("CREATE TABLE t (id INT PRIMARY KEY)")));
-    assert_eq!(question(decided(sql, "8.0.36", &answers)), Question::TargetRows(t()));
-    answers.target_rows.insert(t(), false);
-    assert_eq!(decided(sql, "8.0.36", &answers).unwrap().steps.len(), 1);
-    answers.target_rows.insert(t(), true);
-    let why = refusal(decided(sql, "8.0.36", &answers));
-    assert!(why.contains("bin.000001") && why.contains("other values of u than at the source"), "{why}");
+    let mut cache = Answers::default();
+    assert_eq!(question(decided(sql, "8.0.36", &cache)), Question::TargetTable(t()));
+    cache.target_tables.insert(t(), Some(table("CREATE TABLE t (id INT PRIMARY KEY)")));
+    assert_eq!(question(decided(sql, "8.0.36", &cache)), Question::TargetRows(t()));
+    cache.target_rows.insert(t(), false);
+    assert_eq!(decided(sql, "8.0.36", &cache).unwrap().steps.len(), 1);
+    cache.target_rows.insert(t(), true);
+    let message = refusal(decided(sql, "8.0.36", &cache));
+    assert!(message.contains("bin.000001") && message.contains("different values in column u"), "{message}");
 }
 
 #[test]
-fn a_foreign_key_that_only_newer_servers_make_is_written_out() {
+fn inline_references_become_foreign_keys_only_for_newer_sources() {
     let sql = "CREATE TABLE c (p INT REFERENCES t)";
-    let mut answers = Answers::default();
-    answers
-        .source_tables
-        .insert(TableName::new("d", "c"), Some(table("CREATE TABLE c (p INT) ENGINE=InnoDB")));
+    let mut cache = Answers::default();
+    cache.source_tables.insert(TableName::new("d", "c"), Some(table("CREATE TABLE c (p INT) ENGINE=InnoDB")));
     let text = |plan: Plan| plan.text();
-    assert!(!text(decided(sql, "8.0.36", &answers).unwrap()).contains("REFERENCES"));
-    assert_eq!(question(decided(sql, "9.1.0", &answers)), Question::TargetTable(t()));
-    answers.target_tables.insert(t(), Some(table("CREATE TABLE t (id INT PRIMARY KEY)")));
-    let made = text(decided(sql, "9.1.0", &answers).unwrap());
-    assert!(made.contains("FOREIGN KEY (`p`) REFERENCES `d`.`t` (`id`)"), "{made}");
+    assert!(!text(decided(sql, "8.0.36", &cache).unwrap()).contains("REFERENCES"));
+    assert_eq!(question(decided(sql, "9.1.0", &cache)), Question::TargetTable(t()));
+    cache.target_tables.insert(t(), Some(table("CREATE TABLE t (id INT PRIMARY KEY)")));
+    let planned = text(decided(sql, "9.1.0", &cache).unwrap());
+    assert!(planned.contains("FOREIGN KEY (`p`) REFERENCES `d`.`t` (`id`)"), "{planned}");
 }
 
 #[test]
-fn a_database_with_tables_of_others_is_not_dropped() {
-    let mut answers = Answers::default();
+fn a_database_with_unrelated_tables_is_not_dropped() {
+    let mut cache = Answers::default();
     let sql = "DROP DATABASE d";
-    assert_eq!(question(decided(sql, "8.0.36", &answers)), Question::TargetDatabase("d".to_owned()));
-    answers.target_databases.insert("d".to_owned(), None);
-    let plan = decided(sql, "8.0.36", &answers).unwrap();
+    assert_eq!(question(decided(sql, "8.0.36", &cache)), Question::TargetDatabase("d".to_owned()));
+    cache.target_databases.insert("d".to_owned(), None);
+    let plan = decided(sql, "8.0.36", &cache).unwrap();
     assert!(plan.steps.is_empty() && plan.notes[0].text.contains("the target has no such database"));
-    answers.target_databases.insert("d".to_owned(), Some(Contents::default()));
-    assert_eq!(decided(sql, "8.0.36", &answers).unwrap().steps.len(), 1);
+    cache.target_databases.insert("d".to_owned(), Some(Contents::default()));
+    assert_eq!(decided(sql, "8.0.36", &cache).unwrap().steps.len(), 1);
     let holds = Contents { tables: vec!["theirs".to_owned()], ..Contents::default() };
-    answers.target_databases.insert("d".to_owned(), Some(holds));
-    let why = refusal(decided(sql, "8.0.36", &answers));
-    assert!(why.contains("table `theirs`"), "{why}");
+    cache.target_databases.insert("d".to_owned(), Some(holds));
+    let message = refusal(decided(sql, "8.0.36", &cache));
+    assert!(message.contains("table `theirs`"), "{message}");
 }

@@ -16,7 +16,8 @@ use crate::{
     },
 };
 
-/// Creates a table that a person has made at the target already.
+/// Returns whether a statement creates a table to which a route adds columns. The user must create such a
+/// table on the target in advance.
 pub fn made_by_hand(part: &DdlStatement, catalog: &Catalog) -> Result<bool, Failure> {
     if !matches!(part.kind, DdlKind::CreateTable | DdlKind::CreateTableLike) {
         return Ok(false);
@@ -24,7 +25,8 @@ pub fn made_by_hand(part: &DdlStatement, catalog: &Catalog) -> Result<bool, Fail
     part.subject().map_or(Ok(false), |name| catalog.rules.extracted(name).map(|e| !e.is_empty()))
 }
 
-/// Why a new name can't be given: the rows that are at the target have the values of the old one.
+/// Returns a failure if a rename would change the values that a route extracts from the table's name. The
+/// rows on the target hold the values of the old name.
 pub fn moves_values(part: &DdlStatement, catalog: &Catalog) -> Result<Option<Failure>, Failure> {
     let (Some(old), Some(new)) = (part.subject(), &part.new_name) else { return Ok(None) };
     let (before, after) = (catalog.rules.extracted(old)?, catalog.rules.extracted(&new.name)?);
@@ -41,7 +43,8 @@ pub fn moves_values(part: &DdlStatement, catalog: &Catalog) -> Result<Option<Fai
     Ok(Some(Failure::new(
         Code::ExtractRename,
         format!(
-            "{old} becomes {}, and the columns that its route fills have other values for the new name: {} before, {} after",
+            "cannot rename table {old} to {}: the columns that its route extracts from the name would \
+             change from {} to {}",
             new.name,
             text(&before),
             text(&after)
@@ -49,7 +52,8 @@ pub fn moves_values(part: &DdlStatement, catalog: &Catalog) -> Result<Option<Fai
     )))
 }
 
-/// The statement is not executed: the table has to be there, with the columns.
+/// Checks that the target already has a new table to which a route adds columns. The CREATE TABLE itself is
+/// not executed.
 pub fn check_made(facts: &Facts<'_>, part: &DdlStatement, notes: &mut Vec<Note>) -> Result<(), Stop> {
     let rules = &facts.catalog.rules;
     let Some(source) = part.subject() else { return Ok(()) };
@@ -60,7 +64,9 @@ pub fn check_made(facts: &Facts<'_>, part: &DdlStatement, notes: &mut Vec<Note>)
     if facts.target_text(&target, None)?.is_none() {
         return Err(no_extract_target(source, &target, &rules.extracted(source)?).into());
     }
-    let text = format!("{target} is not created: a route adds columns to it, and the target has it already");
+    let text = format!(
+        "skipping CREATE TABLE: a route adds columns to {target}, which already exists on the target"
+    );
     notes.push(Note::info(part.canonical(), text));
     Ok(())
 }

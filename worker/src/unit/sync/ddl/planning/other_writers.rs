@@ -1,4 +1,5 @@
-//! Whether a statement that removes or renames a table at the target would take along rows of another source table.
+//! Detects statements that would drop, truncate or rename a target table that also holds rows of another
+//! source table.
 use dm_binlog::BinlogPosition;
 use dm_schema::{
     TableName,
@@ -18,21 +19,23 @@ use crate::{
     },
 };
 
-/// Who else has rows in a table of the target, or may have.
+/// Another origin of rows in a target table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum OtherWriter {
     /// Another table of this source.
     Table(TableName),
     /// Other sources of the task, each with one of its tables.
     Sources(Vec<String>),
-    /// Other sources of the task that may have some by their rules, by their ids. What they have is not known yet.
+    /// The ids of other sources whose rules allow them to write to the table, and that have not reported
+    /// their tables yet.
     Silent(Vec<String>),
 }
 
-/// Whose rows a DROP, TRUNCATE or RENAME would take along; `None` when only the statement's own table can ever have written there.
+/// Returns the other writer whose rows a DROP, TRUNCATE or RENAME would affect, or `None` if only the
+/// statement's own table can have written to the target table.
 ///
-/// Missing input fails closed: a source that has not said what it has counts as one that has all that its rules allow. What one of them
-/// makes while the statement is decided is seen before it is executed, see `meanwhile.rs`.
+/// A source that has not reported its tables is assumed to have all that its rules allow.
+/// `cross_source_guard` catches the tables that another source creates during planning.
 pub fn other_writer(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<OtherWriter>, Stop> {
     match (part.subject(), taken(facts, part)?) {
         (Some(subject), Some(target)) => other_writer_to(facts, subject, &target),
@@ -40,11 +43,11 @@ pub fn other_writer(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<Oth
     }
 }
 
-/// The table of the target whose rows a statement removes or moves; `None`: it leaves them there.
+/// Returns the target table whose rows a statement removes or moves, if any.
 pub fn taken(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<TableName>, Stop> {
     let rules = &facts.catalog.rules;
     let removes = [DdlKind::DropTable, DdlKind::TruncateTable];
-    // Shards that are merged look at what is there first.
+    // For merged shards, the coordinator compares CREATE OR REPLACE with the existing table instead.
     let replaces = part.replaces() && !facts.catalog.merges_shards;
     let takes = removes.contains(&part.kind) || part.new_name.is_some() || replaces;
     let Some(subject) = part.subject().filter(|_| takes) else { return Ok(None) };
@@ -52,7 +55,7 @@ pub fn taken(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<TableName>
     if let Some(new) = &part.new_name
         && rules.target_of(&new.name)?.as_ref() == Some(&target)
     {
-        // Nothing moves at the target.
+        // Both names are routed to the same target table.
         return Ok(None);
     }
     if replaces && facts.target_text(&target, None)?.is_none() {
@@ -61,7 +64,7 @@ pub fn taken(facts: &Facts<'_>, part: &DdlStatement) -> Result<Option<TableName>
     Ok(Some(target))
 }
 
-/// Who else has rows in a table or database of the target, or may have, than this one of the source.
+/// Returns a table or source, other than `subject`, that may have rows in a target table or database.
 pub fn other_writer_to(
     facts: &Facts<'_>,
     subject: &TableName,
@@ -74,12 +77,12 @@ pub fn other_writer_to(
     if subject == target && !rules.routes_to(target) {
         return Ok(None);
     }
-    // Tables that exist at the source now, and those that it had when they were last written to.
+    // Include the tables that the source has dropped since, which the catalog still knows.
     let names = facts.source_table_names()?.iter().chain(facts.catalog.names());
     Ok(among(names, subject, target, rules)?.map(|name| OtherWriter::Table(name.clone())))
 }
 
-/// Other sources that have rows in a table or database of the target, or may have.
+/// Returns the task's other sources that may have rows in a target table or database.
 pub fn others_with(facts: &Facts<'_>, target: &TableName) -> Result<Option<OtherWriter>, Stop> {
     let Catalog { rules, others, merges_shards, .. } = facts.catalog;
     let others: Vec<&Rules> = others.iter().filter(|rules| rules.may_feed(target)).collect();
@@ -87,38 +90,40 @@ pub fn others_with(facts: &Facts<'_>, target: &TableName) -> Result<Option<Other
         return Ok(None);
     }
     if *merges_shards && others.iter().copied().chain([rules]).any(|rules| rules.routes_to(target)) {
-        // Rows of shards that are gone stay there as well.
+        // The current tables do not matter, because the rows of dropped shards stay in a merged table.
         let ids = others.iter().map(|rules| format!("source {}", rules.source_id));
         return Ok(Some(OtherWriter::Sources(ids.collect())));
     }
     let known = facts.other_sources()?;
-    let (mut having, mut silent) = (Vec::new(), Vec::new());
+    let (mut writers, mut not_started) = (Vec::new(), Vec::new());
     for rules in others {
         let id = &rules.source_id;
         let Some(source) = known.get(id).and_then(Option::as_ref) else {
-            silent.push(id.clone());
+            not_started.push(id.clone());
             continue;
         };
         for name in &source.tables {
             if rules.target_of(name)?.is_some_and(|to| is_in(&to, target)) {
-                having.push(format!("{name} of source {id}"));
+                writers.push(format!("{name} of source {id}"));
                 break;
             }
         }
     }
-    Ok(match (having.is_empty(), silent.is_empty()) {
-        (false, _) => Some(OtherWriter::Sources(having)),
-        (true, false) => Some(OtherWriter::Silent(silent)),
+    Ok(match (writers.is_empty(), not_started.is_empty()) {
+        (false, _) => Some(OtherWriter::Sources(writers)),
+        (true, false) => Some(OtherWriter::Silent(not_started)),
         (true, true) => None,
     })
 }
 
-/// Whether it is the table, or a table of the database; whatever their letter case, which the target may not tell apart.
+/// Returns whether `table` is the table `target` or belongs to the database `target`. Letter case is ignored,
+/// as the target may ignore it too.
 pub fn is_in(table: &TableName, target: &TableName) -> bool {
     table.schema.eq_ignore_ascii_case(&target.schema)
         && (target.is_schema() || table.table.eq_ignore_ascii_case(&target.table))
 }
 
+/// Returns the first of `names`, outside `subject`, that is routed to the table or database `target`.
 fn among<'n>(
     names: impl Iterator<Item = &'n TableName>,
     subject: &TableName,
@@ -135,7 +140,8 @@ fn among<'n>(
     Ok(None)
 }
 
-/// Whether a DROP or TRUNCATE of one shard leaves the table of all as it is, as in DM.
+/// Returns whether a statement drops or truncates a shard, and adds a warning if so. As in DM, the merged
+/// table keeps its rows.
 pub fn keeps_rows(
     catalog: &Catalog,
     part: &DdlStatement,
@@ -146,8 +152,9 @@ pub fn keeps_rows(
     if !catalog.merges_shards || !removes {
         return false;
     }
-    let text =
-        format!("a shard is dropped or emptied: its rows stay in the table that it shares with {other}");
+    let text = format!(
+        "skipping the DROP or TRUNCATE of a shard: its rows stay in the table that it shares with {other}"
+    );
     notes.push(Note::warning(part.canonical(), text));
     true
 }
@@ -162,28 +169,27 @@ impl std::fmt::Display for OtherWriter {
     }
 }
 
-/// The task stops at a statement that would take along rows of others.
+/// Builds the failure for a statement that would remove or move the rows of another writer.
 pub fn would_remove(other: &OtherWriter, statement: &Statement, end: &BinlogPosition) -> Failure {
-    const BY_HAND: &str = "remove the rows of this table at the target by hand, and skip the statement.";
-    let (whose, workaround) = match other {
-        OtherWriter::Table(_) => (format!("{other} has"), format!("Please {BY_HAND}")),
+    const DELETE_MANUALLY: &str = "Delete this table's rows on the target manually, then skip the statement.";
+    let (other_rows, workaround) = match other {
+        OtherWriter::Table(_) => (format!("holds rows of {other}"), DELETE_MANUALLY.to_owned()),
         OtherWriter::Sources(_) => (
-            format!("{other} has"),
-            format!("Please {BY_HAND} If the others' rows may go too, replace the statement with itself."),
+            format!("holds rows of {other}"),
+            format!("{DELETE_MANUALLY} To remove the other rows too, replace the statement with itself."),
         ),
         OtherWriter::Silent(ids) => (
+            format!("may hold rows of sources that have not started yet ({})", short(&ids.join(", "))),
             format!(
-                "other sources of the task may have by their rules ({}), which have not begun yet,",
-                short(&ids.join(", "))
-            ),
-            format!(
-                "Please execute `resume-task` once they run: then it is known what they have. If none of them has such a table, or is about to \
-                 make one, replace the statement with itself, and it is executed; otherwise {BY_HAND}"
+                "Run `resume-task` once those sources are running and have reported their tables. If none \
+                 of them has or is about to create such a table, replace the statement with itself to \
+                 execute it. Otherwise delete this table's rows on the target manually, then skip the \
+                 statement."
             ),
         ),
     };
-    let why = format!("it would also remove or move the rows that {whose} in the same table at the target");
-    let failure = refused(statement, end, &why).workaround(workaround);
-    // They may be about to begin.
+    let reason = format!("the statement would remove or move a target table that also {other_rows}");
+    let failure = refused(statement, end, &reason).workaround(workaround);
+    // Retry, because those sources may be about to start.
     if matches!(other, OtherWriter::Silent(_)) { failure.next(Next::Retry) } else { failure }
 }

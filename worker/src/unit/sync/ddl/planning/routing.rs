@@ -1,4 +1,4 @@
-//! DDL events: which statements concern us, their text for the target, what they leave of the definitions.
+//! Filters and routes the parts of a DDL event, and tracks their effect on the source's definitions.
 use dm_binlog::BinlogPosition;
 use dm_proto::error::Code;
 use dm_schema::{
@@ -33,11 +33,13 @@ use crate::{
     },
 };
 
-/// For sequences and what depends on them, at a target that has none.
-const NO_SEQUENCES: &str = "Please leave the sequence out with `ignore-tables` of the block-allow-list, or skip the statement. Where a column takes its \
-     values from one, replace the statement with one without that default: rows bring their values.";
+/// The workaround for a statement that needs sequences on a target without them.
+const NO_SEQUENCES: &str = "Exclude the sequence with `ignore-tables` in the block-allow-list, or skip the statement. If a column \
+ default uses the sequence, replace the statement with one without that default: replicated rows carry \
+ their own values.";
 
-/// Splits, filters and routes one event.
+/// Filters, routes and translates each part of a DDL event, and returns the resulting plan. `included`
+/// returns whether a stored definition already includes the event's change.
 pub fn plan(
     statement: &Statement,
     catalog: &Catalog,
@@ -48,10 +50,10 @@ pub fn plan(
 ) -> Result<Plan, Failure> {
     let mut effects = Effects::new(catalog);
     let mut steps = Vec::new();
-    let (mut remembered, mut keeps) = (false, false);
+    let (mut is_cutover, mut updates_online_change) = (false, false);
     let handlings = handlings(&statement.statements, &catalog.rules, catalog.online())?;
-    for (ordinal, (part, handling)) in statement.statements.iter().zip(handlings).enumerate() {
-        let refuse = |what: &str| refused(statement, end, what);
+    for (ordinal, (part, action)) in statement.statements.iter().zip(handlings).enumerate() {
+        let reject = |reason: &str| refused(statement, end, reason);
         let original = (statement.statements.len() == 1).then_some(statement.sql.as_str());
         effects.follow_charset(part);
         if !part.kind.is_ddl() {
@@ -61,8 +63,10 @@ pub fn plan(
             match part.kind {
                 DdlKind::Skip(_) => continue,
                 DdlKind::Unknown => match unrecognized(part, statement, catalog, dialect)? {
-                    Some(why) => {
-                        return Err(refuse(&format!("this statement is not known, and {why}")));
+                    Some(obstacle) => {
+                        return Err(reject(&format!(
+                            "cannot replicate a statement of an unknown kind: {obstacle}"
+                        )));
                     }
                     None => {
                         let mut session = session(statement);
@@ -75,40 +79,45 @@ pub fn plan(
                     }
                 },
                 _ if !part.tables.is_empty() && filtered(part, catalog)? => {
-                    if handling == Handling::Forget {
-                        effects.online_part(part, &handling, Vec::new(), statement.sql_mode, &included)?;
+                    if action == Handling::Forget {
+                        effects.online_part(part, &action, Vec::new(), statement.sql_mode, &included)?;
                     }
                     continue;
                 }
                 DdlKind::CreateTableSelect => {
-                    return Err(refuse("CREATE TABLE .. SELECT as a statement can't be replicated"));
+                    return Err(reject(
+                        "cannot replicate CREATE TABLE ... SELECT that was logged in statement format",
+                    ));
                 }
-                DdlKind::Unsupported(what) => return Err(refuse(what)),
-                _ => return Err(refuse("this statement can't be replicated")),
+                DdlKind::Unsupported(reason) => return Err(reject(reason)),
+                _ => return Err(reject("cannot replicate this kind of statement")),
             }
         }
         if statement.garbled
             && part.tables.iter().any(|t| t.to_string().contains(char::REPLACEMENT_CHARACTER))
         {
-            return Err(refuse("its names are in a character set that can't be read"));
+            return Err(reject(
+                "cannot decode the table names in the statement: the client character set is not supported",
+            ));
         }
-        match handling {
+        match action {
             Handling::Ordinary => {}
-            Handling::Refuse(why, workaround) => return Err(refuse(&why).workaround(workaround)),
-            handling => {
-                if let Handling::CutOver(real) = &handling
+            Handling::Refuse(obstacle, workaround) => return Err(reject(&obstacle).workaround(workaround)),
+            action => {
+                if let Handling::CutOver(real) = &action
                     && let Some(change) = effects.change(&part.tables[0])
                 {
-                    steps = swap(change, real, &effects, catalog, txn, dialect, &refuse)?;
-                    remembered = true;
+                    steps = swap(change, real, &effects, catalog, txn, dialect, &reject)?;
+                    is_cutover = true;
                 }
-                keeps |= matches!(handling, Handling::CutOver(_));
-                // Its text is not certain: the swap compares definitions.
-                let handling = match handling {
+                updates_online_change |= matches!(action, Handling::CutOver(_));
+                // The text was not decoded reliably. Stop tracking the change, so that the cutover compares
+                // definitions instead.
+                let action = match action {
                     Handling::Begin | Handling::Remember if statement.garbled => Handling::Forget,
-                    handling => handling,
+                    action => action,
                 };
-                effects.online_part(part, &handling, session(statement), statement.sql_mode, &included)?;
+                effects.online_part(part, &action, session(statement), statement.sql_mode, &included)?;
                 continue;
             }
         }
@@ -117,15 +126,18 @@ pub fn plan(
         }
         let before = part.subject().and_then(|s| effects.get(s));
         if skipped(part, original, &catalog.rules, before.as_ref())? {
-            // The target stays; the rows that follow are of the table that the source has now.
+            // The target stays unchanged, but later rows must be decoded with the source's new definition.
             effects.follow(part, statement.sql_mode, &included);
             continue;
         }
         if part.sequences != Sequences::None && !dialect.is_same() {
-            return Err(refuse("only a MariaDB target has sequences").workaround(NO_SEQUENCES));
+            return Err(reject(
+                "cannot replicate a statement that uses a sequence: only a MariaDB target supports sequences",
+            )
+            .workaround(NO_SEQUENCES));
         }
         if statement.garbled {
-            return Err(refuse("it is in a character set that can't be read"));
+            return Err(reject("cannot decode the statement: the client character set is not supported"));
         }
         if let Some(failure) = moves_values(part, catalog)? {
             return Err(failure);
@@ -144,9 +156,12 @@ pub fn plan(
         if let Some(new) = &part.new_name
             && catalog.rules.target_of(&new.name)? == subject_target
         {
-            // A shard's new name, which leads to the same table.
+            // Both names are routed to the same target table, so the target has nothing to rename.
             if !new.only {
-                return Err(refuse("it renames a table that keeps its name at the target, and does more"));
+                return Err(reject(
+                    "cannot replicate a statement that both alters and renames a table whose old and new \
+                 names are routed to the same target table",
+                ));
             }
             effects.apply(part, statement.sql_mode, &included)?;
             continue;
@@ -158,12 +173,12 @@ pub fn plan(
         effects.apply(part, statement.sql_mode, &included)?;
     }
     let pending = effects.pending(txn);
-    keeps |= pending.online.is_some();
-    Ok(Plan { keeps, remembered, ..Plan::new(steps, pending) })
+    updates_online_change |= pending.online.is_some();
+    Ok(Plan { keeps: updates_online_change, remembered: is_cutover, ..Plan::new(steps, pending) })
 }
 
-/// What an event leaves behind at the source that is not executed at the target as it stands. What can't be followed is
-/// looked up when rows come.
+/// Returns the changes that a skipped or replaced event has made to the source's definitions. A definition
+/// that cannot be updated is removed, and is read from the source when the table's next row arrives.
 pub fn left_behind(
     transaction: &Transaction,
     catalog: &Catalog,
@@ -172,7 +187,7 @@ pub fn left_behind(
 ) -> PendingDdl {
     let mut effects = Effects::new(catalog);
     let Some(statement) = &transaction.ddl else {
-        // Not understood: every table whose name stands somewhere in it may be another one now.
+        // The statement was not parsed, so any table whose name occurs in its text may have changed.
         let text = transaction.passed.to_lowercase();
         for name in catalog.names().filter(|n| !text.is_empty() && text.contains(&n.table.to_lowercase())) {
             effects.remove(name);
@@ -186,7 +201,7 @@ pub fn left_behind(
     for (number, part) in statement.statements.iter().enumerate().filter(|(_, p)| p.kind.is_ddl()) {
         effects.follow_charset(part);
         match handlings.get(number) {
-            // It is not remembered, but it has changed the shadow.
+            // The statement is not recorded for the cutover, but it has changed the shadow table.
             None | Some(Handling::Ordinary | Handling::Remember) => {}
             Some(Handling::Refuse(..)) => {
                 if let Some(subject) = part.subject() {
@@ -204,12 +219,13 @@ pub fn left_behind(
     effects.pending(txn)
 }
 
-/// Its subject passes the block-allow-list.
+/// Returns whether the table or database that a statement changes passes the block-allow-list.
 fn allowed(part: &DdlStatement, catalog: &Catalog) -> Result<bool, Failure> {
     part.subject().map_or(Ok(false), |s| catalog.rules.target_of(s).map(|t| t.is_some()))
 }
 
-/// All of it is filtered out, or nothing; a mixture has no meaning at the target.
+/// Returns whether the block-allow-list excludes a statement. Fails for a rename between an included and an
+/// excluded name, which has no equivalent on the target.
 fn filtered(part: &DdlStatement, catalog: &Catalog) -> Result<bool, Failure> {
     let Some(subject) = part.subject() else { return Ok(false) };
     let out = catalog.rules.target_of(subject)?.is_none();
@@ -218,13 +234,17 @@ fn filtered(part: &DdlStatement, catalog: &Catalog) -> Result<bool, Failure> {
     {
         return Err(Failure::new(
             Code::DdlUnparseable,
-            format!("a rename crosses the block-allow-list: {}", short(part.canonical())),
+            format!(
+                "cannot replicate a rename that crosses the block-allow-list, which includes only one of the \
+             two names: {}",
+                short(part.canonical())
+            ),
         ));
     }
     Ok(out)
 }
 
-/// Why a statement without a name can't be passed on; None where it can.
+/// Returns why a statement of an unknown kind cannot be sent to the target unchanged, or `None` if it can.
 fn unrecognized(
     part: &DdlStatement,
     statement: &Statement,
@@ -232,7 +252,7 @@ fn unrecognized(
     dialect: &Dialect,
 ) -> Result<Option<String>, Failure> {
     if statement.garbled {
-        return Ok(Some("it is in a character set that can't be read".to_owned()));
+        return Ok(Some("its client character set is not supported".to_owned()));
     }
     let mut failure = None;
     let targets = |name: &TableName| match name.is_schema() {
@@ -250,6 +270,6 @@ fn unrecognized(
     match (failure, decision) {
         (Some(failure), _) => Err(failure),
         (None, UnknownDecision::PassThrough) => Ok(None),
-        (None, UnknownDecision::Stop(why)) => Ok(Some(why)),
+        (None, UnknownDecision::Stop(reason)) => Ok(Some(reason)),
     }
 }

@@ -1,5 +1,5 @@
 //! Conversions that lose fractional seconds. MySQL rounds them and MariaDB truncates them. A `sql_mode` flag switches
-//! the behavior, but not for every type, and not on MySQL 5.7 and TiDB.
+//! the behaviour, but not for every type, and not on MySQL 5.7 and TiDB.
 use dm_binlog::Flavor;
 use dm_schema::{Column, TypeKind, ddl::defined_columns, quote_identifier};
 use dm_target::DdlStep;
@@ -12,7 +12,8 @@ use crate::unit::sync::ddl::{
 
 const MAX_DIGITS: u32 = 6;
 
-/// Keeps the flag that the target needs in the step's session, and reports a value that it would still convert differently.
+/// Keeps the `sql_mode` flag that makes the target round or truncate fractional seconds like the source.
+/// Returns a mismatch if a value would still differ.
 pub fn adapt(facts: &Facts<'_>, step: &mut DdlStep) -> Result<Option<Mismatch>, Stop> {
     let source_truncates = step.session.iter().any(|set| set == TRUNCATE_FRACTIONS);
     let can_truncate = !facts.target_is_tidb() && !facts.target_is_mysql_57();
@@ -50,7 +51,7 @@ pub fn adapt(facts: &Facts<'_>, step: &mut DdlStep) -> Result<Option<Mismatch>, 
         let query = format!("SELECT 1, 1 FROM {} WHERE {condition} LIMIT 1", table.quoted());
         if !facts.target_scan(query)?.is_empty() {
             let advice = format!(
-                "On the target, give the rows of {table} that match [{condition}] the {on_source} value, then execute \
+                "On the target, give the rows of {table} that match [{condition}] the {on_source} value, then run \
                  `resume-task`. If the values may differ, replace the statement with itself."
             );
             return Ok(Some(Mismatch { reason, advice }));
@@ -59,7 +60,7 @@ pub fn adapt(facts: &Facts<'_>, step: &mut DdlStep) -> Result<Option<Mismatch>, 
     Ok(None)
 }
 
-/// Whether a server in this mode rounds fractional seconds when it converts a value to a type.
+/// Returns whether a server in this mode rounds fractional seconds when it converts a value to type `to`.
 fn rounds((mariadb, truncating_mode): (bool, bool), to: TypeKind) -> bool {
     match to {
         TypeKind::DateTime | TypeKind::Timestamp | TypeKind::Time => !truncating_mode,
@@ -68,6 +69,7 @@ fn rounds((mariadb, truncating_mode): (bool, bool), to: TypeKind) -> bool {
     }
 }
 
+/// Returns whether the type is DATETIME, TIMESTAMP or TIME.
 fn has_time(kind: TypeKind) -> bool {
     matches!(kind, TypeKind::DateTime | TypeKind::Timestamp | TypeKind::Time)
 }
@@ -96,6 +98,7 @@ fn rounds_up(old: &Column, new: &Column) -> Option<String> {
     })
 }
 
+/// Returns whether a temporal column's default has excess fractional digits that would round up.
 fn default_rounds_up(column: &Column) -> bool {
     let fraction = column.default.as_deref().and_then(|default| default.rsplit_once('.'));
     let first_lost = fraction.and_then(|(_, fraction)| fraction.chars().nth(digits(column) as usize));

@@ -18,8 +18,8 @@ use crate::{
     },
 };
 
-/// Makes the target compute the columns again only if the source has. Returns a mismatch if that is unknown and affects
-/// a row. The step must already have its session for the target.
+/// Makes the target recompute time-zone-dependent stored columns only if the source has done so. Returns a
+/// mismatch if that is unknown and affects a row. The step must already have its session for the target.
 pub fn adapt(facts: &Facts<'_>, step: &mut DdlStep, statement: &Statement) -> Result<Option<Mismatch>, Stop> {
     let sql = String::from_utf8_lossy(&step.sql).into_owned();
     let (Some(name), Some(mut clauses)) = (table_of(step), AlterClauses::parse(&sql)) else {
@@ -79,7 +79,7 @@ pub fn adapt(facts: &Facts<'_>, step: &mut DdlStep, statement: &Statement) -> Re
     }))
 }
 
-/// Whether every server copies the table for this statement.
+/// Returns whether every server copies the table for this statement.
 fn requires_copy(sql: &str, table: &TableModel) -> bool {
     let tokens = tokenize(sql, SqlMode::default()).unwrap_or_default();
     tokens.iter().any(|token| token.is_word("COPY"))

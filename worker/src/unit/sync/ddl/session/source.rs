@@ -15,9 +15,9 @@ use dm_schema::{
 
 use crate::{transaction::assembler::Statement, unit::sync::ddl::tokens::is_any_keyword};
 
-/// What a table gets whose statement names no engine, or one that the source did not know either.
+/// Selects InnoDB for a statement that names no engine, or an engine that the source did not know either.
 pub const INNODB: &str = "SET default_storage_engine = InnoDB";
-/// MySQL rounds fractional seconds by default, and MariaDB truncates them. Each has a flag for the other behavior.
+/// MySQL rounds fractional seconds by default, and MariaDB truncates them. Each has a flag for the other behaviour.
 pub const TRUNCATE_FRACTIONS: &str =
     "SET sql_mode = CONCAT(@@sql_mode /*!80000 , ',TIME_TRUNCATE_FRACTIONAL' */)";
 pub const ROUND_FRACTIONS: &str =
@@ -94,7 +94,7 @@ const REPLAYED_MODES: [(u64, &str); 15] = [
     (ALLOW_INVALID_DATES, "ALLOW_INVALID_DATES"),
     (1 << 26, "ERROR_FOR_DIVISION_BY_ZERO"),
     (1 << 29, "HIGH_NOT_PRECEDENCE"),
-    // Without it an unknown engine becomes the default one, as at the source.
+    // Without this flag, an unknown engine falls back to the default engine, as on the source.
     (1 << 30, "NO_ENGINE_SUBSTITUTION"),
     (1 << 31, "PAD_CHAR_TO_FULL_LENGTH"),
 ];
@@ -153,6 +153,7 @@ pub fn session(statement: &Statement) -> Vec<String> {
     session
 }
 
+/// Builds the SET statement for the `sql_mode` flags that affect DDL.
 fn set_modes(mode: SqlMode) -> String {
     let names = REPLAYED_MODES.iter().filter(|(bit, _)| mode.bits() & bit != 0).map(|(_, name)| *name);
     let names = names.collect::<Vec<_>>().join(",");
@@ -161,12 +162,12 @@ fn set_modes(mode: SqlMode) -> String {
     let own = own.iter().filter(|(bit, _)| mode.is_mariadb() && mode.bits() & bit != 0);
     match own.map(|(_, name)| *name).collect::<String>().as_str() {
         "" => format!("SET sql_mode = '{names}'"),
-        // Other servers read a comment.
+        // Servers other than MariaDB ignore the executable comment.
         own => format!("SET sql_mode = CONCAT('{names}' /*M!100300 , '{own}' */)"),
     }
 }
 
-/// Returns the bits of flags that are newer than this program.
+/// Returns the `sql_mode` bits that this version does not know.
 pub fn unknown_modes(mode: SqlMode) -> u64 {
     let known_flags = if mode.is_mariadb() { 35 } else { 33 };
     mode.read_by(false).bits() >> known_flags << known_flags

@@ -52,6 +52,8 @@ pub fn with_target_sessions(
     Ok((plan, mismatch))
 }
 
+/// Replaces the step's `collation_connection` by the target's equivalent or closest collation. Removes the
+/// setting if the target cannot use it.
 fn translate_collation(facts: &Facts<'_>, step: &mut DdlStep) {
     let Some(name) = SessionVariable::CollationConnection.take_value(&mut step.session) else { return };
     if facts.target.converts_text {
@@ -96,7 +98,8 @@ fn set_unlogged_variables(facts: &Facts<'_>, step: &mut DdlStep, tokens: &[Token
     Ok(())
 }
 
-/// TiDB has only English names of months and days.
+/// Removes `lc_time_names` from the session for TiDB, which has only English names of months and days.
+/// Returns a mismatch if existing rows would be affected.
 fn check_locale(facts: &Facts<'_>, step: &mut DdlStep, tokens: &[Token<'_>]) -> Option<Mismatch> {
     if !facts.target_is_tidb() {
         return None;

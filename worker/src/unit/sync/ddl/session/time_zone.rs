@@ -48,7 +48,7 @@ pub fn adapt(
     let Some(source) = facts.time_zone(Side::Source, name)? else {
         return Ok(Some(Mismatch {
             reason: format!("the statement ran in time zone {name}, which the source no longer knows"),
-            advice: "Load the time zone tables on the source, then execute `resume-task`.".to_owned(),
+            advice: "Load the time zone tables on the source, then run `resume-task`.".to_owned(),
         }));
     };
     let now = i64::from(timestamp);
@@ -68,6 +68,7 @@ pub fn like_source_default(facts: &Facts<'_>) -> Result<Option<String>, Stop> {
     facts.time_zone(Side::Source, name)?.map_or(Ok(None), |source| with_same_rules(facts, name, source))
 }
 
+/// Returns a time zone name or fixed offset that has exactly the rules `source` on the target.
 fn with_same_rules(facts: &Facts<'_>, name: &str, source: &ZoneRules) -> Result<Option<String>, Stop> {
     if source.transitions.is_empty() {
         return Ok(Some(offset_text(source.initial_offset)));
@@ -80,10 +81,13 @@ fn with_same_rules(facts: &Facts<'_>, name: &str, source: &ZoneRules) -> Result<
     Ok(None)
 }
 
+/// Returns the time zone names to try on the target: the source's name, the task's `timezone`, and SYSTEM.
 fn candidate_names<'n>(facts: &Facts<'n>, name: &'n str) -> impl Iterator<Item = &'n str> + use<'n> {
     [Some(name), facts.task_time_zone, Some("SYSTEM")].into_iter().flatten()
 }
 
+/// Returns a target time zone in which the step has the source's result, or `None` if there is none. May
+/// shift the step's time literals to a fixed offset. `with_rows` includes the times in existing rows.
 fn choose(
     facts: &Facts<'_>,
     step: &mut DdlStep,
@@ -118,7 +122,7 @@ fn choose(
     for (span, local) in literals.into_iter().rev() {
         let period = instants(local);
         let own = source.offset_at(*period.start());
-        // Only the source's server knows what it made of a local time that a transition repeats or skips.
+        // Only the source knows how it has interpreted a local time that a transition repeats or skips.
         let is_unambiguous = source.agrees_with(&ZoneRules::fixed(own), &period);
         let Some(shifted) = local_text(local - own + offset).filter(|_| is_unambiguous) else {
             return Ok(None);
@@ -129,6 +133,8 @@ fn choose(
     Ok(Some(offset_text(offset)))
 }
 
+/// Returns the ways in which a step depends on the time zone. `with_rows` includes the conversion of existing
+/// rows.
 fn dependences(facts: &Facts<'_>, step: &DdlStep, with_rows: bool) -> Result<Vec<Dependence>, Stop> {
     let sql = String::from_utf8_lossy(&step.sql);
     let alters = sql.get(..5).is_some_and(|verb| verb.eq_ignore_ascii_case("ALTER"));
@@ -147,6 +153,7 @@ fn dependences(facts: &Facts<'_>, step: &DdlStep, with_rows: bool) -> Result<Vec
     Ok(found)
 }
 
+/// Returns the times that a step converts between local time and UTC, scanning the target table if necessary.
 fn conversions(
     facts: &Facts<'_>,
     step: &DdlStep,
@@ -186,13 +193,14 @@ fn times_by_day(table: &TableName, column: &str) -> String {
     )
 }
 
+/// Builds the explanation and the workaround for a source time zone that the target cannot reproduce.
 fn mismatch(zone: &str, table: Option<&TableName>) -> Mismatch {
     let table = table.map(ToString::to_string).unwrap_or_default();
-    let name_it = match zone {
+    let next_step = match zone {
         "SYSTEM" => {
             "set `timezone` in the task file to the name of the source's system time zone, and restart the task"
         }
-        _ => "then execute `resume-task`",
+        _ => "then run `resume-task`",
     };
     Mismatch {
         reason: format!(
@@ -200,7 +208,7 @@ fn mismatch(zone: &str, table: Option<&TableName>) -> Mismatch {
              same offsets at the times that the statement converts"
         ),
         advice: format!(
-            "Load the time zone tables on the target (`mysql_tzinfo_to_sql /usr/share/zoneinfo | mysql mysql`), {name_it}. \
+            "Load the time zone tables on the target (`mysql_tzinfo_to_sql /usr/share/zoneinfo | mysql mysql`), {next_step}. \
              If the values may differ by the change of the offset, replace the statement with itself."
         ),
     }

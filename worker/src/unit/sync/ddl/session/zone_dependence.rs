@@ -27,7 +27,7 @@ pub enum Dependence {
     /// A local time that is converted to an instant, as seconds since 1970. `span` is the literal's text from the opening
     /// quote up to its fractional seconds.
     Literal { span: Range<usize>, local: i64 },
-    /// A constant that is converted and that is not understood.
+    /// A converted constant that cannot be parsed.
     Constant,
     /// Existing rows get the statement's time as a local time.
     Now,
@@ -92,7 +92,7 @@ fn constant(c: &mut Cursor<'_, '_>) -> Option<Dependence> {
     })
 }
 
-/// Reads `YYYY-MM-DD` or `YYYY-MM-DD hh:mm:ss`.
+/// Parses `YYYY-MM-DD` or `YYYY-MM-DD hh:mm:ss` as seconds since 1970, without a time zone.
 fn parse_local(text: &str) -> Option<i64> {
     let (year, rest) = text.split_once('-').filter(|(year, _)| year.len() == 4)?;
     let fields =
@@ -150,7 +150,7 @@ pub fn of_rows(sql: &str, before: &TableModel) -> Vec<Dependence> {
     found
 }
 
-/// Whether the value of a generated column of `table` depends on the session's time zone.
+/// Returns whether the value of a generated column of `table` depends on the session's time zone.
 pub fn depends_on_zone(column: &Column, table: &TableModel) -> bool {
     let mut found = Vec::new();
     of_expression(&column.expression.0, column, table, &[], &mut found);
@@ -188,6 +188,7 @@ fn of_expression(
     }
 }
 
+/// Returns the time zone dependence of converting a column's existing values.
 fn values_of(column: &Column) -> Dependence {
     Dependence::Column { name: column.name.clone(), is_timestamp: is_timestamp(column) }
 }

@@ -1,5 +1,5 @@
-//! A DDL of a table that becomes one with others at the target: when its turn comes, it is looked at together with all others, and what of
-//! it the target needs now is executed. See `docs/decisions/019-shard-merge.md`.
+//! Waits for a shard DDL's turn. The leader grants the turn to one shard of a target table at a time. During
+//! its turn, the statement is compared with all other shards and reduced to what the target needs.
 use std::time::Duration;
 
 use dm_proto::{
@@ -30,14 +30,15 @@ use crate::{
     },
 };
 
-/// How often the target's table is looked at while a DDL waits: a person may have altered it by hand.
+/// How often a blocked statement rereads the target table, which the operator may have altered manually.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);
 
-/// What a decision was made of.
+/// The other shards and the target's definition when a statement was blocked. A change to either triggers a
+/// new decision.
 type Basis = (Vec<ShardGroup>, Option<String>);
 
-/// Before the first event: from now on the others' DDL take this source's shards into account. A DDL at which the source stood
-/// before is met again, unless it is applied.
+/// Reports this source's shards before the first event, so that the DDL of other sources takes them into
+/// account. A statement that blocked the previous attempt is reported as waiting unless it has been applied.
 pub async fn register_shards(context: &SubtaskContext, state: &mut ApplyState<'_>) -> Result<(), Failure> {
     if !state.catalog().merges_shards {
         return Ok(());
@@ -57,8 +58,9 @@ pub async fn register_shards(context: &SubtaskContext, state: &mut ApplyState<'_
     }
     state.stage_changed_definitions().await;
     let executed = state.target().executed();
-    let stood = context.desired.borrow().as_ref().and_then(|d| d.shards.as_ref()?.turn.as_ref()?.ddl.clone());
-    let open = stood.filter(|ddl| !executed.contains_text(&ddl.transaction));
+    let previous_ddl =
+        context.desired.borrow().as_ref().and_then(|d| d.shards.as_ref()?.turn.as_ref()?.ddl.clone());
+    let open = previous_ddl.filter(|ddl| !executed.contains_text(&ddl.transaction));
     state.publish_shards(open.map(|ddl| ShardDdl { waits: true, ..ddl }))
 }
 
@@ -89,7 +91,8 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         Self { context, state, runner, operators }
     }
 
-    /// Leaves of the plan what the target needs now. False: the run is to end, and the transaction is met again.
+    /// Waits for the statement's turn, and reduces the plan to what the merged target table needs. Returns at
+    /// once if the statement changes no merged table.
     pub async fn coordinate_shard_ddl(
         &mut self,
         plan: &mut Plan,
@@ -106,18 +109,20 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             return Ok(Coordination::Ready);
         };
         self.state.drain_table(table_number(&request.target)).await?;
-        let agreed = self.wait_for_turn(&mut request, plan, transaction).await;
-        // Others may have altered the target's table meanwhile.
+        let outcome = self.wait_for_turn(&mut request, plan, transaction).await;
+        // Discard the cached row writers, because other shards may have altered the target table during the
+        // wait.
         self.state.tables_mut().replace_of(&[lower(&request.target)], no_effects(txn));
-        if !matches!(agreed, Ok(Coordination::Ready)) {
-            // Others go first.
+        if !matches!(outcome, Ok(Coordination::Ready)) {
+            // Release the turn, so that other shards can continue.
             request.asked.waits = true;
             self.state.publish_shards(Some(request.asked))?;
         }
-        agreed
+        outcome
     }
 
-    /// The shard and its table at the target, where a statement changes a merged one.
+    /// Builds the request for a turn. Returns `None` unless the plan creates or alters exactly one merged
+    /// table.
     async fn request(
         &mut self,
         plan: &Plan,
@@ -129,9 +134,10 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         let Some(object) = plan.steps.first().and_then(|step| step.objects.first()) else { return Ok(None) };
         let Some(table) = &object.table else { return Ok(None) };
         let target = TableName::new(&object.schema, table);
-        let alone = plan.steps.iter().all(|step| matches!(step.objects.as_slice(), [one] if one == object));
-        let known = statement.statements.iter().all(|part| kinds.contains(&part.kind));
-        if !alone || !known || !self.state.catalog().is_merged(&target) {
+        let has_one_table =
+            plan.steps.iter().all(|step| matches!(step.objects.as_slice(), [one] if one == object));
+        let is_supported = statement.statements.iter().all(|part| kinds.contains(&part.kind));
+        if !has_one_table || !is_supported || !self.state.catalog().is_merged(&target) {
             return Ok(None);
         }
         let mut shard = None;
@@ -145,14 +151,14 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         let mut after =
             plan.pending.after.iter().find(|t| t.name() == shard).cloned().or_else(|| before.clone());
         if after.is_none() && !plan.steps.iter().any(|s| creates_table(&String::from_utf8_lossy(&s.sql))) {
-            // As it is now: what has to be remembered of the statement needs a place.
+            // The merge state is stored with a definition, so fall back to the source's current one.
             after = self.state.tables_mut().servers.at_source(&shard).await?;
             if let Some(after) = &mut after {
                 after.merge.unchecked = true;
             }
         }
         if let (Some(after), Some(before)) = (&mut after, before) {
-            // Also where a tool has made the table anew.
+            // Keep the merge state even if an online schema change has recreated the table.
             after.merge = before.merge;
         }
         let (_, applied) = self.context.status.sync.places();
@@ -164,10 +170,10 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             }
             None => String::new(),
         };
-        let former = self.context.status.shard_ddl().filter(|ddl| ddl.transaction == txn.to_string());
-        let asked = ShardDdl {
+        let previous = self.context.status.shard_ddl().filter(|ddl| ddl.transaction == txn.to_string());
+        let report = ShardDdl {
             transaction: txn.to_string(),
-            round: former.map_or(1, |ddl| ddl.round + 1),
+            round: previous.map_or(1, |ddl| ddl.round + 1),
             schema: shard.schema.clone(),
             table: shard.table.clone(),
             target_schema: target.schema.clone(),
@@ -178,9 +184,11 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
             reason: String::new(),
         };
         let zone = plan.steps.iter().find_map(|step| SessionVariable::TimeZone.find_statement(&step.session));
-        Ok(Some(Request { shard, target, after, zone: zone.map(str::to_owned), asked }))
+        Ok(Some(Request { shard, target, after, zone: zone.map(str::to_owned), asked: report }))
     }
 
+    /// Requests turns from the leader until the statement can run or the subtask stops. Fails with a
+    /// retryable error if a binlog operator is set for the statement in the meantime.
     async fn wait_for_turn(
         &mut self,
         request: &mut Request,
@@ -188,37 +196,41 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         transaction: &Transaction,
     ) -> Result<Coordination, Failure> {
         let mut desired = self.context.desired.clone();
-        let mut basis: Option<Basis> = None;
+        let mut inputs: Option<Basis> = None;
         self.state.publish_shards(Some(request.asked.clone()))?;
         loop {
             let turn = desired.borrow_and_update().as_ref().and_then(|d| d.shards.as_ref()?.turn.clone());
             let turn =
                 turn.filter(|t| t.ddl.as_ref().is_some_and(|d| d.transaction == request.asked.transaction));
             if let Some(turn) = turn {
-                let answers = turn.ddl.as_ref().is_some_and(|ddl| ddl.round == request.asked.round);
+                let is_current_round = turn.ddl.as_ref().is_some_and(|ddl| ddl.round == request.asked.round);
                 if request.asked.waits {
-                    let news = basis.as_ref().is_none_or(|(others, _)| *others != turn.others);
-                    if news || turn.verdict() != ShardVerdict::ShardOpen {
+                    let shards_changed = inputs.as_ref().is_none_or(|(others, _)| *others != turn.others);
+                    if shards_changed || turn.verdict() != ShardVerdict::ShardOpen {
                         self.ask_again(request)?;
                     }
-                } else if turn.granted && answers && self.take_turn(request, plan, turn, &mut basis).await? {
+                } else if turn.granted
+                    && is_current_round
+                    && self.take_turn(request, plan, turn, &mut inputs).await?
+                {
                     return Ok(Coordination::Ready);
                 }
             }
             let gtid = transaction.gtid.as_ref();
-            let word = self.operators.refresh().and_then(|list| {
+            let operator = self.operators.refresh().and_then(|list| {
                 [transaction.position(), &transaction.start].into_iter().find_map(|at| find(list, at, gtid))
             });
-            if word.is_some() {
-                let message = "an operator was set for a DDL that waits for other shards";
+            if operator.is_some() {
+                let message = "restarting the subtask to apply the binlog operator that was set for a DDL statement \
+                 waiting for other shards";
                 return Err(Failure::new(Code::ShardOperator, message).next(Next::Retry));
             }
             tokio::select! {
                 changed = desired.changed() => if changed.is_err() { return Ok(Coordination::Interrupted) },
                 () = self.context.drain.cancelled() => return Ok(Coordination::Interrupted),
                 () = tokio::time::sleep(LOOK_AGAIN), if request.asked.waits => {
-                    let now = self.shown(request).await?;
-                    if basis.as_ref().is_none_or(|(_, create)| *create != now) {
+                    let current = self.shown(request).await?;
+                    if inputs.as_ref().is_none_or(|(_, create)| *create != current) {
                         self.ask_again(request)?;
                     }
                 }
@@ -226,50 +238,54 @@ impl<'s, 'a> ShardCoordinator<'s, 'a> {
         }
     }
 
+    /// Asks the leader for another turn for a blocked statement.
     fn ask_again(&mut self, request: &mut Request) -> Result<(), Failure> {
-        let asked = &mut request.asked;
-        (asked.round, asked.waits) = (asked.round + 1, false);
-        asked.reason.clear();
-        self.state.publish_shards(Some(asked.clone()))
+        let report = &mut request.asked;
+        (report.round, report.waits) = (report.round + 1, false);
+        report.reason.clear();
+        self.state.publish_shards(Some(report.clone()))
     }
 
+    /// Returns the merged table's `SHOW CREATE TABLE` without its AUTO_INCREMENT counter.
     async fn shown(&mut self, request: &Request) -> Result<Option<String>, Failure> {
         let create =
             self.state.tables_mut().servers.target.read_in(&request.target, request.zone.as_deref()).await?;
         Ok(create.map(|create| without_counter(&create)))
     }
 
-    /// It is its turn: nobody else changes the target's table, nor the shards' definitions. False: it has to wait.
+    /// Decides the statement during its turn, in which no other source changes the target table or the shard
+    /// definitions. Returns `true` after updating the plan, or `false` if the statement must wait for other
+    /// shards.
     async fn take_turn(
         &mut self,
         request: &mut Request,
         plan: &mut Plan,
         turn: ShardTurn,
-        basis: &mut Option<Basis>,
+        inputs: &mut Option<Basis>,
     ) -> Result<bool, Failure> {
         let (ddl, verdict) = (request.asked.ddl.clone(), turn.verdict());
         if verdict != ShardVerdict::ShardOpen {
-            warn!(shard = %request.shard, %ddl, verdict = verdict.as_str_name(), "a person has decided what becomes of a shard's DDL");
+            warn!(shard = %request.shard, %ddl, verdict = verdict.as_str_name(), "applying the operator's decision on a shard DDL");
         }
-        let why =
+        let reason =
             match self.runner.run(self.state, |facts| in_turn(facts, request, &plan.steps, &turn)).await? {
                 Decided::Runs(decision) => {
                     decision.enter(plan, request, self.state.catalog())?;
                     let now = plan.text();
-                    info!(shard = %request.shard, %ddl, %now, "a shard's DDL has its turn");
+                    info!(shard = %request.shard, %ddl, %now, "shard DDL is ready to execute");
                     return Ok(true);
                 }
-                Decided::Waits(why) => why,
+                Decided::Waits(reason) => reason,
             };
-        let message = format!("{ddl} of {}: {why}", request.shard);
+        let message = format!("cannot apply {ddl} of shard {}: {reason}", request.shard);
         if self.context.subtask.shard_mode == Some(ShardMode::Optimistic { strict: true }) {
-            request.asked.reason = why;
+            request.asked.reason = reason;
             return Err(Failure::new(Code::ShardConflict, message));
         }
-        warn!(%message, "a shard's DDL waits for others");
-        (request.asked.waits, request.asked.reason) = (true, why);
+        warn!(%message, "shard DDL is waiting for other shards");
+        (request.asked.waits, request.asked.reason) = (true, reason);
         self.state.publish_shards(Some(request.asked.clone()))?;
-        *basis = Some((turn.others, self.shown(request).await?));
+        *inputs = Some((turn.others, self.shown(request).await?));
         Ok(false)
     }
 }

@@ -1,4 +1,4 @@
-//! What becomes of a DDL of a merged shard that has its turn.
+//! Decides what the target executes for a shard's DDL statement during its turn.
 use dm_proto::worker::{ShardDdl, ShardGroup, ShardTurn, ShardVerdict};
 use dm_schema::{
     Merge, MergeNotes, MergeTurn, OtherShard, SourceOf, SqlMode, TableDefaults, TableModel, TableName,
@@ -18,34 +18,37 @@ use crate::{
     },
 };
 
-/// One shard's statement, while it is decided what becomes of it.
+/// A shard's DDL statement that awaits a decision.
 pub struct Request {
     pub shard: TableName,
     pub target: TableName,
-    /// The shard's definition after it, as far as it is known.
+    /// The shard's definition after the statement, if known.
     pub after: Option<StoredTable>,
-    /// The statement that sets the time zone in which its defaults are meant.
+    /// The SET statement for the time zone in which the statement's TIMESTAMP defaults are written.
     pub zone: Option<String>,
+    /// The statement as it is reported to the leader.
     pub asked: ShardDdl,
 }
 
+/// The result of one turn.
 pub enum Decided {
     Runs(Decision),
-    /// For this reason it has to wait.
+    /// The statement must wait for other shards, for this reason.
     Waits(String),
 }
 
-/// What runs at the target, and what is remembered.
+/// The SQL to execute on the target, and the merge state to store.
 pub struct Decision {
-    /// Of each statement what is executed; `None`: all of them are, as they are.
+    /// The new SQL of each step, or `None` for a skipped step. Without the list, all steps run unchanged.
     run: Option<Vec<Option<String>>>,
-    /// `None`: they stay.
+    /// The shard's new merge state, or `None` if it is unchanged.
     notes: Option<MergeNotes>,
-    /// Columns that have another name at the target than before.
+    /// The old and new names of the columns that are renamed on the target.
     renames: Vec<(String, String)>,
 }
 
-/// Looks at the statements together with all other shards, of which none changes meanwhile.
+/// Decides whether a shard's DDL can run, and in which form, from the other shards and the operator's
+/// verdict. The caller must hold the turn, so that no shard changes.
 pub fn in_turn(
     facts: &Facts<'_>,
     request: &Request,
@@ -62,14 +65,14 @@ pub fn in_turn(
         let run = Some(vec![None; steps.len()]);
         let mut renames: Vec<_> = renames().collect();
         if let Some(create) = create {
-            // What another source has had executed counts for this one's other shards as well.
-            let there = StoredTable::of(&request.target, create).model()?;
-            renames.retain(|(from, to)| there.column(from).is_none() && there.column(to).is_some());
+            // A rename that another source has executed also applies to this source's other shards.
+            let on_target = StoredTable::of(&request.target, create).model()?;
+            renames.retain(|(from, to)| on_target.column(from).is_none() && on_target.column(to).is_some());
         }
         return Ok(Decided::Runs(Decision { run, notes: Some(notes), renames }));
     }
     let Some(create) = create else {
-        // The first shard makes it.
+        // The first shard creates the target table.
         let notes = Some(notes_of(request.after.as_ref()));
         return Ok(Decided::Runs(Decision { run: None, notes, renames: Vec::new() }));
     };
@@ -77,14 +80,15 @@ pub fn in_turn(
     Ok(match judge(facts.catalog, request, steps, &create, (others, &numbers))? {
         Ok(decision) => Decided::Runs(decision),
         Err(_) if verdict == ShardVerdict::ShardExec => {
-            // The target says what is wrong with it.
+            // The operator has forced the execution, so the target reports any conflict.
             Decided::Runs(Decision { run: None, notes: None, renames: renames().collect() })
         }
-        Err(why) => Decided::Waits(why),
+        Err(reason) => Decided::Waits(reason),
     })
 }
 
-/// What of each statement is executed, or why the DDL has to wait.
+/// Merges the steps with the target's definition `create` and the other shards. The inner error is the reason
+/// why the statement must wait.
 fn judge(
     catalog: &Catalog,
     request: &Request,
@@ -93,23 +97,23 @@ fn judge(
     (others, turn): (&[ShardGroup], &MergeTurn),
 ) -> Result<Result<Decision, String>, Failure> {
     let target = StoredTable::of(&request.target, create.to_owned()).model()?;
-    let filled = catalog.rules.extracted(&request.shard)?;
-    let filled: Vec<String> = filled.into_iter().map(|e| e.column).collect();
+    let extracted = catalog.rules.extracted(&request.shard)?;
+    let extracted: Vec<String> = extracted.into_iter().map(|e| e.column).collect();
     let mut notes = notes_of(catalog.get(&request.shard));
     let mut after = request.after.clone();
-    if let Some(made) = after.as_mut().filter(|_| catalog.get(&request.shard).is_none()) {
-        // It is made as the others were, before a column got another name.
+    if let Some(new_shard) = after.as_mut().filter(|_| catalog.get(&request.shard).is_none()) {
+        // A new shard may still use the old names of columns that were renamed on the target.
         for (from, to) in renamed(catalog, &request.target)? {
             if target.column(from).is_none() {
-                made.rename_at_target(from, to)?;
+                new_shard.rename_at_target(from, to)?;
             }
         }
-        notes.renamed.clone_from(&made.merge.renamed);
+        notes.renamed.clone_from(&new_shard.merge.renamed);
     }
     let after = after.as_ref().map(StoredTable::written).transpose()?;
-    let ask = |others: Vec<OtherShard>| -> Result<Decision, String> {
+    let try_merge = |others: Vec<OtherShard>| -> Result<Decision, String> {
         let notes = notes.clone();
-        let merge = Merge::new(target.clone(), create, others, filled.clone(), notes);
+        let merge = Merge::new(target.clone(), create, others, extracted.clone(), notes);
         let mut merge = merge.in_turn(turn.clone());
         let mut run = Vec::with_capacity(steps.len());
         for step in steps {
@@ -125,39 +129,43 @@ fn judge(
         Ok(Decision { run: Some(run), notes: Some(merge.into_notes()), renames })
     };
     let own = &catalog.rules.source_id;
-    let decided = ask(others.iter().map(|group| other(group, others, own)).collect());
-    let Err(why) = decided else { return Ok(decided) };
-    // Shards of the same source come later in the same binlog.
+    let decided = try_merge(others.iter().map(|group| other(group, others, own)).collect());
+    let Err(reason) = decided else { return Ok(decided) };
+    // Waiting cannot resolve a conflict with a shard of this source, whose DDL comes later in the blocked
+    // binlog.
     let without_own = others.iter().filter(|group| group.source_id != *own);
-    Ok(Err(match ask(without_own.map(|group| other(group, others, own)).collect()) {
+    Ok(Err(match try_merge(without_own.map(|group| other(group, others, own)).collect()) {
         Ok(_) => format!(
-            "{why}; it comes later in the binlog of the same source, so that this does not end by itself"
+            "{reason}; waiting cannot resolve this, because that shard's DDL comes later in the binlog of \
+             the same source"
         ),
-        Err(_) => why,
+        Err(_) => reason,
     }))
 }
 
+/// Returns whether the SQL is a CREATE TABLE statement.
 pub fn creates_table(sql: &str) -> bool {
     let kinds = [DdlKind::CreateTable, DdlKind::CreateTableLike];
     parse(sql, SqlMode::default(), "").is_ok_and(|parts| parts.iter().any(|part| kinds.contains(&part.kind)))
 }
 
-fn other(group: &ShardGroup, all: &[ShardGroup], own: &str) -> OtherShard {
+/// Converts a group of shards from the leader's report to the input of the merge.
+fn other(group: &ShardGroup, all: &[ShardGroup], own_source_id: &str) -> OtherShard {
     let parse = |shape: &str| {
         let shape = Some(shape).filter(|shape| !shape.is_empty())?;
         TableModel::parse_create(shape, SqlMode::default(), "", &TableDefaults::default()).ok()
     };
-    let ours = group.source_id == own;
-    let standing = all.iter().find(|other| other.at_ddl && other.source_id == group.source_id);
+    let ours = group.source_id == own_source_id;
+    let blocked = all.iter().find(|other| other.at_ddl && other.source_id == group.source_id);
     OtherShard {
         name: match group.tables.as_slice() {
-            [] => format!("source {}, of which nothing is known yet,", group.source_id),
+            [] => format!("source {} (which has not reported its shards yet)", group.source_id),
             tables => format!("{} of source {}", tables.join(", "), group.source_id),
         },
         shape: parse(&group.shape),
         stopped: group.at_ddl,
         ours: ours || group.stopped,
-        source: match standing.and_then(|standing| parse(&standing.shape)) {
+        source: match blocked.and_then(|blocked| parse(&blocked.shape)) {
             _ if ours => SourceOf::Same,
             Some(after) => SourceOf::Stands(after),
             None => SourceOf::Goes,
@@ -165,16 +173,18 @@ fn other(group: &ShardGroup, all: &[ShardGroup], own: &str) -> OtherShard {
     }
 }
 
+/// Returns the merge state that is stored with a shard's definition, or an empty state.
 pub fn notes_of(stored: Option<&StoredTable>) -> MergeNotes {
     let merge = stored.map(|stored| stored.merge.clone()).unwrap_or_default();
-    // What nobody knows may have been just now.
+    // An unknown time counts as the most recent one.
     let when = |column: &String| merge.left_when.get(column).copied().unwrap_or(u64::MAX);
     let left = merge.left.iter().map(|column| (column.clone(), when(column))).collect();
     MergeNotes { loose: merge.loose, left, made: merge.made, renamed: merge.renamed }
 }
 
 impl Decision {
-    /// Leaves of the plan what runs now; what is remembered goes with the definitions that the DDL leaves.
+    /// Replaces the plan's SQL by the decided SQL, and adds the new merge state to the plan's pending
+    /// definitions.
     pub fn enter(self, plan: &mut Plan, request: &Request, catalog: &Catalog) -> Result<(), Failure> {
         if let Some(run) = self.run {
             let mut run = run.into_iter();
@@ -205,7 +215,8 @@ impl Decision {
     }
 }
 
-/// Columns that have other names at the target than at some shards of this source.
+/// Returns the source and target names of the columns that the target has renamed ahead of some shards of
+/// this source.
 fn renamed<'a>(catalog: &'a Catalog, target: &TableName) -> Result<Vec<(&'a String, &'a String)>, Failure> {
     let mut renamed = Vec::new();
     for name in catalog.names() {
@@ -218,7 +229,8 @@ fn renamed<'a>(catalog: &'a Catalog, target: &TableName) -> Result<Vec<(&'a Stri
     Ok(renamed)
 }
 
-/// Other shards of this source that have columns under their former names still.
+/// Returns this source's other shards that still use the old names of `renames`, updated to write to the new
+/// names.
 fn behind(
     catalog: &Catalog,
     request: &Request,
@@ -245,7 +257,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_is_made_with_its_indexes() {
+    fn create_table_is_distinguished_from_index_statements() {
         for sql in [
             "CREATE TABLE `d`.`t` (id INT, INDEX i (id))",
             "CREATE TABLE IF NOT EXISTS `d`.`t` LIKE `d`.`o`",

@@ -32,7 +32,7 @@ fn refused(handlings: &[Handling]) -> bool {
 }
 
 #[test]
-fn every_statement_of_the_tools_has_its_meaning() {
+fn classifies_every_statement_of_the_tools() {
     let rules = rules("");
     for (sql, handling) in [
         ("create /* gh-ost */ table `shop`.`_t_ghc` (id int)", Handling::Nothing),
@@ -65,7 +65,7 @@ fn every_statement_of_the_tools_has_its_meaning() {
 }
 
 #[test]
-fn a_persons_rename_is_no_swap() {
+fn a_manual_rename_is_not_a_cutover() {
     let rules = rules("");
     let open = [change(&["ALTER TABLE `shop`.`_t_gho` ADD v int"])];
     for sql in [
@@ -87,16 +87,16 @@ fn a_persons_rename_is_no_swap() {
         assert!(refused(&judge(sql, &rules, &open)), "{sql}");
     }
     let Some(Handling::Refuse(_, workaround)) = judge("RENAME TABLE _t_gho TO t", &rules, &open).pop() else {
-        panic!("it is refused");
+        panic!("the rename must be rejected");
     };
     assert!(workaround.contains("ADD v int") && workaround.contains("online-ddl: false"), "{workaround}");
-    // pt-online-schema-change's way of swapping with foreign keys.
+    // pt-online-schema-change can drop the original table first if foreign keys refer to it.
     assert!(refused(&judge("DROP TABLE IF EXISTS `shop`.`t`", &rules, &open)));
     assert!(!refused(&judge("DROP TABLE IF EXISTS `shop`.`t`", &rules, &[])));
 }
 
 #[test]
-fn rules_say_what_a_shadow_is() {
+fn task_rules_define_shadow_tables() {
     let swap = "RENAME TABLE t TO _t_del, _t_gho TO t";
     let off = rules("online-ddl: false\n");
     assert_eq!(judge(swap, &off, &[]), [Handling::Ordinary, Handling::Ordinary]);
@@ -106,19 +106,19 @@ fn rules_say_what_a_shadow_is() {
     assert_eq!(judge(swap, &own, &[]), [Handling::Ordinary, Handling::Ordinary]);
     let theirs = "RENAME TABLE t TO t__trash, t__shadow TO t";
     assert!(matches!(judge(theirs, &own, &[])[1], Handling::CutOver(_)));
-    // The table that it would belong to is not migrated.
+    // A table is not a shadow table if its original is not migrated.
     let list = "    block-allow-list: l\nblock-allow-list:\n  l:\n    do-tables:\n      - {db-name: shop, tbl-name: _orders_new}\n";
     let listed = rules(list);
     let name = TableName::new("shop", "_orders_new");
     assert_eq!(listed.online(&name), Online::No);
     assert_eq!(listed.target_of(&name).unwrap(), Some(name));
-    // Shadows follow the table that they belong to, whatever the list says of their own names.
+    // The block-allow-list applies to the original table, not to the name of its shadow table.
     let list = "    block-allow-list: l\nblock-allow-list:\n  l:\n    do-tables:\n      - {db-name: shop, tbl-name: t}\n";
     assert!(matches!(judge(swap, &rules(list), &[])[1], Handling::CutOver(_)));
 }
 
 #[test]
-fn remembered_statements_are_made_for_the_table_itself() {
+fn recorded_statements_are_rewritten_for_the_original_table() {
     let change = change(&[
         "ALTER TABLE `shop`.`_t_gho` ADD `_t_gho` int, ADD CONSTRAINT f FOREIGN KEY (p) REFERENCES `shop`.`_t_gho` (id), \
          ADD FOREIGN KEY (q) REFERENCES `b`.`u` (id)",
