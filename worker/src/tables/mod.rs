@@ -7,7 +7,6 @@ pub mod at_target;
 #[cfg(test)]
 mod at_target_tests;
 pub mod catalog;
-pub mod comparison;
 mod compatibility;
 mod foreign_keys;
 mod listed;

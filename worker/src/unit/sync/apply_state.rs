@@ -2,13 +2,14 @@
 use dm_proto::worker::ShardDdl;
 
 use super::{
-    checkpoint::writer::CheckpointWriter,
-    rows::batcher::Batcher,
-    shard_report::ShardReporter,
-    tables::{catalog::Catalog, registry::Tables, stored::PendingDdl},
-    target::Target,
+    checkpoint::writer::CheckpointWriter, rows::batcher::Batcher, shard_report::ShardReporter, target::Target,
 };
-use crate::{context::SubtaskContext, failure::Failure};
+use crate::{
+    checkpoint::stored::PendingDdl,
+    context::SubtaskContext,
+    failure::Failure,
+    tables::{catalog::Catalog, registry::Tables},
+};
 
 /// Owns the open batch and the table definitions of one attempt, and passes changed definitions on to the
 /// checkpoint and the masters.

@@ -6,28 +6,21 @@
 mod apply_state;
 mod checkpoint;
 mod ddl;
-pub mod operators;
+mod operators;
 mod pipeline;
 mod rows;
 mod shard_report;
 mod start;
-mod tables;
 mod target;
 mod unit;
 
-pub use crate::transaction::assembler::Assembler;
-pub use crate::transaction::excluded::Excluded;
-pub use crate::transaction::spool::Held;
-pub use crate::transaction::spool_space::{MEMORY_BYTES, SpoolSpace};
-pub use crate::transaction::text::charset_of;
-pub use crate::transaction::xid::{Xa, Xid};
-pub use crate::transaction::{Transaction, text::short};
-pub use checkpoint::dm_checkpoint::DmTables;
 pub use operators::binlog_schema::edit_definition;
-pub use operators::stop::is_of_one_event;
-pub use start::same_source::same_source;
-pub use start::statements_since::statements_since;
-pub use tables::at_target::AtTarget;
-pub use tables::stored::StoredTables;
-pub use tables::{unwritable, usable};
 pub use unit::SyncUnit;
+
+// SHIM
+#[allow(unused_imports)]
+pub use crate::{
+    checkpoint::{DmTables, StoredTables, same_source, statements_since},
+    tables::{AtTarget, unwritable, usable},
+    transaction::text::short,
+};

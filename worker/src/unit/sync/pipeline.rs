@@ -21,14 +21,10 @@ use super::{
     apply_state::ApplyState,
     checkpoint::{proof_candidates::ProofCandidates, writer::CheckpointWriter},
     ddl::{DdlEvent, DdlExecutor, DdlOrigins, register_shards},
-    operators::{
-        executor::OperatorExecutor,
-        pending::{Operators, replaces_event},
-        stop::{is_of_one_event, stopped},
-    },
+    operators::{executor::OperatorExecutor, pending::Operators, stop::stopped},
     rows::{applier::RowApplier, batcher::Batcher, side_effects::SideEffectGuard},
     start::Start,
-    target::Target,
+    target::{Target, with_detail},
 };
 use crate::{
     context::SubtaskContext,
@@ -42,6 +38,7 @@ use crate::{
         excluded::Excluded,
         gtid_order::GtidOrder,
         location::Location,
+        operators::{is_of_one_event, replaces_event},
         prepared_xa::PreparedXa,
         recent::RecentTransactions,
         spool_space::SpoolSpace,
@@ -157,7 +154,7 @@ impl<'a> Pipeline<'a> {
                 self.target.low(),
                 self.assembler.position().text()
             );
-            *failure = failure.clone().context(position);
+            *failure = with_detail(failure.clone(), &position);
         }
         if let Err(failure) = &result
             && let Err(error) = self.state.flush().await

@@ -7,12 +7,8 @@ use dm_target::ExecutedSet;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    context::SubtaskContext,
-    failure::Failure,
-    unit::sync::{
-        tables::{catalog::Catalog, stored::StoredTable},
-        target::Target,
-    },
+    checkpoint::stored::StoredTable, context::SubtaskContext, failure::Failure, tables::catalog::Catalog,
+    unit::sync::target::Target,
 };
 
 /// Publishes the definitions of this source's shards in the subtask's status.

@@ -4,7 +4,7 @@ use dm_target::{
     Attachment, Batch, CheckpointUpdate, DdlBeside, DdlStep, Distance, ExecutedSet, TargetError, TxnId,
 };
 
-use crate::{context::SubtaskContext, failure::Failure, unit::target_failure};
+use crate::{context::SubtaskContext, failure::Failure, target::errors::target_failure};
 
 /// This attempt's connections to the target.
 #[derive(Clone, Copy)]
@@ -112,4 +112,10 @@ impl<'a> Target<'a> {
     pub async fn checkpoint(&self, update: CheckpointUpdate) -> Result<(), Failure> {
         self.attachment.checkpoint(update).await.map_err(|e| self.failure(&e))
     }
+}
+
+/// Appends a position or a statement to a failure's message, so that the message still starts with what has failed.
+pub fn with_detail(mut failure: Failure, detail: &str) -> Failure {
+    failure.error.message = format!("{}, {detail}", failure.error.message);
+    failure
 }

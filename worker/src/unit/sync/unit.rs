@@ -18,20 +18,21 @@ use super::{
     pipeline::Pipeline,
     rows::batcher::usual_rows,
     start::{Start, resume::prepare},
-    target::Target,
+    target::{Target, with_detail},
 };
 use crate::{
+    checkpoint::verify_source::{Verified, verify_source},
     context::SubtaskContext,
     failure::{Failure, Next},
     metrics::SubtaskSyncMetrics,
     source::binlog_failure,
     status::NeededBinlog,
     stream::{Feed, Reader},
+    target::errors::target_failure,
     transaction::recent::RecentTransactions,
     unit::{
-        Unit, UnitEnd, target_failure,
+        Unit, UnitEnd,
         validate::{Origin, ValidationTask, explained},
-        verify_source::{Verified, verify_source},
     },
 };
 
@@ -135,7 +136,7 @@ fn blame(
     let mut failure = target_failure(&context.process, &context.task, &context.source_id, &error);
     let ddl = rejected.first().and_then(|txn| recent.ddl_of(txn));
     if let Some(ddl) = &ddl {
-        failure = failure.context(format!("execute SQL: [{}]", ddl.sql));
+        failure = with_detail(failure, &format!("execute SQL: [{}]", ddl.sql));
     }
     // A statement that has timed out may do so on every retry, so it is isolated as well.
     let timed_out = matches!(error, TargetError::Unanswered { .. });
@@ -150,7 +151,7 @@ fn blame(
                 context.lessons.send_one_by_one();
             }
             let Some(start) = recent.start_of(txn) else {
-                return failure.context(format!("transaction {txn}"));
+                return with_detail(failure, &format!("in transaction {txn}"));
             };
             let gtid = match txn {
                 TxnId::Gtid(gtid) => Some(gtid),

@@ -4,7 +4,3 @@ pub(super) mod domains;
 pub(super) mod latest_proof;
 pub(super) mod proof_candidates;
 pub(super) mod writer;
-
-// SHIM
-#[allow(unused_imports)]
-pub use crate::checkpoint::dm_checkpoint;

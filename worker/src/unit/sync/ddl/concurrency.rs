@@ -3,14 +3,11 @@ use dm_schema::{TableName, ddl::DdlKind};
 
 use super::plan::Plan;
 use crate::{
+    checkpoint::stored::{PendingDdl, StoredTable},
     failure::Failure,
     rules::{Online, Rules},
+    tables::{names::lower, registry::Tables},
     transaction::assembler::Statement,
-    unit::sync::tables::{
-        names::lower,
-        registry::Tables,
-        stored::{PendingDdl, StoredTable},
-    },
 };
 
 /// Returns the lower-case names of the target tables whose rows must wait for the plan, including tables

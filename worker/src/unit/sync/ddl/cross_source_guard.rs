@@ -14,15 +14,11 @@ use super::{
     rule_runner::RuleRunner,
 };
 use crate::{
+    checkpoint::stored::{PendingDdl, StoredTable},
     context::SubtaskContext,
     failure::{Failure, Next},
-    unit::sync::{
-        apply_state::ApplyState,
-        tables::{
-            catalog::Catalog,
-            stored::{PendingDdl, StoredTable},
-        },
-    },
+    tables::catalog::Catalog,
+    unit::sync::apply_state::ApplyState,
 };
 
 /// How long the creation of a table waits for another source's removal before the attempt fails.

@@ -22,9 +22,11 @@ use super::{
     shards::coordinator::{Coordination, ShardCoordinator},
 };
 use crate::{
+    checkpoint::stored::PendingDdl,
     context::SubtaskContext,
     failure::Failure,
     metrics::SubtaskSyncMetrics,
+    tables::{catalog::Catalog, names::table_number},
     transaction::{
         assembler::{Statement, Transaction, short},
         recent::{OpenDdl, RecentTransactions},
@@ -34,7 +36,7 @@ use crate::{
         checkpoint::writer::CheckpointWriter,
         operators::pending::Operators,
         rows::applier::{RowApplier, is_ddl_ordering_disabled},
-        tables::{catalog::Catalog, names::table_number, stored::PendingDdl},
+        target::with_detail,
     },
 };
 
@@ -156,7 +158,7 @@ impl<'a> DdlExecutor<'a> {
         self.context.status.sync.set_blocking_ddl(&plan.text());
         for step in plan.steps {
             let sql = String::from_utf8_lossy(&step.sql).into_owned();
-            target.ddl(step).await.map_err(|f| f.context(format!("execute SQL: [{sql}]")))?;
+            target.ddl(step).await.map_err(|f| with_detail(f, &format!("execute SQL: [{sql}]")))?;
         }
         self.context.status.sync.set_blocking_ddl("");
 
@@ -231,8 +233,8 @@ impl<'a> DdlExecutor<'a> {
         invalid: impl Fn(&dyn std::fmt::Display) -> Failure,
     ) -> Result<Vec<DdlStep>, Failure> {
         let statement = self.runner.run(state, |facts| written_out(facts, event.statement)).await?;
-        let (end, dialect) = (&event.transaction.end, self.runner.dialect());
-        let plan = routing::plan(&statement, state.catalog(), event.txn, end, |_| true, dialect)
+        let dialect = self.runner.dialect();
+        let plan = routing::plan(&statement, state.catalog(), event.txn, |_| true, dialect)
             .map_err(|error| invalid(&error))?;
         if plan.keeps {
             return Err(invalid(

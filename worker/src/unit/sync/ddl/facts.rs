@@ -12,8 +12,8 @@ use super::zone_rules::ZoneRules;
 use crate::{
     failure::Failure,
     source::SourceIdentity,
+    tables::{catalog::Catalog, other_sources::OtherSourcesNow},
     target::Contents,
-    unit::sync::tables::{catalog::Catalog, other_sources::OtherSourcesNow},
 };
 
 /// Everything that a rule may read apart from the statement. A method fails with [`RuleError::MissingFact`]

@@ -1,5 +1,4 @@
 //! The plan of a DDL event, and its steps.
-use dm_binlog::BinlogPosition;
 use dm_proto::error::Code;
 use dm_schema::{
     TableName,
@@ -9,9 +8,10 @@ use dm_target::{DdlObject, DdlStep, TxnId};
 use tracing::{info, warn};
 
 use crate::{
+    checkpoint::stored::PendingDdl,
     failure::Failure,
+    tables::catalog::Catalog,
     transaction::assembler::{Statement, Transaction, short},
-    unit::sync::tables::{catalog::Catalog, stored::PendingDdl},
 };
 
 /// A parsed DDL statement with the transaction in which it is applied.
@@ -89,15 +89,9 @@ impl Plan {
     }
 }
 
-/// Builds the failure that stops the task at a statement, with the end position and the SQL in DM's format.
-pub fn refused(statement: &Statement, end: &BinlogPosition, reason: &str) -> Failure {
-    refused_as(Code::DdlUnparseable, statement, end, reason)
-}
-
-/// Builds the same failure as [`ddl_rejection`] with a specific error code.
-pub fn refused_as(code: Code, statement: &Statement, end: &BinlogPosition, reason: &str) -> Failure {
-    let (end, sql) = (end.text(), short(&statement.sql));
-    Failure::new(code, format!("endLocation: [position: {end}], origin SQL: [{sql}]: {reason}"))
+/// Builds the failure for a statement that cannot be replicated. The pipeline adds its position and SQL.
+pub fn refused(reason: &str) -> Failure {
+    Failure::new(Code::DdlUnparseable, reason)
 }
 
 /// Stores the binlog position of a transaction in its pending catalog changes.

@@ -2,7 +2,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_dial::Query as _;
-use dm_proto::error::{Code, Scope};
+use dm_proto::error::Code;
 use dm_schema::{Dialect, quote_string};
 use mysql_async::Conn;
 
@@ -11,18 +11,17 @@ use super::{
     zone_rules::{ZoneRules, read_zone},
 };
 use crate::{
+    catalog::{Occupancy, table_occupancy},
+    connection::QueryTimeout,
     context::SubtaskContext,
-    failure::{Failure, Next, from_mysql},
-    source, target,
-    unit::{
-        load::{Found, dialect, look},
-        sync::apply_state::ApplyState,
-    },
+    failure::Failure,
+    source, target, translation,
+    unit::sync::apply_state::ApplyState,
 };
 
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A scan reads a whole table, as the ALTER TABLE after it will.
-const SCAN_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+const SCAN_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(6 * 3600));
 
 /// Evaluates DDL rules, and runs the queries that they request.
 pub struct RuleRunner<'a> {
@@ -34,7 +33,7 @@ pub struct RuleRunner<'a> {
 
 impl<'a> RuleRunner<'a> {
     pub fn new(context: &'a SubtaskContext) -> Self {
-        Self { context, dialect: dialect::of(context), time_zones: BTreeMap::new() }
+        Self { context, dialect: translation::of(context), time_zones: BTreeMap::new() }
     }
 
     /// Returns the translation from the source's SQL dialect to the target's.
@@ -93,7 +92,7 @@ impl<'a> RuleRunner<'a> {
                 let message = format!("cannot read the global variable {variable} on the source");
                 let mut conn = connect(self.context, Side::Source).await?;
                 let mut rows: Vec<(String, String)> =
-                    within(QUERY_TIMEOUT, Side::Source, message, conn.query(sql)).await?;
+                    query_timeout(Side::Source).query(&message, conn.query(sql)).await?;
                 close(conn).await;
                 cache.source_globals.insert(variable, rows.pop().map(|(_, value)| value));
             }
@@ -102,7 +101,7 @@ impl<'a> RuleRunner<'a> {
                 if !self.time_zones.contains_key(&key) {
                     let message = format!("cannot read the rules of time zone {}", key.1);
                     let mut conn = connect(self.context, side).await?;
-                    let rules = within(QUERY_TIMEOUT, side, message, read_zone(&mut conn, &key.1)).await?;
+                    let rules = query_timeout(side).query(&message, read_zone(&mut conn, &key.1)).await?;
                     close(conn).await;
                     self.time_zones.insert(key, rules);
                 }
@@ -115,10 +114,9 @@ impl<'a> RuleRunner<'a> {
                     format!("cannot check the rows that a DDL statement converts on the target: [{sql}]");
                 let mut conn = connect(self.context, Side::Target).await?;
                 if let Some(setup) = &scan.setup {
-                    within(QUERY_TIMEOUT, Side::Target, message.clone(), conn.query_drop(setup.as_str()))
-                        .await?;
+                    query_timeout(Side::Target).query(&message, conn.query_drop(setup.as_str())).await?;
                 }
-                let rows = within(SCAN_TIMEOUT, Side::Target, message, conn.query(sql.as_str())).await?;
+                let rows = SCAN_TIMEOUT.query(&message, conn.query(sql.as_str())).await?;
                 close(conn).await;
                 cache.target_scans.insert(scan, rows);
             }
@@ -138,9 +136,11 @@ impl<'a> RuleRunner<'a> {
                 // Rows from before the statement may still be in flight.
                 state.drain().await?;
                 let mut conn = target::connect(&self.context.subtask).await?;
-                let found = look(&mut conn, &name.quoted()).await?;
+                let message = format!("cannot check whether table {name} on the target is empty");
+                let timeout = query_timeout(Side::Target).with_code(Code::LoadFailed);
+                let occupancy = timeout.query(&message, table_occupancy(&mut conn, &name.quoted())).await?;
                 close(conn).await;
-                cache.target_rows.insert(name, found == Found::Rows);
+                cache.target_rows.insert(name, occupancy == Occupancy::HasRows);
             }
             Question::OtherSources => cache.other_sources = Some(servers.others.now().await?),
         }
@@ -161,18 +161,10 @@ async fn close(conn: Conn) {
     drop(tokio::time::timeout(QUERY_TIMEOUT, conn.disconnect()).await);
 }
 
-async fn within<T>(
-    limit: Duration,
-    side: Side,
-    message: String,
-    query: impl Future<Output = mysql_async::Result<T>>,
-) -> Result<T, Failure> {
-    let scope = if side == Side::Source { Scope::Upstream } else { Scope::Downstream };
-    match tokio::time::timeout(limit, query).await {
-        Ok(result) => result.map_err(|error| from_mysql(&error, scope, message)),
-        Err(_) => Err(Failure::new(Code::DatabaseQuery, message)
-            .scope(scope)
-            .cause(format!("no answer within {limit:?}"))
-            .next(Next::Unreachable)),
+/// Returns the timeout for a short query on one of the servers.
+fn query_timeout(side: Side) -> QueryTimeout {
+    match side {
+        Side::Source => QueryTimeout::source(QUERY_TIMEOUT),
+        Side::Target => QueryTimeout::target(QUERY_TIMEOUT),
     }
 }

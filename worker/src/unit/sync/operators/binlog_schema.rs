@@ -13,22 +13,14 @@ use dm_schema::{
 use dm_target::{Attachment, CheckpointUpdate, Resume};
 
 use crate::{
+    checkpoint::stored::{StoredTable, StoredTables},
     context::SubtaskContext,
     failure::Failure,
     rules::Rules,
     source::Definitions,
-    target::TargetDefinitions,
-    unit::{
-        sync::{
-            start::unfinished_ddl::settle_definitions,
-            tables::{
-                at_target::AtTarget,
-                names::lower,
-                stored::{StoredTable, StoredTables},
-            },
-        },
-        target_failure,
-    },
+    tables::{at_target::AtTarget, names::lower},
+    target::{TargetDefinitions, errors::target_failure},
+    unit::sync::start::unfinished_ddl::settle_definitions,
 };
 
 /// Shows, sets or removes a table definition in the checkpoint, and returns the resulting definition. The

@@ -1,8 +1,8 @@
 //! Tracks the binlog operators that have not been consumed yet.
 use std::sync::Arc;
 
-use dm_binlog::{BinlogPosition, Gtid};
-use dm_proto::worker::{ErrorOperator, OperatorKind};
+use dm_binlog::BinlogPosition;
+use dm_proto::worker::ErrorOperator;
 use dm_target::ExecutedSet;
 use tokio::sync::watch;
 use tracing::info;
@@ -91,24 +91,6 @@ impl<'a> Operators<'a> {
     }
 }
 
-/// The operator for a transaction of this name, or for an event that begins here.
-pub fn find<'a>(
-    list: &'a [ErrorOperator],
-    at: &BinlogPosition,
-    gtid: Option<&Gtid>,
-) -> Option<&'a ErrorOperator> {
-    let gtid = gtid.map(ToString::to_string);
-    list.iter().find(|o| match o.gtid.is_empty() {
-        true => o.file == at.file && o.pos == at.pos,
-        false => gtid.as_ref() == Some(&o.gtid),
-    })
-}
-
-/// Where the event's own text is not needed, and so need not be understood.
-pub fn replaces_event(operator: &ErrorOperator) -> bool {
-    matches!(operator.kind(), OperatorKind::OperatorSkip | OperatorKind::OperatorReplace)
-}
-
 /// Returns the step ordinal for the statement with index `number` of a binlog operator. It is greater than
 /// the ordinals of the event's own steps, and differs between binlog operators.
 pub fn ordinal(operator: &ErrorOperator, number: usize) -> u32 {
@@ -133,21 +115,5 @@ mod tests {
         );
         assert!(gave(&a, ordinal(&a, 0)) && gave(&a, ordinal(&a, 254)));
         assert!(!gave(&a, ordinal(&b, 0)) && !gave(&a, 3));
-    }
-
-    #[test]
-    fn a_name_counts_more_than_a_place() {
-        let place = |pos| BinlogPosition { file: "b.000001".to_owned(), pos };
-        let of = |pos, gtid: &str| ErrorOperator {
-            file: "b.000001".to_owned(),
-            pos,
-            gtid: gtid.to_owned(),
-            ..ErrorOperator::default()
-        };
-        let list = [of(4, ""), of(100, "0-1-7")];
-        let gtid = Gtid::parse(dm_binlog::Flavor::MariaDb, "0-1-7").unwrap();
-        assert_eq!(find(&list, &place(4), None).map(|o| o.pos), Some(4));
-        assert_eq!(find(&list, &place(100), None), None, "another server's position");
-        assert_eq!(find(&list, &place(900), Some(&gtid)).map(|o| o.pos), Some(100));
     }
 }

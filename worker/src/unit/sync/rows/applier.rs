@@ -14,12 +14,13 @@ use crate::{
     guards::loops::LoopGuard,
     metrics::SubtaskSyncMetrics,
     source::damaged,
+    tables::table::Table,
     target::TargetDefinitions,
     transaction::{
         assembler::Transaction,
         spool::{Held, HeldRows},
     },
-    unit::sync::{apply_state::ApplyState, tables::table::Table},
+    unit::sync::{apply_state::ApplyState, target::with_detail},
 };
 
 /// Converts row events to SQL and adds them to the open batch.
@@ -137,9 +138,9 @@ impl<'a> RowApplier<'a> {
                 changes.origins.insert(origin);
                 if table.writer.needs_offsets() {
                     let found = Box::pin(offsets(&rows, &table, &state.tables_mut().servers.target)).await;
-                    changes.offsets = found.map_err(|f| f.context(ends()))?;
+                    changes.offsets = found.map_err(|f| with_detail(f, &ends()))?;
                 }
-                let (count, skipped) = changes.write(&rows, &table).map_err(|f| f.context(ends()))?;
+                let (count, skipped) = changes.write(&rows, &table).map_err(|f| with_detail(f, &ends()))?;
                 if skipped > 0 {
                     self.context.status.sync.filtered(skipped);
                 }

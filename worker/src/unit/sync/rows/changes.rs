@@ -11,8 +11,8 @@ use crate::{
     failure::Failure,
     guards::loops::Origin,
     source::damaged,
+    tables::{table::Table, unwritable_value},
     transaction::spool::Passed,
-    unit::sync::tables::{table::Table, unwritable_value},
 };
 
 /// One row change as SQL fragments.

@@ -14,16 +14,16 @@ use dm_schema::{
 
 use super::replay::Replay;
 use crate::{
+    checkpoint::{
+        applied_before::{Loaded, LoadedTable},
+        reload_advice::load_anew,
+    },
     context::SubtaskContext,
     failure::Failure,
     rules::{Online, Rules},
     source::ServerLocation,
-    transaction::assembler::{Statement, Transaction, short},
-    unit::{
-        added::{Addition, Changed, changed_by},
-        applied_before::{Loaded, LoadedTable},
-        reload_advice::load_anew,
-    },
+    transaction::assembler::{Statement, Transaction},
+    unit::added::{Addition, Changed, changed_by},
 };
 
 /// Whether the loaded copy of a table contains a transaction.
@@ -116,7 +116,7 @@ impl LoadedTables {
             return match added.changed(&statement.statements, rules, self.tables.keys()) {
                 Changed::Others => Ok(false),
                 Changed::Added => Ok(true),
-                Changed::Both(name) => Err(between(name, statement, transaction)),
+                Changed::Both(name) => Err(between(name)),
             };
         }
         let is_auxiliary = |name: &TableName| rules.online(name) != Online::No;
@@ -135,12 +135,12 @@ impl LoadedTables {
                 false => states.len() > 1 && states.iter().any(|p| *p != Part::New),
             };
             if let Some(name) = names.first().filter(|_| moved) {
-                return Err(between(name, statement, transaction));
+                return Err(between(name));
             }
             others |= !matches!(part.kind, DdlKind::Skip(_));
         }
         match copied {
-            Some(name) if others => Err(between(name, statement, transaction)),
+            Some(name) if others => Err(between(name)),
             copied => Ok(copied.is_some()),
         }
     }
@@ -156,15 +156,13 @@ impl LoadedTables {
 }
 
 /// Builds the failure for a DDL statement that the load has copied for only some of its tables.
-fn between(name: &TableName, statement: &Statement, transaction: &Transaction) -> Failure {
+fn between(name: &TableName) -> Failure {
     Failure::new(
         Code::ReplayNotPossible,
         format!(
-            "endLocation: [position: {}], origin SQL: [{}]: cannot apply or skip the statement: it moves \
-             tables while {name} was being copied, and the load resumed from a snapshot taken after it",
-            transaction.end.text(),
-            short(&statement.sql)
+            "cannot apply or skip the statement: it moved tables while {name} was being copied, and the load \
+             resumed from a later snapshot"
         ),
     )
-    .workaround(load_anew())
+    .reload_workaround(load_anew())
 }

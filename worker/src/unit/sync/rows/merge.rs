@@ -6,7 +6,7 @@ use dm_target::{Batch, Expected};
 use nohash_hasher::IntMap;
 
 use super::changes::Changes;
-use crate::unit::sync::tables::table::Table;
+use crate::tables::table::Table;
 
 /// The approximate maximum size of a statement. An INSERT can exceed it by its last row.
 const STATEMENT_BYTES: usize = 256 << 10;

@@ -7,7 +7,7 @@ use dm_target::Batch;
 use proptest::prelude::*;
 
 use super::{changes::Changes, merge::Merger};
-use crate::unit::sync::tables::table::Table;
+use crate::tables::table::Table;
 
 /// A row: id (the key), u (unique or NULL), v.
 type Row = (i64, Option<i64>, i64);

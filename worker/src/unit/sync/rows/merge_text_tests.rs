@@ -11,7 +11,7 @@ use super::{
     merge::Merger,
     merge_text_keys::{ALL, Collation, KEYS, Keys, Row, TEXTS, execute},
 };
-use crate::unit::sync::tables::table::Table;
+use crate::tables::table::Table;
 
 /// One change on the source: the table index, the before image and the after image.
 type Step = (usize, Option<Row>, Option<Row>);

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use dm_proto::error::Code;
 use tracing::warn;
 
-use crate::{failure::Failure, unit::sync::tables::table::Table};
+use crate::{failure::Failure, tables::table::Table};
 
 /// Whether the changes of a transaction may have been applied before.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -8,11 +8,11 @@ use tracing::info;
 
 use super::{load_snapshots::LoadedTables, replay::Replay};
 use crate::{
+    checkpoint::applied_before::{AppliedBefore, Window},
     context::SubtaskContext,
     failure::Failure,
     rules::Rules,
     transaction::assembler::{Statement, Transaction},
-    unit::applied_before::{AppliedBefore, Window},
 };
 
 /// Chooses the replay mode of each transaction.

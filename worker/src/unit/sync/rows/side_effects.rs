@@ -9,8 +9,8 @@ use crate::{
     failure::Failure,
     guards::{Hazard, cascades::ParentChange, is_ignored, visibility, within},
     source::{self, damaged},
+    tables::registry::Tables,
     transaction::{assembler::Transaction, spool::Held, statement_changes::WithoutSideEffects},
-    unit::sync::tables::registry::Tables,
 };
 
 const HIDDEN_SIDE_EFFECTS: &str = "hidden_side_effects";

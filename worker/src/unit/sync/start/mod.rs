@@ -37,7 +37,3 @@ pub struct Start {
     /// Whether DM's checkpoint table exists, and so has to be kept up to date.
     pub dm_table: bool,
 }
-
-// SHIM
-#[allow(unused_imports)]
-pub use crate::checkpoint::{same_source, statements_since};

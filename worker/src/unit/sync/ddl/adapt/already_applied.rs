@@ -9,14 +9,12 @@ use dm_schema::{
 use dm_target::{DdlObject, DdlStep, without_counter};
 
 use crate::{
+    checkpoint::stored::PendingDdl,
     failure::Failure,
-    unit::sync::{
-        ddl::{
-            facts::{Facts, Stop},
-            plan::{Note, Plan},
-            session::source::SessionVariable,
-        },
-        tables::{comparison::same_columns, stored::PendingDdl},
+    unit::sync::ddl::{
+        facts::{Facts, Stop},
+        plan::{Note, Plan},
+        session::source::SessionVariable,
     },
 };
 
@@ -184,7 +182,7 @@ fn is_renamed(
             continue;
         }
         let (Ok(expected), Some(model)) = (after.model(), &existing.model) else { break };
-        if same_columns(&expected, &facts.catalog.without_extracted(&name, model.clone())?) {
+        if expected.has_same_column_layout(&facts.catalog.without_extracted(&name, model.clone())?) {
             return Ok(true);
         }
         let reason = "a table with the new name exists and has different columns";

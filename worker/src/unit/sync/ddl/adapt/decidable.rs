@@ -1,7 +1,7 @@
 //! Finds the steps for which the table's definition shows, after a crash, whether they were executed.
 use std::collections::HashMap;
 
-use dm_schema::{SqlMode, TableModel, TableName};
+use dm_schema::{Difference, SqlMode, TableModel, TableName};
 use dm_target::{DdlClass, DdlStep};
 
 use crate::unit::sync::ddl::facts::{Facts, Stop};
@@ -44,13 +44,18 @@ pub fn classify(facts: &Facts<'_>, steps: &mut [DdlStep]) -> Result<(), Stop> {
 /// differ. Keys count only in tables without foreign keys, because the server manages their implicit indexes
 /// itself.
 fn shows(before: &TableModel, after: &TableModel) -> bool {
-    let columns = |m: &TableModel| m.columns.iter().map(|c| c.name.to_lowercase()).collect::<Vec<_>>();
+    let columns_differ = before.diff(after).iter().any(|difference| {
+        matches!(
+            difference,
+            Difference::ColumnAdded(_) | Difference::ColumnRemoved(_) | Difference::ColumnMoved(_)
+        )
+    });
     let keys = |m: &TableModel| {
         let mut names: Vec<_> = m.keys.iter().map(|k| k.name.to_lowercase()).collect();
         names.sort();
         names
     };
-    columns(before) != columns(after)
+    columns_differ
         || (after.foreign_keys.is_empty() && keys(before) != keys(after))
         || before.foreign_keys.len() != after.foreign_keys.len()
 }

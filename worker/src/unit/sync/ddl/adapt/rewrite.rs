@@ -14,14 +14,12 @@ use dm_target::{DdlClass, DdlObject, DdlStep};
 use crate::{
     failure::Failure,
     transaction::assembler::{Statement, short},
-    unit::{
-        load::dialect::log_omission,
-        sync::ddl::{
-            adapt::{implicit_changes, json_columns},
-            facts::{Facts, Stop},
-            plan::{class_of, second_step, table_of},
-            session::source::SessionVariable,
-        },
+    translation::log_omission,
+    unit::sync::ddl::{
+        adapt::{implicit_changes, json_columns},
+        facts::{Facts, Stop},
+        plan::{class_of, second_step, table_of},
+        session::source::SessionVariable,
     },
 };
 

@@ -1,15 +1,16 @@
 //! Changes of a column's type whose result depends on the server's version, or on a setting that the binlog lacks.
-use dm_binlog::{BinlogPosition, Flavor};
+use dm_binlog::Flavor;
 use dm_proto::error::Code;
 use dm_schema::{Column, TableName, TypeKind, ddl::defined_columns, quote_identifier};
 use dm_target::DdlStep;
 
 use super::casts::{Cast, Hazard, Servers, has_date};
 use crate::{
+    failure::Failure,
     transaction::assembler::Statement,
     unit::sync::ddl::{
         facts::{Facts, Stop},
-        plan::{refused_as, table_of},
+        plan::table_of,
     },
 };
 
@@ -17,12 +18,7 @@ use crate::{
 pub const ZERO_DATE_TIME_CAST: &str = "ZERO_DATE_TIME_CAST";
 
 /// Rejects a statement that would convert an existing row differently on the target than on the source.
-pub fn check(
-    facts: &Facts<'_>,
-    steps: &[DdlStep],
-    statement: &Statement,
-    end: &BinlogPosition,
-) -> Result<(), Stop> {
+pub fn check(facts: &Facts<'_>, steps: &[DdlStep], statement: &Statement) -> Result<(), Stop> {
     for step in steps {
         let Some(table) = table_of(step) else { continue };
         for defined in defined_columns(&String::from_utf8_lossy(&step.sql)) {
@@ -48,7 +44,7 @@ pub fn check(
                          run `resume-task`. If the values may differ, replace the statement with itself."
                     )
                 };
-                return Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into());
+                return Err(Failure::new(Code::DdlContext, reason).workaround(advice).into());
             }
         }
     }

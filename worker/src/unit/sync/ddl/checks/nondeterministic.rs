@@ -1,18 +1,14 @@
 //! Rejects new columns that each server would fill with different values. Existing rows would differ, and
 //! later changes would match the wrong rows.
-use dm_binlog::BinlogPosition;
 use dm_schema::{
     SqlMode, TableModel, TableName,
     lex::{TokenKind, tokenize},
 };
 use dm_target::DdlStep;
 
-use crate::{
-    transaction::assembler::Statement,
-    unit::sync::ddl::{
-        facts::{Facts, Stop},
-        plan::refused,
-    },
+use crate::unit::sync::ddl::{
+    facts::{Facts, Stop},
+    plan::refused,
 };
 
 /// Functions whose results differ between servers even in identical sessions. Defaults that use sequences are
@@ -39,12 +35,7 @@ const OWN: [&str; 18] = [
 ];
 
 /// Rejects a statement that adds a column with nondeterministic values to a table that has rows.
-pub fn check(
-    facts: &Facts<'_>,
-    steps: &[DdlStep],
-    statement: &Statement,
-    end: &BinlogPosition,
-) -> Result<(), Stop> {
+pub fn check(facts: &Facts<'_>, steps: &[DdlStep]) -> Result<(), Stop> {
     for step in steps {
         let sql = String::from_utf8_lossy(&step.sql);
         let Some(object) = step.objects.first().filter(|_| may_differ(&sql)) else { continue };
@@ -59,7 +50,7 @@ pub fn check(
             "the existing rows of table {target} would get different values in column {column} than on \
              the source: {reason}"
         );
-        return Err(refused(statement, end, &message)
+        return Err(refused(&message)
             .workaround(format!(
                 "Exclude the table from this task with `block-allow-list`, drop {target} on the target, \
                  and load it again with a separate task. If the values may differ, replace the statement \

@@ -2,7 +2,6 @@
 //!
 //! TiDB has its own hash function for KEY and treats LINEAR HASH as HASH. MySQL and MariaDB hash some column types
 //! differently, and the hash of a string depends on its collation.
-use dm_binlog::BinlogPosition;
 use dm_proto::error::Code;
 use dm_schema::{
     Column, SqlMode, TableName, TypeKind,
@@ -15,10 +14,11 @@ use dm_schema::{
 use dm_target::DdlStep;
 
 use crate::{
+    failure::Failure,
     transaction::assembler::Statement,
     unit::sync::ddl::{
         facts::{Facts, Stop},
-        plan::{Mismatch, refused_as, table_of},
+        plan::{Mismatch, table_of},
         tokens::is_any_keyword,
     },
 };
@@ -35,12 +35,7 @@ enum Method {
 }
 
 /// Rejects TRUNCATE, EXCHANGE and DROP PARTITION if they would remove different rows than on the source.
-pub fn check(
-    facts: &Facts<'_>,
-    steps: &[DdlStep],
-    statement: &Statement,
-    end: &BinlogPosition,
-) -> Result<(), Stop> {
+pub fn check(facts: &Facts<'_>, steps: &[DdlStep], statement: &Statement) -> Result<(), Stop> {
     let ([part], [step]) = (statement.statements.as_slice(), steps) else { return Ok(()) };
     let (Some(source), Some(target), DdlKind::AlterTable) = (part.subject(), table_of(step), part.kind)
     else {
@@ -57,7 +52,7 @@ pub fn check(
         "Delete from {target} on the target the rows that the partition held on the source, then skip the statement. \
          For DROP PARTITION, replace it with a REORGANIZE PARTITION that merges the partition into the next one."
     );
-    Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into())
+    Err(Failure::new(Code::DdlContext, reason).workaround(advice).into())
 }
 
 /// Makes DROP PARTITION keep or delete the rows as on the source, or returns a mismatch if the target cannot.

@@ -1,6 +1,5 @@
 //! Statements whose result depends on the physical order of existing rows. Only InnoDB tables with a key that sorts
 //! alike have the same order on the source and the target.
-use dm_binlog::BinlogPosition;
 use dm_proto::error::Code;
 use dm_schema::{
     Key, KeyPart, SqlMode, TableModel, TableName,
@@ -12,22 +11,18 @@ use dm_target::DdlStep;
 
 use super::partitions::sorts_alike;
 use crate::{
+    failure::Failure,
     transaction::assembler::Statement,
     unit::sync::ddl::{
         facts::{Facts, Stop},
         normalise::source_engine::is_non_transactional,
-        plan::{refused_as, table_of},
+        plan::table_of,
     },
 };
 
 /// Rejects an ALTER TABLE that numbers existing rows or deletes duplicates, if the row order matters and may
 /// differ between the servers.
-pub fn check(
-    facts: &Facts<'_>,
-    steps: &[DdlStep],
-    statement: &Statement,
-    end: &BinlogPosition,
-) -> Result<(), Stop> {
+pub fn check(facts: &Facts<'_>, steps: &[DdlStep], statement: &Statement) -> Result<(), Stop> {
     for step in steps {
         let Some(table) = table_of(step) else { continue };
         let sql = String::from_utf8_lossy(&step.sql);
@@ -47,7 +42,7 @@ pub fn check(
             "Exclude the table from this task with `block-allow-list`, drop {table} on the target, and load it again \
              with a separate task. If the rows may differ, replace the statement with itself."
         );
-        return Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into());
+        return Err(Failure::new(Code::DdlContext, reason).workaround(advice).into());
     }
     Ok(())
 }

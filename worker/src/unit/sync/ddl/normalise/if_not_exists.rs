@@ -6,10 +6,7 @@ use dm_schema::{
 
 use crate::{
     transaction::assembler::Statement,
-    unit::sync::{
-        ddl::facts::{Facts, Stop},
-        tables::comparison::same_columns,
-    },
+    unit::sync::ddl::facts::{Facts, Stop},
 };
 
 /// Marks each `CREATE ... IF NOT EXISTS` that has created its object on the source.
@@ -29,7 +26,9 @@ pub fn settle(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> 
             DdlKind::CreateDatabase => facts.target_database(&target.schema)?.is_none(),
             DdlKind::CreateTable | DdlKind::CreateTableLike => match facts.target_table(&target)? {
                 None => true,
-                Some(existing) => made(part, &target).is_some_and(|created| same_columns(&created, existing)),
+                Some(existing) => {
+                    made(part, &target).is_some_and(|created| created.has_same_column_layout(existing))
+                }
             },
             _ => false,
         };

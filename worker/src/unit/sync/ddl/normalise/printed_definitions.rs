@@ -2,7 +2,6 @@
 //! table. The source's present table is the only evidence of what the text lacks.
 use std::ops::Range;
 
-use dm_binlog::BinlogPosition;
 use dm_proto::error::Code;
 use dm_schema::{
     SqlMode, TableModel, TableName, TypeKind,
@@ -12,16 +11,17 @@ use dm_schema::{
 };
 
 use crate::{
+    failure::Failure,
     transaction::{assembler::Statement, statement::Printed},
     unit::sync::ddl::{
         facts::{Facts, Stop},
-        plan::{Mismatch, refused_as},
+        plan::Mismatch,
     },
 };
 
 /// Restores what the server has omitted from a CREATE TABLE that it generated for the binlog. Rejects the
 /// statement if the target table could store different values.
-pub fn complete(facts: &Facts<'_>, statement: &mut Statement, end: &BinlogPosition) -> Result<(), Stop> {
+pub fn complete(facts: &Facts<'_>, statement: &mut Statement) -> Result<(), Stop> {
     let (Some(printed), [part]) = (statement.printed, statement.statements.as_mut_slice()) else {
         return Ok(());
     };
@@ -45,7 +45,7 @@ pub fn complete(facts: &Facts<'_>, statement: &mut Statement, end: &BinlogPositi
     match mismatch {
         None => Ok(()),
         Some(Mismatch { reason, advice }) => {
-            Err(refused_as(Code::DdlContext, statement, end, &reason).workaround(advice).into())
+            Err(Failure::new(Code::DdlContext, reason).workaround(advice).into())
         }
     }
 }

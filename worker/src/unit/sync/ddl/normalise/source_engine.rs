@@ -7,11 +7,9 @@ use dm_schema::{
 };
 
 use crate::{
+    checkpoint::stored::StoredTable,
     transaction::assembler::Statement,
-    unit::sync::{
-        ddl::facts::{Facts, Stop},
-        tables::stored::StoredTable,
-    },
+    unit::sync::ddl::facts::{Facts, Stop},
 };
 
 /// Returns whether the table of a CREATE TABLE or ALTER TABLE has an engine such as MyISAM on the source.

@@ -4,11 +4,9 @@
 use dm_schema::{ddl::DdlKind, open_timestamps};
 
 use crate::{
+    checkpoint::stored::StoredTable,
     transaction::assembler::Statement,
-    unit::sync::{
-        ddl::facts::{Facts, Stop},
-        tables::stored::StoredTable,
-    },
+    unit::sync::ddl::facts::{Facts, Stop},
 };
 
 /// Adds the NULL, DEFAULT and ON UPDATE attributes that the source has implied for TIMESTAMP columns.

@@ -8,11 +8,9 @@ use dm_schema::{
 };
 
 use crate::{
+    checkpoint::stored::StoredTable,
     transaction::assembler::Statement,
-    unit::sync::{
-        ddl::facts::{Facts, Stop},
-        tables::stored::StoredTable,
-    },
+    unit::sync::ddl::facts::{Facts, Stop},
 };
 
 const NARROW: &str = "utf8mb3";

@@ -9,16 +9,12 @@ use dm_schema::{
 use dm_target::TxnId;
 
 use crate::{
+    checkpoint::stored::{PendingDdl, StoredChange, StoredDdl, StoredStatement, StoredTable},
     failure::Failure,
     rules::Online,
+    tables::catalog::Catalog,
     transaction::assembler::short,
-    unit::sync::{
-        ddl::planning::online::Handling,
-        tables::{
-            catalog::Catalog,
-            stored::{PendingDdl, StoredChange, StoredDdl, StoredStatement, StoredTable},
-        },
-    },
+    unit::sync::ddl::planning::online::Handling,
 };
 
 /// Returns the pending changes of a transaction that changes no definition.

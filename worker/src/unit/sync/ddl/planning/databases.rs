@@ -2,7 +2,6 @@
 //! only what the task has migrated, because a target database can hold other objects too.
 use std::collections::HashMap;
 
-use dm_binlog::BinlogPosition;
 use dm_proto::error::Code;
 use dm_schema::{
     Dialect, SqlMode, TableName, charset,
@@ -14,18 +13,14 @@ use dm_target::{DdlClass, DdlObject, DdlStep, TxnId};
 use super::event_filter::skipped;
 use crate::{
     failure::Failure,
+    tables::catalog::Catalog,
     target::Contents,
     transaction::assembler::{Statement, short},
-    unit::{
-        load::translate,
-        sync::{
-            ddl::{
-                facts::{Facts, Stop},
-                plan::{Note, Plan, refused, refused_as, second_step, step},
-                planning::other_writers::{keeps_rows, other_writer_to, would_remove},
-            },
-            tables::catalog::Catalog,
-        },
+    translation::translate,
+    unit::sync::ddl::{
+        facts::{Facts, Stop},
+        plan::{Note, Plan, refused, second_step, step},
+        planning::other_writers::{keeps_rows, other_writer_to, would_remove},
     },
 };
 
@@ -84,17 +79,11 @@ struct OfDatabase<'a> {
     source: &'a TableName,
     target: TableName,
     statement: &'a Statement,
-    end: &'a BinlogPosition,
 }
 
 /// Removes or rewrites the steps of a database statement that are unnecessary or would affect objects that
 /// the task has not migrated. Rejects the statement if the user has to decide.
-pub fn limit(
-    facts: &Facts<'_>,
-    plan: &mut Plan,
-    statement: &Statement,
-    end: &BinlogPosition,
-) -> Result<(), Stop> {
+pub fn limit(facts: &Facts<'_>, plan: &mut Plan, statement: &Statement) -> Result<(), Stop> {
     let [part] = statement.statements.as_slice() else { return Ok(()) };
     let Some(source) = part.subject().filter(|s| s.is_schema() && part.kind.is_ddl()) else {
         return Ok(());
@@ -102,7 +91,7 @@ pub fn limit(
     for mut step in std::mem::take(&mut plan.steps) {
         let Some(object) = step.objects.first() else { continue };
         let target = TableName::schema_only(&object.schema);
-        let ddl = OfDatabase { part, source, target, statement, end };
+        let ddl = OfDatabase { part, source, target, statement };
         let sql = String::from_utf8_lossy(&step.sql).into_owned();
         // TiDB has no routines and events.
         let uncertain = facts
@@ -216,7 +205,7 @@ fn is_there(
          statement is [{sql}], but the target has [{}]",
         existing.create
     );
-    Err(refused_as(Code::DatabaseExecute, ddl.statement, ddl.end, &reason).workaround(format!(
+    Err(Failure::new(Code::DatabaseExecute, reason).workaround(format!(
         "Use ALTER DATABASE to give {target} on the target the source's character set and collation, then \
          run `resume-task`. To leave {target} unchanged, skip the statement."
     )))
@@ -230,12 +219,12 @@ fn may_go(
     existing: &Contents,
     notes: &mut Vec<Note>,
 ) -> Result<Option<String>, Stop> {
-    let OfDatabase { part, source, target, statement, end } = ddl;
+    let OfDatabase { part, source, target, .. } = ddl;
     if let Some(other) = other_writer_to(facts, source, target)? {
         if keeps_rows(facts.catalog, part, &other, notes) {
             return Ok(Some("the database also holds the rows of other shards".to_owned()));
         }
-        return Err(would_remove(&other, statement, end).into());
+        return Err(would_remove(&other).into());
     }
     let (migrated, other_objects) = brought(facts.catalog, source, target, existing)?;
     for name in migrated.iter().filter(|_| !facts.catalog.rules.events.is_empty()) {
@@ -262,7 +251,7 @@ fn may_go(
          from {source}: {}",
         short(&other_objects.join(", "))
     );
-    Err(refused(statement, end, &reason)
+    Err(refused(&reason)
         .workaround(format!("{rest} To drop everything, replace the statement with itself."))
         .into())
 }

@@ -5,9 +5,7 @@ use dm_schema::{
     ddl::{DdlKind, DdlStatement},
 };
 
-use crate::{
-    failure::Failure, rules::Rules, transaction::assembler::short, unit::sync::tables::stored::StoredTable,
-};
+use crate::{checkpoint::stored::StoredTable, failure::Failure, rules::Rules, transaction::assembler::short};
 
 /// Returns whether the binlog event filters skip a statement, and fails if a filter stops the task.
 ///

@@ -7,19 +7,19 @@ use dm_target::{Profile, TxnId};
 
 use super::event::decide;
 use crate::{
+    checkpoint::stored::StoredTables,
     rules::Rules,
     source::SourceIdentity,
+    tables::catalog::Catalog,
     target::Contents,
     transaction::{
         assembler::{Statement, Transaction},
+        location::Location,
         statement::SessionVariables,
     },
-    unit::sync::{
-        ddl::{
-            facts::{Answers, Facts, Question, Stop},
-            plan::Plan,
-        },
-        tables::{catalog::Catalog, stored::StoredTables},
+    unit::sync::ddl::{
+        facts::{Answers, Facts, Question, Stop},
+        plan::Plan,
     },
 };
 
@@ -54,7 +54,12 @@ fn decided(sql: &str, version: &str, cache: &Answers) -> Result<Plan, Stop> {
     let end = BinlogPosition { file: "bin.000001".to_owned(), pos: 400 };
     let mut transaction = Transaction::default();
     transaction.end.clone_from(&end);
-    decide(&facts, &TxnId::Position { generation: 1, end }, &statement, &transaction)
+    decide(&facts, &TxnId::Position { generation: 1, end }, &statement, &transaction).map_err(|error| {
+        match error {
+            Stop::Refuse(failure) => Location::of(&transaction).locate(*failure).into(),
+            missing => missing,
+        }
+    })
 }
 
 fn table(create: &str) -> TableModel {

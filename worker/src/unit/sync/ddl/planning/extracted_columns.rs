@@ -4,15 +4,11 @@ use dm_schema::ddl::{DdlKind, DdlStatement};
 
 use crate::{
     failure::Failure,
-    unit::{
-        load::no_extract_target,
-        sync::{
-            ddl::{
-                facts::{Facts, Stop},
-                plan::Note,
-            },
-            tables::catalog::Catalog,
-        },
+    tables::catalog::Catalog,
+    translation::no_extract_target,
+    unit::sync::ddl::{
+        facts::{Facts, Stop},
+        plan::Note,
     },
 };
 

@@ -13,19 +13,12 @@ use dm_target::{DdlStep, TxnId};
 
 use super::{catalog_changes::Effects, event_filter::skipped};
 use crate::{
+    checkpoint::stored::{StoredChange, StoredTable},
     failure::Failure,
     rules::{Online, Rules},
-    unit::{
-        load::translate,
-        sync::{
-            ddl::plan::{objects, step},
-            tables::{
-                catalog::Catalog,
-                comparison::same_columns,
-                stored::{StoredChange, StoredTable},
-            },
-        },
-    },
+    tables::catalog::Catalog,
+    translation::translate,
+    unit::sync::ddl::plan::{objects, refused, step},
 };
 
 /// The meaning of one statement for online schema changes.
@@ -186,10 +179,9 @@ pub fn swap(
     catalog: &Catalog,
     txn: &TxnId,
     dialect: &Dialect,
-    reject: &dyn Fn(&str) -> Failure,
 ) -> Result<Vec<DdlStep>, Failure> {
     if change.statements.is_empty() {
-        return Err(reject(&format!(
+        return Err(refused(&format!(
             "cannot replicate the table swap: shadow table {} was never altered, so this is not a schema \
              change and the rows may differ",
             change.shadow()
@@ -207,8 +199,8 @@ pub fn swap(
         for (part, mode) in &statements {
             fits &= expected.apply_alter(part.canonical(), SqlMode::from_bits(*mode)).is_ok();
         }
-        if !fits || !same_columns(&expected, &after.model()?) {
-            return Err(reject(&format!(
+        if !fits || !expected.has_same_column_layout(&after.model()?) {
+            return Err(refused(&format!(
                 "cannot complete the online schema change: the statements recorded for shadow table {} \
                  would not give {real} the same columns; the tables differed initially, or one was \
                  altered separately",

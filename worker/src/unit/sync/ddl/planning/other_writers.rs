@@ -1,6 +1,5 @@
 //! Detects statements that would drop, truncate or rename a target table that also holds rows of another
 //! source table.
-use dm_binlog::BinlogPosition;
 use dm_schema::{
     TableName,
     ddl::{DdlKind, DdlStatement},
@@ -9,13 +8,11 @@ use dm_schema::{
 use crate::{
     failure::{Failure, Next},
     rules::Rules,
-    transaction::assembler::{Statement, short},
-    unit::sync::{
-        ddl::{
-            facts::{Facts, Stop},
-            plan::{Note, refused},
-        },
-        tables::catalog::Catalog,
+    tables::catalog::Catalog,
+    transaction::assembler::short,
+    unit::sync::ddl::{
+        facts::{Facts, Stop},
+        plan::{Note, refused},
     },
 };
 
@@ -170,7 +167,7 @@ impl std::fmt::Display for OtherWriter {
 }
 
 /// Builds the failure for a statement that would remove or move the rows of another writer.
-pub fn would_remove(other: &OtherWriter, statement: &Statement, end: &BinlogPosition) -> Failure {
+pub fn would_remove(other: &OtherWriter) -> Failure {
     const DELETE_MANUALLY: &str = "Delete this table's rows on the target manually, then skip the statement.";
     let (other_rows, workaround) = match other {
         OtherWriter::Table(_) => (format!("holds rows of {other}"), DELETE_MANUALLY.to_owned()),
@@ -189,7 +186,7 @@ pub fn would_remove(other: &OtherWriter, statement: &Statement, end: &BinlogPosi
         ),
     };
     let reason = format!("the statement would remove or move a target table that also {other_rows}");
-    let failure = refused(statement, end, &reason).workaround(workaround);
+    let failure = refused(&reason).workaround(workaround);
     // Retry, because those sources may be about to start.
     if matches!(other, OtherWriter::Silent(_)) { failure.next(Next::Retry) } else { failure }
 }

@@ -1,5 +1,4 @@
 //! Filters and routes the parts of a DDL event, and tracks their effect on the source's definitions.
-use dm_binlog::BinlogPosition;
 use dm_proto::error::Code;
 use dm_schema::{
     Dialect, TableName,
@@ -9,27 +8,21 @@ use dm_schema::{
 use dm_target::TxnId;
 
 use crate::{
+    checkpoint::stored::{PendingDdl, StoredTable},
     failure::Failure,
+    tables::catalog::Catalog,
     transaction::assembler::{Statement, Transaction, short},
-    unit::{
-        load::translate,
-        sync::{
-            ddl::{
-                plan::{Plan, objects, refused, step},
-                planning::{
-                    catalog_changes::Effects,
-                    databases::for_each_target,
-                    event_filter::skipped,
-                    extracted_columns::{made_by_hand, moves_values},
-                    online::{Handling, handlings, swap},
-                },
-                session::source::session,
-            },
-            tables::{
-                catalog::Catalog,
-                stored::{PendingDdl, StoredTable},
-            },
+    translation::translate,
+    unit::sync::ddl::{
+        plan::{Plan, objects, refused, step},
+        planning::{
+            catalog_changes::Effects,
+            databases::for_each_target,
+            event_filter::skipped,
+            extracted_columns::{made_by_hand, moves_values},
+            online::{Handling, handlings, swap},
         },
+        session::source::session,
     },
 };
 
@@ -44,7 +37,6 @@ pub fn plan(
     statement: &Statement,
     catalog: &Catalog,
     txn: &TxnId,
-    end: &BinlogPosition,
     included: impl Fn(&StoredTable) -> bool,
     dialect: &Dialect,
 ) -> Result<Plan, Failure> {
@@ -53,7 +45,6 @@ pub fn plan(
     let (mut is_cutover, mut updates_online_change) = (false, false);
     let handlings = handlings(&statement.statements, &catalog.rules, catalog.online())?;
     for (ordinal, (part, action)) in statement.statements.iter().zip(handlings).enumerate() {
-        let reject = |reason: &str| refused(statement, end, reason);
         let original = (statement.statements.len() == 1).then_some(statement.sql.as_str());
         effects.follow_charset(part);
         if !part.kind.is_ddl() {
@@ -64,7 +55,7 @@ pub fn plan(
                 DdlKind::Skip(_) => continue,
                 DdlKind::Unknown => match unrecognized(part, statement, catalog, dialect)? {
                     Some(obstacle) => {
-                        return Err(reject(&format!(
+                        return Err(refused(&format!(
                             "cannot replicate a statement of an unknown kind: {obstacle}"
                         )));
                     }
@@ -85,29 +76,29 @@ pub fn plan(
                     continue;
                 }
                 DdlKind::CreateTableSelect => {
-                    return Err(reject(
+                    return Err(refused(
                         "cannot replicate CREATE TABLE ... SELECT that was logged in statement format",
                     ));
                 }
-                DdlKind::Unsupported(reason) => return Err(reject(reason)),
-                _ => return Err(reject("cannot replicate this kind of statement")),
+                DdlKind::Unsupported(reason) => return Err(refused(reason)),
+                _ => return Err(refused("cannot replicate this kind of statement")),
             }
         }
         if statement.garbled
             && part.tables.iter().any(|t| t.to_string().contains(char::REPLACEMENT_CHARACTER))
         {
-            return Err(reject(
+            return Err(refused(
                 "cannot decode the table names in the statement: the client character set is not supported",
             ));
         }
         match action {
             Handling::Ordinary => {}
-            Handling::Refuse(obstacle, workaround) => return Err(reject(&obstacle).workaround(workaround)),
+            Handling::Refuse(obstacle, workaround) => return Err(refused(&obstacle).workaround(workaround)),
             action => {
                 if let Handling::CutOver(real) = &action
                     && let Some(change) = effects.change(&part.tables[0])
                 {
-                    steps = swap(change, real, &effects, catalog, txn, dialect, &reject)?;
+                    steps = swap(change, real, &effects, catalog, txn, dialect)?;
                     is_cutover = true;
                 }
                 updates_online_change |= matches!(action, Handling::CutOver(_));
@@ -131,13 +122,13 @@ pub fn plan(
             continue;
         }
         if part.sequences != Sequences::None && !dialect.is_same() {
-            return Err(reject(
+            return Err(refused(
                 "cannot replicate a statement that uses a sequence: only a MariaDB target supports sequences",
             )
             .workaround(NO_SEQUENCES));
         }
         if statement.garbled {
-            return Err(reject("cannot decode the statement: the client character set is not supported"));
+            return Err(refused("cannot decode the statement: the client character set is not supported"));
         }
         if let Some(failure) = moves_values(part, catalog)? {
             return Err(failure);
@@ -158,7 +149,7 @@ pub fn plan(
         {
             // Both names are routed to the same target table, so the target has nothing to rename.
             if !new.only {
-                return Err(reject(
+                return Err(refused(
                     "cannot replicate a statement that both alters and renames a table whose old and new \
                  names are routed to the same target table",
                 ));

@@ -14,7 +14,11 @@ use tracing::{info, warn};
 use crate::{
     context::SubtaskContext,
     failure::{Failure, Next},
-    transaction::assembler::{Statement, Transaction},
+    tables::names::{lower, table_number},
+    transaction::{
+        assembler::{Statement, Transaction},
+        operators::find,
+    },
     unit::sync::{
         apply_state::ApplyState,
         ddl::{
@@ -24,9 +28,8 @@ use crate::{
             session::source::SessionVariable,
             shards::decision::{Decided, Request, creates_table, in_turn, notes_of},
         },
-        operators::pending::{Operators, find},
+        operators::pending::Operators,
         shard_report::is_newer,
-        tables::names::{lower, table_number},
     },
 };
 

@@ -8,13 +8,12 @@ use dm_schema::{
 use dm_target::{DdlStep, without_counter};
 
 use crate::{
+    checkpoint::stored::StoredTable,
     failure::Failure,
-    unit::sync::{
-        ddl::{
-            facts::{Facts, Stop},
-            plan::Plan,
-        },
-        tables::{catalog::Catalog, stored::StoredTable},
+    tables::catalog::Catalog,
+    unit::sync::ddl::{
+        facts::{Facts, Stop},
+        plan::Plan,
     },
 };
 

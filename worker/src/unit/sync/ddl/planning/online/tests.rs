@@ -1,7 +1,7 @@
 use dm_proto::config::TaskConfig;
 
 use super::*;
-use crate::unit::sync::tables::stored::StoredStatement;
+use crate::checkpoint::stored::StoredStatement;
 
 fn rules(lists: &str) -> Rules {
     let task = TaskConfig::parse(&format!(
