@@ -1,4 +1,4 @@
-//! Compiles the wire files without a system `protoc`.
+//! Compiles the `.proto` files without a system `protoc`.
 use std::{env, error::Error, fs, path::PathBuf};
 
 const FILES: [&str; 7] = [
@@ -18,7 +18,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     compiler.include_imports(true).open_files(FILES)?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
     fs::write(out.join("descriptors.bin"), compiler.encode_file_descriptor_set())?;
-    // Ordered maps: the same message always has the same bytes, which the replicated log relies on.
+    // Ordered maps make the encoding deterministic, which the replicated log relies on.
     tonic_prost_build::configure().btree_map(".").compile_fds(compiler.file_descriptor_set())?;
     Ok(())
 }

@@ -1,13 +1,14 @@
-//! Which sources have to move so that all workers have equally many.
+//! Plans the moves that distribute the sources evenly over the workers.
 use std::collections::BTreeMap;
 
 use crate::pb::PlannedMove;
 
-/// Moves from the worker with the most sources to the one with the fewest, until they differ by one at most.
+/// Given the sources of each worker, plans moves from the busiest to the least busy worker until their counts
+/// differ by at most one.
 pub fn even_moves(mut sources: BTreeMap<&str, Vec<&str>>) -> Vec<PlannedMove> {
     let mut moves = Vec::new();
     loop {
-        let count = |of: &(&&str, &Vec<&str>)| of.1.len();
+        let count = |entry: &(&&str, &Vec<&str>)| entry.1.len();
         let (Some(most), Some(least)) = (sources.iter().max_by_key(count), sources.iter().min_by_key(count))
         else {
             return moves;

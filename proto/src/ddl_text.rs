@@ -1,10 +1,10 @@
-//! DDL statements as people are shown them, in DM's normal form.
+//! Formats DDL statements for display in DM's canonical form.
 
-/// Words after which ALTER TABLE names a column, with or without the word COLUMN.
+/// The `ALTER TABLE` keywords after which `COLUMN` is optional.
 const BEFORE_COLUMN: [&str; 5] = ["ADD", "DROP", "MODIFY", "CHANGE", "ALTER"];
 
-/// ``ALTER TABLE `d`.`t` ADD COLUMN `c` INT``: keywords in capitals, one blank between words. What stands in quotes stays; names do, in the
-/// texts that workers send.
+/// Formats DDL as in ``ALTER TABLE `d`.`t` ADD COLUMN `c` INT``: upper case, single spaces and an explicit
+/// `COLUMN`. Quoted text is unchanged. That preserves names, because workers quote them.
 pub fn normal_ddl(sql: &str) -> String {
     let mut out = String::with_capacity(sql.len());
     let mut word = String::new();
@@ -21,7 +21,7 @@ pub fn normal_ddl(sql: &str) -> String {
                     out.push(inner);
                     match inner {
                         '\\' if c != '`' => out.extend(chars.next()),
-                        // A doubled quote begins the next piece of the same text.
+                        // A doubled quote closes the literal here and reopens it in the outer loop.
                         _ if inner == c => break,
                         _ => {}
                     }
@@ -49,7 +49,7 @@ mod tests {
     use super::normal_ddl;
 
     #[test]
-    fn keywords_are_capital_and_columns_are_called_so() {
+    fn keywords_are_upper_case_and_column_is_explicit() {
         for (sql, want) in [
             ("alter table `d`.`t` add  `c` int", "ALTER TABLE `d`.`t` ADD COLUMN `c` INT"),
             (

@@ -1,8 +1,8 @@
-//! Making findings.
+//! Helpers for building findings.
 use crate::pb::{Finding, Severity};
 
 impl Finding {
-    /// What is wrong, and what to do.
+    /// Creates a finding with a summary of the problem and advice for the operator.
     pub fn advising(
         severity: Severity,
         kind: impl Into<String>,
@@ -14,11 +14,11 @@ impl Finding {
     }
 }
 
-/// Whether connections to `host` or `host:port` stay on one machine.
+/// Returns true if `address`, a host or `host:port`, is a loopback address.
 pub fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-    let is = |host: &str| host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    host == "localhost" || is(host) || is(address)
+    let is_loopback_ip = |host: &str| host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback());
+    host == "localhost" || is_loopback_ip(host) || is_loopback_ip(address)
 }
 
 #[cfg(test)]

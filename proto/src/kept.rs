@@ -1,23 +1,26 @@
-//! Configurations that a session has brought and that its later assignments leave out.
+//! Caches the configurations that a worker has received, so that later assignments in the session can omit
+//! them.
 use std::collections::BTreeMap;
 
 use crate::worker::Assignment;
 
-/// What the last assignment of one session said, by source and task; the source's own has no task.
+/// The configurations of a session's last assignment, by source and task. The task is empty for the
+/// configuration of the source itself.
 #[derive(Debug, Default)]
 pub struct KeptConfigs(BTreeMap<(String, String), String>);
 
 impl KeptConfigs {
-    /// Puts the configurations that were left out into an assignment, and remembers all that it has. The error names one that this session
-    /// never brought.
+    /// Fills in the configurations that `assignment` omits, and replaces the cache with its configurations.
+    /// Fails if an omitted configuration is not cached.
     pub fn complete(&mut self, assignment: &mut Assignment) -> Result<(), String> {
-        let mut former = std::mem::take(&mut self.0);
+        let mut previous = std::mem::take(&mut self.0);
         let mut complete = |source: &str, task: &str, config: &mut String, as_before: &mut bool| {
             let key = (source.to_owned(), task.to_owned());
             if std::mem::take(as_before) {
-                let Some(before) = former.remove(&key) else {
+                let Some(before) = previous.remove(&key) else {
                     return Err(format!(
-                        "an assignment leaves out a configuration that was never sent: source {source}, task {task:?}"
+                        "the leader's assignment omits a configuration that it has not sent before: \
+                         source {source}, task {task:?}"
                     ));
                 };
                 *config = before;
@@ -42,18 +45,18 @@ mod tests {
     use crate::worker::{BoundSource, Subtask};
 
     fn assignment(source: &str, task: &str) -> Assignment {
-        let left_out = |config: &str| config == "-";
-        let text = |config: &str| if left_out(config) { String::new() } else { config.to_owned() };
+        let is_omitted = |config: &str| config == "-";
+        let text = |config: &str| if is_omitted(config) { String::new() } else { config.to_owned() };
         let subtask = Subtask {
             task: "t".into(),
             config: text(task),
-            config_as_before: left_out(task),
+            config_as_before: is_omitted(task),
             ..Subtask::default()
         };
         let source = BoundSource {
             source_id: "s".into(),
             config: text(source),
-            config_as_before: left_out(source),
+            config_as_before: is_omitted(source),
             subtasks: vec![subtask],
             ..BoundSource::default()
         };
@@ -61,9 +64,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_what_the_last_assignment_said() {
+    fn omitted_configurations_come_from_the_last_assignment() {
         let mut kept = KeptConfigs::default();
-        for (sent, whole) in [
+        for (sent, expected) in [
             (("a", "x"), ("a", "x")),
             (("-", "y"), ("a", "y")),
             (("-", "-"), ("a", "y")),
@@ -71,9 +74,9 @@ mod tests {
         ] {
             let mut sent = assignment(sent.0, sent.1);
             kept.complete(&mut sent).unwrap();
-            assert_eq!(sent, assignment(whole.0, whole.1));
+            assert_eq!(sent, assignment(expected.0, expected.1));
         }
-        // A source that went and came again.
+        // The source is removed and assigned again.
         kept.complete(&mut Assignment::default()).unwrap();
         let error = kept.complete(&mut assignment("b", "-")).unwrap_err();
         assert!(error.ends_with("source s, task \"t\""), "{error}");

@@ -1,4 +1,4 @@
-//! What the programs say to each other, and the files people write.
+//! The wire protocols, configuration files and errors that all programs share.
 
 // The generated code refers to other packages by path, so the modules nest as the packages do.
 #[allow(clippy::all, missing_docs, rustdoc::all)]
@@ -28,15 +28,15 @@ mod generated {
     }
 }
 
-/// The one question of an etcd that DM's `dmctl` asks.
+/// The only etcd request that DM's `dmctl` sends.
 pub use generated::etcdserverpb as etcd;
-/// DM's own wire (package `pb`): what `dmctl` and DM's tools speak with a master.
+/// DM's protocol (package `pb`), which `dmctl` and DM's tools use to call a master.
 pub use generated::pb;
-/// Members of the Raft group among themselves.
+/// The protocol between the members of the Raft group.
 pub use generated::raftdm::peer::v1 as peer;
 /// Commands and snapshots of the replicated log.
 pub use generated::raftdm::raft::v1 as raft;
-/// The leader and its workers (our own, versioned).
+/// raft-dm's versioned protocol between the leader and its workers.
 pub use generated::raftdm::worker::v1 as worker;
 
 pub mod balance;
@@ -51,17 +51,17 @@ pub mod metadata;
 pub mod status;
 pub mod validated;
 
-/// The generator leaves it out where a message holds a list of others.
+/// prost does not derive `Eq` for a message with a repeated message field.
 impl Eq for worker::Validation {}
 
 pub use ddl_text::normal_ddl;
 pub use kept::KeptConfigs;
 pub use kinds::{CheckState, FindingKind, MemberKind, RuleKind, UnitKind, WorkerStage};
 
-/// All wire files as an encoded `FileDescriptorSet`, for printing messages by reflection.
+/// All `.proto` files as an encoded `FileDescriptorSet`, for printing messages by reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-// prost leaves it out for messages that hold several others; there is no float in these.
+// prost does not derive `Eq` for these either, although they contain no floats.
 impl Eq for worker::ShardReport {}
 impl Eq for worker::ShardOrder {}
 impl Eq for worker::ShardTurn {}

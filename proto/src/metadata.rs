@@ -1,19 +1,19 @@
-//! gRPC metadata that the programs send beside DM's messages, which have no fields for it.
+//! The gRPC metadata keys for values that DM's messages have no fields for.
 
-/// Incarnation of a worker process that registers; decimal.
+/// The incarnation of a registering worker process, in decimal.
 pub const INCARNATION: &str = "raftdm-incarnation";
-/// Cluster that a registering worker obeys; a new worker has none.
+/// The ID of the cluster that a registering worker belongs to. A new worker omits it.
 pub const CLUSTER: &str = "raftdm-cluster";
-/// `true` in a start-task: it may take over meta rows that another cluster wrote.
+/// `true` allows `start-task` to adopt meta rows that another cluster wrote.
 pub const ADOPT_META: &str = "raftdm-adopt-meta";
-/// `true` in a stop-task: the next start of the task removes its meta rows at the target.
+/// `true` in `stop-task` makes the next start of the task delete its meta rows on the target.
 pub const FORGET_META: &str = "raftdm-forget-meta";
-/// `true` in a request for all files: passwords are in them also where the masters have no key to encrypt them with.
+/// `true` makes `config export` include plaintext passwords if the masters have no key to encrypt them.
 pub const WITH_PASSWORDS: &str = "raftdm-with-passwords";
-/// Id of a request. It stays the same when the request is sent again, and what the request changes, it changes once. The first master
-/// makes one where the client has not.
+/// The ID that makes a request idempotent across retries. The first master generates it if the client has
+/// not.
 pub const REQUEST_ID: &str = "raftdm-request";
-/// `true` in a request that was sent before and may have been carried out, without an answer.
+/// `true` marks a retry whose earlier attempt may have taken effect.
 pub const REPEATED: &str = "raftdm-repeated";
 /// Number of masters that have forwarded the request.
 pub const HOPS: &str = "raftdm-hops";
@@ -21,5 +21,5 @@ pub const HOPS: &str = "raftdm-hops";
 pub const CALLER: &str = "raftdm-caller";
 /// Role of that caller.
 pub const CALLER_ROLE: &str = "raftdm-role";
-/// In the answer to a query-status: age in milliseconds of the oldest report in it.
+/// The age of the oldest report in a `query-status` response, in milliseconds.
 pub const OLDEST_REPORT_MS: &str = "raftdm-oldest-report-ms";

@@ -1,4 +1,4 @@
-//! From a worker's report to DM's status messages.
+//! Interprets a worker's report and converts it to DM's status messages.
 use std::time::Duration;
 
 use crate::{
@@ -16,22 +16,21 @@ use crate::{
     },
 };
 
-/// Why it is not known whether the tasks of a source are synced: it did not say in time where its binlog ends now. `since`: the age
-/// of the report.
-pub fn end_not_known(source: &str, end: Option<&SourceEnd>, since: Duration) -> String {
+/// Explains that `synced` is false because the current binlog end position of `source` could not be read.
+pub fn end_not_known(source: &str, end: Option<&SourceEnd>, report_age: Duration) -> String {
     let end = end.cloned().unwrap_or_default();
-    let why = match end.error.is_empty() {
-        true => format!("source {source} has not said in time where its binlog ends now"),
-        false => format!("source {source} does not say where its binlog ends now: {}", end.error),
+    let reason = match end.error.is_empty() {
+        true => format!("timed out reading the current binlog position of source {source}"),
+        false => format!("cannot read the current binlog position of source {source}: {}", end.error),
     };
     let age = match end.known {
         true => {
-            let seconds = (Duration::from_millis(end.age_ms) + since).as_secs_f64();
+            let seconds = (Duration::from_millis(end.age_ms) + report_age).as_secs_f64();
             format!("; masterBinlog is from {seconds:.1} s ago")
         }
         false => String::new(),
     };
-    format!("whether it is synced is not known, and `synced` is false: {why}{age}")
+    format!("`synced` is false because it cannot be confirmed: {reason}{age}")
 }
 
 /// The status of a subtask: its last report, and how far that report can be trusted.
@@ -135,12 +134,12 @@ impl From<ObservedSubtask<'_>> for SubTaskStatus {
     }
 }
 
-/// DM's name of the lock at which a subtask stands.
+/// Returns DM's ID of the shard DDL lock for the target table of `ddl`.
 fn lock_id(task: &str, ddl: &ShardDdl) -> String {
     format!("{task}-`{}`.`{}`", ddl.target_schema, ddl.target_table)
 }
 
-/// The relay log of a source as its worker reported it.
+/// Converts a worker's report on a relay log to DM's status message.
 pub fn relay_status(report: &RelayReport) -> RelayStatus {
     RelayStatus {
         master_binlog: report.source_binlog.clone(),
@@ -154,18 +153,19 @@ pub fn relay_status(report: &RelayReport) -> RelayStatus {
     }
 }
 
-/// A subtask that its worker doesn't run, or not yet.
+/// Builds the status of a subtask that no worker is running. `with_message` adds DM's explanation.
 pub fn not_started(task: &str, with_message: bool) -> SubTaskStatus {
     let message = with_message.then(|| Detail::Msg(format!("no sub task with name {task} has started")));
     SubTaskStatus { name: task.to_owned(), status: message, ..Default::default() }
 }
 
-/// DM's number of a stage; the names and numbers of both protocols agree.
+/// Converts a stage to DM's enum, which uses the same numbers.
 fn stage(stage: Stage) -> PbStage {
     PbStage::try_from(stage as i32).unwrap_or(PbStage::InvalidStage)
 }
 
-/// Null while it runs without an error; `isCanceled` where a person made it pause.
+/// Builds DM's `result` field. It is `None` while running without errors, and has `isCanceled` after a pause
+/// or stop without errors.
 fn outcome(stage: Stage, errors: &[ProcessError]) -> Option<ProcessResult> {
     let paused = matches!(stage, Stage::Paused | Stage::Stopped);
     if errors.is_empty() && !paused {
@@ -182,11 +182,12 @@ fn signed(n: u64) -> i64 {
     i64::try_from(n).unwrap_or(i64::MAX)
 }
 
-/// Rows that are applied in a second. Workers of earlier versions count transactions only.
+/// Returns the rows applied per second. Falls back to transactions for workers of earlier versions.
 fn recent_rps(sync: &SyncProgress) -> u64 {
     sync.recent_rps.unwrap_or(sync.recent_tps)
 }
 
+/// Converts replication progress to DM's status message, leaving `synced` false.
 fn sync_status(sync: &SyncProgress) -> SyncStatus {
     let blocking = (!sync.blocking_ddl.is_empty()).then(|| normal_ddl(&sync.blocking_ddl));
     SyncStatus {
@@ -208,7 +209,8 @@ fn sync_status(sync: &SyncProgress) -> SyncStatus {
     }
 }
 
-/// Rows done of rows expected, in percent; the expectation is an estimate, so 100 only when all tables say so.
+/// Returns the progress of a load in percent. The total is an estimate, so the result is 100 only when all
+/// tables are finished.
 pub fn percent(load: &LoadProgress) -> f64 {
     if !load.tables.is_empty() && load.tables.iter().all(|t| t.finished) {
         return 100.0;
@@ -219,12 +221,12 @@ pub fn percent(load: &LoadProgress) -> f64 {
     (load.rows_done as f64 * 100.0 / load.rows_total as f64).min(99.99)
 }
 
-/// Bytes per row so far.
+/// Returns the average size of the rows loaded so far.
 fn row_bytes(load: &LoadProgress) -> f64 {
     if load.rows_done == 0 { 0.0 } else { load.bytes_done as f64 / load.rows_done as f64 }
 }
 
-/// The progress of a load in DM's form.
+/// Converts the progress of a load to DM's status message.
 pub fn load_status(load: &LoadProgress) -> LoadStatus {
     let total = (load.rows_total.max(load.rows_done) as f64 * row_bytes(load)) as i64;
     LoadStatus {
@@ -269,7 +271,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_running_sync_has_no_result_and_a_paused_one_says_who_paused_it() {
+    fn the_result_distinguishes_running_paused_and_failed() {
         let mut report = SubtaskReport {
             task: "t".into(),
             unit: "Sync".into(),
@@ -284,7 +286,7 @@ mod tests {
         );
         assert!(matches!(status.status, Some(Detail::Sync(ref s)) if s.synced && s.binlog_type == "remote"));
         let status = reported("s", &report, false).status;
-        assert!(matches!(status, Some(Detail::Sync(ref s)) if !s.synced), "nobody has asked the source");
+        assert!(matches!(status, Some(Detail::Sync(ref s)) if !s.synced), "the binlog end is not confirmed");
         report.sync = Some(SyncProgress { from_relay: true, ..Default::default() });
         let status = reported("s", &report, true).status;
         assert!(matches!(status, Some(Detail::Sync(ref s)) if s.binlog_type == "local"));
@@ -297,20 +299,20 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_does_not_know_says_why_and_how_old_its_place_is() {
+    fn an_unconfirmed_sync_reports_the_reason_and_the_position_age() {
         let since = Duration::from_millis(500);
         let text = end_not_known("s", None, since);
-        assert!(text.ends_with("source s has not said in time where its binlog ends now"), "{text}");
+        assert!(text.ends_with("timed out reading the current binlog position of source s"), "{text}");
         let end = SourceEnd { known: true, age_ms: 2000, error: "refused".into(), ..Default::default() };
         let text = end_not_known("s", Some(&end), since);
         assert!(
-            text.ends_with("where its binlog ends now: refused; masterBinlog is from 2.5 s ago"),
+            text.ends_with("binlog position of source s: refused; masterBinlog is from 2.5 s ago"),
             "{text}"
         );
     }
 
     #[test]
-    fn load_progress_is_in_percent_and_never_full_before_every_table_is() {
+    fn load_progress_reaches_100_only_when_all_tables_are_finished() {
         let mut load = LoadProgress {
             rows_total: 100,
             rows_done: 120,

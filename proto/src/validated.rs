@@ -1,4 +1,4 @@
-//! From a worker's report on validation to DM's messages.
+//! Converts a worker's validation report to DM's messages.
 use crate::{
     pb::{self, ProcessResult, ValidateErrorState, ValidationError, ValidationStatus, ValidationTableStatus},
     worker::{
@@ -6,7 +6,7 @@ use crate::{
     },
 };
 
-/// The validation of one subtask.
+/// Converts the validation report of one subtask to DM's status message.
 pub fn validation_status(task: &str, source: &str, report: &ValidationReport) -> ValidationStatus {
     let counts = |counts: &Option<RowCounts>| {
         let c = counts.unwrap_or_default();
@@ -38,19 +38,20 @@ pub fn validation_status(task: &str, source: &str, report: &ValidationReport) ->
     }
 }
 
-/// Its tables.
+/// Returns the validation status of each table in the report.
 pub fn validated_tables(source: &str, report: &ValidationReport) -> Vec<ValidationTableStatus> {
-    let one = |table: &crate::worker::ValidatedTable| ValidationTableStatus {
+    let to_status = |table: &crate::worker::ValidatedTable| ValidationTableStatus {
         source: source.to_owned(),
         src_table: table.source.clone(),
         dst_table: table.target.clone(),
         stage: if table.stopped { pb::Stage::Stopped } else { pb::Stage::Running }.into(),
         message: table.message.clone(),
     };
-    report.tables.iter().map(one).collect()
+    report.tables.iter().map(to_status).collect()
 }
 
-/// What stands in the report after verdicts that the target does not know yet.
+/// Returns the report as it will be once the worker has stored the operator's pending decisions to ignore,
+/// resolve or clear errors.
 pub fn judged(report: &ValidationReport, verdicts: &[RowVerdict]) -> ValidationReport {
     let mut report = report.clone();
     for verdict in verdicts.iter().filter(|v| !report.verdicts_done.contains(&v.id)) {
@@ -59,7 +60,7 @@ pub fn judged(report: &ValidationReport, verdicts: &[RowVerdict]) -> ValidationR
             RowVerdictKind::VerdictResolve => Some(RowErrorState::RowErrorResolved),
             RowVerdictKind::VerdictClear | RowVerdictKind::VerdictNone => None,
         };
-        let (news, ignored, resolved) =
+        let (unprocessed, ignored, resolved) =
             (&mut report.errors_new, &mut report.errors_ignored, &mut report.errors_resolved);
         report.rows.retain_mut(|row| {
             if !(verdict.first..=verdict.last).contains(&row.id) {
@@ -69,7 +70,7 @@ pub fn judged(report: &ValidationReport, verdicts: &[RowVerdict]) -> ValidationR
                 let counter = match state {
                     RowErrorState::RowErrorIgnored => &mut *ignored,
                     RowErrorState::RowErrorResolved => &mut *resolved,
-                    _ => &mut *news,
+                    _ => &mut *unprocessed,
                 };
                 *counter = counter.saturating_add_signed(by);
             };
@@ -84,7 +85,7 @@ pub fn judged(report: &ValidationReport, verdicts: &[RowVerdict]) -> ValidationR
     report
 }
 
-/// One row that differs; `time` is in the text's form.
+/// Converts a mismatched row to DM's validation error. `time` is the formatted time of detection.
 pub fn row_error(source: &str, row: &RowError, time: String) -> ValidationError {
     ValidationError {
         id: row.id.to_string(),
@@ -115,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn verdicts_count_before_the_target_knows_them_and_once() {
+    fn pending_verdicts_are_applied_exactly_once() {
         let row = |id| RowError { id, state: RowErrorState::RowErrorNew.into(), ..RowError::default() };
         let mut report = ValidationReport {
             errors_new: 3,
