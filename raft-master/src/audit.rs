@@ -1,4 +1,5 @@
-//! What the audit log says of each replicated command: the command of dmctl that does the same.
+//! Builds and reads audit log entries. An entry describes a replicated command as the equivalent dmctl
+//! command.
 use std::net::SocketAddr;
 
 use dm_proto::{
@@ -7,7 +8,7 @@ use dm_proto::{
 };
 use dm_state::State;
 
-/// Characters of a command that are kept: it may name a thousand sources.
+/// Commands are truncated to this length, because one command can name a thousand sources.
 const MAX_CHARS: usize = 500;
 /// Ends the text of a truncated command.
 const ELLIPSIS: char = '…';
@@ -46,7 +47,8 @@ impl<'a> LoggedCommand<'a> {
     }
 }
 
-/// The entry for a command that `who` has given; `None` for commands that only the leader gives.
+/// Builds the audit entry for a command from caller `who`. Returns `None` for commands that only the leader
+/// issues.
 pub fn of_command(who: &str, body: &Body) -> Option<AuditedAction> {
     let on = |sources: &[String]| match sources {
         [] => String::new(),
@@ -115,16 +117,17 @@ pub fn of_command(who: &str, body: &Body) -> Option<AuditedAction> {
     Some(of_text(who, &what))
 }
 
-/// When a person has last chosen the worker of a source, in milliseconds since 1970. What the leader does by itself has no name.
+/// Returns the Unix time in milliseconds of the last successful manual `transfer-source`. Automatic moves
+/// have no caller and do not count.
 pub fn moved_by_hand_at(state: &State) -> Option<u64> {
-    let by_hand = |action: &AuditedAction| {
+    let is_manual = |action: &AuditedAction| {
         !action.who.is_empty() && matches!(LoggedCommand::decode(action), LoggedCommand::TransferSource)
     };
-    let entry = state.audit.iter().rev().find(|e| e.code == 0 && e.action.as_ref().is_some_and(by_hand));
+    let entry = state.audit.iter().rev().find(|e| e.code == 0 && e.action.as_ref().is_some_and(is_manual));
     entry.map(|entry| entry.at_ms)
 }
 
-/// Who has paused a subtask last, and when; `None` where the audit log does not go back so far.
+/// Returns who last paused a subtask and when, or `None` if the audit log no longer has the entry.
 pub fn paused_by(state: &State, task: &str, source: &str) -> Option<(String, u64)> {
     state.audit.iter().rev().filter(|entry| entry.code == 0).find_map(|entry| {
         let action = entry.action.as_ref()?;
@@ -132,12 +135,12 @@ pub fn paused_by(state: &State, task: &str, source: &str) -> Option<(String, u64
     })
 }
 
-/// A caller in a sentence: the port of one without a certificate says nothing.
+/// Formats a caller for display. For a caller that is identified by its address, drops the ephemeral port.
 pub fn person(who: &str) -> String {
     who.parse::<SocketAddr>().map_or_else(|_| who.to_owned(), |address| address.ip().to_string())
 }
 
-/// An entry with a text of its own.
+/// Builds an audit entry with the text `what`, truncated if necessary.
 pub fn of_text(who: &str, what: &str) -> AuditedAction {
     let what = match what.char_indices().nth(MAX_CHARS) {
         Some((end, _)) => format!("{}{ELLIPSIS}", &what[..end]),

@@ -1,4 +1,4 @@
-//! One call of a client, with what travels beside its message.
+//! The caller and the metadata of one client call.
 use std::collections::BTreeMap;
 
 use dm_net::Caller;
@@ -10,21 +10,21 @@ use tonic::{Request, metadata::MetadataMap};
 /// Metadata that a master forwards with a call.
 const FORWARDED: [&str; 7] =
     [INCARNATION, CLUSTER, ADOPT_META, FORGET_META, REPEATED, REQUEST_ID, WITH_PASSWORDS];
-/// A client's request id may not be longer.
+/// A longer request ID from a client is replaced.
 const MAX_ID_BYTES: usize = 64;
 
-/// A call as a handler sees it. The default is no call: the leader acts by itself.
+/// The caller and the metadata of a call. The default value stands for an action of the leader itself.
 #[derive(Clone, Debug, Default)]
 pub struct Call {
     metadata: BTreeMap<&'static str, String>,
-    /// Masters that have forwarded it so far.
+    /// The number of masters that have forwarded the call.
     pub hops: u32,
-    /// The client, also when a master has forwarded the call.
+    /// The original client, even if the call was forwarded.
     pub caller: Caller,
 }
 
 impl Call {
-    /// A call that has come in. It gets a request id if the client has given none.
+    /// Reads the metadata of an incoming call. Generates a request ID if the client sent no valid one.
     pub fn new(metadata: &MetadataMap, caller: Caller) -> Self {
         let text = |key: &str| metadata.get(key).and_then(|v| v.to_str().ok()).map(str::to_owned);
         let mut kept: BTreeMap<_, _> =
@@ -35,32 +35,33 @@ impl Call {
         Self { metadata: kept, hops: text(HOPS).and_then(|h| h.parse().ok()).unwrap_or(0), caller }
     }
 
-    /// The request id: what the call changes under one id, it changes once. Empty for no call.
+    /// Returns the request ID, which makes retries idempotent. It is empty for actions of the leader itself.
     pub fn id(&self) -> &str {
         self.text(REQUEST_ID).unwrap_or_default()
     }
 
-    /// The value of a metadata key.
+    /// Returns the value of a metadata key.
     pub fn text(&self, key: &str) -> Option<&str> {
         self.metadata.get(key).map(String::as_str)
     }
 
-    /// Whether a metadata key says `true`.
+    /// Returns true if the metadata key has the value `true`.
     pub fn flag(&self, key: &str) -> bool {
         self.text(key) == Some("true")
     }
 
-    /// Whether an earlier attempt of this call may have been carried out.
+    /// Returns true if an earlier attempt of this call may have taken effect.
     pub fn is_repeated(&self) -> bool {
         self.metadata.contains_key(REPEATED)
     }
 
-    /// An attempt of this call may have been carried out.
+    /// Records that an attempt of this call may have taken effect.
     pub fn mark_repeated(&mut self) {
         self.metadata.insert(REPEATED, "true".into());
     }
 
-    /// The request for another master.
+    /// Builds the request that forwards this call to another master, with the caller and an incremented hop
+    /// count.
     pub fn forward<T>(&self, message: T) -> Request<T> {
         let mut request = Request::new(message);
         let hops = (HOPS, (self.hops + 1).to_string());

@@ -1,4 +1,4 @@
-//! What handlers and duties of the leader work with.
+//! The context in which request handlers and leader duties run.
 use std::{sync::Arc, time::Instant};
 
 use dm_proto::{
@@ -15,52 +15,56 @@ use crate::{
     problem::Problem,
 };
 
-/// Access to the replicated state and to the leader's own, for one call or one round of a duty. The replicated state contains everything
-/// that was committed before [`LeaderContext::open`] was called.
+/// Provides the replicated state and the leader's in-memory state to one call or one round of a duty. The
+/// replicated state contains everything that was committed before [`LeaderContext::open`] was called.
 #[derive(Clone)]
 pub struct LeaderContext {
     /// This master.
     pub node: Arc<Node>,
-    /// Its state as the leader, of the present term.
+    /// The state of the current leader term.
     pub leader: Arc<LeaderState>,
-    /// The call that is served; the default for a duty.
+    /// The call that is being served, or the default value for a duty.
     pub call: Arc<Call>,
 }
 
 impl LeaderContext {
-    /// Fails with [`Problem::NotLeader`] where this master does not lead, or can't prove it.
+    /// Confirms this master's leadership with a quorum and waits until all committed entries are applied.
+    /// Fails if the master does not lead or cannot confirm it.
     pub async fn open(node: &Arc<Node>) -> Result<Self, Problem> {
         if !node.consensus.leadership().borrow().is_leader {
             return Err(Problem::NotLeader);
         }
-        // After an election it takes a moment until the duties begin.
+        // The duties start shortly after an election.
         let mut leader_states = node.leader.subscribe();
-        let patience = node.settings.timing.election_patience;
-        let leader = match timeout(patience, leader_states.wait_for(Option::is_some)).await {
+        let election_timeout = node.settings.timing.election_patience;
+        let leader = match timeout(election_timeout, leader_states.wait_for(Option::is_some)).await {
             Ok(Ok(leader)) => leader.clone(),
             _ => None,
         };
         let Some(leader) = leader else {
-            return Err(Problem::Unknown("the new leader has not begun its duties yet".into()));
+            return Err(Problem::Unknown("the new leader is still starting".into()));
         };
         if !node.consensus.quorum_fresh() {
-            return Err(Problem::Unknown("no majority confirms the leader".into()));
+            return Err(Problem::Unknown("the leader has no quorum".into()));
         }
-        // A majority that is there answers in milliseconds; the barrier's own deadline is much longer.
-        match timeout(patience / 2, node.consensus.read_barrier()).await {
+        // An available quorum responds within milliseconds, and the barrier's own timeout is much longer.
+        match timeout(election_timeout / 2, node.consensus.read_barrier()).await {
             Ok(barrier) => barrier?,
-            Err(_) => return Err(Problem::Unknown("no majority confirms the leader in time".into())),
+            Err(_) => {
+                return Err(Problem::Unknown("timed out waiting for a quorum to confirm the leader".into()));
+            }
         };
         Ok(Self { node: node.clone(), leader, call: Arc::default() })
     }
 
-    /// The same, for a call of a client.
+    /// Attaches a client call to the context.
     #[must_use]
     pub fn for_call(self, call: &Call) -> Self {
         Self { call: Arc::new(call.clone()), ..self }
     }
 
-    /// Commits a command.
+    /// Commits a command. For a client call, the command is audited and takes effect only once across
+    /// retries.
     pub async fn propose(&self, body: Body) -> Result<Committed, Problem> {
         match self.call.id() {
             "" => self.node.propose(body).await,
@@ -68,45 +72,46 @@ impl LeaderContext {
         }
     }
 
-    /// Commits a command that has to be carried out again when the call is repeated.
+    /// Commits a command without deduplication, so that a retry of the call executes it again.
     pub async fn propose_step(&self, body: Body) -> Result<Committed, Problem> {
         self.node.propose_step(&self.call.caller.name, body).await
     }
 
-    /// Writes to the audit log what the caller has changed without a replicated command.
+    /// Records a change in the audit log that the caller made without a replicated command.
     pub async fn note(&self, what: &str) {
         self.node.note(&self.call.caller.name, what).await;
     }
 
-    /// A configuration file as a person gave it, with its passwords decrypted, and with the certificate files that it names.
+    /// Prepares a submitted configuration file: inlines the certificate files that it names and decrypts its
+    /// passwords.
     pub fn read(&self, file: &str) -> Result<String, Error> {
         self.node.settings.vault.read(file)
     }
 
-    /// The same without reading certificate files.
+    /// Decrypts the passwords in a submitted configuration file.
     pub fn read_text(&self, file: &str) -> Result<String, Error> {
         self.node.settings.vault.read_text(file)
     }
 
-    /// A configuration file as the replicated state holds it.
+    /// Converts a configuration file to its stored form, which is encrypted if the masters have a secret key.
     pub fn seal(&self, file: &str) -> String {
         self.state(|state| self.node.settings.vault.seal(state, file))
     }
 
-    /// The inverse of [`Self::seal`].
+    /// Decrypts a stored configuration. This is the inverse of [`Self::seal`].
     pub fn open_config(&self, config: &str) -> Result<String, Error> {
         Ok(self.node.settings.vault.open(config)?.into_owned())
     }
 
-    /// Refuses what a master of an earlier version would not understand.
+    /// Fails if the cluster version is below `version`, because some master could not apply the command.
     pub fn requires(&self, version: u64) -> Result<(), Error> {
         if self.state(|state| state.cluster_version) >= version {
             return Ok(());
         }
-        let message = "a master of the cluster runs an earlier version, which does not know this command";
+        let message = "a master of the cluster runs an earlier version that does not support this command";
         Err(Code::InvalidOperation
             .error(message)
-            .with_workaround("Please run this version on every master first."))
+            .with_workaround("Upgrade all masters, then run the command again."))
     }
 
     /// Reads the replicated state.
@@ -114,18 +119,18 @@ impl LeaderContext {
         self.node.state(|state, _| read(state))
     }
 
-    /// The binding of a source, if it names the process that the worker registered last.
+    /// Returns the binding of a source, unless it refers to an earlier process of the worker.
     pub fn binding(&self, source_id: &str) -> Option<Binding> {
         self.state(|state| state.binding(source_id).filter(|b| state.binding_is_current(b)).cloned())
     }
 
-    /// What is observed of the process that owns a source.
+    /// Returns the observation of the worker process in `binding`.
     pub fn owner(&self, binding: &Binding) -> Option<Observation> {
         let observation = self.leader.workers.get(&binding.worker);
         observation.filter(|observation| observation.incarnation == binding.incarnation)
     }
 
-    /// Whether the owner of a source counts as dead.
+    /// Returns true if the worker in `binding` is considered dead.
     pub fn is_dead(&self, binding: &Binding) -> bool {
         self.leader.workers.condition(&binding.worker, Instant::now()) == Condition::Dead
     }

@@ -1,4 +1,5 @@
-//! A master of the migration cluster. It keeps a replica of the cluster's state, and while it leads, it has workers do what the state says.
+//! A master of the migration cluster. It keeps a replica of the cluster state and, while it leads, assigns
+//! sources and tasks to the workers.
 
 pub mod api;
 pub mod audit;

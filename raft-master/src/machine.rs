@@ -1,4 +1,4 @@
-//! The replicated state machine as consensus runs it: bytes in, bytes out.
+//! Adapts the replicated state machine to the byte-oriented interface of the consensus layer.
 use dm_consensus::{Incompatible, Machine, RestoreError};
 use dm_proto::raft::Command;
 use dm_state::State;
@@ -11,12 +11,12 @@ pub struct ClusterMachine {
 }
 
 impl ClusterMachine {
-    /// A machine with this state.
+    /// Creates a state machine that starts with `state`.
     pub fn of(state: State) -> Self {
         Self { state }
     }
 
-    /// The applied state.
+    /// Returns the applied state.
     pub fn state(&self) -> &State {
         &self.state
     }
@@ -52,14 +52,15 @@ impl Machine for ClusterMachine {
     }
 }
 
-/// Switches of simulations.
+/// Fault injection for the simulation.
 #[cfg(feature = "simulation")]
 pub mod simulation {
     use std::sync::atomic::{AtomicBool, Ordering};
 
     pub(super) static BROKEN: AtomicBool = AtomicBool::new(false);
 
-    /// Breaks a promise, to prove that the simulation notices: a snapshot lacks a field.
+    /// Makes snapshots omit the epoch counter. This negative control proves that the simulation detects the
+    /// loss.
     pub fn lose_a_field() {
         BROKEN.store(true, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! dm-master: parse, load the configuration, start logging, run.
+//! The entry point of dm-master.
 use std::{process::ExitCode, time::Duration};
 
 use clap::CommandFactory;
@@ -14,9 +14,9 @@ use dm_proto::config::{MasterConfig, MasterFile};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-/// Exit code for a wrong command line or file, as clap has it.
+/// The exit code for an invalid command line or configuration. clap uses the same code.
 const EXIT_USAGE: u8 = 2;
-/// A stop that was asked for takes no longer than this, whatever hangs.
+/// The process exits this long after a stop signal even if the shutdown hangs.
 const LAST_RESORT: Duration = Duration::from_secs(20);
 
 fn main() -> ExitCode {
@@ -49,11 +49,11 @@ fn main() -> ExitCode {
         };
     }
     if let Err(error) = dm_process::start_log(&config.log, &log_filter(&config.log.level)) {
-        eprintln!("the log can't be written: {error}");
+        eprintln!("cannot open the log: {error}");
         return ExitCode::from(EXIT_USAGE);
     }
     if !config.without_effect.is_empty() {
-        warn!(settings = ?config.without_effect, "these settings of DM change nothing here");
+        warn!(settings = ?config.without_effect, "these DM settings are ignored");
     }
     if config.data_dir_is_empty {
         dm_process::warn_of_empty_data_dir(&config.data_dir);
@@ -61,13 +61,14 @@ fn main() -> ExitCode {
     let settings = match Settings::from_config(&config) {
         Ok(settings) => settings,
         Err(error) => {
-            error!(%error, "dm-master does not start");
+            error!(%error, "cannot start dm-master");
             eprintln!("{error}");
             return ExitCode::from(EXIT_USAGE);
         }
     };
-    // After the files were read: what was given as the name of one may be a secret.
-    info!(version = env!("CARGO_PKG_VERSION"), ?config, "dm-master starts");
+    // Log the configuration only after its files were read, because an invalid file name may be a pasted
+    // secret.
+    info!(version = env!("CARGO_PKG_VERSION"), ?config, "starting dm-master");
     dm_process::raise_open_files_limit();
     #[cfg(feature = "test-switches")]
     let settings = match dm_master::test_switches::install(settings) {
@@ -85,7 +86,8 @@ fn main() -> ExitCode {
     let protection = Protection { tls: config.tls.is_some(), join_token: config.join_token.as_ref() };
     runtime.block_on(announce(&settings, protection));
     let code = runtime.block_on(run(settings, stop));
-    // Threads that hang on a dead disk must not keep the process; what was done in order has been waited for.
+    // Threads that hang on a failed disk must not keep the process alive. The graceful shutdown is already
+    // complete.
     runtime.shutdown_background();
     code
 }
@@ -109,11 +111,12 @@ fn act(action: Action) -> ExitCode {
     }
 }
 
-/// Reads what a start reads, but for the data directory: another process may have that.
+/// Implements `--check-config`. Reads the same files as a start, except the data directory, which another
+/// process may be using.
 fn check(config: &MasterConfig) -> ExitCode {
     match Settings::from_config(config) {
         Ok(settings) => {
-            println!("the configuration of dm-master {} can be used", settings.name);
+            println!("the configuration of dm-master {} is valid", settings.name);
             ExitCode::SUCCESS
         }
         Err(error) => {
@@ -123,20 +126,21 @@ fn check(config: &MasterConfig) -> ExitCode {
     }
 }
 
-/// Before the server starts, which may wait long for other masters with its ports open.
+/// Logs the data directory and the ports, with warnings for unprotected ports. This precedes the start of the
+/// server, which can wait a long time for other masters with its ports open.
 async fn announce(settings: &Settings, protection: Protection<'_>) {
     announce_data(&settings.data_dir);
     let client = Port {
         key: "master-addr",
         serves: "dmctl, workers and HTTP",
-        risk: "can change every task, act as a worker, and is then sent the passwords of the databases",
+        risk: "can change any task, or register as a worker and receive the database passwords",
         address: &settings.listen,
         advertised: &settings.advertise,
     };
     let peer = Port {
         key: "peer-urls",
         serves: "other masters",
-        risk: "can act as a master, and is then sent all sources and tasks",
+        risk: "can join as a master and receive all source and task configurations",
         address: &settings.consensus.peer_listen,
         advertised: &settings.consensus.advertise_peer,
     };
@@ -145,7 +149,7 @@ async fn announce(settings: &Settings, protection: Protection<'_>) {
     info!(url = %format!("{}://{}/dashboard/", settings.security.scheme(), settings.advertise), "web page");
 }
 
-/// Libraries are heard from `warn` on.
+/// Builds the log filter: `level` for this project's crates, and at most warnings from libraries.
 fn log_filter(level: &str) -> String {
     match level {
         "error" => "error".to_owned(),
@@ -155,6 +159,7 @@ fn log_filter(level: &str) -> String {
     }
 }
 
+/// Starts the server, runs it until `stop` or a fatal error, and returns the exit code.
 async fn run(settings: Settings, stop: CancellationToken) -> ExitCode {
     match Server::start(settings).await {
         Ok(server) => match server.run(stop.cancelled_owned()).await {
@@ -165,7 +170,7 @@ async fn run(settings: Settings, stop: CancellationToken) -> ExitCode {
             }
         },
         Err(error) => {
-            error!(%error, "dm-master does not start");
+            error!(%error, "cannot start dm-master");
             eprintln!("{error}");
             ExitCode::from(error.exit_code())
         }

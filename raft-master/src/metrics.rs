@@ -1,4 +1,4 @@
-//! What `/metrics` shows. Every series exists with 0 before its first event.
+//! The Prometheus metrics of a master. Every series exists with the value 0 before its first event.
 use std::{collections::BTreeSet, time::Instant};
 
 use dm_net::Security;
@@ -10,7 +10,7 @@ use prometheus::{GaugeVec, IntCounter, IntGauge, Opts};
 
 use crate::leader::LeaderState;
 
-/// The process's metrics; names of DM where DM has them.
+/// The metrics of this process. They have DM's names where DM has an equivalent.
 pub struct Metrics {
     shown: dm_process::metrics::Metrics,
     pub start_leader: IntCounter,
@@ -20,75 +20,78 @@ pub struct Metrics {
     ddl_waits: GaugeVec,
     unbound: IntGauge,
     without_worker: GaugeVec,
-    /// Gauges are emptied and filled for each answer: another answer must not see them in between.
+    /// Serialises scrapes, because each scrape resets and refills the gauges.
     answering: Mutex<()>,
     security: Security,
     expires: IntGauge,
     stale: IntGauge,
 }
 
-/// A metric could not be set up; only a program error makes this happen.
+/// A metric could not be registered, which indicates a bug.
 pub type MetricsError = prometheus::Error;
 
 impl Metrics {
-    /// All series at 0.
+    /// Registers all metrics with the value 0.
     pub fn new(security: Security) -> Result<Self, MetricsError> {
-        let mut shown = dm_process::metrics::Metrics::of_process()?;
+        let mut registry = dm_process::metrics::Metrics::of_process()?;
         Ok(Self {
-            start_leader: shown.add(IntCounter::new(
+            start_leader: registry.add(IntCounter::new(
                 "dm_master_start_leader_counter",
-                "How often this master has become the leader",
+                "Number of times that this master has become the leader",
             )?)?,
-            bindings: shown.add(IntCounter::new(
+            bindings: registry.add(IntCounter::new(
                 "dm_master_source_bindings_total",
-                "Sources that this master has given to a worker while it led",
+                "Number of times that this master has assigned a source to a worker",
             )?)?,
-            is_leader: shown.add(IntGauge::new("dm_master_is_leader", "1 while this master leads")?)?,
-            worker_state: shown.add(GaugeVec::new(
+            is_leader: registry.add(IntGauge::new("dm_master_is_leader", "1 if this master is the leader")?)?,
+            worker_state: registry.add(GaugeVec::new(
                 Opts::new(
                     "dm_master_worker_state",
-                    "State of each worker: 0 offline, 1 without a source, 2 with a source; only the leader shows it",
+                    "State of each worker: 0 offline, 1 without a source, 2 with a source; exported by the leader only",
                 ),
                 &["worker"],
             )?)?,
-            ddl_waits: shown.add(GaugeVec::new(
+            ddl_waits: registry.add(GaugeVec::new(
                 Opts::new(
                     "dm_master_ddl_state_number",
-                    "Merged tables at which a shard waits with a DDL statement; only the leader shows it",
+                    "Number of target tables for which a shard is waiting at a DDL statement; only the \
+                     leader shows it",
                 ),
                 &["task", "type"],
             )?)?,
-            unbound: shown.add(IntGauge::new(
+            unbound: registry.add(IntGauge::new(
                 "dm_master_sources_unbound",
-                "Sources without a worker, as the leader knows them; 0 at all other masters",
+                "Number of sources without a worker; always 0 on followers",
             )?)?,
-            without_worker: shown.add(GaugeVec::new(
+            without_worker: registry.add(GaugeVec::new(
                 Opts::new(
                     "dm_master_source_without_worker",
-                    "1 while a task is to run on the source, and no worker that is online has it; only the leader shows it",
+                    "1 if a task should run on the source but no online worker serves it; only the leader \
+                     shows it",
                 ),
                 &["source_id"],
             )?)?,
             answering: Mutex::default(),
-            expires: shown.add(IntGauge::new(
+            expires: registry.add(IntGauge::new(
                 "dm_master_certificate_expires",
-                "When the certificate in use expires, in seconds since 1970; 0 without TLS",
+                "Expiry of the TLS certificate in use, as a Unix time in seconds; 0 without TLS",
             )?)?,
-            stale: shown.add(IntGauge::new(
+            stale: registry.add(IntGauge::new(
                 "dm_master_certificate_stale",
-                "1 while changed certificate files can't be used, and the former ones stay in use",
+                "1 if the changed certificate files cannot be loaded and the previous certificate is \
+                 still in use",
             )?)?,
             security,
-            shown,
+            shown: registry,
         })
     }
 
-    /// What each metric means.
+    /// Returns the description of each metric, for the generated reference.
     pub fn described(&self) -> &[Description] {
         self.shown.described()
     }
 
-    /// Brings the gauges up to date that only a leader has.
+    /// Refreshes the gauges that only the leader exports, or clears them on a follower.
     fn observe(&self, leader: Option<&LeaderState>, state: &State) {
         self.worker_state.reset();
         self.ddl_waits.reset();
@@ -113,24 +116,27 @@ impl Metrics {
             waits.set(waiting_tables(task) as f64);
         }
         let subtasks = state.tasks.values().flat_map(|task| &task.subtasks);
-        let wanted: BTreeSet<_> =
+        let with_running_tasks: BTreeSet<_> =
             subtasks.filter(|(_, s)| s.desired == Stage::Running).map(|(id, _)| id).collect();
         for (id, source) in &state.sources {
             let served = source.binding.as_ref().is_some_and(|binding| !offline(&binding.worker));
-            self.without_worker.with_label_values(&[id]).set(u8::from(wanted.contains(id) && !served).into());
+            self.without_worker
+                .with_label_values(&[id])
+                .set(u8::from(with_running_tasks.contains(id) && !served).into());
         }
         let unbound = state.sources.values().filter(|s| s.binding.is_none()).count();
         self.unbound.set(i64::try_from(unbound).unwrap_or(i64::MAX));
     }
 
-    /// Prometheus text, as of now. `leads`: this master leads, and a majority confirms it.
+    /// Renders the current metrics in the Prometheus text format. `leads` is true if a quorum confirms this
+    /// master as the leader.
     pub fn text(
         &self,
         leads: bool,
         leader: Option<&LeaderState>,
         state: &State,
     ) -> Result<Vec<u8>, MetricsError> {
-        let _alone = self.answering.lock();
+        let _guard = self.answering.lock();
         self.is_leader.set(leads.into());
         self.observe(leader, state);
         if let Some(health) = self.security.health() {

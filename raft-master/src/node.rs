@@ -1,4 +1,4 @@
-//! One master: what its parts share.
+//! The state that all components of a master share.
 use std::{
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
@@ -22,63 +22,65 @@ use crate::{
     settings::Settings,
 };
 
-/// Shared by the duties of a leader, the API and HTTP.
+/// One master. The leader duties, the gRPC service and the HTTP endpoints share it.
 pub struct Node {
     /// Validated settings.
     pub settings: Settings,
     /// The replicated state.
     pub consensus: Consensus<ClusterMachine>,
-    /// What `/metrics` shows.
+    /// The Prometheus metrics.
     pub metrics: Metrics,
-    /// Its state as the leader; `None` while it does not lead.
+    /// The state of the current leader term, or `None` while this master does not lead.
     pub leader: watch::Sender<Option<Arc<LeaderState>>>,
-    /// What the leaders have seen in the last hours.
+    /// The recent history of the cluster.
     pub history: History,
-    /// The process is about to stop.
+    /// Cancelled when the process starts to shut down.
     pub stopping: CancellationToken,
 }
 
-/// A command that is committed and applied here.
+/// The outcome of a command that is committed and applied on this master.
 #[derive(Clone, Copy, Debug)]
 pub struct Committed {
-    /// Its index in the log.
+    /// The Raft log index of the command.
     pub index: u64,
-    /// Whether it changed anything.
+    /// Whether the command changed the state.
     pub changed: bool,
-    /// Epoch, for a binding.
+    /// The new epoch, if the command bound a source.
     pub epoch: u64,
 }
 
-/// Milliseconds since 1970, for commands and answers. Correctness does not depend on it.
+/// Returns the Unix time in milliseconds. Correctness does not depend on this clock.
 pub fn now_ms() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 impl Node {
-    /// Commits a command and waits until it is applied here.
+    /// Commits a command and waits until it is applied on this master.
     pub async fn propose(&self, body: Body) -> Result<Committed, Problem> {
         self.commit(dm_state::command(now_ms(), body)).await
     }
 
-    /// The same for a call of `who`, which may be repeated: what it changes, it changes once.
+    /// Commits and audits a command of caller `who`. It takes effect only once, even if the request with ID
+    /// `call` is retried.
     pub async fn propose_for(&self, call: &str, who: &str, body: Body) -> Result<Committed, Problem> {
         let audited = audit::of_command(who, &body);
         let mut command = dm_state::command(now_ms(), body);
-        // One call may give several commands, so the id has a checksum of the command.
+        // One call can issue several commands, so the ID includes a checksum of the command.
         let change = raft::Command { proposed_at_ms: 0, ..command.clone() }.encode_to_vec();
         command.request = format!("{call} {:08x}", crc32fast::hash(&change)).into_bytes();
         command.audited = audited.filter(|_| self.audits());
         self.commit(command).await
     }
 
-    /// The same for a command that has to be carried out again when the call is repeated.
+    /// Commits and audits a command of caller `who` without deduplication, so that a retry executes it again.
     pub async fn propose_step(&self, who: &str, body: Body) -> Result<Committed, Problem> {
         let audited = audit::of_command(who, &body).filter(|_| self.audits());
         self.commit(raft::Command { audited, ..dm_state::command(now_ms(), body) }).await
     }
 
-    /// Writes to the audit log what `who` has changed without a replicated command.
+    /// Records a change in the audit log that `who` made without a replicated command. A failure is only
+    /// logged.
     pub async fn note(&self, who: &str, what: &str) {
         if !self.audits() {
             return;
@@ -86,46 +88,48 @@ impl Node {
         let audited = Some(audit::of_text(who, what));
         let note = raft::Command { audited, ..dm_state::command(now_ms(), Body::Note(raft::Note {})) };
         if let Err(problem) = self.commit(note).await {
-            warn!(who, what, ?problem, "the audit log lacks a change that was made");
+            warn!(who, what, ?problem, "cannot record a completed change in the audit log");
         }
     }
 
-    /// Whether every master has a version with the audit log.
+    /// Returns true if all masters run a version that has the audit log.
     fn audits(&self) -> bool {
         self.state(|state, _| state.cluster_version) >= dm_state::AUDIT_SINCE
     }
 
+    /// Replicates a command and decodes its outcome. A rejection by the state machine becomes an error.
     async fn commit(&self, command: raft::Command) -> Result<Committed, Problem> {
         let proposed = self.consensus.propose(command.encode_to_vec()).await?;
         let outcome = raft::Outcome::decode(&proposed.response[..])
-            .map_err(|e| Problem::Unknown(format!("the outcome cannot be decoded: {e}")))?;
+            .map_err(|e| Problem::Unknown(format!("cannot decode the outcome of the Raft command: {e}")))?;
         match outcome.result {
             Some(outcome::Result::Done(done)) => {
                 Ok(Committed { index: proposed.index, changed: done.changed, epoch: done.epoch })
             }
             Some(outcome::Result::Refused(r)) => Err(Problem::Refused(refusal(r.code, r.message))),
-            None => Err(Problem::Unknown("the outcome is empty".into())),
+            None => Err(Problem::Unknown("the outcome of the Raft command is empty".into())),
         }
     }
 
-    /// Reads the applied state, and the log index that it contains.
+    /// Calls `read` with the applied state and the index of the last applied log entry.
     pub fn state<R>(&self, read: impl FnOnce(&State, u64) -> R) -> R {
         self.consensus.with_state(|machine, index| read(machine.state(), index))
     }
 
-    /// Whether this master leads, its duties run, and a majority has confirmed it recently. A leader that is cut off from the others does not
-    /// count.
+    /// Returns true if this master leads, its duties are running and a quorum has confirmed it recently. A
+    /// partitioned leader does not count.
     pub fn leads(&self) -> bool {
         self.leader().is_some() && self.consensus.quorum_fresh()
     }
 
-    /// The leader, as far as this master knows; not itself while no majority confirms it.
+    /// Returns the leader as far as this master knows. Does not return this master itself while it has no
+    /// quorum.
     pub fn known_leader(&self) -> Option<Member> {
         let leadership = self.consensus.leadership().borrow().clone();
         leadership.leader.filter(|_| !leadership.is_leader || self.consensus.quorum_fresh())
     }
 
-    /// This master's state as the leader, if it leads.
+    /// Returns the state of the current leader term, if this master leads.
     pub fn leader(&self) -> Option<Arc<LeaderState>> {
         self.leader.borrow().clone()
     }

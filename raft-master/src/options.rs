@@ -1,4 +1,4 @@
-//! The command line, and what it means together with the file.
+//! The command line, and how it is merged with the configuration file.
 use std::{ffi::OsString, path::PathBuf};
 
 use clap::{Args, CommandFactory, Parser, Subcommand};
@@ -8,7 +8,7 @@ use dm_proto::{
     error::{Code, Error},
 };
 
-/// Keeps the cluster's state together with the other masters, and gives the sources to workers
+/// Replicates the cluster state with the other masters and assigns sources to workers
 #[derive(Parser, Debug)]
 #[command(
     name = "dm-master",
@@ -18,19 +18,19 @@ use dm_proto::{
     args_conflicts_with_subcommands = true
 )]
 pub struct Options {
-    /// What the configuration is made of.
+    /// The configuration file and the flags that override it.
     #[command(flatten)]
     pub flags: Flags,
-    /// Print the configuration that results from file and flags, and exit
+    /// Print the effective configuration and exit
     #[arg(long)]
     pub print_config: bool,
-    /// Print a configuration file to begin with, with comments, and exit
+    /// Print a commented sample configuration file and exit
     #[arg(long)]
     pub print_sample_config: bool,
-    /// Check the configuration and the files with certificates and keys that it names, and exit
+    /// Check the configuration and its certificate and key files, then exit
     #[arg(long)]
     pub check_config: bool,
-    /// Something else than to run.
+    /// A subcommand to run instead of the server.
     #[command(subcommand)]
     pub action: Option<Action>,
     /// Print the version and exit
@@ -39,7 +39,7 @@ pub struct Options {
 }
 
 impl Options {
-    /// The command line; ends the program where it is wrong.
+    /// Parses the command line, accepting DM's single-dash long flags. Exits the process if it is invalid.
     pub fn of(words: impl IntoIterator<Item = OsString>) -> Self {
         let command = Self::command();
         let is_long_flag = |flag: &str| command.get_arguments().any(|a| a.get_long() == Some(flag));
@@ -47,21 +47,22 @@ impl Options {
     }
 }
 
-/// What dm-master does besides running.
+/// The subcommands of dm-master.
 #[derive(Subcommand, Debug)]
 pub enum Action {
-    /// Show what the data directory of a lost master holds, or begin a new cluster with it
+    /// Inspect the data directory of a failed master, or create a new cluster from it
     ///
-    /// For a cluster that has lost the majority of its masters for good. Look into every data directory that is left, and take the one
-    /// with the greatest term, or among equals the greatest index. All flags of `dm-master` can be given: they are those of the new master.
+    /// Use this command if a majority of the masters is permanently lost. Inspect every surviving data
+    /// directory, and choose the one with the highest term, or with the highest index if the terms are equal.
+    /// All flags of `dm-master` are accepted and configure the new master.
     Recover {
-        /// Data directory of a master that has ended; it is only read
+        /// Data directory of a stopped master; it is not modified
         #[arg(long, value_name = "DIR")]
         from: PathBuf,
-        /// Make the data directory of the new master from it
+        /// Create the data directory of the new master from the recovered state
         #[arg(long)]
         force_new_cluster: bool,
-        /// Of the new master.
+        /// The configuration of the new master.
         #[command(flatten)]
         flags: Box<Flags>,
     },
@@ -70,26 +71,29 @@ pub enum Action {
     Manual(Manual),
 }
 
-/// What the configuration is made of.
+/// The configuration file and the flags that override it.
 #[derive(Args, Debug, Default)]
 pub struct Flags {
-    /// Keys of the file that are flags as well.
+    /// The configuration keys that are also flags.
     #[command(flatten)]
     pub keys: MasterFile,
-    /// Configuration file (TOML); flags win over it
+    /// Configuration file (TOML); flags override its settings
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 }
 
 impl Flags {
-    /// The validated configuration.
+    /// Reads the configuration file, applies the flags and validates the result.
     pub fn load(self) -> Result<MasterConfig, Error> {
         let mut file = match &self.config {
             None => MasterFile::default(),
             Some(path) => {
                 let text = std::fs::read_to_string(path).map_err(|e| {
-                    Error::new(Code::MasterConfigToml, format!("{} can't be read", path.display()))
-                        .with_cause(e)
+                    Error::new(
+                        Code::MasterConfigToml,
+                        format!("cannot read the configuration file {}", path.display()),
+                    )
+                    .with_cause(e)
                 })?;
                 MasterFile::parse(&text)?
             }
@@ -104,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_start_script_of_dm() {
+    fn the_flags_of_a_dm_start_script_are_accepted() {
         let words = "dm-master -name=m1 -master-addr :8261 --advertise-addr 10.0.0.1:8261 -L debug -log-file=m.log \
                      --max-txn-ops 2048 -max-request-bytes=1572864 -auto-compaction-mode periodic \
                      -auto-compaction-retention 1h -quota-backend-bytes=2147483648 -openapi=true";
@@ -114,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn printed_configuration_gives_the_same_configuration() {
+    fn the_printed_configuration_round_trips() {
         let options = Options::parse_from([
             "dm-master",
             "--name",

@@ -1,15 +1,15 @@
-//! Why a handler could not carry out a call.
+//! The errors of request handlers.
 use dm_consensus::{ProposeError, ReadError};
 use dm_proto::error::{Code, Error};
 
-/// Why a handler has no answer.
+/// Why a handler did not complete a call.
 #[derive(Debug)]
 pub enum Problem {
-    /// This master does not lead, or can't prove it. The call is forwarded to the leader.
+    /// This master does not lead or cannot confirm that it does. The call is forwarded to the leader.
     NotLeader,
-    /// The outcome is unknown. The call is repeated.
+    /// The outcome is unknown. The call is retried.
     Unknown(String),
-    /// The request was refused, which is the answer.
+    /// The request was rejected. The error is returned to the client.
     Refused(Error),
     /// This process is stopping.
     Stopping(String),
@@ -43,7 +43,7 @@ impl From<ReadError> for Problem {
     }
 }
 
-/// A refusal of the replicated state as an error for people.
+/// Converts a rejection by the state machine to an error, preserving a code that this version does not know.
 pub fn refusal(code: i32, message: String) -> Error {
     let known = Code::from_number(code);
     let mut error = Error::new(known.unwrap_or(Code::InvalidOperation), message);

@@ -1,4 +1,4 @@
-//! `dm-master recover`: shows what the data directory of a lost cluster holds, and makes a new cluster from it.
+//! `dm-master recover`: inspects the data directory of a lost cluster, and creates a new cluster from it.
 use std::{fmt::Write, path::Path};
 
 use dm_consensus::{StartError, SurvivingState, create_recovered};
@@ -7,32 +7,34 @@ use dm_state::{State, recovered};
 
 use crate::{machine::ClusterMachine, settings::Settings};
 
-/// Why nothing was recovered.
+/// Why the recovery failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// The old data directory can't be read, or the new one not be made.
+    /// The old data directory cannot be read, or the new one cannot be created.
     #[error(transparent)]
     Data(#[from] StartError),
-    /// The configuration or its key does not fit.
+    /// The configuration is invalid, or its secret key does not match the state.
     #[error(transparent)]
     Config(#[from] dm_proto::error::Error),
-    /// There is no folder for a copy of the log.
-    #[error("a folder for a copy of the log (TMPDIR): {0}")]
+    /// The temporary directory for a copy of the Raft log cannot be created.
+    #[error("cannot create a temporary directory in TMPDIR for a copy of the Raft log: {0}")]
     Scratch(std::io::Error),
-    /// Nothing could be read.
-    #[error("nothing of the state can be read from this data directory; use that of another master:\n{0}")]
+    /// The data directory contains no readable state.
+    #[error("cannot read any cluster state from this data directory; use that of another master:\n{0}")]
     Nothing(String),
 }
 
-/// Describes what the data directory `from` holds. With the configuration of a new master, makes its data directory from that.
+/// Returns a description of the state in the data directory `from`. If the configuration of a `new` master is
+/// given, also creates its data directory from that state.
 pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, RecoverError> {
     let scratch = tempfile::tempdir().map_err(RecoverError::Scratch)?;
     let surviving = SurvivingState::read(from, scratch.path(), ClusterMachine::default())?;
     let mut text = describe(&surviving);
     let Some(config) = new else {
         text.push_str(
-            "\nLook into the data directory of every master that is left. Take the one with the greatest term, or among equals the \
-             greatest index, and give this command with --force-new-cluster and the flags of the new master.\n",
+            "\nInspect the data directory of every surviving master. Choose the one with the highest \
+             term, or with the highest index if the terms are equal. Then run this command on it with \
+             --force-new-cluster and the flags of the new master.\n",
         );
         return Ok(text);
     };
@@ -51,8 +53,9 @@ pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, Recove
     create_recovered(&settings.consensus, &cluster_id, surviving.index, &machine)?;
     write!(
         text,
-        "\n{} has a new data directory, {}, and is cluster {cluster_id}, alone. Start it; its workers come to it by themselves when their \
-         `join` names it. Then empty the data directories of the other masters, and start them with --join {}.\n",
+        "\nMaster {} has a new data directory, {}, and is the only member of cluster {cluster_id}. Start \
+         it. Workers reconnect automatically if their `join` setting lists it. Then empty the data \
+         directories of the other masters, and start them with --join {}.\n",
         config.name,
         config.data_dir.display(),
         config.advertise_addr
@@ -61,6 +64,7 @@ pub fn recover(from: &Path, new: Option<&MasterConfig>) -> Result<String, Recove
     Ok(text)
 }
 
+/// Formats the Raft position and the contents of a recovered state, and any damage that was found.
 fn describe(surviving: &SurvivingState<ClusterMachine>) -> String {
     let state = surviving.machine.state();
     let mut text = format!(

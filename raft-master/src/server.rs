@@ -26,32 +26,32 @@ use crate::{
     vault::Vault,
 };
 
-/// Largest request: task files grow with their rules.
+/// The size limit of a request. It is large because task files can have many rules.
 const MAX_REQUEST_BYTES: usize = 16 << 20;
-/// Longest wait for each step of a planned stop; together below DM's 20 s.
+/// The timeout of each step of a graceful shutdown. The sum stays below DM's 20 s.
 const STEP: Duration = Duration::from_secs(4);
 
-/// Why a master does not start.
+/// Why a master cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    /// The client port can't be opened.
+    /// The client port cannot be opened.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// Address asked for.
+        /// The configured address.
         address: String,
         /// The system's error.
         source: io::Error,
     },
-    /// Consensus does not start.
+    /// The consensus layer cannot start.
     #[error(transparent)]
     Consensus(#[from] StartError),
     /// A metric is invalid.
-    #[error("metrics: {0}")]
+    #[error("cannot register the metrics: {0}")]
     Metrics(#[from] MetricsError),
 }
 
 impl ServerError {
-    /// The process's exit code.
+    /// Returns the exit code of the process for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Consensus(error) => error.exit_code(),
@@ -69,7 +69,8 @@ pub struct Server {
 }
 
 impl Settings {
-    /// From the validated configuration. The error is about a file that it names.
+    /// Builds the settings from a validated configuration. Fails if a certificate, token or key file cannot
+    /// be loaded.
     pub fn from_config(config: &MasterConfig) -> Result<Self, Error> {
         let security = Security::of_node(config.tls.as_ref())?.with_join_token(config.join_token.as_ref())?;
         let mut consensus = ConsensusConfig::new(&config.name, &config.data_dir);
@@ -108,13 +109,13 @@ impl Settings {
     }
 }
 
-/// `:8261` means the port on every address.
+/// Expands a listen address without a host, such as `:8261`, to all interfaces.
 fn with_host(address: &str) -> String {
     if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.to_owned() }
 }
 
 impl Server {
-    /// Opens the client port, starts consensus, then the rest.
+    /// Opens the client port, starts Raft, and starts serving.
     pub async fn start(settings: Settings) -> Result<Self, ServerError> {
         let listener = TcpListener::bind(&settings.listen)
             .await
@@ -124,7 +125,7 @@ impl Server {
         Self::start_on(settings, consensus, listener)
     }
 
-    /// Starts the rest, with a consensus that runs and a port that is open.
+    /// Starts the API and the leader duties on a running Raft node and an open listener.
     pub fn start_on<L>(
         settings: Settings,
         consensus: Consensus<ClusterMachine>,
@@ -149,7 +150,7 @@ impl Server {
             .max_encoding_message_size(usize::MAX);
         let grpc = tonic::service::Routes::new(grpc).add_service(KvServer::new(RelayWorkers));
         let app = http::routes(node.clone(), service).merge(grpc.into_axum_router());
-        // This is the least role; what each command needs is in `api::service`.
+        // This is the minimum role for the port. `api::service` checks the role for each command.
         let authentication = Authentication {
             security: node.settings.security.clone(),
             names: Arc::new(node.settings.host_names()),
@@ -162,30 +163,31 @@ impl Server {
         Ok(Self { node, duties, port, close_port })
     }
 
-    /// What the parts of the master share.
+    /// Returns the shared state of the master.
     pub fn node(&self) -> &Arc<Node> {
         &self.node
     }
 
-    /// Serves until told to stop, or until the process must end. Returns what made it end.
+    /// Serves until `stop` completes and then shuts down gracefully. Returns immediately on a fatal error.
     pub async fn run(mut self, stop: impl Future<Output = ()>) -> Result<(), FatalError> {
         let fatal = self.node.consensus.fatal();
         let outcome = tokio::select! {
-            // The duties end when consensus does. The error of consensus, checked first, is the cause.
+            // The duties stop when consensus fails. Poll consensus first, because its error is the root
+            // cause.
             biased;
             fatal = fatal => Err(fatal),
             () = stop => Ok(()),
             never = self.node.settings.security.follow() => match never {},
-            // Nothing that a simulation checks depends on it.
+            // The simulation checks nothing that depends on the history.
             never = history_recorder::keep(&self.node), if !cfg!(feature = "simulation") => match never {},
             ended = &mut self.port => {
-                Err(FatalError::Engine(format!("the client port was lost: {ended:?}")))
+                Err(FatalError::Engine(format!("the server on the client port stopped unexpectedly: {ended:?}")))
             }
-            ended = &mut self.duties => Err(FatalError::Engine(format!("the duties ended: {ended:?}"))),
+            ended = &mut self.duties => Err(FatalError::Engine(format!("the leader duties stopped unexpectedly: {ended:?}"))),
         };
         if let Err(fatal) = &outcome {
-            // The disk may hang, so leadership is not transferred and nothing is waited for.
-            error!(%fatal, "the process ends");
+            // The disk may be hanging, so exit without transferring leadership or waiting for anything.
+            error!(%fatal, "exiting after a fatal error");
             self.node.stopping.cancel();
             self.close_port.cancel();
             return outcome;
@@ -194,35 +196,37 @@ impl Server {
         tokio::select! {
             biased;
             fatal = fatal => {
-                error!(%fatal, "the process ends while it stops");
+                error!(%fatal, "fatal error during shutdown");
                 Err(fatal)
             }
             () = self.stop() => Ok(()),
         }
     }
 
+    /// Shuts down gracefully: transfers leadership, then stops the duties, the client port and Raft, each
+    /// with a timeout.
     async fn stop(self) {
         let node = &self.node;
         info!("stopping");
         if node.consensus.leadership().borrow().is_leader {
             match timeout(STEP, node.consensus.transfer_leader(None)).await {
-                Ok(Ok(())) => info!("leadership is handed over"),
-                Ok(Err(error)) => info!(%error, "leadership was not handed over"),
-                Err(_) => info!("leadership was not handed over in time"),
+                Ok(Ok(())) => info!("transferred leadership"),
+                Ok(Err(error)) => info!(%error, "cannot transfer leadership"),
+                Err(_) => info!("timed out transferring leadership"),
             }
         }
         node.stopping.cancel();
         if timeout(STEP, self.duties).await.is_err() {
-            warn!("the leader's duties did not end in time");
+            warn!("timed out waiting for the leader duties to stop");
         }
         self.close_port.cancel();
         let abort = self.port.abort_handle();
         if timeout(STEP, self.port).await.is_err() {
-            warn!("clients kept their connections open; they are closed");
+            warn!("closing the client connections that are still open");
             abort.abort();
         }
         if timeout(STEP, node.consensus.shutdown()).await.is_err() {
-            warn!("consensus did not stop in time");
+            warn!("timed out waiting for Raft to stop");
         }
         info!("stopped");
     }

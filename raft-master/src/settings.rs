@@ -6,37 +6,37 @@ use dm_net::{HostNames, Security};
 
 use crate::vault::Vault;
 
-/// Everything that a running master needs to know.
+/// The settings of a running master.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Member name.
     pub name: String,
     /// `host:port` to listen on for clients, workers and HTTP.
     pub listen: String,
-    /// `host:port` under which others reach that.
+    /// The `host:port` at which others reach the client port.
     pub advertise: String,
-    /// Folder of the member's durable state.
+    /// The directory of the master's durable state.
     pub data_dir: PathBuf,
-    /// Raft member.
+    /// The Raft settings.
     pub consensus: ConsensusConfig,
-    /// Times of the sessions.
+    /// The timeouts and intervals of the leader.
     pub timing: Timing,
     /// This master's certificates, and which callers it accepts.
     pub security: Security,
-    /// `/api/v1` is served.
+    /// Whether `/api/v1` is served.
     pub openapi: bool,
-    /// `/apis/v1alpha1` is served.
+    /// Whether `/apis/v1alpha1` is served.
     pub gateway: bool,
-    /// Origins of pages that may change something there, beside its own.
+    /// Additional origins whose pages may make changes through the HTTP API.
     pub allowed_origins: Vec<String>,
     /// Decrypts the configurations in the state.
     pub vault: Vault,
-    /// The configuration as a file.
+    /// The effective configuration as TOML.
     pub file: String,
 }
 
 impl Settings {
-    /// The names under which a browser may read.
+    /// Returns the host names under which browsers may access this master.
     pub fn host_names(&self) -> HostNames {
         HostNames { advertised: self.advertise.clone(), allowed_origins: self.allowed_origins.clone() }
     }
@@ -45,28 +45,28 @@ impl Settings {
 /// When a worker counts as dead.
 #[derive(Clone, Copy, Debug)]
 pub struct LivenessTimeouts {
-    /// Silence after which a worker is dead.
+    /// A worker that sends nothing for this long is considered dead.
     pub lease: Duration,
-    /// A worker whose process has ended may start again within this time and keep its sources.
+    /// A worker that restarts within this time after exiting keeps its sources.
     pub restart_grace: Duration,
 }
 
-/// Times and bounds of the leader's duties.
+/// The timeouts, intervals and limits of the leader.
 #[derive(Clone, Debug)]
 pub struct Timing {
     /// When a worker counts as dead.
     pub liveness: LivenessTimeouts,
-    /// Between pings to a worker.
+    /// The time between two pings to a worker.
     pub ping: Duration,
-    /// A worker that has not heard a leader for this time stops by itself; zero = never.
+    /// A worker stops after this long without contact with a leader. Zero disables this.
     pub master_loss_grace: Duration,
-    /// Longest wait for one connection to a worker or master.
+    /// The timeout for connecting to a worker or master.
     pub dial: Duration,
-    /// Longest wait for a worker's pre-check, and for an expected stage.
+    /// The timeout for a request to a worker, and for a subtask to reach an expected stage.
     pub rpc: Duration,
-    /// Bindings of one source within a minute before its moves have pauses.
+    /// The number of bindings of one source per minute after which its moves are throttled.
     pub moves_per_minute: usize,
-    /// How long everything has to run undisturbed before a source moves to a worker that has fewer; zero = never.
+    /// How long the cluster must be stable before a source is rebalanced. Zero disables rebalancing.
     pub balance_after: Duration,
     /// How long a call waits for a leader while an election may be running.
     pub election_patience: Duration,

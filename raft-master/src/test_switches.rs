@@ -1,8 +1,9 @@
-//! Test-only switches of a master built with the feature `test-switches`; no other build has this file.
+//! Test switches. Only builds with the feature `test-switches` contain this module.
 //!
-//! `RAFT_DM_HOLD_DIR=DIR` holds the process at failpoints that the files `DIR/MASTER/PLACE` arm, see
-//! [`dm_failpoints::hold_in`]. `RAFT_DM_SNAPSHOT_EVERY=N` makes a snapshot after so many log entries, and keeps a third of
-//! them in the log. `RAFT_DM_NEXT_VERSION=1` makes it the next version, with one more command.
+//! - `RAFT_DM_HOLD_DIR=DIR` blocks the process at the failpoints that the files `DIR/MASTER/FAILPOINT` arm.
+//!   See [`dm_failpoints::hold_in`].
+//! - `RAFT_DM_SNAPSHOT_EVERY=N` takes a snapshot every N log entries and keeps a third of them in the log.
+//! - `RAFT_DM_NEXT_VERSION=1` makes the master act as the next version, which has one additional command.
 use std::path::PathBuf;
 
 use anyhow::{Context as _, anyhow};
@@ -13,13 +14,14 @@ use crate::{node::Node, settings::Settings};
 /// `Command { proposed_at_ms: 7, .. }` with a body that only the next version has, field 2047.
 const OF_THE_NEXT_VERSION: [u8; 5] = [0x08, 0x07, 0xfa, 0x7f, 0x00];
 
-/// Reads the environment; what can't be read is an error, or a test would prove nothing.
+/// Applies the test switches from the environment. An invalid value is an error, because the test would
+/// otherwise prove nothing.
 pub fn install(mut settings: Settings) -> anyhow::Result<Settings> {
     let dir = std::env::var_os("RAFT_DM_HOLD_DIR").map(|dir| PathBuf::from(dir).join(&settings.name));
     let every = std::env::var("RAFT_DM_SNAPSHOT_EVERY").ok();
     tracing::warn!(hold_dir = ?dir, snapshot_every = ?every, "this build has test switches and must not be used for data");
     if let Some(every) = every {
-        let every: u64 = every.parse().context("RAFT_DM_SNAPSHOT_EVERY is no number")?;
+        let every: u64 = every.parse().context("RAFT_DM_SNAPSHOT_EVERY is not a number")?;
         settings.consensus.snapshot_every = every;
         settings.consensus.log_keep = every / 3;
     }
@@ -32,13 +34,13 @@ pub fn install(mut settings: Settings) -> anyhow::Result<Settings> {
     Ok(settings)
 }
 
-/// The one more command, where the cluster's version allows it.
+/// Commits the additional command of the simulated next version, if the cluster version allows it.
 pub async fn speak_the_next_version(node: &Node) {
     if node.state(|state, _| state.cluster_version) <= dm_state::CLUSTER_VERSION {
         return;
     }
     match node.consensus.propose(OF_THE_NEXT_VERSION.to_vec()).await {
-        Ok(_) => warn!("a command of the next version is carried out"),
-        Err(error) => warn!(%error, "a command of the next version was not carried out"),
+        Ok(_) => warn!("committed a command of the next version"),
+        Err(error) => warn!(%error, "cannot commit a command of the next version"),
     }
 }

@@ -7,35 +7,37 @@ use dm_proto::{
 };
 use dm_state::State;
 
-/// Begins an encrypted configuration of format 1. A later format begins with `sealed2:`, and so on.
+/// The prefix of an encrypted configuration in format 1. Later formats use `sealed2:` and so on.
 const SEALED: &str = "sealed:";
-/// Cluster version from which on every master can read encrypted configurations.
+/// The first cluster version that supports encrypted configurations.
 const SEALED_SINCE: u64 = 4;
 
-/// Encrypts configurations with the key of `secret-key-path`, if there is one, so that the log and snapshots have no readable passwords. The
-/// same file always gives the same text, so that the state recognizes a repeated command.
+/// Encrypts configurations with the key in `secret-key-path`, if set, so that the Raft log and snapshots
+/// contain no plaintext passwords. The encryption is deterministic, so that the state machine recognises a
+/// retried command.
 #[derive(Clone, Debug, Default)]
 pub struct Vault {
     key: Option<SecretKey>,
 }
 
 impl Vault {
-    /// Without a key configurations are stored as they are.
+    /// Creates a vault. Without a key, configurations are stored in plaintext.
     pub fn new(key: Option<SecretKey>) -> Self {
         Self { key }
     }
 
-    /// Whether `secret-key-path` is set.
+    /// Returns true if `secret-key-path` is set.
     pub fn has_key(&self) -> bool {
         self.key.is_some()
     }
 
-    /// A file as a person gave it, with its passwords decrypted, and with the certificate files that dmctl could not read.
+    /// Prepares a submitted configuration file: inlines the certificate files that dmctl could not read, and
+    /// decrypts its passwords.
     pub fn read(&self, file: &str) -> Result<String, Error> {
         self.read_text(&with_tls_files(file)?)
     }
 
-    /// A file with its passwords decrypted.
+    /// Decrypts the passwords in a configuration file. Without a key, returns the file unchanged.
     pub fn read_text(&self, file: &str) -> Result<String, Error> {
         match &self.key {
             Some(key) => decrypted(file, key),
@@ -43,7 +45,8 @@ impl Vault {
         }
     }
 
-    /// A configuration as the state holds it.
+    /// Converts a configuration to its stored form. It is encrypted if there is a key and all masters support
+    /// encryption.
     pub fn seal(&self, state: &State, file: &str) -> String {
         match &self.key {
             Some(key) if state.cluster_version >= SEALED_SINCE => format!("{SEALED}{}", key.encrypt(file)),
@@ -51,7 +54,8 @@ impl Vault {
         }
     }
 
-    /// The inverse of [`Self::seal`].
+    /// Decrypts a stored configuration. Fails if the key is missing or wrong, or if the format is newer than
+    /// this version.
     pub fn open<'a>(&self, config: &'a str) -> Result<Cow<'a, str>, Error> {
         if let Some(format) = later_format(config) {
             return Err(Code::SealedByLaterVersion.error(format!(
@@ -62,11 +66,16 @@ impl Vault {
         let Some(sealed) = config.strip_prefix(SEALED) else { return Ok(Cow::Borrowed(config)) };
         let missing = |message: &str| Code::SecretKeyMissing.error(message);
         let key = self.key.as_ref().ok_or_else(|| {
-            missing("the configurations are encrypted, and this master was started without `secret-key-path`")
+            missing(
+                "cannot decrypt the stored configurations: this master was started without `secret-key-path`",
+            )
         })?;
-        key.decrypt_own(sealed)
-            .map(Cow::Owned)
-            .ok_or_else(|| missing("the configurations are encrypted with another key than this master's"))
+        key.decrypt_own(sealed).map(Cow::Owned).ok_or_else(|| {
+            missing(
+                "cannot decrypt the stored configurations: they were encrypted with another key than the one \
+             in this master's `secret-key-path`",
+            )
+        })
     }
 
     /// Checks that this master has the key of the configurations in the state. A master with another key must not lead.
@@ -80,8 +89,8 @@ impl Vault {
         }
     }
 
-    /// A configuration for a person: its passwords are encrypted. Where there is no key they are hidden, or stay as they are for
-    /// whoever has asked for them.
+    /// Returns a stored configuration with its passwords encrypted. Without a key, the passwords are masked,
+    /// or in plaintext if `with_passwords` is set.
     pub fn exported(&self, config: &str, with_passwords: bool) -> Result<String, Error> {
         let file = self.open(config)?;
         match &self.key {
@@ -91,14 +100,14 @@ impl Vault {
         }
     }
 
-    /// A password in the form in which files may have it.
+    /// Encrypts a password for use in a configuration file.
     pub fn encrypt(&self, text: &str) -> Result<String, Error> {
-        let missing = "secret key not initialized, so nothing can be encrypted";
+        let missing = "cannot encrypt the password: secret key not initialized";
         self.key.as_ref().map(|key| key.encrypt(text)).ok_or_else(|| Code::SecretKeyMissing.error(missing))
     }
 }
 
-/// The format of an encrypted configuration, if it is greater than 1.
+/// Returns the encryption format of a stored configuration if it is newer than format 1.
 fn later_format(config: &str) -> Option<u64> {
     let (format, _) = config.strip_prefix("sealed")?.split_once(':')?;
     format.parse().ok().filter(|format| *format > 1)
@@ -115,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_sealed_is_opened_by_its_key_alone() {
+    fn only_the_same_key_opens_a_sealed_configuration() {
         let state = State { cluster_version: SEALED_SINCE, ..State::default() };
         let sealed = vault("1").seal(&state, FILE);
         assert!(!sealed.contains("hunter2") && sealed == vault("1").seal(&state, FILE));
@@ -130,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_later_format_is_not_taken_for_a_file_or_for_another_key() {
+    fn a_later_format_is_reported_as_such() {
         let mut state = State { cluster_version: SEALED_SINCE, ..State::default() };
         let sealed = vault("1").seal(&state, FILE);
         for (id, config) in [("a", sealed.clone()), ("b", sealed.replacen("sealed:", "sealed2:", 1))] {
@@ -145,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn exports_can_be_given_to_the_same_masters() {
+    fn exports_can_be_imported_with_the_same_key() {
         let exported = vault("1").exported(FILE, true).unwrap();
         assert!(!exported.contains("hunter2"), "{exported}");
         assert!(vault("1").read(&exported).unwrap().contains("hunter2"));

@@ -1,4 +1,4 @@
-//! `audit`.
+//! `audit`: shows who ran which commands.
 use chrono::DateTime;
 use dm_proto::{
     pb::{AuditedCommand, ShowAuditRequest, ShowAuditResponse},
@@ -7,7 +7,8 @@ use dm_proto::{
 
 use crate::{context::LeaderContext, problem::Problem};
 
-/// The newest entries, the oldest of them first.
+/// Returns the last `request.limit` audit log entries in chronological order, or all entries if the limit is
+/// 0.
 pub async fn handle(ctx: LeaderContext, request: ShowAuditRequest) -> Result<ShowAuditResponse, Problem> {
     let limit =
         if request.limit == 0 { usize::MAX } else { usize::try_from(request.limit).unwrap_or(usize::MAX) };

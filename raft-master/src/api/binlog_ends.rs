@@ -1,4 +1,5 @@
-//! Asks where the binlogs of sources end now: `synced` in a status compares with that.
+//! Requests the current binlog end positions of sources. A status reports `synced` only against such a
+//! position.
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_proto::{status::end_not_known, worker::SourceReport};
@@ -6,16 +7,17 @@ use tokio::time::Instant;
 
 use crate::{context::LeaderContext, status::ObservedSource};
 
-/// How long an answer waits for a source.
+/// The minimum time that a status request waits for a source.
 const WAIT: Duration = Duration::from_millis(250);
-/// The same for a source that has been slow to answer before: twice its last time, within this bound.
+/// A slow source gets twice its last response time, up to this limit.
 const LONGEST: Duration = Duration::from_secs(2);
-/// A worker that has not reported for this time is not waited for: workers report each second.
+/// A status request does not wait for a worker whose last report is older than this. Workers report every
+/// second.
 const SILENT: Duration = Duration::from_millis(1500);
 
-/// The questions that were asked.
+/// The binlog end requests that were sent for one status request.
 pub struct BinlogEnds {
-    /// Id of the question by source; `None` where the worker's version does not know such questions.
+    /// The request ID by source. It is `None` if the worker's version does not support the request.
     asked: BTreeMap<String, Option<u64>>,
 }
 
@@ -27,11 +29,12 @@ impl BinlogEnds {
         checked.err()
     }
 
-    /// Asks the workers of those sources that the task follows, and waits for their answers for a short time. An empty name means all tasks.
+    /// Requests the end positions of those `sources` whose binlog `task` replicates, and waits briefly for
+    /// the responses. An empty `task` selects all tasks.
     pub async fn ask(ctx: &LeaderContext, sources: impl IntoIterator<Item = &String>, task: &str) -> Self {
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut observed = ctx.leader.workers.changes();
-        let (mut asked, mut open) = (BTreeMap::new(), Vec::new());
+        let (mut request_ids, mut pending) = (BTreeMap::new(), Vec::new());
         for source in sources {
             let Some(binding) = ctx.binding(source).filter(|b| !ctx.is_dead(b)) else { continue };
             let Some(observation) = ctx.owner(&binding) else { continue };
@@ -41,36 +44,38 @@ impl BinlogEnds {
                 continue;
             }
             let id = ctx.leader.workers.ask(&observation, source);
-            asked.insert(source.clone(), id);
+            request_ids.insert(source.clone(), id);
             let silent = observation.report.as_ref().is_none_or(|(_, at)| at.elapsed() > SILENT);
             if let Some(id) = id.filter(|_| !silent) {
                 let took = Duration::from_millis(report.end.as_ref().map_or(0, |end| end.took_ms));
-                let until = begun + (took * 2).clamp(WAIT, LONGEST);
-                open.push((source, binding, id, until));
+                let deadline = started + (took * 2).clamp(WAIT, LONGEST);
+                pending.push((source, binding, id, deadline));
             }
         }
         loop {
             observed.mark_unchanged();
             let now = Instant::now();
-            open.retain(|(source, binding, id, until)| {
+            pending.retain(|(source, binding, id, deadline)| {
                 let answered = ctx.owner(binding).is_none_or(|observation| {
                     observation.source(source, binding.epoch).is_none_or(|r| answers(r, *id))
                 });
-                !answered && now < *until
+                !answered && now < *deadline
             });
-            let Some(until) = open.iter().map(|(.., until)| *until).min() else { return Self { asked } };
-            let _ = tokio::time::timeout_at(until, observed.changed()).await;
+            let Some(deadline) = pending.iter().map(|(.., deadline)| *deadline).min() else {
+                return Self { asked: request_ids };
+            };
+            let _ = tokio::time::timeout_at(deadline, observed.changed()).await;
         }
     }
 
-    /// Checks that a report compares the source's tasks with the present end of its binlog. The error is a remark for the status; it is empty
-    /// where no task follows the binlog.
+    /// Checks that `report` is based on the end position that this request fetched. The error is a note for
+    /// the status, and is empty if no task replicates the binlog.
     fn check(&self, source: &str, report: &SourceReport, age: Duration) -> Result<(), String> {
         match self.asked.get(source) {
             None => Err(String::new()),
             Some(None) => Err(format!(
-                "whether it is synced is not known, and `synced` is false: the worker of source {source} is of an earlier version, which \
-                 does not ask where the binlog ends now"
+                "`synced` is false because it cannot be confirmed: the worker of source {source} runs an \
+                 earlier version that cannot query the current binlog position on request"
             )),
             Some(Some(id)) => {
                 let end = report.end.as_ref();
@@ -83,6 +88,7 @@ impl BinlogEnds {
     }
 }
 
+/// Returns true if `report` contains the response to binlog end request `id` or to a later one.
 fn answers(report: &SourceReport, id: u64) -> bool {
     report.end.as_ref().is_some_and(|end| end.question >= id)
 }

@@ -1,4 +1,5 @@
-//! `binlog-schema list, update, delete` (formerly `operate-schema`): forwarded to the worker that owns the source.
+//! `binlog-schema list, update, delete` (alias `operate-schema`). The worker that owns the source executes
+//! them.
 use dm_proto::{
     error::{Code, Error},
     pb::{CommonWorkerResponse, OperateSchemaRequest, OperateSchemaResponse, SchemaOp},
@@ -14,7 +15,7 @@ use super::{
 };
 use crate::{context::LeaderContext, problem::Problem};
 
-/// One row per source.
+/// Runs a `binlog-schema` operation and returns one result per source.
 pub async fn handle(
     ctx: LeaderContext,
     request: OperateSchemaRequest,
@@ -41,6 +42,8 @@ pub async fn handle(
     Ok(OperateSchemaResponse { result: true, msg: String::new(), sources: join_all(rows).await })
 }
 
+/// Has the source's worker show, set or remove the tracked definition of a table. Records changes in the
+/// audit log.
 async fn one(
     ctx: &LeaderContext,
     request: &OperateSchemaRequest,
@@ -60,9 +63,9 @@ async fn one(
     let (Some(binding), Some((channel, sent))) = (binding, owner) else {
         return bad(format!("source {source} relevant worker-client not found"), source, "");
     };
-    // The revision of the last assignment. A greater one would make the worker refuse the session's pings.
+    // Use the revision of the last assignment. A higher one would make the worker reject the session's pings.
     let authority = ctx.leader.authority(sent);
-    let order = DefinitionRequest {
+    let worker_request = DefinitionRequest {
         authority: Some(authority),
         source_id: source.to_owned(),
         task: request.task.clone(),
@@ -78,25 +81,28 @@ async fn one(
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let worker = &binding.worker;
-    let deadline = ctx.node.settings.timing.rpc;
-    let unheard = |cause: String| {
-        let message = format!("dm-worker {worker} did not answer for task {}", request.task);
+    let rpc_timeout = ctx.node.settings.timing.rpc;
+    let no_response = |cause: String| {
+        let message = format!(
+            "dm-worker {worker} did not respond to the binlog-schema request for task {}",
+            request.task
+        );
         bad(Error::new(Code::WorkerTimeout, message).with_cause(cause).to_string(), source, worker)
     };
-    match timeout(deadline, client.definition(order)).await {
-        Ok(Ok(answer)) => {
-            let answer = answer.into_inner();
-            if answer.error.is_none() && op != DefinitionOp::DefinitionShow {
+    match timeout(rpc_timeout, client.definition(worker_request)).await {
+        Ok(Ok(response)) => {
+            let response = response.into_inner();
+            if response.error.is_none() && op != DefinitionOp::DefinitionShow {
                 let word = if op == DefinitionOp::DefinitionSet { "update" } else { "delete" };
                 let (task, schema, table) = (&request.task, &request.database, &request.table);
                 ctx.note(&format!("binlog-schema {word} {task} {schema} {table} on {source}")).await;
             }
-            match answer.error {
+            match response.error {
                 Some(error) => bad(Error::from(error).to_string(), source, worker),
-                None => row(true, answer.text, source, worker),
+                None => row(true, response.text, source, worker),
             }
         }
-        Ok(Err(status)) => unheard(status.message().to_owned()),
-        Err(_) => unheard(format!("no answer within {} s", deadline.as_secs())),
+        Ok(Err(status)) => no_response(status.message().to_owned()),
+        Err(_) => no_response(format!("timed out after {} s", rpc_timeout.as_secs())),
     }
 }

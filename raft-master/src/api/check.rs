@@ -15,43 +15,51 @@ use crate::{context::LeaderContext, problem::Problem};
 #[derive(Debug)]
 pub struct NotRun(pub Error);
 
-/// Runs one check on a worker, within the deadline of calls to workers.
+/// Runs a pre-check on `worker` within the RPC timeout, and returns its items.
 pub async fn run(ctx: &LeaderContext, worker: &str, request: CheckRequest) -> Result<Vec<CheckItem>, NotRun> {
     let source = request.source_id.clone();
     let Some(channel) = ctx.leader.workers.get(worker).and_then(|observation| observation.channel) else {
-        let message = format!("dm-worker {worker} has no session, so source {source} can't be checked");
+        let message =
+            format!("cannot check source {source}: dm-worker {worker} is not connected to the leader");
         return Err(NotRun(Error::new(Code::WorkerTimeout, message)));
     };
-    let deadline = ctx.node.settings.timing.rpc;
-    match timeout(deadline, client(channel).check(request)).await {
+    let rpc_timeout = ctx.node.settings.timing.rpc;
+    match timeout(rpc_timeout, client(channel).check(request)).await {
         Ok(Ok(response)) => Ok(response.into_inner().items),
         Ok(Err(status)) if status.code() == GrpcCode::InvalidArgument => {
             Err(NotRun(Error::new(Code::CheckFailed, status.message())))
         }
         Ok(Err(status)) => Err(NotRun(
-            Error::new(Code::WorkerTimeout, format!("dm-worker {worker} did not check source {source}"))
-                .with_cause(status.message()),
+            Error::new(
+                Code::WorkerTimeout,
+                format!("cannot check source {source}: the request to dm-worker {worker} failed"),
+            )
+            .with_cause(status.message()),
         )),
         Err(_) => Err(NotRun(Error::new(
             Code::WorkerTimeout,
-            format!("dm-worker {worker} did not check source {source} within {} s", deadline.as_secs()),
+            format!(
+                "cannot check source {source}: dm-worker {worker} did not respond within {} s",
+                rpc_timeout.as_secs()
+            ),
         ))),
     }
 }
 
-/// What the check of a source has found.
+/// The result of a successful source check.
 #[derive(Default)]
 pub struct CheckedSource {
-    /// Warnings for a person.
+    /// Warnings for the operator.
     pub warnings: Vec<String>,
-    /// What the server is; `None` from a worker that does not tell.
+    /// The detected server type. `None` if the worker does not report it.
     pub flavor: Option<Flavor>,
 }
 
 /// Name of the item whose message is the flavor.
 const FLAVOR: &str = "flavor";
 
-/// Checks that a worker reaches a source and that the account is sufficient.
+/// Checks that `worker` can connect to a source, and that the source's settings and privileges allow
+/// replication.
 pub async fn source(
     ctx: &LeaderContext,
     worker: &str,
@@ -59,15 +67,16 @@ pub async fn source(
     config: &str,
 ) -> Result<CheckedSource, Problem> {
     let items = no_failure(ctx, worker, source_id, config, |_| true).await?;
-    let told = |flavor: &Flavor| items.iter().any(|i| i.name == FLAVOR && i.message == flavor.as_str());
-    let flavor = [Flavor::MySql, Flavor::MariaDb].into_iter().find(told);
+    let is_reported =
+        |flavor: &Flavor| items.iter().any(|i| i.name == FLAVOR && i.message == flavor.as_str());
+    let flavor = [Flavor::MySql, Flavor::MariaDb].into_iter().find(is_reported);
     let warnings = items.into_iter().filter(|item| item.state() == CheckState::Warning);
     let warnings = warnings.map(|item| format!("{}. {}", item.message, item.instruction)).collect();
     Ok(CheckedSource { warnings, flavor })
 }
 
-/// Items that can differ from worker to worker: the connection, and the account, which may depend on the worker's host. The others are about
-/// settings of the server.
+/// The items whose result can depend on the worker: the connection, and the privileges, which can differ by
+/// host. The other items check server settings.
 const PER_WORKER: [&str; 6] = [
     "source_config",
     "source_connection",
@@ -77,7 +86,8 @@ const PER_WORKER: [&str; 6] = [
     "select_privilege",
 ];
 
-/// Checks that a worker reaches a source that another worker serves.
+/// Checks that `worker` can connect to an existing source with sufficient privileges. Ignores the server's
+/// settings.
 pub async fn reaches(
     ctx: &LeaderContext,
     worker: &str,
@@ -89,12 +99,13 @@ pub async fn reaches(
         .map(drop)
 }
 
+/// Checks a source on `worker` and returns the items that `is_relevant` selects. Fails if any of them failed.
 async fn no_failure(
     ctx: &LeaderContext,
     worker: &str,
     source_id: &str,
     config: &str,
-    counts: impl Fn(&CheckItem) -> bool,
+    is_relevant: impl Fn(&CheckItem) -> bool,
 ) -> Result<Vec<CheckItem>, Problem> {
     let request = CheckRequest {
         source_id: source_id.to_owned(),
@@ -102,7 +113,7 @@ async fn no_failure(
         ..CheckRequest::default()
     };
     let mut items = run(ctx, worker, request).await.map_err(|NotRun(error)| error)?;
-    items.retain(counts);
+    items.retain(is_relevant);
     match first_failure(&items) {
         Some(error) => Err(error.annotate(format!("source {source_id}")).into()),
         None => Ok(items),
@@ -115,7 +126,7 @@ fn client(channel: Channel) -> WorkerSessionClient<Channel> {
         .max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// The first failure as an error; `None` when nothing failed.
+/// Converts the first failed item to an error. Returns `None` if no item failed.
 pub fn first_failure(items: &[CheckItem]) -> Option<Error> {
     let item = items.iter().find(|item| is_failure(item))?;
     Some(match &item.error {
@@ -125,7 +136,7 @@ pub fn first_failure(items: &[CheckItem]) -> Option<Error> {
     })
 }
 
-/// Whether an item is a failure; a state that this version does not know counts as one.
+/// Returns true if the item failed or has a state that this version does not know.
 pub fn is_failure(item: &CheckItem) -> bool {
     item.state() == CheckState::Failure
 }

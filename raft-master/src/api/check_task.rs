@@ -13,12 +13,13 @@ use super::{
 };
 use crate::{context::LeaderContext, problem::Problem};
 
-/// Informs although nothing is wrong: which table is written where.
+/// The informational item that lists the target table of each source table.
 const INFORMATION: &str = "table_map";
-/// The same of what the target can do; each source finds the same.
+/// The informational item that lists the target's capabilities. It is the same for all sources.
 const PROFILE: &str = "target_profile";
 
-/// The answer has the results of the checks in DM's form, then warnings about the file, then information about the tables.
+/// Runs the pre-check of a task file. The response contains the results in DM's format, warnings about the
+/// file, and the table mapping.
 pub async fn handle(ctx: LeaderContext, request: CheckTaskRequest) -> Result<CheckTaskResponse, Problem> {
     let ctx = &ctx;
     let file = ctx.read(&request.task)?;
@@ -28,11 +29,11 @@ pub async fn handle(ctx: LeaderContext, request: CheckTaskRequest) -> Result<Che
     check_start_time(&config, &request.start_time)?;
     let owners = owners(ctx, &sources).await?;
     let items = pre_check(ctx, &config.name, &file, (false, &request.start_time), &owners).await?;
-    let most = Most { errors: request.err_cnt, warnings: request.warn_cnt };
-    let verdict = check_text::verdict(&items, most);
-    let mut msg = verdict.text;
-    if verdict.left_out != (0, 0) {
-        let (errors, warnings) = verdict.left_out;
+    let limits = Most { errors: request.err_cnt, warnings: request.warn_cnt };
+    let report = check_text::verdict(&items, limits);
+    let mut msg = report.text;
+    if report.left_out != (0, 0) {
+        let (errors, warnings) = report.left_out;
         msg.push_str(&format!(
             "\n{errors} more errors and {warnings} more warnings are not shown: `--error -1 --warn -1` shows all"
         ));
@@ -47,5 +48,5 @@ pub async fn handle(ctx: LeaderContext, request: CheckTaskRequest) -> Result<Che
     for item in items.iter().filter(|item| item.name == INFORMATION) {
         msg.push_str(&format!("\n{}", item.message));
     }
-    Ok(CheckTaskResponse { result: verdict.passed, msg })
+    Ok(CheckTaskResponse { result: report.passed, msg })
 }

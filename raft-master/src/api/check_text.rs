@@ -1,4 +1,4 @@
-//! Pre-check results as DM's text, which dmctl prints raw.
+//! Formats pre-check results as DM's text, which dmctl prints verbatim.
 use dm_proto::{
     CheckState,
     error::{Code, Error},
@@ -8,11 +8,11 @@ use serde_json::{Map, Value, json};
 
 use super::check::is_failure;
 
-/// The answer when nothing was found; DM's has this blank at the end.
+/// The text of a pre-check without findings. DM's text has the trailing space too.
 pub const PASSED: &str = "pre-check is passed. ";
 const HEADER: &str = "fail to check synchronization configuration with type";
 
-/// Most results that are shown; negative: all of them.
+/// The maximum numbers of results to show. A negative number means no limit.
 #[derive(Clone, Copy, Debug)]
 pub struct Most {
     /// Failures.
@@ -22,7 +22,7 @@ pub struct Most {
 }
 
 impl Default for Most {
-    /// As dmctl asks for.
+    /// Returns the defaults of dmctl.
     fn default() -> Self {
         Self { errors: 10, warnings: 10 }
     }
@@ -30,24 +30,24 @@ impl Default for Most {
 
 /// The result of a pre-check.
 pub struct Verdict {
-    /// Nothing failed.
+    /// Whether no item failed.
     pub passed: bool,
-    /// For `checkResult`.
+    /// The value of `checkResult`.
     pub text: String,
-    /// Failures and warnings that are not shown; they are counted in the text's summary.
+    /// The numbers of failures and warnings that the text omits. Its summary still counts them.
     pub left_out: (usize, usize),
 }
 
-/// Folds the items of all sources.
-pub fn verdict(items: &[CheckItem], most: Most) -> Verdict {
+/// Combines the pre-check items of all sources into DM's report.
+pub fn verdict(items: &[CheckItem], limits: Most) -> Verdict {
     let failed = items.iter().filter(|i| is_failure(i)).count();
     let warnings = items.iter().filter(|i| i.state() == CheckState::Warning).count();
     if failed + warnings == 0 {
         return Verdict { passed: true, text: PASSED.into(), left_out: (0, 0) };
     }
     let limit = |n: i64| usize::try_from(n).unwrap_or(usize::MAX);
-    let (mut errors_left, mut warnings_left) = (limit(most.errors), limit(most.warnings));
-    let left_out = (failed.saturating_sub(errors_left), warnings.saturating_sub(warnings_left));
+    let (mut errors_left, mut warnings_left) = (limit(limits.errors), limit(limits.warnings));
+    let omitted = (failed.saturating_sub(errors_left), warnings.saturating_sub(warnings_left));
     let mut shown = |item: &CheckItem| {
         let left = match item.state() {
             CheckState::Success => return false,
@@ -72,7 +72,7 @@ pub fn verdict(items: &[CheckItem], most: Most) -> Verdict {
     });
     let detail = indented(&detail);
     let text = match failed {
-        // Without DM's header: its dmctl would print the text raw, and the answer would be no JSON.
+        // Omit DM's header, which would make DM's dmctl print the text verbatim instead of JSON.
         0 => format!("{PASSED}There are warnings.\n detail: {detail}"),
         _ => {
             let message = format!("{HEADER}: check was failed, please see detail\n detail: {detail}");
@@ -81,9 +81,10 @@ pub fn verdict(items: &[CheckItem], most: Most) -> Verdict {
             error.to_string()
         }
     };
-    Verdict { passed: failed == 0, text, left_out }
+    Verdict { passed: failed == 0, text, left_out: omitted }
 }
 
+/// Formats a warning or failure as an entry of DM's `results` list.
 fn result(id: usize, item: &CheckItem) -> Value {
     let state = if is_failure(item) { "fail" } else { "warn" };
     let short = match &item.error {
@@ -102,7 +103,7 @@ fn result(id: usize, item: &CheckItem) -> Value {
     Value::Object(result)
 }
 
-/// Tabs for indentation, and one tab more before every line but the first.
+/// Formats JSON as DM does: indented with tabs, with one extra tab on every line but the first.
 fn indented(value: &Value) -> String {
     let mut bytes = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"\t");
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn as_many_results_are_shown_as_were_asked_for() {
+    fn the_number_of_results_is_limited() {
         let items = [
             item("a", "failure"),
             item("b", "warning"),
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_what_dmctl_looks_for() {
+    fn the_text_matches_dms_format() {
         assert_eq!(verdict(&[item("a", "success")], Most::default()).text, "pre-check is passed. ");
         let warned = verdict(&[item("a", "success"), item("b", "warning")], Most::default());
         assert!(warned.passed);

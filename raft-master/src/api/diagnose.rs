@@ -1,4 +1,4 @@
-//! `doctor`: the overview's findings, and what members, sources and targets say when they are asked.
+//! `doctor`: combines the findings of the overview with checks of the members, sources and targets.
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -19,30 +19,33 @@ use super::{
 };
 use crate::{context::LeaderContext, node::now_ms, overview, problem::Problem};
 
-/// For all sources together. A worker gives up on one after 15 s.
+/// The time limit for all sources together. A worker gives up on a single source after 15 s.
 const DEADLINE: Duration = Duration::from_secs(45);
-/// Each opens a connection to its targets, which many sources share.
+/// Limits the connections to targets, which many sources can share.
 const SOURCES_AT_ONCE: usize = 16;
 
-/// Findings, and what was examined.
+/// The findings, and a description of each object that was checked.
 type Part = (Vec<Finding>, Vec<String>);
 
-/// Whatever could not be examined is a finding too.
+/// Runs `dmctl doctor` and returns the findings, the most severe first. An object that cannot be checked is
+/// also a finding.
 pub async fn handle(ctx: LeaderContext, _: DiagnoseRequest) -> Result<DiagnoseResponse, Problem> {
-    // A new leader knows nothing of the workers yet.
+    // A new leader has no worker reports yet.
     first_reports(&ctx, &ctx.state(|state| state.sources.keys().cloned().collect())).await?;
     let overview = overview::of(&ctx).await;
     let (members, databases) = tokio::join!(members(&ctx, &overview), databases(&ctx, &overview));
     let mut findings = [overview.findings, members.0, databases.0].concat();
     let mut examined = [members.1, databases.1].concat();
-    // Tasks share sources, and sources share targets. The worst of equal findings stays.
+    // Tasks share sources and sources share targets, so findings can repeat. Keep the most severe copy.
     findings.sort_by_key(|finding| Reverse(finding.severity));
-    let (mut said, mut named) = (BTreeSet::new(), BTreeSet::new());
-    findings.retain(|finding| said.insert((finding.summary.clone(), finding.cause.clone())));
-    examined.retain(|line| named.insert(line.clone()));
+    let (mut seen_findings, mut seen_objects) = (BTreeSet::new(), BTreeSet::new());
+    findings.retain(|finding| seen_findings.insert((finding.summary.clone(), finding.cause.clone())));
+    examined.retain(|line| seen_objects.insert(line.clone()));
     Ok(DiagnoseResponse { result: true, msg: String::new(), findings, examined, now_ms: now_ms() })
 }
 
+/// Queries all online masters and workers and checks their redundancy, versions, security settings and
+/// clocks.
 async fn members(ctx: &LeaderContext, overview: &GetOverviewResponse) -> Part {
     let masters = overview.masters.iter().filter(|master| master.online);
     let workers = overview.workers.iter().filter(|worker| worker.online);
@@ -50,14 +53,14 @@ async fn members(ctx: &LeaderContext, overview: &GetOverviewResponse) -> Part {
         join_all(masters.map(|m| async move { (&m.name, ask::master(ctx, m).await) })),
         join_all(workers.map(|w| async move { (&w.name, ask::worker(ctx, &w.name).await) })),
     );
-    let (mut findings, mut examined, mut answered) = (of_numbers(overview), Vec::new(), Vec::new());
-    for (kind, answers) in [("master", masters), ("worker", workers)] {
+    let (mut findings, mut examined, mut responders) = (of_numbers(overview), Vec::new(), Vec::new());
+    for (kind, responses) in [("master", masters), ("worker", workers)] {
         let mut names = Vec::new();
-        for (name, answer) in answers {
-            match answer {
+        for (name, response) in responses {
+            match response {
                 Ok(member) => {
                     names.push(name.as_str());
-                    answered.push(member);
+                    responders.push(member);
                 }
                 Err(cause) => findings
                     .push(Finding { member: name.clone(), ..not_examined(&format!("{kind} {name}"), cause) }),
@@ -65,47 +68,50 @@ async fn members(ctx: &LeaderContext, overview: &GetOverviewResponse) -> Part {
         }
         examined.extend((!names.is_empty()).then(|| format!("{kind}s: {}", listed(names))));
     }
-    findings.extend(of_processes(&answered));
+    findings.extend(of_processes(&responders));
     (findings, examined)
 }
 
+/// Has the workers check each source and the targets of its tasks.
 async fn databases(ctx: &LeaderContext, overview: &GetOverviewResponse) -> Part {
     let deadline = Instant::now() + DEADLINE;
-    let mut asked = Vec::new();
+    let mut checks = Vec::new();
     for source in &overview.sources {
-        asked.push(
+        checks.push(
             async move { (source.source.as_str(), ask::source(ctx, overview, source, deadline).await) },
         );
     }
-    let answers: BTreeMap<_, _> = stream::iter(asked).buffer_unordered(SOURCES_AT_ONCE).collect().await;
+    let responses: BTreeMap<_, _> = stream::iter(checks).buffer_unordered(SOURCES_AT_ONCE).collect().await;
     let (mut findings, mut examined) = Part::default();
-    let mut silent: BTreeMap<String, Vec<&str>> = BTreeMap::new();
-    for (source, answer) in answers {
-        match answer {
-            Ok(answer) => {
-                findings.extend(answer.findings);
-                examined.extend(answer.examined);
+    let mut failed_by_cause: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for (source, response) in responses {
+        match response {
+            Ok(response) => {
+                findings.extend(response.findings);
+                examined.extend(response.examined);
             }
-            Err(cause) => silent.entry(cause).or_default().push(source),
+            Err(cause) => failed_by_cause.entry(cause).or_default().push(source),
         }
     }
     findings.extend(
-        silent.into_iter().map(|(cause, ids)| not_examined(&format!("source {}", listed(ids)), cause)),
+        failed_by_cause
+            .into_iter()
+            .map(|(cause, ids)| not_examined(&format!("source {}", listed(ids)), cause)),
     );
-    // Sources, then targets.
+    // This order puts the sources before the targets.
     examined.sort();
     (findings, examined)
 }
 
+/// Builds the finding for an object that could not be checked.
 fn not_examined(object: &str, cause: String) -> Finding {
-    let advice =
-        "Nothing is known of what will hurt there. Please run `dmctl doctor` again when the cause is gone.";
+    let advice = "Problems there may have gone undetected. Fix the cause, then run `dmctl doctor` again.";
     Finding {
         cause,
         ..Finding::advising(
             Severity::Warning,
             FindingKind::NotExamined,
-            format!("not examined: {object}"),
+            format!("could not check {object}"),
             advice,
         )
     }

@@ -1,4 +1,5 @@
-//! `doctor`: the questions to masters and workers. Each has a deadline; the error is the cause of a silence.
+//! The requests that `doctor` sends to masters and workers. Each has a timeout, and its error is the cause
+//! for the finding.
 use std::time::Duration;
 
 use dm_proto::{
@@ -14,38 +15,40 @@ use tonic::Code;
 use super::{diagnose_members::Answered, forward::MAX_MESSAGE_BYTES};
 use crate::{context::LeaderContext, leader::dial, node::now_ms};
 
-/// For what a member says of itself.
+/// The timeout for querying the process information of a member.
 const MEMBER_DEADLINE: Duration = Duration::from_secs(5);
-/// From this lag on a task counts as behind.
+/// A task with at least this lag counts as behind.
 const BEHIND_SECONDS: u64 = 60;
 
-async fn until<T>(deadline: Instant, ask: impl Future<Output = Result<T, String>>) -> Result<T, String> {
-    timeout_at(deadline, ask).await.unwrap_or_else(|_| Err("no answer in time".to_owned()))
+async fn until<T>(deadline: Instant, query: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    timeout_at(deadline, query).await.unwrap_or_else(|_| Err("the request timed out".to_owned()))
 }
 
+/// Fetches the version, clock and security settings of a master.
 pub async fn master(ctx: &LeaderContext, master: &MasterView) -> Result<Answered, String> {
     let settings = &ctx.node.settings;
-    let ask = async {
+    let query = async {
         let channel =
             dial(&settings.security, &master.address, MEMBER_DEADLINE).await.map_err(|e| e.to_string())?;
         let before = now_ms();
-        let answer = MasterClient::new(channel).get_master_cfg(GetMasterCfgRequest {}).await;
-        let facts = answer.map_err(|status| status.message().to_owned())?.into_inner().process;
+        let response = MasterClient::new(channel).get_master_cfg(GetMasterCfgRequest {}).await;
+        let facts = response.map_err(|status| status.message().to_owned())?.into_inner().process;
         Ok(Answered { name: master.name.clone(), is_master: true, facts, asked_ms: (before, now_ms()) })
     };
-    until(Instant::now() + MEMBER_DEADLINE, ask).await
+    until(Instant::now() + MEMBER_DEADLINE, query).await
 }
 
+/// Fetches the version, clock and security settings of a worker.
 pub async fn worker(ctx: &LeaderContext, name: &str) -> Result<Answered, String> {
     let before = now_ms();
-    let answer =
+    let response =
         until(Instant::now() + MEMBER_DEADLINE, examine(ctx, name, ExamineRequest::default())).await?;
-    let facts = answer.and_then(|answer| answer.process);
+    let facts = response.and_then(|response| response.process);
     Ok(Answered { name: name.to_owned(), is_master: false, facts, asked_ms: (before, now_ms()) })
 }
 
-/// Has a worker examine a source and the targets of its tasks. Its own worker does it, since network and accounts may differ from host
-/// to host; any other one where it has none.
+/// Has a worker check a source and the targets of its tasks. Prefers the source's own worker, because network
+/// access and accounts can differ by host.
 pub async fn source(
     ctx: &LeaderContext,
     overview: &GetOverviewResponse,
@@ -54,16 +57,17 @@ pub async fn source(
 ) -> Result<ExamineResponse, String> {
     let any = || overview.workers.iter().find(|worker| worker.online).map(|worker| &worker.name);
     let worker = Some(&source.worker).filter(|name| !name.is_empty()).or_else(any);
-    let worker = worker.ok_or("no worker is online, and masters open no database connection")?;
+    let worker = worker.ok_or("no worker is online, and only workers connect to databases")?;
     if Instant::now() >= deadline {
-        return Err("other sources have used up the time".to_owned());
+        return Err("the time limit was reached while other sources were being checked".to_owned());
     }
-    let answer = until(deadline, examine(ctx, worker, request(ctx, overview, source)?)).await;
-    answer
-        .map_err(|cause| format!("worker {worker}: {cause}"))?
-        .ok_or_else(|| format!("worker {worker} runs an earlier version, which can't examine"))
+    let response = until(deadline, examine(ctx, worker, request(ctx, overview, source)?)).await;
+    response.map_err(|cause| format!("worker {worker}: {cause}"))?.ok_or_else(|| {
+        format!("worker {worker} runs an earlier version that does not support `dmctl doctor`")
+    })
 }
 
+/// Builds the `doctor` request for a source, with the configuration and position of each unfinished task.
 fn request(
     ctx: &LeaderContext,
     overview: &GetOverviewResponse,
@@ -72,8 +76,9 @@ fn request(
     use SubtaskState::{Done, Loading, NotStarted, Replicating, Starting};
     let id = &source.source;
     let open = |stored: &str| ctx.open_config(stored).map_err(|error| error.message.clone());
-    let stored =
-        ctx.state(|state| Some(state.sources.get(id)?.config.clone())).ok_or("it was removed meanwhile")?;
+    let stored = ctx
+        .state(|state| Some(state.sources.get(id)?.config.clone()))
+        .ok_or("the source was removed during the check")?;
     let mut tasks = Vec::new();
     for view in overview.subtasks.iter().filter(|view| view.source == *id && view.state() != Done) {
         let Some(stored) = ctx.state(|state| Some(state.subtask(&view.task, id)?.config.clone())) else {
@@ -97,18 +102,18 @@ fn request(
     Ok(ExamineRequest { source_id: id.clone(), source_config: open(&stored)?, tasks, relay })
 }
 
-/// `None` from a worker of an earlier version.
+/// Sends a `doctor` request to a worker. Returns `None` if the worker's version does not support it.
 async fn examine(
     ctx: &LeaderContext,
     worker: &str,
     request: ExamineRequest,
 ) -> Result<Option<ExamineResponse>, String> {
     let channel = ctx.leader.workers.get(worker).and_then(|observation| observation.channel);
-    let mut client = WorkerSessionClient::new(channel.ok_or("it has no session with the leader")?)
+    let mut client = WorkerSessionClient::new(channel.ok_or("the worker is not connected to the leader")?)
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     match client.examine(request).await {
-        Ok(answer) => Ok(Some(answer.into_inner())),
+        Ok(response) => Ok(Some(response.into_inner())),
         Err(status) if status.code() == Code::Unimplemented => Ok(None),
         Err(status) => Err(status.message().to_owned()),
     }

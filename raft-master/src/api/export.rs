@@ -1,4 +1,4 @@
-//! `config export` and `encrypt`: files for a person to keep, with encrypted passwords.
+//! `config export` and `encrypt`: configuration files with encrypted passwords.
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::{
@@ -12,7 +12,7 @@ use dm_proto::{
 use super::tasks::stored_config;
 use crate::{context::LeaderContext, problem::Problem};
 
-/// All task files, by name of the task.
+/// Returns the exported file of each task, by task name.
 pub async fn tasks(ctx: LeaderContext, (): ()) -> Result<ListTaskConfigsResponse, Problem> {
     let names: Vec<String> = ctx.state(|state| state.tasks.keys().cloned().collect());
     let found = names.into_iter().filter_map(|name| stored_config(&ctx, &name).map(|config| (name, config)));
@@ -20,7 +20,7 @@ pub async fn tasks(ctx: LeaderContext, (): ()) -> Result<ListTaskConfigsResponse
     Ok(ListTaskConfigsResponse { result: true, msg: String::new(), task_configs })
 }
 
-/// All source files, by id of the source.
+/// Returns the exported file of each source, by source ID.
 pub async fn sources(ctx: LeaderContext, (): ()) -> Result<ListSourceConfigsResponse, Problem> {
     let found: Vec<_> =
         ctx.state(|state| state.sources.iter().map(|(id, s)| (id.clone(), s.config.clone())).collect());
@@ -31,7 +31,8 @@ pub async fn sources(ctx: LeaderContext, (): ()) -> Result<ListSourceConfigsResp
     Ok(ListSourceConfigsResponse { result: true, msg: String::new(), source_configs })
 }
 
-/// The file with `enable-relay` as `start-relay` or `stop-relay` has set it. DM changes its file in the same way.
+/// Returns the source file with `enable-relay` set as the last `start-relay` or `stop-relay` left it, as in
+/// DM.
 pub fn with_relay_state(ctx: &LeaderContext, source: &str, config: &str) -> String {
     match ctx.state(|state| state.sources.get(source).and_then(|s| s.relay)) {
         Some(relay) => with_relay(config, relay.desired() != Stage::Stopped),
@@ -39,6 +40,8 @@ pub fn with_relay_state(ctx: &LeaderContext, source: &str, config: &str) -> Stri
     }
 }
 
+/// Prepares stored files for export. Passwords are encrypted or masked unless the caller passed
+/// `--with-passwords`.
 fn exported(
     ctx: &LeaderContext,
     configs: impl Iterator<Item = (String, Arc<str>)>,
@@ -48,7 +51,7 @@ fn exported(
     configs.map(|(name, config)| Ok((name, vault.exported(&config, with_passwords)?))).collect()
 }
 
-/// A password in the form in which configuration files may have it.
+/// Encrypts a password for use in a configuration file.
 pub async fn encrypt(ctx: LeaderContext, request: EncryptRequest) -> Result<EncryptResponse, Problem> {
     let ciphertext = ctx.node.settings.vault.encrypt(&request.plaintext)?;
     Ok(EncryptResponse { result: true, msg: String::new(), ciphertext })

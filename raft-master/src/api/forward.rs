@@ -1,4 +1,4 @@
-//! Serves calls at the leader: here, or by forwarding them to another master.
+//! Routes each call to the leader. A call is handled locally on the leader and forwarded on a follower.
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use dm_consensus::Member;
@@ -23,73 +23,73 @@ pub type Client = MasterClient<Channel>;
 /// A call that another master serves.
 pub type Forwarded<A> = Pin<Box<dyn Future<Output = Result<Response<A>, Status>> + Send>>;
 
-/// A call may not be forwarded more often: the masters disagree about who leads if it would.
+/// The number of times that a call may be forwarded. More hops mean that the masters disagree about the
+/// leader.
 const MAX_HOPS: u32 = 3;
-/// Deadline of a call.
+/// The time limit of a call, including all retries.
 const CALL_DEADLINE: Duration = Duration::from_secs(120);
-/// Longest wait for a leader when none has answered for a while; dmctl has the answer within a second then.
+/// How long a call waits for a leader if none has responded recently, so that dmctl fails within a second.
 const SHORT_PATIENCE: Duration = Duration::from_millis(800);
-/// Between two attempts.
 const PAUSE: Duration = Duration::from_millis(25);
-/// Largest request or answer between masters.
+/// The size limit of requests and responses between masters.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// An answer of the service.
+/// A response message of the master service.
 pub trait Answer {
-    /// The request was refused, for this reason.
-    fn refused(msg: String) -> Self;
+    /// Builds the response to a request that was rejected with `msg`.
+    fn rejected(msg: String) -> Self;
 }
 
-/// What a handler gives: the answer's message, or with metadata beside it.
+/// The result of a handler: the response message and optional metadata.
 pub struct Reply<A>(pub Response<A>);
 
 impl<A> From<A> for Reply<A> {
-    fn from(answer: A) -> Self {
-        Self(Response::new(answer))
+    fn from(response: A) -> Self {
+        Self(Response::new(response))
     }
 }
 
-/// Serves calls at the leader.
+/// Routes calls to the leader and retries them across elections.
 pub struct Forwarder {
     node: Arc<Node>,
     channels: Mutex<BTreeMap<String, Channel>>,
-    /// When a leader last answered a call, here or elsewhere.
+    /// When a leader last responded to a call that this master received.
     leader_answered: Mutex<Instant>,
 }
 
 /// Outcome of one attempt.
 enum Attempt<T> {
     Answered(Result<Response<T>, Status>),
-    /// No leader answered; the reason is for the log.
+    /// No leader responded. The reason is only logged.
     NoLeader {
         reason: String,
-        /// The call may have been carried out.
+        /// Whether the call may have taken effect.
         perhaps_done: bool,
     },
-    /// The master that should lead has already waited for a leader.
+    /// Retrying is useless: the hop limit is reached, or the presumed leader has already waited for a leader.
     GaveUp,
 }
 
 impl<T> Attempt<T> {
-    /// No master has begun to carry out the call.
+    /// Creates the outcome of an attempt that no master started to execute.
     fn not_begun(reason: impl Into<String>) -> Self {
         Self::NoLeader { reason: reason.into(), perhaps_done: false }
     }
 
-    /// The attempt ended without an answer.
+    /// Creates the outcome of an attempt that ended without a response and may have taken effect.
     fn interrupted(reason: impl Into<String>) -> Self {
         Self::NoLeader { reason: reason.into(), perhaps_done: true }
     }
 }
 
 impl Forwarder {
-    /// For one master.
+    /// Creates the forwarder of `node`.
     pub fn new(node: Arc<Node>) -> Self {
         Self { node, channels: Mutex::default(), leader_answered: Mutex::new(Instant::now()) }
     }
 
-    /// Runs `handle` when this master leads, else `forward` with a client of the leader; again after an election. What a call changes it
-    /// changes once ([`Call::id`]), so an attempt whose outcome is unknown is repeated.
+    /// Runs `handle` if this master leads, otherwise `forward` with a client of the leader. Retries after an
+    /// election, even if the outcome is unknown, because [`Call::id`] makes the call idempotent.
     pub async fn serve<Q, A, H, R>(
         &self,
         request: Request<Q>,
@@ -105,7 +105,7 @@ impl Forwarder {
     {
         let mut call = Call::new(request.metadata(), caller);
         let message = request.into_inner();
-        let begun = Instant::now();
+        let started = Instant::now();
         let mut without_leader: Option<Instant> = None;
         loop {
             let attempt = async {
@@ -115,48 +115,49 @@ impl Forwarder {
                     Err(problem) => Attempt::not_begun(format!("{problem:?}")),
                 }
             };
-            let left = CALL_DEADLINE.saturating_sub(begun.elapsed());
-            let (reason, perhaps_done) = match tokio::time::timeout(left, attempt).await {
+            let left = CALL_DEADLINE.saturating_sub(started.elapsed());
+            let (reason, maybe_applied) = match tokio::time::timeout(left, attempt).await {
                 Err(_) => {
-                    let message = "the call took too long; what it asked for may still be done";
+                    let message = "the request timed out on the master; the operation may still take effect";
                     return Err(Status::unknown(Error::new(Code::StageNotReached, message).to_string()));
                 }
-                Ok(Attempt::Answered(answer)) => {
+                Ok(Attempt::Answered(response)) => {
                     *self.leader_answered.lock() = Instant::now();
-                    return answer;
+                    return response;
                 }
                 Ok(Attempt::GaveUp) => return Err(no_leader()),
-                Ok(Attempt::NoLeader { reason, perhaps_done }) => (reason, perhaps_done),
+                Ok(Attempt::NoLeader { reason, perhaps_done: maybe_applied }) => (reason, maybe_applied),
             };
             if call.hops > 0 {
-                // The master that forwarded the call tries again, perhaps at another master. A second attempt from here could be carried
-                // out after the call was answered.
+                // Leave the retry to the master that forwarded the call. A retry from here could take effect
+                // after the client has received its response.
                 return Err(Status::unavailable(reason));
             }
             let since = *without_leader.get_or_insert_with(Instant::now);
             if self.node.stopping.is_cancelled() || since.elapsed() >= self.patience(since) {
-                info!(%reason, "a call found no leader");
+                info!(%reason, "request failed because no leader is available");
                 return Err(no_leader());
             }
             debug!(%reason, "no leader yet");
-            if perhaps_done {
+            if maybe_applied {
                 call.mark_repeated();
             }
             tokio::time::sleep(PAUSE).await;
         }
     }
 
-    /// How long a call waits for a leader. When a leader answered recently, an election is probably running. Otherwise the majority is more
-    /// likely gone, and the client learns that within a second.
+    /// Returns how long a call waits for a leader. If a leader responded recently, an election is probably in
+    /// progress. Otherwise, the quorum is probably lost and the call fails within a second.
     fn patience(&self, since: Instant) -> Duration {
         let answered = *self.leader_answered.lock();
-        let patience = self.node.settings.timing.election_patience;
-        match since.saturating_duration_since(answered) < patience * 5 {
-            true => patience,
-            false => patience.min(SHORT_PATIENCE),
+        let election_timeout = self.node.settings.timing.election_patience;
+        match since.saturating_duration_since(answered) < election_timeout * 5 {
+            true => election_timeout,
+            false => election_timeout.min(SHORT_PATIENCE),
         }
     }
 
+    /// Forwards the call to the known leader once. Abandons the attempt if another leader is elected.
     async fn forward<Q: Clone, A>(
         &self,
         call: &Call,
@@ -178,13 +179,13 @@ impl Forwarder {
         let client = MasterClient::new(channel)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
-        let answer = forward(client, call.forward(message.clone()));
+        let response = forward(client, call.forward(message.clone()));
         let other_leader =
             leadership.wait_for(|l| l.is_leader || l.leader.as_ref().is_some_and(|m| m.id != leader.id));
         tokio::select! {
             biased;
-            answer = answer => match answer {
-                // Not carried out, or interrupted: the leader died or another one was elected.
+            response = response => match response {
+                // The leader died or was replaced, before or during the call.
                 Err(status) if status.code() == tonic::Code::Unavailable || is_transport(&status) => {
                     Attempt::interrupted(format!("{}: {status}", leader.client_addr))
                 }
@@ -192,20 +193,21 @@ impl Forwarder {
                     true => Attempt::GaveUp,
                     false => Attempt::interrupted(status.message()),
                 },
-                answer => Attempt::Answered(answer),
+                response => Attempt::Answered(response),
             },
-            _ = other_leader => Attempt::interrupted("another leader was elected meanwhile"),
+            _ = other_leader => Attempt::interrupted("another leader was elected during the call"),
         }
     }
 
-    /// Whether this master still takes that one for the leader.
+    /// Returns true if this master still considers `leader` the leader.
     fn still_leads(&self, leader: &Member) -> bool {
         let leadership = self.node.consensus.leadership();
         let now = leadership.borrow();
         !now.is_leader && now.leader.as_ref().is_some_and(|m| m.id == leader.id)
     }
 
-    /// The connection to a master; made when first used, and again whenever it broke.
+    /// Returns the cached channel to `leader`. The channel connects on first use and reconnects after a
+    /// failure.
     fn channel(&self, leader: &Member) -> Result<Channel, tonic::transport::Error> {
         let mut channels = self.channels.lock();
         if let Some(channel) = channels.get(&leader.client_addr) {
@@ -216,7 +218,7 @@ impl Forwarder {
             .tcp_nodelay(true)
             .http2_keep_alive_interval(Duration::from_millis(500))
             .keep_alive_timeout(Duration::from_secs(1))
-            // So that a frozen master is noticed before the next call needs the connection.
+            // Detect a frozen master before the next call needs the connection.
             .keep_alive_while_idle(true);
         let channel = self.node.settings.security.connect_lazy(channel);
         channels.insert(leader.client_addr.clone(), channel.clone());
@@ -224,6 +226,8 @@ impl Forwarder {
     }
 }
 
+/// Runs the handler on this master. A rejection becomes a response, and any other error makes the call
+/// eligible for a retry.
 async fn serve_here<Q, A, H, R>(
     ctx: LeaderContext,
     message: Q,
@@ -235,23 +239,23 @@ where
     R: Into<Reply<A>>,
 {
     let end = ctx.leader.end.clone();
-    // A handler must not go on after this master has lost leadership.
+    // A handler must not continue after this master has lost leadership.
     tokio::select! {
         () = end.cancelled() => Attempt::interrupted("this master lost leadership"),
-        answer = Box::pin(handle(ctx, message)) => match answer {
+        response = Box::pin(handle(ctx, message)) => match response {
             Ok(reply) => Attempt::Answered(Ok(reply.into().0)),
-            Err(Problem::Refused(error)) => Attempt::Answered(Ok(Response::new(A::refused(error.to_string())))),
+            Err(Problem::Refused(error)) => Attempt::Answered(Ok(Response::new(A::rejected(error.to_string())))),
             Err(problem) => Attempt::interrupted(format!("{problem:?}")),
         },
     }
 }
 
-/// Whether the client made the status because the connection failed. Otherwise the master has sent it.
+/// Returns true if the status comes from a failed connection rather than from the remote master.
 fn is_transport(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }
 
-/// DM's error for a call without a leader.
+/// Returns DM's error for a call that found no leader.
 fn no_leader() -> Status {
     let error = Error::new(Code::NotLeader, "master is not leader, and can't forward request to leader");
     Status::unknown(error.to_string())

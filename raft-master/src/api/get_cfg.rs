@@ -1,4 +1,5 @@
-//! `config task | task-template | source | master | worker`: what is in force, without its secrets.
+//! `config task | task-template | source | master | worker`: shows the effective configuration without
+//! secrets.
 use std::sync::Arc;
 
 use dm_net::Caller;
@@ -16,12 +17,13 @@ use tokio::time::timeout;
 use super::{TASK_TEMPLATE, export::with_relay_state, subtask_toml::subtask_toml, tasks::stored_config};
 use crate::{context::LeaderContext, leader::dial, node::Node, problem::Problem};
 
-/// A file, without its secrets.
+/// Responds with the requested configuration, without its secrets.
 pub async fn handle(ctx: LeaderContext, request: GetCfgRequest) -> Result<GetCfgResponse, Problem> {
     let cfg = find(&ctx, request).await?;
     Ok(GetCfgResponse { result: true, msg: String::new(), cfg })
 }
 
+/// Returns the configuration of the requested task, template, source or member, without its secrets.
 async fn find(ctx: &LeaderContext, request: GetCfgRequest) -> Result<String, Error> {
     let kind = request.r#type();
     let name = request.name;
@@ -49,7 +51,7 @@ async fn find(ctx: &LeaderContext, request: GetCfgRequest) -> Result<String, Err
     }
 }
 
-/// The subtasks of a task as DM's TOML, in the order of their sources; with their passwords for callers who may have them.
+/// Returns the subtasks of a task in DM's TOML format, ordered by source. Only admins receive the passwords.
 pub async fn subtasks(
     ctx: LeaderContext,
     request: GetSubTaskCfgRequest,
@@ -68,15 +70,17 @@ pub async fn subtasks(
     let file = |(id, task, source): &(String, Arc<str>, Arc<str>)| {
         let source = SourceConfig::parse(&ctx.open_config(source)?)?;
         let subtask = TaskConfig::parse(&ctx.open_config(task)?)?.subtask(id);
-        let missing =
-            || Code::TaskSourceUnknown.error(format!("the file of task {} lacks source {id}", request.name));
+        let missing = || {
+            Code::TaskSourceUnknown
+                .error(format!("the configuration of task {} does not contain source {id}", request.name))
+        };
         subtask_toml(&subtask.ok_or_else(missing)?.with_source(&source), &source, secrets)
     };
     let cfgs: Result<_, Error> = found.iter().map(file).collect();
     Ok(GetSubTaskCfgResponse { result: true, msg: String::new(), cfgs: cfgs? })
 }
 
-/// The configuration of this master. It is not asked of the leader.
+/// Returns the configuration and process information of this master. The call is not forwarded to the leader.
 pub async fn this_master(node: &Arc<Node>, _: &Caller, _: GetMasterCfgRequest) -> GetMasterCfgResponse {
     let settings = &node.settings;
     let mut process = dm_net::process_facts(&settings.security, &settings.listen);
@@ -91,20 +95,20 @@ async fn master(ctx: &LeaderContext, name: &str) -> Result<String, Error> {
     }
     let member = ctx.node.consensus.members().into_iter().find(|m| m.name == name);
     let member = member.ok_or_else(|| Error::new(Code::InvalidOperation, "master not found"))?;
-    let silent = |cause: String| {
-        Error::new(Code::MasterOffline, format!("dm-master {name} does not answer with its configuration"))
+    let fetch_error = |cause: String| {
+        Error::new(Code::MasterOffline, format!("cannot fetch the configuration of dm-master {name}"))
             .with_cause(cause)
     };
-    let asking = async {
+    let fetch = async {
         let channel = dial(&settings.security, &member.client_addr, settings.timing.dial)
             .await
-            .map_err(|e| silent(e.to_string()))?;
-        let answer = MasterClient::new(channel).get_master_cfg(GetMasterCfgRequest {}).await;
-        answer.map_err(|status| silent(status.message().to_owned()))
+            .map_err(|e| fetch_error(e.to_string()))?;
+        let response = MasterClient::new(channel).get_master_cfg(GetMasterCfgRequest {}).await;
+        response.map_err(|status| fetch_error(status.message().to_owned()))
     };
-    match timeout(settings.timing.dial * 2, asking).await {
-        Ok(answer) => Ok(answer?.into_inner().cfg),
-        Err(_) => Err(silent("no answer in time".to_owned())),
+    match timeout(settings.timing.dial * 2, fetch).await {
+        Ok(response) => Ok(response?.into_inner().cfg),
+        Err(_) => Err(fetch_error("the request timed out".to_owned())),
     }
 }
 
@@ -112,15 +116,16 @@ async fn worker(ctx: &LeaderContext, name: &str) -> Result<String, Error> {
     if !ctx.state(|state| state.workers.contains_key(name)) {
         return Err(Error::new(Code::WorkerUnknown, "worker not found"));
     }
-    let silent = |cause: &str| {
-        Error::new(Code::WorkerOffline, format!("dm-worker {name} does not answer with its configuration"))
+    let fetch_error = |cause: &str| {
+        Error::new(Code::WorkerOffline, format!("cannot fetch the configuration of dm-worker {name}"))
             .with_cause(cause)
-            .with_workaround("Please see with `list-member --worker` whether it is online.")
+            .with_workaround("Check with `list-member --worker` that the worker is online.")
     };
     let channel = ctx.leader.workers.get(name).and_then(|observation| observation.channel);
-    let mut client = WorkerClient::new(channel.ok_or_else(|| silent("it has no session"))?);
+    let mut client =
+        WorkerClient::new(channel.ok_or_else(|| fetch_error("the worker is not connected to the leader"))?);
     match timeout(ctx.node.settings.timing.dial * 2, client.get_worker_cfg(GetWorkerCfgRequest {})).await {
-        Ok(answer) => Ok(answer.map_err(|status| silent(status.message()))?.into_inner().cfg),
-        Err(_) => Err(silent("no answer in time")),
+        Ok(response) => Ok(response.map_err(|status| fetch_error(status.message()))?.into_inner().cfg),
+        Err(_) => Err(fetch_error("the request timed out")),
     }
 }

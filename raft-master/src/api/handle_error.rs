@@ -1,4 +1,4 @@
-//! `binlog skip, replace, inject, revert, list` (formerly `handle-error`).
+//! `binlog skip, replace, inject, revert, list` (alias `handle-error`).
 use dm_proto::{
     error::{Code, Error, shell_word},
     pb::{CommonWorkerResponse, ErrorOp, HandleErrorRequest, HandleErrorResponse},
@@ -16,12 +16,13 @@ use super::{
 };
 use crate::{context::LeaderContext, problem::Problem};
 
-/// Commits an error operator for each source. The worker applies it when it comes to the event.
+/// Sets, reverts or lists binlog operators. A worker applies an operator when it reaches the event.
 pub async fn handle(ctx: LeaderContext, request: HandleErrorRequest) -> Result<HandleErrorResponse, Problem> {
     let sources = operate(&ctx, &request).await?;
     Ok(HandleErrorResponse { result: true, msg: String::new(), sources })
 }
 
+/// Validates a `binlog` request and runs it on all selected sources concurrently.
 async fn operate(
     ctx: &LeaderContext,
     request: &HandleErrorRequest,
@@ -49,7 +50,8 @@ async fn operate(
     join_all(all).await.into_iter().collect()
 }
 
-/// Commits the operator of one source and waits until its worker has got it.
+/// Sets a binlog operator on one source and waits until the worker has received it. Reverts the operator if
+/// `kind` is `None`. `position` defaults to the event at which the subtask has stopped.
 async fn one(
     ctx: &LeaderContext,
     request: &HandleErrorRequest,
@@ -71,22 +73,23 @@ async fn one(
             file: file.clone(),
             pos,
         };
-        let there = ctx.state(|state| {
+        let is_pending = ctx.state(|state| {
             let subtask = state.subtask(task, source);
             subtask.is_some_and(|s| s.operators.at(&file, pos).is_some())
         });
-        if !there && !ctx.call.is_repeated() {
+        if !is_pending && !ctx.call.is_repeated() {
             let message = format!(
-                "no operator is pending at {file}:{pos}; `dmctl binlog list {}` shows them",
+                "no binlog operator is pending at {file}:{pos}; list the pending operators with `dmctl \
+                 binlog list {}`",
                 shell_word(task)
             );
             return Ok(bad(Error::new(Code::InvalidOperation, message).to_string(), source, &worker));
         }
         ctx.propose(Body::RemoveOperator(remove)).await?;
-        info!(%task, %source, %file, pos, "error operator is reverted");
+        info!(%task, %source, %file, pos, "reverted a binlog operator");
         return Ok(row(true, String::new(), source, &worker));
     };
-    // With the GTID the event is found also after the source was switched to another server.
+    // The GTID identifies the event even after the source has switched to another server.
     let gtid = stopped.filter(|s| s.file == file && s.pos == pos).map(|s| s.gtid).unwrap_or_default();
     let operator = ErrorOperator {
         id: 0,
@@ -102,33 +105,33 @@ async fn one(
         Err(Problem::Refused(error)) => return Ok(bad(error.to_string(), source, &worker)),
         Err(problem) => return Err(problem),
     }
-    info!(%task, %source, kind = kind.as_str_name(), %file, pos, %gtid, "error operator is set");
+    info!(%task, %source, kind = kind.as_str_name(), %file, pos, %gtid, "set a binlog operator");
     let Some(received) = ctx.state(|state| {
         let subtask = state.subtask(task, source)?;
         Some(Expected::Received { revision: subtask.revision, resume_serial: subtask.resume_serial })
     }) else {
-        return Ok(bad(format!("task {task} was stopped meanwhile"), source, &worker));
+        return Ok(bad(format!("task {task} was stopped while the command was running"), source, &worker));
     };
     let rows = wait_for(ctx, task, vec![(source.to_owned(), received)], ctx.node.settings.timing.rpc).await?;
     Ok(match rows.into_iter().next() {
-        Some(answer) if !answer.result => {
-            // The worker that owns the source next gets it.
+        Some(response) if !response.result => {
+            // The next owner of the source receives the operator.
             row(
                 true,
-                format!("the operator is stored; no worker has got it yet: {}", answer.msg),
+                format!("the binlog operator is stored, but no worker has received it yet: {}", response.msg),
                 source,
                 &worker,
             )
         }
-        Some(answer) => answer,
+        Some(response) => response,
         None => row(true, String::new(), source, &worker),
     })
 }
 
-/// The event at which the subtask has stopped. Only a report after the newest resume counts: an older one may name an event that is
-/// applied by now.
+/// Returns the event at which the subtask has stopped. Waits for a report from after the last resume, because
+/// an older report may name an event that has since been applied.
 async fn stop_point(ctx: &LeaderContext, task: &str, source: &str) -> Option<StopPoint> {
-    let until = Instant::now() + ctx.node.settings.timing.liveness.lease;
+    let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
     let mut observed = ctx.leader.workers.changes();
     loop {
         observed.mark_unchanged();
@@ -144,12 +147,13 @@ async fn stop_point(ctx: &LeaderContext, task: &str, source: &str) -> Option<Sto
         {
             return report.stopped_at.clone();
         }
-        if tokio::time::timeout_at(until, observed.changed()).await.is_err() {
+        if tokio::time::timeout_at(deadline, observed.changed()).await.is_err() {
             return None;
         }
     }
 }
 
+/// Lists the pending binlog operators of a subtask at or after `position`, as JSON in the result's message.
 fn list(
     ctx: &LeaderContext,
     task: &str,
@@ -167,12 +171,12 @@ fn list(
     row(true, serde_json::Value::Array(pending).to_string(), source, &worker)
 }
 
-/// Names of binlog files end with their number, which grows longer.
+/// Compares binlog positions. A longer file name is later, because the sequence number can gain digits.
 fn is_before((file, pos): (&str, u64), other: &(String, u64)) -> bool {
     (file.len(), file, pos) < (other.0.len(), other.0.as_str(), other.1)
 }
 
-/// DM's form: numbers of its own enum, empty fields left out.
+/// Formats a binlog operator as DM does: with DM's enum numbers and without empty fields.
 fn listed(task: &str, operator: &ErrorOperator) -> serde_json::Value {
     let op = match operator.kind() {
         OperatorKind::OperatorSkip => ErrorOp::Skip,
@@ -191,18 +195,18 @@ fn listed(task: &str, operator: &ErrorOperator) -> serde_json::Value {
     value
 }
 
-/// `FILE:POS`, also in DM's other form `(FILE, POS)`.
+/// Parses a binlog position of the form `FILE:POS` or `(FILE, POS)`.
 fn parse_position(text: &str) -> Result<(String, u64), Error> {
     let bare = text.trim().trim_matches(['"', '\'']).trim_start_matches('(').trim_end_matches(')');
     let parts = bare.rsplit_once([':', ',']);
     let position = parts.and_then(|(file, pos)| Some((file.trim().to_owned(), pos.trim().parse().ok()?)));
     position.filter(|(file, pos): &(String, u64)| !file.is_empty() && *pos > 0).ok_or_else(|| {
-        Error::new(Code::PositionTextInvalid, format!("`{text}` is no position in a binlog"))
-            .with_workaround("The form is `mysql-bin.000001:4`.")
+        Error::new(Code::PositionTextInvalid, format!("`{text}` is not a valid binlog position"))
+            .with_workaround("Specify the file and the offset, for example `mysql-bin.000001:4`.")
     })
 }
 
-/// The sources named, or all of the task.
+/// Returns the sources in the request, or all sources of the task. Fails if the task or a source is unknown.
 fn sources(ctx: &LeaderContext, request: &HandleErrorRequest) -> Result<Vec<String>, Problem> {
     let task = &request.task;
     let all: Vec<String> = ctx.state(|state| {
@@ -234,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn positions_in_both_forms() {
+    fn both_position_formats_are_parsed() {
         let want = ("mysql-bin.000001".to_owned(), 2345);
         for text in ["mysql-bin.000001:2345", "\"mysql-bin.000001:2345\"", "(mysql-bin.000001, 2345)"] {
             assert_eq!(parse_position(text).unwrap(), want, "{text}");

@@ -1,4 +1,4 @@
-//! The pre-check for an editor: each result with the setting that it speaks of, and where each table goes.
+//! The pre-check for the task editor. It links each result to a setting, and lists the target of each table.
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use dm_proto::{
@@ -17,10 +17,10 @@ use super::{
 };
 use crate::{context::LeaderContext, problem::Problem};
 
-/// Tables in one answer; the others are counted.
+/// The number of tables that a response lists. Further tables are only counted.
 const MAX_TABLES: usize = 10_000;
 
-/// Failures first, then warnings.
+/// Runs the pre-check of a task file. Returns the results, failures first, and the table mapping.
 pub async fn handle(ctx: LeaderContext, request: InspectTaskRequest) -> Result<InspectTaskResponse, Problem> {
     let mut file = ctx.read(&request.task)?;
     let name = TaskConfig::check_yaml(&file)?.unwrap_or_default();
@@ -33,17 +33,17 @@ pub async fn handle(ctx: LeaderContext, request: InspectTaskRequest) -> Result<I
     check_start_time(&config, &request.start_time)?;
     let owners = owners(&ctx, &sources).await?;
     let items = pre_check(&ctx, &name, &file, (request.remove_meta, &request.start_time), &owners).await?;
-    let mut answer = InspectTaskResponse { result: !items.iter().any(is_failure), ..Default::default() };
-    answer.lines = items.into_iter().map(line).collect();
-    answer.lines.extend(config.warnings.into_iter().map(|text| warning("task_config", text)));
+    let mut response = InspectTaskResponse { result: !items.iter().any(is_failure), ..Default::default() };
+    response.lines = items.into_iter().map(line).collect();
+    response.lines.extend(config.warnings.into_iter().map(|text| warning("task_config", text)));
     let listed = join_all(sources.iter().map(|id| tables::ask(&ctx, file.clone(), id))).await;
     for (source, listed) in sources.iter().zip(listed) {
         match listed.and_then(|(_, listed)| listed.error.map_or(Ok(listed.tables), |error| Err(error.into())))
         {
             Ok(tables) => {
-                let room = MAX_TABLES - answer.tables.len();
-                answer.tables_left_out += tables.len().saturating_sub(room) as u64;
-                answer.tables.extend(tables.into_iter().take(room).map(|t| TableRoute {
+                let room = MAX_TABLES - response.tables.len();
+                response.tables_left_out += tables.len().saturating_sub(room) as u64;
+                response.tables.extend(tables.into_iter().take(room).map(|t| TableRoute {
                     source: source.clone(),
                     schema: t.schema,
                     table: t.table,
@@ -51,14 +51,14 @@ pub async fn handle(ctx: LeaderContext, request: InspectTaskRequest) -> Result<I
                     target_table: t.target_table,
                 }));
             }
-            Err(error) => answer.lines.push(warning("table_map", error.message.clone())),
+            Err(error) => response.lines.push(warning("table_map", error.message.clone())),
         }
     }
-    // Each source finds the same about the target.
+    // All sources report the same results for the target.
     let mut seen = BTreeSet::new();
-    answer.lines.retain(|line| seen.insert((line.name.clone(), line.state.clone(), line.message.clone())));
-    answer.lines.sort_by_key(|line| Reverse(line.state()));
-    Ok(answer)
+    response.lines.retain(|line| seen.insert((line.name.clone(), line.state.clone(), line.message.clone())));
+    response.lines.sort_by_key(|line| Reverse(line.state()));
+    Ok(response)
 }
 
 fn warning(name: &str, message: String) -> CheckLine {
@@ -75,7 +75,7 @@ fn line(item: CheckItem) -> CheckLine {
     CheckLine { name: item.name, state, message, instruction: item.instruction, setting }
 }
 
-/// The keys that lead to what a person would change.
+/// Returns the path of keys to the task setting that the operator would change to fix `item`.
 fn setting(item: &CheckItem) -> Vec<&str> {
     if let Some(path) = item.rule_path() {
         return path;

@@ -1,4 +1,4 @@
-//! `limit-load`: bounds how fast full loads write, also those that run already.
+//! `limit-load`: throttles full loads, including those that are already running.
 use dm_proto::{
     pb::{LimitLoadRequest, LimitLoadResponse},
     raft::{SetLoadLimit, command::Body},
@@ -9,10 +9,10 @@ use tracing::info;
 use super::rows::good;
 use crate::{context::LeaderContext, problem::Problem};
 
-/// Cluster version from which on every master knows the command.
+/// The first cluster version that supports the command.
 const SINCE: u64 = 3;
 
-/// Commits the limit; workers get it with their next assignment.
+/// Commits the rate limit of a task's load. Workers receive it with their next assignment.
 pub async fn handle(ctx: LeaderContext, request: LimitLoadRequest) -> Result<LimitLoadResponse, Problem> {
     ctx.requires(SINCE)?;
     let (rows_per_second, bytes_per_second) = (request.rows_per_second, request.bytes_per_second);
@@ -22,7 +22,7 @@ pub async fn handle(ctx: LeaderContext, request: LimitLoadRequest) -> Result<Lim
         limit: Some(LoadLimit { rows_per_second, bytes_per_second }),
     };
     ctx.propose(Body::SetLoadLimit(set)).await?;
-    info!(task = %request.task, sources = ?request.sources, rows_per_second, bytes_per_second, "full loads are limited");
+    info!(task = %request.task, sources = ?request.sources, rows_per_second, bytes_per_second, "set the load rate limit");
     let sources: Vec<String> = ctx.state(|state| {
         let subtasks = state.tasks.get(&request.task).into_iter().flat_map(|t| t.subtasks.keys());
         let chosen = subtasks.filter(|id| request.sources.is_empty() || request.sources.contains(id));

@@ -16,37 +16,38 @@ use dm_state::Condition;
 
 use crate::{context::LeaderContext, problem::Problem};
 
-/// Longest wait of a new leader for members and workers about which it knows nothing yet.
+/// How long a new leader waits for the first contact with masters and workers.
 const SETTLE: Duration = Duration::from_millis(500);
 
-/// Sections in the order leader, master, worker; no filter means all.
+/// Lists the leader, the masters and the workers, in this order. A request without a filter selects all
+/// three.
 pub async fn handle(ctx: LeaderContext, request: ListMemberRequest) -> Result<ListMemberResponse, Problem> {
     let all = !(request.leader || request.master || request.worker);
-    let shown = |name: &str| request.names.is_empty() || request.names.iter().any(|n| n == name);
+    let selected = |name: &str| request.names.is_empty() || request.names.iter().any(|n| n == name);
     let mut sections = Vec::new();
     if all || request.leader {
-        sections.push(members::Member::Leader(leader(&ctx, shown)));
+        sections.push(members::Member::Leader(leader(&ctx, selected)));
     }
     if all || request.master {
-        // Only a new leader has to wait: later a silent member is dead.
-        let patience = SETTLE.saturating_sub(ctx.leader.began.elapsed());
-        let heard = ctx.node.consensus.heard_members(patience).await;
-        let members = ctx.node.consensus.members().into_iter().filter(|m| shown(&m.name));
+        // Only a new leader waits. Later, a master that does not respond is considered down.
+        let wait = SETTLE.saturating_sub(ctx.leader.began.elapsed());
+        let responsive = ctx.node.consensus.heard_members(wait).await;
+        let members = ctx.node.consensus.members().into_iter().filter(|m| selected(&m.name));
         let scheme = ctx.node.settings.security.scheme();
-        let masters = members.map(|m| master(m, scheme, &heard)).collect();
+        let masters = members.map(|m| master(m, scheme, &responsive)).collect();
         sections.push(members::Member::Master(ListMasterMember { masters, ..Default::default() }));
     }
     if all || request.worker {
         wait_for_workers(&ctx).await;
-        sections.push(members::Member::Worker(workers(&ctx, shown)?));
+        sections.push(members::Member::Worker(workers(&ctx, selected)?));
     }
     let members = sections.into_iter().map(|member| Members { member: Some(member) }).collect();
     Ok(ListMemberResponse { result: true, msg: String::new(), members })
 }
 
-fn leader(ctx: &LeaderContext, shown: impl Fn(&str) -> bool) -> ListLeaderMember {
+fn leader(ctx: &LeaderContext, selected: impl Fn(&str) -> bool) -> ListLeaderMember {
     let settings = &ctx.node.settings;
-    match shown(&settings.name) {
+    match selected(&settings.name) {
         true => ListLeaderMember {
             name: settings.name.clone(),
             addr: settings.advertise.clone(),
@@ -56,10 +57,11 @@ fn leader(ctx: &LeaderContext, shown: impl Fn(&str) -> bool) -> ListLeaderMember
     }
 }
 
-/// A master is alive while it confirms the leader's heartbeats.
-fn master(member: Member, scheme: &str, heard: &BTreeSet<u64>) -> MasterInfo {
+/// Builds the `list-member` entry of a master. `responsive` holds the IDs of the masters that acknowledge the
+/// leader's heartbeats.
+fn master(member: Member, scheme: &str, responsive: &BTreeSet<u64>) -> MasterInfo {
     MasterInfo {
-        alive: heard.contains(&member.id),
+        alive: responsive.contains(&member.id),
         peer_ur_ls: vec![format!("{scheme}://{}", member.peer_addr)],
         client_ur_ls: vec![format!("{scheme}://{}", member.client_addr)],
         member_id: member.id,
@@ -69,28 +71,30 @@ fn master(member: Member, scheme: &str, heard: &BTreeSet<u64>) -> MasterInfo {
 
 /// Waits after an election until every worker has reported or counts as dead.
 async fn wait_for_workers(ctx: &LeaderContext) {
-    let until = tokio::time::Instant::now() + SETTLE;
+    let deadline = tokio::time::Instant::now() + SETTLE;
     let mut observed = ctx.leader.workers.changes();
     loop {
         observed.mark_unchanged();
         let liveness = ctx.leader.workers.liveness(Instant::now());
         let unknown = liveness.workers.values().any(|w| w.condition == Condition::Unknown);
-        if !unknown || tokio::time::timeout_at(until, observed.changed()).await.is_err() {
+        if !unknown || tokio::time::timeout_at(deadline, observed.changed()).await.is_err() {
             return;
         }
     }
 }
 
-fn workers(ctx: &LeaderContext, shown: impl Fn(&str) -> bool) -> Result<ListWorkerMember, Problem> {
+/// Builds the `list-member` entries of the selected workers, one for each bound source.
+fn workers(ctx: &LeaderContext, selected: impl Fn(&str) -> bool) -> Result<ListWorkerMember, Problem> {
     let now = Instant::now();
     let workers = ctx.state(|state| {
-        let shown = state.workers.iter().filter(|(name, _)| shown(name));
-        let infos = shown.flat_map(|(name, worker)| {
+        let selected = state.workers.iter().filter(|(name, _)| selected(name));
+        let infos = selected.flat_map(|(name, worker)| {
             let sources: Vec<&str> = state.sources_of(name).map(|(id, _)| id.as_str()).collect();
             let condition = ctx.leader.workers.condition(name, now);
             let offline = match condition {
                 Condition::Dead | Condition::Released => true,
-                // It has not reported to this leader yet. It keeps its sources and gets no others.
+                // The worker has not reported to this leader yet. It keeps its sources but receives no new
+                // ones.
                 Condition::Unknown => sources.is_empty(),
                 Condition::Live | Condition::Leaving => false,
             };
@@ -100,7 +104,7 @@ fn workers(ctx: &LeaderContext, shown: impl Fn(&str) -> bool) -> Result<ListWork
                 (false, true) => WorkerStage::Free,
                 (false, false) => WorkerStage::Bound,
             };
-            // DM's field holds one source, and scripts compare it: a worker has an entry for each.
+            // Scripts expect a single source in DM's field, so a worker has one entry per source.
             let entries = if sources.is_empty() { vec![""] } else { sources };
             entries.into_iter().map(move |source| WorkerInfo {
                 name: name.clone(),

@@ -1,4 +1,4 @@
-//! The gRPC service of the masters: `service` has a line for each rpc, and most commands have a file.
+//! The gRPC service of the masters. `service` lists all RPCs, and most commands have their own module.
 
 mod audit;
 mod binlog_ends;
@@ -51,5 +51,5 @@ pub use relay_workers::RelayWorkers;
 pub use service::MasterService;
 pub use transfer_source::{check_worker, hand_over, lock_source};
 
-/// Kind of the documents that are task templates.
+/// The document kind of task templates.
 pub const TASK_TEMPLATE: &str = "task template";

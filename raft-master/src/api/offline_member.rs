@@ -13,7 +13,7 @@ use tracing::info;
 
 use crate::{context::LeaderContext, problem::Problem};
 
-/// Removes a worker that is offline, or a master.
+/// Removes a master or an offline worker from the cluster.
 pub async fn handle(
     ctx: LeaderContext,
     request: OfflineMemberRequest,
@@ -22,7 +22,7 @@ pub async fn handle(
         Some(MemberKind::Worker) => worker(&ctx, &request.name).await?,
         Some(MemberKind::Master) => master(&ctx, &request.name).await?,
         None => {
-            let message = format!("offline-member type `{}` is not known", request.r#type);
+            let message = format!("unknown member type `{}`: expected `master` or `worker`", request.r#type);
             return Err(Error::new(Code::InvalidOperation, message).into());
         }
     }
@@ -41,7 +41,7 @@ async fn worker(ctx: &LeaderContext, name: &str) -> Result<(), Problem> {
     }
     let remove = RemoveWorker { name: name.to_owned(), incarnation: worker.incarnation };
     ctx.propose(Body::RemoveWorker(remove)).await?;
-    info!(worker = %name, "worker is removed");
+    info!(worker = %name, "removed the worker");
     Ok(())
 }
 
@@ -53,7 +53,7 @@ async fn master(ctx: &LeaderContext, name: &str) -> Result<(), Problem> {
     };
     match ctx.node.consensus.remove_member(member.id).await {
         Ok(()) => {
-            info!(master = %name, "master is removed");
+            info!(master = %name, "removed the master");
             ctx.note(&format!("offline-member --master --name {name}")).await;
             Ok(())
         }

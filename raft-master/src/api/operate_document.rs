@@ -1,4 +1,4 @@
-//! Documents that the cluster keeps for its users: task templates and the topology that a deployment tool has noted.
+//! Documents that the cluster stores for its users: task templates and the topology from a deployment tool.
 use dm_proto::{
     config::{kept, shown},
     error::{Code, Error},
@@ -9,10 +9,11 @@ use dm_proto::{
 use super::tasks::stored_config;
 use crate::{context::LeaderContext, problem::Problem};
 
-/// Cluster version from which on every master knows the command.
+/// The first cluster version that supports the command.
 const SINCE: u64 = 5;
 
-/// Changes a document, or only lists them. Gives those of the request's kind and name.
+/// Applies a document operation, then returns the documents that match the request's kind and name, without
+/// secrets.
 pub async fn handle(
     ctx: LeaderContext,
     request: OperateDocumentRequest,
@@ -20,8 +21,8 @@ pub async fn handle(
     operate(&ctx, &request).await?;
     let found: Vec<(String, String)> = ctx.state(|state| {
         let all = state.documents.of(&request.kind);
-        let meant = all.filter(|(name, _)| request.name.is_empty() || **name == request.name);
-        meant.map(|(name, text)| (name.clone(), text.clone())).collect()
+        let selected = all.filter(|(name, _)| request.name.is_empty() || **name == request.name);
+        selected.map(|(name, text)| (name.clone(), text.clone())).collect()
     });
     let shown = |text: &str| shown(&ctx.open_config(text)?);
     let documents: Result<_, Error> =
@@ -29,6 +30,7 @@ pub async fn handle(
     Ok(OperateDocumentResponse { result: true, msg: String::new(), documents: documents? })
 }
 
+/// Commits the creation, update or removal of a document. Does nothing for a list request.
 async fn operate(ctx: &LeaderContext, request: &OperateDocumentRequest) -> Result<(), Problem> {
     let (kind, name) = (&request.kind, &request.name);
     let op = request.op();
@@ -54,10 +56,10 @@ async fn operate(ctx: &LeaderContext, request: &OperateDocumentRequest) -> Resul
         }
         (DocumentOp::RemoveDocument, Some(_)) => String::new(),
         (DocumentOp::UpdateDocument | DocumentOp::RemoveDocument, None) => {
-            return Err(Error::new(Code::DocumentNotFound, format!("{kind} {name} not exists")).into());
+            return Err(Error::new(Code::DocumentNotFound, format!("{kind} {name} does not exist")).into());
         }
         (DocumentOp::ListDocuments | DocumentOp::InvalidDocumentOp, _) => {
-            let message = "this operation on documents is not known";
+            let message = "unknown operation on a task template or topology document";
             return Err(Error::new(Code::InvalidOperation, message).into());
         }
     };

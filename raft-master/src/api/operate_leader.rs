@@ -1,4 +1,5 @@
-//! `operate-leader`: the master that is asked gives up leadership, and does not take it again until it is told to.
+//! `operate-leader`: makes a master give up leadership and stay out of elections until the eviction is
+//! cancelled.
 use std::sync::Arc;
 
 use dm_net::Caller;
@@ -7,7 +8,7 @@ use tracing::info;
 
 use crate::node::Node;
 
-/// The master that is called does this itself; the call is not forwarded to the leader.
+/// Evicts this master from leadership or cancels the eviction. The call is not forwarded to the leader.
 pub async fn handle(
     node: &Arc<Node>,
     caller: &Caller,
@@ -18,7 +19,7 @@ pub async fn handle(
         LeaderOp::EvictLeaderOp => true,
         LeaderOp::CancelEvictLeaderOp => false,
         LeaderOp::InvalidLeaderOp => {
-            let msg = "the operation is neither evict nor cancel-evict".to_owned();
+            let msg = "the operation of operate-leader must be `evict` or `cancel-evict`".to_owned();
             return OperateLeaderResponse { result: false, msg };
         }
     };
@@ -28,7 +29,7 @@ pub async fn handle(
             node.note(who, &format!("operate-leader {word} of {}{outcome}", node.settings.name)).await;
         }
     };
-    // Only the leader can write to the audit log, so it is written before leadership is given up.
+    // Only the leader can write to the audit log, so write the entry before stepping down.
     note("").await;
     node.consensus.stand_for_election(!evict);
     if evict
@@ -37,11 +38,10 @@ pub async fn handle(
     {
         node.consensus.stand_for_election(true);
         note(", which has failed").await;
-        let msg = format!(
-            "this master stays the leader, because no other master could take leadership over: {error}"
-        );
+        let msg =
+            format!("cannot transfer leadership to another master, so this master stays the leader: {error}");
         return OperateLeaderResponse { result: false, msg };
     }
-    info!(evict, who, "an operator has changed whether this master may lead");
+    info!(evict, who, "changed the leader eviction of this master");
     OperateLeaderResponse { result: true, msg: String::new() }
 }

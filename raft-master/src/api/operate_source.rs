@@ -21,7 +21,7 @@ use crate::{context::LeaderContext, node::now_ms, problem::Problem};
 
 const FREE: &str = "source is added but there is no free worker to bound";
 
-/// One row per source.
+/// Creates, updates, removes or shows sources, and returns one result per source.
 pub async fn handle(
     ctx: LeaderContext,
     request: OperateSourceRequest,
@@ -40,35 +40,37 @@ pub async fn handle(
     Ok(OperateSourceResponse { result: true, msg: String::new(), sources })
 }
 
-/// A source of the request, parsed.
+/// A parsed source file from a create request.
 struct Wanted {
     id: String,
     yaml: String,
-    /// The same as the state holds it.
+    /// The file as it is stored in the replicated state.
     sealed: String,
     warnings: Vec<String>,
 }
 
 impl Wanted {
-    /// Whether a stored file is this one, perhaps with what the source has said of itself.
+    /// Returns true if `stored` is this file, with or without the detected `flavor`.
     fn is_stored_as(&self, ctx: &LeaderContext, stored: &str) -> bool {
-        let told = |flavor| stored == ctx.seal(&with_flavor(&self.yaml, flavor));
-        stored == self.sealed || told(Flavor::MySql) || told(Flavor::MariaDb)
+        let matches_with = |flavor| stored == ctx.seal(&with_flavor(&self.yaml, flavor));
+        stored == self.sealed || matches_with(Flavor::MySql) || matches_with(Flavor::MariaDb)
     }
 }
 
+/// Parses the source files of a create request. Rejects an empty list and duplicate IDs.
 fn parse(ctx: &LeaderContext, request: &OperateSourceRequest) -> Result<Vec<Wanted>, Error> {
     let mut ids = BTreeSet::new();
-    let mut wanted = Vec::new();
+    let mut requested = Vec::new();
     for yaml in &request.config {
         let yaml = ctx.read(yaml)?;
         let config = SourceConfig::parse(&yaml).map_err(|error| match SourceConfig::check_yaml(&yaml) {
-            // One that is there stays as it is, whatever its file says: an import has the files of all.
+            // Report an existing source as such even if its file is invalid, because an import contains the
+            // files of all sources.
             Ok(Some(id)) if ctx.state(|state| state.sources.contains_key(&id)) => exists(&id),
             _ => error,
         })?;
         if config.source_id.chars().any(char::is_control) {
-            let message = format!("source: `source-id` {:?} has control characters", config.source_id);
+            let message = format!("`source-id` {:?} must not contain control characters", config.source_id);
             return Err(Code::SourceConfigIdMissing.error(message));
         }
         if !ids.insert(config.source_id.clone()) {
@@ -76,36 +78,38 @@ fn parse(ctx: &LeaderContext, request: &OperateSourceRequest) -> Result<Vec<Want
             return Err(Error::new(Code::SourceExists, message));
         }
         let (id, warnings) = (config.source_id, config.warnings);
-        wanted.push(Wanted { id, sealed: ctx.seal(&yaml), yaml, warnings });
+        requested.push(Wanted { id, sealed: ctx.seal(&yaml), yaml, warnings });
     }
-    if wanted.is_empty() {
+    if requested.is_empty() {
         return Err(Error::new(
             Code::InvalidOperation,
             "operate-source create needs at least one source file",
         ));
     }
-    Ok(wanted)
+    Ok(requested)
 }
 
 fn exists(id: &str) -> Error {
     Error::new(Code::SourceExists, format!("source config with ID {id} already exists"))
 }
 
+/// Checks and stores new sources, then waits until they are bound. A retry of a successful request succeeds
+/// again.
 async fn create(
     ctx: &LeaderContext,
     request: &OperateSourceRequest,
 ) -> Result<Vec<CommonWorkerResponse>, Problem> {
-    let mut wanted = parse(ctx, request)?;
+    let mut requested = parse(ctx, request)?;
     let _lock = lock_sources(ctx).await?;
     let mut missing = BTreeSet::new();
-    for source in &mut wanted {
+    for source in &mut requested {
         let stored =
             ctx.state(|state| state.sources.get(&source.id).map(|s| (s.config.clone(), s.created_at_ms)));
         match stored.map(|(config, at)| (source.is_stored_as(ctx, &config), config, at)) {
             None => {
                 missing.insert(source.id.clone());
             }
-            // Perhaps an earlier attempt of this call has created it, and the answer was lost.
+            // An earlier attempt of this call may have created the source and lost its response.
             Some((true, config, _)) if ctx.call.is_repeated() => source.sealed = config.to_string(),
             Some((true, _, at)) if ctx.leader.answered.is_repetition(&key(&source.id), at, now_ms()) => {}
             Some(_) => {
@@ -117,7 +121,7 @@ async fn create(
     if !missing.is_empty() {
         let worker = checking_worker(ctx, &request.worker_name).await?;
         is_checked = worker.is_some();
-        let new = || wanted.iter().filter(|source| missing.contains(&source.id));
+        let new = || requested.iter().filter(|source| missing.contains(&source.id));
         let mut checked = match worker {
             Some(worker) => {
                 let checks = new().map(|source| check::source(ctx, &worker, &source.id, &source.yaml));
@@ -125,31 +129,32 @@ async fn create(
             }
             None => Vec::new().into_iter(),
         };
-        for source in wanted.iter_mut().filter(|source| missing.contains(&source.id)) {
+        for source in requested.iter_mut().filter(|source| missing.contains(&source.id)) {
             let Some(found) = checked.next() else {
                 source.warnings.push(UNCHECKED.to_owned());
                 continue;
             };
             source.warnings.extend(found.warnings);
             if let Some(flavor) = found.flavor {
-                // As DM keeps it, so that a person sees it without asking the source.
+                // Store the flavor as DM does, so that `config source` shows it.
                 source.sealed = ctx.seal(&with_flavor(&source.yaml, flavor));
             }
         }
     }
-    // Sources that exist already are put again under the call's id: an earlier attempt of it that is still on its way does nothing then.
-    let (first, new): (Vec<&Wanted>, _) = wanted.iter().partition(|source| !missing.contains(&source.id));
+    // Commit existing sources again under the call's ID, so that an earlier attempt that is still in flight
+    // has no effect.
+    let (first, new): (Vec<&Wanted>, _) = requested.iter().partition(|source| !missing.contains(&source.id));
     for source in first.into_iter().filter(|_| ctx.call.is_repeated()).chain(new) {
         put(ctx, source, &request.worker_name).await?;
     }
     let mut rows = Vec::new();
-    for source in &wanted {
+    for source in &requested {
         let mut row = match is_checked {
             true => wait_bound(ctx, &source.id).await?,
             false => row(true, FREE.into(), &source.id, ""),
         };
-        let said = Some(row.msg).filter(|msg| !msg.is_empty());
-        row.msg = said.into_iter().chain(source.warnings.clone()).collect::<Vec<_>>().join("; ");
+        let status_message = Some(row.msg).filter(|msg| !msg.is_empty());
+        row.msg = status_message.into_iter().chain(source.warnings.clone()).collect::<Vec<_>>().join("; ");
         rows.push(row);
         let at = ctx.state(|state| state.sources.get(&source.id).map_or(0, |s| s.created_at_ms));
         ctx.leader.answered.record(&key(&source.id), at, now_ms());
@@ -157,7 +162,7 @@ async fn create(
     Ok(rows)
 }
 
-/// Stores a source, bound to a worker if the caller has chosen one.
+/// Stores a source, and binds it to `worker` unless that is empty.
 async fn put(ctx: &LeaderContext, source: &Wanted, worker: &str) -> Result<(), Problem> {
     let id = source.id.clone();
     let body = Body::PutSource(PutSource { source_id: id, config: source.sealed.clone(), replaces: false });
@@ -166,21 +171,23 @@ async fn put(ctx: &LeaderContext, source: &Wanted, worker: &str) -> Result<(), P
     } else {
         let _lock = transfer_source::lock_source(ctx, &source.id).await?;
         let incarnation = transfer_source::online(ctx, worker).await?;
-        // Before the source exists, or the scheduler would choose a worker.
+        // Reserve the source before it exists, or the scheduler would choose a worker.
         let _reservation = ctx.leader.reserved.reserve(&source.id);
         ctx.propose(body).await?;
         transfer_source::hand_over(ctx, &source.id, worker, incarnation, EventCause::Transferred).await?;
     }
-    info!(source = %source.id, %worker, "source is created");
+    info!(source = %source.id, %worker, "created the source");
     Ok(())
 }
 
+/// Returns the name under which the creation of a source is recorded for detecting retries.
 fn key(source_id: &str) -> String {
     format!("source {source_id}")
 }
 
+/// Waits up to one lease for a worker to report on a new source, and returns the result for the source.
 async fn wait_bound(ctx: &LeaderContext, source_id: &str) -> Result<CommonWorkerResponse, Problem> {
-    let until = Instant::now() + ctx.node.settings.timing.liveness.lease;
+    let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
     let mut observed = ctx.leader.workers.changes();
     let mut applied = ctx.node.consensus.applied();
     loop {
@@ -198,8 +205,8 @@ async fn wait_bound(ctx: &LeaderContext, source_id: &str) -> Result<CommonWorker
         let changed = async {
             tokio::select! { r = observed.changed() => r.is_ok(), r = applied.changed() => r.is_ok() }
         };
-        if tokio::time::timeout_at(until, changed).await.is_err() {
-            // The answer names the worker also when it has not reported yet.
+        if tokio::time::timeout_at(deadline, changed).await.is_err() {
+            // Name the worker even if it has not reported yet.
             let worker = ctx.binding(source_id).map(|b| b.worker);
             return Ok(match worker {
                 Some(worker) => good(source_id, &worker),
@@ -209,6 +216,7 @@ async fn wait_bound(ctx: &LeaderContext, source_id: &str) -> Result<CommonWorker
     }
 }
 
+/// Removes sources and waits for their workers to release them. Fails if a source is unknown or has tasks.
 async fn stop(
     ctx: &LeaderContext,
     request: &OperateSourceRequest,
@@ -223,11 +231,11 @@ async fn stop(
     }
     let mut rows = Vec::new();
     if ctx.call.is_repeated() {
-        // The first attempt removed them, and its answer was lost.
+        // An earlier attempt may have removed the sources and lost its response.
         let gone: Vec<String> =
             ctx.state(|state| ids.iter().filter(|id| !state.sources.contains_key(*id)).cloned().collect());
         for id in &gone {
-            // Under the call's name: an attempt of it that is still on its way does nothing any more.
+            // Commit under the call's ID, so that an earlier attempt that is still in flight has no effect.
             ctx.propose(Body::RemoveSource(RemoveSource { source_id: id.clone() })).await?;
         }
         rows.extend(gone.iter().map(|id| good(id, "")));
@@ -251,7 +259,7 @@ async fn stop(
     for id in &ids {
         let binding = ctx.binding(id);
         let removed = ctx.propose(Body::RemoveSource(RemoveSource { source_id: id.clone() })).await?;
-        info!(source = %id, "source is removed");
+        info!(source = %id, "removed the source");
         rows.push(match binding {
             None => {
                 let msg = "source is stopped and hasn't bound to worker before being stopped";
@@ -263,9 +271,9 @@ async fn stop(
     Ok(rows)
 }
 
-/// Waits until the former owner has confirmed that it does not serve the source any more.
+/// Waits up to one lease for `worker` to confirm the removal of the source at log index `index`.
 async fn released(ctx: &LeaderContext, source_id: &str, worker: &str, index: u64) -> CommonWorkerResponse {
-    let until = Instant::now() + ctx.node.settings.timing.liveness.lease;
+    let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
     let mut observed = ctx.leader.workers.changes();
     loop {
         observed.mark_unchanged();
@@ -277,11 +285,11 @@ async fn released(ctx: &LeaderContext, source_id: &str, worker: &str, index: u64
         {
             return good(source_id, worker);
         }
-        if tokio::time::timeout_at(until, observed.changed()).await.is_err() {
-            // It is committed; the worker learns it with its next assignment.
+        if tokio::time::timeout_at(deadline, observed.changed()).await.is_err() {
+            // The removal is committed, and the worker will see it in its next assignment.
             return row(
                 true,
-                "source is stopped, its worker has not confirmed it yet".into(),
+                "source is stopped, but its worker has not confirmed that yet".into(),
                 source_id,
                 worker,
             );
@@ -289,6 +297,7 @@ async fn released(ctx: &LeaderContext, source_id: &str, worker: &str, index: u64
     }
 }
 
+/// Returns the worker of each requested source. Unknown and unbound sources come first.
 fn show(ctx: &LeaderContext, request: &OperateSourceRequest) -> Vec<CommonWorkerResponse> {
     let (known, unknown): (Vec<_>, Vec<_>) = ctx.state(|state| {
         let ids: Vec<String> = match request.source_id.is_empty() {

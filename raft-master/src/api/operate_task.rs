@@ -15,23 +15,25 @@ use super::{
 };
 use crate::{context::LeaderContext, problem::Problem};
 
-/// Cluster version from which on a task can be stopped for good.
+/// The first cluster version in which a task can be removed together with its checkpoint.
 const FORGET_SINCE: u64 = 5;
 
-/// Commits the desired state and waits until it is observed.
+/// Stops, pauses or resumes a task, and reports a rejection in the response.
 pub async fn handle(ctx: LeaderContext, request: OperateTaskRequest) -> Result<OperateTaskResponse, Problem> {
-    let mut answer = OperateTaskResponse { op: request.op, ..Default::default() };
+    let mut response = OperateTaskResponse { op: request.op, ..Default::default() };
     match operate(&ctx, &request).await {
         Ok(rows) => {
-            answer.result = true;
-            answer.sources = rows;
+            response.result = true;
+            response.sources = rows;
         }
-        Err(Problem::Refused(error)) => answer.msg = error.to_string(),
+        Err(Problem::Refused(error)) => response.msg = error.to_string(),
         Err(problem) => return Err(problem),
     }
-    Ok(answer)
+    Ok(response)
 }
 
+/// Commits the stop, pause or resume of a task and waits until the workers confirm it. Returns one result per
+/// source.
 async fn operate(
     ctx: &LeaderContext,
     request: &OperateTaskRequest,
@@ -47,8 +49,8 @@ async fn operate(
     let mut request = request.clone();
     let mut rows = Vec::new();
     if stops && ctx.call.is_repeated() {
-        // The first attempt has stopped some of them, and its answer was lost.
-        let (there, gone) = stopped_before(ctx, &request);
+        // An earlier attempt may have stopped some subtasks and lost its response.
+        let (remaining, gone) = stopped_before(ctx, &request);
         let index = ctx.node.state(|_, index| index);
         let stopped = |id: String| {
             let writer = ctx.binding(&id);
@@ -56,10 +58,10 @@ async fn operate(
         };
         let gone = gone.into_iter().map(stopped).collect();
         rows = wait_for(ctx, task, gone, ctx.node.settings.timing.rpc).await?;
-        if there.is_empty() {
+        if remaining.is_empty() {
             return Ok(rows);
         }
-        request.sources = there;
+        request.sources = remaining;
     }
     let sources = sources(ctx, &request)?;
     let expected = match op {
@@ -80,12 +82,12 @@ async fn operate(
             sources.iter().zip(writers).map(expected).collect()
         }
     };
-    info!(%task, op = op.as_str_name(), ?sources, "task is operated");
+    info!(%task, op = op.as_str_name(), ?sources, "committed a task operation");
     rows.extend(wait_for(ctx, task, expected, ctx.node.settings.timing.rpc).await?);
     Ok(rows)
 }
 
-/// The sources on which the task still is, and those that the request names and on which it is no more.
+/// Splits the requested sources into those that still have the task and those that no longer do.
 fn stopped_before(ctx: &LeaderContext, request: &OperateTaskRequest) -> (Vec<String>, Vec<String>) {
     ctx.state(|state| {
         let has = |id: &String| state.tasks.get(&request.name).is_some_and(|t| t.subtasks.contains_key(id));
@@ -97,7 +99,7 @@ fn stopped_before(ctx: &LeaderContext, request: &OperateTaskRequest) -> (Vec<Str
     })
 }
 
-/// The sources meant: those named, or all of the task.
+/// Returns the sources in the request, or all sources of the task. Fails if the task or a source is unknown.
 fn sources(ctx: &LeaderContext, request: &OperateTaskRequest) -> Result<Vec<String>, Problem> {
     let task = &request.name;
     let all: Vec<String> = ctx.state(|state| {
@@ -119,15 +121,15 @@ fn sources(ctx: &LeaderContext, request: &OperateTaskRequest) -> Result<Vec<Stri
     })
 }
 
-/// The only process that can write for a subtask: the owner, once it has taken over. Before that a former owner that is cut off from the
-/// masters may still write.
+/// Returns the source's binding if its worker is certain to be the only writer of the subtask. Until its
+/// takeover, a previous owner that is cut off from the masters may still write.
 fn writer(ctx: &LeaderContext, task: &str, source: &str) -> Option<Binding> {
     let binding = ctx.binding(source)?;
     let created = ctx.state(|state| {
         let subtask = state.subtask(task, source);
         subtask.is_some_and(|s| s.meta == MetaStage::MetaCreated)
     });
-    // Before the meta rows exist at the target, no worker has written anything.
+    // No worker writes anything before the meta rows exist on the target.
     let taken_over = !created || {
         let observation = ctx.owner(&binding)?;
         let report = observation.subtask(source, binding.epoch, task);
@@ -136,6 +138,7 @@ fn writer(ctx: &LeaderContext, task: &str, source: &str) -> Option<Binding> {
     taken_over.then_some(binding)
 }
 
+/// Commits the desired stage of the subtasks, and returns the report to wait for from each source.
 async fn set_stage(
     ctx: &LeaderContext,
     task: &str,

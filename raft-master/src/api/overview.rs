@@ -1,4 +1,5 @@
-//! The cluster as it is, and as it was: for the web page, `dmctl top` and the table of `query-status`.
+//! The overview and the history of the cluster, for the web page, `dmctl top` and the table of
+//! `query-status`.
 use dm_proto::{
     error::{Code, Error},
     pb::{GetHistoryRequest, GetHistoryResponse, GetOverviewRequest, GetOverviewResponse},
@@ -7,7 +8,8 @@ use dm_proto::{
 use super::query_status::first_reports;
 use crate::{context::LeaderContext, node::now_ms, overview, problem::Problem};
 
-/// From the last reports of the workers; nobody is asked.
+/// Returns the overview, filtered by task and sources. It uses the workers' last reports and queries no
+/// database.
 pub async fn present(
     ctx: LeaderContext,
     request: GetOverviewRequest,
@@ -20,26 +22,26 @@ pub async fn present(
         return Err(Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists")).into());
     }
     first_reports(&ctx, &ctx.state(|state| state.sources.keys().cloned().collect())).await?;
-    let mut answer = overview::of(&ctx).await;
+    let mut response = overview::of(&ctx).await;
     if task.is_empty() && sources.is_empty() {
-        return Ok(answer);
+        return Ok(response);
     }
     let is_task = |name: &str| task.is_empty() || name == task;
     let is_source = |id: &String| sources.is_empty() || sources.contains(id);
-    answer.subtasks.retain(|s| is_task(&s.task) && is_source(&s.source));
-    answer.locks.retain(|lock| is_task(&lock.task));
-    let subtasks = &answer.subtasks;
-    let is_meant =
+    response.subtasks.retain(|s| is_task(&s.task) && is_source(&s.source));
+    response.locks.retain(|lock| is_task(&lock.task));
+    let subtasks = &response.subtasks;
+    let is_selected =
         |id: &String| is_source(id) && (task.is_empty() || subtasks.iter().any(|s| s.source == *id));
-    answer.sources.retain(|s| is_meant(&s.source));
-    // What is wrong with a worker or a master concerns every task.
-    answer
-        .findings
-        .retain(|f| (f.task.is_empty() || is_task(&f.task)) && (f.source.is_empty() || is_meant(&f.source)));
-    Ok(answer)
+    response.sources.retain(|s| is_selected(&s.source));
+    // Keep the findings about workers and masters, because they affect every task.
+    response.findings.retain(|f| {
+        (f.task.is_empty() || is_task(&f.task)) && (f.source.is_empty() || is_selected(&f.source))
+    });
+    Ok(response)
 }
 
-/// Samples and events.
+/// Returns the recorded lag and throughput samples and cluster events.
 pub async fn past(ctx: LeaderContext, request: GetHistoryRequest) -> Result<GetHistoryResponse, Problem> {
     Ok(ctx.node.history.read(&request, now_ms()))
 }

@@ -1,4 +1,4 @@
-//! `query-status`: answered from the last reports of the workers.
+//! `query-status`, served from the workers' last reports.
 use std::{
     collections::BTreeSet,
     time::{Duration, Instant},
@@ -25,10 +25,11 @@ use crate::{
     status::ObservedSource,
 };
 
-/// Longest wait of a new leader for the first reports.
+/// How long a new leader waits for the first reports.
 const FIRST_REPORTS: Duration = Duration::from_secs(1);
 
-/// The answer; its metadata tell the age of the oldest report in it.
+/// Returns the status of the selected sources and subtasks. The response metadata has the age of the oldest
+/// report used.
 pub async fn handle(
     ctx: LeaderContext,
     request: QueryStatusListRequest,
@@ -56,7 +57,7 @@ fn reply(answer: QueryStatusListResponse, oldest: Duration) -> Reply<QueryStatus
     Reply(response)
 }
 
-/// The sources that the request asks about, or DM's message when one does not exist.
+/// Returns the sources that the request selects, or DM's message if a source or the task does not exist.
 fn chosen_sources(ctx: &LeaderContext, request: &QueryStatusListRequest) -> Result<BTreeSet<String>, String> {
     // A source without a task and without a live worker has no status.
     let is_served = |binding: Option<&Binding>| binding.is_some_and(|binding| !ctx.is_dead(binding));
@@ -87,9 +88,9 @@ fn chosen_sources(ctx: &LeaderContext, request: &QueryStatusListRequest) -> Resu
     })
 }
 
-/// Waits for the first report of each live owner.
+/// Waits briefly until the live worker of each source has sent this leader a report.
 pub(super) async fn first_reports(ctx: &LeaderContext, sources: &BTreeSet<String>) -> Result<(), Problem> {
-    let until = tokio::time::Instant::now() + FIRST_REPORTS;
+    let deadline = tokio::time::Instant::now() + FIRST_REPORTS;
     let mut observed = ctx.leader.workers.changes();
     loop {
         observed.mark_unchanged();
@@ -99,56 +100,59 @@ pub(super) async fn first_reports(ctx: &LeaderContext, sources: &BTreeSet<String
             missing |=
                 binding.is_some_and(|b| ctx.owner(&b).is_none_or(|observation| observation.report.is_none()));
         }
-        if !missing || tokio::time::timeout_at(until, observed.changed()).await.is_err() {
+        if !missing || tokio::time::timeout_at(deadline, observed.changed()).await.is_err() {
             return Ok(());
         }
     }
 }
 
+/// Returns the status of one source with its subtasks, and the age of the report. An empty `task` selects all
+/// tasks.
 fn status(
     ctx: &LeaderContext,
     ends: &BinlogEnds,
     source: &str,
     task: &str,
 ) -> Result<(QueryStatusResponse, Duration), Problem> {
-    let wanted: Vec<String> = ctx.state(|state| {
+    let task_names: Vec<String> = ctx.state(|state| {
         let tasks = state.tasks_of(source).map(|(name, _)| name.clone());
         tasks.filter(|name| task.is_empty() || name == task).collect()
     });
     let observed = ctx.state(|state| ObservedSource::capture(ctx, state, source));
-    let (mut answer, age) = match observed.filter(|observed| observed.is_alive) {
-        Some(observed) => bound(ctx, ends, observed, task, wanted),
+    let (mut response, age) = match observed.filter(|observed| observed.is_alive) {
+        Some(observed) => bound(ctx, ends, observed, task, task_names),
         None => {
-            let mut answer = unbound(source, wanted);
+            let mut response = unbound(source, task_names);
             if let Some(pause) = ctx.leader.move_limit.pause(source, Instant::now()) {
-                answer.msg = format!("{}; {pause}", answer.msg);
+                response.msg = format!("{}; {pause}", response.msg);
             }
             let live = ctx.leader.workers.live(Instant::now());
             if let Some(error) = ctx.state(|state| too_old(state, source, &live)) {
-                answer.msg = format!("{}; {error}", answer.msg);
+                response.msg = format!("{}; {error}", response.msg);
             }
-            (answer, Duration::ZERO)
+            (response, Duration::ZERO)
         }
     };
     let is_stopped = |name: &String| {
         let stored = ctx.state(|s| s.tasks.get(name).and_then(|t| t.subtasks.get(source)).map(|s| s.desired));
         stored == Some(Stage::Stopped)
     };
-    for status in answer.sub_task_status.iter_mut().filter(|s| is_stopped(&s.name)) {
-        // Workers are not told of a subtask that was never started.
+    for status in response.sub_task_status.iter_mut().filter(|s| is_stopped(&s.name)) {
+        // Workers do not receive subtasks that were never started.
         status.set_stage(pb::Stage::Stopped);
     }
-    Ok((answer, age))
+    Ok((response, age))
 }
 
-fn unbound(source: &str, wanted: Vec<String>) -> QueryStatusResponse {
-    let messages = wanted.iter().map(|task| {
+/// Builds DM's status entry for a source that has no live worker.
+fn unbound(source: &str, task_names: Vec<String>) -> QueryStatusResponse {
+    let messages = task_names.iter().map(|task| {
         format!(
             "can't find task={task} from dm-worker for source={source}, please use dmctl list-member to check if \
              worker is offline."
         )
     });
-    let msg = match wanted.is_empty() {
+    let msg = match task_names.is_empty() {
         true => "source not bound".to_owned(),
         false => messages.collect::<Vec<_>>().join(" "),
     };
@@ -160,20 +164,21 @@ fn unbound(source: &str, wanted: Vec<String>) -> QueryStatusResponse {
             worker: "source not bound".into(),
             ..Default::default()
         }),
-        sub_task_status: wanted.iter().map(|task| not_started(task, false)).collect(),
+        sub_task_status: task_names.iter().map(|task| not_started(task, false)).collect(),
     }
 }
 
+/// Builds the status entry of a source from its worker's report, and returns it with the age of that report.
 fn bound(
     ctx: &LeaderContext,
     ends: &BinlogEnds,
     mut observed: ObservedSource<'_>,
     task: &str,
-    wanted: Vec<String>,
+    task_names: Vec<String>,
 ) -> (QueryStatusResponse, Duration) {
     let unconfirmed = ends.confirm(&mut observed);
     let (source, binding, age) = (observed.id, &observed.binding, observed.report_age);
-    let mut answer = QueryStatusResponse {
+    let mut response = QueryStatusResponse {
         result: true,
         source_status: Some(SourceStatus {
             source: source.to_owned(),
@@ -183,7 +188,7 @@ fn bound(
         }),
         ..Default::default()
     };
-    let mut tasks = wanted;
+    let mut tasks = task_names;
     if tasks.is_empty() && !task.is_empty() {
         tasks.push(task.to_owned());
     }
@@ -196,22 +201,22 @@ fn bound(
         {
             remarks.push(format!("task {name}: {remark}"));
         }
-        answer.sub_task_status.push(match subtask {
+        response.sub_task_status.push(match subtask {
             Some(subtask) => subtask.into(),
             None => not_started(name, true),
         });
     }
     if tasks.is_empty() {
-        answer.msg = "no sub task started".into();
+        response.msg = "no sub task started".into();
     }
     remarks.extend(unconfirmed.filter(|remark| !remark.is_empty()));
     if !remarks.is_empty() {
-        answer.msg = remarks.join("; ");
+        response.msg = remarks.join("; ");
     }
     match age {
-        None => answer.msg = format!("worker {} has not reported yet", binding.worker),
+        None => response.msg = format!("worker {} has not reported yet", binding.worker),
         Some(age) if !observed.is_fresh() => {
-            answer.msg = format!(
+            response.msg = format!(
                 "stale: the last report of worker {} is {:.1} s old",
                 binding.worker,
                 age.as_secs_f64()
@@ -220,12 +225,12 @@ fn bound(
         Some(_) => {}
     }
     let error = observed.report().and_then(|s| s.error.as_ref());
-    if let (Some(error), Some(status)) = (error, &mut answer.source_status) {
-        answer.msg = Error::from(error.clone()).to_string();
+    if let (Some(error), Some(status)) = (error, &mut response.source_status) {
+        response.msg = Error::from(error.clone()).to_string();
         if let Some(remark) = ctx.leader.unreachable.remark(source) {
-            answer.msg = format!("{}; {remark}", answer.msg);
+            response.msg = format!("{}; {remark}", response.msg);
         }
         status.result = Some(ProcessResult { errors: vec![error.clone().into()], ..Default::default() });
     }
-    (answer, age.unwrap_or_default())
+    (response, age.unwrap_or_default())
 }

@@ -12,32 +12,42 @@ use tracing::info;
 
 use crate::{context::LeaderContext, problem::Problem};
 
-/// A worker that was just killed may still count as live, and a new leader may know nothing about a worker yet: after this time it is clear.
+/// How long a registration waits to learn whether the current holder of the name is alive. A worker that was
+/// just killed may still count as live, and a new leader may not have contacted it yet.
 const SETTLE: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(50);
 
-/// Commits the registration; the leader then dials the worker.
+/// Registers a worker process, to which the leader then connects. Rejects a worker of another cluster and a
+/// name that is in use.
 pub async fn handle(
     ctx: LeaderContext,
     request: RegisterWorkerRequest,
 ) -> Result<RegisterWorkerResponse, Problem> {
     let incarnation = ctx.call.text(INCARNATION).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
     if incarnation == 0 {
-        let message = format!("a worker registers with its incarnation in the metadata `{INCARNATION}`");
+        let message = format!(
+            "cannot register the worker: the request lacks the metadata `{INCARNATION}`, which every raft-dm \
+         worker sends"
+        );
         return Err(Error::new(Code::InvalidOperation, message).into());
     }
     if tonic::transport::Endpoint::from_shared(format!("http://{}", request.address)).is_err()
         || !request.address.contains(':')
     {
-        let message = format!("`{}` is no address that a master can dial", request.address);
+        let message = format!(
+            "cannot register the worker: its advertised address `{}` is not a valid host:port",
+            request.address
+        );
         return Err(Error::new(Code::WorkerAddrInvalid, message).into());
     }
     let (cluster, leader) = (ctx.call.text(CLUSTER), &ctx.leader);
     if let Some(other) =
         cluster.filter(|c| *c != leader.cluster_id && !leader.former_clusters.iter().any(|f| f == c))
     {
-        let message =
-            format!("worker {} belongs to cluster {other}, and this is {}", request.name, leader.cluster_id);
+        let message = format!(
+            "worker {} belongs to cluster {other}, but this master belongs to cluster {}",
+            request.name, leader.cluster_id
+        );
         return Err(Error::new(Code::WorkerOfOtherCluster, message).into());
     }
     let known = ctx.state(|state| state.workers.get(&request.name).cloned());
@@ -48,7 +58,9 @@ pub async fn handle(
             Holder::Gone => {}
             Holder::Lives => return Err(Error::new(Code::WorkerNameTaken, holder).into()),
             Holder::Unknown => {
-                let message = format!("{holder}, and it is not known yet whether it still runs");
+                let message = format!(
+                    "{holder}, and the leader does not know yet whether that process is still running"
+                );
                 return Err(Error::new(Code::WorkerNameInDoubt, message).into());
             }
         }
@@ -66,18 +78,18 @@ pub async fn handle(
     Ok(RegisterWorkerResponse { result: true, ..Default::default() })
 }
 
-/// The process that has a name.
+/// The liveness of the process that is registered under a worker name.
 enum Holder {
     Gone,
     Lives,
-    /// It has not reported to this leader, and not been silent for a lease. Another worker must not get its name: its sources would move
-    /// for nothing.
+    /// The process has not reported to this leader, but its lease has not expired. Giving its name to another
+    /// worker would move its sources unnecessarily.
     Unknown,
 }
 
-/// Finds out whether the process that has the name still runs.
+/// Determines whether the process that is registered as `worker` is still running.
 async fn holder_of(ctx: &LeaderContext, worker: &str) -> Holder {
-    let until = tokio::time::Instant::now() + SETTLE;
+    let deadline = tokio::time::Instant::now() + SETTLE;
     let mut observed = ctx.leader.workers.changes();
     // A worker that registered a moment ago may not be among the observed workers, and would count as dead.
     ctx.state(|state| ctx.leader.workers.set_registered(state, Instant::now()));
@@ -89,11 +101,11 @@ async fn holder_of(ctx: &LeaderContext, worker: &str) -> Holder {
             Condition::Unknown => Holder::Unknown,
         };
         let now = tokio::time::Instant::now();
-        if now >= until {
+        if now >= deadline {
             return holder;
         }
-        // The end of a lease changes the condition without an observation, so it is checked at each tick.
-        let tick = (now + TICK).min(until);
+        // A lease expires without a notification, so poll as well.
+        let tick = (now + TICK).min(deadline);
         let _ = tokio::time::timeout_at(tick, observed.changed()).await;
     }
 }

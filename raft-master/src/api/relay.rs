@@ -18,12 +18,13 @@ use tracing::info;
 use super::rows::{bad, good, row, worker_errors};
 use crate::{context::LeaderContext, problem::Problem};
 
-/// Cluster version from which on every master knows the command.
+/// The first cluster version that supports the commands.
 const SINCE: u64 = 6;
-/// Longest wait until the worker reports the new state: it first looks up the positions of the source's tasks.
+/// How long to wait for the worker to report the new stage. The worker first looks up the positions of the
+/// source's tasks.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// `start-relay`, `stop-relay`: sets whether the source has a relay log.
+/// Enables or disables the relay log of a source (`start-relay`, `stop-relay`).
 pub async fn operate(
     ctx: LeaderContext,
     request: OperateRelayRequest,
@@ -36,23 +37,24 @@ pub async fn operate(
             return Err(Error::new(Code::InvalidOperation, message).into());
         }
     };
-    let mut elsewhere = elsewhere(&ctx, &request, stage)?;
+    let mut other_results = elsewhere(&ctx, &request, stage)?;
     let mut sources = Vec::new();
-    // Only the others were told to end theirs.
-    let is_meant =
-        stage != Stage::Stopped || elsewhere.len() < request.worker.len() || request.worker.is_empty();
-    if is_meant {
+    // A stop request that names only other workers leaves the owner's relay log running.
+    let affects_owner =
+        stage != Stage::Stopped || other_results.len() < request.worker.len() || request.worker.is_empty();
+    if affects_owner {
         let row = set(&ctx, &request.source, stage).await?;
-        // DM has rows only for workers that were named.
+        // DM returns results only for the workers that the request names.
         if !row.result || request.worker.contains(&row.worker) {
             sources.push(row);
         }
     }
-    sources.append(&mut elsewhere);
+    sources.append(&mut other_results);
     Ok(OperateRelayResponse { result: true, msg: String::new(), sources })
 }
 
-/// The rows of workers that were named and don't have the source: in DM they could keep a relay log, too.
+/// Returns an explanatory result for each named worker that does not own the source. In DM, such a worker
+/// could keep a relay log too.
 fn elsewhere(
     ctx: &LeaderContext,
     request: &OperateRelayRequest,
@@ -61,9 +63,9 @@ fn elsewhere(
     let source = &request.source;
     let owner = ctx.binding(source).map(|b| b.worker).unwrap_or_default();
     let owned = if owner.is_empty() {
-        "no worker has the source yet".to_owned()
+        "the source has no worker yet".to_owned()
     } else {
-        format!("{owner} has the source")
+        format!("the source is bound to {owner}")
     };
     let others = request.worker.iter().filter(|worker| **worker != owner);
     let rows = others.map(|worker| {
@@ -72,61 +74,61 @@ fn elsewhere(
         }
         let msg = match stage {
             Stage::Stopped => format!(
-                "{worker} keeps no relay log: {owned}; `stop-relay -s {}` ends the source's",
+                "{worker} keeps no relay log: {owned}; stop the source's relay log with `stop-relay -s {}`",
                 shell_word(source)
             ),
-            _ => format!("the relay log is kept by the worker that has the source, not by {worker}: {owned}"),
+            _ => format!("the relay log is kept by the source's worker, not by {worker}: {owned}"),
         };
         Ok(row(true, msg, source, worker))
     });
     rows.collect()
 }
 
-/// `pause-relay`, `resume-relay`.
+/// Pauses or resumes the relay logs of sources (`pause-relay`, `resume-relay`).
 pub async fn pause_or_resume(
     ctx: LeaderContext,
     request: OperateWorkerRelayRequest,
 ) -> Result<OperateWorkerRelayResponse, Problem> {
-    let mut answer = OperateWorkerRelayResponse { op: request.op, ..Default::default() };
+    let mut response = OperateWorkerRelayResponse { op: request.op, ..Default::default() };
     let stage = match RelayOp::try_from(request.op) {
         Ok(RelayOp::PauseRelay) => Stage::Paused,
         Ok(RelayOp::ResumeRelay) => Stage::Running,
         _ => {
             let message = format!("op {} not supported on relay", request.op);
-            answer.msg = Error::new(Code::InvalidOperation, message).to_string();
-            return Ok(answer);
+            response.msg = Error::new(Code::InvalidOperation, message).to_string();
+            return Ok(response);
         }
     };
-    // As in DM nothing is changed where one of them can't be.
+    // As in DM, change nothing if any source has no relay log.
     for source in &request.sources {
         if let Err(error) = check_started(&ctx, source) {
-            answer.msg = error.to_string();
-            return Ok(answer);
+            response.msg = error.to_string();
+            return Ok(response);
         }
     }
     for source in &request.sources {
-        answer.sources.push(match set(&ctx, source, stage).await {
+        response.sources.push(match set(&ctx, source, stage).await {
             Ok(row) => row,
             Err(Problem::Refused(error)) => bad(error.to_string(), source, ""),
             Err(problem) => return Err(problem),
         });
     }
-    answer.result = true;
-    Ok(answer)
+    response.result = true;
+    Ok(response)
 }
 
-/// Refuses to pause or resume a relay log that was never started, or was stopped.
+/// Fails if the source does not exist or its relay log is not enabled.
 fn check_started(ctx: &LeaderContext, source: &str) -> Result<(), Error> {
     let stored = ctx.state(|state| state.sources.get(source).map(|s| (s.config.clone(), s.relay)));
     let (config, desired) = stored.ok_or_else(|| unknown(source))?;
-    let kept = match desired {
+    let enabled = match desired {
         Some(desired) => desired.desired() != Stage::Stopped,
         None => SourceConfig::parse(&ctx.open_config(&config)?)?.relay.enable,
     };
-    match kept {
+    match enabled {
         true => Ok(()),
         false => Err(Error::new(Code::RelayAbsent, format!("source {source} has no relay log"))
-            .with_workaround(format!("Please execute `start-relay -s {}` first.", shell_word(source)))),
+            .with_workaround(format!("Run `start-relay -s {}` first.", shell_word(source)))),
     }
 }
 
@@ -134,7 +136,7 @@ fn unknown(source: &str) -> Error {
     Error::new(Code::SourceNotFound, format!("source config with ID {source} not exists"))
 }
 
-/// Commits the desired state and waits until the worker reports it.
+/// Commits the desired stage of a relay log and waits until the worker reports it.
 async fn set(ctx: &LeaderContext, source: &str, stage: Stage) -> Result<CommonWorkerResponse, Problem> {
     ctx.requires(SINCE)?;
     if !ctx.state(|state| state.sources.contains_key(source)) {
@@ -142,9 +144,9 @@ async fn set(ctx: &LeaderContext, source: &str, stage: Stage) -> Result<CommonWo
     }
     let set = SetRelay { source_id: source.to_owned(), stage: stage.into() };
     ctx.propose(Body::SetRelay(set)).await?;
-    info!(%source, stage = stage.as_str_name(), "the desired state of the relay log is changed");
+    info!(%source, stage = stage.as_str_name(), "changed the desired stage of the relay log");
     let serial = ctx.state(|state| state.sources.get(source)?.relay.map(|r| r.resume_serial));
-    let until = Instant::now() + REPORT_TIMEOUT;
+    let deadline = Instant::now() + REPORT_TIMEOUT;
     let mut observed = ctx.leader.workers.changes();
     loop {
         observed.mark_unchanged();
@@ -152,7 +154,7 @@ async fn set(ctx: &LeaderContext, source: &str, stage: Stage) -> Result<CommonWo
         let Some(binding) = binding else {
             return Ok(row(
                 true,
-                "the source has no worker; the next one gets the new state".into(),
+                "the source has no worker; the change takes effect when it gets one".into(),
                 source,
                 "",
             ));
@@ -165,14 +167,15 @@ async fn set(ctx: &LeaderContext, source: &str, stage: Stage) -> Result<CommonWo
                 row.map_or_else(|e| bad(e, source, &binding.worker), |()| good(source, &binding.worker));
             return Ok(row);
         }
-        if timeout_at(until, observed.changed()).await.is_err() {
+        if timeout_at(deadline, observed.changed()).await.is_err() {
             let error = Error::new(Code::StageNotReached, "fail to get expected result");
             return Ok(bad(error.to_string(), source, &binding.worker));
         }
     }
 }
 
-/// Whether the relay log is in the desired state, or has failed; `None` while the worker is still changing it.
+/// Returns whether the relay log has reached `stage` or failed, or `None` while the change is in progress.
+/// Ignores reports from before resume number `serial`.
 fn judge(relay: Option<&RelayReport>, stage: Stage, serial: u64) -> Option<Result<(), String>> {
     let Some(relay) = relay else { return (stage == Stage::Stopped).then_some(Ok(())) };
     if stage == Stage::Stopped || relay.resume_serial < serial {
@@ -186,13 +189,13 @@ fn judge(relay: Option<&RelayReport>, stage: Stage, serial: u64) -> Option<Resul
     }
 }
 
-/// `purge-relay`: forwarded to the workers that own the sources.
+/// Has the workers that own the sources delete old relay log files (`purge-relay`).
 pub async fn purge(
     ctx: LeaderContext,
     request: PurgeWorkerRelayRequest,
 ) -> Result<PurgeWorkerRelayResponse, Problem> {
     if request.filename.is_empty() || request.sources.is_empty() {
-        let message = "purge-relay needs a source (-s) and the file before which everything goes (-f)";
+        let message = "purge-relay requires a source (-s) and the first relay log file to keep (-f)";
         let msg = Error::new(Code::InvalidOperation, message).to_string();
         return Ok(PurgeWorkerRelayResponse { msg, ..Default::default() });
     }
@@ -200,6 +203,7 @@ pub async fn purge(
     Ok(PurgeWorkerRelayResponse { result: true, msg: String::new(), sources: join_all(rows).await })
 }
 
+/// Sends the purge request to the worker of one source, and records a success in the audit log.
 async fn purge_one(
     ctx: &LeaderContext,
     request: &PurgeWorkerRelayRequest,
@@ -220,20 +224,22 @@ async fn purge_one(
         file: file.clone(),
         folder: request.sub_dir.clone(),
     };
-    let unheard = |cause: String| {
-        let message = format!("dm-worker {worker} did not answer about the relay log of {source}");
+    let no_response = |cause: String| {
+        let message = format!(
+            "dm-worker {worker} did not respond to the request to purge the relay log of source {source}"
+        );
         bad(Error::new(Code::WorkerTimeout, message).with_cause(cause).to_string(), source, worker)
     };
-    let deadline = ctx.node.settings.timing.rpc;
-    match timeout(deadline, WorkerSessionClient::new(channel).purge_relay(order)).await {
-        Ok(Ok(answer)) => match answer.into_inner().error {
+    let rpc_timeout = ctx.node.settings.timing.rpc;
+    match timeout(rpc_timeout, WorkerSessionClient::new(channel).purge_relay(order)).await {
+        Ok(Ok(response)) => match response.into_inner().error {
             Some(error) => bad(Error::from(error).to_string(), source, worker),
             None => {
                 ctx.note(&format!("purge-relay {source} before {file}")).await;
                 good(source, worker)
             }
         },
-        Ok(Err(status)) => unheard(status.message().to_owned()),
-        Err(_) => unheard(format!("no answer within {} s", deadline.as_secs())),
+        Ok(Err(status)) => no_response(status.message().to_owned()),
+        Err(_) => no_response(format!("timed out after {} s", rpc_timeout.as_secs())),
     }
 }

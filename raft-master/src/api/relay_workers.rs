@@ -1,8 +1,9 @@
-//! An etcd with one answer: `config export` of DM's dmctl asks there which workers have relay logs.
+//! A stub of etcd's KV service. `config export` of DM's dmctl queries it for the workers that keep relay
+//! logs.
 use dm_proto::etcd::{RangeRequest, RangeResponse, ResponseHeader, kv_server::Kv};
 use tonic::{Request, Response, Status, async_trait};
 
-/// It has no keys: workers are not chosen for relay logs.
+/// A key-value store that is always empty, because relay logs are not assigned to specific workers.
 pub struct RelayWorkers;
 
 #[async_trait]

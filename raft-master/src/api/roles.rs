@@ -1,4 +1,5 @@
-//! The least role that a caller needs for a request. The rpc table in `service.rs` names one of these functions for each rpc.
+//! The minimum role for each request. The RPC table in `service.rs` names one of these functions for each
+//! RPC.
 use dm_net::Caller;
 use dm_proto::{
     config::Role,
@@ -9,49 +10,49 @@ use dm_proto::{
 };
 use tonic::{Request, Status};
 
-/// May look: what is shown has no secrets.
+/// Requires the viewer role, for read-only requests that expose no secrets.
 pub fn viewer<Q>(_: &Q) -> Role {
     Role::Viewer
 }
 
-/// May change tasks, and see rows of the databases.
+/// Requires the operator role, for requests that change tasks or expose table rows.
 pub fn operator<Q>(_: &Q) -> Role {
     Role::Operator
 }
 
-/// May change sources and members.
+/// Requires the admin role, for requests that change sources or members.
 pub fn admin<Q>(_: &Q) -> Role {
     Role::Admin
 }
 
-/// Masters and workers.
+/// Requires the caller to be a master or a worker.
 pub fn node<Q>(_: &Q) -> Role {
     Role::Node
 }
 
-/// Pending error operators may be listed by viewers.
+/// Requires a viewer to list binlog operators, and an operator to change them.
 pub fn error_operator(request: &HandleErrorRequest) -> Role {
     if request.op() == ErrorOp::List { Role::Viewer } else { Role::Operator }
 }
 
-/// Table definitions may be shown to viewers.
+/// Requires a viewer to show a table definition, and an operator for other schema operations.
 pub fn table_definition(request: &OperateSchemaRequest) -> Role {
     if request.op() == SchemaOp::GetSchema { Role::Viewer } else { Role::Operator }
 }
 
-/// Documents may be listed by viewers.
+/// Requires a viewer to list documents, and an operator to change them.
 pub fn document(request: &OperateDocumentRequest) -> Role {
     if request.op() == DocumentOp::ListDocuments { Role::Viewer } else { Role::Operator }
 }
 
-/// Sources may be shown to viewers.
+/// Requires a viewer to show sources, and an admin to change them.
 pub fn source(request: &OperateSourceRequest) -> Role {
     if request.op() == SourceOp::ShowSource { Role::Viewer } else { Role::Admin }
 }
 
-/// The caller, if its role is sufficient. `command` is the name that people know.
+/// Returns the caller of `request` if it has the `needed` role. `command` names the operation in the error.
 pub fn authorize<Q>(request: &Request<Q>, needed: Role, command: &str) -> Result<Caller, Status> {
-    // The port's authentication has put it there.
+    // The authentication layer of the port has stored the caller.
     let caller = request.extensions().get::<Caller>().cloned();
     let caller = caller.ok_or_else(|| Status::internal("the request has no authenticated caller"))?;
     match caller.must_be(needed, command) {

@@ -1,26 +1,26 @@
-//! Rows of answers; there is one for each source.
+//! The per-source results in DM's responses.
 use dm_proto::{
     error::{Code, Error},
     pb::CommonWorkerResponse,
     worker::ProcessError,
 };
 
-/// The row of a source at which the command succeeded.
+/// Builds the result for a source on which the command succeeded.
 pub fn good(source: &str, worker: &str) -> CommonWorkerResponse {
     row(true, String::new(), source, worker)
 }
 
-/// The row of a source at which the command failed.
+/// Builds the result for a source on which the command failed.
 pub fn bad(message: impl Into<String>, source: &str, worker: &str) -> CommonWorkerResponse {
     row(false, message.into(), source, worker)
 }
 
-/// Any row.
+/// Builds the result of a command for one source.
 pub fn row(result: bool, msg: String, source: &str, worker: &str) -> CommonWorkerResponse {
     CommonWorkerResponse { result, msg, source: source.to_owned(), worker: worker.to_owned() }
 }
 
-/// The errors that a worker has reported, in DM's form: as Go prints them, under code 38032.
+/// Wraps the errors that a worker reported in DM's error 38032, formatted as Go prints them.
 pub fn worker_errors(errors: &[ProcessError]) -> Error {
     let texts: Vec<String> = errors.iter().map(go_text).collect();
     let message = format!("some error occurs in dm-worker: {}", texts.join(", "));
@@ -28,7 +28,7 @@ pub fn worker_errors(errors: &[ProcessError]) -> Error {
         .with_workaround("Please execute `query-status` to check status.")
 }
 
-/// protobuf's Go text format of one error: fields that are set, each followed by a blank.
+/// Formats an error in Go's protobuf text format: the fields that are set, each followed by a space.
 fn go_text(error: &ProcessError) -> String {
     let mut text = String::new();
     if error.code != 0 {
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_of_workers_are_worded_as_dm_words_them() {
+    fn worker_errors_have_dms_format() {
         let error = ProcessError {
             code: 10006,
             class: "database".into(),

@@ -1,4 +1,4 @@
-//! The gRPC service of a master (`pb.Master`): one line for each rpc.
+//! The gRPC service of a master (`pb.Master`), defined by a table with one line per RPC.
 use std::sync::Arc;
 
 use dm_proto::pb::{master_server::Master, *};
@@ -21,22 +21,22 @@ pub struct MasterService {
 }
 
 impl MasterService {
-    /// For one master.
+    /// Creates the service of `node`.
     pub fn new(node: Arc<Node>) -> Self {
         Self { forwarder: Forwarder::new(Arc::clone(&node)), node }
     }
 }
 
-/// A line is `rpc(request) -> answer, role("command"), handler;`. Whoever has the role (`roles.rs`) may call; the command is what messages
-/// call it.
+/// Implements the service from lines of the form `rpc(request) -> response, role("command"), handler;`. The
+/// role is a function in `roles.rs`, and the command names the RPC in error messages.
 macro_rules! rpcs {
     (
-        at_the_leader { $($rpc:ident($request:ty) -> $answer:ident, $role:ident($command:literal), $handler:path;)* }
-        at_this_master { $($own:ident($own_request:ty) -> $own_answer:ident, $own_role:ident($own_command:literal), $own_handler:path;)* }
+        at_the_leader { $($rpc:ident($request:ty) -> $response:ident, $role:ident($command:literal), $handler:path;)* }
+        at_this_master { $($own:ident($own_request:ty) -> $own_response:ident, $own_role:ident($own_command:literal), $own_handler:path;)* }
     ) => {
         #[async_trait]
         impl Master for MasterService {
-            $(async fn $rpc(&self, request: Request<$request>) -> Result<Response<$answer>, Status> {
+            $(async fn $rpc(&self, request: Request<$request>) -> Result<Response<$response>, Status> {
                 let caller = authorize(&request, roles::$role(request.get_ref()), $command)?;
                 let forward = |mut leader: super::forward::Client, request| {
                     Box::pin(async move { leader.$rpc(request).await }) as super::forward::Forwarded<_>
@@ -44,19 +44,19 @@ macro_rules! rpcs {
                 self.forwarder.serve(request, caller, $handler, forward).await
             })*
 
-            $(async fn $own(&self, request: Request<$own_request>) -> Result<Response<$own_answer>, Status> {
+            $(async fn $own(&self, request: Request<$own_request>) -> Result<Response<$own_response>, Status> {
                 let caller = authorize(&request, roles::$own_role(request.get_ref()), $own_command)?;
                 Ok(Response::new($own_handler(&self.node, &caller, request.into_inner()).await))
             })*
         }
 
-        $(impl Answer for $answer {
-            fn refused(msg: String) -> Self {
+        $(impl Answer for $response {
+            fn rejected(msg: String) -> Self {
                 Self { msg, ..Self::default() }
             }
         })*
 
-        /// The rpcs that have a line.
+        /// The RPCs in the table.
         #[cfg(test)]
         const RPCS: &[&str] = &[$(stringify!($rpc),)* $(stringify!($own),)*];
     };
@@ -98,11 +98,11 @@ rpcs! {
         operate_source(OperateSourceRequest) -> OperateSourceResponse, source("operate-source create, update, stop"), operate_source::handle;
         offline_member(OfflineMemberRequest) -> OfflineMemberResponse, admin("offline-member"), offline_member::handle;
         encrypt(EncryptRequest) -> EncryptResponse, admin("encrypt"), export::encrypt;
-        // Whole files. Their passwords are encrypted or hidden, but for `--with-passwords`.
+        // These return complete files. Passwords are encrypted or masked, except with `--with-passwords`.
         list_task_configs(()) -> ListTaskConfigsResponse, admin("config export"), export::tasks;
         list_source_configs(()) -> ListSourceConfigsResponse, admin("config export"), export::sources;
 
-        // A registered worker is sent sources with their passwords.
+        // A registered worker receives the passwords of its sources.
         register_worker(RegisterWorkerRequest) -> RegisterWorkerResponse, node("registering a worker"), register::handle;
     }
     at_this_master {
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_rpc_has_a_line() {
+    fn every_rpc_is_in_the_table() {
         let pool = DescriptorPool::decode(dm_proto::DESCRIPTORS).unwrap();
         let service = pool.get_service_by_name("pb.Master").unwrap();
         let defined: BTreeSet<String> = service.methods().map(|m| m.name().to_lowercase()).collect();

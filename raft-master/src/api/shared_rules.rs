@@ -3,26 +3,26 @@ use std::collections::{HashMap, HashSet};
 
 use dm_proto::{CheckState, worker::CheckItem};
 
-/// Merges the results of all sources. A warning that a rule matches nothing stays only if the rule matches nothing at every source, and is
-/// given once.
+/// Merges the pre-check items of all sources. A warning that a rule matches nothing is kept once, and only if
+/// the rule matches nothing on every source.
 pub fn merge(items: Vec<CheckItem>) -> Vec<CheckItem> {
-    let of_rule = |item: &CheckItem| !item.rule.is_empty();
+    let has_rule = |item: &CheckItem| !item.rule.is_empty();
     let used: HashSet<String> = items
         .iter()
-        .filter(|item| of_rule(item) && item.state() == CheckState::Success)
+        .filter(|item| has_rule(item) && item.state() == CheckState::Success)
         .map(|item| item.rule.clone())
         .collect();
     let mut times_given: HashMap<String, usize> = HashMap::new();
-    for item in items.iter().filter(|item| of_rule(item)) {
+    for item in items.iter().filter(|item| has_rule(item)) {
         *times_given.entry(item.rule.clone()).or_default() += 1;
     }
     let mut merged = Vec::new();
     for mut item in items {
-        if of_rule(&item) {
+        if has_rule(&item) {
             let times = times_given.remove(&item.rule).filter(|_| !used.contains(&item.rule));
             let Some(times) = times else { continue };
             if times > 1 {
-                item.message.push_str("; so it is at every source that has this rule");
+                item.message.push_str("; the same applies to every source that uses this rule");
             }
         }
         merged.push(item);
@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shared_rule_is_useless_only_where_no_source_has_anything_for_it() {
+    fn a_shared_rule_is_reported_only_if_it_matches_on_no_source() {
         let merged = merge(vec![
             item("success", "", "map"),
             item("warning", "a", "s1: a matches nothing"),
@@ -51,7 +51,7 @@ mod tests {
             item("warning", "", "s1: something else"),
         ]);
         let texts: Vec<&str> = merged.iter().map(|item| item.message.as_str()).collect();
-        let b = "s1: b matches nothing; so it is at every source that has this rule";
+        let b = "s1: b matches nothing; the same applies to every source that uses this rule";
         assert_eq!(texts, ["map", b, "s1: something else", "s2: c matches nothing", "s1: something else"]);
     }
 }

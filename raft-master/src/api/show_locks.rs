@@ -9,7 +9,7 @@ use dm_state::{Shard, ShardLock};
 
 use crate::{context::LeaderContext, leader::listed_locks, problem::Problem};
 
-/// The locks, from the replicated state.
+/// Lists the shard DDL locks from the replicated state, with advice for those at which shards are waiting.
 pub async fn handle(
     ctx: LeaderContext,
     request: ShowDdlLocksRequest,
@@ -27,7 +27,7 @@ pub async fn handle(
     Ok(ShowDdlLocksResponse { result: true, msg, locks })
 }
 
-/// The shard mode of a task; pessimistic where its configuration can't be read.
+/// Returns the shard mode of a task, or pessimistic if its configuration cannot be read.
 pub(super) fn mode(ctx: &LeaderContext, task: &str) -> ShardMode {
     let config = ctx.state(|state| {
         state.tasks.get(task).and_then(|t| t.subtasks.values().next()).map(|subtask| subtask.config.clone())
@@ -36,7 +36,7 @@ pub(super) fn mode(ctx: &LeaderContext, task: &str) -> ShardMode {
     config.and_then(|c| c.subtasks.first()?.shard_mode).unwrap_or(ShardMode::Pessimistic)
 }
 
-/// DM's form of a shard's name.
+/// Formats the name of a shard as DM does.
 pub(super) fn named(shard: &Shard) -> String {
     if shard.table.is_empty() {
         return shard.source_id.clone();
@@ -44,6 +44,7 @@ pub(super) fn named(shard: &Shard) -> String {
     format!("{}-`{}`.`{}`", shard.source_id, shard.schema, shard.table)
 }
 
+/// Converts a lock to DM's message, which lists sources in pessimistic mode and tables in optimistic mode.
 fn shown(lock: &ShardLock, mode: ShardMode) -> DdlLock {
     let pessimistic = mode == ShardMode::Pessimistic;
     let ids = |shards: &[Shard]| {
@@ -54,7 +55,7 @@ fn shown(lock: &ShardLock, mode: ShardMode) -> DdlLock {
     };
     let (synced, unsynced) = match pessimistic {
         true => {
-            // A source has had it when all of its tables have.
+            // A source is synced only if all of its tables are.
             let unsynced = ids(&lock.unsynced);
             let mut synced = ids(&lock.synced);
             synced.retain(|id| !unsynced.contains(id));
@@ -73,17 +74,19 @@ fn shown(lock: &ShardLock, mode: ShardMode) -> DdlLock {
     }
 }
 
-/// Which shards wait for what, and the commands that end the wait.
+/// Describes why shards are waiting at the lock and how to unlock it. Returns `None` if no shard is waiting.
 fn advice(lock: &ShardLock) -> Option<String> {
     let waiting = lock.at_ddl.iter().filter(|s| s.waits());
-    let waiting: Vec<String> = waiting.map(|s| format!("{} waits: {}", named(&s.shard), s.reason)).collect();
+    let waiting: Vec<String> =
+        waiting.map(|s| format!("{} is waiting: {}", named(&s.shard), s.reason)).collect();
     if waiting.is_empty() {
         return None;
     }
     Some(format!(
-        "{}. It goes on by itself when the others have had the DDL, or when the target's table has been altered by hand so that it takes the \
-         rows of all. `dmctl shard-ddl-lock unlock {} -s SOURCE --action skip` leaves the target's table as it is, `--action exec` executes the \
-         DDL there as it stands",
+        "{}. Replication resumes automatically when the other shards reach the DDL statement, or when you \
+         alter the target table to accept the rows of all shards. `dmctl shard-ddl-lock unlock {} -s \
+         SOURCE --action skip` leaves the target table unchanged, and `--action exec` executes the \
+         statement on it as written",
         waiting.join("; "),
         shell_word(&lock.id())
     ))

@@ -1,4 +1,4 @@
-//! What `operate-source create` and `update` have in common.
+//! Helpers for `operate-source create` and `update`.
 use std::time::Duration;
 
 use dm_proto::error::{Code, Error};
@@ -6,24 +6,24 @@ use tokio::time::Instant;
 
 use crate::{context::LeaderContext, leader::OperationLock, problem::Problem};
 
-/// Longest wait for another operation on sources.
+/// How long to wait for another operation on sources to finish.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Keeps other operations from the sources.
+/// Acquires the lock that serialises the creation, update and removal of sources.
 pub async fn lock_sources(ctx: &LeaderContext) -> Result<OperationLock, Error> {
     ctx.leader.operations.lock("sources", LOCK_TIMEOUT).await.ok_or_else(|| {
         Error::new(Code::InvalidOperation, "another operation on sources is running, try again later")
     })
 }
 
-/// Said of a source that no worker could check.
+/// The warning for a source that no worker could check.
 pub const UNCHECKED: &str = "no dm-worker is online, so the source is not checked yet";
 
-/// A live worker that can check a source: the one with this name, or any for an empty name. Waits for a lease: right after an election the
-/// sessions are only being opened. `None`: no worker is online.
+/// Returns a live worker to check a source: the worker `name`, or any worker if `name` is empty. Returns
+/// `None` if there is none. Waits up to one lease, because sessions are still being opened after an election.
 pub async fn checking_worker(ctx: &LeaderContext, name: &str) -> Result<Option<String>, Problem> {
     let mut changes = ctx.leader.workers.changes();
-    let until = Instant::now() + ctx.node.settings.timing.liveness.lease;
+    let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
     loop {
         changes.mark_unchanged();
         if name.is_empty() && ctx.state(|state| state.workers.is_empty()) {
@@ -37,7 +37,7 @@ pub async fn checking_worker(ctx: &LeaderContext, name: &str) -> Result<Option<S
             let message = format!("dm-worker with name {name} not exists");
             return Err(Error::new(Code::WorkerUnknown, message).into());
         }
-        if tokio::time::timeout_at(until, changes.changed()).await.is_err() {
+        if tokio::time::timeout_at(deadline, changes.changed()).await.is_err() {
             return Ok(None);
         }
     }

@@ -1,4 +1,4 @@
-//! `start-task` with a file, or for a stored task: then subtasks that were never started begin, and paused ones are resumed.
+//! `start-task`, for a task file or a stored task.
 use std::collections::BTreeSet;
 
 use dm_proto::{
@@ -14,35 +14,37 @@ use super::{
 };
 use crate::{context::LeaderContext, problem::Problem};
 
-/// Starts a task.
+/// Starts a task. For a stored task, it starts the subtasks that have never run and resumes the paused ones.
 pub async fn handle(ctx: LeaderContext, request: StartTaskRequest) -> Result<StartTaskResponse, Problem> {
     if request.stored.is_empty() {
         return start_from_file(ctx, request).await;
     }
-    let parts = parts(&ctx, &request)?;
-    let mut answer = StartTaskResponse { result: true, ..Default::default() };
-    if !parts.begin.is_empty() {
-        let file = StartTaskRequest { task: parts.file, sources: parts.begin, ..request.clone() };
-        answer = start_from_file(ctx.clone(), file).await?;
+    let plan = parts(&ctx, &request)?;
+    let mut response = StartTaskResponse { result: true, ..Default::default() };
+    if !plan.begin.is_empty() {
+        let file = StartTaskRequest { task: plan.file, sources: plan.begin, ..request.clone() };
+        response = start_from_file(ctx.clone(), file).await?;
     }
-    if answer.result && !parts.resume.is_empty() {
+    if response.result && !plan.resume.is_empty() {
         let op = TaskOp::Resume.into();
-        let resume = OperateTaskRequest { op, name: request.stored, sources: parts.resume };
+        let resume = OperateTaskRequest { op, name: request.stored, sources: plan.resume };
         let resumed = operate_task::handle(ctx, resume).await?;
-        answer.result = resumed.result;
-        answer.msg = resumed.msg;
-        answer.sources.extend(resumed.sources);
+        response.result = resumed.result;
+        response.msg = resumed.msg;
+        response.sources.extend(resumed.sources);
     }
-    Ok(answer)
+    Ok(response)
 }
 
-/// The stored file, and which sources begin or are resumed.
+/// The stored task file, and the sources on which the task is started or resumed.
 struct Parts {
     file: String,
     begin: Vec<String>,
     resume: Vec<String>,
 }
 
+/// Decides for each selected source of a stored task whether to start or resume it. Rejects a new start
+/// position for a running subtask.
 fn parts(ctx: &LeaderContext, request: &StartTaskRequest) -> Result<Parts, Error> {
     let task = &request.stored;
     let missing = || Error::new(Code::TaskNotFound, format!("task {task} has no source or not exist"));
@@ -51,21 +53,23 @@ fn parts(ctx: &LeaderContext, request: &StartTaskRequest) -> Result<Parts, Error
         let subtasks = state.tasks.get(task).map(|t| t.subtasks.iter());
         subtasks.into_iter().flatten().map(|(id, s)| (id.clone(), s.desired)).collect::<Vec<_>>()
     });
-    let asked: BTreeSet<&String> = request.sources.iter().collect();
-    if let Some(unknown) = asked.iter().find(|id| !stages.iter().any(|(known, _)| known == **id)) {
+    let requested: BTreeSet<&String> = request.sources.iter().collect();
+    if let Some(unknown) = requested.iter().find(|id| !stages.iter().any(|(known, _)| known == **id)) {
         let message = format!("sources [{unknown}] need to be operate not exist for task {task}");
         return Err(Error::new(Code::SubtasksNotFound, message));
     }
-    let meant = stages.into_iter().filter(|(id, _)| asked.is_empty() || asked.contains(id));
-    let anew = request.remove_meta || !request.start_time.is_empty();
-    let (begin, resume): (Vec<_>, Vec<_>) = meant.partition(|(_, stage)| is_begun_by_start(*stage, anew));
-    // The first attempt of a repeated call may have begun them.
-    if anew && !ctx.call.is_repeated() && !resume.is_empty() {
+    let selected = stages.into_iter().filter(|(id, _)| requested.is_empty() || requested.contains(id));
+    let resets_position = request.remove_meta || !request.start_time.is_empty();
+    let (begin, resume): (Vec<_>, Vec<_>) =
+        selected.partition(|(_, stage)| is_begun_by_start(*stage, resets_position));
+    // An earlier attempt of this call may have started the subtasks.
+    if resets_position && !ctx.call.is_repeated() && !resume.is_empty() {
         let sources: Vec<&str> = resume.iter().map(|(id, _)| id.as_str()).collect();
-        let message = format!("task {task} runs on sources [{}] and can't begin again", sources.join(" "));
-        return Err(
-            Error::new(Code::InvalidOperation, message).with_workaround("Please use `pause-task` first.")
+        let message = format!(
+            "cannot restart task {task} from a new position while it is running on sources [{}]",
+            sources.join(" ")
         );
+        return Err(Error::new(Code::InvalidOperation, message).with_workaround("Run `pause-task` first."));
     }
     let names = |part: Vec<(String, Stage)>| part.into_iter().map(|(id, _)| id).collect();
     Ok(Parts { file: ctx.open_config(&config)?, begin: names(begin), resume: names(resume) })

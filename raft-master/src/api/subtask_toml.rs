@@ -8,10 +8,11 @@ use dm_proto::{
 };
 use serde_json::{Map, Value, json};
 
-/// Stands for a password that the caller may not see.
+/// Replaces a password that the caller may not see.
 const HIDDEN: &str = "******";
 
-/// The subtask with its source's account. Without `secrets` passwords are hidden and keys left out.
+/// Formats a subtask and its source connection as DM's TOML. Unless `secrets` is set, passwords are masked
+/// and private keys omitted.
 pub fn subtask_toml(subtask: &SubtaskConfig, source: &SourceConfig, secrets: bool) -> Result<String, Error> {
     let mode = subtask.shard_mode.map_or("", ShardMode::as_str);
     let list = &subtask.block_allow;
@@ -76,16 +77,18 @@ pub fn subtask_toml(subtask: &SubtaskConfig, source: &SourceConfig, secrets: boo
             "binlog-gtid": start.gtid.as_deref().unwrap_or_default(),
         });
     }
-    // The cause could name a value.
-    toml::to_string(&file).map_err(|_| Code::ConfigYaml.error("the subtask can't be written as TOML"))
+    // The cause is omitted because it could quote a secret.
+    toml::to_string(&file)
+        .map_err(|_| Code::ConfigYaml.error("cannot convert the subtask configuration to TOML"))
 }
 
+/// Builds the `from` or `to` section. It contains the password and the private key only if `secrets` is set.
 fn endpoint(database: &Endpoint, secrets: bool) -> Value {
     let password = match secrets || database.password.is_empty() {
         true => database.password.expose(),
         false => HIDDEN,
     };
-    let mut shown = json!({
+    let mut section = json!({
         "host": database.host, "port": database.port, "user": database.user, "password": password,
     });
     if let Some(tls) = &database.tls {
@@ -94,9 +97,9 @@ fn endpoint(database: &Endpoint, secrets: bool) -> Value {
         let mut security: Map<String, Value> =
             given.filter_map(|(key, pem)| Some((key.to_owned(), json!(pem?)))).collect();
         security.insert("cert-allowed-cn".into(), json!(tls.allowed_names()));
-        shown["security"] = security.into();
+        section["security"] = security.into();
     }
-    shown
+    section
 }
 
 fn route(route: &RouteConfig) -> Value {
@@ -127,9 +130,8 @@ mod tests {
         filters: {f: {schema-pattern: 'shop_*', events: [truncate table], action: Ignore}}\n\
         block-allow-list: {b: {do-dbs: ['shop_*'], do-tables: [{db-name: 'shop_*', tbl-name: 'o*'}]}}\n";
 
-    /// The keys and types that DM's Go structures have.
     #[test]
-    fn the_keys_are_those_of_dm() {
+    fn keys_and_types_match_dms_structs() {
         let task = TaskConfig::parse(TASK).unwrap();
         let source =
             "source-id: s1\nflavor: mariadb\nfrom: {host: a, port: 3306, user: u, password: hunter3}\n";

@@ -1,4 +1,4 @@
-//! The tables of a source, and where a task writes them. The source's worker is asked for them.
+//! Lists the tables of a source and their target tables, by querying the source's worker.
 use std::collections::BTreeSet;
 
 use dm_proto::{
@@ -15,24 +15,24 @@ use super::{
 };
 use crate::context::LeaderContext;
 
-/// A JSON list in the row's text: schemas, tables of the schema `database`, or tables with their targets. Without a task it is about
-/// all that the source has.
+/// Lists schemas, the tables of one schema, or tables with their targets, as JSON in the result's message.
+/// Without a task, it covers the whole source.
 pub async fn list(ctx: &LeaderContext, request: &OperateSchemaRequest, source: &str) -> CommonWorkerResponse {
-    let (worker, answer) = match of_stored_task(ctx, &request.task, source).await {
+    let (worker, response) = match of_stored_task(ctx, &request.task, source).await {
         Ok(answered) => answered,
         Err(error) => return bad(error.to_string(), source, ""),
     };
-    if let Some(error) = answer.error {
+    if let Some(error) = response.error {
         return bad(Error::from(error).to_string(), source, &worker);
     }
     let list = match request.op() {
-        SchemaOp::ListSchema if request.task.is_empty() => json!(answer.schemas),
-        SchemaOp::ListSchema => json!(answer.tables.iter().map(|t| &t.schema).collect::<BTreeSet<_>>()),
+        SchemaOp::ListSchema if request.task.is_empty() => json!(response.schemas),
+        SchemaOp::ListSchema => json!(response.tables.iter().map(|t| &t.schema).collect::<BTreeSet<_>>()),
         SchemaOp::ListTable => {
-            let tables = answer.tables.iter().filter(|t| t.schema == request.database);
+            let tables = response.tables.iter().filter(|t| t.schema == request.database);
             json!(tables.map(|t| &t.table).collect::<Vec<_>>())
         }
-        _ => json!(answer.tables.iter().map(target).collect::<Vec<_>>()),
+        _ => json!(response.tables.iter().map(target).collect::<Vec<_>>()),
     };
     row(true, list.to_string(), source, &worker)
 }
@@ -46,6 +46,7 @@ fn target(t: &TableTarget) -> serde_json::Value {
     })
 }
 
+/// Calls [`fetch_tables`] with the stored file of task `name`, or for all tables if `name` is empty.
 async fn of_stored_task(
     ctx: &LeaderContext,
     name: &str,
@@ -59,7 +60,8 @@ async fn of_stored_task(
     ask(ctx, ctx.open_config(&stored)?, source).await
 }
 
-/// The source's worker, and its answer about the tables of this task file; about all tables for an empty one.
+/// Fetches the tables that the task file `task` replicates from `source`, or all tables if `task` is empty.
+/// Also returns the name of the worker that listed them.
 pub async fn ask(ctx: &LeaderContext, task: String, source: &str) -> Result<(String, TablesResponse), Error> {
     let stored = ctx.state(|state| state.sources.get(source).map(|s| s.config.clone()));
     let stored = stored.ok_or_else(|| {
@@ -68,10 +70,10 @@ pub async fn ask(ctx: &LeaderContext, task: String, source: &str) -> Result<(Str
     let binding = ctx.binding(source);
     let channel = binding.as_ref().and_then(|b| ctx.owner(b)?.channel);
     let (Some(binding), Some(channel)) = (binding, channel) else {
-        let message = format!("source {source} has no worker, and only workers can read its tables");
+        let message = format!("cannot list the tables of source {source}: the source has no worker");
         return Err(Error::new(Code::SourcesUnbound, message));
     };
-    let question = TablesRequest {
+    let request = TablesRequest {
         source_id: source.to_owned(),
         source_config: ctx.open_config(&stored)?,
         task_config: task,
@@ -80,14 +82,15 @@ pub async fn ask(ctx: &LeaderContext, task: String, source: &str) -> Result<(Str
         .max_decoding_message_size(MAX_MESSAGE_BYTES)
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let worker = binding.worker;
-    let silent = |cause: String| {
-        let message = format!("dm-worker {worker} does not answer with the tables of source {source}");
+    let request_error = |cause: String| {
+        let message =
+            format!("cannot list the tables of source {source}: the request to dm-worker {worker} failed");
         Error::new(Code::WorkerTimeout, message).with_cause(cause)
     };
-    let deadline = ctx.node.settings.timing.rpc;
-    match timeout(deadline, client.tables(question)).await {
-        Ok(Ok(answer)) => Ok((worker, answer.into_inner())),
-        Ok(Err(status)) => Err(silent(status.message().to_owned())),
-        Err(_) => Err(silent(format!("no answer within {} s", deadline.as_secs()))),
+    let rpc_timeout = ctx.node.settings.timing.rpc;
+    match timeout(rpc_timeout, client.tables(request)).await {
+        Ok(Ok(response)) => Ok((worker, response.into_inner())),
+        Ok(Err(status)) => Err(request_error(status.message().to_owned())),
+        Err(_) => Err(request_error(format!("timed out after {} s", rpc_timeout.as_secs()))),
     }
 }

@@ -1,4 +1,4 @@
-//! What several commands on tasks have in common.
+//! Helpers for the task commands.
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use dm_proto::{
@@ -16,12 +16,12 @@ use super::{
 };
 use crate::{context::LeaderContext, leader::OperationLock, problem::Problem};
 
-/// Cluster version from which on a task can be stored without being started, and a stored one started.
+/// The first cluster version in which a task can be stored first and started later.
 pub const STOPPED_SINCE: u64 = 5;
-/// Longest wait for another operation on the same task.
+/// How long to wait for another operation on the same task to finish.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Keeps other operations from the task.
+/// Acquires the lock that serialises the operations on `task`.
 pub async fn lock_task(ctx: &LeaderContext, task: &str) -> Result<OperationLock, Error> {
     ctx.leader.operations.lock(&format!("task {task}"), LOCK_TIMEOUT).await.ok_or_else(|| {
         let message = format!("another operation on task {task} is running, try again later");
@@ -29,7 +29,8 @@ pub async fn lock_task(ctx: &LeaderContext, task: &str) -> Result<OperationLock,
     })
 }
 
-/// The configuration of a task as the state holds it: that of its last start, which may have been for some of its sources.
+/// Returns the stored, possibly encrypted, file of the task's latest start. That start may have covered only
+/// some sources.
 pub fn stored_config(ctx: &LeaderContext, task: &str) -> Option<Arc<str>> {
     ctx.state(|state| {
         let subtasks = state.tasks.get(task)?.subtasks.values();
@@ -37,24 +38,26 @@ pub fn stored_config(ctx: &LeaderContext, task: &str) -> Option<Arc<str>> {
     })
 }
 
-/// Whether a start begins a subtask in this stage instead of resuming it; one that runs is never begun again. `anew`: the start asks for
-/// another start point.
-pub fn is_begun_by_start(stage: Stage, anew: bool) -> bool {
-    stage == Stage::Stopped || (anew && stage == Stage::Paused)
+/// Returns true if a start recreates a subtask in `stage` instead of resuming it. `resets_position` is true
+/// if the start requests a new position. A running subtask is never recreated.
+pub fn is_begun_by_start(stage: Stage, resets_position: bool) -> bool {
+    stage == Stage::Stopped || (resets_position && stage == Stage::Paused)
 }
 
-/// Refuses sources that do not exist.
+/// Fails if any of `sources` does not exist.
 pub fn check_sources_exist(ctx: &LeaderContext, sources: &BTreeSet<String>) -> Result<(), Error> {
     let unknown: Vec<&String> =
         ctx.state(|state| sources.iter().filter(|id| !state.sources.contains_key(*id)).collect());
     if unknown.is_empty() {
         return Ok(());
     }
-    let message = format!("sources {unknown:?} not found: they are in the task file and were never created");
+    let message = format!(
+        "sources {unknown:?} not found: the task file refers to them, but they have not been created"
+    );
     Err(Error::new(Code::TaskSourceUnknown, message))
 }
 
-/// Refuses to start a task on sources that are switched off.
+/// Fails if any of the task's `sources` is disabled.
 pub fn check_enabled<'a>(
     ctx: &LeaderContext,
     task: &str,
@@ -65,34 +68,38 @@ pub fn check_enabled<'a>(
         if let Some(stored) = stored
             && !SourceConfig::parse(&ctx.open_config(&stored)?)?.enable
         {
-            let message = format!("task {task} can't start: source {id} is not enabled");
+            let message = format!("cannot start task {task}: source {id} is not enabled");
             return Err(Code::InvalidOperation.error(message).with_workaround(format!(
-                "Please enable it first: `POST /api/v1/sources/{id}/enable`, or `dmctl operate-source update` with `enable: true` in its file."
+                "Enable the source with `POST /api/v1/sources/{id}/enable`, or set `enable: true` in its \
+                 file and run `dmctl operate-source update`."
             )));
         }
     }
     Ok(())
 }
 
-/// Refuses a start time for a task that begins with a copy, before anything is stored: every later start would meet it again.
+/// Rejects a start time unless the task is incremental. This runs before the task is stored, because every
+/// later start would fail on the stored time.
 pub fn check_start_time(config: &TaskConfig, start_time: &str) -> Result<(), Error> {
     if start_time.is_empty() || config.mode == TaskMode::Incremental {
         return Ok(());
     }
     let message = format!(
-        "task {} copies the tables first, and a start time (`{start_time}`) is a start in the binlog",
+        "cannot start task {} at `{start_time}`: a start time requires an incremental task, but this task \
+         copies the tables first",
         config.name
     );
-    let instead = "Please start it without a start time, or set `task-mode: incremental` in its file.";
-    Err(Code::StartTimeInvalid.error(message).with_workaround(instead))
+    let workaround = "Start the task without a start time, or set `task-mode: incremental` in its file.";
+    Err(Code::StartTimeInvalid.error(message).with_workaround(workaround))
 }
 
-/// The live owners of the sources. Waits for a lease while a source is being bound to a new worker.
+/// Returns the binding of each source once its worker is connected. Fails if a source has no connected worker
+/// after one lease.
 pub async fn owners(
     ctx: &LeaderContext,
     sources: &BTreeSet<String>,
 ) -> Result<Vec<(String, Binding)>, Problem> {
-    let until = Instant::now() + ctx.node.settings.timing.liveness.lease;
+    let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
     let mut changes = ctx.leader.workers.changes();
     loop {
         changes.mark_unchanged();
@@ -108,7 +115,7 @@ pub async fn owners(
         if unbound.is_empty() {
             return Ok(owners);
         }
-        if tokio::time::timeout_at(until, changes.changed()).await.is_err() {
+        if tokio::time::timeout_at(deadline, changes.changed()).await.is_err() {
             let message = format!("sources [{}] have not bound", unbound.join(" "));
             return Err(Error::new(Code::SourcesUnbound, message).into());
         }
@@ -141,7 +148,8 @@ fn running_subtasks(ctx: &LeaderContext, task: &str) -> Vec<RunningSubtask> {
         .collect()
 }
 
-/// Has the owners check their sources and the target for a task.
+/// Runs the pre-check of the task file `task` on the worker of each source concurrently, and merges the
+/// results.
 pub async fn pre_check(
     ctx: &LeaderContext,
     name: &str,

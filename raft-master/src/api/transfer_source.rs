@@ -1,4 +1,4 @@
-//! `transfer-source`: a planned hand-over from one worker to another.
+//! `transfer-source`: a planned move of a source from one worker to another.
 use std::time::Duration;
 
 use dm_proto::{
@@ -25,14 +25,15 @@ use crate::{
     problem::Problem,
 };
 
-/// Longest wait for another operation on the source.
+/// How long to wait for another operation on the source to finish.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest wait for the former worker, which drops after 10 s what it could not write.
+/// How long to wait for the previous worker to drain. The worker abandons pending writes after 10 s.
 const DRAIN: Duration = Duration::from_secs(15);
-/// Longest wait until the subtasks run again; the source has moved already.
+/// How long to wait for the subtasks to run on the new worker. The source has already moved by then.
 const RUNS: Duration = Duration::from_secs(30);
 
-/// The former worker writes what it has read, stores its checkpoint and releases the source; then the new one begins.
+/// Transfers a source. The previous worker applies what it has read, stores its checkpoint and releases the
+/// source before the new worker starts.
 pub async fn handle(
     ctx: LeaderContext,
     request: TransferSourceRequest,
@@ -44,7 +45,7 @@ pub async fn handle(
     Ok(TransferSourceResponse { result: true, msg })
 }
 
-/// Keeps other operations from the source.
+/// Acquires the lock that serialises the moves of a source.
 pub async fn lock_source(ctx: &LeaderContext, source_id: &str) -> Result<OperationLock, Error> {
     let lock = ctx.leader.operations.lock(&format!("source {source_id}"), LOCK_TIMEOUT).await;
     lock.ok_or_else(|| {
@@ -52,7 +53,8 @@ pub async fn lock_source(ctx: &LeaderContext, source_id: &str) -> Result<Operati
     })
 }
 
-/// Checks that another worker reads the checkpoints of a source and reaches it, while the present one goes on. Gives its incarnation.
+/// Checks that `worker` is online, supports the source's checkpoint format and can connect to the source.
+/// Returns its incarnation. The current owner keeps running meanwhile.
 pub async fn check_worker(ctx: &LeaderContext, source_id: &str, worker: &str) -> Result<u64, Problem> {
     let Some(config) = ctx.state(|state| state.sources.get(source_id).map(|s| s.config.clone())) else {
         let message = format!("source config with ID {source_id} not exists");
@@ -68,7 +70,8 @@ pub async fn check_worker(ctx: &LeaderContext, source_id: &str, worker: &str) ->
     Ok(incarnation)
 }
 
-/// Moves a source to a worker that reaches it; the caller holds the source's lock. Gives remarks for a person.
+/// Drains the source's current worker and binds the source to `worker`. Returns warnings for the operator.
+/// The caller must hold the source's lock.
 pub async fn hand_over(
     ctx: &LeaderContext,
     source_id: &str,
@@ -80,16 +83,16 @@ pub async fn hand_over(
         return Ok(String::new());
     }
     let reservation = ctx.leader.reserved.reserve(source_id);
-    let former = ctx.state(|state| state.sources.get(source_id).and_then(|s| s.binding.clone()));
-    let begun = Instant::now();
+    let previous = ctx.state(|state| state.sources.get(source_id).and_then(|s| s.binding.clone()));
+    let started = Instant::now();
     ctx.node
         .history
         .announce(source_id, Announced { cause, who: person(&ctx.call.caller.name), at_ms: now_ms() });
-    let drained = match &former {
-        Some(former) => unbind(ctx, source_id, former).await?,
+    let drained = match &previous {
+        Some(previous) => unbind(ctx, source_id, previous).await?,
         None => true,
     };
-    let drain_ms = begun.elapsed().as_millis();
+    let drain_ms = started.elapsed().as_millis();
     let bind = Bind {
         source_id: source_id.to_owned(),
         worker: worker.to_owned(),
@@ -100,19 +103,21 @@ pub async fn hand_over(
     let epoch = ctx.propose_step(Body::Bind(bind)).await?.epoch;
     drop(reservation);
     ctx.node.metrics.bindings.inc();
-    let former = former.map_or(String::new(), |b| b.worker);
-    info!(source = %source_id, %worker, %former, epoch, drained, drain_ms, "source is transferred");
+    let previous = previous.map_or(String::new(), |b| b.worker);
+    info!(source = %source_id, %worker, former = %previous, epoch, drained, drain_ms, "source is transferred");
     let mut notes = not_running(ctx, source_id).await?;
     if !drained {
-        notes.insert(0, format!("dm-worker {former} did not confirm that it has stopped; the target refuses what it still writes"));
+        notes.insert(0, format!("dm-worker {previous} did not confirm that it has stopped; the target rejects any further writes \
+         from it"));
     }
     Ok(notes.join("; "))
 }
 
-/// The incarnation of a worker once it is live. Waits for a lease: right after an election the sessions are only being opened.
+/// Returns the incarnation of `worker` once it is live. Waits up to one lease, because sessions are still
+/// being opened after an election.
 pub(super) async fn online(ctx: &LeaderContext, worker: &str) -> Result<u64, Problem> {
     let mut observed = ctx.leader.workers.changes();
-    let until = Instant::now() + ctx.node.settings.timing.liveness.lease;
+    let deadline = Instant::now() + ctx.node.settings.timing.liveness.lease;
     loop {
         observed.mark_unchanged();
         let Some(incarnation) = ctx.state(|state| state.workers.get(worker).map(|w| w.incarnation)) else {
@@ -125,58 +130,62 @@ pub(super) async fn online(ctx: &LeaderContext, worker: &str) -> Result<u64, Pro
         };
         let settled = match condition {
             Condition::Live => return record_format(ctx, worker, incarnation).await.map(|()| incarnation),
-            Condition::Unknown => timeout_at(until, observed.changed()).await.is_err(),
+            Condition::Unknown => timeout_at(deadline, observed.changed()).await.is_err(),
             Condition::Leaving | Condition::Released | Condition::Dead => true,
         };
         if settled {
-            let message = format!("dm-worker with name {worker} is offline, so it can't take over a source");
+            let message = format!("dm-worker with name {worker} is offline, so it cannot take over a source");
             return Err(Error::new(Code::WorkerOffline, message).into());
         }
     }
 }
 
-/// A worker gets no source before its checkpoint format is recorded, and the scheduler may not have come to that yet.
+/// Commits the worker's checkpoint format unless the scheduler already has. A worker receives no source
+/// before that.
 async fn record_format(ctx: &LeaderContext, worker: &str, incarnation: u64) -> Result<(), Problem> {
     let observation = ctx.leader.workers.get(worker).filter(|o| o.incarnation == incarnation);
-    let told = observation.map_or(0, |o| o.checkpoint_format);
-    match ctx.state(|state| state.format_to_record(worker, incarnation, told)) {
+    let reported = observation.map_or(0, |o| o.checkpoint_format);
+    match ctx.state(|state| state.format_to_record(worker, incarnation, reported)) {
         Some(command) => ctx.node.propose(command).await.map(drop),
         None => Ok(()),
     }
 }
 
-/// Takes the source from its worker. True when the worker has released it, or its process has ended.
-async fn unbind(ctx: &LeaderContext, source_id: &str, former: &Binding) -> Result<bool, Problem> {
-    let unbind = Unbind { source_id: source_id.to_owned(), expected_epoch: former.epoch };
+/// Unbinds the source and waits for its worker to drain. Returns true if the worker has released the source
+/// or its process has exited.
+async fn unbind(ctx: &LeaderContext, source_id: &str, previous: &Binding) -> Result<bool, Problem> {
+    let unbind = Unbind { source_id: source_id.to_owned(), expected_epoch: previous.epoch };
     let committed = ctx.node.propose(Body::Unbind(unbind)).await?;
     if !committed.changed {
-        // The scheduler has bound it again. The whole call is repeated.
-        return Err(Problem::Unknown(format!("source {source_id} was bound anew meanwhile")));
+        // The scheduler has rebound the source. This error makes the whole call retry.
+        return Err(Problem::Unknown(format!("source {source_id} was rebound concurrently")));
     }
     let mut observed = ctx.leader.workers.changes();
-    let until = Instant::now() + DRAIN;
+    let deadline = Instant::now() + DRAIN;
     loop {
         observed.mark_unchanged();
-        let Some(observation) = ctx.owner(former) else { return Ok(true) };
+        let Some(observation) = ctx.owner(previous) else { return Ok(true) };
         if has_released(&observation, ctx.leader.term, committed.index, source_id) {
             return Ok(true);
         }
-        // Time changes the worker's condition without an observation, so it is checked at each tick.
-        let tick = (Instant::now() + Duration::from_millis(100)).min(until);
+        // A lease expires without a notification, so poll as well.
+        let tick = (Instant::now() + Duration::from_millis(100)).min(deadline);
         let _ = timeout_at(tick, observed.changed()).await;
-        if ctx.is_dead(former) || Instant::now() >= until {
+        if ctx.is_dead(previous) || Instant::now() >= deadline {
             return Ok(false);
         }
     }
 }
 
+/// Returns true if the worker has accepted the assignment of log index `index` and released all subtasks of
+/// the source.
 fn has_released(observation: &Observation, term: u64, index: u64, source_id: &str) -> bool {
     let report = observation.report.as_ref().map(|(report, _)| report);
     let source = report.and_then(|r| r.sources.iter().find(|s| s.source_id == source_id));
     observation.has_assignment(term, index) && source.is_none_or(|s| s.subtasks.iter().all(|t| t.released))
 }
 
-/// Waits until the source's subtasks run; gives a remark for each that does not.
+/// Waits until the source's subtasks run, and returns a warning for each that does not.
 async fn not_running(ctx: &LeaderContext, source_id: &str) -> Result<Vec<String>, Problem> {
     let running: Vec<(String, Expected)> = ctx.state(|state| {
         let running = state.tasks_of(source_id).filter(|(_, s)| s.desired == Stage::Running);
@@ -189,7 +198,7 @@ async fn not_running(ctx: &LeaderContext, source_id: &str) -> Result<Vec<String>
     let waits = running.into_iter().map(|(task, expected)| async move {
         let rows = wait_for(ctx, &task, vec![(source_id.to_owned(), expected)], RUNS).await?;
         let failed = rows.into_iter().find(|row| !row.msg.is_empty());
-        Ok::<_, Problem>(failed.map(|row| format!("task {task} does not run yet: {}", row.msg)))
+        Ok::<_, Problem>(failed.map(|row| format!("task {task} is not running yet: {}", row.msg)))
     });
     Ok(try_join_all(waits).await?.into_iter().flatten().collect())
 }

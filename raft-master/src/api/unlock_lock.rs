@@ -1,4 +1,4 @@
-//! `shard-ddl-lock unlock`: a person decides what becomes of a DDL at which shards wait for each other.
+//! `shard-ddl-lock unlock`: lets the operator skip or execute a DDL statement at which shards are waiting.
 use std::time::Duration;
 
 use dm_proto::{
@@ -15,14 +15,14 @@ use tracing::info;
 use super::show_locks::{mode, named};
 use crate::{
     context::LeaderContext,
-    leader::{UNLOCKED, noted},
+    leader::{UNLOCK_MARKER_KIND, unlock_marker},
     problem::Problem,
 };
 
-/// As DM waits for it.
+/// How long to wait for the workers. DM uses the same timeout.
 const DONE_WITHIN: Duration = Duration::from_secs(10);
 
-/// Commits the decision and waits until the workers have carried it out.
+/// Unlocks a shard DDL lock.
 pub async fn handle(
     ctx: LeaderContext,
     request: UnlockDdlLockRequest,
@@ -30,6 +30,8 @@ pub async fn handle(
     Ok(UnlockDdlLockResponse { result: true, msg: unlock(&ctx, &request).await? })
 }
 
+/// Commits the operator's decision and waits until the workers have applied it. Returns a notice if some have
+/// not.
 async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<String, Problem> {
     ctx.requires(SHARDS_SINCE)?;
     let locks = ctx.state(|state| shard_locks(state, ""));
@@ -48,12 +50,12 @@ async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<S
         words,
         release: request.force_remove,
     };
-    info!(lock = %request.id, ?command, "a shard DDL lock is unlocked");
+    info!(lock = %request.id, ?command, "unlocking a shard DDL lock");
     ctx.propose(Body::UnlockShards(command)).await?;
     if request.force_remove {
         return Ok(String::new());
     }
-    let until = Instant::now() + DONE_WITHIN;
+    let deadline = Instant::now() + DONE_WITHIN;
     let mut applied = ctx.node.consensus.applied();
     loop {
         applied.mark_unchanged();
@@ -70,36 +72,46 @@ async fn unlock(ctx: &LeaderContext, request: &UnlockDdlLockRequest) -> Result<S
             note(ctx, &request.id).await;
             return Ok(String::new());
         }
-        if timeout_at(until, applied.changed()).await.is_err() {
+        if timeout_at(deadline, applied.changed()).await.is_err() {
             let open = open.join(", ");
-            return Ok(format!("the decision is stored; {open} carries it out when its task runs"));
+            return Ok(format!(
+                "the decision is stored, and takes effect on {open} when the task runs there"
+            ));
         }
     }
 }
 
-/// Takes the lock off the list while its shards differ by these statements only, and forgets what was noted of locks that have gone.
+/// Hides lock `id` from listings for as long as its statements stay the same. Also deletes the markers of
+/// locks that no longer exist.
 async fn note(ctx: &LeaderContext, id: &str) {
     let notes: Vec<(String, String)> = ctx.state(|state| {
         let locks = shard_locks(state, "");
-        let gone =
-            state.documents.of(UNLOCKED).filter(|(name, _)| !locks.iter().any(|lock| lock.id() == **name));
-        let unlocked = locks.iter().filter(|lock| lock.id() == id).map(|lock| (lock.id(), noted(lock)));
+        let gone = state
+            .documents
+            .of(UNLOCK_MARKER_KIND)
+            .filter(|(name, _)| !locks.iter().any(|lock| lock.id() == **name));
+        let unlocked =
+            locks.iter().filter(|lock| lock.id() == id).map(|lock| (lock.id(), unlock_marker(lock)));
         gone.map(|(name, _)| (name.clone(), String::new())).chain(unlocked).collect()
     });
     for (name, text) in notes {
-        let put = PutDocument { kind: UNLOCKED.to_owned(), name, text };
+        let put = PutDocument { kind: UNLOCK_MARKER_KIND.to_owned(), name, text };
         if let Err(problem) = ctx.node.propose(Body::PutDocument(put)).await {
-            info!(?problem, lock = %id, "an unlocked lock stays on the list until its shards have had the same DDL");
+            info!(?problem, lock = %id, "cannot hide the unlocked lock, it stays listed until all shards have applied the same DDL");
         }
     }
 }
 
-/// The decision for each source. Unless shards are named, the owner's DDL is executed and those of the others are skipped.
+/// Decides for each waiting source whether it executes or skips the statement. In pessimistic mode without
+/// named shards, the owner executes it and the others skip it. Otherwise, the requested action applies.
 fn words(lock: &ShardLock, request: &UnlockDdlLockRequest, mode: ShardMode) -> Result<Vec<ShardWord>, Error> {
-    let nobody = |what: String| {
-        let there: Vec<String> = lock.at_ddl.iter().map(|s| named(&s.shard)).collect();
-        let there = if there.is_empty() { "nobody".to_owned() } else { there.join(", ") };
-        Err(Error::new(Code::ShardLockNotFound, format!("{what} at lock {}; {there} does", lock.id())))
+    let not_waiting = |what: String| {
+        let waiting: Vec<String> = lock.at_ddl.iter().map(|s| named(&s.shard)).collect();
+        let waiting = if waiting.is_empty() { "none".to_owned() } else { waiting.join(", ") };
+        Err(Error::new(
+            Code::ShardLockNotFound,
+            format!("{what} at lock {}; waiting shards: {waiting}", lock.id()),
+        ))
     };
     let named_shards =
         !request.sources.is_empty() || !request.database.is_empty() || !request.table.is_empty();
@@ -111,7 +123,7 @@ fn words(lock: &ShardLock, request: &UnlockDdlLockRequest, mode: ShardMode) -> R
     };
     let at_ddl: Vec<&ShardAtDdl> = lock.at_ddl.iter().filter(|s| chosen(&s.shard)).collect();
     if at_ddl.is_empty() {
-        return nobody("no such shard waits".to_owned());
+        return not_waiting("no matching shard is waiting".to_owned());
     }
     let owner = match request.replace_owner.as_str() {
         "" => &lock.owner.source_id,
@@ -119,21 +131,21 @@ fn words(lock: &ShardLock, request: &UnlockDdlLockRequest, mode: ShardMode) -> R
     };
     let one_executes = !named_shards && mode == ShardMode::Pessimistic;
     if one_executes && !at_ddl.iter().any(|s| s.shard.source_id == owner) {
-        return nobody(format!("owner {owner} does not stand"));
+        return not_waiting(format!("owner {owner} is not waiting"));
     }
-    let said = match request.op() {
+    let requested = match request.op() {
         UnlockDdlLockOp::ExecLock => ShardVerdict::ShardExec,
         _ => ShardVerdict::ShardSkip,
     };
-    let word = |s: &&ShardAtDdl| {
+    let decide = |s: &&ShardAtDdl| {
         let verdict = match one_executes {
             true if s.shard.source_id == owner => ShardVerdict::ShardExec,
             true => ShardVerdict::ShardSkip,
-            false => said,
+            false => requested,
         };
         ShardWord { source_id: s.shard.source_id.clone(), verdict: verdict.into() }
     };
-    Ok(at_ddl.iter().map(word).collect())
+    Ok(at_ddl.iter().map(decide).collect())
 }
 
 #[cfg(test)]
@@ -155,7 +167,7 @@ mod tests {
             unsynced: Vec::new(),
             at_ddl: vec![at_ddl("s1"), at_ddl("s2")],
         };
-        let said = |request: &UnlockDdlLockRequest, mode| {
+        let decisions = |request: &UnlockDdlLockRequest, mode| {
             let words = words(&lock, request, mode)?;
             Ok::<_, Error>(words.iter().map(|w| (w.source_id.clone(), w.verdict())).collect::<Vec<_>>())
         };
@@ -163,14 +175,19 @@ mod tests {
         let mut request = UnlockDdlLockRequest::default();
         let optimistic = ShardMode::Optimistic { strict: false };
         let both = |a, b| vec![("s1".to_owned(), a), ("s2".to_owned(), b)];
-        assert_eq!(said(&request, ShardMode::Pessimistic).unwrap(), both(Exec, Skip));
-        assert_eq!(said(&request, optimistic).unwrap(), both(Skip, Skip));
+        assert_eq!(decisions(&request, ShardMode::Pessimistic).unwrap(), both(Exec, Skip));
+        assert_eq!(decisions(&request, optimistic).unwrap(), both(Skip, Skip));
         request.replace_owner = "s2".into();
-        assert_eq!(said(&request, ShardMode::Pessimistic).unwrap(), both(Skip, Exec));
+        assert_eq!(decisions(&request, ShardMode::Pessimistic).unwrap(), both(Skip, Exec));
         request.sources = vec!["s1".into()];
         request.set_op(UnlockDdlLockOp::ExecLock);
-        assert_eq!(said(&request, ShardMode::Pessimistic).unwrap(), [("s1".to_owned(), Exec)]);
+        assert_eq!(decisions(&request, ShardMode::Pessimistic).unwrap(), [("s1".to_owned(), Exec)]);
         request.table = "other".into();
-        assert!(said(&request, optimistic).unwrap_err().message.contains("s1-`d`.`t`, s2-`d`.`t` does"));
+        assert!(
+            decisions(&request, optimistic)
+                .unwrap_err()
+                .message
+                .contains("waiting shards: s1-`d`.`t`, s2-`d`.`t`")
+        );
     }
 }

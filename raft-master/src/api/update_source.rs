@@ -1,4 +1,4 @@
-//! `operate-source update`: another configuration for a source.
+//! `operate-source update`: replaces the configuration of a source.
 use dm_proto::{
     config::{SourceConfig, kept, same, with_flavor, with_stored_tls},
     error::{Code, Error},
@@ -14,10 +14,11 @@ use super::{
 };
 use crate::{context::LeaderContext, problem::Problem};
 
-/// Cluster version from which on every master knows the command.
+/// The first cluster version that supports the command.
 const SINCE: u64 = 5;
 
-/// Its worker gets the new configuration at once: the tasks on the source connect again and continue.
+/// Checks and stores new source configurations. The tasks on each changed source reconnect immediately and
+/// continue.
 pub async fn update(
     ctx: &LeaderContext,
     request: &OperateSourceRequest,
@@ -32,7 +33,7 @@ pub async fn update(
                 Error::new(Code::SourceNotFound, format!("source config with ID {id} not exists"))
             })?;
         let stored = ctx.open_config(&stored)?;
-        // Who edits what `config source` shows need not have the certificate files.
+        // An operator who edits the output of `config source` may not have the certificate files.
         let read = ctx.read(yaml).or_else(|_| ctx.read(&with_stored_tls(yaml, &stored)?))?;
         let yaml = kept(&read, &stored)?;
         let mut warnings = SourceConfig::parse(&yaml)?.warnings;
@@ -48,11 +49,11 @@ pub async fn update(
                 yaml
             }
         };
-        // Otherwise its tasks would connect again for nothing.
+        // Skip an unchanged file, or the tasks would reconnect unnecessarily.
         if !same(&yaml, &stored)? {
             let put = PutSource { source_id: id.clone(), config: ctx.seal(&yaml), replaces: true };
             ctx.propose(Body::PutSource(put)).await?;
-            info!(source = %id, "the source's configuration is changed");
+            info!(source = %id, "updated the source configuration");
         }
         rows.push(row(true, warnings.join("; "), &id, &owner));
     }

@@ -1,4 +1,5 @@
-//! `update-task`: another configuration for a task that does not run. The task continues with it when it is started.
+//! `update-task`: replaces the configuration of a task that is not running. It takes effect at the next
+//! start.
 use std::collections::BTreeSet;
 
 use dm_proto::{
@@ -17,22 +18,22 @@ use super::{
 };
 use crate::{context::LeaderContext, problem::Problem};
 
-/// The results of the pre-checks are in the answer also when the update is refused.
+/// Updates a task. The response contains the pre-check report even if the update is rejected.
 pub async fn handle(ctx: LeaderContext, request: UpdateTaskRequest) -> Result<UpdateTaskResponse, Problem> {
-    let mut answer = UpdateTaskResponse::default();
-    match update(&ctx, &request, &mut answer.check_result).await {
+    let mut response = UpdateTaskResponse::default();
+    match update(&ctx, &request, &mut response.check_result).await {
         Ok(Some(sources)) => {
-            answer.result = true;
-            answer.sources = sources.iter().map(|id| good(id, "")).collect();
+            response.result = true;
+            response.sources = sources.iter().map(|id| good(id, "")).collect();
         }
         Ok(None) => {}
-        Err(Problem::Refused(error)) => answer.msg = error.to_string(),
+        Err(Problem::Refused(error)) => response.msg = error.to_string(),
         Err(problem) => return Err(problem),
     }
-    Ok(answer)
+    Ok(response)
 }
 
-/// The task's sources after the update; `None` when the pre-check has failed.
+/// Checks and stores the new task file. Returns the task's sources, or `None` if the pre-check failed.
 async fn update(
     ctx: &LeaderContext,
     request: &UpdateTaskRequest,
@@ -41,7 +42,10 @@ async fn update(
     ctx.requires(STOPPED_SINCE)?;
     let refused = |message: String| Error::new(Code::InvalidOperation, message);
     if !request.sources.is_empty() {
-        return Err(refused("update-task changes whole tasks, not single sources of one".into()).into());
+        return Err(refused(
+            "update-task applies to a whole task and does not accept a list of sources".into(),
+        )
+        .into());
     }
     let file = ctx.read(&request.task)?;
     let task = TaskConfig::check_yaml(&file)?.unwrap_or_default();
@@ -58,19 +62,19 @@ async fn update(
         subtasks.into_iter().flatten().any(|s| s.desired == Stage::Running)
     });
     if running {
-        return Err(refused(format!("task {task} runs"))
-            .with_workaround("Please use `pause-task` first.")
+        return Err(refused(format!("cannot update task {task} while it is running"))
+            .with_workaround("Run `pause-task` first.")
             .into());
     }
     let owners = owners(ctx, &sources).await?;
     let items = pre_check(ctx, &task, &file, (false, ""), &owners).await?;
-    let verdict = check_text::verdict(&items, Most::default());
-    *check_text = verdict.text;
-    if !verdict.passed {
+    let report = check_text::verdict(&items, Most::default());
+    *check_text = report.text;
+    if !report.passed {
         return Ok(None);
     }
     if same(&file, &stored)? {
-        // Nothing has changed: a paused task stays paused instead of stopped.
+        // Commit nothing, so that a paused task stays paused instead of becoming stopped.
         return Ok(Some(sources));
     }
     let command = StartTask {
@@ -82,6 +86,6 @@ async fn update(
         ..Default::default()
     };
     ctx.propose(Body::StartTask(command)).await?;
-    info!(%task, ?sources, "the task's configuration is changed");
+    info!(%task, ?sources, "updated the task configuration");
     Ok(Some(sources))
 }

@@ -1,4 +1,4 @@
-//! The tasks and sources that a `validation` command is about.
+//! Selects the tasks and sources that a `validation` command applies to.
 use dm_proto::{
     config::{TaskConfig, ValidationMode},
     error::{Code, Error},
@@ -8,10 +8,10 @@ use dm_state::Task;
 
 use crate::{context::LeaderContext, problem::Problem};
 
-/// One task and the sources of it that the command names.
+/// A task and those of its sources that the command selects.
 pub struct Chosen {
     pub name: String,
-    /// It follows the binlog.
+    /// Whether the task replicates the binlog.
     pub syncs: bool,
     pub sources: Vec<ChosenSource>,
 }
@@ -19,13 +19,14 @@ pub struct Chosen {
 /// One source of the task.
 pub struct ChosenSource {
     pub id: String,
-    /// The mode in which its validation has to run; `None`: it does not run.
+    /// The desired validation mode, or `None` if validation is off.
     pub mode: Option<String>,
-    /// The task's file or a command has started it once.
+    /// Whether the task file or a command has ever enabled validation.
     pub was_started: bool,
 }
 
-/// The tasks with this name, and their sources among these. An empty name means all tasks; no sources mean all of a task.
+/// Returns task `name` restricted to `sources`. An empty name selects all tasks, and an empty list all
+/// sources. Fails if nothing matches or a source is unknown.
 pub fn chosen_tasks(ctx: &LeaderContext, name: &str, sources: &[String]) -> Result<Vec<Chosen>, Problem> {
     let mut known: Vec<(String, Task)> = ctx.state(|state| {
         let tasks = state.tasks.iter().filter(|(task, _)| name.is_empty() || *task == name);
@@ -35,8 +36,8 @@ pub fn chosen_tasks(ctx: &LeaderContext, name: &str, sources: &[String]) -> Resu
         task.subtasks.retain(|id, _| sources.is_empty() || sources.contains(id));
     }
     known.retain(|(_, task)| !task.subtasks.is_empty());
-    let there = |id: &String| known.iter().any(|(_, task)| task.subtasks.contains_key(id));
-    if known.is_empty() || !sources.iter().all(there) {
+    let exists = |id: &String| known.iter().any(|(_, task)| task.subtasks.contains_key(id));
+    if known.is_empty() || !sources.iter().all(exists) {
         let of_task = if name.is_empty() { String::new() } else { format!("task name `{name}` and ") };
         let message = format!("cannot get subtask by {of_task}sources `[{}]`", sources.join(" "));
         return Err(Code::TaskNotFound.error(message).into());
@@ -56,20 +57,21 @@ pub fn chosen_tasks(ctx: &LeaderContext, name: &str, sources: &[String]) -> Resu
     Ok(chosen)
 }
 
-/// Whether the task's file has it follow the binlog, and the mode of its validator.
+/// Returns whether the task file replicates the binlog of `source`, and the validation mode that it
+/// configures.
 fn by_file(ctx: &LeaderContext, source: &str, config: &str) -> Result<(bool, Option<ValidationMode>), Error> {
     let task = TaskConfig::parse(&ctx.open_config(config)?)?;
     Ok(task.subtask(source).map_or((false, None), |s| (s.task_mode.syncs(), s.validator.mode)))
 }
 
-/// What `validation start` and `stop` have set, else what the task's file says.
-fn wanted_mode(wanted: Option<&Validation>, file: Option<ValidationMode>) -> Option<String> {
+/// Returns the validation mode in effect. `validation start` and `validation stop` override the task file.
+fn wanted_mode(commanded: Option<&Validation>, file: Option<ValidationMode>) -> Option<String> {
     let file = file.map(|mode| mode.as_str().to_owned());
-    match wanted.map(Validation::stage) {
+    match commanded.map(Validation::stage) {
         Some(Stage::Stopped) => None,
         Some(Stage::Running) => {
-            let asked = wanted.map(|w| w.mode.clone()).filter(|mode| !mode.is_empty());
-            Some(asked.or(file).unwrap_or_else(|| ValidationMode::Full.as_str().to_owned()))
+            let requested = commanded.map(|w| w.mode.clone()).filter(|mode| !mode.is_empty());
+            Some(requested.or(file).unwrap_or_else(|| ValidationMode::Full.as_str().to_owned()))
         }
         _ => file,
     }
@@ -80,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_count_more_than_the_file() {
+    fn commands_override_the_task_file() {
         let desired = |stage: Stage, mode: &str| Validation {
             stage: stage.into(),
             mode: mode.into(),

@@ -1,6 +1,6 @@
 //! `validation start, stop, status, show-error, ignore-error, resolve-error, clear-error, update`.
 //!
-//! What a command changes is committed; what it shows comes from the workers' reports.
+//! Changes are committed through Raft. Results are read from the workers' reports.
 use chrono::DateTime;
 use dm_proto::{
     config::ValidationMode,
@@ -25,10 +25,10 @@ use super::{
 };
 use crate::{context::LeaderContext, problem::Problem, status::ObservedSource};
 
-/// Cluster version from which on every master knows the commands.
+/// The first cluster version that supports the commands.
 const SINCE: u64 = 6;
 
-/// Has workers compare the rows that change from now on, or from a time on.
+/// Starts validating the rows that change from now on, or from the requested start time.
 pub async fn start(
     ctx: LeaderContext,
     request: StartValidationRequest,
@@ -38,12 +38,14 @@ pub async fn start(
     let mode = request.mode.as_ref().map(|Mode::ModeValue(mode)| mode.as_str());
     if let Some(mode) = mode.filter(|mode| ValidationMode::parse(mode).is_none()) {
         return Err(Code::ValidatorModeInvalid
-            .error(format!("mode `{mode}` is not `full` or `fast`"))
+            .error(format!("validation mode `{mode}` is not `full` or `fast`"))
             .into());
     }
     let time = request.start_time.as_ref().map(|StartTime::StartTimeValue(time)| time.as_str());
     if let Some(time) = time.filter(|time| !is_time(time)) {
-        return Err(Code::StartTimeInvalid.error(format!("`--start-time {time}` is not a time")).into());
+        return Err(Code::StartTimeInvalid
+            .error(format!("`--start-time {time}` is not a time of the form `YYYY-MM-DD hh:mm:ss`"))
+            .into());
     }
     let mut tasks = chosen_tasks(ctx, &request.task_name, &request.sources)?;
     if request.task_name.is_empty() {
@@ -51,16 +53,23 @@ pub async fn start(
     }
     for task in &tasks {
         if !task.syncs {
-            let message =
-                format!("task {} does not follow the binlog: there is nothing to validate", task.name);
+            let message = format!(
+                "cannot validate task {}: validation compares the rows in the binlog, which this task \
+                 does not replicate",
+                task.name
+            );
             return Err(Code::InvalidOperation.error(message).into());
         }
         let running: Vec<&str> =
             task.sources.iter().filter(|s| s.mode.is_some()).map(|s| s.id.as_str()).collect();
-        // An earlier attempt of a repeated call may have started it.
+        // An earlier attempt of this call may have started the validation.
         if (mode.is_some() || time.is_some()) && !running.is_empty() && !ctx.call.is_repeated() {
-            let message = format!("the validation of {} runs at {}", task.name, running.join(", "));
-            let remedy = format!("Please execute `dmctl validation stop {}` first.", shell_word(&task.name));
+            let message = format!(
+                "cannot change the mode or start time: validation of task {} is already running on {}",
+                task.name,
+                running.join(", ")
+            );
+            let remedy = format!("Run `dmctl validation stop {}` first.", shell_word(&task.name));
             return Err(Code::ValidationRuns.error(message).with_workaround(remedy).into());
         }
     }
@@ -73,12 +82,12 @@ pub async fn start(
             start_time: time.unwrap_or_default().to_owned(),
         };
         ctx.propose_step(Body::SetValidation(set)).await?;
-        info!(task = %task.name, ?mode, start_time = ?time, "validation is started");
+        info!(task = %task.name, ?mode, start_time = ?time, "started validation");
     }
     Ok(StartValidationResponse { result: true, msg: "success".to_owned(), sources: Vec::new() })
 }
 
-/// Stops the validation; its results stay.
+/// Stops validation and keeps its results.
 pub async fn stop(
     ctx: LeaderContext,
     request: StopValidationRequest,
@@ -100,12 +109,12 @@ pub async fn stop(
             ..SetValidation::default()
         };
         ctx.propose_step(Body::SetValidation(set)).await?;
-        info!(task = %task.name, "validation is stopped");
+        info!(task = %task.name, "stopped validation");
     }
     Ok(StopValidationResponse { result: true, msg: "success".to_owned(), sources: Vec::new() })
 }
 
-/// The progress and results of the validation.
+/// Returns the progress and results of a task's validation, per source and per table.
 pub async fn status(
     ctx: LeaderContext,
     request: GetValidationStatusRequest,
@@ -113,21 +122,25 @@ pub async fn status(
     let filter = match pb::Stage::try_from(request.filter_status) {
         Ok(filter @ (pb::Stage::InvalidStage | pb::Stage::Running | pb::Stage::Stopped)) => filter,
         _ => {
-            let msg = "the stage of a table is `running` or `stopped`".to_owned();
+            let msg = "the table stage filter must be `running` or `stopped`".to_owned();
             return Ok(GetValidationStatusResponse { msg, ..Default::default() });
         }
     };
-    let Reports { reports, away } = last_reports(&ctx, &request.task_name).await?;
-    let mut answer = GetValidationStatusResponse { result: away.is_empty(), msg: away, ..Default::default() };
+    let Reports { reports, away: unavailable } = last_reports(&ctx, &request.task_name).await?;
+    let mut response = GetValidationStatusResponse {
+        result: unavailable.is_empty(),
+        msg: unavailable,
+        ..Default::default()
+    };
     for (source, report) in &reports {
-        answer.validators.push(validation_status(&request.task_name, source, report));
-        answer.table_statuses.extend(validated_tables(source, report));
+        response.validators.push(validation_status(&request.task_name, source, report));
+        response.table_statuses.extend(validated_tables(source, report));
     }
-    answer.table_statuses.retain(|t| filter == pb::Stage::InvalidStage || t.stage == filter as i32);
-    Ok(answer)
+    response.table_statuses.retain(|t| filter == pb::Stage::InvalidStage || t.stage == filter as i32);
+    Ok(response)
 }
 
-/// The rows that differ.
+/// Lists the rows in which validation found a difference.
 pub async fn errors(
     ctx: LeaderContext,
     request: GetValidationErrorRequest,
@@ -143,23 +156,25 @@ pub async fn errors(
             return Ok(GetValidationErrorResponse { msg, ..Default::default() });
         }
     };
-    let Reports { reports, away } = last_reports(&ctx, &request.task_name).await?;
-    let mut answer = GetValidationErrorResponse { result: away.is_empty(), msg: away, ..Default::default() };
+    let Reports { reports, away: unavailable } = last_reports(&ctx, &request.task_name).await?;
+    let mut response =
+        GetValidationErrorResponse { result: unavailable.is_empty(), msg: unavailable, ..Default::default() };
     for (source, report) in &reports {
         let rows = report.rows.iter().map(|row| row_error(source, row, date(row.found_at_ms)));
-        answer
+        response
             .error
             .extend(rows.filter(|r| wanted == ValidateErrorState::InvalidErr || r.status == wanted as i32));
-        let there = report.errors_new + report.errors_ignored + report.errors_resolved;
-        let left_out = there.saturating_sub(report.rows.len() as u64);
-        if left_out > 0 {
-            answer.msg.push_str(&format!("{left_out} older errors of {source} are not shown; "));
+        let total = report.errors_new + report.errors_ignored + report.errors_resolved;
+        let omitted = total.saturating_sub(report.rows.len() as u64);
+        if omitted > 0 {
+            response.msg.push_str(&format!("{omitted} older errors of {source} are not shown; "));
         }
     }
-    Ok(answer)
+    Ok(response)
 }
 
-/// Commits what a person has decided about errors. The worker that runs the task writes it to the target.
+/// Marks validation errors as ignored or resolved, or clears them. The task's worker later stores the
+/// decision on the target.
 pub async fn judge(
     ctx: LeaderContext,
     request: OperateValidationErrorRequest,
@@ -170,11 +185,15 @@ pub async fn judge(
         Ok(ValidationErrOp::IgnoreErrOp) => RowVerdictKind::VerdictIgnore,
         Ok(ValidationErrOp::ResolveErrOp) => RowVerdictKind::VerdictResolve,
         Ok(ValidationErrOp::ClearErrOp) => RowVerdictKind::VerdictClear,
-        _ => return Err(Code::InvalidOperation.error("errors are ignored, resolved or cleared").into()),
+        _ => {
+            return Err(Code::InvalidOperation
+                .error("the operation on validation errors must be ignore, resolve or clear")
+                .into());
+        }
     };
     let task = &request.task_name;
-    let Reports { reports, away } = last_reports(ctx, task).await?;
-    let done = OperateValidationErrorResponse { result: away.is_empty(), msg: away };
+    let Reports { reports, away: unavailable } = last_reports(ctx, task).await?;
+    let done = OperateValidationErrorResponse { result: unavailable.is_empty(), msg: unavailable };
     if reports.is_empty() {
         return Ok(done);
     }
@@ -182,16 +201,17 @@ pub async fn judge(
     let last = reports.iter().map(|(_, report)| report.last_error).max().unwrap_or(0);
     let (first, last) = match request.is_all_error {
         _ if last == 0 && reports.iter().any(|(_, report)| report.error.is_some()) => {
-            let error = Code::ValidationWaits
-                .error(format!("task {task} does not run: its errors are not known now"));
+            let error = Code::ValidationWaits.error(format!(
+                "the validation errors of task {task} are unavailable because the task is not running"
+            ));
             return Err(error.into());
         }
         true if last == 0 => return Ok(done),
         true => (1, last),
         false if request.err_id == 0 || request.err_id > last => {
-            let message = format!("task {task} has no error {}", request.err_id);
+            let message = format!("task {task} has no validation error with ID {}", request.err_id);
             let remedy =
-                format!("Please take an id that `dmctl validation show-error {}` shows.", shell_word(task));
+                format!("Use an ID from the output of `dmctl validation show-error {}`.", shell_word(task));
             return Err(Code::RowErrorUnknown.error(message).with_workaround(remedy).into());
         }
         false => (request.err_id, request.err_id),
@@ -202,14 +222,14 @@ pub async fn judge(
     Ok(done)
 }
 
-/// `validation update`: sets the binlog position up to which rows are validated before a schema is changed.
+/// Sets the cutover position, up to which rows are validated before a schema change (`validation update`).
 pub async fn update(
     ctx: LeaderContext,
     request: UpdateValidationRequest,
 ) -> Result<UpdateValidationResponse, Problem> {
     ctx.requires(SINCE)?;
     if request.binlog_pos.is_empty() == request.binlog_gtid.is_empty() {
-        let message = "either `--cutover-binlog-pos` or `--cutover-binlog-gtid` is needed";
+        let message = "specify exactly one of `--cutover-binlog-pos` and `--cutover-binlog-gtid`";
         return Err(Code::InvalidOperation.error(message).into());
     }
     let chosen = chosen_tasks(&ctx, &request.task_name, &request.sources)?;
@@ -226,14 +246,16 @@ pub async fn update(
     Ok(UpdateValidationResponse { result: true, msg: String::new(), sources })
 }
 
-/// What workers have said of a task's validation.
+/// The workers' reports on the validation of a task.
 struct Reports {
-    /// By source, where it runs or has run.
+    /// The report of each source on which validation is running or has run.
     reports: Vec<(String, ValidationReport)>,
-    /// The sources whose workers are not there, in DM's words; empty where all are.
+    /// DM's message for the sources that have no live worker. Empty if there are none.
     away: String,
 }
 
+/// Collects the last validation reports of task `name`, with the operator's pending decisions applied. Fails
+/// if validation was never started.
 async fn last_reports(ctx: &LeaderContext, name: &str) -> Result<Reports, Problem> {
     if name.is_empty() {
         return Err(Code::InvalidOperation.error("task name should be specified").into());
@@ -241,13 +263,13 @@ async fn last_reports(ctx: &LeaderContext, name: &str) -> Result<Reports, Proble
     let chosen = chosen_tasks(ctx, name, &[])?;
     let sources: Vec<ChosenSource> = chosen.into_iter().flat_map(|t| t.sources).collect();
     first_reports(ctx, &sources.iter().map(|s| s.id.clone()).collect()).await?;
-    let (mut reports, mut away) = (Vec::new(), String::new());
+    let (mut reports, mut unavailable) = (Vec::new(), String::new());
     for source in sources {
         let observed = ctx
             .state(|state| ObservedSource::capture(ctx, state, &source.id))
             .filter(|observed| observed.is_alive);
         if observed.is_none() && source.was_started {
-            away.push_str(&format!("{} relevant worker-client not found; ", source.id));
+            unavailable.push_str(&format!("{} relevant worker-client not found; ", source.id));
             continue;
         }
         let report =
@@ -262,8 +284,10 @@ async fn last_reports(ctx: &LeaderContext, name: &str) -> Result<Reports, Proble
         match (report.and_then(|r| r.validation.as_ref()), source.mode.or(known.then(String::new))) {
             (Some(report), _) => reports.push((source.id.clone(), judged(report, &verdicts))),
             (None, Some(mode)) => {
-                let error = Code::ValidationWaits
-                    .error(format!("task {name} does not follow the binlog of {} now", source.id));
+                let error = Code::ValidationWaits.error(format!(
+                    "validation is waiting because task {name} is not replicating the binlog of source {}",
+                    source.id
+                ));
                 let report = ValidationReport {
                     stage: stage.into(),
                     mode,
@@ -275,15 +299,16 @@ async fn last_reports(ctx: &LeaderContext, name: &str) -> Result<Reports, Proble
             (None, None) => {}
         }
     }
-    if reports.is_empty() && away.is_empty() {
+    if reports.is_empty() && unavailable.is_empty() {
         let message = format!("validator not found for task {name}");
-        let remedy = format!("Please execute `dmctl validation start {}`.", shell_word(name));
+        let remedy = format!("Run `dmctl validation start {}`.", shell_word(name));
         return Err(Code::ValidatorNotFound.error(message).with_workaround(remedy).into());
     }
-    Ok(Reports { reports, away })
+    Ok(Reports { reports, away: unavailable })
 }
 
-/// `YYYY-MM-DD hh:mm:ss`, with a blank or `T`, and perhaps a zone.
+/// Returns true if `text` has the form `YYYY-MM-DD hh:mm:ss`, with a space or `T` and an optional zone.
+/// Checks only the syntax.
 fn is_time(text: &str) -> bool {
     let (Some(local), Some(zone)) = (text.get(..19), text.get(19..)) else { return false };
     let fits = local.chars().zip("dddd-dd-dd?dd:dd:dd".chars()).all(|(c, f)| match f {
@@ -297,7 +322,7 @@ fn is_time(text: &str) -> bool {
     fits && (zone.is_empty() || zone == "Z" || offset)
 }
 
-/// `2022-05-01 12:00:00` in UTC.
+/// Formats a Unix time in milliseconds as `2022-05-01 12:00:00` in UTC.
 fn date(ms: u64) -> String {
     let time = i64::try_from(ms).ok().and_then(DateTime::from_timestamp_millis);
     time.map(|time| time.format("%Y-%m-%d %H:%M:%S").to_string()).unwrap_or_default()
@@ -308,7 +333,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times() {
+    fn times_are_checked_and_formatted() {
         for good in ["2026-11-25 16:45:00", "2026-11-25T16:45:00Z", "2026-11-25T16:45:00+01:30"] {
             assert!(is_time(good), "{good}");
         }

@@ -1,4 +1,4 @@
-//! Waits until workers report that they do what has been committed.
+//! Waits until the workers' reports confirm a committed change.
 use std::time::Duration;
 
 use dm_proto::{
@@ -13,56 +13,59 @@ use tokio::time::Instant;
 use super::rows::{bad, good, row, worker_errors};
 use crate::{context::LeaderContext, leader::Observation, problem::Problem};
 
-/// What a worker is expected to report of one subtask.
+/// The report that confirms a change of one subtask.
 #[derive(Clone, Debug)]
 pub enum Expected {
-    /// This start, and this resume of it, runs or has finished.
+    /// The subtask is running or has finished, after the given start and resume.
     Running {
-        /// Start that is meant.
+        /// Identifies the start.
         revision: u64,
-        /// Resume that is meant.
+        /// Identifies the resume.
         resume_serial: u64,
     },
-    /// Its worker has got this resume, whether it succeeds or not.
+    /// The worker has received the resume, whether or not it succeeds.
     Received {
-        /// Start that is meant.
+        /// Identifies the start.
         revision: u64,
-        /// Resume that is meant.
+        /// Identifies the resume.
         resume_serial: u64,
     },
-    /// It is paused.
+    /// The subtask is paused.
     Paused {
-        /// Start that is meant.
+        /// Identifies the start.
         revision: u64,
     },
-    /// The owner has carried out the assignment of this log index and has no such subtask any more.
+    /// The owner has applied the assignment of this log index and has released the subtask.
     Stopped {
         /// Log index of the command.
         index: u64,
-        /// The only process that could write when the command was given; `None` when that was not certain. When another process answers, the
-        /// former one may not have learned that the task is stopped.
+        /// The only process that could write when the command was committed, if that was certain. If another
+        /// process confirms the stop, the previous one may still be running the task.
         writer: Option<Binding>,
     },
 }
 
-/// One row per source, in order; each waits until it is as expected, has failed, or the deadline has passed.
+/// Waits until the subtask on each source reports as expected, fails, or exceeds `wait_timeout`. Returns one
+/// result per source, in order.
 pub async fn wait_for(
     ctx: &LeaderContext,
     task: &str,
     expected: Vec<(String, Expected)>,
-    deadline: Duration,
+    wait_timeout: Duration,
 ) -> Result<Vec<CommonWorkerResponse>, Problem> {
-    let until = Instant::now() + deadline;
-    let waits = expected.iter().map(|(source, expected)| wait_for_one(ctx, task, source, expected, until));
+    let deadline = Instant::now() + wait_timeout;
+    let waits = expected.iter().map(|(source, expected)| wait_for_one(ctx, task, source, expected, deadline));
     join_all(waits).await.into_iter().collect()
 }
 
+/// Waits for the expected report of one subtask. Gives up at `deadline`, or when the source has had no worker
+/// for one lease.
 async fn wait_for_one(
     ctx: &LeaderContext,
     task: &str,
     source: &str,
     expected: &Expected,
-    until: Instant,
+    deadline: Instant,
 ) -> Result<CommonWorkerResponse, Problem> {
     let mut observed = ctx.leader.workers.changes();
     let mut unbound_since: Option<Instant> = None;
@@ -89,16 +92,17 @@ async fn wait_for_one(
                 }
             }
         }
-        if now >= until {
+        if now >= deadline {
             let error = Error::new(Code::StageNotReached, "fail to get expected result");
             return Ok(bad(error.to_string(), source, &worker));
         }
-        // Time changes the worker's condition without an observation, so it is checked at each tick.
-        let tick = (now + Duration::from_millis(100)).min(until);
+        // A lease expires without a notification, so poll as well.
+        let tick = (now + Duration::from_millis(100)).min(deadline);
         let _ = tokio::time::timeout_at(tick, observed.changed()).await;
     }
 }
 
+/// Returns the result for the source if the worker's last report settles the wait, otherwise `None`.
 fn judge(
     observation: &Observation,
     ctx: &LeaderContext,
@@ -154,16 +158,17 @@ fn judge(
 
 fn may_arrive(errors: &[ProcessError]) -> String {
     format!(
-        "stopped, but the target was lost while a transaction was being committed: it may still arrive there, until the \
-         target has ended the connection. {}",
+        "stopped, but the connection to the target was lost during a commit: the transaction may still be \
+         applied until the target closes that connection. {}",
         worker_errors(errors)
     )
 }
 
+/// Returns the warning that a previous worker may not know that the task has stopped.
 fn not_told(writer: Option<&Binding>) -> String {
-    let who = writer.map_or("a former worker".to_owned(), |b| format!("the former worker {}", b.worker));
+    let who = writer.map_or("a previous worker".to_owned(), |b| format!("the previous worker {}", b.worker));
     format!(
-        "stopped, but {who} of this source could not be told: unless its process has ended, it may go on writing to the \
-         target until a master reaches it again, or `master-loss-grace` is over"
+        "stopped, but {who} of this source could not be notified: if its process is still running, it may \
+         keep writing to the target until a master reaches it or `master-loss-grace` expires"
     )
 }

@@ -7,7 +7,7 @@ use crate::{
     node::Node,
 };
 
-/// Runs until this master stops leading.
+/// Keeps the workers' assignments up to date until this master stops leading.
 pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let end = leader.end.clone();
     tokio::select! {
@@ -17,14 +17,15 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     end.cancelled().await;
 }
 
+/// Recomputes and publishes the assignments each time that a log entry is applied.
 async fn assign(node: &Node, leader: &LeaderState) {
     let grace = node.settings.timing.master_loss_grace;
     let mut applied = node.consensus.applied();
     loop {
         applied.mark_unchanged();
-        let begun = Instant::now();
+        let started = Instant::now();
         let assignments = node.state(|state, index| Assignments::new(state, index, grace));
-        let cost = begun.elapsed();
+        let cost = started.elapsed();
         leader.assignments.send_replace(Arc::new(assignments));
         tokio::time::sleep(pause_after(cost)).await;
         if applied.changed().await.is_err() {

@@ -1,4 +1,5 @@
-//! Spreads the sources evenly after restarts: one at a time, and only while everything runs undisturbed.
+//! Rebalances the sources after worker restarts. It moves one source at a time, and only while the cluster is
+//! stable.
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -21,10 +22,11 @@ use crate::{
 };
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// A source that was moved, or could not be, rests for this time: nothing is passed to and fro.
+/// A source is not moved for this long after an attempt to move it, so that it does not bounce between
+/// workers.
 const REST: Duration = Duration::from_secs(3600);
 
-/// Runs until this master stops leading.
+/// Rebalances the sources until this master stops leading, unless automatic balancing is disabled.
 pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let end = leader.end.clone();
     tokio::select! {
@@ -33,62 +35,67 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     }
 }
 
+/// Executes the next planned move whenever the cluster has been stable for `balance-after`.
 async fn balance(node: &Arc<Node>, leader: &LeaderState) {
     let after = node.settings.timing.balance_after;
     let mut tick = tokio::time::interval(CHECK_EVERY.min(after));
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (mut calm, mut rests) = (Calm::default(), BTreeMap::new());
+    let (mut stability, mut last_attempts) = (Calm::default(), BTreeMap::new());
     loop {
         tick.tick().await;
         let now = Instant::now();
-        rests.retain(|_, at| now.duration_since(*at) < REST);
-        let (wanted, quiet) = node.state(|state, _| {
-            let wanted = wanted(state, leader, &rests, now);
+        last_attempts.retain(|_, at| now.duration_since(*at) < REST);
+        let (wanted, stable_for) = node.state(|state, _| {
+            let wanted = wanted(state, leader, &last_attempts, now);
             let trouble = if wanted.is_some() { disturbance(state, leader, now) } else { None };
             if let Some(trouble) = &trouble {
-                debug!(%trouble, "the sources are not spread now");
+                debug!(%trouble, "rebalancing is postponed");
             }
-            let quiet = calm.observe(state, trouble.is_some() || wanted.is_none(), now);
-            (wanted, quiet)
+            let stable_for = stability.observe(state, trouble.is_some() || wanted.is_none(), now);
+            (wanted, stable_for)
         });
-        let Some(wanted) = wanted.filter(|_| quiet >= after) else { continue };
+        let Some(wanted) = wanted.filter(|_| stable_for >= after) else { continue };
         let Move { source_id, from, to } = &wanted;
         match carry_out(node, &wanted).await {
-            Ok(true) => info!(source = %source_id, %from, %to, "the source was moved to spread the load"),
+            Ok(true) => info!(source = %source_id, %from, %to, "moved the source to balance the workers"),
             Ok(false) => continue,
             Err(problem) => {
-                info!(source = %source_id, %from, %to, ?problem, "the source stays, although its worker has more than others")
+                info!(source = %source_id, %from, %to, ?problem, "cannot move the source to balance the workers")
             }
         }
-        rests.insert(wanted.source_id, now);
+        last_attempts.insert(wanted.source_id, now);
     }
 }
 
-/// The next move. What a person has moved stays so: a worker gets sources only if its process has started since then.
+/// Plans the next move. To respect manual transfers, only workers that started after the last
+/// `transfer-source` receive sources.
 fn wanted(
     state: &State,
     leader: &LeaderState,
-    rests: &BTreeMap<String, Instant>,
+    last_attempts: &BTreeMap<String, Instant>,
     now: Instant,
 ) -> Option<Move> {
-    let by_hand = moved_by_hand_at(state).map(|at| Duration::from_millis(now_ms().saturating_sub(at)));
+    let manual_move_age =
+        moved_by_hand_at(state).map(|at| Duration::from_millis(now_ms().saturating_sub(at)));
     let receivers = leader.workers.live(now).into_iter().filter(|name| {
         let started = leader.workers.get(name).and_then(|observation| observation.started);
-        by_hand.is_none_or(|ago| started.is_some_and(|at| now.duration_since(at) < ago))
+        manual_move_age.is_none_or(|ago| started.is_some_and(|at| now.duration_since(at) < ago))
     });
     let receivers: BTreeSet<String> = receivers.collect();
     if receivers.is_empty() {
         return None;
     }
     let reports = leader.workers.reports();
-    // Its relay log would have to be written anew, and the source may not have all of it any more.
+    // The new worker would have to download the relay log again, and the source may have purged part of the
+    // binlog.
     let with_relay = owner_reports(state, &reports).filter(|source| source.relay.is_some());
-    let mut stays: BTreeSet<String> = with_relay.map(|source| source.source_id.clone()).collect();
-    stays.extend(rests.keys().cloned());
-    stays.extend(leader.unreachable.sources());
-    next_move(state, &receivers, &stays)
+    let mut pinned: BTreeSet<String> = with_relay.map(|source| source.source_id.clone()).collect();
+    pinned.extend(last_attempts.keys().cloned());
+    pinned.extend(leader.unreachable.sources());
+    next_move(state, &receivers, &pinned)
 }
 
+/// Returns why no source should be moved now, or `None` if the cluster is stable.
 fn disturbance(state: &State, leader: &LeaderState, now: Instant) -> Option<String> {
     match leader.reserved.sources().first() {
         Some(id) => Some(format!("source {id} is being moved")),
@@ -96,14 +103,15 @@ fn disturbance(state: &State, leader: &LeaderState, now: Instant) -> Option<Stri
     }
 }
 
-/// False if something has changed since the move was decided.
-async fn carry_out(node: &Arc<Node>, wanted: &Move) -> Result<bool, Problem> {
-    let Move { source_id, from, to } = wanted;
+/// Transfers the source as planned. Returns false without moving it if the cluster has changed since the move
+/// was planned.
+async fn carry_out(node: &Arc<Node>, planned: &Move) -> Result<bool, Problem> {
+    let Move { source_id, from, to } = planned;
     let ctx = LeaderContext::open(node).await?;
     let _lock = lock_source(&ctx, source_id).await?;
     let incarnation = check_worker(&ctx, source_id, to).await?;
-    let is_there = ctx.binding(source_id).is_some_and(|binding| binding.worker == *from);
-    if !is_there || ctx.state(|state| disturbance(state, &ctx.leader, Instant::now())).is_some() {
+    let owner_unchanged = ctx.binding(source_id).is_some_and(|binding| binding.worker == *from);
+    if !owner_unchanged || ctx.state(|state| disturbance(state, &ctx.leader, Instant::now())).is_some() {
         return Ok(false);
     }
     hand_over(&ctx, source_id, to, incarnation, EventCause::Balanced).await.map(|_| true)

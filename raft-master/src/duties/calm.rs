@@ -1,4 +1,4 @@
-//! Whether everything runs undisturbed, and since when.
+//! Decides whether the cluster is stable enough for rebalancing, and measures for how long it has been.
 use std::{
     collections::BTreeMap,
     time::{Duration, Instant},
@@ -9,7 +9,7 @@ use dm_state::{Condition, State, Subtask, shard_locks};
 
 use crate::leader::{WorkerReport, owner_reports};
 
-/// What changes with every binding, start and new process.
+/// Values that change with every new binding, task start and worker process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Seen {
     epochs: u64,
@@ -17,7 +17,7 @@ struct Seen {
     processes: Vec<u64>,
 }
 
-/// Measures how long nothing has happened.
+/// Measures for how long the cluster has been stable.
 #[derive(Debug, Default)]
 pub struct Calm {
     seen: Seen,
@@ -25,14 +25,15 @@ pub struct Calm {
 }
 
 impl Calm {
-    /// For how long the cluster has been calm; `trouble` ends it, and so does any change of who does what.
-    pub fn observe(&mut self, state: &State, trouble: bool, now: Instant) -> Duration {
+    /// Returns for how long the cluster has been stable. The timer restarts if `is_unstable` is true, or if a
+    /// source was bound, a task started or a worker restarted.
+    pub fn observe(&mut self, state: &State, is_unstable: bool, now: Instant) -> Duration {
         let seen = Seen {
             epochs: state.epoch_counter,
             starts: state.revision_counter,
             processes: state.workers.values().map(|w| w.incarnation).collect(),
         };
-        if trouble || seen != self.seen {
+        if is_unstable || seen != self.seen {
             self.seen = seen;
             self.since = None;
         }
@@ -40,34 +41,37 @@ impl Calm {
     }
 }
 
-/// The first reason to leave everything where it is.
+/// Returns the first reason why the cluster is not stable, such as an offline worker, a running load or a
+/// shard DDL lock.
 pub fn trouble(
     state: &State,
     reports: &[WorkerReport],
     condition: impl Fn(&str) -> Condition,
 ) -> Option<String> {
-    // One that has left has said so, and is no trouble.
+    // Ignore workers that have shut down gracefully.
     let mut workers = state.workers.iter().filter(|(_, worker)| worker.incarnation != 0);
     if let Some((name, _)) = workers.find(|(name, _)| condition(name) != Condition::Live) {
         return Some(format!("dm-worker {name} is not online"));
     }
-    let of: BTreeMap<&str, &SourceReport> =
+    let by_source: BTreeMap<&str, &SourceReport> =
         owner_reports(state, reports).map(|source| (source.source_id.as_str(), source)).collect();
     for id in state.sources.keys() {
-        let Some(source) = of.get(id.as_str()).filter(|source| source.error.is_none()) else {
-            return Some(format!("source {id} has no worker that reaches it"));
+        let Some(source) = by_source.get(id.as_str()).filter(|source| source.error.is_none()) else {
+            return Some(format!("source {id} has no worker that can connect to it"));
         };
         for (task, subtask) in state.tasks_of(id) {
             let report = source.subtasks.iter().find(|s| s.task == *task);
             if !is_calm(subtask, report) {
-                return Some(format!("task {task} on source {id} does not just follow the binlog"));
+                return Some(format!("task {task} on source {id} is not replicating normally"));
             }
         }
     }
     let lock = shard_locks(state, "").into_iter().next();
-    lock.map(|lock| format!("shards of `{}`.`{}` differ by a DDL", lock.schema, lock.table))
+    lock.map(|lock| format!("a shard DDL is pending on `{}`.`{}`", lock.schema, lock.table))
 }
 
+/// Returns true if the subtask was never started, or has no errors and is replicating, finished or paused on
+/// request.
 fn is_calm(subtask: &Subtask, report: Option<&SubtaskReport>) -> bool {
     if subtask.desired == Stage::Stopped {
         return true;
@@ -115,9 +119,9 @@ mod tests {
     }
 
     #[test]
-    fn only_a_binlog_that_is_followed_without_errors_is_calm() {
+    fn only_error_free_replication_is_stable() {
         let state = state();
-        let look = |change: fn(&mut SourceReport), condition| {
+        let check = |change: fn(&mut SourceReport), condition| {
             let subtask = SubtaskReport {
                 task: "t".into(),
                 task_revision: 1,
@@ -135,9 +139,9 @@ mod tests {
             let report = Arc::new(Report { sources: vec![source], ..Default::default() });
             trouble(&state, &[WorkerReport { worker: "w".into(), incarnation: 5, report }], |_| condition)
         };
-        assert_eq!(look(|_| {}, Condition::Live), None);
-        assert_eq!(look(|s| s.subtasks[0].set_stage(Stage::Finished), Condition::Live), None);
-        assert!(look(|_| {}, Condition::Dead).is_some() && look(|_| {}, Condition::Unknown).is_some());
+        assert_eq!(check(|_| {}, Condition::Live), None);
+        assert_eq!(check(|s| s.subtasks[0].set_stage(Stage::Finished), Condition::Live), None);
+        assert!(check(|_| {}, Condition::Dead).is_some() && check(|_| {}, Condition::Unknown).is_some());
         for change in [
             (|s| s.epoch = 2) as fn(&mut SourceReport),
             |s| s.error = Some(ProcessError::default()),
@@ -147,12 +151,12 @@ mod tests {
             |s| s.subtasks[0].set_stage(Stage::Paused),
             |s| s.subtasks[0].errors = vec![ProcessError::default()],
         ] {
-            assert!(look(change, Condition::Live).is_some());
+            assert!(check(change, Condition::Live).is_some());
         }
     }
 
     #[test]
-    fn every_change_begins_the_quiet_time_anew() {
+    fn every_change_restarts_the_timer() {
         let (mut state, mut calm, start) = (state(), Calm::default(), Instant::now());
         let at = |s| start + Duration::from_secs(s);
         assert_eq!(calm.observe(&state, false, at(0)), Duration::ZERO);

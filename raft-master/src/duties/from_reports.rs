@@ -1,4 +1,4 @@
-//! Commands that the leader commits because of what a source's owner has reported.
+//! Derives Raft commands from the reports of the worker that owns a source.
 use dm_proto::{
     raft::{DropVerdicts, RemoveOperator, SetMeta, SetShards, command::Body},
     worker::{MetaStage, SourceReport, SubtaskReport},
@@ -7,10 +7,12 @@ use dm_state::{SHARDS_SINCE, State, Subtask};
 
 use crate::leader::shards_too_large;
 
-/// Cluster version from which on a start takes over what another cluster has left at the target.
+/// The first cluster version in which a starting task adopts the meta rows that another cluster left on the
+/// target.
 const ADOPTS_SINCE: u64 = 7;
 
-/// The commands that a report about one source leads to and that are not committed yet. None has more than `max_command` bytes.
+/// Returns the commands that the report on one source requires and that are not committed yet. No command
+/// exceeds `max_command` bytes.
 pub fn commands_from(state: &State, source: &SourceReport, max_command: usize) -> Vec<Body> {
     let mut commands = Vec::new();
     for subtask in &source.subtasks {
@@ -25,7 +27,8 @@ pub fn commands_from(state: &State, source: &SourceReport, max_command: usize) -
     commands
 }
 
-/// The next stage of the meta rows, if the worker asks for it.
+/// Returns the command that advances the subtask's [`MetaStage`] by one step, if the worker requests that
+/// step.
 fn meta_stage(
     state: &State,
     stored: &Subtask,
@@ -52,7 +55,7 @@ fn meta_stage(
     })
 }
 
-/// Removes error operators that the worker has applied.
+/// Returns the commands that remove the binlog operators that the worker has applied.
 fn consumed_operators(
     stored: &Subtask,
     source: &SourceReport,
@@ -68,7 +71,8 @@ fn consumed_operators(
     })
 }
 
-/// Removes verdicts about rows that the worker has written to the target.
+/// Returns the command that removes the operator's decisions on validation errors once the worker has stored
+/// them on the target.
 fn written_verdicts(stored: &Subtask, source: &SourceReport, subtask: &SubtaskReport) -> Option<Body> {
     let written = &subtask.validation.as_ref()?.verdicts_done;
     let verdicts = &stored.validation.as_ref()?.verdicts;
@@ -82,7 +86,7 @@ fn written_verdicts(stored: &Subtask, source: &SourceReport, subtask: &SubtaskRe
     })
 }
 
-/// Stores merged tables that have changed, or a DDL to which a shard has come.
+/// Returns the command that stores changed shard definitions or a DDL statement that a shard has reached.
 fn changed_shards(
     state: &State,
     stored: &Subtask,
@@ -92,7 +96,7 @@ fn changed_shards(
 ) -> Option<Body> {
     let reported = subtask.shards.as_ref().filter(|_| state.cluster_version >= SHARDS_SINCE)?;
     let shards = stored.shards.as_ref();
-    // Reports leave out tables that the state has already, and have them again once they change.
+    // A report omits the tables while the replicated state has their current definitions.
     let complete = reported.whole || shards.is_some_and(|shards| shards.digest() == reported.digest);
     let changed = complete && !shards.is_some_and(|shards| shards.has(reported));
     (changed && shards_too_large(reported, max_command).is_none()).then(|| {
@@ -119,7 +123,7 @@ mod tests {
     use super::*;
     use crate::leader::{WorkerReport, owner_reports};
 
-    /// The commands that follow from a report of worker `w`.
+    /// Returns the commands that a report of worker `w` requires.
     fn commands(state: &State, incarnation: u64, report: Report) -> Vec<Body> {
         let reports = [WorkerReport { worker: "w".into(), incarnation, report: Arc::new(report) }];
         owner_reports(state, &reports).flat_map(|source| commands_from(state, source, usize::MAX)).collect()
@@ -137,7 +141,7 @@ mod tests {
         Report { sources: vec![source], ..Default::default() }
     }
 
-    /// Process 5 of worker `w` has source `s` with epoch 1 and its task `t`.
+    /// Returns a state in which incarnation 5 of worker `w` owns source `s` with epoch 1 and runs task `t`.
     fn bound() -> State {
         let mut state = State::default();
         let (name, source_id, task) = ("w".to_owned(), "s".to_owned(), "t".to_owned());
@@ -175,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_consumed_operator_is_removed_once_and_only_for_the_present_owner() {
+    fn an_applied_operator_is_removed_once_and_only_for_the_current_owner() {
         let mut state = bound();
         let operator = ErrorOperator {
             kind: OperatorKind::OperatorSkip.into(),

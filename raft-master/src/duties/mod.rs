@@ -22,10 +22,10 @@ use tracing::{error, info, warn};
 
 use crate::{leader::LeaderState, node::Node};
 
-/// Duties that have not ended after this time are aborted.
+/// Duties are aborted if they have not stopped after this time.
 const END_DEADLINE: Duration = Duration::from_secs(2);
 
-/// Pause before duties that have failed are started again.
+/// The delay before the duties are restarted after a failure.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// Runs the duties whenever this master leads, until the process stops.
@@ -39,7 +39,7 @@ pub async fn run(node: Arc<Node>) {
         tokio::select! {
             () = node.stopping.cancelled() => return,
             changed = leadership.changed() => if changed.is_err() { return },
-            // A duty has failed while this master leads, so they are started again.
+            // A duty failed while this master still leads. Restart all duties.
             () = tokio::time::sleep(AGAIN), if now.is_leader => {}
         }
     }
@@ -51,6 +51,7 @@ async fn term_over(term: u64, leadership: &mut watch::Receiver<Leadership>) {
     let _ = leadership.wait_for(|l| !l.is_leader || l.term != term).await;
 }
 
+/// Starts the duties for `term`. Stops them when the term ends, a duty fails or the process shuts down.
 async fn lead(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<Leadership>) {
     let cluster_id = tokio::select! {
         () = node.stopping.cancelled() => return,
@@ -58,7 +59,7 @@ async fn lead(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<Leade
         id = prepare(node) => match id { Some(id) => id, None => return },
     };
     if let Err(error) = node.state(|state, _| node.settings.vault.check_key(state)) {
-        error!(%error, "this master can't lead and gives up leadership until it is started again");
+        error!(%error, "this master cannot lead and steps down until it is restarted");
         return step_down(node).await;
     }
     node.metrics.start_leader.inc();
@@ -77,40 +78,41 @@ async fn lead(node: &Arc<Node>, term: u64, mut leadership: watch::Receiver<Leade
     tokio::select! {
         () = node.stopping.cancelled() => {}
         () = term_over(term, &mut leadership) => {}
-        // No duty ends before it is told to, so all are started again.
-        ended = duties.join_next() => error!(?ended, "a duty of the leader ended by itself"),
+        // Duties run until they are cancelled, so this is a failure. The caller restarts all of them.
+        ended = duties.join_next() => error!(?ended, "a leader duty stopped unexpectedly"),
     }
     leader.end.cancel();
     node.leader.send_replace(None);
     let joined = tokio::time::timeout(END_DEADLINE, async { while duties.join_next().await.is_some() {} });
     if joined.await.is_err() {
-        warn!(term, "duties of the leader did not end in time and are aborted");
+        warn!(term, "timed out waiting for the leader duties to stop, aborting them");
         duties.shutdown().await;
     }
-    info!(term, "the duties of the leader have ended");
+    info!(term, "stopped the leader duties");
 }
 
 /// Gives up leadership until this process is started again.
 async fn step_down(node: &Node) {
     node.consensus.stand_for_election(false);
     if let Err(error) = node.consensus.transfer_leader(None).await {
-        warn!(%error, "no other master has taken leadership over");
+        warn!(%error, "cannot transfer leadership to another master");
     }
 }
 
-/// Waits until the state contains everything that was committed before this term, and the cluster has its id.
+/// Waits until all entries of earlier terms are applied and the cluster ID is committed. Returns the ID, or
+/// `None` if leadership is lost.
 async fn prepare(node: &Arc<Node>) -> Option<String> {
     loop {
         match node.consensus.read_barrier().await {
             Ok(_) => {}
             Err(ReadError::NoQuorum(reason)) => {
                 let heartbeat_ms = node.settings.consensus.heartbeat.as_millis();
-                warn!(%reason, heartbeat_ms, "leading, but no majority confirms it within three times `heartbeat-interval`");
+                warn!(%reason, heartbeat_ms, "no quorum confirmed this leader within three times `heartbeat-interval`");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
             Err(error) => {
-                info!(%error, "not the leader any more");
+                info!(%error, "lost leadership");
                 return None;
             }
         }
@@ -124,7 +126,7 @@ async fn prepare(node: &Arc<Node>) -> Option<String> {
         };
         let init = InitCluster { cluster_id, cluster_version: known_version() };
         if let Err(problem) = node.propose(Body::InitCluster(init)).await {
-            warn!(?problem, "the cluster id could not be committed yet");
+            warn!(?problem, "cannot commit the cluster ID, retrying");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }

@@ -1,12 +1,13 @@
-//! Pauses between the rounds of a duty that reads the whole state, so that it does not take a whole core.
+//! Throttles duties that scan the whole state, so that they do not occupy a CPU core.
 use std::time::Duration;
 
 /// The pause is this many times as long as the round.
 const TIMES: u32 = 9;
-/// A round may take long on a busy machine; that must not delay a failover.
+/// Caps the pause, because a slow round on a busy machine must not delay a failover.
 const LONGEST: Duration = Duration::from_millis(50);
 
-/// The pause after a round that took `round`. The next round handles everything that changes meanwhile.
+/// Returns how long a duty sleeps after a round that took `round`. The next round handles all changes made in
+/// between.
 pub fn pause_after(round: Duration) -> Duration {
     (round * TIMES).min(LONGEST)
 }

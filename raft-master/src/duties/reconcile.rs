@@ -1,4 +1,5 @@
-//! Commits the commands that follow from the observed state of the workers: bindings of sources, and what their reports ask for.
+//! Reconciles the replicated state with the observed state of the workers. It binds sources and commits what
+//! the reports request.
 use std::{
     fmt::{self, Write},
     sync::Arc,
@@ -18,16 +19,16 @@ use crate::{
     problem::Problem,
 };
 
-/// Time resolution of leases.
+/// How often leases are checked.
 const TICK: Duration = Duration::from_millis(50);
-/// When this process was not running for longer than this, the silence of workers says nothing.
+/// If this process was suspended for longer than this, missing heartbeats do not show that a worker has
+/// failed.
 const OWN_PAUSE: Duration = Duration::from_millis(1000);
-/// Proposals at a time.
 const IN_FLIGHT: usize = 32;
-/// Characters of a command that are logged.
+/// Commands are truncated to this length in the log.
 const LOGGED_CHARS: usize = 300;
 
-/// Runs until this master stops leading.
+/// Runs the scheduler until this master stops leading.
 pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let end = leader.end.clone();
     tokio::select! {
@@ -37,6 +38,8 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     end.cancelled().await;
 }
 
+/// Plans and commits commands after each tick, worker message and applied log entry. Backs off after a failed
+/// commit.
 async fn reconcile(node: &Node, leader: &LeaderState) {
     let mut observed = leader.workers.changes();
     let mut applied = node.consensus.applied();
@@ -54,7 +57,7 @@ async fn reconcile(node: &Node, leader: &LeaderState) {
         if now.duration_since(last_round) > OWN_PAUSE + backoff {
             warn!(
                 pause_ms = now.duration_since(last_round).as_millis(),
-                "this process was not running for a while"
+                "this process was stalled, restarting the worker leases"
             );
             leader.workers.restart_leases(now);
         }
@@ -74,7 +77,8 @@ async fn reconcile(node: &Node, leader: &LeaderState) {
     }
 }
 
-/// The commands that have to be committed now; none has more than `max_command` bytes.
+/// Returns the commands that the scheduler and the workers' reports require now. No command exceeds
+/// `max_command` bytes.
 fn decide(state: &State, leader: &LeaderState, now: Instant, max_command: usize) -> Vec<Body> {
     leader.workers.set_registered(state, now);
     let mut liveness = leader.workers.liveness(now);
@@ -94,27 +98,27 @@ fn decide(state: &State, leader: &LeaderState, now: Instant, max_command: usize)
     commands
 }
 
-/// The beginning of a command, for the log: some have megabytes.
+/// Formats the start of a command for the log. A complete command can be several megabytes long.
 fn beginning(body: &Body) -> String {
-    struct Beginning(String);
-    impl Write for Beginning {
+    struct BoundedWriter(String);
+    impl Write for BoundedWriter {
         fn write_str(&mut self, text: &str) -> fmt::Result {
             self.0.extend(text.chars().take(LOGGED_CHARS));
             if self.0.len() < LOGGED_CHARS { Ok(()) } else { Err(fmt::Error) }
         }
     }
-    let mut beginning = Beginning(String::new());
-    match write!(beginning, "{body:?}") {
-        Ok(()) => beginning.0,
-        Err(_) => beginning.0 + " ..",
+    let mut writer = BoundedWriter(String::new());
+    match write!(writer, "{body:?}") {
+        Ok(()) => writer.0,
+        Err(_) => writer.0 + " ..",
     }
 }
 
-/// Commits the commands; true when all succeeded.
+/// Commits the commands concurrently and logs the outcomes. Returns true if all of them succeeded.
 async fn act(node: &Node, leader: &LeaderState, commands: Vec<Body>) -> bool {
     let proposals = commands.into_iter().map(|body| async move { (node.propose(body.clone()).await, body) });
     let outcomes: Vec<_> = stream::iter(proposals).buffer_unordered(IN_FLIGHT).collect().await;
-    let mut fine = true;
+    let mut all_succeeded = true;
     for (outcome, body) in outcomes {
         match (outcome, body) {
             (Ok(done), Body::Bind(bind)) => {
@@ -126,26 +130,26 @@ async fn act(node: &Node, leader: &LeaderState, commands: Vec<Body>) -> bool {
                 }
             }
             (Ok(_), Body::Unbind(unbind)) => {
-                warn!(source = %unbind.source_id, "the source is taken from its worker, which now runs a version that can't read its checkpoints");
+                warn!(source = %unbind.source_id, "unbound the source because its worker runs a version that cannot read its checkpoints");
             }
             (Ok(_), Body::SetWorkerFormat(set)) => {
-                info!(worker = %set.name, format = set.checkpoint_format, "the worker's checkpoint format is recorded");
+                info!(worker = %set.name, format = set.checkpoint_format, "recorded the checkpoint format of the worker");
             }
             (Ok(_), Body::WorkerGone(gone)) => info!(worker = %gone.name, "worker has left"),
             (Ok(_), Body::SetMeta(meta)) => {
-                info!(task = %meta.task, source = %meta.source_id, meta = meta.meta, "meta stage is committed");
+                info!(task = %meta.task, source = %meta.source_id, meta = meta.meta, "committed the meta stage");
             }
             (Ok(_), Body::RemoveOperator(done)) => {
-                info!(task = %done.task, source = %done.source_id, operator = done.id, "error operator is consumed");
+                info!(task = %done.task, source = %done.source_id, operator = done.id, "removed an applied binlog operator");
             }
             (Ok(_), _) => {}
-            (Err(Problem::NotLeader), _) => fine = false,
+            (Err(Problem::NotLeader), _) => all_succeeded = false,
             (Err(problem), body) => {
                 let command = beginning(&body);
-                warn!(?problem, %command, "a command of the leader was not carried out");
-                fine = false;
+                warn!(?problem, %command, "cannot commit a scheduler command");
+                all_succeeded = false;
             }
         }
     }
-    fine
+    all_succeeded
 }

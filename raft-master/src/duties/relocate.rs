@@ -1,4 +1,4 @@
-//! Moves a source that its worker does not reach to one that does.
+//! Moves a source to another worker if only its current worker cannot connect to it.
 use std::{
     collections::BTreeSet,
     sync::Arc,
@@ -20,12 +20,13 @@ use crate::{
 };
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
-/// Sources for which a worker is searched at once.
+/// The number of sources for which another worker is sought concurrently.
 const AT_ONCE: usize = 8;
-/// Workers that try to reach the source in one search. A database that is down need not be tried from all.
+/// The number of workers that probe the source in one search. If the database is down, there is no point in
+/// trying all of them.
 const ASKED: usize = 3;
 
-/// Runs until this master stops leading.
+/// Relocates unreachable sources until this master stops leading.
 pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let end = leader.end.clone();
     tokio::select! {
@@ -34,6 +35,7 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     }
 }
 
+/// Seeks another worker for each source that has been unreachable for the duration of a lease.
 async fn relocate(node: &Arc<Node>, leader: &LeaderState) {
     let mut tick = tokio::time::interval(CHECK_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -49,12 +51,12 @@ async fn relocate(node: &Arc<Node>, leader: &LeaderState) {
         }
         match LeaderContext::open(node).await {
             Ok(ctx) => stream::iter(due).for_each_concurrent(AT_ONCE, |id| search(&ctx, id)).await,
-            Err(problem) => warn!(?problem, "no other worker is searched for sources that are not reached"),
+            Err(problem) => warn!(?problem, "cannot search for other workers for the unreachable sources"),
         }
     }
 }
 
-/// Sources that their owners do not reach now. (A target that is not reached is no error of a source.)
+/// Returns the sources to which their workers cannot connect. An unreachable target does not count.
 fn unreachable(node: &Node, leader: &LeaderState) -> BTreeSet<String> {
     let reports = leader.workers.reports();
     node.state(|state, _| {
@@ -63,12 +65,13 @@ fn unreachable(node: &Node, leader: &LeaderState) -> BTreeSet<String> {
     })
 }
 
+/// Probes the source from a few other workers, and transfers it to the first that can connect.
 async fn search(ctx: &LeaderContext, source_id: String) {
     let _lock = match lock_source(ctx, &source_id).await {
         Ok(lock) => lock,
-        Err(error) => return info!(source = %source_id, %error, "no other worker is searched now"),
+        Err(error) => return info!(source = %source_id, %error, "postponed the search for another worker"),
     };
-    // It may be reached again, or have moved, since the search was decided.
+    // The source may have recovered or moved since the search was scheduled.
     if !unreachable(&ctx.node, &ctx.leader).contains(&source_id) {
         return;
     }
@@ -90,22 +93,27 @@ async fn search(ctx: &LeaderContext, source_id: String) {
         };
         match moving.await {
             Ok(false) => {
-                return info!(source = %source_id, %owner, "the source is reached again, and stays");
+                return info!(source = %source_id, %owner, "the source is reachable again and stays on its worker");
             }
             Ok(true) => {
-                warn!(source = %source_id, %owner, %worker, "the source was moved to a worker that reaches it");
-                let remark = format!("it was moved here since dm-worker {owner} did not reach it, and stays");
+                warn!(source = %source_id, %owner, %worker, "moved the source to a worker that can connect to it");
+                let remark = format!(
+                    "the source was moved to this worker because dm-worker {owner} could not connect to it, \
+                 and will not be moved again"
+                );
                 return ctx.leader.unreachable.searched(&source_id, true, remark, Instant::now());
             }
             Err(Problem::Refused(error)) => {
-                info!(source = %source_id, %worker, %error, "this worker does not reach the source either");
+                info!(source = %source_id, %worker, %error, "the candidate worker cannot connect to the source either");
             }
-            Err(problem) => return warn!(source = %source_id, ?problem, "the source could not be moved"),
+            Err(problem) => return warn!(source = %source_id, ?problem, "cannot move the source"),
         }
     }
     let remark = match others.is_empty() {
-        true => "there is no other dm-worker to ask".to_owned(),
-        false => format!("dm-worker {} can't use it either, so it stays", others.join(", ")),
+        true => "no other dm-worker is available to take the source".to_owned(),
+        false => {
+            format!("the source was not moved because dm-worker {} cannot use it either", others.join(", "))
+        }
     };
     ctx.leader.unreachable.searched(&source_id, false, remark, Instant::now());
 }

@@ -21,42 +21,45 @@ use crate::{
     node::Node,
 };
 
-/// Pauses between attempts to reach a worker: short at first, so that a restart is noticed within the restart grace.
+/// The delays between connection attempts. They start short, so that a restart is detected within the restart
+/// grace period.
 const RETRY: [Duration; 3] =
     [Duration::from_millis(50), Duration::from_millis(100), Duration::from_millis(500)];
-/// Largest message of a worker: reports are whole.
+/// The size limit of a session message. It is large because reports and assignments are complete, not
+/// incremental.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 20;
-/// How often messages that could not be sent are tried again.
+/// How often the session retries messages that it could not queue.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The session with one worker process. It is opened again and again until this master stops leading or another process registers.
+/// The session with one worker process. It reconnects until this master stops leading or another process
+/// registers under the same name.
 pub struct Session {
     /// This master.
     pub node: Arc<Node>,
-    /// Its state as the leader.
+    /// The state of the current leader term.
     pub leader: Arc<LeaderState>,
     /// Name of the worker.
     pub worker: String,
-    /// `host:port`.
+    /// The worker's `host:port`.
     pub address: String,
-    /// The process.
+    /// Identifies the worker process.
     pub incarnation: u64,
-    /// Ends the task.
+    /// Stops the session.
     pub end: CancellationToken,
 }
 
 /// Why a stream ended.
 enum Ended {
-    /// The session has to end.
+    /// The session was cancelled.
     Told,
-    /// The connection broke, or the worker was silent.
+    /// The connection failed or timed out.
     Lost(String),
-    /// Another process answers at the address.
+    /// A process with this other incarnation responded at the address.
     Replaced(u64),
 }
 
 impl Session {
-    /// Runs until told to end.
+    /// Keeps a stream to the worker open until the session is cancelled.
     pub async fn run(self) {
         let end = self.end.clone();
         tokio::select! {
@@ -69,7 +72,7 @@ impl Session {
     async fn dial_for_ever(&self) {
         let mut failures = 0_usize;
         loop {
-            // A leader without a majority must not tell workers anything.
+            // A leader without a quorum must not send anything to workers.
             if !self.node.consensus.quorum_fresh() {
                 tokio::time::sleep(RETRY[0]).await;
                 continue;
@@ -81,13 +84,14 @@ impl Session {
             if failures > 0 {
                 tokio::time::sleep(RETRY[(failures / 8).min(RETRY.len() - 1)]).await;
             } else {
-                // A stream that ended is tried again at once: refusal is the proof that the process is gone.
+                // Reconnect immediately after a stream ends, because a refused connection proves that the
+                // process has exited.
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
         }
     }
 
-    /// One connection; true when the worker reported on it.
+    /// Connects to the worker and runs one stream. Returns true if the worker sent a report on it.
     async fn attempt(&self, failures: usize) -> bool {
         let (workers, worker) = (&self.leader.workers, &self.worker);
         let settings = &self.node.settings;
@@ -95,23 +99,23 @@ impl Session {
             Ok(channel) => match self.talk(channel).await {
                 (reported, Ended::Told) => reported,
                 (reported, Ended::Lost(reason)) => {
-                    // A worker may refuse this leader for long, so only some attempts are logged.
+                    // A worker can reject this leader for a long time, so only some attempts are logged.
                     if reported || failures.is_multiple_of(60) {
                         warn!(%worker, %reason, "session with worker lost");
                     } else {
-                        debug!(%worker, %reason, "no session with worker");
+                        debug!(%worker, %reason, "cannot open a session with the worker");
                     }
                     workers.lost(worker, self.incarnation);
                     reported
                 }
                 (_, Ended::Replaced(other)) => {
-                    debug!(%worker, other, "another process answers for the worker");
+                    debug!(%worker, other, "another process responds at the worker's address");
                     workers.gone(worker, self.incarnation, Instant::now());
                     false
                 }
             },
             Err(error @ DialError::Refused(_)) => {
-                debug!(%worker, %error, "worker process is gone");
+                debug!(%worker, %error, "worker process has exited");
                 workers.gone(worker, self.incarnation, Instant::now());
                 false
             }
@@ -123,6 +127,8 @@ impl Session {
         }
     }
 
+    /// Opens a stream and runs it to its end. Returns whether the worker sent a report, and why the stream
+    /// ended.
     async fn talk(&self, channel: Channel) -> (bool, Ended) {
         let mut client = WorkerSessionClient::new(channel.clone())
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
@@ -133,7 +139,9 @@ impl Session {
         self.send_assignment(&down, &mut sent);
         let opening = client.session(ReceiverStream::new(outgoing));
         let stream = match tokio::time::timeout(self.node.settings.timing.liveness.lease, opening).await {
-            Err(_) => return (false, Ended::Lost("the worker did not open the session in time".into())),
+            Err(_) => {
+                return (false, Ended::Lost("timed out waiting for the worker to open the session".into()));
+            }
             Ok(Err(status)) => return (false, Ended::Lost(status.to_string())),
             Ok(Ok(response)) => response.into_inner(),
         };
@@ -143,6 +151,8 @@ impl Session {
         (reported, ended)
     }
 
+    /// Sends assignments, binlog end requests and pings, and records the worker's messages, until the stream
+    /// ends. Sets `reported` when a report arrives.
     async fn converse(
         &self,
         mut up: Streaming<Up>,
@@ -168,7 +178,7 @@ impl Session {
                                 let uptime = Duration::from_millis(hello.uptime_ms);
                                 let started = last_up.checked_sub(uptime).filter(|_| !uptime.is_zero());
                                 self.leader.workers.started(&self.worker, self.incarnation, started);
-                                // Of the process that says it: another one may answer at the address.
+                                // Use the sender's incarnation, because another process may respond at this address.
                                 self.leader.workers.told_format(&self.worker, message.incarnation, checkpoint_format(hello));
                                 if hello.answers_questions {
                                     self.leader.workers.answers(&self.worker, self.incarnation, Arc::clone(&questions));
@@ -176,9 +186,10 @@ impl Session {
                             }
                             _ => {}
                         }
-                        // A worker that does not answer pings does not receive anything: its reports don't renew the lease.
-                        let lives = sent.unanswered().unwrap_or(last_up);
-                        if let Some(ended) = self.receive(message, lives, reported) {
+                        // A worker that does not respond to pings receives nothing, so its reports must not
+                        // renew the lease.
+                        let alive_at = sent.unanswered().unwrap_or(last_up);
+                        if let Some(ended) = self.receive(message, alive_at, reported) {
                             return ended;
                         }
                     }
@@ -200,22 +211,25 @@ impl Session {
             }
             let lease = self.node.settings.timing.liveness.lease;
             if last_up.elapsed() > lease {
-                return Ended::Lost("the worker has been silent for a lease".into());
+                return Ended::Lost("the worker sent no message within the lease timeout".into());
             }
             if sent.unanswered().is_some_and(|at| at.elapsed() > lease) {
                 return Ended::Lost(
-                    "the worker sends reports, and has not answered a ping for a lease".into(),
+                    "the worker sends reports but has not responded to a ping within the lease timeout"
+                        .into(),
                 );
             }
         }
     }
 
+    /// Records a message of the worker and renews its lease as of `now`. Returns the reason if the stream
+    /// must be closed.
     fn receive(&self, message: Up, now: Instant, reported: &mut bool) -> Option<Ended> {
         if message.incarnation != self.incarnation {
             return Some(Ended::Replaced(message.incarnation));
         }
         let report = match message.body {
-            // Does not renew the lease: the worker may belong to another cluster.
+            // A hello does not renew the lease, because the worker may belong to another cluster.
             Some(up::Body::Hello(hello)) => return self.check_hello(hello.seen.unwrap_or_default()),
             Some(up::Body::Report(report)) => {
                 *reported = true;
@@ -227,16 +241,22 @@ impl Session {
         None
     }
 
+    /// Returns a reason to close the stream if the worker belongs to another cluster or has seen a later
+    /// leader.
     fn check_hello(&self, seen: Authority) -> Option<Ended> {
         let worker = &self.worker;
-        let ours = seen.cluster_id == self.leader.cluster_id;
-        if !ours && !seen.cluster_id.is_empty() && !self.leader.former_clusters.contains(&seen.cluster_id) {
-            return Some(Ended::Lost(format!("it belongs to another cluster, {}", seen.cluster_id)));
+        let same_cluster = seen.cluster_id == self.leader.cluster_id;
+        if !same_cluster
+            && !seen.cluster_id.is_empty()
+            && !self.leader.former_clusters.contains(&seen.cluster_id)
+        {
+            return Some(Ended::Lost(format!("the worker belongs to another cluster, {}", seen.cluster_id)));
         }
-        if ours && seen.term > self.leader.term {
+        if same_cluster && seen.term > self.leader.term {
             return Some(Ended::Lost(format!(
-                "it has seen the leader of a later term, {}; if no other master leads, this one was restored from a backup and \
-                 needs `dm-master recover --from DIR --force-new-cluster` (docs/recovery.md)",
+                "the worker has seen the leader of a later term, {}; if no other master leads, this \
+                 master was restored from a backup and needs `dm-master recover --from DIR \
+                 --force-new-cluster` (docs/recovery.md)",
                 seen.term
             )));
         }
@@ -244,7 +264,7 @@ impl Session {
         None
     }
 
-    /// Sends the assignment if it has changed. What can't be sent now is tried again at the next tick.
+    /// Sends the worker's assignment if it has changed. If the queue is full, the next tick retries.
     fn send_assignment(&self, down: &mpsc::Sender<Down>, sent: &mut StreamState) {
         if !self.node.consensus.quorum_fresh() {
             return;
@@ -254,7 +274,8 @@ impl Session {
         if index == sent.computed {
             return;
         }
-        // Without an assignment another process has registered, and this session is about to end.
+        // There is no assignment if another process has registered. This session is then about to be
+        // cancelled.
         let Some(own) = assignments.of(&self.worker, self.incarnation) else { return };
         let workers = &self.leader.workers;
         if sent.assignment.as_ref() == Some(own) {
@@ -277,8 +298,9 @@ impl Session {
         };
         let bytes = message.encoded_len();
         if bytes > MAX_MESSAGE_BYTES {
-            // It would break the session, and the sources would move to the next worker and break its session. So the worker keeps its former
-            // assignment, and commands that wait for the new one time out.
+            // An oversized message would break the session, and the sources would fail over and break the
+            // next worker's session too. The worker therefore keeps its previous assignment, and commands
+            // that wait for the new one time out.
             sent.computed = index;
             sent.revision = index;
             if sent.too_large != bytes {
@@ -297,7 +319,7 @@ impl Session {
         }
     }
 
-    /// What can't be sent now is tried again at the next tick.
+    /// Sends the pending requests for binlog end positions. If the queue is full, the next tick retries.
     fn send_questions(&self, down: &mpsc::Sender<Down>, sent: &StreamState, questions: &Questions) {
         let Some(question) = questions.open().filter(|_| sent.revision > 0) else { return };
         let body = Some(down::Body::Question(question.clone()));
@@ -306,13 +328,14 @@ impl Session {
         }
     }
 
+    /// Sends a ping if one is due, the worker has an assignment and this leader has a quorum.
     fn send_ping(&self, down: &mpsc::Sender<Down>, sent: &mut StreamState) {
         let due = sent.ping_due(self.node.settings.timing.ping);
         if !due || sent.revision == 0 || !self.node.consensus.quorum_fresh() {
             return;
         }
         let ping = Ping { id: sent.next_ping() };
-        // With the revision of the last assignment: the worker would have to write a greater one to its disk.
+        // Reuse the revision of the last assignment, because the worker would have to persist a higher one.
         let message = Down {
             authority: Some(self.leader.authority(sent.revision)),
             body: Some(down::Body::Ping(ping)),
@@ -323,16 +346,20 @@ impl Session {
     }
 }
 
-/// Two released versions do not tell it. Format 2 began together with the answers to questions.
+/// Returns the checkpoint format that the worker writes. Two releases do not report it, but format 2 was
+/// introduced together with `answers_questions`.
 fn checkpoint_format(hello: &Hello) -> u32 {
     match hello.checkpoint_format {
         0 if hello.answers_questions => 2,
         0 => 1,
-        told => told,
+        format => format,
     }
 }
 
 fn too_large(bytes: usize) -> dm_proto::error::Error {
-    let message = format!("the assignment has {bytes} bytes, and a message may have {MAX_MESSAGE_BYTES}");
+    let message = format!(
+        "cannot send the worker its sources and tasks: their configuration has {bytes} bytes, and the limit \
+     is {MAX_MESSAGE_BYTES} bytes"
+    );
     Code::AssignmentTooLarge.error(message)
 }

@@ -12,14 +12,15 @@ use tracing::{info, warn};
 use super::session;
 use crate::{leader::LeaderState, node::Node};
 
-/// A session belongs to one process at one address.
+/// The worker process and address that a session connects to.
 #[derive(Clone, PartialEq, Eq)]
 struct Peer {
     address: String,
     incarnation: u64,
 }
 
-/// Runs until this master stops leading; all session tasks have ended when it returns.
+/// Starts and cancels sessions as workers register and leave. Returns when this master has stopped leading
+/// and all sessions have ended.
 pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let mut applied = node.consensus.applied();
     let mut running: BTreeMap<String, (Peer, CancellationToken)> = BTreeMap::new();
@@ -34,11 +35,11 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
             peers.collect::<BTreeMap<_, _>>()
         });
         running.retain(|name, (peer, end)| {
-            let stays = registered.get(name) == Some(peer);
-            if !stays {
+            let is_current = registered.get(name) == Some(peer);
+            if !is_current {
                 end.cancel();
             }
-            stays
+            is_current
         });
         for (name, peer) in registered {
             if running.contains_key(&name) {
@@ -61,7 +62,7 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
             () = leader.end.cancelled() => break,
             changed = applied.changed() => if changed.is_err() { break },
             Some(ended) = tasks.join_next() => if let Err(error) = ended {
-                // Which one is not known, so all sessions are opened again.
+                // The error does not identify the session, so restart all of them.
                 warn!(%error, "a session task failed");
                 running.values().for_each(|(_, end)| end.cancel());
                 running.clear();

@@ -1,4 +1,4 @@
-//! What a session has sent on its present stream, and what the worker has answered.
+//! Tracks what a session has sent on its current stream and which pings the worker has acknowledged.
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -10,32 +10,31 @@ use crate::leader::WorkerAssignment;
 pub struct StreamState {
     /// The assignment that was sent last.
     pub assignment: Option<Arc<WorkerAssignment>>,
-    /// The worker keeps the configurations that it was sent.
+    /// Whether the worker caches the configurations that it has received.
     pub keeps_configs: bool,
-    /// Revision of the last assignment, sent or too large; 0 = none yet.
+    /// The revision of the last assignment that was sent or found too large, or 0 if there was none.
     pub revision: u64,
-    /// Bytes of the last assignment, when it could not be sent.
+    /// The size of the last assignment if it was too large to send, otherwise 0.
     pub too_large: usize,
     /// Log index of the state whose assignment was handled last.
     pub computed: u64,
     pings: u64,
     last_ping: Option<Instant>,
-    /// The oldest ping without an answer.
+    /// The ID and send time of the oldest unacknowledged ping.
     open: Option<(u64, Instant)>,
 }
 
 impl StreamState {
-    /// Whether it is time for the next ping.
-    pub fn ping_due(&self, every: Duration) -> bool {
-        self.last_ping.is_none_or(|at| at.elapsed() >= every)
+    /// Returns true if no ping was sent within `interval`.
+    pub fn ping_due(&self, interval: Duration) -> bool {
+        self.last_ping.is_none_or(|at| at.elapsed() >= interval)
     }
 
-    /// The id that the next ping has.
     pub fn next_ping(&self) -> u64 {
         self.pings + 1
     }
 
-    /// A ping was sent.
+    /// Records that a ping was sent.
     pub fn pinged(&mut self) {
         self.pings += 1;
         let now = Instant::now();
@@ -43,15 +42,16 @@ impl StreamState {
         self.open.get_or_insert((self.pings, now));
     }
 
-    /// The worker has answered this ping.
+    /// Records that the worker has acknowledged ping `id`.
     pub fn answered(&mut self, id: u64) {
         if self.open.is_some_and(|(open, _)| id >= open) {
-            // A later one may be on its way: then the next ping starts the count.
+            // A later ping may be in flight. The timer then restarts with the next ping.
             self.open = None;
         }
     }
 
-    /// When the oldest ping without an answer was sent. A worker that does not receive anything may still send reports.
+    /// Returns when the oldest unacknowledged ping was sent. This detects a worker that still sends reports
+    /// but receives nothing.
     pub fn unanswered(&self) -> Option<Instant> {
         self.open.map(|(_, at)| at)
     }
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_ping_without_an_answer_counts() {
+    fn the_oldest_unacknowledged_ping_is_tracked() {
         let mut sent = StreamState::default();
         assert!(sent.ping_due(Duration::from_secs(1)) && sent.unanswered().is_none());
         sent.pinged();
@@ -71,7 +71,7 @@ mod tests {
         sent.pinged();
         assert_eq!(sent.unanswered(), first);
         sent.answered(0);
-        assert_eq!(sent.unanswered(), first, "an answer of nothing that is open");
+        assert_eq!(sent.unanswered(), first, "the pong matches no pending ping");
         sent.answered(1);
         assert!(sent.unanswered().is_none());
         sent.pinged();

@@ -10,7 +10,7 @@ use crate::{leader::LeaderState, node::Node};
 /// Time between two checks while a voter runs an earlier version.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-/// Runs until this master stops leading.
+/// Raises the cluster version as soon as possible, then idles until this master stops leading.
 pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     let end = leader.end.clone();
     tokio::select! {
@@ -22,22 +22,23 @@ pub async fn run(node: Arc<Node>, leader: Arc<LeaderState>) {
     end.cancelled().await;
 }
 
+/// Raises the cluster version to the lowest version of all voters, until it reaches this master's version.
 async fn raise(node: &Node) {
     let mut logged = String::new();
     loop {
-        let present = node.state(|state, _| state.cluster_version);
-        if present >= known_version() {
+        let current = node.state(|state, _| state.cluster_version);
+        if current >= known_version() {
             return;
         }
-        let hindrance = match node.consensus.least_version().await {
-            Ok((version, _)) if version > present => {
+        let blocker = match node.consensus.least_version().await {
+            Ok((version, _)) if version > current => {
                 let version = version.min(known_version());
                 match node.propose(Body::RaiseVersion(RaiseVersion { version })).await {
                     Ok(_) => {
                         info!(
-                            from = present,
+                            from = current,
                             to = version,
-                            "every master runs a later version, so the cluster's version is raised"
+                            "raised the cluster version because all masters are upgraded"
                         );
                         continue;
                     }
@@ -47,9 +48,9 @@ async fn raise(node: &Node) {
             Ok((_, name)) => format!("{name} runs an earlier version"),
             Err(unanswered) => unanswered,
         };
-        if logged != hindrance {
-            info!(version = present, %hindrance, "the cluster's version is not raised yet");
-            logged = hindrance;
+        if logged != blocker {
+            info!(version = current, hindrance = %blocker, "cannot raise the cluster version yet");
+            logged = blocker;
         }
         tokio::time::sleep(CHECK_EVERY).await;
     }

@@ -1,6 +1,8 @@
-//! What the leaders have seen in the last hours: lag and speed of each subtask, moves of sources, and since when something is as it is.
+//! The recent history of the cluster: the lag and throughput of each subtask, source moves, and the start
+//! times of states and findings.
 //!
-//! It is observed, not wanted, so it is not in Raft. Followers copy it from the leader, and it is lost only when all masters are down at once.
+//! The history is observed state, so it is not stored in Raft. Followers copy it from the leader, and it is
+//! lost only if all masters are down at the same time.
 
 mod samples;
 mod store;

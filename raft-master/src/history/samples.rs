@@ -1,24 +1,24 @@
-//! Lag and speed of one subtask over time: recent samples as they were taken, older ones by the minute.
+//! The lag and throughput of one subtask over time. Older samples are downsampled to one per minute.
 use std::collections::VecDeque;
 
-/// Between two samples.
+/// The time between two samples.
 pub const STEP_MS: u64 = 2000;
-/// Samples are kept as they are for this time.
+/// How long samples are kept at full resolution.
 const FINE_MS: u64 = 15 * MINUTE_MS;
 const MINUTE_MS: u64 = 60_000;
-/// And by the minute for this one.
+/// How long the per-minute samples are kept.
 const KEPT_MS: u64 = 24 * 60 * MINUTE_MS;
 
-/// One moment, or a stretch that begins there.
+/// A measurement at `at_ms`, or the aggregate of an interval that starts then.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sample {
     pub at_ms: u64,
-    /// Negative: not known.
+    /// Negative if the lag is unknown.
     pub lag_seconds: i32,
     pub rows_per_second: u32,
 }
 
-/// At most some 1,900 samples of 16 bytes, the oldest first.
+/// A time series of at most about 1,900 samples of 16 bytes, in chronological order.
 #[derive(Debug, Default)]
 pub struct Samples {
     minutes: VecDeque<Sample>,
@@ -26,7 +26,8 @@ pub struct Samples {
 }
 
 impl Samples {
-    /// Adds the newest one. Those that claim to be later give way: a clock was set back, or another leader has seen that time.
+    /// Appends a sample. Drops samples that are not older, which exist if a clock was set back or another
+    /// leader recorded that period.
     pub fn push(&mut self, sample: Sample) {
         for samples in [&mut self.minutes, &mut self.fine] {
             samples.truncate(samples.partition_point(|known| known.at_ms < sample.at_ms));
@@ -40,32 +41,34 @@ impl Samples {
         self.minutes.drain(..expired);
     }
 
-    /// Those of `from_ms..=now_ms`, merged to about `points` (0: not merged), and the longest step between them that is no gap.
+    /// Returns the samples since `from_ms`, downsampled to about `points` unless that is 0. Also returns the
+    /// largest distance between samples that is not a gap.
     pub fn read(&self, from_ms: u64, now_ms: u64, points: u32) -> (Vec<Sample>, u64) {
         let all = self.minutes.iter().chain(&self.fine);
         let samples: Vec<Sample> = all.filter(|sample| sample.at_ms >= from_ms).copied().collect();
         let has_minutes = self.minutes.back().is_some_and(|last| last.at_ms >= from_ms);
         let step_ms = if has_minutes { MINUTE_MS } else { STEP_MS };
         let span_ms = samples.first().map_or(0, |first| now_ms.saturating_sub(first.at_ms));
-        match span_ms.checked_div(points.into()).filter(|stretch_ms| *stretch_ms > STEP_MS) {
-            Some(stretch_ms) => (merged(&samples, stretch_ms), step_ms.max(stretch_ms)),
+        match span_ms.checked_div(points.into()).filter(|interval_ms| *interval_ms > STEP_MS) {
+            Some(interval_ms) => (merged(&samples, interval_ms), step_ms.max(interval_ms)),
             None => (samples, step_ms),
         }
     }
 }
 
-/// One sample for each stretch. A peak of the lag must not vanish in a mean.
-fn merged(samples: &[Sample], stretch_ms: u64) -> Vec<Sample> {
-    let stretches = samples.chunk_by(|a, b| a.at_ms / stretch_ms == b.at_ms / stretch_ms);
-    let merge = |stretch: &[Sample]| {
-        let rows: u64 = stretch.iter().map(|sample| u64::from(sample.rows_per_second)).sum();
+/// Merges the samples of each interval into one, with the mean throughput and the maximum lag, so that peaks
+/// stay visible.
+fn merged(samples: &[Sample], interval_ms: u64) -> Vec<Sample> {
+    let buckets = samples.chunk_by(|a, b| a.at_ms / interval_ms == b.at_ms / interval_ms);
+    let merge = |bucket: &[Sample]| {
+        let rows: u64 = bucket.iter().map(|sample| u64::from(sample.rows_per_second)).sum();
         Some(Sample {
-            at_ms: stretch.first()?.at_ms,
-            lag_seconds: stretch.iter().map(|sample| sample.lag_seconds).max()?,
-            rows_per_second: u32::try_from(rows / stretch.len() as u64).ok()?,
+            at_ms: bucket.first()?.at_ms,
+            lag_seconds: bucket.iter().map(|sample| sample.lag_seconds).max()?,
+            rows_per_second: u32::try_from(rows / bucket.len() as u64).ok()?,
         })
     };
-    stretches.filter_map(merge).collect()
+    buckets.filter_map(merge).collect()
 }
 
 #[cfg(test)]

@@ -6,23 +6,22 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::samples::{Sample, Samples};
 
-/// Subtasks with samples, of 30 KB each.
+/// The number of subtasks that have samples. Each series takes 30 KB.
 const MAX_SERIES: usize = 1000;
-/// Events that are kept.
 const MAX_EVENTS: usize = 1000;
 
-/// A hand-over that has begun.
+/// A planned source move that has started.
 #[derive(Clone, Debug)]
 pub struct Announced {
-    /// Why.
+    /// The reason for the move.
     pub cause: EventCause,
     /// The caller; empty for the leader itself.
     pub who: String,
-    /// When.
+    /// When the move started.
     pub at_ms: u64,
 }
 
-/// Samples, events, and since when something is so.
+/// The samples, the cluster events, and the times at which states and findings first appeared.
 #[derive(Default)]
 pub struct History(Mutex<Kept>);
 
@@ -42,7 +41,7 @@ impl History {
         self.0.lock()
     }
 
-    /// One sample of each subtask; those of subtasks that are gone are forgotten.
+    /// Records one sample for each of `subtasks`, and drops the series of all other subtasks.
     pub fn sample(&self, subtasks: &[SubtaskView], at_ms: u64) {
         let samples = subtasks.iter().map(|subtask| {
             let lag_seconds = subtask.lag_seconds.map_or(-1, |lag| lag.try_into().unwrap_or(i32::MAX));
@@ -52,35 +51,36 @@ impl History {
         self.lock().extend(samples);
     }
 
-    /// Adds an event, or completes the one of the same time and source.
+    /// Adds an event, replacing any event with the same time and source.
     pub fn record(&self, event: ClusterEvent) {
         self.lock().record(event);
     }
 
-    /// Says why a source is about to move.
+    /// Records why a source is about to move, for the event that is created after the move.
     pub fn announce(&self, source: &str, announced: Announced) {
         self.lock().announced.insert(source.to_owned(), announced);
     }
 
-    /// What was announced for a source; it counts once.
+    /// Removes and returns the announced move of a source.
     pub fn take_announced(&self, source: &str) -> Option<Announced> {
         self.lock().announced.remove(source)
     }
 
-    /// When each of these was first seen. Others are over, unless `complete` is false: some workers have not reported yet.
+    /// Returns when each of `keys` was first seen, recording `now_ms` for new keys. Forgets all other keys if
+    /// `complete` is true, which means that all workers have reported.
     pub fn since(&self, keys: &[String], now_ms: u64, complete: bool) -> Vec<u64> {
-        let mut kept = self.lock();
+        let mut data = self.lock();
         if complete {
             let present: BTreeSet<&String> = keys.iter().collect();
-            kept.since.retain(|key, _| present.contains(key));
+            data.since.retain(|key, _| present.contains(key));
         }
-        keys.iter().map(|key| *kept.since.entry(key.clone()).or_insert(now_ms)).collect()
+        keys.iter().map(|key| *data.since.entry(key.clone()).or_insert(now_ms)).collect()
     }
 
-    /// The answer to a client, or to a follower.
+    /// Returns the samples and events that a client or a follower requests.
     pub fn read(&self, request: &GetHistoryRequest, now_ms: u64) -> GetHistoryResponse {
-        let kept = self.lock();
-        let series = kept.series.iter().filter(|((task, source), _)| {
+        let data = self.lock();
+        let series = data.series.iter().filter(|((task, source), _)| {
             !request.events_only
                 && (request.task.is_empty() || request.task == *task)
                 && (request.sources.is_empty() || request.sources.contains(source))
@@ -102,23 +102,23 @@ impl History {
             msg: String::new(),
             now_ms,
             series: series.collect(),
-            events: kept.events.values().cloned().collect(),
-            since: if is_copy { kept.since.clone() } else { BTreeMap::new() },
+            events: data.events.values().cloned().collect(),
+            since: if is_copy { data.since.clone() } else { BTreeMap::new() },
         }
     }
 
-    /// Takes over what the leader has answered.
-    pub fn copy(&self, answer: GetHistoryResponse) {
-        let mut kept = self.lock();
-        kept.extend(answer.series.into_iter().map(|series| {
+    /// Merges the leader's history into this follower's copy.
+    pub fn copy(&self, response: GetHistoryResponse) {
+        let mut data = self.lock();
+        data.extend(response.series.into_iter().map(|series| {
             let values = series.lag_seconds.into_iter().zip(series.rows_per_second);
             let samples = series.at_ms.into_iter().zip(values);
             let sample =
                 |(at_ms, (lag_seconds, rows_per_second))| Sample { at_ms, lag_seconds, rows_per_second };
             ((series.task, series.source), samples.map(sample))
         }));
-        answer.events.into_iter().for_each(|event| kept.record(event));
-        kept.since = answer.since;
+        response.events.into_iter().for_each(|event| data.record(event));
+        data.since = response.since;
     }
 }
 
@@ -136,6 +136,7 @@ impl Kept {
         }
     }
 
+    /// Stores an event, and drops the oldest event if the limit is exceeded.
     fn record(&mut self, event: ClusterEvent) {
         self.events.insert((event.at_ms, event.source.clone()), event);
         if self.events.len() > MAX_EVENTS {
@@ -149,7 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_leader_knows_since_when_although_workers_report_late() {
+    fn first_seen_times_survive_a_leader_change() {
         let (leader, follower) = (History::default(), History::default());
         let keys = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         assert_eq!(leader.since(&keys(&["a"]), 10, true), [10]);
@@ -157,6 +158,6 @@ mod tests {
         follower.copy(leader.read(&GetHistoryRequest::default(), 25));
         follower.since(&[], 30, false);
         assert_eq!(follower.since(&keys(&["a"]), 40, true), [10]);
-        assert_eq!(follower.since(&keys(&["a", "b"]), 50, true), [10, 50], "b was over meanwhile");
+        assert_eq!(follower.since(&keys(&["a", "b"]), 50, true), [10, 50], "b had ended in between");
     }
 }

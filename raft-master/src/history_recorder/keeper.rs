@@ -1,4 +1,4 @@
-//! Keeps a master's history up to date: the leader observes, a follower copies.
+//! Keeps a master's history up to date. The leader records it, and followers copy it.
 use std::{
     convert::Infallible,
     error::Error,
@@ -23,27 +23,28 @@ use crate::{
 };
 
 const STEP: Duration = Duration::from_millis(STEP_MS);
-/// Resolution of the time for which a source stood still.
+/// How often moves are polled. This is the resolution of the measured downtime.
 const MOVES_EVERY: Duration = Duration::from_millis(50);
-/// In a large cluster the pauses are at least so many times as long as the work between them.
+/// The recorder sleeps at least this many times as long as it works, which limits its cost in a large
+/// cluster.
 const PAUSE_FACTOR: u32 = 20;
-/// Longest wait for the leader's answer.
+/// How long a follower waits for the leader's response.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Runs as long as the master does.
+/// Records the history while this master leads, and copies it from the leader otherwise. Never returns.
 pub async fn keep(node: &Arc<Node>) -> Infallible {
     let (mut states, mut leadership) = (node.leader.subscribe(), node.consensus.leadership());
-    let mut former = String::new();
+    let mut previous = String::new();
     loop {
         let state = states.borrow_and_update().clone();
         let now = leadership.borrow_and_update().clone();
         if let Some(state) = state {
             let to = node.settings.name.clone();
-            let from = std::mem::replace(&mut former, to.clone());
+            let from = std::mem::replace(&mut previous, to.clone());
             let cause = EventCause::LeaderElected.into();
             node.history.record(ClusterEvent { at_ms: now_ms(), cause, from, to, ..Default::default() });
             tokio::select! {
-                // The sender is the node's.
+                // The node owns the sender, so this cannot fail.
                 _ = states.changed() => {}
                 never = observe(node, state) => match never {},
             }
@@ -51,7 +52,7 @@ pub async fn keep(node: &Arc<Node>) -> Infallible {
         }
         let leader = now.leader.filter(|_| !now.is_leader);
         if let Some(leader) = &leader {
-            former.clone_from(&leader.name);
+            previous.clone_from(&leader.name);
         }
         tokio::select! {
             _ = states.changed() => {}
@@ -61,8 +62,9 @@ pub async fn keep(node: &Arc<Node>) -> Infallible {
     }
 }
 
+/// Periodically records source moves and a sample of each subtask.
 async fn observe(node: &Arc<Node>, leader: Arc<LeaderState>) -> Infallible {
-    // Without a read barrier: what is shown decides nothing.
+    // No read barrier is needed, because the history is only displayed.
     let ctx = LeaderContext { node: Arc::clone(node), leader, call: Arc::default() };
     let (mut moves, mut next_sample) = (Moves::default(), Instant::now() + STEP);
     loop {
@@ -78,16 +80,18 @@ async fn observe(node: &Arc<Node>, leader: Arc<LeaderState>) -> Infallible {
     }
 }
 
+/// Copies the history from `leader`, and retries after errors.
 async fn follow(node: &Node, leader: Member) -> Infallible {
     loop {
         let Err(error) = copy(node, &leader).await;
-        // A leader of an earlier version has none, and one that is gone is replaced.
-        debug!(leader = %leader.name, %error, "the leader's history was not copied");
+        // Errors are expected: a leader of an earlier version has no history, and a failed leader is soon
+        // replaced.
+        debug!(leader = %leader.name, %error, "cannot copy the history from the leader");
         sleep(STEP).await;
     }
 }
 
-/// Asks for everything, then again and again for what is new.
+/// Fetches the leader's complete history, then polls for new samples until a request fails.
 async fn copy(node: &Node, leader: &Member) -> Result<Infallible, Box<dyn Error + Send + Sync>> {
     let endpoint = Endpoint::from_shared(format!("http://{}", leader.client_addr))?;
     let channel = node.settings.security.connect_lazy(endpoint.connect_timeout(STEP));
@@ -95,13 +99,13 @@ async fn copy(node: &Node, leader: &Member) -> Result<Infallible, Box<dyn Error 
     let mut after_ms = 0;
     loop {
         let request = GetHistoryRequest { after_ms, ..Default::default() };
-        let answer = timeout(PATIENCE, client.get_history(request)).await??.into_inner();
-        if !answer.result {
-            return Err(answer.msg.into());
+        let response = timeout(PATIENCE, client.get_history(request)).await??.into_inner();
+        if !response.result {
+            return Err(response.msg.into());
         }
-        // A sample is stored a moment after its time.
-        after_ms = answer.now_ms.saturating_sub(STEP_MS);
-        node.history.copy(answer);
+        // Overlap the requests, because a sample is stored shortly after its timestamp.
+        after_ms = response.now_ms.saturating_sub(STEP_MS);
+        node.history.copy(response);
         sleep(STEP / 2).await;
     }
 }

@@ -1,4 +1,4 @@
-//! Notices when a source has moved, why, and how long its tasks stood still.
+//! Detects source moves, and determines their cause and the downtime of the source's tasks.
 use std::{collections::BTreeMap, time::Instant};
 
 use dm_proto::{
@@ -9,22 +9,23 @@ use dm_state::{Binding, State};
 
 use crate::{context::LeaderContext, node::now_ms};
 
-/// A hand-over that was announced earlier than this has failed.
+/// An announcement that is older than this belongs to a move that failed.
 const ANNOUNCED_MS: u64 = 60_000;
 
-/// What one leader remembers of the bindings.
+/// Tracks the bindings during one leader term in order to detect moves.
 #[derive(Default)]
 pub struct Moves {
-    /// The last binding of each source, also while it has none.
+    /// The last binding of each source. It is kept while the source is unbound.
     bindings: BTreeMap<String, Binding>,
-    /// When each worker process was heard last.
+    /// When each worker process last sent a message.
     heard_ms: BTreeMap<(String, u64), u64>,
-    /// Moves after which the tasks don't run yet, with the beginning of the stop.
+    /// The moves whose tasks have not resumed yet, each with the start of the downtime.
     open: BTreeMap<String, (ClusterEvent, u64)>,
 }
 
 impl Moves {
-    /// Records what has happened since the last look.
+    /// Records an event for each source that has moved since the last poll, and adds the downtime once its
+    /// tasks have resumed.
     pub fn look(&mut self, ctx: &LeaderContext) {
         let (now, now_ms) = (Instant::now(), now_ms());
         let wall_ms =
@@ -37,9 +38,9 @@ impl Moves {
                 else {
                     continue;
                 };
-                if let Some(former) = self.bindings.insert(id.clone(), binding.clone()) {
+                if let Some(previous) = self.bindings.insert(id.clone(), binding.clone()) {
                     let event =
-                        self.moved(ctx, state, id, (&former, binding), now_ms, wall_ms(ctx.leader.began));
+                        self.moved(ctx, state, id, (&previous, binding), now_ms, wall_ms(ctx.leader.began));
                     ctx.node.history.record(event);
                 }
             }
@@ -62,19 +63,21 @@ impl Moves {
         }
     }
 
+    /// Builds the event for a changed binding and starts measuring the downtime. `began_ms` is when this
+    /// leader started.
     fn moved(
         &mut self,
         ctx: &LeaderContext,
         state: &State,
         source: &str,
-        (former, binding): (&Binding, &Binding),
+        (previous, binding): (&Binding, &Binding),
         now_ms: u64,
         began_ms: u64,
     ) -> ClusterEvent {
         let mut event = ClusterEvent {
             at_ms: now_ms,
             source: source.to_owned(),
-            from: former.worker.clone(),
+            from: previous.worker.clone(),
             to: binding.worker.clone(),
             ..Default::default()
         };
@@ -86,13 +89,13 @@ impl Moves {
                 announced.at_ms
             }
             None => {
-                event.set_cause(unplanned(ctx, state, former, binding));
-                let heard_ms = self.heard_ms.get(&(former.worker.clone(), former.incarnation));
+                event.set_cause(unplanned(ctx, state, previous, binding));
+                let heard_ms = self.heard_ms.get(&(previous.worker.clone(), previous.incarnation));
                 event.stood_longer = heard_ms.is_none();
                 heard_ms.copied().unwrap_or(began_ms)
             }
         };
-        // It has not run since an earlier move.
+        // The tasks have not resumed since an earlier move, so that downtime continues.
         if let Some((earlier, since_ms)) = self.open.remove(source) {
             (stopped_ms, event.stood_longer) = (since_ms, earlier.stood_longer);
         }
@@ -101,19 +104,20 @@ impl Moves {
     }
 }
 
-/// Why the scheduler has bound a source anew.
-fn unplanned(ctx: &LeaderContext, state: &State, former: &Binding, binding: &Binding) -> EventCause {
-    let has_left = ctx.owner(former).and_then(|o| o.report).is_some_and(|(report, _)| report.leaving);
-    match state.workers.get(&former.worker).map(|worker| worker.incarnation) {
-        _ if binding.incarnation == former.incarnation => EventCause::Rebound,
+/// Determines why the scheduler rebound a source.
+fn unplanned(ctx: &LeaderContext, state: &State, previous: &Binding, binding: &Binding) -> EventCause {
+    let has_left = ctx.owner(previous).and_then(|o| o.report).is_some_and(|(report, _)| report.leaving);
+    match state.workers.get(&previous.worker).map(|worker| worker.incarnation) {
+        _ if binding.incarnation == previous.incarnation => EventCause::Rebound,
         _ if has_left => EventCause::WorkerStopped,
         Some(0) => EventCause::WorkerStopped,
-        Some(incarnation) if incarnation != former.incarnation => EventCause::WorkerRestarted,
+        Some(incarnation) if incarnation != previous.incarnation => EventCause::WorkerRestarted,
         _ => EventCause::WorkerLost,
     }
 }
 
-/// Whether the owner has taken up every task of the source that should run. One that an error has stopped does not wait for the move.
+/// Returns true if the new owner has resumed every task of the source that should run. A task that has failed
+/// counts as resumed, because it is not waiting for the move.
 fn runs(ctx: &LeaderContext, state: &State, source: &str) -> bool {
     let Some(binding) = state.binding(source) else { return false };
     let Some(owner) = ctx.owner(binding) else { return false };

@@ -1,4 +1,4 @@
-//! `/dashboard/api`: what the web page calls. It changes with the page, so scripts use `/api/v1`.
+//! `/dashboard/api`: the private API of the web page. It is not stable, so scripts should use `/api/v1`.
 use std::sync::Arc;
 
 use axum::{
@@ -26,7 +26,8 @@ use super::{
 };
 use crate::{api::MasterService, node::Node};
 
-/// Calls of the gRPC service under their own names, with the caller's role; and three for the page alone.
+/// Returns the routes of the page's API: gRPC methods under their own names, called with the caller's role,
+/// and three helper endpoints.
 pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
     let calls = JsonRpc { service: Arc::clone(service), form: Form::Page };
     let mut router = Router::new();
@@ -63,7 +64,8 @@ pub fn routes(node: Arc<Node>, service: &Arc<MasterService>) -> Router {
         .layer(from_fn_with_state(node, own_page_only))
 }
 
-/// A browser sends a person's certificate, and reaches the person's network, for the pages of any host.
+/// Rejects requests from pages of other origins. A browser would give any page the user's client certificate
+/// and network access.
 async fn own_page_only(State(node): State<Arc<Node>>, request: Request, next: Next) -> Response {
     let (parts, body) = request.into_parts();
     let settings = &node.settings;
@@ -74,13 +76,16 @@ async fn own_page_only(State(node): State<Arc<Node>>, request: Request, next: Ne
     {
         return refusal(&Status::permission_denied(origin::refusal(&parts)));
     }
-    // A form of another host can send any other type.
+    // A cross-origin form can send other content types.
     if parts.headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind != "application/json") {
-        return refusal(&Status::invalid_argument("the request needs `Content-Type: application/json`"));
+        return refusal(&Status::invalid_argument(
+            "the request requires the header `Content-Type: application/json`",
+        ));
     }
     next.run(Request::from_parts(parts, body)).await
 }
 
+/// Returns the caller's name and role, and this master's name and version.
 async fn session(State(node): State<Arc<Node>>, Extension(caller): Extension<Caller>) -> Json<Value> {
     let tls = node.settings.security.scheme() == "https";
     Json(json!({
@@ -112,12 +117,13 @@ enum FileOf {
     Source(String),
 }
 
-/// The file of a task or a source without its secrets, and without the defaults that `dmctl config` adds.
-async fn file(State(service): State<Arc<MasterService>>, Body(of): Body<FileOf>) -> Response {
-    // In the name of this program, since the secrets are hidden below.
+/// Returns the file of a task or source without its secrets, and without the defaults that `dmctl config`
+/// adds.
+async fn file(State(service): State<Arc<MasterService>>, Body(requested): Body<FileOf>) -> Response {
+    // Use this master's own privileges. The secrets are masked below.
     let mut request = tonic::Request::new(());
     request.extensions_mut().insert(Caller::default());
-    let (listed, name, missing) = match of {
+    let (listed, name, missing) = match requested {
         FileOf::Task(name) => {
             let listed = service.list_task_configs(request).await.map(tonic::Response::into_inner);
             let missing = Code::TaskNotFound.error(format!("task {name} has no source or not exist"));
@@ -142,7 +148,7 @@ struct Edit {
     changes: Vec<Change>,
 }
 
-/// Without a value the setting is removed.
+/// A change of one setting. Without a value, the setting is removed.
 #[derive(Deserialize)]
 struct Change {
     path: Vec<String>,
@@ -165,8 +171,9 @@ async fn edit(Extension(caller): Extension<Caller>, request: Request) -> Respons
     answer(with_values(&file, changes.into_iter().map(|c| (c.path, c.value.map(|value| value.to_string())))))
 }
 
-/// The file as text and as a tree.
+/// Builds a response that contains the file both as text and as a parsed tree, or the error.
 fn answer(file: Result<String, Error>) -> Response {
-    let answer = file.and_then(|file| Ok(json!({ "result": true, "tree": tree(&file)?, "file": file })));
-    Json(answer.unwrap_or_else(|error| json!({ "result": false, "msg": error.to_string() }))).into_response()
+    let response = file.and_then(|file| Ok(json!({ "result": true, "tree": tree(&file)?, "file": file })));
+    Json(response.unwrap_or_else(|error| json!({ "result": false, "msg": error.to_string() })))
+        .into_response()
 }

@@ -10,7 +10,7 @@ use dm_proto::pb::master_server::Master;
 use super::json_rpc::{Form, JsonRpc};
 use crate::api::MasterService;
 
-/// DM's paths.
+/// Returns the routes of DM's gRPC gateway.
 pub fn routes(service: &Arc<MasterService>) -> Router {
     let calls = JsonRpc { service: Arc::clone(service), form: Form::Gateway };
     let task = put(calls.handler("OperateTask", |s, r| s.operate_task(r)))

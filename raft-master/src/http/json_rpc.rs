@@ -1,4 +1,4 @@
-//! Calls of the gRPC service with JSON for messages, by reflection.
+//! Exposes gRPC methods as JSON over HTTP, using protobuf reflection.
 use std::sync::{Arc, LazyLock};
 
 use axum::{
@@ -21,16 +21,16 @@ use crate::api::MasterService;
 
 type Called<'a, A> = BoxFuture<'a, Result<tonic::Response<A>, Status>>;
 
-/// How answers are written.
+/// The JSON format of responses.
 #[derive(Clone, Copy)]
 pub enum Form {
-    /// As DM's gateway does: indented, integers of 64 bits as strings.
+    /// The format of DM's gateway: indented, with 64-bit integers as strings.
     Gateway,
     /// For the web page: compact, all numbers as numbers.
     Page,
 }
 
-/// Makes handlers of calls.
+/// Builds HTTP handlers for gRPC methods.
 #[derive(Clone)]
 pub struct JsonRpc {
     pub service: Arc<MasterService>,
@@ -38,7 +38,7 @@ pub struct JsonRpc {
 }
 
 impl JsonRpc {
-    /// One call: its message is made of the body, then the query, then the path.
+    /// Returns the HTTP handler for the gRPC method `name`, which `call` invokes.
     pub fn handler<Q, A, F>(
         &self,
         name: &'static str,
@@ -58,7 +58,7 @@ impl JsonRpc {
                     Ok(body) => body,
                     Err(error) => return invalid_request(error.status(), &error),
                 };
-                let answer = async {
+                let response = async {
                     let (input, output) = types(name)?;
                     let message = message(input, &mut parts, &body).await?;
                     let forget = parts
@@ -66,10 +66,10 @@ impl JsonRpc {
                         .remove(FORGET_META)
                         .map(|value| (HeaderName::from_static(FORGET_META), value));
                     let metadata = MetadataMap::from_headers(forget.into_iter().collect());
-                    let asked = tonic::Request::from_parts(metadata, parts.extensions, message);
-                    text(output, &call(&service, asked).await?.into_inner(), form)
+                    let grpc_request = tonic::Request::from_parts(metadata, parts.extensions, message);
+                    text(output, &call(&service, grpc_request).await?.into_inner(), form)
                 };
-                match answer.await {
+                match response.await {
                     Ok(text) => ([(header::CONTENT_TYPE, "application/json")], text).into_response(),
                     Err(status) => refusal(&status),
                 }
@@ -82,15 +82,18 @@ fn internal(error: impl ToString) -> Status {
     Status::internal(error.to_string())
 }
 
-/// The types of a call's request and answer.
+/// Returns the descriptors of the request and the response of the gRPC method `name`.
 fn types(name: &str) -> Result<(MessageDescriptor, MessageDescriptor), Status> {
     static POOL: LazyLock<Option<DescriptorPool>> =
         LazyLock::new(|| DescriptorPool::decode(dm_proto::DESCRIPTORS).ok());
     let service = POOL.as_ref().and_then(|pool| pool.get_service_by_name("pb.Master"));
     let method = service.and_then(|service| service.methods().find(|method| method.name() == name));
-    method.map(|method| (method.input(), method.output())).ok_or_else(|| internal(format!("no call {name}")))
+    method
+        .map(|method| (method.input(), method.output()))
+        .ok_or_else(|| internal(format!("unknown gRPC method {name}")))
 }
 
+/// Builds the request message from the JSON body, then overlays the query and path parameters.
 async fn message<Q: Message + Default>(
     kind: MessageDescriptor,
     parts: &mut Parts,
@@ -117,7 +120,7 @@ async fn message<Q: Message + Default>(
     message.transcode_to().map_err(internal)
 }
 
-/// A parameter as a JSON value.
+/// Converts a query or path parameter to the JSON value for `field`.
 fn value(field: &FieldDescriptor, text: String) -> Value {
     match (field.kind(), text.parse::<i32>()) {
         (Kind::Bool, _) if ["true", "false"].contains(&text.as_str()) => Value::Bool(text == "true"),
@@ -126,10 +129,10 @@ fn value(field: &FieldDescriptor, text: String) -> Value {
     }
 }
 
-/// An answer as JSON, with the field names of the protobuf message and with fields that are not set.
-fn text(kind: MessageDescriptor, answer: &impl Message, form: Form) -> Result<Vec<u8>, Status> {
+/// Encodes a response as JSON, with the protobuf field names and including default values.
+fn text(kind: MessageDescriptor, response: &impl Message, form: Form) -> Result<Vec<u8>, Status> {
     let mut message = DynamicMessage::new(kind);
-    message.transcode_from(answer).map_err(internal)?;
+    message.transcode_from(response).map_err(internal)?;
     let options = SerializeOptions::new().use_proto_field_name(true).skip_default_fields(false);
     let mut text = Vec::new();
     let written = match form {
@@ -143,12 +146,12 @@ fn text(kind: MessageDescriptor, answer: &impl Message, form: Form) -> Result<Ve
     Ok(text)
 }
 
-/// The response to an invalid request, for an HTTP status that no gRPC code stands for.
+/// Builds the response to an invalid request, with an HTTP status that no gRPC code maps to.
 pub fn invalid_request(http: StatusCode, error: &impl ToString) -> Response {
     (http, refusal(&Status::invalid_argument(error.to_string()))).into_response()
 }
 
-/// `google.rpc.Status`, with the status that gRPC gateways give it.
+/// Converts a gRPC error to a `google.rpc.Status` response, with the HTTP status that gRPC gateways use.
 pub fn refusal(status: &Status) -> Response {
     let http = match status.code() {
         Code::Ok => StatusCode::OK,

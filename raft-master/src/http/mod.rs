@@ -1,4 +1,4 @@
-//! HTTP on the client port, beside gRPC.
+//! The HTTP endpoints, which share the client port with gRPC.
 
 mod dashboard;
 mod gateway;

@@ -1,10 +1,12 @@
-//! Recognizes requests that a browser makes for a page of another host.
+//! Detects cross-origin requests from browsers.
 use axum::http::{request::Parts, uri::Authority};
 use dm_net::is_own_host;
 
-/// Whether a browser sends the request for a page that this master has not served. `advertised` is this master's `host:port`; `None` where it
-/// has certificates, because a browser accepts them for this master's names only. Pages of the `allowed` origins count as its own: a proxy
-/// in front of it has another name, and may change `Host`.
+/// Returns true if a browser sent the request for a page that this master did not serve.
+///
+/// `advertised` is this master's `host:port`. It is `None` with TLS, because the browser then verifies the
+/// host name. The `allowed` origins are trusted, because a reverse proxy has another name and may rewrite
+/// `Host`.
 pub fn is_cross_origin(parts: &Parts, advertised: Option<&str>, allowed: &[String]) -> bool {
     let text = |name: &str| parts.headers.get(name).and_then(|value| value.to_str().ok());
     let site = text("sec-fetch-site").is_some_and(|site| !["same-origin", "none"].contains(&site));
@@ -12,21 +14,22 @@ pub fn is_cross_origin(parts: &Parts, advertised: Option<&str>, allowed: &[Strin
     if allowed.iter().any(|allowed| allowed.eq_ignore_ascii_case(origin)) {
         return false;
     }
-    // HTTP/2 has the host in the address.
+    // HTTP/2 carries the host in the URI.
     let host = text("host").or_else(|| parts.uri.authority().map(Authority::as_str)).unwrap_or_default();
     let same = origin.split_once("://").is_some_and(|(_, from)| from.eq_ignore_ascii_case(host));
     site || !same || advertised.is_some_and(|advertised| !is_own_host(host, advertised))
 }
 
-/// Why the request is refused, and what allows it.
+/// Returns the error message for a cross-origin request, including the setting that would allow the origin.
 pub fn refusal(parts: &Parts) -> String {
     let origin = parts.headers.get("origin").and_then(|value| value.to_str().ok());
     match origin.filter(|origin| origin.starts_with("http") && !origin.contains(['"', '\'', '\\'])) {
         Some(origin) => format!(
-            "a page of {origin} may not change anything here: it does not come from this master's own address. If that is a proxy of \
-             yours in front of the masters, write `allowed-origins = [\"{origin}\"]` into the file of each dm-master and start it again"
+            "rejected a cross-origin request from {origin}, which is not this master's address. If that \
+             is your reverse proxy, add `allowed-origins = [\"{origin}\"]` to the configuration file of \
+             each dm-master and restart it"
         ),
-        None => "a page of another host may not change anything here".to_owned(),
+        None => "rejected a cross-origin request from a page of another host".to_owned(),
     }
 }
 
@@ -37,8 +40,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_pages_under_a_name_of_this_master_come_from_here() {
-        for (host, headers, elsewhere) in [
+    fn only_this_masters_names_are_same_origin() {
+        for (host, headers, cross_origin) in [
             ("dm.example:8261", &[][..], false),
             ("dm.example:8261", &[("origin", "http://dm.example:8261")], false),
             ("DM.example:8261", &[("origin", "http://dm.example:8261")], false),
@@ -60,15 +63,15 @@ mod tests {
             let parts = request.body(()).unwrap().into_parts().0;
             assert_eq!(
                 is_cross_origin(&parts, Some("dm.example:8261"), &[]),
-                elsewhere,
+                cross_origin,
                 "{host} {headers:?}"
             );
         }
     }
 
-    /// It hands requests on with the master's address as `Host`, or with its own name.
+    /// A proxy sets `Host` to the master's address or to its own name.
     #[test]
-    fn pages_behind_a_proxy_are_allowed_by_a_setting_that_the_refusal_names() {
+    fn a_proxy_origin_is_allowed_by_the_setting_in_the_error() {
         for host in ["10.0.0.1:8261", "ui.example"] {
             let request = Request::builder().header("host", host).header("origin", "https://ui.example");
             let parts = request.header("sec-fetch-site", "same-origin").body(()).unwrap().into_parts().0;
@@ -80,11 +83,11 @@ mod tests {
     }
 
     #[test]
-    fn with_certificates_any_name_of_this_master_will_do() {
-        for (origin, elsewhere) in [("https://dm-ui.example", false), ("https://evil.example", true)] {
+    fn with_tls_any_host_name_is_accepted() {
+        for (origin, cross_origin) in [("https://dm-ui.example", false), ("https://evil.example", true)] {
             let request = Request::builder().header("host", "dm-ui.example").header("origin", origin);
             let parts = request.body(()).unwrap().into_parts().0;
-            assert_eq!(is_cross_origin(&parts, None, &[]), elsewhere, "{origin}");
+            assert_eq!(is_cross_origin(&parts, None, &[]), cross_origin, "{origin}");
         }
     }
 }

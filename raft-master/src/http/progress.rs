@@ -1,4 +1,5 @@
-//! `/api/v1/progress`: everything that runs, with rates and remaining times, as one JSON document.
+//! `/api/v1/progress`: the progress of all tasks, with rates and estimated remaining times, as one JSON
+//! document.
 use std::time::Instant;
 
 use dm_proto::{
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::{api::BinlogEnds, context::LeaderContext, problem::Problem, status::ObservedSource};
 
-/// Made from the last reports of the workers; `report_age_ms` is their age. `synced` is false where it is not known.
+/// Builds the progress document from the workers' last reports. `synced` is false if it cannot be confirmed.
 pub async fn of(ctx: &LeaderContext) -> Result<Value, Problem> {
     let sources: Vec<(String, Vec<String>)> = ctx.state(|state| {
         let tasks = |id: &str| state.tasks_of(id).map(|(name, _)| name.clone()).collect();
@@ -42,7 +43,9 @@ fn source(ctx: &LeaderContext, ends: &BinlogEnds, id: &str, tasks: &[String]) ->
     ends.confirm(&mut observed);
     let tasks: Vec<Value> = tasks
         .iter()
-        .map(|name| observed.subtask(name).map_or_else(|| json!({ "task": name, "stage": "New" }), subtask))
+        .map(|name| {
+            observed.subtask(name).map_or_else(|| json!({ "task": name, "stage": "New" }), subtask_json)
+        })
         .collect();
     Ok(json!({
         "source": id,
@@ -54,7 +57,7 @@ fn source(ctx: &LeaderContext, ends: &BinlogEnds, id: &str, tasks: &[String]) ->
     }))
 }
 
-fn subtask(observed: ObservedSubtask<'_>) -> Value {
+fn subtask_json(observed: ObservedSubtask<'_>) -> Value {
     let report = observed.report;
     let errors: Vec<String> = report.errors.iter().map(|e| Error::from(e.clone()).to_string()).collect();
     json!({
@@ -63,7 +66,7 @@ fn subtask(observed: ObservedSubtask<'_>) -> Value {
         "unit": report.unit,
         "errors": errors,
         "load": report.load.as_ref().map(load),
-        "sync": report.sync.as_ref().map(|progress| sync(progress, observed.is_synced())),
+        "sync": report.sync.as_ref().map(|progress| sync_json(progress, observed.is_synced())),
     })
 }
 
@@ -96,7 +99,7 @@ fn load(load: &LoadProgress) -> Value {
     })
 }
 
-fn sync(sync: &SyncProgress, synced: bool) -> Value {
+fn sync_json(sync: &SyncProgress, synced: bool) -> Value {
     json!({
         "source_binlog": sync.source_binlog,
         "source_gtid": sync.source_binlog_gtid,

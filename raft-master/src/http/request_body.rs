@@ -43,6 +43,7 @@ pub async fn read(body: Body) -> Result<Bytes, BodyError> {
     if is_too_deep(&text) { Err(BodyError::TooDeep) } else { Ok(text.into()) }
 }
 
+/// Returns true if the JSON text nests more than [`MAX_DEPTH`] arrays and objects.
 fn is_too_deep(json: &[u8]) -> bool {
     let (mut depth, mut in_string, mut bytes) = (0usize, false, json.iter());
     while let Some(byte) = bytes.next() {

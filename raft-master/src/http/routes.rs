@@ -13,7 +13,7 @@ use serde_json::json;
 use super::{dashboard, gateway, login::login, progress, v1, web_files};
 use crate::{api::MasterService, context::LeaderContext, node::Node, problem::Problem};
 
-/// Everything that is not gRPC.
+/// Returns the router for all HTTP endpoints of a master.
 pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router {
     let gateway = match node.settings.gateway {
         true => gateway::routes(&service),
@@ -38,10 +38,12 @@ pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router {
 }
 
 async fn disabled() -> Response {
-    let message = "the HTTP API is switched off: start dm-master with `--openapi`, or with `openapi = true` in its file";
+    let message = "the HTTP API is disabled: start dm-master with `--openapi`, or set `openapi = true` in its \
+     configuration file";
     (StatusCode::NOT_FOUND, Json(json!({ "error_msg": message, "error_code": 0 }))).into_response()
 }
 
+/// Serves the Prometheus metrics.
 async fn metrics(State(node): State<Arc<Node>>) -> Response {
     let (leads, leader) = (node.leads(), node.leader());
     match node.state(|state, _| node.metrics.text(leads, leader.as_deref(), state)) {
@@ -50,6 +52,7 @@ async fn metrics(State(node): State<Arc<Node>>) -> Response {
     }
 }
 
+/// Serves this master's version and Raft status.
 async fn status(State(node): State<Arc<Node>>) -> Response {
     let term = node.consensus.leadership().borrow().term;
     Json(json!({
@@ -65,10 +68,10 @@ async fn status(State(node): State<Arc<Node>>) -> Response {
     .into_response()
 }
 
-/// A follower that has not heard its leader for this time is not healthy.
+/// A follower is unhealthy if it has had no contact with the leader for this long.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
 
-/// A master is healthy if it leads or hears a leader.
+/// Responds with 200 if this master is the leader or is in contact with it, otherwise with 503.
 async fn health(State(node): State<Arc<Node>>) -> Response {
     match node.known_leader().is_some() && node.consensus.hears_leader(MAX_SILENCE) {
         true => (StatusCode::OK, Json(json!({ "health": "true" }))).into_response(),
@@ -77,12 +80,13 @@ async fn health(State(node): State<Arc<Node>>) -> Response {
     }
 }
 
+/// Serves the progress document. A follower redirects to the leader.
 async fn show_progress(State(node): State<Arc<Node>>) -> Response {
-    let answer = match LeaderContext::open(&node).await {
+    let response = match LeaderContext::open(&node).await {
         Ok(ctx) => progress::of(&ctx).await,
         Err(problem) => Err(problem),
     };
-    match answer {
+    match response {
         Ok(value) => Json(value).into_response(),
         Err(Problem::NotLeader) => {
             let leadership = node.consensus.leadership().borrow().clone();

@@ -1,4 +1,4 @@
-//! `/dashboard/`: the files of the web page, which are part of the program. Their sources are in `raft-master/web`; nothing builds them.
+//! `/dashboard/`: the files of the web page. They are embedded from `raft-master/web` without a build step.
 use axum::{
     Router,
     extract::Path,
@@ -19,12 +19,13 @@ const FILES: &[(&str, &str)] = files! {
     "views/activity.js" "views/cluster.js" "views/editor.js" "views/locks.js" "views/overview.js" "views/sources.js" "views/task.js"
 };
 
-/// Nothing is loaded from another host or sent to one, no text becomes markup or code, and no other page frames this one.
+/// Forbids requests to other hosts, the injection of markup or scripts, and framing by other pages.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
                       form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'";
 
+/// Returns the routes that serve the page's files and redirect to the page.
 pub fn routes() -> Router {
-    // Relative, so that a proxy may put a path of its own before.
+    // The redirect is relative, so that a proxy can add a path prefix.
     let to_page = get(async || Redirect::temporary("dashboard/"));
     Router::new()
         .route("/", to_page.clone())
@@ -35,8 +36,7 @@ pub fn routes() -> Router {
 
 fn file(name: &str) -> Response {
     let Some((_, text)) = FILES.iter().find(|(known, _)| *known == name) else {
-        return (StatusCode::NOT_FOUND, "the web page has no such file; it is at /dashboard/\n")
-            .into_response();
+        return (StatusCode::NOT_FOUND, "file not found; the web page is at /dashboard/\n").into_response();
     };
     let kind = match name.rsplit('.').next() {
         Some("html") => "text/html; charset=utf-8",
@@ -49,7 +49,7 @@ fn file(name: &str) -> Response {
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "same-origin"),
-        // After an upgrade no old file meets a new one.
+        // Prevents the browser from mixing old and new files after an upgrade.
         (header::CACHE_CONTROL, "no-cache"),
     ];
     (headers, *text).into_response()

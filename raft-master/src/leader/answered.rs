@@ -1,27 +1,31 @@
-//! Distinguishes a person who creates something twice from a tool that sends a request again because the answer was lost.
+//! Distinguishes a duplicate create command from a client's retry after a lost response.
 use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 
-/// DM's own dmctl sends the same request again when its connection broke before the answer, without an id. Such a repetition is answered
-/// with success; a person who creates the same task or source again is told that it exists. Only the answer depends on this, not what is done.
+/// The recent create requests to which this leader has responded.
+///
+/// DM's dmctl retries a request without an ID if the connection breaks before the response. A retry gets a
+/// successful response, whereas an operator who creates the same task or source twice gets an error. This
+/// affects only the response, not the state.
 #[derive(Default)]
 pub struct AnsweredRequests {
     /// Name of a task or source, and its creation time in the state.
     created: Mutex<BTreeMap<String, u64>>,
 }
 
-/// A request that comes later is no repetition.
+/// A request does not count as a retry if it arrives later than this after the creation.
 const REPEAT_WINDOW_MS: u64 = 60_000;
 
 impl AnsweredRequests {
-    /// Whether a request for something that exists already, created then, is a repetition.
+    /// Returns true if a request to create the existing object `name` is a retry: the object is new, and this
+    /// leader has not confirmed its creation.
     pub fn is_repetition(&self, name: &str, created_at_ms: u64, now_ms: u64) -> bool {
         let created = self.created.lock();
         now_ms.saturating_sub(created_at_ms) < REPEAT_WINDOW_MS && created.get(name) != Some(&created_at_ms)
     }
 
-    /// The request is about to be answered.
+    /// Records that the creation of `name` is about to be confirmed to the client.
     pub fn record(&self, name: &str, created_at_ms: u64, now_ms: u64) {
         let mut created = self.created.lock();
         created.retain(|_, at| now_ms.saturating_sub(*at) < REPEAT_WINDOW_MS);
@@ -34,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unanswered_start_may_be_repeated_for_a_while_and_an_answered_one_not() {
+    fn only_a_recent_unanswered_start_can_be_retried() {
         let answered = AnsweredRequests::default();
         assert!(answered.is_repetition("t", 1000, 2000));
         assert!(!answered.is_repetition("t", 1000, 1000 + REPEAT_WINDOW_MS));

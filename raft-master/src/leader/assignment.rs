@@ -1,4 +1,4 @@
-//! What every worker process has to do, computed from the replicated state.
+//! Computes the sources and subtasks of each worker process from the replicated state.
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use dm_proto::{
@@ -11,16 +11,18 @@ use crate::vault::Vault;
 
 type SubtaskOf<'a> = (&'a String, &'a dm_state::Subtask);
 
-/// What one worker process has to do. The configurations are most of its size; their texts are shared with the state.
+/// The sources and subtasks of one worker process. The configurations make up most of its size, so they are
+/// shared with the state.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WorkerAssignment {
-    /// The message without the texts.
+    /// The message without the configurations.
     assignment: Assignment,
-    /// Configurations as the state holds them: of each source, then of its subtasks.
+    /// The stored configurations in message order: each source, followed by its subtasks.
     texts: Vec<Arc<str>>,
 }
 
 impl WorkerAssignment {
+    /// Appends a bound source and its subtasks to the assignment.
     fn add(&mut self, state: &State, id: &str, source: &Source, subtasks: &[SubtaskOf<'_>]) {
         let Some(binding) = &source.binding else { return };
         self.texts.push(source.config.clone());
@@ -50,12 +52,13 @@ impl WorkerAssignment {
         });
     }
 
-    /// Number of sources.
+    /// Returns the number of sources in the assignment.
     pub fn sources(&self) -> usize {
         self.assignment.sources.len()
     }
 
-    /// The texts by source and task; the task is empty for the source's own.
+    /// Returns the configurations by source and task. The task is empty for the configuration of the source
+    /// itself.
     fn texts(&self) -> BTreeMap<(&str, &str), &Arc<str>> {
         let keys = self.assignment.sources.iter().flat_map(|source| {
             let tasks = source.subtasks.iter().map(|subtask| subtask.task.as_str());
@@ -64,12 +67,13 @@ impl WorkerAssignment {
         keys.zip(&self.texts).collect()
     }
 
-    /// The message for the worker. Texts that are in `known`, which was sent last on this session, are left out.
-    pub fn message(&self, known: Option<&Self>, vault: &Vault) -> Result<Assignment, Error> {
-        let (texts, known) = (self.texts(), known.map(Self::texts).unwrap_or_default());
+    /// Builds the message for the worker, with decrypted configurations. Omits those that are unchanged from
+    /// `previous`, the last assignment sent on this stream.
+    pub fn message(&self, previous: Option<&Self>, vault: &Vault) -> Result<Assignment, Error> {
+        let (texts, previous) = (self.texts(), previous.map(Self::texts).unwrap_or_default());
         let text = |source: &str, task: &str| {
             let Some(text) = texts.get(&(source, task)) else { return Ok((String::new(), false)) };
-            match known.get(&(source, task)) == Some(text) {
+            match previous.get(&(source, task)) == Some(text) {
                 true => Ok((String::new(), true)),
                 false => vault.open(text).map(|text| (text.into_owned(), false)),
             }
@@ -85,7 +89,7 @@ impl WorkerAssignment {
     }
 }
 
-/// What every registered process has to do, by the state at one log index.
+/// The assignments of all registered worker processes at one Raft log index.
 #[derive(Debug, Default)]
 pub struct Assignments {
     /// The log index.
@@ -94,12 +98,13 @@ pub struct Assignments {
 }
 
 impl Assignments {
-    /// A source that is bound to a process which is not registered any more is in no assignment.
+    /// Computes the assignments from the state at `index`. Skips sources that are bound to a process that is
+    /// no longer registered.
     pub fn new(state: &State, index: u64, master_loss_grace: Duration) -> Self {
         let master_loss_grace_ms = u64::try_from(master_loss_grace.as_millis()).unwrap_or(u64::MAX);
         let mut subtasks: BTreeMap<&str, Vec<SubtaskOf<'_>>> = BTreeMap::new();
         for (name, task) in &state.tasks {
-            // Workers are not told of a subtask that was never started.
+            // Workers do not receive subtasks that were never started.
             for (source, subtask) in task.subtasks.iter().filter(|(_, s)| s.desired != Stage::Stopped) {
                 subtasks.entry(source).or_default().push((name, subtask));
             }
@@ -125,7 +130,7 @@ impl Assignments {
         Self { index, by_process }
     }
 
-    /// The assignment of a process; `None` for one that is not registered.
+    /// Returns the assignment of a worker process, or `None` if the process is not registered.
     pub fn of(&self, worker: &str, incarnation: u64) -> Option<&Arc<WorkerAssignment>> {
         self.by_process.get(&(worker.to_owned(), incarnation))
     }
@@ -156,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_brings_each_configuration_once() {
+    fn each_configuration_is_sent_once_per_session() {
         let mut state = State::default();
         for (worker, source, incarnation) in [("w1", "s1", 1), ("w2", "s2", 2)] {
             let (name, worker, source_id) = (worker.to_owned(), worker.to_owned(), source.to_owned());

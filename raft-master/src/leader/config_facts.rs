@@ -1,4 +1,4 @@
-//! The few settings of sources and tasks that the overview shows. A file is parsed once, not at every look.
+//! Caches the source and task settings that the overview shows, so that each file is parsed only once.
 use std::{collections::BTreeMap, sync::Arc};
 
 use dm_proto::{
@@ -11,32 +11,32 @@ use parking_lot::Mutex;
 
 use crate::vault::Vault;
 
-/// Of a source's file.
+/// The settings of a source that the overview shows.
 #[derive(Clone, Debug)]
 pub struct SourceFacts {
-    /// `host:port`.
+    /// The `host:port` of the source.
     pub address: String,
-    /// Its `enable`.
+    /// The value of `enable`.
     pub enabled: bool,
 }
 
-/// Of a task's file.
+/// The settings of a task that the overview shows.
 #[derive(Clone, Debug, Default)]
 pub struct TaskFacts {
-    /// Its `task-mode`.
+    /// The value of `task-mode`.
     pub mode: String,
     /// `host:port` of the target.
     pub target: String,
-    /// Its `meta-schema`.
+    /// The value of `meta-schema`.
     pub meta_schema: String,
-    /// How fast each source's load may write.
+    /// The rate limit of the load, by source ID.
     pub load_limits: Arc<BTreeMap<String, LoadLimit>>,
 }
 
-/// Facts by name, each with the stored file that it is from.
+/// Summaries by name, each with the stored file from which it was parsed.
 type Parsed<T> = BTreeMap<String, (Arc<str>, T)>;
 
-/// Facts of the files that the state holds.
+/// Cached summaries of the configuration files in the replicated state.
 #[derive(Default)]
 pub struct ConfigFacts {
     sources: Mutex<Parsed<SourceFacts>>,
@@ -50,7 +50,7 @@ pub struct StoredFiles {
 }
 
 impl ConfigFacts {
-    /// What [`Self::of`] needs: the state is not held while files are parsed.
+    /// Collects the input of [`Self::summarise`], so that the state is not locked while the files are parsed.
     pub fn files(&self, state: &State) -> StoredFiles {
         let tasks = state.tasks.iter().filter_map(|(name, task)| {
             Some((name.clone(), task.subtasks.values().max_by_key(|s| s.revision)?.config.clone()))
@@ -59,7 +59,8 @@ impl ConfigFacts {
         StoredFiles { sources: sources.collect(), tasks: tasks.collect() }
     }
 
-    /// By source id and by task name. A file that can't be read has none; its worker reports why.
+    /// Returns the summaries by source ID and by task name. Skips files that cannot be parsed, because their
+    /// workers report the error.
     pub fn of(
         &self,
         files: StoredFiles,
@@ -75,13 +76,13 @@ impl ConfigFacts {
                 let (rows, bytes) = (subtask.loader.max_rows_per_second, subtask.loader.max_bytes_per_second);
                 (subtask.source_id.clone(), LoadLimit { rows_per_second: rows, bytes_per_second: bytes })
             });
-            let facts = task.subtasks.first().map(|subtask| TaskFacts {
+            let summary = task.subtasks.first().map(|subtask| TaskFacts {
                 mode: task.mode.as_str().to_owned(),
                 target: address(&subtask.target),
                 meta_schema: subtask.meta_schema.clone(),
                 load_limits: Arc::new(limits.collect()),
             });
-            Ok(facts.unwrap_or_default())
+            Ok(summary.unwrap_or_default())
         });
         (sources, tasks)
     }
@@ -91,6 +92,8 @@ fn address(server: &Endpoint) -> String {
     format!("{}:{}", server.host, server.port)
 }
 
+/// Updates the cache to contain exactly `files`, parsing only those that have changed, and returns the
+/// summaries by name.
 fn current<T: Clone>(
     parsed: &Mutex<Parsed<T>>,
     files: Vec<(String, Arc<str>)>,
@@ -99,10 +102,13 @@ fn current<T: Clone>(
     let mut parsed = parsed.lock();
     let mut before = std::mem::take(&mut *parsed);
     for (name, file) in files {
-        let known = before.remove(&name).filter(|(of, _)| Arc::ptr_eq(of, &file)).map(|(_, facts)| facts);
-        if let Some(facts) = known.or_else(|| parse(&file).ok()) {
-            parsed.insert(name, (file, facts));
+        let known = before
+            .remove(&name)
+            .filter(|(cached_file, _)| Arc::ptr_eq(cached_file, &file))
+            .map(|(_, summary)| summary);
+        if let Some(summary) = known.or_else(|| parse(&file).ok()) {
+            parsed.insert(name, (file, summary));
         }
     }
-    parsed.iter().map(|(name, (_, facts))| (name.clone(), facts.clone())).collect()
+    parsed.iter().map(|(name, (_, summary))| (name.clone(), summary.clone())).collect()
 }

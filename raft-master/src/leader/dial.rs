@@ -4,14 +4,14 @@ use std::{error::Error, io, time::Duration};
 use dm_net::{Security, chain};
 use tonic::transport::{Channel, Endpoint};
 
-/// Why a worker could not be reached. A process that is gone loses its sources sooner.
+/// Why the leader cannot connect to a worker. The sources of a process that has exited fail over sooner.
 #[derive(Debug, thiserror::Error)]
 pub enum DialError {
-    /// The host refuses the connection: the process is gone.
+    /// The host refused the connection, so the process has exited.
     #[error("connection refused by {0}")]
     Refused(String),
-    /// No answer, or no route; the process may still run.
-    #[error("{address} cannot be reached: {reason}")]
+    /// The host did not respond or has no route. The process may still be running.
+    #[error("cannot connect to {address}: {reason}")]
     Unreachable {
         /// Address dialled.
         address: String,
@@ -20,18 +20,22 @@ pub enum DialError {
     },
 }
 
-/// Connects within the deadline.
-pub async fn dial(security: &Security, address: &str, deadline: Duration) -> Result<Channel, DialError> {
+/// Opens a gRPC channel to the worker at `address` within `connect_timeout`.
+pub async fn dial(
+    security: &Security,
+    address: &str,
+    connect_timeout: Duration,
+) -> Result<Channel, DialError> {
     let unreachable = |reason: String| DialError::Unreachable { address: address.to_owned(), reason };
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|e| unreachable(e.to_string()))?
-        .connect_timeout(deadline)
+        .connect_timeout(connect_timeout)
         .tcp_nodelay(true)
         .http2_keep_alive_interval(Duration::from_secs(5))
         .keep_alive_timeout(Duration::from_secs(5))
         .keep_alive_while_idle(true);
-    match tokio::time::timeout(deadline, security.connect(endpoint)).await {
-        Err(_) => Err(unreachable(format!("no answer within {} ms", deadline.as_millis()))),
+    match tokio::time::timeout(connect_timeout, security.connect(endpoint)).await {
+        Err(_) => Err(unreachable(format!("timed out after {} ms", connect_timeout.as_millis()))),
         Ok(Ok(channel)) => Ok(channel),
         Ok(Err(error)) if is_refused(&error) => Err(DialError::Refused(address.to_owned())),
         Ok(Err(error)) => Err(unreachable(chain(&error))),
@@ -48,7 +52,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_port_without_a_listener_is_told_from_a_host_without_an_answer() {
+    async fn a_refused_connection_differs_from_an_unreachable_host() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         drop(listener);

@@ -1,8 +1,9 @@
-//! Says why a worker of an earlier version does not get a source.
+//! Explains why a source is not assigned to workers of an earlier version.
 use dm_proto::error::{Code, Error, with_task};
 use dm_state::State;
 
-/// Why none of these workers may have the source. `None` where one of them may, or no format is known of any.
+/// Returns an error if none of `workers` can read the checkpoints of the source. Returns `None` if one of
+/// them can, or if none has reported its format.
 pub fn too_old(state: &State, source_id: &str, workers: &[String]) -> Option<Error> {
     let (task, latest) = state.tasks_of(source_id).max_by_key(|(_, subtask)| subtask.checkpoint_format)?;
     let format = latest.checkpoint_format;

@@ -1,5 +1,5 @@
-//! What a master keeps in memory while it leads: observations of the workers, their assignments, locks of operations. The tasks that work
-//! with it are in `duties`.
+//! The in-memory state of the leader: worker observations, assignments and operation locks. The background
+//! tasks that use it are in `duties`.
 
 mod answered;
 mod assignment;
@@ -27,6 +27,6 @@ pub use observation::{Link, Observation};
 pub use operation_locks::{OperationLock, OperationLocks};
 pub use questions::Questions;
 pub use reports::{WorkerReport, owner_reports};
-pub use shards::{UNLOCKED, listed_locks, noted, shards_too_large};
+pub use shards::{UNLOCK_MARKER_KIND, listed_locks, shards_too_large, unlock_marker};
 pub use state::LeaderState;
 pub use workers::ObservedWorkers;

@@ -1,4 +1,4 @@
-//! Limits how often a source moves, so that workers which crash again and again don't pass sources around all the time.
+//! Limits how often a source moves, so that workers in a crash loop do not cause constant failovers.
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     time::{Duration, Instant},
@@ -14,16 +14,16 @@ pub struct MoveLimit {
 }
 
 const WINDOW: Duration = Duration::from_secs(60);
-/// Time between two moves of a source beyond the limit.
+/// The minimum time between two moves of a source that has reached the limit.
 const PAUSE: Duration = Duration::from_secs(2);
 
 impl MoveLimit {
-    /// `per_minute`: bindings of one source within a minute that need no pause.
+    /// Creates a limit that throttles a source after `per_minute` bindings within one minute.
     pub fn new(per_minute: usize) -> Self {
         Self { per_minute: per_minute.max(1), moves: Mutex::default() }
     }
 
-    /// A source got a new binding. Gives a message for the log when it has reached the limit.
+    /// Records a new binding of the source. Returns a log message if the source has reached the limit.
     pub fn record(&self, source_id: &str, now: Instant) -> Option<String> {
         {
             let mut moves = self.lock();
@@ -34,7 +34,7 @@ impl MoveLimit {
         self.pause(source_id, now)
     }
 
-    /// Sources that may not move now.
+    /// Returns the sources that must not move now.
     pub fn held(&self, now: Instant) -> BTreeSet<String> {
         let mut moves = self.lock();
         moves.values_mut().for_each(|times| forget_old(times, now));
@@ -42,7 +42,7 @@ impl MoveLimit {
         moves.iter().filter(|(_, times)| self.left(times, now).is_some()).map(|(id, _)| id.clone()).collect()
     }
 
-    /// Why a source may not move now; `None` if it may.
+    /// Returns a message that explains why the source must not move now, or `None` if it may.
     pub fn pause(&self, source_id: &str, now: Instant) -> Option<String> {
         let moves = self.lock();
         let times = moves.get(source_id)?;
@@ -54,6 +54,7 @@ impl MoveLimit {
         ))
     }
 
+    /// Returns how long a source that moved at `times` must still wait, or `None` if it may move.
     fn left(&self, times: &VecDeque<Instant>, now: Instant) -> Option<Duration> {
         let last = times.back().filter(|_| times.len() >= self.per_minute)?;
         PAUSE.checked_sub(now.duration_since(*last)).filter(|left| !left.is_zero())
@@ -75,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_source_that_moves_too_often_pauses_shortly_and_is_logged() {
+    fn a_source_that_moves_too_often_is_throttled_briefly() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let move_limit = MoveLimit::new(30);
@@ -87,10 +88,10 @@ mod tests {
         assert!(message.contains("source a was bound 30 times") && message.contains("2000 ms"), "{message}");
         assert!(move_limit.held(at(4899)).contains("a") && move_limit.pause("a", at(4899)).is_some());
         assert!(move_limit.held(at(4900)).is_empty() && move_limit.pause("a", at(4900)).is_none());
-        // Still above the limit: again only a pause.
+        // The source is still above the limit, so it is delayed again.
         assert!(move_limit.record("a", at(5000)).is_some());
         assert!(move_limit.held(at(7000)).is_empty());
-        assert_eq!(move_limit.record("b", at(5000)), None, "another source has nothing to do with it");
-        assert_eq!(move_limit.record("a", at(70_000)), None, "a quiet minute later it is like any other");
+        assert_eq!(move_limit.record("b", at(5000)), None, "other sources are not affected");
+        assert_eq!(move_limit.record("a", at(70_000)), None, "the limit resets after a minute");
     }
 }

@@ -15,30 +15,31 @@ pub enum Link {
     Down,
     /// A session is open.
     Open,
-    /// The process has ended: since then connections are refused, or another process answers at the address.
+    /// The process has exited. Since this time, connections are refused or another process responds at the
+    /// address.
     Gone(Instant),
 }
 
 /// Observed state of one worker process.
 #[derive(Clone, Debug)]
 pub struct Observation {
-    /// The process.
+    /// Identifies the worker process.
     pub incarnation: u64,
-    /// When this leader began to observe it.
+    /// When this leader began to observe the process.
     pub since: Instant,
-    /// When the process started; `None` where its version does not say it, or has not yet.
+    /// When the process started. `None` before its hello, and for versions that do not report their uptime.
     pub started: Option<Instant>,
-    /// The checkpoint format that it has told; 0 = none yet.
+    /// The checkpoint format that the process has reported, or 0 if it has not reported one yet.
     pub checkpoint_format: u32,
-    /// When its last message came.
+    /// When the last message arrived.
     pub heard: Option<Instant>,
-    /// Connection.
+    /// The state of the connection.
     pub link: Link,
-    /// Its last report, and when that came.
+    /// The last report and its arrival time.
     pub report: Option<(Arc<Report>, Instant)>,
-    /// Connection for calls beside the session.
+    /// The channel for RPCs outside the session stream.
     pub channel: Option<Channel>,
-    /// For questions where its sources' binlogs end; `None` where its version does not answer them.
+    /// The queue of requests for binlog end positions. `None` if the worker's version does not support them.
     pub questions: Option<Arc<Questions>>,
     /// Log index of the state from which its assignment was last computed.
     pub computed: u64,
@@ -47,7 +48,7 @@ pub struct Observation {
 }
 
 impl Observation {
-    /// A process that has not been observed yet.
+    /// Creates the observation of a process from which no message has arrived yet.
     pub fn unknown(incarnation: u64, now: Instant) -> Self {
         Self {
             incarnation,
@@ -64,12 +65,13 @@ impl Observation {
         }
     }
 
-    /// Since when it has been silent.
+    /// Returns the start of the current lease: the last message or the start of the observation, whichever is
+    /// later.
     pub fn quiet_since(&self) -> Instant {
         self.heard.unwrap_or(self.since).max(self.since)
     }
 
-    /// Its condition now.
+    /// Returns whether the process counts as live, dead, released or unknown at `now`.
     pub fn condition(&self, now: Instant, timeouts: LivenessTimeouts) -> Condition {
         if self.report.as_ref().is_some_and(|(report, _)| report.leaving) {
             return Condition::Released;
@@ -84,18 +86,19 @@ impl Observation {
         }
     }
 
-    /// The last report about a source, if the process owned it with this epoch.
+    /// Returns the last report on a source, if the process made it as the owner in `epoch`.
     pub fn source(&self, source_id: &str, epoch: u64) -> Option<&SourceReport> {
         let (report, _) = self.report.as_ref()?;
         report.sources.iter().find(|s| s.source_id == source_id && s.epoch == epoch)
     }
 
-    /// The last report about a subtask on that source.
+    /// Returns the last report on a subtask, if the process made it as the owner of the source in `epoch`.
     pub fn subtask(&self, source_id: &str, epoch: u64, task: &str) -> Option<&SubtaskReport> {
         self.source(source_id, epoch)?.subtasks.iter().find(|s| s.task == task)
     }
 
-    /// Whether the process carries out the assignment that was made from the state of this log index, or a later one.
+    /// Returns true if the process has accepted an assignment that was computed from log index `index` or
+    /// later.
     pub fn has_assignment(&self, term: u64, index: u64) -> bool {
         let obeyed = self.report.as_ref().and_then(|(report, _)| report.obeyed.as_ref());
         self.computed >= index
@@ -114,7 +117,7 @@ mod tests {
         LivenessTimeouts { lease: Duration::from_secs(3), restart_grace: Duration::from_millis(300) };
 
     #[test]
-    fn unknown_then_live_then_dead_by_silence() {
+    fn a_worker_is_dead_when_its_lease_expires() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut observation = Observation::unknown(1, start);
@@ -127,7 +130,7 @@ mod tests {
         assert_eq!(
             observation.condition(at(6000), TIMEOUTS),
             Condition::Unknown,
-            "a lost connection alone says nothing"
+            "a lost connection does not prove a failure"
         );
         assert_eq!(observation.condition(at(8000), TIMEOUTS), Condition::Dead);
     }

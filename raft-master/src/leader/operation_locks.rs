@@ -1,4 +1,4 @@
-//! Locks so that there is one operation at a time on a task or source.
+//! Serialises the operations on each task and source.
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
@@ -8,7 +8,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
-/// Locks by name, made when they are needed.
+/// Named locks that are created on demand.
 #[derive(Default)]
 pub struct OperationLocks {
     locks: Mutex<BTreeMap<String, Weak<AsyncMutex<()>>>>,
@@ -20,10 +20,10 @@ pub struct OperationLock {
 }
 
 impl OperationLocks {
-    /// Waits for the lock with this name; `None` when another operation still holds it at the deadline.
-    pub async fn lock(&self, name: &str, deadline: Duration) -> Option<OperationLock> {
+    /// Acquires the lock `name`. Returns `None` if another operation still holds it after `wait_timeout`.
+    pub async fn lock(&self, name: &str, wait_timeout: Duration) -> Option<OperationLock> {
         let lock = self.get(name);
-        let guard = tokio::time::timeout(deadline, lock.lock_owned()).await.ok()?;
+        let guard = tokio::time::timeout(wait_timeout, lock.lock_owned()).await.ok()?;
         Some(OperationLock { _guard: guard })
     }
 

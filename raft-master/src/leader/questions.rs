@@ -1,11 +1,11 @@
-//! Questions where the binlogs of sources end, until a worker's session has sent them.
+//! Queues requests for the end positions of source binlogs until the worker's session sends them.
 use std::collections::BTreeSet;
 
 use dm_proto::worker::Question;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
-/// The questions of one session. Those that wait together are sent as one message.
+/// The pending binlog end requests of one session. They are merged into one message.
 #[derive(Debug, Default)]
 pub struct Questions {
     open: Mutex<(u64, BTreeSet<String>)>,
@@ -13,32 +13,33 @@ pub struct Questions {
 }
 
 impl Questions {
-    /// Asks about one source. An answer to this id or a later one answers it.
+    /// Queues a request for the binlog end position of `source`. A response with this ID or a higher one
+    /// satisfies it.
     pub fn ask(&self, id: u64, source: &str) {
-        let mut open = self.lock();
-        open.0 = open.0.max(id);
-        open.1.insert(source.to_owned());
+        let mut pending = self.lock();
+        pending.0 = pending.0.max(id);
+        pending.1.insert(source.to_owned());
         self.added.notify_one();
     }
 
-    /// Waits until something is asked.
+    /// Waits until a request is queued.
     pub async fn asked(&self) {
         self.added.notified().await;
     }
 
-    /// What has to be sent.
+    /// Returns the message for all pending requests, or `None` if there are none.
     pub fn open(&self) -> Option<Question> {
-        let open = self.lock();
-        let question = Question { id: open.0, sources: open.1.iter().cloned().collect() };
+        let pending = self.lock();
+        let question = Question { id: pending.0, sources: pending.1.iter().cloned().collect() };
         (!question.sources.is_empty()).then_some(question)
     }
 
-    /// It has been sent.
+    /// Clears the pending requests after `question` has been sent.
     pub fn sent(&self, question: &Question) {
-        let mut open = self.lock();
-        // What was asked meanwhile goes with the next one.
-        if open.0 == question.id {
-            open.1.clear();
+        let mut pending = self.lock();
+        // If a request was added in the meantime, keep all sources for the next message.
+        if pending.0 == question.id {
+            pending.1.clear();
         }
     }
 
@@ -52,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_while_a_question_leaves_is_asked_again() {
+    fn a_request_queued_during_a_send_stays_pending() {
         let questions = Questions::default();
         assert_eq!(questions.open(), None);
         questions.ask(2, "b");

@@ -9,22 +9,23 @@ use dm_state::State;
 pub struct WorkerReport {
     /// Name of the worker.
     pub worker: String,
-    /// The process.
+    /// Identifies the worker process.
     pub incarnation: u64,
     /// The report.
     pub report: Arc<Report>,
 }
 
-/// What the present owner of each source has reported about it last. A former owner may go on reporting; that is left out.
+/// Returns the last report on each source from its current owner. Ignores previous owners, which may still be
+/// reporting.
 pub fn owner_reports<'a>(
     state: &'a State,
     reports: &'a [WorkerReport],
 ) -> impl Iterator<Item = &'a SourceReport> {
-    reports.iter().flat_map(|of| {
-        of.report.sources.iter().filter(|source| {
+    reports.iter().flat_map(|sender| {
+        sender.report.sources.iter().filter(|source| {
             state.binding(&source.source_id).is_some_and(|binding| {
-                binding.worker == of.worker
-                    && binding.incarnation == of.incarnation
+                binding.worker == sender.worker
+                    && binding.incarnation == sender.incarnation
                     && binding.epoch == source.epoch
             })
         })
@@ -38,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_present_owner_counts() {
+    fn only_the_current_owner_counts() {
         let mut state = State::default();
         let binding = Some(Binding { worker: "w".into(), incarnation: 5, epoch: 3 });
         let source = Source { config: "".into(), binding, created_at_ms: 0, relay: None };

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 
 use parking_lot::{Mutex, MutexGuard};
 
-/// The scheduler does not bind these sources: the operation does.
+/// Sources that the scheduler must not bind, because an operation is about to bind them.
 #[derive(Default)]
 pub struct Reserved {
     sources: Mutex<BTreeSet<String>>,
@@ -16,13 +16,14 @@ pub struct Reservation<'a> {
 }
 
 impl Reserved {
-    /// For the operation that holds the lock of the source.
+    /// Hides the source from the scheduler until the result is dropped. The caller must hold the operation
+    /// lock of the source.
     pub fn reserve(&self, source_id: &str) -> Reservation<'_> {
         self.lock().insert(source_id.to_owned());
         Reservation { reserved: self, source_id: source_id.to_owned() }
     }
 
-    /// The reserved sources.
+    /// Returns the IDs of the reserved sources.
     pub fn sources(&self) -> BTreeSet<String> {
         self.lock().clone()
     }

@@ -1,36 +1,39 @@
-//! The bound on what a worker reports of its merged tables.
+//! The size limit of shard reports, and the shard DDL locks that users see.
 use dm_proto::worker::ShardReport;
 use dm_state::{ShardLock, State, shard_locks};
 use prost::Message;
 
-/// Bytes of a command beside the report in it.
+/// The space in a command that is reserved for everything except the report.
 const OTHER_BYTES: usize = 64 << 10;
 
-/// Why a report of merged tables can't be stored in the replicated state, where a command has `max_command` bytes at most.
+/// Returns a message for the operator if the shard report does not fit into a Raft command of `max_command`
+/// bytes.
 pub fn shards_too_large(report: &ShardReport, max_command: usize) -> Option<String> {
     let bytes = report.encoded_len();
     let tables = report.tables.len();
     (bytes + OTHER_BYTES > max_command).then(|| {
         format!(
-            "{tables} tables of this source are merged, and their definitions have {bytes} bytes, more than the {max_command} bytes that the \
-             masters can store: their DDL waits, and the DDL of other shards does not consider them; divide the tables among several tasks"
+            "the definitions of the {tables} sharded tables of this source have {bytes} bytes, more than \
+             the {max_command} bytes that the masters can store: DDL on these tables is blocked, and DDL \
+             on other shards ignores them; divide the tables among several tasks"
         )
     })
 }
 
-/// The locks of a task, or of all; without those whose shards differ as a person wants it.
+/// Returns the shard DDL locks of `task`, or of all tasks if it is empty. Omits those that the operator has unlocked.
 pub fn listed_locks(state: &State, task: &str) -> Vec<ShardLock> {
     let mut locks = shard_locks(state, task);
     locks.retain(|lock| {
-        !lock.at_ddl.is_empty() || state.documents.get(UNLOCKED, &lock.id()) != Some(&noted(lock))
+        !lock.at_ddl.is_empty()
+            || state.documents.get(UNLOCK_MARKER_KIND, &lock.id()) != Some(&unlock_marker(lock))
     });
     locks
 }
 
-/// Kind of the documents that say up to which statements a lock was unlocked.
-pub const UNLOCKED: &str = "unlocked shard lock";
+/// The kind of the documents that record for which statements a lock was unlocked.
+pub const UNLOCK_MARKER_KIND: &str = "unlocked shard lock";
 
-/// What such a document says.
-pub fn noted(lock: &ShardLock) -> String {
+/// Returns the text of the document that marks `lock` as unlocked for its current statements.
+pub fn unlock_marker(lock: &ShardLock) -> String {
     lock.ddls.join(";\n")
 }

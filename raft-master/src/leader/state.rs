@@ -1,4 +1,4 @@
-//! The state of a leader: it is made after an election and dropped when leadership is lost.
+//! The state of a leader. It is created after an election and dropped when leadership is lost.
 use std::{sync::Arc, time::Instant};
 
 use dm_proto::worker::Authority;
@@ -15,17 +15,17 @@ use crate::settings::Timing;
 
 /// What a master keeps in memory while it leads, for one Raft term.
 pub struct LeaderState {
-    /// Raft term. Workers refuse a leader with a smaller term than they know.
+    /// The Raft term. Workers reject a leader whose term is lower than the highest that they have seen.
     pub term: u64,
-    /// When the duties began.
+    /// When the leader duties started.
     pub began: Instant,
     /// Id of the cluster.
     pub cluster_id: String,
     /// Ids of the clusters from which this one was recovered.
     pub former_clusters: Vec<String>,
-    /// What the workers have to do; computed soon after every change.
+    /// The assignments of the workers. They are recomputed shortly after every change.
     pub assignments: watch::Sender<Arc<Assignments>>,
-    /// What is observed of the workers.
+    /// The observed state of the workers.
     pub workers: ObservedWorkers,
     /// Locks of tasks and sources.
     pub operations: OperationLocks,
@@ -33,18 +33,19 @@ pub struct LeaderState {
     pub move_limit: MoveLimit,
     /// Sources that the scheduler does not bind.
     pub reserved: Reserved,
-    /// Sources that their workers do not reach.
+    /// Sources to which their workers cannot connect.
     pub unreachable: UnreachableSources,
     /// Requests that this leader has answered.
     pub answered: AnsweredRequests,
-    /// What the overview shows of the configurations.
+    /// The settings that the overview shows.
     pub facts: ConfigFacts,
     /// Cancelled when this master stops leading.
     pub end: CancellationToken,
 }
 
 impl LeaderState {
-    /// Every registered worker is observed as unknown; a worker that is not observed at all would count as dead.
+    /// Creates the state for a new term. All registered workers start as unknown, because a worker without an
+    /// observation would count as dead.
     pub fn new(term: u64, cluster_id: String, timing: &Timing, state: &State, index: u64) -> Self {
         let (workers, began) = (ObservedWorkers::new(timing.liveness), Instant::now());
         workers.set_registered(state, began);
@@ -66,7 +67,8 @@ impl LeaderState {
         }
     }
 
-    /// What proves to a worker that a message comes from the leader. `revision` is the log index of the state from which it was made.
+    /// Returns the stamp by which a worker rejects messages from stale leaders. `revision` is the log index
+    /// of the state from which the message was built.
     pub fn authority(&self, revision: u64) -> Authority {
         Authority {
             cluster_id: self.cluster_id.clone(),

@@ -1,4 +1,4 @@
-//! What a leader observes of all workers, for its duties and for the handlers.
+//! The observed state of all workers, shared by the leader duties and the request handlers.
 use std::{
     collections::BTreeMap,
     sync::{
@@ -21,7 +21,7 @@ use super::{
 };
 use crate::settings::LivenessTimeouts;
 
-/// Observations of all registered worker processes since this master leads.
+/// The observations of all registered worker processes in the current term.
 pub struct ObservedWorkers {
     timeouts: LivenessTimeouts,
     workers: Mutex<BTreeMap<String, Observation>>,
@@ -30,7 +30,7 @@ pub struct ObservedWorkers {
 }
 
 impl ObservedWorkers {
-    /// Without workers.
+    /// Creates an empty set of observations.
     pub fn new(timeouts: LivenessTimeouts) -> Self {
         Self { timeouts, workers: Mutex::default(), version: watch::Sender::new(0), asked: AtomicU64::new(0) }
     }
@@ -39,23 +39,23 @@ impl ObservedWorkers {
         self.workers.lock()
     }
 
-    /// Changes with every observation.
+    /// Returns a receiver that is notified whenever an observation is updated.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.version.subscribe()
     }
 
-    /// Observes exactly the processes that are registered. A new process of a worker inherits the silence of the former one: a worker that only
-    /// registers again and again must not keep its sources.
+    /// Adds and removes observations to match the registered processes. A restarted worker inherits the lease
+    /// of its previous process, so that a worker in a crash loop cannot keep its sources just by registering.
     pub fn set_registered(&self, state: &State, now: Instant) {
         let mut workers = self.lock();
         workers.retain(|name, _| state.workers.get(name).is_some_and(|w| w.incarnation != 0));
         for (name, worker) in state.workers.iter().filter(|(_, w)| w.incarnation != 0) {
-            let quiet_since = match workers.get(name) {
+            let lease_start = match workers.get(name) {
                 Some(observation) if observation.incarnation == worker.incarnation => continue,
-                Some(former) => former.quiet_since(),
+                Some(previous) => previous.quiet_since(),
                 None => now,
             };
-            workers.insert(name.clone(), Observation::unknown(worker.incarnation, quiet_since));
+            workers.insert(name.clone(), Observation::unknown(worker.incarnation, lease_start));
         }
     }
 
@@ -67,7 +67,7 @@ impl ObservedWorkers {
         self.version.send_modify(|v| *v += 1);
     }
 
-    /// A session is open.
+    /// Records that a session with the worker is open.
     pub fn opened(&self, worker: &str, incarnation: u64, channel: Channel) {
         self.observe(worker, incarnation, |observation| {
             observation.link = Link::Open;
@@ -75,22 +75,23 @@ impl ObservedWorkers {
         });
     }
 
-    /// It has said when its process started.
+    /// Records when the worker process started.
     pub fn started(&self, worker: &str, incarnation: u64, at: Option<Instant>) {
         self.observe(worker, incarnation, |observation| observation.started = at);
     }
 
-    /// It has said which checkpoint format it writes.
+    /// Records the checkpoint format that the worker writes.
     pub fn told_format(&self, worker: &str, incarnation: u64, format: u32) {
         self.observe(worker, incarnation, |observation| observation.checkpoint_format = format);
     }
 
-    /// The worker answers questions about its sources.
+    /// Registers the session's request queue, for a worker that supports binlog end requests.
     pub fn answers(&self, worker: &str, incarnation: u64, questions: Arc<Questions>) {
         self.observe(worker, incarnation, |observation| observation.questions = Some(questions));
     }
 
-    /// Asks a worker where the binlog of a source ends now. Gives the id of the question; `None` where the worker's version does not answer.
+    /// Requests the current binlog end position of `source` from a worker. Returns the request ID, or `None`
+    /// if the worker's version does not support the request.
     pub fn ask(&self, observation: &Observation, source: &str) -> Option<u64> {
         let questions = observation.questions.as_ref()?;
         let id = self.asked.fetch_add(1, Ordering::Relaxed) + 1;
@@ -98,7 +99,7 @@ impl ObservedWorkers {
         Some(id)
     }
 
-    /// The session ended or could not be opened. The process may still run.
+    /// Records that the session ended or could not be opened. The process may still be running.
     pub fn lost(&self, worker: &str, incarnation: u64) {
         self.observe(worker, incarnation, |observation| {
             observation.link = Link::Down;
@@ -108,7 +109,7 @@ impl ObservedWorkers {
         });
     }
 
-    /// The process has ended: connections are refused, or another process answers.
+    /// Records that the process has exited: connections are refused, or another process responds.
     pub fn gone(&self, worker: &str, incarnation: u64, now: Instant) {
         self.observe(worker, incarnation, |observation| {
             if !matches!(observation.link, Link::Gone(_)) {
@@ -120,7 +121,7 @@ impl ObservedWorkers {
         });
     }
 
-    /// A message came.
+    /// Renews the worker's lease as of `now`, and stores the report if the message had one.
     pub fn heard(&self, worker: &str, incarnation: u64, report: Option<Report>, now: Instant) {
         self.observe(worker, incarnation, |observation| {
             observation.heard = Some(now);
@@ -130,7 +131,8 @@ impl ObservedWorkers {
         });
     }
 
-    /// An assignment was computed from the state at `index`; `sent` is its revision if it was sent.
+    /// Records that an assignment was computed from the state at `index`. `sent` is its revision if it was
+    /// sent.
     pub fn assigned(&self, worker: &str, incarnation: u64, index: u64, sent: Option<u64>) {
         self.observe(worker, incarnation, |observation| {
             observation.computed = observation.computed.max(index);
@@ -138,24 +140,24 @@ impl ObservedWorkers {
         });
     }
 
-    /// Begins to measure the silence of all workers anew, because this process itself was not running for a while.
+    /// Restarts the leases of all workers. The leader calls this after its own process was stalled.
     pub fn restart_leases(&self, now: Instant) {
         self.lock().values_mut().for_each(|observation| observation.since = now);
     }
 
-    /// The observation of a worker.
+    /// Returns a copy of the observation of a worker.
     pub fn get(&self, worker: &str) -> Option<Observation> {
         self.lock().get(worker).cloned()
     }
 
-    /// Condition of a worker's registered process.
+    /// Returns the liveness of a worker's registered process. An unregistered worker counts as dead.
     pub fn condition(&self, worker: &str, now: Instant) -> Condition {
         self.lock()
             .get(worker)
             .map_or(Condition::Dead, |observation| observation.condition(now, self.timeouts))
     }
 
-    /// Names of all live workers.
+    /// Returns the names of all live workers.
     pub fn live(&self, now: Instant) -> Vec<String> {
         let workers = self.lock();
         let live = workers
@@ -164,7 +166,7 @@ impl ObservedWorkers {
         live.map(|(name, _)| name.clone()).collect()
     }
 
-    /// The last reports of all workers.
+    /// Returns the last report of each worker.
     pub fn reports(&self) -> Vec<WorkerReport> {
         let workers = self.lock();
         let reported = workers.iter().filter_map(|(name, observation)| {
@@ -175,7 +177,7 @@ impl ObservedWorkers {
         reported.collect()
     }
 
-    /// The condition of all workers, for the scheduler.
+    /// Returns the liveness of all workers as input for the scheduler.
     pub fn liveness(&self, now: Instant) -> Liveness {
         let workers = self.lock();
         let conditions = workers.iter().map(|(name, observation)| {
@@ -197,7 +199,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_worker_that_only_registers_again_and_again_is_dead_after_a_lease() {
+    fn a_worker_in_a_crash_loop_is_dead_after_one_lease() {
         let timeouts =
             LivenessTimeouts { lease: Duration::from_secs(3), restart_grace: Duration::from_millis(300) };
         let (workers, mut state, start) = (ObservedWorkers::new(timeouts), State::default(), Instant::now());
@@ -209,7 +211,7 @@ mod tests {
             workers.gone("w", round + 1, at(round * 200 + 10));
         }
         assert_eq!(workers.condition("w", at(19 * 200 + 20)), Condition::Dead);
-        // A process that answers is live.
+        // A process that responds is live.
         workers.heard("w", 20, None, at(4000));
         workers.observe("w", 20, |observation| observation.link = Link::Open);
         assert_eq!(workers.condition("w", at(4001)), Condition::Live);

@@ -1,4 +1,5 @@
-//! What needs a person, in words and with the commands that help.
+//! Derives findings: problems that the operator should know about, with advice and the commands that fix
+//! them.
 use dm_proto::{
     FindingKind,
     error::{Error, shell_word},
@@ -12,23 +13,25 @@ use dm_proto::{
 
 use super::remedy::remedy;
 
-/// Lag from which on it is worth a warning.
+/// A lag of at least this many seconds causes a warning.
 const LAG_SECONDS: u64 = 60;
-/// What should pass by itself needs a person when it has not after this time.
+/// A transient problem becomes critical after this time.
 const PATIENCE_MS: u64 = 60_000;
-/// A disk is short of room below a tenth of it, unless that is more than this.
+/// A disk is low on space if it has less free than both this and a tenth of its size.
 const ENOUGH_BYTES: u64 = 10 << 30;
 
 fn finding(severity: Severity, kind: FindingKind, summary: String) -> Finding {
     Finding { severity: severity.into(), kind: kind.into(), summary, ..Default::default() }
 }
 
+/// Sets the cause, advice and code of a finding from `error`. The cause is the message, followed by the
+/// server's error.
 fn with_error(finding: Finding, error: ProcessError) -> Finding {
-    // The database's words say most, and a finding has its place apart.
+    // The finding has a separate field for the binlog position.
     let message = strip_locations(&error.message);
     let cause = match error.raw_cause.as_str() {
         "" => message.to_owned(),
-        cause => format!("{cause}\n{message}"),
+        cause => format!("{message}\n{cause}"),
     };
     Finding { cause, advice: error.workaround, code: error.err_code, ..finding }
 }
@@ -37,7 +40,7 @@ fn advised(finding: Finding, advice: impl Into<String>) -> Finding {
     Finding { advice: advice.into(), ..finding }
 }
 
-/// Makes critical what stops rows and has not passed by itself.
+/// Raises a transient finding to critical if it has blocked replication for too long.
 pub fn escalate(finding: &mut Finding, now_ms: u64) {
     let stops_rows = matches!(
         finding.kind(),
@@ -48,14 +51,15 @@ pub fn escalate(finding: &mut Finding, now_ms: u64) {
     }
 }
 
+/// Returns the findings about a subtask's state, its validation, risks to its data and unmatched row changes.
 pub fn of_subtask(view: &SubtaskView, report: Option<&SubtaskReport>) -> Vec<Finding> {
     let SubtaskView { task, source, .. } = view;
-    let it = format!("task {task} on source {source}");
-    let mut found: Vec<Finding> = of_state(view, report, &it).into_iter().collect();
+    let subject = format!("task {task} on source {source}");
+    let mut found: Vec<Finding> = of_state(view, report, &subject).into_iter().collect();
     if view.rows_differing > 0 {
-        let summary = format!("{it}: rows differ between source and target ({})", view.rows_differing);
+        let summary = format!("{subject}: rows differ between source and target ({})", view.rows_differing);
         let advice = format!(
-            "Please mend the rows at the target, then execute `dmctl validation resolve-error {} --all`.",
+            "Fix the rows on the target, then run `dmctl validation resolve-error {} --all`.",
             shell_word(task)
         );
         let remedies = vec![remedy("show-rows", &["validation", "show-error", task])];
@@ -66,22 +70,23 @@ pub fn of_subtask(view: &SubtaskView, report: Option<&SubtaskReport>) -> Vec<Fin
         });
     }
     if let Some(error) = view.validation.as_ref().and_then(|v| v.result.as_ref()?.errors.first()) {
-        let summary = format!("the validation of {it} does not get on, and tries again");
+        let summary = format!("validation of {subject} is stalled by an error and is retrying");
         found.push(with_error(
             finding(Severity::Warning, FindingKind::ValidationError, summary),
             error.clone(),
         ));
     }
     for risk in report.iter().flat_map(|report| &report.findings) {
-        let summary = format!("{it}: a check found a risk to the data (code {})", risk.code);
+        let summary = format!("{subject}: a check found a risk to the data (code {})", risk.code);
         found.push(with_error(
             finding(Severity::Warning, FindingKind::TaskFinding, summary),
             risk.clone().into(),
         ));
     }
     if let Some(missed) = report.and_then(|r| r.sync.as_ref()).map(|s| s.rows_missed).filter(|n| *n > 0) {
-        let summary = format!("{it}: changes have not found their row at the target ({missed})");
-        let advice = "Somebody else may write to these tables at the target. The worker's log names them.";
+        let summary = format!("{subject}: row changes matched no row on the target ({missed})");
+        let advice =
+            "Check whether another client writes to the target tables. The worker's log names the tables.";
         found.push(advised(finding(Severity::Warning, FindingKind::RowsMissed, summary), advice));
     }
     found
@@ -90,25 +95,30 @@ pub fn of_subtask(view: &SubtaskView, report: Option<&SubtaskReport>) -> Vec<Fin
         .collect()
 }
 
-fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, it: &str) -> Option<Finding> {
+/// Returns the finding for a subtask that has failed, is retrying, paused or lagging, or has no recent
+/// report. `subject` names the subtask in the summary.
+fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, subject: &str) -> Option<Finding> {
     let SubtaskView { task, source, worker, .. } = view;
     let error = || Some(ProcessError::from(report?.errors.first()?.clone()));
     let resume = remedy("resume", &["resume-task", task, "-s", source]);
     Some(match view.state() {
         SubtaskState::Failed => {
-            let stopped = finding(Severity::Critical, FindingKind::TaskError, format!("{it} has stopped"));
+            let stopped =
+                finding(Severity::Critical, FindingKind::TaskError, format!("{subject} has failed"));
             let mut stopped = Finding { remedies: vec![resume], ..with_error(stopped, error()?) };
             if let Some(at) = &report?.stopped_at {
-                let place = format!("{}:{}", at.file, at.pos);
-                stopped.remedies.push(remedy("skip", &["binlog", "skip", task, "-s", source, "-b", &place]));
+                let position = format!("{}:{}", at.file, at.pos);
+                stopped
+                    .remedies
+                    .push(remedy("skip", &["binlog", "skip", task, "-s", source, "-b", &position]));
                 // Only a statement can be replaced.
                 if has_origin_sql(&stopped.cause) {
-                    let words = ["binlog", "replace", task, "-s", source, "-b", &place, "STATEMENT"];
+                    let words = ["binlog", "replace", task, "-s", source, "-b", &position, "STATEMENT"];
                     stopped.remedies.push(remedy("replace", &words));
                 }
-                // The remedies have these commands.
+                // The remedies already contain the skip and replace commands.
                 stopped.advice = at.strip_commands(&stopped.advice).to_owned();
-                stopped.place = place;
+                stopped.place = position;
             }
             stopped
         }
@@ -116,7 +126,7 @@ fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, it: &str) -> Opt
             finding(
                 Severity::Warning,
                 FindingKind::TaskRetrying,
-                format!("{it} has an error, and tries again"),
+                format!("{subject} is retrying after an error"),
             ),
             error()?,
         ),
@@ -126,9 +136,9 @@ fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, it: &str) -> Opt
                 finding(
                     Severity::Warning,
                     FindingKind::NoReport,
-                    format!("worker {worker} does not report on {it}"),
+                    format!("worker {worker} has stopped reporting on {subject}"),
                 ),
-                "The source moves to another worker when this one stays silent.",
+                "If the worker does not recover, the source fails over to another worker.",
             )
         },
         SubtaskState::PausedByUser => {
@@ -136,27 +146,29 @@ fn of_state(view: &SubtaskView, report: Option<&SubtaskReport>, it: &str) -> Opt
                 if view.paused_by.is_empty() { String::new() } else { format!(" by {}", view.paused_by) };
             Finding {
                 remedies: vec![resume],
-                ..finding(Severity::Notice, FindingKind::Paused, format!("{it} is paused{by}"))
+                ..finding(Severity::Notice, FindingKind::Paused, format!("{subject} is paused{by}"))
             }
         }
         SubtaskState::Replicating => {
             let lag = view.lag_seconds.filter(|lag| *lag >= LAG_SECONDS)?;
-            let mut behind = finding(Severity::Warning, FindingKind::Lag, format!("{it} is {lag} s behind"));
+            let mut behind =
+                finding(Severity::Warning, FindingKind::Lag, format!("{subject} is {lag} s behind"));
             if let Some(ddl) =
                 report?.sync.as_ref().map(|sync| &sync.blocking_ddl).filter(|ddl| !ddl.is_empty())
             {
-                behind.cause = format!("the target executes {ddl}");
+                behind.cause = format!("the target is executing {ddl}");
             }
             advised(
                 behind,
-                "If the lag keeps growing, look at the target's load, and at `worker-count` of the task.",
+                "If the lag keeps growing, check the load on the target and the task's `worker-count`.",
             )
         }
         _ => return None,
     })
 }
 
-/// `has_tasks`: some task should run on it. `too_old`: why none of the workers that are online may have it.
+/// Returns the finding for a source that has no worker or a failing relay log. `has_tasks` is true if a task
+/// should run on it. `too_old` returns an error if no online worker supports its checkpoint format.
 pub fn of_source(
     view: &SourceView,
     has_tasks: bool,
@@ -172,12 +184,12 @@ pub fn of_source(
                 code: error.code,
                 ..advised(found, error.workaround.clone())
             },
-            None => advised(found, "Please start a dm-worker: it gets the source by itself."),
+            None => advised(found, "Start a dm-worker. The source is assigned to it automatically."),
         }
     } else {
         let relay = view.relay.as_ref()?;
         let error = relay.result.as_ref()?.errors.first()?.clone();
-        let summary = format!("the relay log of source {source} is not written");
+        let summary = format!("cannot write the relay log of source {source}");
         let mut found = with_error(finding(Severity::Warning, FindingKind::RelayError, summary), error);
         if relay.stage() == Stage::Paused {
             found.remedies.push(remedy("resume-relay", &["resume-relay", "-s", source]));
@@ -187,17 +199,18 @@ pub fn of_source(
     Some(Finding { source: source.clone(), ..found })
 }
 
-/// One for each shard that waits for others or for a person.
+/// Returns one finding for each shard that is waiting at the lock for other shards or for the operator.
 pub fn of_lock(lock: &LockView) -> impl Iterator<Item = Finding> {
     lock.waiting.iter().filter(|shard| !shard.reason.is_empty()).map(|shard| {
         let LockView { task, table, .. } = lock;
-        let summary = format!("task {task} on source {} waits for the other shards of {table}", shard.source);
+        let summary = format!("task {task} on source {} is waiting for the other shards of {table}", shard.source);
         Finding {
             task: task.clone(),
             source: shard.source.clone(),
             lock: lock.id.clone(),
             cause: format!("{}: {}", lock.ddls.join("; "), shard.reason),
-            advice: "It goes on by itself when the other shards have had the DDL, or when the target's table takes the rows of all."
+            advice: "Replication resumes automatically when the other shards reach the DDL statement, or when the \
+             target table accepts the rows of all shards."
                 .to_owned(),
             remedies: shard.remedies.clone(),
             ..finding(Severity::Warning, FindingKind::ShardLock, summary)
@@ -205,12 +218,13 @@ pub fn of_lock(lock: &LockView) -> impl Iterator<Item = Finding> {
     })
 }
 
+/// Returns the finding for a worker that is offline or low on disk space.
 pub fn of_worker(view: &WorkerView) -> Option<Finding> {
     let name = &view.name;
     let found = if !view.online {
         Finding {
             advice: format!(
-                "Please start dm-worker at {} again, or remove it if it is gone for good.",
+                "Restart dm-worker at {}, or remove the worker if it is permanently gone.",
                 view.address
             ),
             remedies: vec![remedy("remove-worker", &["offline-member", "--worker", "--name", name])],
@@ -220,7 +234,7 @@ pub fn of_worker(view: &WorkerView) -> Option<Finding> {
         let summary = format!("the disk of worker {name} has {} MiB left", view.disk_free_bytes >> 20);
         advised(
             finding(Severity::Warning, FindingKind::DiskLow, summary),
-            "Relay logs and large transactions stop when it is full.",
+            "Free some disk space. Relay logs and large transactions fail when the disk is full.",
         )
     } else {
         return None;
@@ -228,12 +242,14 @@ pub fn of_worker(view: &WorkerView) -> Option<Finding> {
     Some(Finding { member: name.clone(), ..found })
 }
 
+/// Returns the finding for a master that is offline.
 pub fn of_master(view: &MasterView) -> Option<Finding> {
     let name = &view.name;
     (!view.online).then(|| Finding {
         member: name.clone(),
         advice: format!(
-            "Please start dm-master at {} again, or remove it if it is gone for good. Without a majority of the masters nothing fails over.",
+            "Restart dm-master at {}, or remove the master if it is permanently gone. Failover requires a \
+             quorum of masters.",
             view.address
         ),
         remedies: vec![remedy("remove-master", &["offline-member", "--master", "--name", name])],

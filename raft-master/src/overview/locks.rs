@@ -1,4 +1,4 @@
-//! Who waits for whom at a shard DDL lock.
+//! The shard DDL locks in the overview.
 use dm_proto::{
     normal_ddl,
     pb::{LockView, ShardView},
@@ -7,9 +7,11 @@ use dm_state::{Shard, ShardLock};
 
 use super::remedy::remedy;
 
-/// Shards in one list; there may be tens of thousands.
+/// The number of shards that a list shows. A lock can have tens of thousands.
 const MAX_SHARDS: usize = 100;
 
+/// Groups the shards of a lock into waiting, not reached and applied, with the unlock commands for each
+/// waiting shard.
 pub fn view(lock: &ShardLock) -> LockView {
     let id = lock.id();
     let waiting = lock.at_ddl.iter().map(|at| {

@@ -1,4 +1,4 @@
-//! Masters and workers.
+//! The masters and workers in the overview.
 use std::time::{Duration, Instant};
 
 use dm_proto::{
@@ -9,15 +9,15 @@ use dm_state::{Condition, State};
 
 use crate::context::LeaderContext;
 
-/// A master is online while it confirms the leader's heartbeats.
+/// Lists the masters by name. A master is online while it acknowledges the leader's heartbeats.
 pub async fn masters(ctx: &LeaderContext) -> Vec<MasterView> {
-    // Only a new leader has to wait: later a silent member is down.
-    let patience = Duration::from_millis(500).saturating_sub(ctx.leader.began.elapsed());
-    let heard = ctx.node.consensus.heard_members(patience).await;
+    // Only a new leader waits. Later, a master that does not respond is considered down.
+    let wait = Duration::from_millis(500).saturating_sub(ctx.leader.began.elapsed());
+    let responsive = ctx.node.consensus.heard_members(wait).await;
     let members = ctx.node.consensus.members().into_iter();
     let mut masters: Vec<MasterView> = members
         .map(|member| MasterView {
-            online: heard.contains(&member.id),
+            online: responsive.contains(&member.id),
             name: member.name,
             address: member.client_addr,
         })
@@ -26,7 +26,7 @@ pub async fn masters(ctx: &LeaderContext) -> Vec<MasterView> {
     masters
 }
 
-/// A worker is online until it counts as dead, as for the scheduler.
+/// Lists the workers. A worker is online until it exits or the scheduler considers it dead.
 pub fn workers(ctx: &LeaderContext, state: &State, now: Instant, now_ms: u64) -> Vec<WorkerView> {
     let workers = state.workers.iter().map(|(name, worker)| {
         let condition = ctx.leader.workers.condition(name, now);
@@ -47,7 +47,7 @@ pub fn workers(ctx: &LeaderContext, state: &State, now: Instant, now_ms: u64) ->
     workers.collect()
 }
 
-/// What `dmctl balance-sources` would do.
+/// Returns the moves that `dmctl balance-sources` would make.
 pub fn balance(workers: &[WorkerView]) -> Vec<PlannedMove> {
     let online = workers.iter().filter(|worker| worker.online);
     even_moves(online.map(|w| (w.name.as_str(), w.sources.iter().map(String::as_str).collect())).collect())

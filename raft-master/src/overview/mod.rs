@@ -1,4 +1,5 @@
-//! The cluster as a person wants to see it: what is wanted beside what is observed, and what needs attention.
+//! The overview of the cluster for the web page and the terminal: the desired and observed state, and the
+//! findings.
 
 mod findings;
 mod locks;

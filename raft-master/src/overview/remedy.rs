@@ -1,8 +1,8 @@
-//! Ways out, as commands of dmctl.
+//! The dmctl commands that findings suggest.
 use dm_proto::{error::shell_word, pb::Remedy};
 
-/// `dmctl` with these words, each as a shell has to see it.
-pub fn remedy(action: &str, words: &[&str]) -> Remedy {
-    let words: Vec<_> = words.iter().map(|word| shell_word(word)).collect();
-    Remedy { action: action.to_owned(), command: format!("dmctl {}", words.join(" ")) }
+/// Builds the remedy `action` as a `dmctl` command line, with `arguments` quoted for a shell.
+pub fn remedy(action: &str, arguments: &[&str]) -> Remedy {
+    let arguments: Vec<_> = arguments.iter().map(|word| shell_word(word)).collect();
+    Remedy { action: action.to_owned(), command: format!("dmctl {}", arguments.join(" ")) }
 }

@@ -1,4 +1,4 @@
-//! The true state of a subtask.
+//! The subtasks in the overview.
 use dm_proto::{
     pb::{ComparedTable, SourceView, SubtaskState, SubtaskView},
     status::load_status,
@@ -14,19 +14,19 @@ use crate::status::ObservedSource;
 pub fn view(
     task: &str,
     source: &SourceView,
-    wanted: &Subtask,
+    stored: &Subtask,
     observed: Option<&ObservedSource<'_>>,
     waits_for_shards: bool,
 ) -> SubtaskView {
     let subtask = observed.and_then(|observed| observed.subtask(task));
-    let subtask = subtask.filter(|subtask| subtask.report.task_revision == wanted.revision);
-    let state = match wanted.desired {
+    let subtask = subtask.filter(|subtask| subtask.report.task_revision == stored.revision);
+    let state = match stored.desired {
         Stage::Stopped | Stage::Paused if !source.enabled => SubtaskState::SourceDisabled,
         Stage::Stopped => SubtaskState::NotStarted,
         Stage::Paused => SubtaskState::PausedByUser,
         _ if observed.is_none() => SubtaskState::NoWorker,
         _ if !observed.is_some_and(ObservedSource::is_fresh) => SubtaskState::StateUnknown,
-        _ => match subtask.filter(|subtask| subtask.report.resume_serial >= wanted.resume_serial) {
+        _ => match subtask.filter(|subtask| subtask.report.resume_serial >= stored.resume_serial) {
             Some(subtask) => subtask.state(waits_for_shards),
             None => SubtaskState::Starting,
         },
@@ -53,7 +53,7 @@ pub fn view(
         view.load = Some(load_status(load));
     }
     if let Some(validation) = &report.validation {
-        let verdicts = wanted.validation.as_ref().map(|v| v.verdicts.as_slice()).unwrap_or_default();
+        let verdicts = stored.validation.as_ref().map(|v| v.verdicts.as_slice()).unwrap_or_default();
         let validation = judged(validation, verdicts);
         let rows = |counts: Option<RowCounts>| counts.map_or(0, |c| c.inserted + c.updated + c.deleted);
         view.validation = Some(validation_status(task, subtask.source, &validation));

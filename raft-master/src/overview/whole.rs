@@ -1,4 +1,4 @@
-//! Puts the overview together.
+//! Assembles the overview of the whole cluster.
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
@@ -21,35 +21,37 @@ use crate::{
     status::ObservedSource,
 };
 
-/// The whole cluster, from the last reports of the workers.
+/// Builds the overview from the replicated state and the workers' last reports.
 pub async fn of(ctx: &LeaderContext) -> GetOverviewResponse {
     let masters = members::masters(ctx).await;
     let files = ctx.state(|state| ctx.leader.facts.files(state));
     let (sources, tasks) = ctx.leader.facts.of(files, &ctx.node.settings.vault);
     let leader = ctx.node.settings.name.clone();
-    let mut all =
+    let mut overview =
         GetOverviewResponse { result: true, now_ms: now_ms(), leader, masters, ..Default::default() };
-    ctx.state(|state| add_observed(&mut all, ctx, state, &sources, &tasks));
-    all.balance = members::balance(&all.workers);
-    all.findings.extend(all.locks.iter().flat_map(findings::of_lock));
-    all.findings.extend(all.workers.iter().filter_map(findings::of_worker));
-    all.findings.extend(all.masters.iter().filter_map(findings::of_master));
-    add_times(&mut all, ctx);
-    all.findings.sort_by_key(|finding| (Reverse(finding.severity), finding.since_ms));
-    all
+    ctx.state(|state| add_observed(&mut overview, ctx, state, &sources, &tasks));
+    overview.balance = members::balance(&overview.workers);
+    overview.findings.extend(overview.locks.iter().flat_map(findings::of_lock));
+    overview.findings.extend(overview.workers.iter().filter_map(findings::of_worker));
+    overview.findings.extend(overview.masters.iter().filter_map(findings::of_master));
+    add_times(&mut overview, ctx);
+    overview.findings.sort_by_key(|finding| (Reverse(finding.severity), finding.since_ms));
+    overview
 }
 
+/// Adds the workers, locks, sources and subtasks to the overview, with the findings about sources and
+/// subtasks.
 fn add_observed(
-    all: &mut GetOverviewResponse,
+    overview: &mut GetOverviewResponse,
     ctx: &LeaderContext,
     state: &State,
     sources: &BTreeMap<String, SourceFacts>,
     tasks: &BTreeMap<String, TaskFacts>,
 ) {
     let now = Instant::now();
-    all.workers = members::workers(ctx, state, now, all.now_ms);
-    all.locks = listed_locks(state, "").iter().map(locks::view).collect();
-    let waiting = all.locks.iter().flat_map(|lock| {
+    overview.workers = members::workers(ctx, state, now, overview.now_ms);
+    overview.locks = listed_locks(state, "").iter().map(locks::view).collect();
+    let waiting = overview.locks.iter().flat_map(|lock| {
         lock.waiting.iter().filter(|shard| !shard.reason.is_empty()).map(|shard| (&lock.task, &shard.source))
     });
     let waiting: BTreeSet<(&String, &String)> = waiting.collect();
@@ -59,20 +61,20 @@ fn add_observed(
         let observed = observed.as_ref().filter(|observed| observed.is_alive && observed.is_monitored());
         let source = SourceView {
             source: id.clone(),
-            address: sources.get(id).map(|facts| facts.address.clone()).unwrap_or_default(),
-            enabled: sources.get(id).is_none_or(|facts| facts.enabled),
+            address: sources.get(id).map(|summary| summary.address.clone()).unwrap_or_default(),
+            enabled: sources.get(id).is_none_or(|summary| summary.enabled),
             worker: observed.map(|observed| observed.binding.worker.clone()).unwrap_or_default(),
             relay: observed.and_then(ObservedSource::relay),
         };
         let has_tasks = state.tasks_of(id).any(|(_, subtask)| subtask.desired == Stage::Running);
-        all.findings.extend(findings::of_source(&source, has_tasks, || too_old(state, id, &live)));
-        for (task, wanted) in state.tasks_of(id) {
-            let mut view = subtasks::view(task, &source, wanted, observed, waiting.contains(&(task, id)));
-            let facts = tasks.get(task).cloned().unwrap_or_default();
-            let limit = wanted.load_limit.or(facts.load_limits.get(id).copied()).unwrap_or_default();
+        overview.findings.extend(findings::of_source(&source, has_tasks, || too_old(state, id, &live)));
+        for (task, stored) in state.tasks_of(id) {
+            let mut view = subtasks::view(task, &source, stored, observed, waiting.contains(&(task, id)));
+            let summary = tasks.get(task).cloned().unwrap_or_default();
+            let limit = stored.load_limit.or(summary.load_limits.get(id).copied()).unwrap_or_default();
             (view.rows_limit, view.bytes_limit) = (limit.rows_per_second, limit.bytes_per_second);
-            (view.mode, view.target, view.meta_schema) = (facts.mode, facts.target, facts.meta_schema);
-            if wanted.desired == Stage::Paused {
+            (view.mode, view.target, view.meta_schema) = (summary.mode, summary.target, summary.meta_schema);
+            if stored.desired == Stage::Paused {
                 (view.paused_by, view.since_ms) = paused_by(state, task, id).unwrap_or_default();
             }
             let since_ms = view.since_ms;
@@ -82,32 +84,36 @@ fn add_observed(
                 .iter_mut()
                 .filter(|finding| finding.kind() == Some(FindingKind::Paused))
                 .for_each(|f| f.since_ms = since_ms);
-            all.findings.extend(found);
-            all.subtasks.push(view);
+            overview.findings.extend(found);
+            overview.subtasks.push(view);
         }
-        all.sources.push(source);
+        overview.sources.push(source);
     }
-    all.subtasks.sort_by(|a, b| (&a.task, &a.source).cmp(&(&b.task, &b.source)));
+    overview.subtasks.sort_by(|a, b| (&a.task, &a.source).cmp(&(&b.task, &b.source)));
 }
 
-/// Since when each state and each finding is there, where the audit log has not said it.
-fn add_times(all: &mut GetOverviewResponse, ctx: &LeaderContext) {
+/// Sets the start time of each state and finding that has none from the audit log, and escalates long-lasting
+/// findings.
+fn add_times(overview: &mut GetOverviewResponse, ctx: &LeaderContext) {
     let complete =
-        all.subtasks.iter().all(|s| s.state() != SubtaskState::StateUnknown || s.report_age_ms > 0);
+        overview.subtasks.iter().all(|s| s.state() != SubtaskState::StateUnknown || s.report_age_ms > 0);
     let mut keys: Vec<String> =
-        all.subtasks.iter().map(|s| format!("{}/{}/{}", s.state, s.task, s.source)).collect();
+        overview.subtasks.iter().map(|s| format!("{}/{}/{}", s.state, s.task, s.source)).collect();
     keys.extend(
-        all.findings.iter().map(|f| format!("{}/{}/{}/{}/{}", f.kind, f.task, f.source, f.member, f.place)),
+        overview
+            .findings
+            .iter()
+            .map(|f| format!("{}/{}/{}/{}/{}", f.kind, f.task, f.source, f.member, f.place)),
     );
-    let times = all
+    let times = overview
         .subtasks
         .iter_mut()
         .map(|s| &mut s.since_ms)
-        .chain(all.findings.iter_mut().map(|f| &mut f.since_ms));
+        .chain(overview.findings.iter_mut().map(|f| &mut f.since_ms));
     for (time, seen) in
-        times.zip(ctx.node.history.since(&keys, all.now_ms, complete)).filter(|(time, _)| **time == 0)
+        times.zip(ctx.node.history.since(&keys, overview.now_ms, complete)).filter(|(time, _)| **time == 0)
     {
         *time = seen;
     }
-    all.findings.iter_mut().for_each(|finding| findings::escalate(finding, all.now_ms));
+    overview.findings.iter_mut().for_each(|finding| findings::escalate(finding, overview.now_ms));
 }

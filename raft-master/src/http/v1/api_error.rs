@@ -20,25 +20,27 @@ pub struct ApiError {
 }
 
 impl ApiError {
-    /// The request is invalid.
+    /// Creates a 400 error without a DM error code.
     pub fn bad(message: impl Into<String>) -> Self {
         Self { status: StatusCode::BAD_REQUEST, code: 0, message: message.into() }
     }
 
-    /// The body names something else than the path.
+    /// Creates the error for a request whose path and body name different objects.
     pub fn other_name(path: &str, body: &str) -> Self {
-        let message = format!("the path names `{path}` and the body `{body}`");
+        let message =
+            format!("the name `{body}` in the request body does not match the name `{path}` in the path");
         Self { status: StatusCode::CONFLICT, code: 0, message }
     }
 
-    /// From an error text of the gRPC service: `[code=N:...], Message: ...`.
+    /// Converts an error in DM's text format, `[code=N:...], Message: ...`. Only the code determines the HTTP
+    /// status.
     pub fn of_text(text: &str) -> Self {
         let code = code_numbers(text).next().unwrap_or(0);
         Self { status: status(Code::from_number(code)), code, message: text.to_owned() }
     }
 }
 
-/// The HTTP status for an error code.
+/// Maps an error code to an HTTP status.
 fn status(code: Option<Code>) -> StatusCode {
     match code {
         Some(
@@ -81,16 +83,16 @@ impl From<Error> for ApiError {
 }
 
 impl From<tonic::Status> for ApiError {
-    fn from(refused: tonic::Status) -> Self {
-        let known = Self::of_text(refused.message());
-        let (status, code) = match refused.code() {
+    fn from(grpc_status: tonic::Status) -> Self {
+        let parsed = Self::of_text(grpc_status.message());
+        let (status, code) = match grpc_status.code() {
             tonic::Code::Unimplemented => (StatusCode::NOT_IMPLEMENTED, Code::NotSupportedYet.number()),
-            tonic::Code::PermissionDenied => (StatusCode::FORBIDDEN, known.code),
-            tonic::Code::Unauthenticated => (StatusCode::UNAUTHORIZED, known.code),
-            tonic::Code::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, known.code),
-            _ => (known.status, known.code),
+            tonic::Code::PermissionDenied => (StatusCode::FORBIDDEN, parsed.code),
+            tonic::Code::Unauthenticated => (StatusCode::UNAUTHORIZED, parsed.code),
+            tonic::Code::Unavailable => (StatusCode::SERVICE_UNAVAILABLE, parsed.code),
+            _ => (parsed.status, parsed.code),
         };
-        Self { status, code, message: known.message }
+        Self { status, code, message: parsed.message }
     }
 }
 

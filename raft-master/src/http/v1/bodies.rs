@@ -1,4 +1,4 @@
-//! Bodies of requests and answers. Each type gives its own schema for the OpenAPI document.
+//! Request and response bodies. Each type provides its own schema for the OpenAPI document.
 use std::cell::RefCell;
 
 use axum::{
@@ -13,13 +13,13 @@ use super::{api_error::ApiError, strict::Strict};
 
 /// The body of a request.
 pub trait RequestBody: Sized + Send + 'static {
-    /// Its schema, and whether a body is required; `None`: no body.
+    /// Returns the schema and whether the body is required, or `None` if the operation takes no body.
     fn schema(all: &mut SchemaGenerator) -> Option<(Schema, bool)>;
-    /// Decodes the body. `unknown` gets the names of fields that are passed over.
+    /// Decodes the body, and adds the names of ignored fields to `unknown`.
     fn read(body: &[u8], unknown: &RefCell<Vec<String>>) -> Result<Self, ApiError>;
 }
 
-/// No body; one that is sent is ignored.
+/// Marks an operation that takes no body. A body that is sent anyway is ignored.
 pub struct Nothing;
 
 impl RequestBody for Nothing {
@@ -58,35 +58,36 @@ impl<T: DeserializeOwned + JsonSchema + Default + Send + 'static> RequestBody fo
     }
 }
 
-/// Whether nothing is sent, or only blanks: `curl -d ''` and others add a line end.
+/// Returns true if the body contains only whitespace. Some clients add a newline to an empty body.
 pub fn is_empty(body: &[u8]) -> bool {
     body.trim_ascii().is_empty()
 }
 
+/// Decodes a JSON body. Errors never quote a value, because it could be a password.
 fn decode<T: DeserializeOwned>(body: &[u8], unknown: &RefCell<Vec<String>>) -> Result<T, ApiError> {
     if is_empty(body) {
-        return Err(ApiError::bad("the body is missing: a JSON object is needed"));
+        return Err(ApiError::bad("the request body is missing: send a JSON object"));
     }
     let value = serde_json::from_slice(body).map_err(|error| {
-        let place = format!("line {}, column {}", error.line(), error.column());
-        ApiError::bad(format!("the body is not valid JSON: {place}"))
+        let position = format!("line {}, column {}", error.line(), error.column());
+        ApiError::bad(format!("the request body is not valid JSON: {position}"))
     })?;
     T::deserialize(Strict::new(value, unknown)).map_err(|error| ApiError::bad(error.to_string()))
 }
 
-/// The body of an answer.
+/// The body of a successful response.
 pub trait ResponseBody: Send {
-    /// Status of a successful answer.
+    /// The HTTP status of the response.
     const STATUS: StatusCode;
-    /// Its schema; `None`: no body.
+    /// Returns the schema, or `None` if the response has no body.
     fn schema(all: &mut SchemaGenerator) -> Option<Schema>;
-    /// The HTTP response.
+    /// Converts the body to an HTTP response.
     fn response(self) -> Response;
 }
 
-macro_rules! gives {
-    ($($(#[$says:meta])* $name:ident $status:ident;)*) => {$(
-        $(#[$says])*
+macro_rules! json_responses {
+    ($($(#[$doc:meta])* $name:ident $status:ident;)*) => {$(
+        $(#[$doc])*
         pub struct $name<T>(pub T);
 
         impl<T: Serialize + JsonSchema + Send> ResponseBody for $name<T> {
@@ -103,16 +104,16 @@ macro_rules! gives {
     )*};
 }
 
-gives! {
-    /// What was asked for.
+json_responses! {
+    /// A 200 response with the requested object.
     Found OK;
-    /// What was created.
+    /// A 201 response with the new object.
     Created CREATED;
-    /// The result of an operation that may have failed for a part.
+    /// A 202 response with the result of an operation that may have partly failed.
     Accepted ACCEPTED;
 }
 
-/// A successful answer without a body.
+/// A 200 response without a body.
 pub struct Done;
 
 impl ResponseBody for Done {
@@ -127,7 +128,7 @@ impl ResponseBody for Done {
     }
 }
 
-/// The answer to a successful removal.
+/// A 204 response to a successful deletion.
 pub struct Removed;
 
 impl ResponseBody for Removed {

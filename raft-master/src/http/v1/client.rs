@@ -1,4 +1,4 @@
-//! Calls the gRPC service of this process, which forwards them to the leader.
+//! Calls the gRPC service of this process, which forwards the calls to the leader.
 use std::{collections::BTreeMap, sync::Arc};
 
 use axum::http::Extensions;
@@ -21,7 +21,7 @@ use super::{
 };
 use crate::{api::MasterService, node::Node};
 
-/// Makes calls for one HTTP request, in the name of its caller.
+/// Makes gRPC calls on behalf of the caller of one HTTP request.
 #[derive(Clone)]
 pub struct Client {
     pub node: Arc<Node>,
@@ -29,13 +29,16 @@ pub struct Client {
     extensions: Extensions,
 }
 
-/// Turns the answer of an operation that failed into an error, with the first reason.
+/// Converts a gRPC response to an error if the operation failed as a whole or on any source. The error has
+/// the first reason.
 pub fn done(result: bool, msg: &str, rows: &[CommonWorkerResponse]) -> Result<(), ApiError> {
     let failed = rows.iter().find(|row| !row.result).map(|row| row.msg.as_str());
     match (result, failed) {
         (true, None) => Ok(()),
         (true, Some(reason)) => Err(ApiError::of_text(reason)),
-        (false, reason) if msg.is_empty() => Err(ApiError::of_text(reason.unwrap_or("it was not done"))),
+        (false, reason) if msg.is_empty() => {
+            Err(ApiError::of_text(reason.unwrap_or("the operation failed without an error message")))
+        }
         (false, _) => Err(ApiError::of_text(msg)),
     }
 }
@@ -45,37 +48,38 @@ impl Client {
         Self { node, service, extensions: Extensions::new() }
     }
 
-    /// For a request with these extensions, which hold its caller.
+    /// Returns a client that acts for the caller that is stored in the `extensions` of an HTTP request.
     pub fn for_request(&self, extensions: Extensions) -> Self {
         Self { extensions, ..self.clone() }
     }
 
-    /// A gRPC request in the name of the caller.
+    /// Wraps `message` in a gRPC request with the caller's identity.
     pub fn request<T>(&self, message: T) -> Request<T> {
         Request::from_parts(MetadataMap::new(), self.extensions.clone(), message)
     }
 
-    /// A request for whole configuration files, in the name of this program. Their secrets are hidden or removed before the answer, so a viewer
-    /// may see them.
+    /// Builds a request for complete configuration files with this master's own privileges. Viewers may use
+    /// it because secrets are masked or removed before the HTTP response.
     fn request_for_files(&self) -> Request<()> {
         let mut request = self.request(());
         request.extensions_mut().insert(Caller::default());
         request
     }
 
-    /// Files of all sources with encrypted or hidden secrets. A file that is sent back with them keeps the stored secrets.
+    /// Returns the configuration files of all sources, with encrypted or masked secrets. Sending such a file
+    /// back keeps the stored secrets.
     pub async fn source_files(&self) -> Result<BTreeMap<String, String>, ApiError> {
-        let answer = self.service.list_source_configs(self.request_for_files()).await?.into_inner();
-        done(answer.result, &answer.msg, &[])?;
-        Ok(answer.source_configs)
+        let response = self.service.list_source_configs(self.request_for_files()).await?.into_inner();
+        done(response.result, &response.msg, &[])?;
+        Ok(response.source_configs)
     }
 
-    /// One source, without its secrets.
+    /// Returns a source without its secrets.
     pub async fn source(&self, id: &str) -> Result<Source, ApiError> {
         Ok(source_json(&self.source_file(id).await?)?)
     }
 
-    /// Its file.
+    /// Returns the configuration file of source `id`.
     pub async fn source_file(&self, id: &str) -> Result<String, ApiError> {
         self.source_files().await?.remove(id).ok_or_else(|| no_source(id))
     }
@@ -90,23 +94,23 @@ impl Client {
     ) -> Result<(), ApiError> {
         let worker_name = worker.unwrap_or_default();
         let request = OperateSourceRequest { op: op.into(), config, source_id: id, worker_name };
-        let answer = self.service.operate_source(self.request(request)).await?.into_inner();
-        done(answer.result, &answer.msg, &answer.sources)
+        let response = self.service.operate_source(self.request(request)).await?.into_inner();
+        done(response.result, &response.msg, &response.sources)
     }
 
-    /// All tasks, without their secrets.
+    /// Returns all tasks without their secrets.
     pub async fn tasks(&self) -> Result<BTreeMap<String, TaskConfig>, ApiError> {
-        let answer = self.service.list_task_configs(self.request_for_files()).await?.into_inner();
-        done(answer.result, &answer.msg, &[])?;
-        let tasks = answer.task_configs.into_iter();
+        let response = self.service.list_task_configs(self.request_for_files()).await?.into_inner();
+        done(response.result, &response.msg, &[])?;
+        let tasks = response.task_configs.into_iter();
         tasks.map(|(name, file)| Ok((name, TaskConfig::parse(&without_secrets(&file)?)?))).collect()
     }
 
-    /// Its file.
+    /// Returns the configuration file of task `name`.
     async fn task_file(&self, name: &str) -> Result<String, ApiError> {
-        let answer = self.service.list_task_configs(self.request_for_files()).await?.into_inner();
-        done(answer.result, &answer.msg, &[])?;
-        answer
+        let response = self.service.list_task_configs(self.request_for_files()).await?.into_inner();
+        done(response.result, &response.msg, &[])?;
+        response
             .task_configs
             .into_iter()
             .find(|(task, _)| task == name)
@@ -114,23 +118,25 @@ impl Client {
             .ok_or_else(|| no_task(name))
     }
 
-    /// The stored file of a task with the changes that the JSON has.
+    /// Returns the stored file of task `name` with the changes in `task` applied. Stores nothing.
     pub async fn changed_task_file(&self, name: &str, task: &Task) -> Result<String, ApiError> {
         Ok(changed_file(task, &self.task_file(name).await?)?)
     }
 
-    /// Refuses a caller whose role is too low for a later step, before the first one.
-    pub fn must_be(&self, role: Role, what: &str) -> Result<(), ApiError> {
+    /// Rejects a caller who lacks `role`. An operation with several steps calls this first, so that it is not
+    /// rejected halfway.
+    pub fn must_be(&self, role: Role, action: &str) -> Result<(), ApiError> {
         let caller = self.extensions.get::<Caller>().cloned().unwrap_or_default();
-        caller.must_be(role, what).map_err(|error| dm_net::refusal(&caller.name, &error).into())
+        caller.must_be(role, action).map_err(|error| dm_net::refusal(&caller.name, &error).into())
     }
 
-    /// One task, without its secrets.
+    /// Returns a task without its secrets.
     pub async fn task(&self, name: &str) -> Result<Task, ApiError> {
         self.tasks().await?.get(name).map(task_json).ok_or_else(|| no_task(name))
     }
 
-    /// Pauses, resumes or removes a task. `forget`: its next start removes what the target remembers.
+    /// Pauses, resumes or removes a task. With `forget`, the next start of the task deletes its checkpoint on
+    /// the target.
     pub async fn operate_task(
         &self,
         op: TaskOp,
@@ -142,40 +148,41 @@ impl Client {
         if forget {
             request.metadata_mut().insert(FORGET_META, tonic::metadata::MetadataValue::from_static("true"));
         }
-        let answer = self.service.operate_task(request).await?.into_inner();
-        done(answer.result, &answer.msg, &answer.sources)
+        let response = self.service.operate_task(request).await?.into_inner();
+        done(response.result, &response.msg, &response.sources)
     }
 
-    /// What workers have reported: of all sources, or of these, or of a task's.
+    /// Runs `query-status`. An empty `task` or `sources` selects all.
     pub async fn status(
         &self,
         task: &str,
         sources: Vec<String>,
     ) -> Result<Vec<QueryStatusResponse>, ApiError> {
         let request = QueryStatusListRequest { name: task.to_owned(), sources };
-        let answer = self.service.query_status(self.request(request)).await?.into_inner();
-        match answer.result {
-            true => Ok(answer.sources),
-            // It fails only when the source or task does not exist.
-            false => Err(missing(&answer.msg)),
+        let response = self.service.query_status(self.request(request)).await?.into_inner();
+        match response.result {
+            true => Ok(response.sources),
+            // The query fails only if the source or task does not exist.
+            false => Err(missing(&response.msg)),
         }
     }
 
-    /// What `binlog-schema` answers for one source.
+    /// Runs `binlog-schema` for one source and returns its output.
     pub async fn schema(&self, request: OperateSchemaRequest) -> Result<String, ApiError> {
-        let answer = self.service.operate_schema(self.request(request)).await?.into_inner();
-        done(answer.result, &answer.msg, &answer.sources)?;
-        Ok(answer.sources.into_iter().next().unwrap_or_default().msg)
+        let response = self.service.operate_schema(self.request(request)).await?.into_inner();
+        done(response.result, &response.msg, &response.sources)?;
+        Ok(response.sources.into_iter().next().unwrap_or_default().msg)
     }
 
-    /// Masters, workers, or both.
+    /// Lists the cluster members that `request` selects.
     pub async fn members(&self, request: ListMemberRequest) -> Result<Vec<Members>, ApiError> {
-        let answer = self.service.list_member(self.request(request)).await?.into_inner();
-        done(answer.result, &answer.msg, &[])?;
-        Ok(answer.members)
+        let response = self.service.list_member(self.request(request)).await?.into_inner();
+        done(response.result, &response.msg, &[])?;
+        Ok(response.members)
     }
 
-    /// Documents of a kind after the operation, or the one that is named.
+    /// Applies `op` to a stored document, such as a task template. Returns that document, or all documents of
+    /// `kind` if `name` is empty.
     pub async fn documents(
         &self,
         op: DocumentOp,
@@ -190,13 +197,13 @@ impl Client {
             text,
             overwrite: false,
         };
-        let answer = self.service.operate_document(self.request(request)).await?.into_inner();
-        done(answer.result, &answer.msg, &[])?;
-        Ok(answer.documents)
+        let response = self.service.operate_document(self.request(request)).await?.into_inner();
+        done(response.result, &response.msg, &[])?;
+        Ok(response.documents)
     }
 }
 
-/// The error for something that does not exist.
+/// Creates a 404 error.
 pub fn missing(message: &str) -> ApiError {
     ApiError { status: axum::http::StatusCode::NOT_FOUND, ..ApiError::of_text(message) }
 }

@@ -1,4 +1,4 @@
-//! `/cluster`.
+//! The `/cluster` endpoints.
 use axum::http::Method;
 use dm_proto::pb::{
     DocumentOp, ListMemberRequest, OfflineMemberRequest, master_server::Master, members::Member,
@@ -14,53 +14,64 @@ use super::{
     translate::yaml,
 };
 
-/// Kind and name of the document.
+/// The kind and name of the document that stores the topology.
 const TOPOLOGY: (&str, &str) = ("topology", "cluster");
 
-/// Adds the operations.
+/// Registers the `/cluster` endpoints.
 pub fn add(operations: &mut Operations) {
-    let about = |id, says, errors| Description { id, says, query: &[], errors };
+    let info_for = |id, summary, errors| Description { id, summary, query: &[], errors };
     operations.add(
         Method::GET,
         "/cluster/info",
-        about("getClusterInfo", "Shows the cluster's id and topology.", &[]),
+        info_for("getClusterInfo", "Shows the cluster's id and topology.", &[]),
         info,
     );
-    let says = "Notes where everything runs.";
-    operations.add(Method::PUT, "/cluster/info", about("updateClusterInfo", says, &[409]), note);
-    operations.add(Method::GET, "/cluster/masters", about("listMasters", "Lists masters.", &[]), masters_of);
+    let summary = "Stores the topology of the cluster.";
+    operations.add(Method::PUT, "/cluster/info", info_for("updateClusterInfo", summary, &[409]), note);
+    operations.add(
+        Method::GET,
+        "/cluster/masters",
+        info_for("listMasters", "Lists masters.", &[]),
+        masters_of,
+    );
     let one = "/cluster/masters/{master-name}";
     operations.add(
         Method::DELETE,
         one,
-        about("deleteMaster", "Removes a master for good.", &[404, 409]),
+        info_for("deleteMaster", "Removes a master permanently.", &[404, 409]),
         remove_master,
     );
-    operations.add(Method::GET, "/cluster/workers", about("listWorkers", "Lists workers.", &[]), workers_of);
+    operations.add(
+        Method::GET,
+        "/cluster/workers",
+        info_for("listWorkers", "Lists workers.", &[]),
+        workers_of,
+    );
     let one = "/cluster/workers/{worker-name}";
-    let says = "Forgets a worker that is offline.";
-    operations.add(Method::DELETE, one, about("deleteWorker", says, &[404, 409]), remove_worker);
+    let summary = "Removes an offline worker.";
+    operations.add(Method::DELETE, one, info_for("deleteWorker", summary, &[404, 409]), remove_worker);
 }
 
-/// DM's cluster id is a number: the first half of this cluster's id.
+/// Derives the numeric cluster ID of DM's API from the first 16 hexadecimal digits of the cluster ID.
 fn number(cluster_id: &str) -> u64 {
     let digits: String = cluster_id.chars().filter(char::is_ascii_hexdigit).take(16).collect();
     u64::from_str_radix(&digits, 16).unwrap_or(0)
 }
 
+/// Reads or stores the topology, depending on `op`, and returns it together with the cluster ID.
 async fn shown(
     client: &Client,
     op: DocumentOp,
     text: String,
 ) -> Result<Found<GetClusterInfoResponse>, ApiError> {
     let (kind, name) = TOPOLOGY;
-    let kept = client.documents(op, kind, name, text).await?;
+    let documents = client.documents(op, kind, name, text).await?;
     let read = |text: &String| serde_saphyr::from_str_with_options(text, dm_proto::config::yaml_options());
-    let topology: Option<ClusterTopology> = kept
+    let topology: Option<ClusterTopology> = documents
         .get(name)
         .map(read)
         .transpose()
-        .map_err(|_| ApiError::bad("the noted topology can't be read"))?;
+        .map_err(|_| ApiError::bad("cannot parse the stored cluster topology"))?;
     let cluster_id = number(&client.node.consensus.cluster_id().unwrap_or_default());
     Ok(Found(GetClusterInfoResponse { cluster_id, topology }))
 }
@@ -92,13 +103,13 @@ async fn masters_of(
             _ => {}
         }
     }
-    let shown = all.into_iter().map(|master| ClusterMaster {
+    let masters = all.into_iter().map(|master| ClusterMaster {
         leader: master.name == leader,
         alive: master.alive,
         addr: master.client_ur_ls.into_iter().next().unwrap_or_default(),
         name: master.name,
     });
-    Ok(Found(shown.collect::<Vec<_>>().into()))
+    Ok(Found(masters.collect::<Vec<_>>().into()))
 }
 
 async fn workers_of(
@@ -111,7 +122,7 @@ async fn workers_of(
     for section in client.members(request).await? {
         if let Some(Member::Worker(found)) = section.member {
             for worker in found.workers {
-                // There is an entry for each of its sources.
+                // `list-member` returns one entry for each source of a worker.
                 match all.last_mut().filter(|last: &&mut ClusterWorker| last.name == worker.name) {
                     Some(last) => {
                         last.bound_source_name = format!("{}, {}", last.bound_source_name, worker.source)
@@ -129,10 +140,10 @@ async fn workers_of(
     Ok(Found(all.into()))
 }
 
-async fn remove(client: &Client, kind: &str, name: &str) -> Result<Removed, ApiError> {
-    let request = OfflineMemberRequest { r#type: kind.to_owned(), name: name.to_owned() };
-    let answer = client.service.offline_member(client.request(request)).await?.into_inner();
-    done(answer.result, &answer.msg, &[]).map(|()| Removed)
+async fn remove(client: &Client, kind: dm_proto::MemberKind, name: &str) -> Result<Removed, ApiError> {
+    let request = OfflineMemberRequest { r#type: kind.into(), name: name.to_owned() };
+    let response = client.service.offline_member(client.request(request)).await?.into_inner();
+    done(response.result, &response.msg, &[]).map(|()| Removed)
 }
 
 async fn remove_master(client: Client, parameters: Parameters, _: Nothing) -> Result<Removed, ApiError> {
@@ -141,9 +152,9 @@ async fn remove_master(client: Client, parameters: Parameters, _: Nothing) -> Re
     if !known.data.iter().any(|master| master.name == name) {
         return Err(missing(&format!("dm-master with name {name} not exists")));
     }
-    remove(&client, "master", name).await
+    remove(&client, dm_proto::MemberKind::Master, name).await
 }
 
 async fn remove_worker(client: Client, parameters: Parameters, _: Nothing) -> Result<Removed, ApiError> {
-    remove(&client, "worker", parameters.name("worker-name")).await
+    remove(&client, dm_proto::MemberKind::Worker, parameters.name("worker-name")).await
 }

@@ -23,7 +23,7 @@ use crate::{api::MasterService, node::Node};
 use client::Client;
 use operations::Operations;
 
-/// The operations, the OpenAPI document, and the same as a page for people. Paths are below `/api/v1`.
+/// Returns the routes below `/api/v1`: the operations, the OpenAPI document and its HTML version.
 pub fn routes(node: Arc<Node>, service: Arc<MasterService>) -> Router<Arc<Node>> {
     let (router, document) = operations().finish();
     let page = page::page(&document);

@@ -1,4 +1,5 @@
-//! The operations of the API. Adding one makes its route and its entry in the OpenAPI document.
+//! The registry of API operations. Registering an operation creates both its route and its entry in the
+//! OpenAPI document.
 use std::{cell::RefCell, future::Future, sync::Arc};
 
 use axum::{
@@ -24,16 +25,16 @@ use crate::http::{
     request_body,
 };
 
-/// What the OpenAPI document says of an operation beside its types.
+/// The parts of an operation's OpenAPI entry that do not follow from its types.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Description {
     /// `operationId`.
     pub id: &'static str,
-    /// One sentence.
-    pub says: &'static str,
-    /// Parameters of the query.
+    /// A one-sentence summary.
+    pub summary: &'static str,
+    /// The query parameters.
     pub query: &'static [Query],
-    /// Statuses of errors beside 400 and 503.
+    /// The error statuses other than 400 and 503.
     pub errors: &'static [u16],
 }
 
@@ -50,15 +51,15 @@ impl Operations {
         Self { router: Router::new(), schemas, paths: Map::new() }
     }
 
-    /// Adds an operation.
-    pub fn add<T, G, F, R>(&mut self, method: Method, path: &'static str, about: Description, handler: F)
+    /// Registers the route of an operation and adds it to the OpenAPI document.
+    pub fn add<T, G, F, R>(&mut self, method: Method, path: &'static str, info: Description, handler: F)
     where
         T: RequestBody,
         G: ResponseBody,
         F: Fn(Client, Parameters, T) -> R + Clone + Send + Sync + 'static,
         R: Future<Output = Result<G, ApiError>> + Send + 'static,
     {
-        let described = self.describe::<T, G>(path, about);
+        let described = self.describe::<T, G>(path, info);
         let item = self.paths.entry(path).or_insert_with(|| json!({}));
         item[method.as_str().to_lowercase()] = described;
         let Ok(filter) = MethodFilter::try_from(method) else { return };
@@ -66,8 +67,8 @@ impl Operations {
             let handler = handler.clone();
             async move {
                 let mut unknown = Vec::new();
-                let answer = serve(&client, request, about.query, handler, &mut unknown).await;
-                let mut response = answer.map_or_else(ApiError::into_response, G::response);
+                let result = serve(&client, request, info.query, handler, &mut unknown).await;
+                let mut response = result.map_or_else(ApiError::into_response, G::response);
                 if let Some(warning) = warning(&unknown) {
                     response.headers_mut().insert(header::WARNING, warning);
                 }
@@ -77,13 +78,14 @@ impl Operations {
         self.router = std::mem::take(&mut self.router).route(path, on(filter, serve));
     }
 
-    fn describe<T: RequestBody, G: ResponseBody>(&mut self, path: &str, about: Description) -> Value {
+    /// Builds the OpenAPI entry of an operation with request body `T` and response body `G`.
+    fn describe<T: RequestBody, G: ResponseBody>(&mut self, path: &str, info: Description) -> Value {
         let in_path = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
         let in_path = in_path.map(|name| {
             let schema = json!({ "type": "string", "minLength": 1 });
             json!({ "name": name, "in": "path", "required": true, "schema": schema })
         });
-        let parameters: Vec<Value> = in_path.chain(about.query.iter().map(|q| q.describe())).collect();
+        let parameters: Vec<Value> = in_path.chain(info.query.iter().map(|q| q.describe())).collect();
         let content = |schema: Value| json!({ "application/json": { "schema": schema } });
         let mut responses = Map::new();
         let mut success = json!({ "description": "Done." });
@@ -92,21 +94,21 @@ impl Operations {
         }
         responses.insert(G::STATUS.as_u16().to_string(), success);
         let error = content(self.schemas.subschema_for::<ErrorWithMessage>().to_value());
-        for status in [400, 503].iter().chain(about.errors) {
+        for status in [400, 503].iter().chain(info.errors) {
             let description = match status {
                 400 => "The request is invalid.",
-                404 => "Something that the request names does not exist.",
-                409 => "It exists already, or its present state does not allow this.",
-                501 => "This version can't do it yet.",
-                503 => "No leader, or no worker that is needed, answers. Try again.",
+                404 => "An object that the request names does not exist.",
+                409 => "The object already exists, or its state does not allow the operation.",
+                501 => "This version does not support the request.",
+                503 => "The leader or a required worker is unavailable. Retry later.",
                 _ => "An error.",
             };
             responses.insert(status.to_string(), json!({ "description": description, "content": error }));
         }
         let tag = path.split('/').nth(1).unwrap_or_default();
         let mut operation = json!({
-            "operationId": about.id,
-            "summary": about.says,
+            "operationId": info.id,
+            "summary": info.summary,
             "tags": [tag],
             "parameters": parameters,
             "responses": responses,
@@ -117,13 +119,14 @@ impl Operations {
         operation
     }
 
-    /// The routes and the OpenAPI document.
+    /// Returns the router and the OpenAPI document.
     pub fn finish(mut self) -> (Router<Arc<Client>>, Value) {
         let document = json!({
             "openapi": "3.0.3",
             "info": {
                 "title": "raft-dm",
-                "description": "Sources, tasks and members of a migration cluster. Any master answers.",
+                "description": "Manages the sources, tasks and members of a migration cluster. Every master accepts \
+                 requests.",
                 "version": env!("CARGO_PKG_VERSION"),
             },
             "servers": [{ "url": "/api/v1" }],
@@ -134,6 +137,8 @@ impl Operations {
     }
 }
 
+/// Validates the origin, parameters and body of a request, then calls `handler`. Stores the names of ignored
+/// body fields in `unknown`.
 async fn serve<T, G, R>(
     client: &Client,
     request: Request,
@@ -155,24 +160,27 @@ where
     let parameters = Parameters::of(&mut parts, query).await?;
     let body = read(body).await?;
     let json = parts.headers.get(header::CONTENT_TYPE).and_then(|v| v.to_str().ok());
-    // A browser sends any other type for a page of another host without asking this server first.
+    // Browsers send other content types across origins without a preflight request.
     if !is_empty(&body)
         && !json.is_some_and(|t| t.trim_start().to_lowercase().starts_with("application/json"))
     {
-        return Err(ApiError::bad("the body needs the header `Content-Type: application/json`"));
+        return Err(ApiError::bad(
+            "a request with a body requires the header `Content-Type: application/json`",
+        ));
     }
-    let passed_over = RefCell::default();
-    let body = T::read(&body, &passed_over);
-    *unknown = passed_over.into_inner();
+    let ignored = RefCell::default();
+    let body = T::read(&body, &ignored);
+    *unknown = ignored.into_inner();
     handler(client.for_request(parts.extensions), parameters, body?).await
 }
 
-/// Tells of fields that were passed over, in the form that Kubernetes has made known. The first few are enough to find a mistake.
+/// Builds a Kubernetes-style `Warning` header that lists the first few ignored fields. Returns `None` if
+/// there are none.
 fn warning(unknown: &[String]) -> Option<HeaderValue> {
     let names: Vec<String> = unknown.iter().take(8).map(|n| n.chars().take(64).collect()).collect();
     let names =
         names.join(", ").replace(|c: char| !c.is_ascii_graphic() && c != ' ' || "\"\\".contains(c), "?");
-    let text = format!("299 - \"unknown fields were passed over: {names}\"");
+    let text = format!("299 - \"unknown fields were ignored: {names}\"");
     HeaderValue::try_from(text).ok().filter(|_| !unknown.is_empty())
 }
 
@@ -181,8 +189,8 @@ async fn read(body: Body) -> Result<axum::body::Bytes, ApiError> {
     body.map_err(|error| ApiError { status: error.status(), code: 0, message: error.to_string() })
 }
 
-/// The answer to a request for an unknown path.
+/// Responds with 404 to a request for an unknown path.
 pub async fn unknown_operation() -> Response {
-    let message = "there is no such operation; /api/v1/docs lists them".to_owned();
+    let message = "unknown API operation; see /api/v1/docs for the list of operations".to_owned();
     ApiError { status: axum::http::StatusCode::NOT_FOUND, code: 0, message }.into_response()
 }

@@ -1,4 +1,4 @@
-//! The OpenAPI document as an HTML page, without anything from another host.
+//! Renders the OpenAPI document as a self-contained HTML page.
 use std::fmt::Write;
 
 use serde_json::Value;
@@ -6,12 +6,12 @@ use serde_json::Value;
 const STYLE: &str = "body{font:15px/1.5 sans-serif;max-width:60em;margin:2em auto;padding:0 1em}code{background:#eee;padding:0 .3em}\
      h3{margin:1.6em 0 .2em}table{border-collapse:collapse}td{border-top:1px solid #ccc;padding:.2em .8em .2em 0;vertical-align:top}";
 
-/// HTML of an OpenAPI document that this program made.
+/// Renders this program's OpenAPI document as HTML.
 pub fn page(document: &Value) -> String {
     let title = text(&document["info"]["title"]);
     let mut page = format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>{title}</title><style>{STYLE}</style><h1>{title}</h1>\
-         <p>{} The <a href=\"dm.json\">OpenAPI document</a> says the same to programs.</p><h2>Operations</h2>",
+         <p>{} The <a href=\"dm.json\">OpenAPI document</a> is the machine-readable version of this page.</p><h2>Operations</h2>",
         text(&document["info"]["description"])
     );
     for (path, item) in document["paths"].as_object().into_iter().flatten() {
@@ -24,8 +24,13 @@ pub fn page(document: &Value) -> String {
                 text(&operation["summary"])
             );
             for parameter in operation["parameters"].as_array().into_iter().flatten() {
-                let says = format!("{} {}", kind(&parameter["schema"]), text(&parameter["description"]));
-                line(&mut page, &format!("{} ({})", text(&parameter["name"]), text(&parameter["in"])), &says);
+                let description =
+                    format!("{} {}", kind(&parameter["schema"]), text(&parameter["description"]));
+                line(
+                    &mut page,
+                    &format!("{} ({})", text(&parameter["name"]), text(&parameter["in"])),
+                    &description,
+                );
             }
             if !operation["requestBody"].is_null() {
                 line(&mut page, "body", &content(&operation["requestBody"]));
@@ -55,17 +60,19 @@ pub fn page(document: &Value) -> String {
     page
 }
 
-fn line(page: &mut String, name: &str, says: &str) {
-    let _ = write!(page, "<tr><td><code>{name}</code></td><td>{says}</td></tr>");
+fn line(page: &mut String, name: &str, description: &str) {
+    let _ = write!(page, "<tr><td><code>{name}</code></td><td>{description}</td></tr>");
 }
 
-fn content(of: &Value) -> String {
-    match &of["content"]["application/json"]["schema"] {
+/// Renders the type of a JSON request or response body. Returns an empty string if there is no body.
+fn content(body: &Value) -> String {
+    match &body["content"]["application/json"]["schema"] {
         Value::Null => String::new(),
         schema => kind(schema),
     }
 }
 
+/// Renders the type of a schema: a link to a named type, the values of an enum, or a JSON type.
 fn kind(schema: &Value) -> String {
     let reference = |schema: &Value| schema["$ref"].as_str().and_then(|r| r.rsplit('/').next()).map(escaped);
     let inner = ["allOf", "anyOf", "oneOf"].iter().find_map(|key| schema[*key].as_array()?.first());

@@ -6,16 +6,17 @@ use serde_json::{Value, json};
 
 use super::api_error::ApiError;
 
-/// A parameter of the query, for the OpenAPI document and for reading it.
+/// The declaration of a query parameter, with its name and description. It is used for validation and for the
+/// OpenAPI document.
 #[derive(Clone, Copy, Debug)]
 pub enum Query {
     /// `true` or `false`.
     Flag(&'static str, &'static str),
     /// Any text.
     Text(&'static str, &'static str),
-    /// Any number of texts, each in a parameter of its own.
+    /// A string parameter that may be repeated.
     List(&'static str, &'static str),
-    /// One of these.
+    /// One of the listed values.
     Choice(&'static str, &'static str, &'static [&'static str]),
 }
 
@@ -26,36 +27,41 @@ impl Query {
         }
     }
 
-    /// For the document.
+    /// Returns the parameter's entry in the OpenAPI document.
     pub fn describe(self) -> Value {
-        let (says, schema) = match self {
-            Self::Flag(_, says) => (says, json!({ "type": "boolean" })),
-            Self::Text(_, says) => (says, json!({ "type": "string" })),
-            Self::List(_, says) => (says, json!({ "type": "array", "items": { "type": "string" } })),
-            Self::Choice(_, says, values) => {
-                (says, json!({ "type": "string", "enum": ([values, &[""]].concat()) }))
+        let (description, schema) = match self {
+            Self::Flag(_, description) => (description, json!({ "type": "boolean" })),
+            Self::Text(_, description) => (description, json!({ "type": "string" })),
+            Self::List(_, description) => {
+                (description, json!({ "type": "array", "items": { "type": "string" } }))
+            }
+            Self::Choice(_, description, values) => {
+                (description, json!({ "type": "string", "enum": ([values, &[""]].concat()) }))
             }
         };
-        json!({ "name": self.name(), "in": "query", "required": false, "description": says, "schema": schema })
+        json!({ "name": self.name(), "in": "query", "required": false, "description": description, "schema": schema })
     }
 
+    /// Validates the values that a request has for this parameter.
     fn check(self, given: &[&str]) -> Result<(), ApiError> {
         let name = self.name();
         match (self, given) {
             (Self::List(..), _) | (_, []) | (Self::Text(..), [_]) => Ok(()),
             (Self::Flag(..), ["true" | "false"]) => Ok(()),
-            // Forms send a field in which nothing is chosen.
+            // A form sends an empty value if nothing is selected.
             (Self::Choice(.., values), [value]) if value.is_empty() || values.contains(value) => Ok(()),
-            (Self::Flag(..), [_]) => Err(ApiError::bad(format!("`{name}` is neither `true` nor `false`"))),
-            (Self::Choice(.., values), [_]) => {
-                Err(ApiError::bad(format!("`{name}` is none of {}", values.join(", "))))
+            (Self::Flag(..), [_]) => {
+                Err(ApiError::bad(format!("query parameter `{name}` must be `true` or `false`")))
             }
-            _ => Err(ApiError::bad(format!("`{name}` is given more than once"))),
+            (Self::Choice(.., values), [_]) => {
+                Err(ApiError::bad(format!("query parameter `{name}` must be one of {}", values.join(", "))))
+            }
+            _ => Err(ApiError::bad(format!("query parameter `{name}` is given more than once"))),
         }
     }
 }
 
-/// Names in the path, and the query.
+/// The path and query parameters of a request.
 #[derive(Clone, Debug, Default)]
 pub struct Parameters {
     path: BTreeMap<String, String>,
@@ -63,7 +69,7 @@ pub struct Parameters {
 }
 
 impl Parameters {
-    /// Reads them; `known` are the parameters of the operation.
+    /// Extracts the parameters of a request and validates those that the operation declares in `known`.
     pub async fn of(parts: &mut Parts, known: &[Query]) -> Result<Self, ApiError> {
         let path = parts.extract::<Path<BTreeMap<String, String>>>().await;
         let Path(path) = path.map_err(|rejection| ApiError::bad(rejection.body_text()))?;
@@ -74,7 +80,7 @@ impl Parameters {
         Ok(parameters)
     }
 
-    /// A name in the path.
+    /// Returns the path parameter `key`, or an empty string if the route has none.
     pub fn name(&self, key: &str) -> &str {
         self.path.get(key).map_or("", String::as_str)
     }
@@ -83,17 +89,17 @@ impl Parameters {
         self.query.iter().filter(|(k, _)| k == key).map(|(_, value)| value.as_str()).collect()
     }
 
-    /// A text of the query.
+    /// Returns the query parameter `key`, unless it is absent or empty.
     pub fn text(&self, key: &str) -> Option<&str> {
         self.all(key).first().copied().filter(|text| !text.is_empty())
     }
 
-    /// A flag of the query.
+    /// Returns the boolean query parameter `key`, if present.
     pub fn flag(&self, key: &str) -> Option<bool> {
         self.text(key).map(|text| text == "true")
     }
 
-    /// A list of the query.
+    /// Returns the non-empty values of the repeated query parameter `key`.
     pub fn list(&self, key: &str) -> Vec<String> {
         self.all(key).into_iter().filter(|text| !text.is_empty()).map(str::to_owned).collect()
     }

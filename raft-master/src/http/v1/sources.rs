@@ -1,4 +1,4 @@
-//! `/sources`.
+//! The `/sources` endpoints.
 use axum::http::Method;
 use dm_proto::config::Role;
 use dm_proto::pb::{
@@ -20,68 +20,80 @@ use super::{
     translate::{source_file, source_json, source_status},
 };
 
-const WITH_STATUS: Query = Query::Flag("with_status", "With `status_list`.");
+const WITH_STATUS: Query = Query::Flag("with_status", "Include `status_list`.");
 
-/// Adds the operations.
+/// Registers the `/sources` endpoints.
 pub fn add(operations: &mut Operations) {
-    let about = |id, says, query, errors| Description { id, says, query, errors };
-    let one = "/sources/{source-name}";
+    let info_for = |id, summary, query, errors| Description { id, summary, query, errors };
+    let source_path = "/sources/{source-name}";
     operations.add(
         Method::POST,
         "/sources",
-        about("createSource", "Creates a source.", &[], &[404, 409, 501]),
+        info_for("createSource", "Creates a source.", &[], &[404, 409, 501]),
         create,
     );
-    const OF_LIST: &[Query] =
-        &[WITH_STATUS, Query::Flag("enable_relay", "Only those with this `enable_relay`.")];
-    operations.add(Method::GET, "/sources", about("listSources", "Lists sources.", OF_LIST, &[]), list);
-    operations.add(Method::GET, one, about("getSource", "Shows a source.", &[WITH_STATUS], &[404]), get);
-    let says = "Changes a source; its tasks go on with it at once.";
-    operations.add(Method::PUT, one, about("updateSource", says, &[], &[404, 409, 501]), update);
-    const OF_REMOVE: &[Query] = &[Query::Flag("force", "Its tasks are stopped on it first.")];
+    const LIST_QUERY: &[Query] = &[
+        WITH_STATUS,
+        Query::Flag("enable_relay", "List only the sources with this value of `enable_relay`."),
+    ];
+    operations.add(Method::GET, "/sources", info_for("listSources", "Lists sources.", LIST_QUERY, &[]), list);
+    operations.add(
+        Method::GET,
+        source_path,
+        info_for("getSource", "Shows a source.", &[WITH_STATUS], &[404]),
+        get,
+    );
+    let summary = "Updates a source. Its tasks use the new configuration immediately.";
+    operations.add(
+        Method::PUT,
+        source_path,
+        info_for("updateSource", summary, &[], &[404, 409, 501]),
+        update,
+    );
+    const DELETE_QUERY: &[Query] = &[Query::Flag("force", "Remove the source from its tasks first.")];
     operations.add(
         Method::DELETE,
-        one,
-        about("deleteSource", "Removes a source.", OF_REMOVE, &[404, 409]),
+        source_path,
+        info_for("deleteSource", "Removes a source.", DELETE_QUERY, &[404, 409]),
         remove,
     );
-    let at = "/sources/{source-name}/status";
+    let path = "/sources/{source-name}/status";
     operations.add(
         Method::GET,
-        at,
-        about("getSourceStatus", "Shows how a source does.", &[], &[404]),
+        path,
+        info_for("getSourceStatus", "Shows the status of a source.", &[], &[404]),
         status,
     );
-    let at = "/sources/{source-name}/enable";
-    let says = "Resumes all tasks on a source.";
-    operations.add(Method::POST, at, about("enableSource", says, &[], &[404, 409, 501]), enable);
-    let at = "/sources/{source-name}/disable";
-    let says = "Pauses all tasks on a source.";
-    operations.add(Method::POST, at, about("disableSource", says, &[], &[404, 409, 501]), disable);
-    let at = "/sources/{source-name}/transfer";
-    let says = "Hands a source over to another worker.";
-    operations.add(Method::POST, at, about("transferSource", says, &[], &[404, 409]), transfer);
-    let at = "/sources/{source-name}/relay/enable";
-    let says = "Keeps a relay log of the source, on the worker that has it.";
-    operations.add(Method::POST, at, about("enableRelay", says, &[], &[404, 409]), enable_relay);
-    let at = "/sources/{source-name}/relay/disable";
-    let says = "Keeps no relay log of the source any more.";
-    operations.add(Method::POST, at, about("disableRelay", says, &[], &[404, 409]), disable_relay);
-    let at = "/sources/{source-name}/relay/purge";
-    let says = "Removes files of the relay log that no task needs.";
-    operations.add(Method::POST, at, about("purgeRelay", says, &[], &[404, 409]), purge_relay);
-    let at = "/sources/{source-name}/schemas";
+    let path = "/sources/{source-name}/enable";
+    let summary = "Resumes all tasks on a source.";
+    operations.add(Method::POST, path, info_for("enableSource", summary, &[], &[404, 409, 501]), enable);
+    let path = "/sources/{source-name}/disable";
+    let summary = "Pauses all tasks on a source.";
+    operations.add(Method::POST, path, info_for("disableSource", summary, &[], &[404, 409, 501]), disable);
+    let path = "/sources/{source-name}/transfer";
+    let summary = "Transfers a source to another worker.";
+    operations.add(Method::POST, path, info_for("transferSource", summary, &[], &[404, 409]), transfer);
+    let path = "/sources/{source-name}/relay/enable";
+    let summary = "Enables the relay log on the worker that serves the source.";
+    operations.add(Method::POST, path, info_for("enableRelay", summary, &[], &[404, 409]), enable_relay);
+    let path = "/sources/{source-name}/relay/disable";
+    let summary = "Disables the relay log of a source.";
+    operations.add(Method::POST, path, info_for("disableRelay", summary, &[], &[404, 409]), disable_relay);
+    let path = "/sources/{source-name}/relay/purge";
+    let summary = "Removes files of the relay log that no task needs.";
+    operations.add(Method::POST, path, info_for("purgeRelay", summary, &[], &[404, 409]), purge_relay);
+    let path = "/sources/{source-name}/schemas";
     operations.add(
         Method::GET,
-        at,
-        about("listSourceSchemas", "Lists schemas of a source.", &[], &[404, 409]),
+        path,
+        info_for("listSourceSchemas", "Lists schemas of a source.", &[], &[404, 409]),
         schemas,
     );
-    let at = "/sources/{source-name}/schemas/{schema-name}";
+    let path = "/sources/{source-name}/schemas/{schema-name}";
     operations.add(
         Method::GET,
-        at,
-        about("listSourceTables", "Lists tables of a schema.", &[], &[404, 409]),
+        path,
+        info_for("listSourceTables", "Lists tables of a schema.", &[], &[404, 409]),
         tables_of,
     );
 }
@@ -97,7 +109,7 @@ async fn create(
     Ok(Created(client.source(&source.source_name).await?))
 }
 
-/// With what is known of them beside their files.
+/// Fills in the task names of each source and, if `with_status` is set, its status.
 async fn complete(
     client: &Client,
     mut sources: Vec<Source>,
@@ -110,8 +122,8 @@ async fn complete(
     };
     for source in &mut sources {
         let name = &source.source_name;
-        let on_it = tasks.iter().filter(|(_, task)| task.sources().any(|id| id == name));
-        source.task_name_list = Some(on_it.map(|(task, _)| task.clone()).collect());
+        let source_tasks = tasks.iter().filter(|(_, task)| task.sources().any(|id| id == name));
+        source.task_name_list = Some(source_tasks.map(|(task, _)| task.clone()).collect());
         let status = || rows.iter().map(source_status).filter(|s| s.source_name == *name).collect();
         source.status_list = with_status.then(status);
     }
@@ -122,8 +134,8 @@ async fn list(client: Client, parameters: Parameters, _: Nothing) -> Result<Foun
     let files = client.source_files().await?;
     let sources: Result<Vec<Source>, _> = files.values().map(|file| source_json(file)).collect();
     let mut sources = sources?;
-    let kept = |s: &Source| s.relay_config.as_ref().and_then(|r| r.enable_relay) == Some(true);
-    sources.retain(|source| parameters.flag("enable_relay").is_none_or(|wanted| wanted == kept(source)));
+    let has_relay = |s: &Source| s.relay_config.as_ref().and_then(|r| r.enable_relay) == Some(true);
+    sources.retain(|source| parameters.flag("enable_relay").is_none_or(|wanted| wanted == has_relay(source)));
     let with_status = parameters.flag("with_status") == Some(true);
     Ok(Found(complete(&client, sources, with_status).await?.into()))
 }
@@ -150,12 +162,12 @@ async fn update(
     Ok(Found(client.source(name).await?))
 }
 
-/// Tasks that have a subtask on the source; only those that have been started, or all.
-async fn tasks_on(client: &Client, source: &str, started: bool) -> Result<Vec<String>, ApiError> {
+/// Returns the names of the tasks on `source`. `started_only` excludes those that were never started.
+async fn tasks_on(client: &Client, source: &str, started_only: bool) -> Result<Vec<String>, ApiError> {
     let rows = client.status("", vec![source.to_owned()]).await?;
     let tasks = rows.into_iter().flat_map(|row| row.sub_task_status);
-    let meant = tasks.filter(|status| !started || status.stage() != Stage::Stopped);
-    Ok(meant.map(|status| status.name).collect())
+    let selected = tasks.filter(|status| !started_only || status.stage() != Stage::Stopped);
+    Ok(selected.map(|status| status.name).collect())
 }
 
 async fn remove(client: Client, parameters: Parameters, _: Nothing) -> Result<Removed, ApiError> {
@@ -179,13 +191,13 @@ async fn status(
     Ok(Found(rows.iter().map(source_status).collect::<Vec<_>>().into()))
 }
 
-/// Notes the desired state with the source, and has its tasks follow it.
+/// Stores `enable` in the source's configuration, then resumes or pauses its tasks accordingly.
 async fn switch(client: &Client, name: &str, enable: bool) -> Result<Done, ApiError> {
     let stored = client.source_file(name).await?;
     let mut source = source_json(&stored)?;
     if source.enable != enable {
         source.enable = enable;
-        // As they are stored.
+        // Omitted fields keep their stored values.
         (source.password, source.purge, source.relay_config) = (None, None, None);
         let file = source_file(&source, Some(&stored))?;
         client.operate_source(SourceOp::UpdateSource, vec![file], Vec::new(), None).await?;
@@ -214,10 +226,11 @@ async fn transfer(
         source: parameters.name("source-name").to_owned(),
         worker: body.0.worker_name,
     };
-    let answer = client.service.transfer_source(client.request(request)).await?.into_inner();
-    done(answer.result, &answer.msg, &[]).map(|()| Done)
+    let response = client.service.transfer_source(client.request(request)).await?.into_inner();
+    done(response.result, &response.msg, &[]).map(|()| Done)
 }
 
+/// Starts or stops the relay log of the source in the request path.
 async fn relay(
     client: &Client,
     parameters: &Parameters,
@@ -227,8 +240,8 @@ async fn relay(
     let source = parameters.name("source-name").to_owned();
     client.source_file(&source).await?;
     let request = OperateRelayRequest { op: op.into(), source, worker: workers.unwrap_or_default() };
-    let answer = client.service.operate_relay(client.request(request)).await?.into_inner();
-    done(answer.result, &answer.msg, &answer.sources).map(|()| Done)
+    let response = client.service.operate_relay(client.request(request)).await?.into_inner();
+    done(response.result, &response.msg, &response.sources).map(|()| Done)
 }
 
 async fn enable_relay(
@@ -240,7 +253,7 @@ async fn enable_relay(
     if file.is_some() || gtid.is_some() || dir.is_some() {
         let stored = client.source_file(parameters.name("source-name")).await?;
         let mut source = source_json(&stored)?;
-        // As they are stored.
+        // Omitted fields keep their stored values.
         (source.password, source.purge) = (None, None);
         source.relay_config = Some(RelayConfig {
             enable_relay: Some(true),
@@ -275,8 +288,8 @@ async fn purge_relay(
         sub_dir: body.0.relay_dir.unwrap_or_default(),
         ..Default::default()
     };
-    let answer = client.service.purge_worker_relay(client.request(request)).await?.into_inner();
-    done(answer.result, &answer.msg, &answer.sources).map(|()| Done)
+    let response = client.service.purge_worker_relay(client.request(request)).await?.into_inner();
+    done(response.result, &response.msg, &response.sources).map(|()| Done)
 }
 
 async fn schemas(client: Client, parameters: Parameters, _: Nothing) -> Result<Found<Vec<String>>, ApiError> {

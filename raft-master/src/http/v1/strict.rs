@@ -11,17 +11,19 @@ use serde::{
 };
 use serde_json::Value;
 
-/// A value that is read as a struct only where it is an object. Its errors name the field and never a value.
+/// A deserialiser that accepts only a JSON object for a struct. Its errors name the field but never quote a
+/// value.
 pub struct Strict<'a> {
     value: Value,
-    /// Name of the field that has it.
+    /// The name of the field that contains the value.
     field: String,
-    /// Names of fields that nothing reads.
+    /// Collects the names of unknown fields.
     unknown: &'a RefCell<Vec<String>>,
 }
 
 impl<'a> Strict<'a> {
-    /// A whole body. `unknown` gets the names of fields that the type does not have: they are passed over, as in DM.
+    /// Creates the deserialiser for a request body. Unknown fields are ignored, as in DM, and their names are
+    /// added to `unknown`.
     pub fn new(value: Value, unknown: &'a RefCell<Vec<String>>) -> Self {
         Self { value, field: "body".to_owned(), unknown }
     }
@@ -109,7 +111,7 @@ impl<'de> Deserializer<'de> for Strict<'_> {
         self.read(|value| value.deserialize_enum(name, variants, visitor).map_err(|_| Error::InvalidValue))
     }
 
-    /// serde asks for this where a struct has no such field.
+    /// Records an unknown field. serde calls this method for fields that the struct does not have.
     fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         self.unknown.borrow_mut().push(self.field);
         visitor.visit_unit()
@@ -130,7 +132,7 @@ mod tests {
     use crate::http::v1::schema::{StartTaskRequest, TaskRequest};
 
     #[test]
-    fn a_list_is_no_object_at_any_depth() {
+    fn an_array_is_rejected_in_place_of_an_object_at_any_depth() {
         let unknown = RefCell::default();
         assert!(StartTaskRequest::deserialize(Strict::new(json!([null, null]), &unknown)).is_err());
         assert!(StartTaskRequest::deserialize(Strict::new(json!({ "remove_meta": null }), &unknown)).is_ok());

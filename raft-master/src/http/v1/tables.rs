@@ -1,4 +1,4 @@
-//! Tables of a source, and what a task knows of them.
+//! The endpoints that list tables and manage the table definitions that a task tracks.
 use axum::http::Method;
 use dm_proto::pb::{OperateSchemaRequest, SchemaOp};
 use serde::de::DeserializeOwned;
@@ -17,35 +17,36 @@ const SCHEMAS: &str = "/tasks/{task-name}/sources/{source-name}/schemas";
 const TABLES: &str = "/tasks/{task-name}/sources/{source-name}/schemas/{schema-name}";
 const TABLE: &str = "/tasks/{task-name}/sources/{source-name}/schemas/{schema-name}/{table-name}";
 
-/// Adds the operations.
+/// Registers the table endpoints of tasks.
 pub fn add(operations: &mut Operations) {
-    const OF_TARGETS: &[Query] = &[
-        Query::Text("schema_pattern", "Regular expression for the schema's name at the source."),
-        Query::Text("table_pattern", "The same for the table's name."),
+    const TARGETS_QUERY: &[Query] = &[
+        Query::Text("schema_pattern", "A regular expression for the schema name on the source."),
+        Query::Text("table_pattern", "A regular expression for the table name on the source."),
     ];
-    let about = |id, says, query| Description { id, says, query, errors: &[404, 409, 501] };
-    let says = "Shows which tables are replicated, and where to.";
-    operations.add(Method::GET, TARGETS, about("listMigrateTargets", says, OF_TARGETS), targets);
+    let info_for = |id, summary, query| Description { id, summary, query, errors: &[404, 409, 501] };
+    let summary = "Lists the replicated tables and their target tables.";
+    operations.add(Method::GET, TARGETS, info_for("listMigrateTargets", summary, TARGETS_QUERY), targets);
     operations.add(
         Method::GET,
         SCHEMAS,
-        about("listTaskSchemas", "Lists schemas that a task replicates.", &[]),
+        info_for("listTaskSchemas", "Lists schemas that a task replicates.", &[]),
         schemas,
     );
     operations.add(
         Method::GET,
         TABLES,
-        about("listTaskTables", "Lists tables that a task replicates.", &[]),
+        info_for("listTaskTables", "Lists tables that a task replicates.", &[]),
         tables,
     );
-    let says = "Shows what a paused task knows of a table.";
-    operations.add(Method::GET, TABLE, about("getTableStructure", says, &[]), structure);
-    let says = "Says to a paused task what a table is like.";
-    operations.add(Method::PUT, TABLE, about("setTableStructure", says, &[]), set_structure);
-    let says = "Lets a paused task forget what a table is like.";
-    operations.add(Method::DELETE, TABLE, about("deleteTableStructure", says, &[]), forget_structure);
+    let summary = "Shows the table definition that a paused task tracks.";
+    operations.add(Method::GET, TABLE, info_for("getTableStructure", summary, &[]), structure);
+    let summary = "Sets the table definition that a paused task tracks.";
+    operations.add(Method::PUT, TABLE, info_for("setTableStructure", summary, &[]), set_structure);
+    let summary = "Deletes the table definition that a paused task tracks.";
+    operations.add(Method::DELETE, TABLE, info_for("deleteTableStructure", summary, &[]), forget_structure);
 }
 
+/// Builds a `binlog-schema` request from the path parameters.
 fn request(parameters: &Parameters, op: SchemaOp) -> OperateSchemaRequest {
     OperateSchemaRequest {
         op: op.into(),
@@ -57,16 +58,19 @@ fn request(parameters: &Parameters, op: SchemaOp) -> OperateSchemaRequest {
     }
 }
 
+/// Runs a listing operation of `binlog-schema` and parses its JSON output.
 async fn listed<T: DeserializeOwned>(
     client: &Client,
     parameters: &Parameters,
     op: SchemaOp,
 ) -> Result<Vec<T>, ApiError> {
     let text = client.schema(request(parameters, op)).await?;
-    serde_json::from_str(&text).map_err(|_| ApiError::bad("a worker gave a list that can't be read"))
+    serde_json::from_str(&text)
+        .map_err(|_| ApiError::bad("cannot parse the list of schemas or tables that the worker returned"))
 }
 
-/// Names of schemas or tables: of a task where the path has one, else of the source.
+/// Lists schema or table names: those that the task replicates if the path names a task, otherwise all of the
+/// source.
 pub async fn names(
     client: &Client,
     parameters: &Parameters,
@@ -90,7 +94,8 @@ async fn targets(
 ) -> Result<Found<List<TaskMigrateTarget>>, ApiError> {
     let pattern = |key| {
         let text = parameters.text(key).unwrap_or_default();
-        regex::Regex::new(text).map_err(|_| ApiError::bad(format!("`{key}` is not a regular expression")))
+        regex::Regex::new(text)
+            .map_err(|_| ApiError::bad(format!("query parameter `{key}` is not a valid regular expression")))
     };
     let (schema, table) = (pattern("schema_pattern")?, pattern("table_pattern")?);
     let mut found: Vec<TaskMigrateTarget> =
@@ -116,16 +121,18 @@ async fn set_structure(
     parameters: Parameters,
     body: Body<OperateTaskTableStructureRequest>,
 ) -> Result<Done, ApiError> {
-    let Body(wanted) = body;
-    let from = wanted.schema_source.unwrap_or_default();
-    let schema = wanted.sql_content.unwrap_or_default();
+    let Body(options) = body;
+    let from = options.schema_source.unwrap_or_default();
+    let schema = options.sql_content.unwrap_or_default();
     if from == SchemaSource::Sql && schema.trim().is_empty() {
-        return Err(ApiError::bad("`sql_content` is missing: the table's CREATE TABLE"));
+        return Err(ApiError::bad(
+            "`sql_content` is missing: set it to the CREATE TABLE statement of the table",
+        ));
     }
     let request = OperateSchemaRequest {
         schema,
-        flush: wanted.flush.unwrap_or(true),
-        sync: wanted.sync.unwrap_or(true),
+        flush: options.flush.unwrap_or(true),
+        sync: options.sync.unwrap_or(true),
         from_source: from == SchemaSource::Upstream,
         from_target: from == SchemaSource::Downstream,
         ..request(&parameters, SchemaOp::SetSchema)

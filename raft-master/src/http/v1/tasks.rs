@@ -1,4 +1,4 @@
-//! `/tasks`.
+//! The `/tasks` endpoints.
 use std::collections::BTreeMap;
 
 use axum::http::Method;
@@ -16,49 +16,52 @@ use super::{
     translate::{subtasks, task_file, task_json},
 };
 
-const WITH_STATUS: Query = Query::Flag("with_status", "With `status_list`.");
-const SOURCES: Query = Query::List("source_name_list", "Only of these sources.");
+const WITH_STATUS: Query = Query::Flag("with_status", "Include `status_list`.");
+const SOURCES: Query = Query::List("source_name_list", "Restrict the result to these sources.");
 const STAGES: &[&str] =
     &["Stopped", "New", "Running", "Finished", "Paused", "Pausing", "Resuming", "Stopping"];
 
-/// Adds the operations.
+/// Registers the `/tasks` endpoints.
 pub fn add(operations: &mut Operations) {
-    let about = |id, says, query, errors| Description { id, says, query, errors };
-    let one = "/tasks/{task-name}";
-    let says = "Checks a task and keeps it; it does not start.";
-    operations.add(Method::POST, "/tasks", about("createTask", says, &[], &[404, 409, 501]), create);
-    const OF_LIST: &[Query] =
-        &[WITH_STATUS, Query::Choice("stage", "Only those with a subtask in this stage.", STAGES), SOURCES];
-    operations.add(Method::GET, "/tasks", about("listTasks", "Lists tasks.", OF_LIST, &[]), list);
-    operations.add(Method::GET, one, about("getTask", "Shows a task.", &[WITH_STATUS], &[404]), get);
-    let says = "Changes a task that does not run; it goes on where it stood when it is started.";
-    operations.add(Method::PUT, one, about("updateTask", says, &[], &[404, 409, 501]), update);
-    const OF_REMOVE: &[Query] = &[
-        Query::Flag("force", "Also while it runs."),
-        Query::Flag("keep_meta", "A task of this name goes on where this one stood; else it begins anew."),
+    let info_for = |id, summary, query, errors| Description { id, summary, query, errors };
+    let task_path = "/tasks/{task-name}";
+    let summary = "Checks and stores a task without starting it.";
+    operations.add(Method::POST, "/tasks", info_for("createTask", summary, &[], &[404, 409, 501]), create);
+    const LIST_QUERY: &[Query] = &[
+        WITH_STATUS,
+        Query::Choice("stage", "List only the tasks with a subtask in this stage.", STAGES),
+        SOURCES,
+    ];
+    operations.add(Method::GET, "/tasks", info_for("listTasks", "Lists tasks.", LIST_QUERY, &[]), list);
+    operations.add(Method::GET, task_path, info_for("getTask", "Shows a task.", &[WITH_STATUS], &[404]), get);
+    let summary = "Updates a task that is not running. When started, the task resumes from its checkpoint.";
+    operations.add(Method::PUT, task_path, info_for("updateTask", summary, &[], &[404, 409, 501]), update);
+    const DELETE_QUERY: &[Query] = &[
+        Query::Flag("force", "Delete the task even if it is running."),
+        Query::Flag("keep_meta", "Keep the checkpoint, so that a new task with this name resumes from it."),
     ];
     operations.add(
         Method::DELETE,
-        one,
-        about("deleteTask", "Removes a task.", OF_REMOVE, &[404, 409]),
+        task_path,
+        info_for("deleteTask", "Removes a task.", DELETE_QUERY, &[404, 409]),
         remove,
     );
-    let at = "/tasks/{task-name}/status";
+    let path = "/tasks/{task-name}/status";
     operations.add(
         Method::GET,
-        at,
-        about("getTaskStatus", "Shows how a task does.", &[SOURCES], &[404]),
+        path,
+        info_for("getTaskStatus", "Shows the status of a task.", &[SOURCES], &[404]),
         status,
     );
-    let at = "/tasks/{task-name}/start";
+    let path = "/tasks/{task-name}/start";
     operations.add(
         Method::POST,
-        at,
-        about("startTask", "Starts or resumes a task.", &[], &[404, 409, 501]),
+        path,
+        info_for("startTask", "Starts or resumes a task.", &[], &[404, 409, 501]),
         start,
     );
-    let at = "/tasks/{task-name}/stop";
-    operations.add(Method::POST, at, about("stopTask", "Pauses a task.", &[], &[404, 409]), stop);
+    let path = "/tasks/{task-name}/stop";
+    operations.add(Method::POST, path, info_for("stopTask", "Pauses a task.", &[], &[404, 409]), stop);
 }
 
 async fn create(
@@ -68,13 +71,14 @@ async fn create(
 ) -> Result<Created<OperateTaskResponse>, ApiError> {
     let task = body.0.task;
     let request = pb::StartTaskRequest { task: task_file(&task)?, stopped: true, ..Default::default() };
-    let answer = client.service.start_task(client.request(request)).await?.into_inner();
-    checked(answer.result, &answer.msg, &answer.check_result, &answer.sources)?;
+    let response = client.service.start_task(client.request(request)).await?.into_inner();
+    checked(response.result, &response.msg, &response.check_result, &response.sources)?;
     let task = client.task(&task.name).await?;
-    Ok(Created(OperateTaskResponse { task, check_result: answer.check_result }))
+    Ok(Created(OperateTaskResponse { task, check_result: response.check_result }))
 }
 
-/// A failed pre-check has no message of its own.
+/// Converts a failed response to a task start or update to an error. If the response has no message, the
+/// error is the pre-check report `check`.
 fn checked(result: bool, msg: &str, check: &str, rows: &[pb::CommonWorkerResponse]) -> Result<(), ApiError> {
     let msg = if !result && msg.is_empty() && rows.is_empty() { check } else { msg };
     done(result, msg, rows)
@@ -92,13 +96,13 @@ async fn update(
     }
     let file = client.changed_task_file(name, &task).await?;
     let request = UpdateTaskRequest { task: file, sources: Vec::new() };
-    let answer = client.service.update_task(client.request(request)).await?.into_inner();
-    checked(answer.result, &answer.msg, &answer.check_result, &answer.sources)?;
+    let response = client.service.update_task(client.request(request)).await?.into_inner();
+    checked(response.result, &response.msg, &response.check_result, &response.sources)?;
     let task = client.task(name).await?;
-    Ok(Found(OperateTaskResponse { task, check_result: answer.check_result }))
+    Ok(Found(OperateTaskResponse { task, check_result: response.check_result }))
 }
 
-/// By task.
+/// Groups the subtask statuses of a `query-status` response by task name.
 fn by_task(rows: &[QueryStatusResponse]) -> BTreeMap<String, Vec<SubTaskStatus>> {
     let mut found: BTreeMap<String, Vec<SubTaskStatus>> = BTreeMap::new();
     for status in rows.iter().flat_map(subtasks) {
@@ -117,15 +121,15 @@ async fn list(client: Client, parameters: Parameters, _: Nothing) -> Result<Foun
         true => by_task(&client.status("", Vec::new()).await?),
         false => BTreeMap::new(),
     };
-    let shown = tasks.iter().filter_map(|(name, config)| {
+    let listed = tasks.iter().filter_map(|(name, config)| {
         let statuses = found.remove(name).unwrap_or_default();
-        let is = |s: &SubTaskStatus| stage.is_none_or(|stage| format!("{:?}", s.stage) == stage);
-        if stage.is_some() && !statuses.iter().any(is) {
+        let has_stage = |s: &SubTaskStatus| stage.is_none_or(|stage| format!("{:?}", s.stage) == stage);
+        if stage.is_some() && !statuses.iter().any(has_stage) {
             return None;
         }
         Some(Task { status_list: with_status.then_some(statuses), ..task_json(config) })
     });
-    Ok(Found(shown.collect::<Vec<_>>().into()))
+    Ok(Found(listed.collect::<Vec<_>>().into()))
 }
 
 async fn get(client: Client, parameters: Parameters, _: Nothing) -> Result<Found<Task>, ApiError> {
@@ -154,7 +158,8 @@ async fn remove(client: Client, parameters: Parameters, _: Nothing) -> Result<Re
     let mut subtasks = rows.iter().flat_map(|row| &row.sub_task_status);
     let idle = |stage| matches!(stage, Stage::Stopped | Stage::Paused | Stage::Finished);
     if parameters.flag("force") != Some(true) && !subtasks.all(|s| idle(s.stage())) {
-        let message = format!("task {name} runs: stop it first, or say `force=true`");
+        let message =
+            format!("cannot delete task {name} while it is running: stop it first, or pass `force=true`");
         return Err(dm_proto::error::Code::InvalidOperation.error(message).into());
     }
     let forget = parameters.flag("keep_meta") != Some(true);
@@ -171,18 +176,18 @@ async fn start(
     if name.is_empty() {
         return Err(no_task(name));
     }
-    let OptionalBody(wanted) = body;
+    let OptionalBody(options) = body;
     let request = pb::StartTaskRequest {
         stored: name.to_owned(),
-        sources: wanted.source_name_list.unwrap_or_default(),
-        remove_meta: wanted.remove_meta.unwrap_or(false),
-        start_time: wanted.start_time.unwrap_or_default(),
+        sources: options.source_name_list.unwrap_or_default(),
+        remove_meta: options.remove_meta.unwrap_or(false),
+        start_time: options.start_time.unwrap_or_default(),
         ..Default::default()
     };
-    let answer = client.service.start_task(client.request(request)).await?.into_inner();
-    // As in DM: it is started, and an error that it meets comes with its status.
-    let rows = if answer.result { &[][..] } else { &answer.sources };
-    checked(answer.result, &answer.msg, &answer.check_result, rows).map(|()| Done)
+    let response = client.service.start_task(client.request(request)).await?.into_inner();
+    // As in DM, the request succeeds once the task has started. Later errors appear in the task's status.
+    let rows = if response.result { &[][..] } else { &response.sources };
+    checked(response.result, &response.msg, &response.check_result, rows).map(|()| Done)
 }
 
 async fn stop(

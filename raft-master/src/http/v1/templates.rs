@@ -1,4 +1,4 @@
-//! `/tasks/templates` and `/tasks/converters`.
+//! The `/tasks/templates` and `/tasks/converters` endpoints.
 use axum::http::Method;
 use dm_proto::{
     config::{TaskConfig, shown as hidden, without_secrets},
@@ -21,31 +21,37 @@ use super::{
     translate::{changed_file, task_file, task_json, unsupported_settings},
 };
 
-/// Adds the operations.
+/// Registers the template and converter endpoints.
 pub fn add(operations: &mut Operations) {
-    let about = |id, says, errors| Description { id, says, query: &[], errors };
+    let info_for = |id, summary, errors| Description { id, summary, query: &[], errors };
     let (all, one) = ("/tasks/templates", "/tasks/templates/{task-name}");
-    let says = "Gives a task as a file, or a file as a task.";
-    operations.add(Method::POST, "/tasks/converters", about("convertTask", says, &[404, 501]), convert);
+    let summary = "Converts a task between JSON and a task file.";
+    operations.add(Method::POST, "/tasks/converters", info_for("convertTask", summary, &[404, 501]), convert);
     operations.add(
         Method::POST,
         all,
-        about("createTemplate", "Keeps a task as a template.", &[404, 409, 501]),
+        info_for("createTemplate", "Creates a task template.", &[404, 409, 501]),
         create,
     );
-    operations.add(Method::GET, all, about("listTemplates", "Lists templates.", &[]), list);
-    let says = "Makes a template of every task.";
-    operations.add(Method::POST, "/tasks/templates/import", about("importTemplates", says, &[409]), import);
-    operations.add(Method::GET, one, about("getTemplate", "Shows a template.", &[404]), get);
+    operations.add(Method::GET, all, info_for("listTemplates", "Lists templates.", &[]), list);
+    let summary = "Creates a template from each task.";
+    operations.add(
+        Method::POST,
+        "/tasks/templates/import",
+        info_for("importTemplates", summary, &[409]),
+        import,
+    );
+    operations.add(Method::GET, one, info_for("getTemplate", "Shows a template.", &[404]), get);
     operations.add(
         Method::PUT,
         one,
-        about("updateTemplate", "Changes a template.", &[404, 409, 501]),
+        info_for("updateTemplate", "Changes a template.", &[404, 409, 501]),
         update,
     );
-    operations.add(Method::DELETE, one, about("deleteTemplate", "Removes a template.", &[404]), remove);
+    operations.add(Method::DELETE, one, info_for("deleteTemplate", "Removes a template.", &[404]), remove);
 }
 
+/// Converts a task between JSON and a task file. Rejects a file with settings that JSON cannot express.
 async fn convert(
     _: Client,
     _: Parameters,
@@ -54,38 +60,42 @@ async fn convert(
     let (file, from_file) = match (body.0.task, body.0.task_config_file.filter(|file| !file.is_empty())) {
         (_, Some(file)) => (file, true),
         (Some(task), None) => (task_file(&task)?, false),
-        (None, None) => return Err(ApiError::bad("either `task` or `task_config_file` is needed")),
+        (None, None) => return Err(ApiError::bad("the request must contain `task` or `task_config_file`")),
     };
     let config = TaskConfig::parse(&without_secrets(&file)?)?;
     let lost = if from_file { unsupported_settings(&config)? } else { Vec::new() };
     if !lost.is_empty() {
-        let message = format!("the task can't be given as JSON, which has no place for: {}", lost.join("; "));
+        let message = format!(
+            "cannot convert the task to JSON, which does not support these settings: {}",
+            lost.join("; ")
+        );
         return Err(ApiError::bad(message));
     }
     Ok(Created(ConverterTaskResponse { task: task_json(&config), task_config_file: hidden(&file)? }))
 }
 
+/// Converts a task file to JSON without its secrets.
 fn shown(file: &str) -> Result<Task, ApiError> {
     Ok(task_json(&TaskConfig::parse(&without_secrets(file)?)?))
 }
 
-/// Keeps a template and gives it as it is kept.
+/// Creates or updates a template and returns it as stored.
 async fn put(client: &Client, op: DocumentOp, task: &Task) -> Result<Task, ApiError> {
     let mut file = task_file(task)?;
     shown(&file)?;
     if op == DocumentOp::UpdateDocument {
         let none = String::new();
-        let kept = client.documents(DocumentOp::ListDocuments, TEMPLATE, &task.name, none).await?;
-        if let Some(stored) = kept.get(&task.name) {
+        let templates = client.documents(DocumentOp::ListDocuments, TEMPLATE, &task.name, none).await?;
+        if let Some(stored) = templates.get(&task.name) {
             file = changed_file(task, stored)?;
         }
     }
-    let kept = client.documents(op, TEMPLATE, &task.name, file).await?;
-    found(kept.get(&task.name), &task.name)
+    let templates = client.documents(op, TEMPLATE, &task.name, file).await?;
+    found(templates.get(&task.name), &task.name)
 }
 
 fn found(file: Option<&String>, name: &str) -> Result<Task, ApiError> {
-    let missing = || Code::DocumentNotFound.error(format!("{TEMPLATE} {name} not exists"));
+    let missing = || Code::DocumentNotFound.error(format!("{TEMPLATE} {name} does not exist"));
     shown(file.ok_or_else(missing)?)
 }
 
@@ -103,15 +113,15 @@ async fn update(client: Client, parameters: Parameters, body: Body<Task>) -> Res
 }
 
 async fn list(client: Client, _: Parameters, _: Nothing) -> Result<Found<List<Task>>, ApiError> {
-    let kept = client.documents(DocumentOp::ListDocuments, TEMPLATE, "", String::new()).await?;
-    let tasks: Result<Vec<Task>, ApiError> = kept.values().map(|file| shown(file)).collect();
+    let templates = client.documents(DocumentOp::ListDocuments, TEMPLATE, "", String::new()).await?;
+    let tasks: Result<Vec<Task>, ApiError> = templates.values().map(|file| shown(file)).collect();
     Ok(Found(tasks?.into()))
 }
 
 async fn get(client: Client, parameters: Parameters, _: Nothing) -> Result<Found<Task>, ApiError> {
     let name = parameters.name("task-name");
-    let kept = client.documents(DocumentOp::ListDocuments, TEMPLATE, name, String::new()).await?;
-    found(kept.get(name), name).map(Found)
+    let templates = client.documents(DocumentOp::ListDocuments, TEMPLATE, name, String::new()).await?;
+    found(templates.get(name), name).map(Found)
 }
 
 async fn remove(client: Client, parameters: Parameters, _: Nothing) -> Result<Removed, ApiError> {
@@ -120,6 +130,7 @@ async fn remove(client: Client, parameters: Parameters, _: Nothing) -> Result<Re
     Ok(Removed)
 }
 
+/// Creates a template from each task, and reports for which tasks that failed.
 async fn import(
     client: Client,
     _: Parameters,
@@ -134,8 +145,8 @@ async fn import(
             text: String::new(),
             overwrite: body.0.overwrite,
         };
-        let answer = client.service.operate_document(client.request(request)).await?.into_inner();
-        match done(answer.result, &answer.msg, &[]) {
+        let response = client.service.operate_document(client.request(request)).await?.into_inner();
+        match done(response.result, &response.msg, &[]) {
             Ok(()) => outcome.success_task_list.push(name),
             Err(f) => outcome.failed_task_list.push(FailedTask { task_name: name, error_msg: f.message }),
         }

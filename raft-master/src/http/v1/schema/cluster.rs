@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterMaster {
     pub name: String,
-    /// It answers the leader.
+    /// Whether the master responds to the leader.
     pub alive: bool,
     pub leader: bool,
-    /// Where clients reach it.
+    /// The address for clients.
     pub addr: String,
 }
 
@@ -20,7 +20,7 @@ pub struct ClusterWorker {
     pub addr: String,
     /// `free`, `bound` or `offline`.
     pub bound_stage: String,
-    /// Several are separated by `, `.
+    /// The sources of the worker, separated by `, `.
     pub bound_source_name: String,
 }
 
@@ -28,12 +28,12 @@ pub struct ClusterWorker {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct GetClusterInfoResponse {
     pub cluster_id: u64,
-    /// As it was noted last.
+    /// The topology that was stored last.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topology: Option<ClusterTopology>,
 }
 
-/// Where everything runs, as a deployment tool notes it. Nothing acts on it.
+/// The hosts of the cluster, as stored by a deployment tool. It is for information only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ClusterTopology {
@@ -49,7 +49,7 @@ pub struct ClusterTopology {
     pub alert_manager_topology: Option<Place>,
 }
 
-/// A master or worker.
+/// The address of a master or worker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NamedPlace {
     pub name: String,
@@ -57,7 +57,7 @@ pub struct NamedPlace {
     pub port: u16,
 }
 
-/// Another program.
+/// The address of a monitoring service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Place {
     pub host: String,

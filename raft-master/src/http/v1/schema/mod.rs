@@ -1,4 +1,4 @@
-//! The types of the HTTP API, with DM's names. The OpenAPI document is made from them.
+//! The types of the HTTP API, with DM's names. The OpenAPI document is generated from them.
 
 mod cluster;
 mod source;
@@ -15,15 +15,15 @@ pub use template::*;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Shown in place of a secret. Sent back, it means the stored secret.
+/// Replaces a secret in responses. In a request, it stands for the stored secret.
 pub const HIDDEN: &str = "******";
 
-/// Any error.
+/// An error response.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct ErrorWithMessage {
-    /// What is wrong, and what to do.
+    /// The error message, including the workaround.
     pub error_msg: String,
-    /// DM's number of the error; 0 where it has none.
+    /// DM's error code, or 0 if the error has none.
     pub error_code: i32,
 }
 
@@ -33,7 +33,7 @@ pub struct ErrorWithMessage {
 pub struct List<T> {
     /// Length of `data`.
     pub total: usize,
-    /// All of it; nothing is paged.
+    /// All items. There is no pagination.
     pub data: Vec<T>,
 }
 
@@ -43,17 +43,18 @@ impl<T> From<Vec<T>> for List<T> {
     }
 }
 
-/// Certificates for a connection, as PEM text. They are never given back. Empty: none.
+/// The TLS certificates for a connection, in PEM format. Responses never contain them. An empty value means
+/// none.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Security {
-    /// Who may have signed the server's certificate.
+    /// The CA certificate that verifies the server.
     pub ssl_ca_content: String,
-    /// Our certificate.
+    /// The client certificate.
     pub ssl_cert_content: String,
-    /// Its key.
+    /// The private key of the client certificate.
     pub ssl_key_content: String,
-    /// Names that the server's certificate may have; none: any.
+    /// The names that are allowed in the server's certificate. If omitted, any name is allowed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cert_allowed_cn: Option<Vec<String>>,
 }

@@ -4,49 +4,49 @@ use serde::{Deserialize, Serialize};
 
 use super::Security;
 
-/// A database whose binlog is followed.
+/// A database server to migrate from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Source {
-    /// Its name in the cluster.
+    /// The unique name of the source in the cluster.
     #[schemars(length(min = 1, max = 32))]
     pub source_name: String,
-    /// Name or address.
+    /// The host name or IP address.
     #[schemars(length(min = 1))]
     pub host: String,
     /// TCP port.
     #[schemars(range(min = 1))]
     pub port: u16,
-    /// Account.
+    /// The database user.
     #[schemars(length(min = 1))]
     pub user: String,
-    /// Shown as `******`, which, sent back, keeps the stored one.
+    /// Responses show `******`. Send that value to keep the stored password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
-    /// Positions are GTID sets.
+    /// Whether binlog positions are tracked as GTID sets.
     pub enable_gtid: bool,
-    /// False: its tasks are paused.
+    /// If false, the tasks on the source are paused.
     pub enable: bool,
-    /// Kind of server; not given, or empty: the server is asked.
+    /// The server type. If omitted or empty, it is detected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub flavor: Option<Flavor>,
-    /// Only given, never taken: tasks on it.
+    /// Read-only: the tasks that use the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task_name_list: Option<Vec<String>>,
-    /// For the connection to it.
+    /// The TLS settings for connections to the source.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security: Option<Security>,
-    /// When files of the relay log are removed.
+    /// The retention of relay log files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub purge: Option<Purge>,
-    /// Only given, never taken: its state, where it was asked for.
+    /// Read-only: the status of the source, if `with_status` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status_list: Option<Vec<SourceStatus>>,
-    /// The relay log.
+    /// The relay log settings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay_config: Option<RelayConfig>,
 }
 
-/// Kind of server.
+/// The server type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Flavor {
@@ -56,29 +56,29 @@ pub enum Flavor {
     Unknown,
 }
 
-/// When relay logs are removed.
+/// The retention of relay log files.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Purge {
     /// Seconds between two checks.
     pub interval: Option<i64>,
-    /// Hours that a log is kept; 0: for ever.
+    /// The number of hours for which a file is kept. 0 means no limit.
     pub expires: Option<i64>,
-    /// GiB of the disk that stay free.
+    /// The disk space to keep free, in GiB.
     pub remain_space: Option<i64>,
 }
 
-/// Where relay logs begin and are kept.
+/// The start position and directory of the relay log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RelayConfig {
-    /// Given as false always.
+    /// The value of `enable-relay` in the source configuration.
     pub enable_relay: Option<bool>,
     /// First binlog file.
     pub relay_binlog_name: Option<String>,
     /// First GTID set.
     pub relay_binlog_gtid: Option<String>,
-    /// Folder.
+    /// The relay log directory.
     pub relay_dir: Option<String>,
 }
 
@@ -87,12 +87,12 @@ pub struct RelayConfig {
 pub struct SourceStatus {
     /// The source.
     pub source_name: String,
-    /// The worker that serves it; empty for none.
+    /// The worker that serves the source, or empty if there is none.
     pub worker_name: String,
-    /// Given where a relay log is kept.
+    /// Present if the source has a relay log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub relay_status: Option<RelayStatus>,
-    /// What is wrong.
+    /// The current error, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error_msg: Option<String>,
 }
@@ -112,12 +112,12 @@ pub struct RelayStatus {
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 pub struct CreateSourceRequest {
     pub source: Source,
-    /// The worker that checks it; not given: any.
+    /// The worker that checks the source. If omitted, any worker does.
     #[serde(default)]
     pub worker_name: Option<String>,
 }
 
-/// A source as it is to be.
+/// The new configuration of a source.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 pub struct UpdateSourceRequest {
     pub source: Source,
@@ -129,7 +129,7 @@ pub struct WorkerNameRequest {
     pub worker_name: String,
 }
 
-/// Relay logs to keep.
+/// A request to enable the relay log.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct EnableRelayRequest {
@@ -139,14 +139,14 @@ pub struct EnableRelayRequest {
     pub relay_dir: Option<String>,
 }
 
-/// Workers whose relay logs are stopped.
+/// A request to disable the relay log.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct DisableRelayRequest {
     pub worker_name_list: Option<Vec<String>>,
 }
 
-/// Relay logs to remove: those before this one.
+/// A request to delete the relay log files before the named file.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 pub struct PurgeRelayRequest {
     pub relay_binlog_name: String,

@@ -12,7 +12,7 @@ pub enum TaskStage {
     New,
     Running,
     Finished,
-    /// By a person, or by an error.
+    /// Paused by the operator or by an error.
     Paused,
     Pausing,
     Resuming,
@@ -26,12 +26,12 @@ pub struct SubTaskStatus {
     pub name: String,
     /// The source.
     pub source_name: String,
-    /// The worker that serves it; empty for none.
+    /// The worker that serves the source, or empty if there is none.
     pub worker_name: String,
     pub stage: TaskStage,
     /// `Dump`, `Load`, `Sync`, or empty.
     pub unit: String,
-    /// Lock of a merged table at whose DDL it waits (`dmctl shard-ddl-lock`).
+    /// The shard DDL lock at which the subtask is waiting. See `dmctl shard-ddl-lock`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unresolved_ddl_lock_id: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -40,7 +40,7 @@ pub struct SubTaskStatus {
     pub sync_status: Option<SyncStatus>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dump_status: Option<DumpStatus>,
-    /// Every error on a line.
+    /// The current errors, one per line.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error_msg: Option<String>,
 }
@@ -54,7 +54,7 @@ pub struct LoadStatus {
     pub progress: String,
     pub meta_binlog: String,
     pub meta_binlog_gtid: String,
-    /// Bytes in a second.
+    /// Bytes per second.
     pub bps: i64,
 }
 
@@ -70,7 +70,7 @@ pub struct SyncStatus {
     pub syncer_binlog: String,
     pub syncer_binlog_gtid: String,
     pub blocking_ddls: Vec<String>,
-    /// Always empty: `dmctl shard-ddl-lock` shows which shards lack a DDL.
+    /// Always empty. Use `dmctl shard-ddl-lock` to see which shards have not reached a DDL statement.
     pub unresolved_groups: Vec<ShardingGroup>,
     pub synced: bool,
     pub binlog_type: String,
@@ -97,7 +97,7 @@ pub struct DumpStatus {
     pub finished_bytes: f64,
     pub finished_rows: f64,
     pub estimate_total_rows: f64,
-    /// Bytes in a second.
+    /// Bytes per second.
     pub bps: i64,
     /// In percent.
     pub progress: String,

@@ -6,40 +6,40 @@ use serde::{Deserialize, Serialize};
 
 use super::{Security, SubTaskStatus};
 
-/// What is replicated from which sources to which target.
+/// A migration task: the sources, the tables to migrate and the target.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Task {
     /// Unique in the cluster.
     #[schemars(regex(pattern = r"^[^\x00-\x1f\x7f-\x9f]{1,53}$"))]
     pub name: String,
     pub task_mode: TaskMode,
-    /// Tables that become one at the target follow each other's DDL.
+    /// How DDL is coordinated between shards that are merged into one target table.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shard_mode: Option<ShardMode>,
-    /// What can't be merged at once stops the task; only with `optimistic`.
+    /// Stops the task at a DDL statement that cannot be merged immediately. Requires `optimistic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub strict_optimistic_shard_mode: Option<bool>,
-    /// Schema at the target with the task's own tables; `dm_meta` where none is given.
+    /// The database on the target that stores the task's checkpoints. The default is `dm_meta`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub meta_schema: Option<String>,
-    /// Without effect.
+    /// The `timezone` setting of the task file.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timezone: Option<String>,
-    /// Tables of gh-ost and pt-online-schema-change are known as such.
+    /// Recognises the temporary tables of gh-ost and pt-online-schema-change.
     pub enhance_online_schema_change: bool,
-    /// The same as `on_duplicate_logical`, which wins where it is given.
+    /// The same as `on_duplicate_logical`, which takes precedence.
     pub on_duplicate: OnDuplicate,
     pub target_config: TaskTargetDataBase,
-    /// By the names that `table_migrate_rule` uses.
+    /// The binlog filters, by the names that `table_migrate_rule` refers to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub binlog_filter_rule: Option<BTreeMap<String, TaskBinLogFilterRule>>,
-    /// A source without any is replicated whole.
+    /// The tables to migrate. If a source has no rule, all of its tables are migrated.
     pub table_migrate_rule: Vec<TaskTableMigrateRule>,
     pub source_config: TaskSourceConfig,
-    /// Only given, never taken: its state, where it was asked for.
+    /// Read-only: the status of the task, if `with_status` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub status_list: Option<Vec<SubTaskStatus>>,
-    /// Pre-checks that only warn.
+    /// The pre-checks whose failures are reported as warnings.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ignore_checking_items: Option<Vec<String>>,
 }
@@ -64,7 +64,7 @@ pub enum TaskMode {
 pub enum ShardMode {
     Pessimistic,
     Optimistic,
-    /// As if it were not given.
+    /// The same as omitting the field.
     None,
 }
 
@@ -78,17 +78,17 @@ pub enum OnDuplicate {
     Ignore,
 }
 
-/// The database that is written to.
+/// The target database.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TaskTargetDataBase {
-    /// Name or address.
+    /// The host name or IP address.
     #[schemars(length(min = 1))]
     pub host: String,
     #[schemars(range(min = 1))]
     pub port: u16,
     #[schemars(length(min = 1))]
     pub user: String,
-    /// Shown as `******`, which, sent back, keeps the stored one.
+    /// Responses show `******`. Send that value to keep the stored password.
     pub password: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security: Option<Security>,
@@ -96,7 +96,7 @@ pub struct TaskTargetDataBase {
     pub session: Option<TaskTargetSession>,
 }
 
-/// Variables of the sessions at the target.
+/// The session variables for connections to the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct TaskTargetSession {
@@ -125,11 +125,11 @@ pub struct TaskBinLogFilterRule {
     pub ignore_sql: Option<Vec<String>>,
 }
 
-/// Tables that are replicated, and where to.
+/// Selects source tables and routes them to the target.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TaskTableMigrateRule {
     pub source: RuleSource,
-    /// Not given: they keep their names.
+    /// If omitted, the tables keep their names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<RuleTarget>,
     /// Names in `binlog_filter_rule`.
@@ -144,11 +144,11 @@ pub struct RuleSource {
     pub source_name: String,
     #[schemars(length(min = 1))]
     pub schema: String,
-    /// Empty: all tables.
+    /// An empty value selects all tables.
     pub table: String,
 }
 
-/// Names at the target; one that is not given stays as it is.
+/// The names on the target. An omitted name stays the same as on the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct RuleTarget {
@@ -169,17 +169,18 @@ pub struct TaskSourceConfig {
     pub source_conf: Vec<TaskSourceConf>,
 }
 
-/// How tables are copied. Everything for an import past SQL is taken and has no effect; an `import_mode` that asks for one is refused.
+/// The settings of the full load. Settings for physical import are accepted and ignored, but an `import_mode`
+/// other than `logical` is rejected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct TaskFullMigrateConf {
-    /// Connections that read.
+    /// The number of connections that read from the source.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub export_threads: Option<u32>,
-    /// Connections that write.
+    /// The number of connections that write to the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub import_threads: Option<u32>,
-    /// Folder of files, for the modes `dump` and `load`.
+    /// The directory of the dump files, for the modes `dump` and `load`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub data_dir: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -208,18 +209,18 @@ pub struct TaskFullMigrateConf {
     pub on_duplicate_physical: Option<OnDuplicatePhysical>,
 }
 
-/// How rows get into the target.
+/// How rows are imported into the target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ImportMode {
     Logical,
-    /// Refused.
+    /// Not supported.
     Physical,
-    /// Refused.
+    /// Not supported.
     ImportInto,
 }
 
-/// How much a step matters.
+/// Whether a step is required, optional or skipped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Degree {
@@ -228,7 +229,7 @@ pub enum Degree {
     Off,
 }
 
-/// What an import past SQL does with a key that comes twice.
+/// How a physical import handles duplicate keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum OnDuplicatePhysical {
@@ -236,21 +237,21 @@ pub enum OnDuplicatePhysical {
     Manual,
 }
 
-/// How events are applied.
+/// The settings of binlog replication.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct TaskIncrMigrateConf {
-    /// Connections that write.
+    /// The number of connections that write to the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repl_threads: Option<u32>,
-    /// Row changes of one transaction while behind.
+    /// The number of row changes per target transaction while the task is catching up.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub repl_batch: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub safe_mode: Option<bool>,
 }
 
-/// A source of a task, and where an incremental task begins there.
+/// A source of a task, with the start position for an incremental task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TaskSourceConf {
     #[schemars(length(min = 1, max = 32))]
@@ -263,44 +264,44 @@ pub struct TaskSourceConf {
     pub binlog_gtid: Option<String>,
 }
 
-/// A task to create, or as it is to be.
+/// The configuration of a task to create or update.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 pub struct TaskRequest {
     pub task: Task,
 }
 
-/// A task, and what the pre-checks say.
+/// A task and the result of its pre-check.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct OperateTaskResponse {
     pub task: Task,
     pub check_result: String,
 }
 
-/// How a task begins.
+/// The options for starting a task.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct StartTaskRequest {
-    /// What the target remembers of the task is removed first: it begins anew.
+    /// Deletes the task's checkpoint on the target first, so that the task starts from scratch.
     pub remove_meta: Option<bool>,
-    /// None: all of the task.
+    /// The sources to start. The default is all sources of the task.
     pub source_name_list: Option<Vec<String>>,
-    /// An incremental task begins with what was committed then.
+    /// The commit time from which an incremental task starts to replicate.
     pub start_time: Option<String>,
-    /// Without effect: safe mode lasts as long as it has to.
+    /// Ignored. Safe mode lasts as long as necessary.
     pub safe_mode_time_duration: Option<String>,
 }
 
-/// How a task is paused.
+/// The options for pausing a task.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct StopTaskRequest {
-    /// Without effect: what is on its way is written, or dropped after 10 s.
+    /// Ignored. Pending writes are completed, or abandoned after 10 s.
     pub timeout_duration: Option<String>,
-    /// None: all of the task.
+    /// The sources to pause. The default is all sources of the task.
     pub source_name_list: Option<Vec<String>>,
 }
 
-/// A table, and where it is written.
+/// A source table and the target table that it is routed to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct TaskMigrateTarget {
     pub source_schema: String,
@@ -309,30 +310,30 @@ pub struct TaskMigrateTarget {
     pub target_table: String,
 }
 
-/// What a task knows of a table.
+/// The definition of a table as the task tracks it.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct TaskTableStructure {
     pub schema_name: String,
     pub table_name: String,
-    /// CREATE TABLE, and what altered it since.
+    /// The CREATE TABLE statement, followed by the statements that have altered the table.
     pub schema_create_sql: String,
 }
 
-/// What a task is to know of a table.
+/// A table definition for the task to use.
 #[derive(Clone, Debug, Default, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct OperateTaskTableStructureRequest {
-    /// `sql` where none is given.
+    /// Where the definition comes from. The default is `sql`.
     pub schema_source: Option<SchemaSource>,
-    /// CREATE TABLE, for `sql`.
+    /// The CREATE TABLE statement, if `schema_source` is `sql`.
     pub sql_content: Option<String>,
-    /// Without effect: it is stored at once.
+    /// Ignored. The definition is always stored immediately.
     pub flush: Option<bool>,
-    /// Without effect.
+    /// Ignored.
     pub sync: Option<bool>,
 }
 
-/// Where a definition is read.
+/// Where a table definition comes from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum SchemaSource {

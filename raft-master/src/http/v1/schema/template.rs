@@ -4,13 +4,13 @@ use serde::{Deserialize, Serialize};
 
 use super::Task;
 
-/// Either one; of both, the file counts.
+/// A task as JSON or as a file. If both are present, the file is used.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 #[schemars(extend("anyOf" = [{ "required": ["task"] }, { "required": ["task_config_file"] }]))]
 pub struct ConverterTaskRequest {
     #[serde(default)]
     pub task: Option<Task>,
-    /// A task file, as `dmctl start-task` takes it.
+    /// A task file in the format of `dmctl start-task`.
     #[serde(default)]
     pub task_config_file: Option<String>,
 }
@@ -22,21 +22,21 @@ pub struct ConverterTaskResponse {
     pub task_config_file: String,
 }
 
-/// Makes templates of all tasks.
+/// A request to create a template from each task.
 #[derive(Clone, Debug, Deserialize, JsonSchema)]
 pub struct TaskTemplateRequest {
-    /// Existing templates are replaced.
+    /// Whether existing templates are replaced.
     pub overwrite: bool,
 }
 
-/// The result.
+/// The result of creating templates from tasks.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct TaskTemplateResponse {
     pub success_task_list: Vec<String>,
     pub failed_task_list: Vec<FailedTask>,
 }
 
-/// A task of which no template was made.
+/// A task for which no template could be created.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct FailedTask {
     pub task_name: String,

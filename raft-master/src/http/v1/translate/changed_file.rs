@@ -1,5 +1,5 @@
-//! Applies a task in JSON to its stored file. JSON has fewer settings than a file: only those that differ are changed, and the rest stays as it
-//! is written.
+//! Applies the changes in a JSON task to its stored file. JSON has fewer settings than a file, so only the
+//! values that differ are written and all other settings are preserved.
 use std::collections::BTreeSet;
 
 use dm_proto::{
@@ -18,7 +18,8 @@ use crate::http::v1::schema::{Task, TaskBinLogFilterRule, TaskSourceConf, TaskTa
 
 type Tree = Map<String, Value>;
 
-/// Of an instance, and the section that each one names blocks of.
+/// The keys of a `mysql-instances` entry that refer to named blocks, each with the section that contains the
+/// blocks.
 const REFERENCES: [(&str, &str); 8] = [
     ("route-rules", "routes"),
     ("filter-rules", "filters"),
@@ -30,38 +31,40 @@ const REFERENCES: [(&str, &str); 8] = [
     ("validator-config-name", "validators"),
 ];
 
-/// The stored file with the changes that the task in JSON has.
+/// Returns the `stored` task file with the changes in `task` applied. Fails if a change would lose settings
+/// that JSON cannot express.
 pub fn changed_file(task: &Task, stored: &str) -> Result<String, Error> {
     let config = TaskConfig::parse(&without_secrets(stored)?)?;
-    let was = task_json(&config);
-    let mut wanted = Task { status_list: None, ..task.clone() };
-    one_on_duplicate(&was, &mut wanted);
-    if wanted == was {
+    let current = task_json(&config);
+    let mut desired = Task { status_list: None, ..task.clone() };
+    one_on_duplicate(&current, &mut desired);
+    if desired == current {
         return Ok(stored.to_owned());
     }
     let mut file = match serde_json::to_value(dm_proto::config::tree(stored)?) {
         Ok(Value::Object(file)) => file,
-        _ => return Err(Code::ConfigYaml.error("the stored task can't be read")),
+        _ => return Err(Code::ConfigYaml.error("cannot parse the stored task file")),
     };
     rename_lists(&mut file);
-    let (before, after) = (tree(&was)?, tree(&wanted)?);
+    let (before, after) = (tree(&current)?, tree(&desired)?);
     let used = used(&file);
     top_level(&mut file, &before, &after);
-    instances(&mut file, &config, &was, &wanted, &after)?;
+    instances(&mut file, &config, &current, &desired, &after)?;
     units(&mut file, &config, &before, &after)?;
     prune(&mut file, &used);
     yaml(&file)
 }
 
-/// JSON has the setting twice, and `GET` gives both: the one that was changed counts.
-fn one_on_duplicate(was: &Task, wanted: &mut Task) {
-    let Some(full) = &mut wanted.source_config.full_migrate_conf else { return };
-    if full.on_duplicate_logical == Some(was.on_duplicate) {
-        full.on_duplicate_logical = Some(wanted.on_duplicate);
+/// Propagates a change of `on_duplicate` to an unchanged `on_duplicate_logical`. `GET` returns both, and the
+/// field that the client changed must win.
+fn one_on_duplicate(current: &Task, desired: &mut Task) {
+    let Some(full) = &mut desired.source_config.full_migrate_conf else { return };
+    if full.on_duplicate_logical == Some(current.on_duplicate) {
+        full.on_duplicate_logical = Some(desired.on_duplicate);
     }
 }
 
-/// Renames lists that have DM's old name, unless there are some with the present name.
+/// Renames the deprecated `black-white-list` to `block-allow-list`, unless the latter is set.
 fn rename_lists(file: &mut Tree) {
     let (old, new) = ("black-white-list", "block-allow-list");
     if file.get(new).and_then(Value::as_object).is_none_or(Map::is_empty)
@@ -79,7 +82,7 @@ fn rename_lists(file: &mut Tree) {
     }
 }
 
-/// Keys whose values differ, with the new ones.
+/// Returns the keys whose values differ, each with its new value or `None` if it was removed.
 fn changes<'a>(before: &'a Tree, after: &'a Tree) -> impl Iterator<Item = (&'a String, Option<&'a Value>)> {
     let gone = before.keys().filter(|key| !after.contains_key(*key)).map(|key| (key, None));
     let other = after.iter().filter(|(key, value)| before.get(*key) != Some(value));
@@ -97,6 +100,7 @@ fn put(map: &mut Tree, key: &str, value: Option<&Value>) {
     }
 }
 
+/// Applies the changes between `before` and `after` to `file`, except those of sources, rules and units.
 fn top_level(file: &mut Tree, before: &Tree, after: &Tree) {
     for (key, value) in changes(before, after) {
         match key.as_str() {
@@ -105,7 +109,7 @@ fn top_level(file: &mut Tree, before: &Tree, after: &Tree) {
             "target-database" => target(file, &before[key], &after[key]),
             key => {
                 put(file, key, value);
-                // DM's old names for the same.
+                // Remove the deprecated alias of the key.
                 let old = match key {
                     "shard-mode" => "is-sharding",
                     "online-ddl" => "online-ddl-scheme",
@@ -117,6 +121,7 @@ fn top_level(file: &mut Tree, before: &Tree, after: &Tree) {
     }
 }
 
+/// Applies the changes between `before` and `after` to the `target-database` section of `file`.
 fn target(file: &mut Tree, before: &Value, after: &Value) {
     let (Value::Object(before), Value::Object(after)) = (before, after) else { return };
     let Some(Value::Object(stored)) = file.get_mut("target-database") else { return };
@@ -125,20 +130,20 @@ fn target(file: &mut Tree, before: &Value, after: &Value) {
     }
     let session = |tree: &Tree| tree.get("session").and_then(Value::as_object).cloned().unwrap_or_default();
     let (before, after) = (session(before), session(after));
-    let mut kept = session(stored);
+    let mut updated = session(stored);
     for (key, value) in changes(&before, &after) {
-        kept.retain(|name, _| !name.eq_ignore_ascii_case(key));
-        put(&mut kept, key, value);
+        updated.retain(|name, _| !name.eq_ignore_ascii_case(key));
+        put(&mut updated, key, value);
     }
     if before != after {
-        stored.insert("session".into(), kept.into());
+        stored.insert("session".into(), updated.into());
     }
 }
 
-/// The part of one source.
+/// The settings of one source in a JSON task.
 struct Part<'a> {
     conf: Option<&'a TaskSourceConf>,
-    /// With what the filters say, which may have other names.
+    /// The rules with their resolved filters, because the filter names may differ.
     rules: Vec<(&'a TaskTableMigrateRule, Vec<Option<&'a TaskBinLogFilterRule>>)>,
 }
 
@@ -155,11 +160,13 @@ impl<'a> Part<'a> {
         }
     }
 
+    /// Returns true if both sources have the same rules, ignoring the names of filters.
     fn same_rules(&self, other: &Self) -> bool {
-        let said = |(rule, filters): &(&'a TaskTableMigrateRule, Vec<Option<&'a TaskBinLogFilterRule>>)| {
-            (rule.source.clone(), rule.target.clone(), filters.clone())
-        };
-        self.rules.iter().map(said).eq(other.rules.iter().map(said))
+        let content =
+            |(rule, filters): &(&'a TaskTableMigrateRule, Vec<Option<&'a TaskBinLogFilterRule>>)| {
+                (rule.source.clone(), rule.target.clone(), filters.clone())
+            };
+        self.rules.iter().map(content).eq(other.rules.iter().map(content))
     }
 }
 
@@ -167,23 +174,24 @@ fn id_of(instance: &Value) -> &str {
     instance.get("source-id").and_then(Value::as_str).unwrap_or_default()
 }
 
+/// Updates `mysql-instances` for added and removed sources, changed rules and changed start positions.
 fn instances(
     file: &mut Tree,
     config: &TaskConfig,
-    was: &Task,
-    wanted: &Task,
+    current: &Task,
+    desired: &Task,
     after: &Tree,
 ) -> Result<(), Error> {
     let stored = file.get("mysql-instances").and_then(Value::as_array).cloned().unwrap_or_default();
-    let made = after.get("mysql-instances").and_then(Value::as_array).cloned().unwrap_or_default();
+    let generated = after.get("mysql-instances").and_then(Value::as_array).cloned().unwrap_or_default();
     let mut sections = Sections::default();
-    let mut kept: Vec<Value> = Vec::new();
-    for (conf, made) in wanted.source_config.source_conf.iter().zip(made) {
+    let mut updated: Vec<Value> = Vec::new();
+    for (conf, generated) in desired.source_config.source_conf.iter().zip(generated) {
         let id = conf.source_name.as_str();
-        let (before, now) = (Part::of(was, id), Part::of(wanted, id));
+        let (before, now) = (Part::of(current, id), Part::of(desired, id));
         let Some(mut instance) = stored.iter().find(|i| id_of(i) == id).and_then(Value::as_object).cloned()
         else {
-            kept.push(new_instance(&mut sections, file, wanted, conf, stored.first())?.into());
+            updated.push(new_instance(&mut sections, file, desired, conf, stored.first())?.into());
             continue;
         };
         if !before.same_rules(&now) {
@@ -191,23 +199,23 @@ fn instances(
             if !lost.is_empty() {
                 return Err(refused(&format!("the tables of source {id}"), &lost.join("; ")));
             }
-            let ours = sections.instance(wanted, free_number(file, &sections), conf)?;
+            let rebuilt = sections.instance(desired, free_number(file, &sections), conf)?;
             for key in ["route-rules", "filter-rules", "block-allow-list"] {
-                put(&mut instance, key, ours.get(key));
+                put(&mut instance, key, rebuilt.get(key));
             }
         }
         if before.conf != now.conf {
-            put(&mut instance, "meta", made.get("meta"));
+            put(&mut instance, "meta", generated.get("meta"));
         }
-        kept.push(instance.into());
+        updated.push(instance.into());
     }
-    file.insert("mysql-instances".into(), kept.into());
+    file.insert("mysql-instances".into(), updated.into());
     for (section, blocks) in sections.into_blocks() {
         if blocks.is_empty() {
             continue;
         }
         match file.get_mut(section) {
-            Some(Value::Object(there)) => there.extend(blocks),
+            Some(Value::Object(existing)) => existing.extend(blocks),
             _ => {
                 file.insert(section.to_owned(), blocks.into());
             }
@@ -216,15 +224,15 @@ fn instances(
     Ok(())
 }
 
-/// The section for a source that is new in the task. Its units are those of the first source.
+/// Builds the `mysql-instances` entry of a new source. It copies the unit settings from the `first` source.
 fn new_instance(
     sections: &mut Sections,
     file: &Tree,
-    wanted: &Task,
+    desired: &Task,
     conf: &TaskSourceConf,
     first: Option<&Value>,
 ) -> Result<Tree, Error> {
-    let mut instance = sections.instance(wanted, free_number(file, sections), conf)?;
+    let mut instance = sections.instance(desired, free_number(file, sections), conf)?;
     for (_, unit, thread, _) in UNITS {
         for key in [format!("{unit}-config-name"), unit.to_owned(), thread.to_owned()] {
             put(&mut instance, &key, first.and_then(|first| first.get(&key)));
@@ -235,7 +243,7 @@ fn new_instance(
     Ok(instance)
 }
 
-/// A number for names of new blocks that no block of the file has.
+/// Returns a number that occurs in no block name, for naming new blocks.
 fn free_number(file: &Tree, sections: &Sections) -> usize {
     let stored = REFERENCES.iter().filter_map(|(_, section)| file.get(*section)?.as_object());
     let names: BTreeSet<&str> =
@@ -243,20 +251,23 @@ fn free_number(file: &Tree, sections: &Sections) -> usize {
     (1..).find(|n: &usize| !names.contains(n.to_string().as_str())).unwrap_or(usize::MAX)
 }
 
-/// Changes settings of the units. JSON has one value for all sources.
+/// Applies changed dump, load and sync settings. JSON has one value for all sources, so this fails if the
+/// sources differ in a changed setting.
 fn units(file: &mut Tree, config: &TaskConfig, before: &Tree, after: &Tree) -> Result<(), Error> {
-    let of = |tree: &Tree, section: &str| {
+    let unit_block = |tree: &Tree, section: &str| {
         let block = tree.get(section).and_then(|blocks| blocks.as_object()?.values().next()?.as_object());
         block.cloned().unwrap_or_default()
     };
     for (section, unit, thread, threads) in UNITS {
-        let (before, after) = (of(before, section), of(after, section));
+        let (before, after) = (unit_block(before, section), unit_block(after, section));
         for (key, value) in changes(&before, &after) {
             for subtask in &config.subtasks {
                 let alone = TaskConfig { subtasks: vec![subtask.clone()], ..config.clone() };
-                if of(&tree(&task_json(&alone))?, section).get(key) != before.get(key) {
-                    let lost =
-                        format!("`{key}` in `{section}`, which is another for source {}", subtask.source_id);
+                if unit_block(&tree(&task_json(&alone))?, section).get(key) != before.get(key) {
+                    let lost = format!(
+                        "`{key}` in `{section}`, which has a different value for source {}",
+                        subtask.source_id
+                    );
                     return Err(refused(&format!("`{key}`"), &lost));
                 }
             }
@@ -265,11 +276,11 @@ fn units(file: &mut Tree, config: &TaskConfig, before: &Tree, after: &Tree) -> R
             let changed = instances.into_iter().map(|mut instance| {
                 let name = instance.get(format!("{unit}-config-name")).and_then(Value::as_str);
                 let name = name.filter(|name| !name.is_empty()).map(str::to_owned);
-                let place = match &name {
+                let slot = match &name {
                     Some(name) => file.get_mut(section).and_then(|blocks| blocks.get_mut(name)),
                     None => instance.as_object_mut().map(|i| i.entry(unit).or_insert(Value::Null)),
                 };
-                if let Some(block) = place {
+                if let Some(block) = slot {
                     if !block.is_object() {
                         *block = json!({});
                     }
@@ -278,7 +289,7 @@ fn units(file: &mut Tree, config: &TaskConfig, before: &Tree, after: &Tree) -> R
                     }
                 }
                 if let Some(instance) = instance.as_object_mut().filter(|_| key == threads) {
-                    // It would count more than the block.
+                    // The per-source setting would override the block.
                     instance.remove(thread);
                 }
                 instance
@@ -290,14 +301,18 @@ fn units(file: &mut Tree, config: &TaskConfig, before: &Tree, after: &Tree) -> R
     Ok(())
 }
 
+/// Returns the error for a change of `what` that would drop the settings in `lost`.
 fn refused(what: &str, lost: &str) -> Error {
-    let message = format!("{what} can't be changed by JSON, which has no place for: {lost}");
+    let message = format!(
+        "cannot change {what} through the HTTP API, which does not support these settings of the task: {lost}"
+    );
     Code::InvalidOperation.error(message).with_workaround(
-        "Please take the file (`dmctl config task NAME`), change it, and start the task with it (`dmctl stop-task`, `dmctl start-task`).",
+        "Export the task file with `dmctl config task NAME` and edit it. Then restart the task with \
+         `dmctl stop-task` and `dmctl start-task`.",
     )
 }
 
-/// Blocks that an instance refers to, by section.
+/// Returns the section and name of each block that a source refers to.
 fn used(file: &Tree) -> BTreeSet<(&'static str, String)> {
     let instances = file.get("mysql-instances").and_then(Value::as_array).into_iter().flatten();
     let named = instances.flat_map(|instance| {
@@ -313,7 +328,8 @@ fn used(file: &Tree) -> BTreeSet<(&'static str, String)> {
     named.collect()
 }
 
-/// Removes blocks that no source uses any more, because a file with an unused rule is refused.
+/// Removes the blocks that were referenced `before` but no longer are, because a file with an unused rule is
+/// rejected.
 fn prune(file: &mut Tree, before: &BTreeSet<(&'static str, String)>) {
     for (section, name) in before.difference(&used(file)) {
         if let Some(Value::Object(blocks)) = file.get_mut(*section) {

@@ -22,21 +22,22 @@ use serde_json::{Map, Value, json};
 
 use super::schema::Security;
 
-/// As YAML for people.
+/// Serialises a value as YAML.
 pub fn yaml(value: &impl Serialize) -> Result<String, Error> {
-    // The cause could name a value.
+    // The cause is omitted because it could quote a secret.
     serde_saphyr::to_string(value)
-        .map_err(|_| Code::ConfigYaml.error("the configuration can't be written as YAML"))
+        .map_err(|_| Code::ConfigYaml.error("cannot convert the configuration to YAML"))
 }
 
-/// Sets what is given.
+/// Inserts `value` under `key` unless it is `None`.
 fn set(map: &mut Map<String, Value>, key: &str, value: Option<impl Into<Value>>) {
     if let Some(value) = value {
         map.insert(key.to_owned(), value.into());
     }
 }
 
-/// As files have it; `None` where all of it is empty, as DM's page sends it.
+/// Converts TLS settings to a `security` section. Returns `None` if all fields are empty, which is what DM's
+/// web UI sends without TLS.
 fn security(given: &Security) -> Option<Value> {
     use base64::{Engine, engine::general_purpose::STANDARD};
     let Security { ssl_ca_content, ssl_cert_content, ssl_key_content, cert_allowed_cn } = given;

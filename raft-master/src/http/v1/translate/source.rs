@@ -1,4 +1,4 @@
-//! Sources.
+//! Converts sources between JSON and configuration files.
 use dm_proto::error::{Code, Error};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -6,7 +6,7 @@ use serde_json::{Map, Value};
 use super::{security, set, yaml};
 use crate::http::v1::schema::{Flavor, HIDDEN, Purge, RelayConfig, Source};
 
-/// What the JSON form has of a file.
+/// The settings of a source file that the JSON form includes.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 struct File {
@@ -39,11 +39,11 @@ struct PurgeFile {
 }
 
 fn unreadable<E>(_: E) -> Error {
-    // The cause could name a value.
-    Code::ConfigYaml.error("the stored source can't be read")
+    // The cause is omitted because it could quote a secret.
+    Code::ConfigYaml.error("cannot parse the stored source configuration")
 }
 
-/// The source of a file in JSON, without its secrets.
+/// Converts a source file to JSON without its secrets.
 pub fn source_json(file: &str) -> Result<Source, Error> {
     let file: File =
         serde_saphyr::from_str_with_options(file, dm_proto::config::yaml_options()).map_err(unreadable)?;
@@ -54,7 +54,7 @@ pub fn source_json(file: &str) -> Result<Source, Error> {
         relay_binlog_gtid: filled(file.relay_binlog_gtid),
         relay_dir: filled(file.relay_dir),
     };
-    // What counts, also where the file leaves it out.
+    // Show the defaults for omitted settings.
     let purge = Purge {
         interval: file.purge.interval.or(Some(3600)),
         expires: file.purge.expires.or(Some(0)),
@@ -79,33 +79,34 @@ pub fn source_json(file: &str) -> Result<Source, Error> {
     })
 }
 
-/// A source in JSON as a file. In the stored file that it replaces only the differences are changed.
+/// Converts a JSON source to a configuration file. If there is a `stored` file, only the changed settings are
+/// replaced in it.
 pub fn source_file(source: &Source, stored: Option<&str>) -> Result<String, Error> {
-    let wanted = tree(source);
-    let Some(stored) = stored else { return yaml(&wanted) };
-    let was = tree(&source_json(stored)?);
+    let desired = tree(source);
+    let Some(stored) = stored else { return yaml(&desired) };
+    let current = tree(&source_json(stored)?);
     let mut file = match serde_json::to_value(dm_proto::config::tree(stored)?).map_err(unreadable)? {
         Value::Object(file) => file,
         _ => Map::new(),
     };
-    match apply_changes(&mut file, &was, &wanted) {
+    match apply_changes(&mut file, &current, &desired) {
         true => yaml(&file),
         false => Ok(stored.to_owned()),
     }
 }
 
-/// Changes in `file` what differs between `was` and `wanted`. True if anything was changed.
+/// Writes the values that differ between `current` and `desired` to `file`. Returns true if `file` changed.
 fn apply_changes(
     file: &mut Map<String, Value>,
-    was: &Map<String, Value>,
-    wanted: &Map<String, Value>,
+    current: &Map<String, Value>,
+    desired: &Map<String, Value>,
 ) -> bool {
     let mut changed = false;
-    for (key, value) in wanted.iter().filter(|(key, value)| was.get(*key) != Some(value)) {
+    for (key, value) in desired.iter().filter(|(key, value)| current.get(*key) != Some(value)) {
         changed |= match (file.get_mut(key), value) {
             (Some(Value::Object(file)), Value::Object(value)) => {
                 let none = Map::new();
-                apply_changes(file, was.get(key).and_then(Value::as_object).unwrap_or(&none), value)
+                apply_changes(file, current.get(key).and_then(Value::as_object).unwrap_or(&none), value)
             }
             _ => file.insert(key.clone(), value.clone()).as_ref() != Some(value),
         };
@@ -113,6 +114,7 @@ fn apply_changes(
     changed
 }
 
+/// Converts a JSON source to the keys and values of a source file.
 fn tree(source: &Source) -> Map<String, Value> {
     let mut file = Map::new();
     file.insert("source-id".into(), source.source_name.clone().into());

@@ -1,4 +1,4 @@
-//! Converts the status that the gRPC service gives to JSON.
+//! Converts the response of `query-status` to the types of the HTTP API.
 use dm_proto::{
     error::{Code, Error},
     pb::{self, QueryStatusResponse, UnitType, sub_task_status::Status as Detail},
@@ -8,28 +8,28 @@ use crate::http::v1::schema::{
     DumpStatus, LoadStatus, RelayStatus, SourceStatus, SubTaskStatus, SyncStatus, TaskStage,
 };
 
-/// One row for each task on the source that was asked for.
+/// Returns the status of each subtask in the `query-status` entry of one source.
 pub fn subtasks(row: &QueryStatusResponse) -> Vec<SubTaskStatus> {
     let (source, worker) = place(row);
-    let shown = row.sub_task_status.iter().map(|status| SubTaskStatus {
+    let statuses = row.sub_task_status.iter().map(|status| SubTaskStatus {
         error_msg: errors(status.result.as_ref()).or_else(|| nobody(row, status, &source)),
         ..subtask(status, &source, &worker)
     });
-    shown.collect()
+    statuses.collect()
 }
 
-/// Why nothing is known of a task that was started.
+/// Returns the error text for a started subtask whose source has no worker.
 fn nobody(row: &QueryStatusResponse, status: &pb::SubTaskStatus, source: &str) -> Option<String> {
-    let stands = !row.result && status.stage() != pb::Stage::Stopped;
-    stands.then(|| {
+    let is_blocked = !row.result && status.stage() != pb::Stage::Stopped;
+    is_blocked.then(|| {
         let message =
-            format!("task {} stands still: no dm-worker that is online has source {source}", status.name);
-        let instead = "Please see with `dmctl list-member --worker` which one is offline, and start it.";
-        Code::SourcesUnbound.error(message).with_workaround(instead).to_string()
+            format!("task {} is not running: no online dm-worker serves source {source}", status.name);
+        let workaround = "Find the offline worker with `dmctl list-member --worker` and start it.";
+        Code::SourcesUnbound.error(message).with_workaround(workaround).to_string()
     })
 }
 
-/// The status of the source itself.
+/// Extracts the status of the source from its `query-status` entry.
 pub fn source_status(row: &QueryStatusResponse) -> SourceStatus {
     let (source_name, worker_name) = place(row);
     let result = row.source_status.as_ref().and_then(|s| s.result.as_ref());
@@ -51,7 +51,7 @@ fn relay_status(s: &pb::RelayStatus) -> RelayStatus {
 
 fn place(row: &QueryStatusResponse) -> (String, String) {
     let status = row.source_status.clone().unwrap_or_default();
-    // A row without a worker says so in the worker's place.
+    // The entry of an unbound source has a message in its worker field.
     let worker = if row.result { status.worker } else { String::new() };
     (status.source, worker)
 }

@@ -7,22 +7,23 @@ use serde_json::{Map, Value, json};
 use super::{security, set, yaml};
 use crate::http::v1::schema::{ShardMode, Task, TaskSourceConf, TaskTableMigrateRule};
 
-/// The one block of each unit that all sources use.
+/// The name of the unit blocks, which all sources share.
 const SHARED: &str = "global";
 
-/// Of each unit: the section of its blocks, its name in an instance, the instance's own number of connections, and the block's.
+/// The keys of each unit: its top-level section, its key in a source entry, and the key for the number of
+/// connections in a source entry and in a block.
 pub(super) const UNITS: [(&str, &str, &str, &str); 3] = [
     ("mydumpers", "mydumper", "mydumper-thread", "threads"),
     ("loaders", "loader", "loader-thread", "pool-size"),
     ("syncers", "syncer", "syncer-thread", "worker-count"),
 ];
 
-/// The task as a file. It is validated like any other file.
+/// Converts a JSON task to a task file. The caller validates the result like any other file.
 pub fn task_file(task: &Task) -> Result<String, Error> {
     yaml(&tree(task)?)
 }
 
-/// The same as a tree of values.
+/// Converts a JSON task to the keys and values of a task file.
 pub(super) fn tree(task: &Task) -> Result<Map<String, Value>, Error> {
     let sources: BTreeSet<&str> =
         task.source_config.source_conf.iter().map(|s| s.source_name.as_str()).collect();
@@ -68,10 +69,11 @@ fn target(task: &Task) -> Value {
     target.into()
 }
 
+/// Adds the sections `mydumpers`, `loaders` and `syncers` to `file`.
 fn units(task: &Task, file: &mut Map<String, Value>) {
     let (mut dump, mut load, mut sync) = (Map::new(), Map::new(), Map::new());
-    let of_load = task.source_config.full_migrate_conf.as_ref().and_then(|full| full.on_duplicate_logical);
-    load.insert("on-duplicate-logical".into(), json!(of_load.unwrap_or(task.on_duplicate)));
+    let logical = task.source_config.full_migrate_conf.as_ref().and_then(|full| full.on_duplicate_logical);
+    load.insert("on-duplicate-logical".into(), json!(logical.unwrap_or(task.on_duplicate)));
     if let Some(full) = &task.source_config.full_migrate_conf {
         set(&mut dump, "threads", full.export_threads);
         let consistency = full.consistency.as_ref().filter(|c| !c.is_empty());
@@ -98,7 +100,7 @@ fn units(task: &Task, file: &mut Map<String, Value>) {
     }
 }
 
-/// Named blocks of the file.
+/// The routes, filters and block-allow lists that are generated for a task file.
 #[derive(Default)]
 pub(super) struct Sections {
     routes: Map<String, Value>,
@@ -107,7 +109,8 @@ pub(super) struct Sections {
 }
 
 impl Sections {
-    /// One entry of `mysql-instances`; `number` makes the names of its blocks its own.
+    /// Adds the rules of one source and returns its `mysql-instances` entry. `number` makes the names of its
+    /// blocks unique.
     pub(super) fn instance(
         &mut self,
         task: &Task,
@@ -118,18 +121,18 @@ impl Sections {
         let (mut routes, mut filters) = (Vec::new(), Vec::new());
         let (mut schemas, mut tables) = (BTreeSet::new(), Vec::new());
         for (index, rule) in rules.enumerate() {
-            let place = format!("{number}.{}", index + 1);
+            let suffix = format!("{number}.{}", index + 1);
             let table = if rule.source.table.is_empty() { "*" } else { &rule.source.table };
             schemas.insert(&rule.source.schema);
             tables.push(json!({ "db-name": rule.source.schema, "tbl-name": table }));
             if let Some(route) = route(rule, table)? {
-                let name = format!("route.{place}");
+                let name = format!("route.{suffix}");
                 self.routes.insert(name.clone(), route);
                 routes.push(name);
             }
             for name in rule.binlog_filter_rule.iter().flatten() {
                 let filter = filter(task, rule, table, name)?;
-                let name = format!("{name}.{place}");
+                let name = format!("{name}.{suffix}");
                 self.filters.insert(name.clone(), filter);
                 filters.push(name);
             }
@@ -165,6 +168,7 @@ impl Sections {
     }
 }
 
+/// Converts a migrate rule to a route. Returns `None` if the rule renames nothing.
 fn route(rule: &TaskTableMigrateRule, table: &str) -> Result<Option<Value>, Error> {
     let Some(target) = &rule.target else { return Ok(None) };
     let filled = |text: &Option<String>| text.clone().filter(|t| !t.is_empty());
@@ -180,14 +184,15 @@ fn route(rule: &TaskTableMigrateRule, table: &str) -> Result<Option<Value>, Erro
     };
     let mut route = Map::new();
     route.insert("schema-pattern".into(), from.clone().into());
-    // A rule without a table pattern is also about the schema itself.
-    let of_tables = !rule.source.table.is_empty() || to_table.is_some();
-    set(&mut route, "table-pattern", of_tables.then_some(table));
+    // A route without a table pattern also applies to the schema itself.
+    let is_table_route = !rule.source.table.is_empty() || to_table.is_some();
+    set(&mut route, "table-pattern", is_table_route.then_some(table));
     route.insert("target-schema".into(), schema.into());
     set(&mut route, "target-table", to_table);
     Ok(Some(route.into()))
 }
 
+/// Builds the filter that applies the binlog filter rule `name` to the tables of `rule`.
 fn filter(task: &Task, rule: &TaskTableMigrateRule, table: &str, name: &str) -> Result<Value, Error> {
     let found = task.binlog_filter_rule.as_ref().and_then(|rules| rules.get(name));
     let Some(found) = found else {

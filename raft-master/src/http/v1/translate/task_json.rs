@@ -1,4 +1,5 @@
-//! Converts a task file to DM's JSON. [`super::unsupported_settings`] names what gets lost.
+//! Converts a task file to DM's JSON. [`super::unsupported_settings`] lists the settings that the conversion
+//! drops.
 use std::collections::BTreeMap;
 
 use dm_proto::config::{self, FilterAction, FilterConfig, SubtaskConfig, TablePattern, TaskConfig};
@@ -9,7 +10,7 @@ use crate::http::v1::schema::{
     TaskTableMigrateRule, TaskTargetDataBase, TaskTargetSession,
 };
 
-/// The task in JSON, with the units of its first source.
+/// Converts a task to JSON. The unit settings are taken from its first source.
 pub fn task_json(config: &TaskConfig) -> Task {
     let Some(first) = config.subtasks.first() else { return Task::default() };
     let mut filters = BTreeMap::new();
@@ -52,7 +53,7 @@ pub fn task_json(config: &TaskConfig) -> Task {
     }
 }
 
-/// What a source replicates, pattern by pattern.
+/// Returns the patterns of the tables that a source replicates.
 fn entries(subtask: &SubtaskConfig) -> Vec<TablePattern> {
     let list = &subtask.block_allow;
     if !list.do_tables.is_empty() {
@@ -69,21 +70,23 @@ fn entries(subtask: &SubtaskConfig) -> Vec<TablePattern> {
         table: if of_schema(schema) { "" } else { "*" }.to_owned(),
     };
     match list.do_dbs.as_slice() {
-        // No rules mean the same.
+        // An empty list of rules also selects all tables.
         [] if subtask.routes.is_empty() && subtask.filters.is_empty() => Vec::new(),
         [] => vec![all("*")],
         schemas => schemas.iter().map(|schema| all(schema)).collect(),
     }
 }
 
-/// Filters that ignore events. JSON has no others.
+/// Returns the filters with the action `Ignore`, the only action that JSON supports.
 fn ignoring(subtask: &SubtaskConfig) -> impl Iterator<Item = &FilterConfig> {
     subtask.filters.iter().filter(|f| f.action == FilterAction::Ignore)
 }
 
+/// Converts the lists, routes and filters of a source to migrate rules. Adds the filters that they refer to
+/// to `filter_rules`.
 fn rules(
     subtask: &SubtaskConfig,
-    all: &mut BTreeMap<String, TaskBinLogFilterRule>,
+    filter_rules: &mut BTreeMap<String, TaskBinLogFilterRule>,
 ) -> Vec<TaskTableMigrateRule> {
     let mut entries = entries(subtask);
     let routes = subtask.routes.iter().map(|r| (&r.schema_pattern, &r.table_pattern));
@@ -94,20 +97,21 @@ fn rules(
             entries.push(entry);
         }
     }
-    entries.into_iter().map(|entry| rule(subtask, entry, all)).collect()
+    entries.into_iter().map(|entry| rule(subtask, entry, filter_rules)).collect()
 }
 
+/// Builds the migrate rule for one table pattern, and adds its filters to `filter_rules`.
 fn rule(
     subtask: &SubtaskConfig,
     entry: TablePattern,
-    all: &mut BTreeMap<String, TaskBinLogFilterRule>,
+    filter_rules: &mut BTreeMap<String, TaskBinLogFilterRule>,
 ) -> TaskTableMigrateRule {
-    let about = |schema: &str, table: &Option<String>| {
+    let matches_entry = |schema: &str, table: &Option<String>| {
         schema == entry.schema && table.as_deref().unwrap_or_default() == entry.table
     };
-    let route = subtask.routes.iter().find(|r| about(&r.schema_pattern, &r.table_pattern));
-    let filters = ignoring(subtask).filter(|f| about(&f.schema_pattern, &f.table_pattern));
-    let names: Vec<String> = filters.map(|f| name_of(f, all)).collect();
+    let route = subtask.routes.iter().find(|r| matches_entry(&r.schema_pattern, &r.table_pattern));
+    let filters = ignoring(subtask).filter(|f| matches_entry(&f.schema_pattern, &f.table_pattern));
+    let names: Vec<String> = filters.map(|f| name_of(f, filter_rules)).collect();
     TaskTableMigrateRule {
         target: route
             .map(|r| RuleTarget { schema: Some(r.target_schema.clone()), table: r.target_table.clone() }),
@@ -120,18 +124,19 @@ fn rule(
     }
 }
 
-/// The name of the filter's rule in `all`: without the number that [`super::task_file`] has added, if no other rule has that name.
-fn name_of(filter: &FilterConfig, all: &mut BTreeMap<String, TaskBinLogFilterRule>) -> String {
+/// Adds `filter` to `filter_rules` and returns its name there. The numeric suffix from [`super::task_file`]
+/// is removed unless that causes a name clash.
+fn name_of(filter: &FilterConfig, filter_rules: &mut BTreeMap<String, TaskBinLogFilterRule>) -> String {
     let some = |list: &Vec<String>| Some(list.clone()).filter(|l| !l.is_empty());
     let rule =
         TaskBinLogFilterRule { ignore_event: some(&filter.events), ignore_sql: some(&filter.sql_patterns) };
     let mut parts = filter.name.rsplitn(3, '.');
-    let place = [parts.next(), parts.next()];
-    let numbered = place.iter().flatten().all(|p| p.parse::<usize>().is_ok());
+    let suffix = [parts.next(), parts.next()];
+    let numbered = suffix.iter().flatten().all(|p| p.parse::<usize>().is_ok());
     let short = parts.next().filter(|_| numbered).unwrap_or(&filter.name);
-    let free = all.get(short).is_none_or(|known| *known == rule);
+    let free = filter_rules.get(short).is_none_or(|known| *known == rule);
     let name = if free { short } else { &filter.name };
-    all.insert(name.to_owned(), rule);
+    filter_rules.insert(name.to_owned(), rule);
     name.to_owned()
 }
 

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 use super::*;
 use crate::http::v1::schema::{OnDuplicate, Source, Task};
 
-/// Has every key that a task file may have.
+/// A task file with every supported key.
 const FULL: &str = include_str!("../../../../../proto/src/config/task/full-example.yaml");
 
-/// Every single value of a file, by its path.
+/// Returns each scalar value of a file by its path.
 fn leaves(file: &str) -> BTreeMap<String, Value> {
     fn walk(value: &Value, path: &str, found: &mut BTreeMap<String, Value>) {
         match value {
@@ -27,7 +27,7 @@ fn leaves(file: &str) -> BTreeMap<String, Value> {
     found
 }
 
-/// Paths whose values differ.
+/// Returns the paths whose values differ between two files.
 fn differences(one: &str, other: &str) -> Vec<String> {
     let (one, other) = (leaves(one), leaves(other));
     let mut paths: Vec<String> = one.keys().chain(other.keys()).cloned().collect();
@@ -42,7 +42,7 @@ fn full() -> Task {
 }
 
 #[test]
-fn a_task_that_is_read_and_written_back_stays_as_it_is() {
+fn a_task_round_trip_leaves_the_file_unchanged() {
     let (json, again) = (serde_json::to_value(full()).unwrap(), full());
     let read: Task = serde_json::from_value(json).unwrap();
     assert_eq!(read, again);
@@ -51,9 +51,9 @@ fn a_task_that_is_read_and_written_back_stays_as_it_is() {
     assert_eq!(changed_file(&with_status, FULL).unwrap(), FULL);
 }
 
-/// One setting after the other; everything else, of any kind, is in the file as it was.
+/// Changes one setting at a time and checks that the rest of the file is preserved.
 #[test]
-fn what_json_changes_is_all_that_changes() {
+fn only_changed_settings_are_written() {
     type Change = fn(&mut Task);
     let one = |task: &mut Task| {
         let conf = &mut task.source_config.source_conf[0];
@@ -85,7 +85,7 @@ fn what_json_changes_is_all_that_changes() {
     for (n, (change, expected)) in cases.into_iter().enumerate() {
         let mut task = full();
         change(&mut task);
-        // The second source has lists under DM's old name; its own part of the file goes with it.
+        // The second source uses the deprecated list key. Its blocks are removed together with it.
         let file = changed_file(&task, FULL).unwrap();
         let mut found = differences(FULL, &file);
         found.retain(|path| !path.ends_with("/black-white-list") && !path.ends_with("/block-allow-list"));
@@ -103,23 +103,23 @@ fn what_json_changes_is_all_that_changes() {
 }
 
 #[test]
-fn what_json_can_not_change_is_named_and_nothing_is_lost() {
+fn lossy_changes_are_rejected_with_the_affected_settings() {
     let refused = |change: fn(&mut Task)| {
         let mut task = full();
         change(&mut task);
         changed_file(&task, FULL).unwrap_err().message.clone()
     };
     let message = refused(|t| drop(t.table_migrate_rule.remove(0)));
-    for setting in ["source one", "ignore-dbs", "extract-table", "another action"] {
+    for setting in ["source one", "ignore-dbs", "extract-table", "an action other than"] {
         assert!(message.contains(setting), "{message}");
     }
     let message = refused(|t| t.source_config.incr_migrate_conf.as_mut().unwrap().repl_threads = Some(99));
     assert!(message.contains("`worker-count` in `syncers`") && message.contains("0002"), "{message}");
 }
 
-/// `table-pattern` left out is another thing than `*`: such a rule is about the schema, too.
+/// An omitted `table-pattern` differs from `*`, because the rule then also applies to the schema.
 #[test]
-fn the_route_of_a_whole_schema_stays_one() {
+fn a_schema_route_stays_a_schema_route() {
     let stored = "name: t\ntask-mode: all\ntarget-database: {host: h, port: 1, user: u}\nmysql-instances:\n\
                   - {source-id: s, block-allow-list: b, route-rules: [r], validator-config-name: v}\n\
                   routes: {r: {schema-pattern: zoo, target-schema: copy}}\nblock-allow-list: {b: {do-dbs: [zoo]}}\n\
@@ -138,7 +138,7 @@ fn the_route_of_a_whole_schema_stays_one() {
     assert_eq!((subtask.routes.len(), &subtask.routes[0].table_pattern), (1, &None), "{file}");
     assert_eq!((subtask.block_allow.do_tables.len(), subtask.syncer.worker_count), (2, 3), "{file}");
     assert!(subtask.validator.mode.is_some());
-    // A source that joins has the units of the others.
+    // A new source inherits the unit settings.
     let conf = crate::http::v1::schema::TaskSourceConf { source_name: "s2".into(), ..Default::default() };
     task.source_config.source_conf.push(conf);
     let config = TaskConfig::parse(&without_secrets(&changed_file(&task, &file).unwrap()).unwrap()).unwrap();
@@ -204,7 +204,7 @@ fn rules_become_routes_lists_and_filters_of_each_source() {
 }
 
 #[test]
-fn a_task_comes_back_from_its_file_without_its_password() {
+fn a_task_round_trip_masks_the_password() {
     let mut given = task();
     let config = TaskConfig::parse(&task_file(&given).unwrap()).unwrap();
     assert_eq!(unsupported_settings(&config).unwrap(), Vec::<&str>::new());
@@ -212,7 +212,7 @@ fn a_task_comes_back_from_its_file_without_its_password() {
     given.target_config.password = "******".into();
     given.table_migrate_rule[2].source.table = "*".into();
     assert_eq!(back, given);
-    // And says the same as a file.
+    // Converting it again yields an equivalent file.
     let again = TaskConfig::parse(
         &task_file(&back).unwrap().replace("'******'", "hunter2").replace("\"******\"", "hunter2"),
     );
@@ -220,7 +220,7 @@ fn a_task_comes_back_from_its_file_without_its_password() {
 }
 
 #[test]
-fn what_json_can_not_say_is_named() {
+fn unsupported_settings_are_listed() {
     let file = |more: &str, instance: &str| {
         TaskConfig::parse(&format!(
             "name: t\ntask-mode: all\ntarget-database: {{host: h, port: 1, user: u}}\nmysql-instances:\n- {{source-id: s{instance}}}\n{more}"
@@ -230,7 +230,7 @@ fn what_json_can_not_say_is_named() {
     let unsupported_settings = |config| unsupported_settings(&config).unwrap();
     assert!(unsupported_settings(file("", "")).is_empty());
     assert!(task_json(&file("", "")).table_migrate_rule.is_empty());
-    // Routes narrow nothing: all other tables are replicated as well.
+    // Routes do not restrict the tables that are replicated.
     let routed = file("routes: {r: {schema-pattern: a, target-schema: b}}\n", ", route-rules: [r]");
     assert!(unsupported_settings(routed.clone()).is_empty());
     let back = TaskConfig::parse(&task_file(&task_json(&routed)).unwrap().replace("******", "x")).unwrap();
@@ -256,7 +256,7 @@ fn what_json_can_not_say_is_named() {
 }
 
 #[test]
-fn rules_that_lead_nowhere_are_refused() {
+fn rules_with_unresolved_references_are_rejected() {
     let refused = |change: fn(&mut Task)| {
         let mut task = task();
         change(&mut task);
@@ -268,7 +268,7 @@ fn rules_that_lead_nowhere_are_refused() {
 }
 
 #[test]
-fn a_source_keeps_what_json_can_not_say() {
+fn a_source_update_keeps_settings_that_json_lacks() {
     let stored = "source-id: s1\nserver-id: 7\nfrom: {host: a, port: 1, user: u, password: '******'}\nchecker: {check-enable: false}\n\
                   filters: [{schema-pattern: 0001, table-pattern: t, events: [delete], action: Ignore}]\n";
     let mut source = source_json(stored).unwrap();
@@ -284,7 +284,7 @@ fn a_source_keeps_what_json_can_not_say() {
 }
 
 #[test]
-fn a_source_that_is_read_and_written_back_stays_as_it_is() {
+fn a_source_round_trip_leaves_the_file_unchanged() {
     let stored = "# mine\nsource-id: s1\nflavor: MariaDB\nfrom: {host: a, port: 1, user: u, password: '******', \
                   security: {ssl-ca-base64: eA==}}\npurge: {expires: 3}\nrelay-dir: ''\ncase-sensitive: true\n";
     let mut source = source_json(stored).unwrap();
@@ -294,7 +294,7 @@ fn a_source_that_is_read_and_written_back_stays_as_it_is() {
 }
 
 #[test]
-fn the_duplicate_setting_that_was_changed_counts() {
+fn the_changed_on_duplicate_field_wins() {
     let mut task = task();
     task.on_duplicate = OnDuplicate::Replace;
     let of = |file: &str| {
@@ -321,9 +321,9 @@ fn the_duplicate_setting_that_was_changed_counts() {
     }
 }
 
-/// A field that a person has left empty comes as an empty text.
+/// A form sends an empty string for a field that the user left blank.
 #[test]
-fn empty_texts_of_a_form_mean_the_defaults() {
+fn empty_strings_select_the_defaults() {
     let form = |more: Value| {
         let mut task = json!({
             "name": "t", "task_mode": "all", "enhance_online_schema_change": true, "on_duplicate": "error",

@@ -11,7 +11,7 @@ use dm_proto::{
 
 use super::{task_file::task_file, task_json::task_json};
 
-/// Settings that get lost in the JSON form.
+/// Returns the names of the settings that would be lost by converting the task to JSON.
 pub fn unsupported_settings(config: &TaskConfig) -> Result<Vec<&'static str>, Error> {
     let back = TaskConfig::parse(&without_secrets(&task_file(&task_json(config))?)?)?;
     let mut names = Vec::new();
@@ -24,38 +24,41 @@ pub fn unsupported_settings(config: &TaskConfig) -> Result<Vec<&'static str>, Er
     Ok(names)
 }
 
+/// Returns the names whose flag is true.
 fn named<const N: usize>(found: [(&'static str, bool); N]) -> impl Iterator<Item = &'static str> {
     found.into_iter().filter(|(_, is)| *is).map(|(name, _)| name)
 }
 
-/// The same for the rules of a source's tables, without `expression-filter`.
+/// Returns the list, route and filter settings of a source that JSON cannot express. Does not cover
+/// `expression-filter`.
 pub fn rules_without_place(subtask: &SubtaskConfig) -> Vec<&'static str> {
     let BlockAllowConfig { name: _, do_dbs, ignore_dbs, do_tables, ignore_tables } = &subtask.block_allow;
     let schemas = do_tables.iter().all(|t| do_dbs.is_empty() || do_dbs.contains(&t.schema));
-    let (mut extracts, mut elsewhere, mut other) = (false, !schemas, false);
+    let (mut extracts, mut unlisted, mut other) = (false, !schemas, false);
     for RouteConfig { name: _, schema_pattern, table_pattern, target_schema: _, target_table, extract } in
         &subtask.routes
     {
         extracts |= !extract.is_empty();
-        // Such a route of a schema would become one of its tables.
-        elsewhere |= table_pattern.is_none() && target_table.is_some();
-        elsewhere |= !has_rule(subtask, schema_pattern, table_pattern.as_deref());
+        // The conversion would turn this schema route into a table route.
+        unlisted |= table_pattern.is_none() && target_table.is_some();
+        unlisted |= !has_rule(subtask, schema_pattern, table_pattern.as_deref());
     }
     for FilterConfig { name: _, schema_pattern, table_pattern, events: _, sql_patterns: _, action } in
         &subtask.filters
     {
         other |= *action != FilterAction::Ignore;
-        elsewhere |= !has_rule(subtask, schema_pattern, table_pattern.as_deref());
+        unlisted |= !has_rule(subtask, schema_pattern, table_pattern.as_deref());
     }
     let found = [
         ("ignore-dbs, ignore-tables", !ignore_dbs.is_empty() || !ignore_tables.is_empty()),
         ("extract-table, extract-schema, extract-source", extracts),
-        ("filters with another action than Ignore", other),
-        ("routes or filters for tables that are no entry of the block-allow-list", elsewhere),
+        ("filters with an action other than Ignore", other),
+        ("routes or filters for tables that have no entry in the block-allow-list", unlisted),
     ];
     named(found).collect()
 }
 
+/// Returns true if the block-allow list has an entry for exactly this pattern, or does not restrict it.
 fn has_rule(subtask: &SubtaskConfig, schema: &str, table: Option<&str>) -> bool {
     let list = &subtask.block_allow;
     let schemas = list.do_dbs.is_empty() || list.do_dbs.iter().any(|s| s == schema);
@@ -63,7 +66,8 @@ fn has_rule(subtask: &SubtaskConfig, schema: &str, table: Option<&str>) -> bool 
         || list.do_tables.iter().any(|e| e.schema == schema && e.table == table.unwrap_or("*"))
 }
 
-/// `back` is the configuration of the same source after it was converted to JSON and back.
+/// Returns the settings other than rules that differ between `subtask` and `back`, the result of converting
+/// it to JSON and back.
 fn settings_without_place(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<&'static str> {
     let SubtaskConfig {
         task: _,
@@ -110,7 +114,7 @@ fn settings_without_place(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<
     let MydumperConfig { threads, rows, statement_size_bytes, file_bytes, consistency, condition, tables } =
         mydumper;
     names.extend(named([
-        ("different `threads` of the sources", *threads != back.mydumper.threads),
+        ("different `threads` per source", *threads != back.mydumper.threads),
         ("rows", *rows != back.mydumper.rows),
         ("--consistency", *consistency != back.mydumper.consistency),
         ("statement-size", *statement_size_bytes != back.mydumper.statement_size_bytes),
@@ -129,13 +133,13 @@ fn settings_without_place(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<
     } = loader;
     let other = &back.loader;
     names.extend(named([
-        ("different `pool-size` of the sources", *pool_size != other.pool_size),
-        ("different `on-duplicate-logical` of the sources", *on_duplicate != other.on_duplicate),
+        ("different `pool-size` per source", *pool_size != other.pool_size),
+        ("different `on-duplicate-logical` per source", *on_duplicate != other.on_duplicate),
         ("max-rows-per-second", *max_rows_per_second != other.max_rows_per_second),
         ("max-bytes-per-second", *max_bytes_per_second != other.max_bytes_per_second),
         ("max-target-latency", *max_target_latency != other.max_target_latency),
         ("max-history-length", *max_history_length != other.max_history_length),
-        ("different `dir` of the sources", *dir != other.dir),
+        ("different `dir` per source", *dir != other.dir),
     ]));
     let SyncerConfig {
         worker_count,
@@ -149,14 +153,14 @@ fn settings_without_place(subtask: &SubtaskConfig, back: &SubtaskConfig) -> Vec<
     } = syncer;
     let other = &back.syncer;
     names.extend(named([
-        ("different `worker-count` of the sources", *worker_count != other.worker_count),
-        ("different `batch` of the sources", *batch != other.batch),
+        ("different `worker-count` per source", *worker_count != other.worker_count),
+        ("different `batch` per source", *batch != other.batch),
         ("compact", *compact != other.compact),
         ("multiple-rows", *multiple_rows != other.multiple_rows),
-        ("different `safe-mode` of the sources", *safe_mode != other.safe_mode),
+        ("different `safe-mode` per source", *safe_mode != other.safe_mode),
         ("strict", *strict != other.strict),
     ]));
-    // All of it.
+    // JSON has no validator settings at all.
     names.extend(named([("validators", *validator != ValidatorConfig::default())]));
     names
 }
