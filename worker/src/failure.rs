@@ -128,6 +128,14 @@ impl Failure {
         self
     }
 
+    /// Returns the message followed by the cause, without the error code and the workaround.
+    pub fn message_with_cause(&self) -> String {
+        match self.error.raw_cause.as_str() {
+            "" => self.error.message.clone(),
+            cause => format!("{}: {cause}", self.error.message),
+        }
+    }
+
     /// Two failures that are the same for the count of identical ones in a row.
     pub fn same_as(&self, other: &Self) -> bool {
         self.error.code == other.error.code
@@ -205,4 +213,9 @@ pub fn from_mysql(error: &mysql_async::Error, scope: Scope, doing: impl Into<Str
         },
         _ => failure,
     }
+}
+
+/// Returns "source" for [`Scope::Upstream`] and "target" otherwise, for use in messages.
+pub fn server_role(scope: Scope) -> &'static str {
+    if scope == Scope::Upstream { "source" } else { "target" }
 }

@@ -10,7 +10,7 @@ use dm_schema::{
     quote_string,
 };
 
-use crate::catalog::Ask;
+use crate::connection::Ask;
 
 /// The variables that decide how names in grants match.
 const VARIABLES: &str =

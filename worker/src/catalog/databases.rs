@@ -3,6 +3,7 @@ use dm_dial::Query as _;
 use mysql_async::{Conn, Result};
 
 use super::tables::SYSTEM_DATABASES;
+use crate::connection::Ask;
 
 const DATABASES_SQL: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA";
 
@@ -20,4 +21,9 @@ pub async fn list_user_databases(conn: &mut Conn) -> Result<Vec<String>> {
 /// Lists the databases, each with its default character set.
 pub async fn list_database_charsets(conn: &mut Conn) -> Result<Vec<(String, String)>> {
     conn.query("SELECT SCHEMA_NAME, DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA").await
+}
+
+/// Lists every name that the server reports as a database, unfiltered and unsorted.
+pub async fn list_visible_databases(server: &mut impl Ask) -> Result<Vec<String>> {
+    server.rows(DATABASES_SQL.to_owned()).await
 }

@@ -1,13 +1,13 @@
 //! The foreign keys of a server.
 use std::collections::{BTreeMap, HashSet};
 
-use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, lex::tokenize, shown};
+use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, lex::tokenize};
 use mysql_async::Conn;
 
-use super::Ask;
+use super::{definition_from_result, show_create_table_sql};
+use crate::connection::{Ask, NO_SUCH_TABLE};
 
-/// The query whose rows [`foreign_key`] converts. On MariaDB it omits tables on which the account has only SELECT.
-pub const FOREIGN_KEYS: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
+const FOREIGN_KEYS: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
      NOT (DELETE_RULE IN ('RESTRICT', 'NO ACTION') AND UPDATE_RULE IN ('RESTRICT', 'NO ACTION')) \
      FROM information_schema.REFERENTIAL_CONSTRAINTS";
 
@@ -18,11 +18,16 @@ const RULES: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCH
 const REFERENCES: &str = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, REFERENCED_TABLE_SCHEMA, REFERENCED_TABLE_NAME \
      FROM information_schema.KEY_COLUMN_USAGE WHERE REFERENCED_TABLE_NAME IS NOT NULL";
 
-/// Returns the child table, the parent table, and whether a referential action changes the child's rows.
-pub fn foreign_key(
-    (cs, ct, ps, pt, rule): (String, String, String, String, bool),
-) -> (TableName, TableName, bool) {
-    (TableName::new(cs, ct), TableName::new(ps, pt), rule)
+/// Lists foreign keys as (child, parent, whether a referential action changes the child's rows), with one query.
+/// MariaDB omits the tables on which the account has only SELECT.
+pub async fn list_referential_constraints(
+    server: &mut impl Ask,
+) -> mysql_async::Result<Vec<(TableName, TableName, bool)>> {
+    let rows: Vec<(String, String, String, String, bool)> = server.rows(FOREIGN_KEYS.to_owned()).await?;
+    let keys = rows.into_iter().map(|(schema, table, parent_schema, parent_table, cascades)| {
+        (TableName::new(schema, table), TableName::new(parent_schema, parent_table), cascades)
+    });
+    Ok(keys.collect())
 }
 
 /// What a foreign key does to child rows when the parent row changes.
@@ -141,20 +146,16 @@ async fn read_definitions(
     names: &[&TableName],
 ) -> mysql_async::Result<Vec<Option<TableModel>>> {
     const TABLE_ACCESS_DENIED: u16 = 1142;
-    const NO_SUCH_TABLE: u16 = 1146;
     const STATEMENTS_PER_REQUEST: usize = 200;
     let mut models = Vec::with_capacity(names.len());
     while let Some(batch) = names[models.len()..].chunks(STATEMENTS_PER_REQUEST).next() {
-        let statements: Vec<String> =
-            batch.iter().map(|name| format!("SHOW CREATE TABLE {}", name.quoted())).collect();
+        let statements: Vec<String> = batch.iter().copied().map(show_create_table_sql).collect();
         for (name, reply) in batch.iter().zip(dm_dial::until_refused(conn, &statements).await?) {
             let rows = match reply {
                 Err(e) if matches!(e.code, TABLE_ACCESS_DENIED | NO_SUCH_TABLE) => Vec::new(),
                 reply => reply?,
             };
-            let create = rows.first().and_then(|row| row.get_opt::<Vec<u8>, _>(1)?.ok());
-            models.push(create.and_then(|create| {
-                let create = shown(&create);
+            models.push(definition_from_result(Some(rows)).and_then(|create| {
                 TableModel::parse_create(&create, SqlMode::default(), &name.schema, &TableDefaults::default())
                     .ok()
             }));
@@ -168,7 +169,7 @@ mod tests {
     use dm_tests::{Database, DatabaseOptions, Server};
 
     use super::*;
-    use crate::catalog::{open, source_of};
+    use crate::connection::{open, source_of};
 
     #[tokio::test]
     async fn an_account_with_only_select_sees_every_foreign_key() -> anyhow::Result<()> {

@@ -2,7 +2,7 @@
 //!
 //! Names are cheap to read and wait for no table lock. For engines, sizes and collations, MariaDB and MySQL 5.7 open every
 //! table. Each function therefore selects only the columns that it returns.
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use dm_dial::Query as _;
 use dm_schema::{TableName, quote_string};
@@ -184,4 +184,30 @@ pub async fn table_occupancies(server: &mut impl Ask, tables: &[&TableName]) -> 
         Some(_) => Occupancy::HasRows,
     });
     Ok(occupancies.collect())
+}
+
+/// Builds a query that counts the tables of a database whose row of `information_schema.TABLES` satisfies `condition`.
+pub fn count_tables_sql(database: &str, condition: &str) -> String {
+    tables_sql("COUNT(*)", &format!("TABLE_SCHEMA = {} AND ({condition})", quote_string(database)))
+}
+
+/// Lists the tables that have a column whose default value comes from a sequence.
+pub async fn list_tables_using_sequences(conn: &mut Conn) -> Result<Vec<TableName>> {
+    let sql = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME FROM information_schema.COLUMNS \
+         WHERE COLUMN_DEFAULT LIKE 'nextval(%' OR COLUMN_DEFAULT LIKE 'lastval(%'";
+    conn.query(sql).await.map(to_table_names)
+}
+
+/// Lists the tables outside the system databases that have a primary key or a unique index on NOT NULL columns.
+pub async fn list_tables_with_key(conn: &mut Conn) -> Result<BTreeSet<TableName>> {
+    let sql = format!(
+        "SELECT {NAMES}, INDEX_NAME, NULLABLE = 'YES' OR COLUMN_NAME IS NULL FROM information_schema.STATISTICS \
+         WHERE NON_UNIQUE = 0 AND TABLE_SCHEMA NOT IN {SYSTEM_DATABASES}"
+    );
+    let parts: Vec<(String, String, String, bool)> = conn.query(sql).await?;
+    let mut indexes: BTreeMap<(TableName, String), bool> = BTreeMap::new();
+    for (schema, table, index, may_be_null) in parts {
+        *indexes.entry((TableName::new(schema, table), index)).or_default() |= may_be_null;
+    }
+    Ok(indexes.into_iter().filter(|(_, may_be_null)| !may_be_null).map(|((table, _), _)| table).collect())
 }

@@ -12,11 +12,11 @@ use mysql_async::Conn;
 
 use super::Items;
 use crate::{
+    checkpoint::followed::Former,
+    connection::is_missing_object,
     failure::{Failure, from_mysql},
-    unit::{
-        added::{ADDED_TABLES, Former, GoesOn, Verdict},
-        rules_text,
-    },
+    rules::stored::rules_text,
+    unit::added::{ADDED_TABLES, GoesOn, Verdict},
 };
 
 /// The binlog that the task has still to read is looked through for so long; a slow link must not use up the deadline of the
@@ -95,8 +95,7 @@ where
     T: mysql_async::prelude::FromRow + Send + 'static,
 {
     match target.query_first(sql).await {
-        // No such table or schema.
-        Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049) => Ok(None),
+        Err(e) if is_missing_object(&e) => Ok(None),
         other => other.map_err(|e| from_mysql(&e, Scope::Downstream, "fail to read the task's checkpoint")),
     }
 }

@@ -4,7 +4,10 @@ use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{TableName, quote_string};
 use mysql_async::Conn;
 
-use crate::failure::{Failure, from_mysql};
+use crate::{
+    connection::is_missing_object,
+    failure::{Failure, from_mysql},
+};
 
 /// Whether the target has a checkpoint of this source, ours or one of DM's.
 pub async fn exists(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, Failure> {
@@ -19,8 +22,7 @@ pub async fn exists(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, 
         match target.query_first::<u8, _>(sql).await {
             Ok(Some(_)) => return Ok(true),
             Ok(None) => {}
-            // No such table or schema.
-            Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049) => {}
+            Err(e) if is_missing_object(&e) => {}
             Err(e) => return Err(from_mysql(&e, Scope::Downstream, "fail to look for a checkpoint")),
         }
     }

@@ -2,7 +2,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::Flavor;
-use dm_dial::Query as _;
 use dm_proto::error::Scope;
 use dm_schema::{TableName, collation::same_rules};
 use dm_target::Profile;
@@ -10,16 +9,12 @@ use mysql_async::Conn;
 
 use super::Items;
 use crate::{
+    catalog,
     failure::{Failure, from_mysql},
-    unit::load::dialect,
+    translation,
 };
 
 const ITEM: &str = "collations";
-/// What new tables and columns take.
-const DEFAULTS: &str = "SELECT SCHEMA_NAME, '', DEFAULT_COLLATION_NAME FROM information_schema.SCHEMATA UNION \
-     SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_COLLATION FROM information_schema.TABLES WHERE TABLE_COLLATION IS NOT NULL";
-const COLUMNS: &str = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, COLLATION_NAME FROM information_schema.COLUMNS \
-     WHERE COLLATION_NAME IS NOT NULL";
 /// With more tables a server takes too long to list all columns, and the defaults have to do.
 const MOST_TABLES: usize = 1000;
 
@@ -45,11 +40,10 @@ async fn replaced(
     source: &mut Conn,
     target: &Profile,
 ) -> Result<BTreeMap<String, String>, Failure> {
-    let mut used: Vec<(String, String, String)> = Vec::new();
-    for sql in [DEFAULTS, COLUMNS].into_iter().take(if tables.len() > MOST_TABLES { 1 } else { 2 }) {
-        let listed = source.query::<(String, String, String), _>(sql).await;
-        let doing = "fail to list the collations of the source's tables";
-        used.extend(listed.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?);
+    let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the collations of the source's tables");
+    let mut used = catalog::list_default_collations(source).await.map_err(failed)?;
+    if tables.len() <= MOST_TABLES {
+        used.extend(catalog::list_column_collations(source).await.map_err(failed)?);
     }
     let schemas: BTreeSet<&str> = tables.iter().map(|t| t.schema.as_str()).collect();
     let tables: BTreeSet<&TableName> = tables.iter().copied().collect();
@@ -63,7 +57,7 @@ async fn replaced(
         .map(|(_, _, name)| name)
         .collect();
     // Which family the source is of does not matter to collations.
-    let dialect = dialect::between(Flavor::MySql, target);
+    let dialect = translation::between(Flavor::MySql, target);
     let mut replaced = BTreeMap::new();
     for name in used {
         dialect.translate(&format!("COLLATE {name}"), |from, to| {

@@ -9,19 +9,18 @@ use dm_proto::{
 };
 use dm_schema::{
     SqlMode, TableDefaults, TableModel, TableName, TypeKind, becomes_innodb, extract_misfits,
-    has_unchecked_generated_columns, misfits, narrower, shown,
+    has_unchecked_generated_columns, misfits, narrower,
 };
 use dm_target::Profile;
-use mysql_async::{Conn, Row};
+use mysql_async::Conn;
 use tokio::time::Instant;
 
 use super::Items;
 use crate::{
-    catalog::Ask as _,
-    failure::{Failure, from_mysql},
+    catalog::{self, definition_from_result, show_create_table_sql},
+    failure::{Failure, from_mysql, server_role},
     rules::Rules,
-    target::{created, show_create},
-    unit::load::{no_extract_target, unfit},
+    translation::{no_extract_target, unfit},
 };
 
 const ITEM: &str = "target_columns";
@@ -74,7 +73,7 @@ async fn compare(
     let (mut plain, mut counted, mut joined) = (Vec::new(), Vec::new(), Vec::new());
     let (begun, mut compared) = (Instant::now(), 0);
     let targets: Vec<&TableName> = pairs.iter().take(MOST_TABLES).map(|(_, to)| to).collect();
-    let there = target.of_tables(&targets, show_create).await;
+    let there = catalog::query_each_table(target, &targets, show_create_table_sql).await;
     let there = there.map_err(|e| {
         from_mysql(&e, Scope::Downstream, "fail to read the definitions of the target's tables")
     })?;
@@ -103,7 +102,10 @@ async fn compare(
             joined.push(name.to_string());
         }
         counted.extend(model.counted_in_groups().map(|column| format!("{column} of {name}")));
-        match created(there).map(|create| parsed(&create, to, Scope::Downstream)).transpose()? {
+        match definition_from_result(there)
+            .map(|create| parsed(&create, to, Scope::Downstream))
+            .transpose()?
+        {
             Some(other) => {
                 let other = other.renamed(to.clone());
                 bad.extend(misfits(&model, &other).iter().map(ToString::to_string));
@@ -216,10 +218,9 @@ fn lines(all: &[String]) -> String {
 
 impl Server {
     async fn look(conn: &mut Conn, scope: Scope) -> Result<Self, Failure> {
-        let version: Option<String> = conn
-            .query_first("SELECT VERSION()")
-            .await
-            .map_err(|e| from_mysql(&e, scope, "fail to read the version of a server"))?;
+        let version: Option<String> = conn.query_first("SELECT VERSION()").await.map_err(|e| {
+            from_mysql(&e, scope, format!("cannot read the version of the {}", server_role(scope)))
+        })?;
         Ok(Self::of(&version.unwrap_or_default()))
     }
 
@@ -291,28 +292,27 @@ async fn with_text(
     name: &TableName,
     scope: Scope,
 ) -> Result<Option<(TableModel, String)>, Failure> {
-    let create = match conn.query_first::<Row, _>(show_create(name)).await {
-        Ok(row) => row.and_then(|r| r.get_opt::<Vec<u8>, _>(1)).and_then(Result::ok),
-        // No such table or schema.
-        Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049) => None,
-        Err(e) => return Err(from_mysql(&e, scope, format!("fail to read the definition of {name}"))),
+    let failed = |e| {
+        from_mysql(
+            &e,
+            scope,
+            format!("cannot read the definition of table {name} on the {}", server_role(scope)),
+        )
     };
-    create
-        .map(|create| {
-            Ok((parsed(&shown(&create), name, scope)?, String::from_utf8_lossy(&create).into_owned()))
-        })
-        .transpose()
+    let create = catalog::table_definition(conn, name).await.map_err(failed)?;
+    create.map(|create| Ok((parsed(&create, name, scope)?, create))).transpose()
 }
 
 fn parsed(create: &str, name: &TableName, scope: Scope) -> Result<TableModel, Failure> {
     TableModel::parse_create(create, SqlMode::default(), &name.schema, &TableDefaults::default()).map_err(
         |e| {
-            Failure::new(Code::DdlUnparseable, format!("fail to read the definition of {name}"))
-                .scope(scope)
-                .cause(e)
-                .workaround(
-                    "Please exclude the table with block-allow-list, or report its SHOW CREATE TABLE.",
-                )
+            Failure::new(
+                Code::DdlUnparseable,
+                format!("cannot parse the definition of table {name} on the {}", server_role(scope)),
+            )
+            .scope(scope)
+            .cause(e)
+            .workaround("Please exclude the table with block-allow-list, or report its SHOW CREATE TABLE.")
         },
     )
 }

@@ -4,13 +4,13 @@ use dm_proto::error::{Code, Scope};
 use mysql_async::Conn;
 
 use super::Items;
-use crate::failure::{Failure, from_mysql};
+use crate::failure::{Failure, from_mysql, server_role};
 
 const ITEM: &str = "conn_number";
 
 /// Warns when fewer than `needed` are free now, fails when the server never has as many.
 pub async fn check(conn: &mut Conn, needed: u64, scope: Scope, items: &mut Items) {
-    let server = if scope == Scope::Upstream { "source" } else { "target" };
+    let server = server_role(scope);
     let (most, used) = match read(conn).await {
         Ok(found) => found,
         Err(error) => {

@@ -7,7 +7,7 @@ use dm_proto::{
 use super::Items;
 use crate::{failure::Failure, privileges::Grants, source::SourceIdentity};
 
-const ITEM: &str = "dump_lock";
+pub const ITEM: &str = "dump_lock";
 const EVERYTHING: &[&str] = &["RELOAD", "FLUSH_TABLES"];
 const TABLES: &[&str] = &["LOCK TABLES"];
 

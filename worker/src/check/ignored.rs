@@ -1,12 +1,18 @@
 //! `ignore-checking-items`: what a person has looked at does not stop the start.
 use std::collections::BTreeSet;
 
-use super::{Items, start_point::START_TIME};
+use dm_proto::CheckState;
+
+use super::{
+    Items,
+    items::{SOURCE_CONNECTION, TARGET_CONNECTION},
+    start_point::START_TIME,
+};
 
 /// Items that no setting leaves out: without them there is nothing to check or nothing to write to.
 const NEVER: [&str; 9] = [
-    "source_connection",
-    "target_connection",
+    SOURCE_CONNECTION,
+    TARGET_CONNECTION,
     "source_config",
     "task_config",
     "deadline",
@@ -34,10 +40,10 @@ pub fn apply(ignored: &BTreeSet<String>, items: &mut Items) {
         !NEVER.contains(&item) && (all || part || ignored.contains(item))
     };
     let list = items.list_mut();
-    list.retain(|item| item.state != "warning" || !covers(&item.name));
-    for item in list.iter_mut().filter(|item| item.state == "failure") {
+    list.retain(|item| item.state() != CheckState::Warning || !covers(&item.name));
+    for item in list.iter_mut().filter(|item| item.state() == CheckState::Failure) {
         if covers(&item.name) {
-            item.state = "warning".to_owned();
+            item.state = CheckState::Warning.into();
             item.message = format!("left out by `ignore-checking-items`: {}", item.message);
             item.error = None;
         }

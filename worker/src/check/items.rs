@@ -1,12 +1,17 @@
 //! The list of results.
 use std::time::{Duration, Instant};
 
-use dm_proto::worker::CheckItem;
+use dm_proto::{CheckState, worker::CheckItem};
 
 use crate::failure::Failure;
 
 /// Limits the pre-check of one subtask, so that a hung database cannot block the response.
 pub const DEADLINE: Duration = Duration::from_secs(20);
+
+/// The item that reports whether the source accepts connections.
+pub const SOURCE_CONNECTION: &str = "source_connection";
+/// The item that reports whether the target accepts connections.
+pub const TARGET_CONNECTION: &str = "target_connection";
 
 /// Results in the order of checking; names are those of `ignore-checking-items`.
 #[derive(Debug)]
@@ -30,7 +35,7 @@ impl Items {
     pub fn pass(&mut self, name: &str) {
         self.list.push(CheckItem {
             name: name.to_owned(),
-            state: "success".to_owned(),
+            state: CheckState::Success.into(),
             ..CheckItem::default()
         });
     }
@@ -39,7 +44,7 @@ impl Items {
     pub fn tell(&mut self, name: &str, message: String) {
         self.list.push(CheckItem {
             name: name.to_owned(),
-            state: "success".to_owned(),
+            state: CheckState::Success.into(),
             message,
             ..CheckItem::default()
         });
@@ -58,7 +63,7 @@ impl Items {
     pub fn warn(&mut self, name: &str, message: impl Into<String>, instruction: impl Into<String>) {
         self.list.push(CheckItem {
             name: name.to_owned(),
-            state: "warning".to_owned(),
+            state: CheckState::Warning.into(),
             message: message.into(),
             instruction: instruction.into(),
             ..CheckItem::default()
@@ -67,9 +72,7 @@ impl Items {
 
     /// Records an error as a warning.
     pub fn warn_of(&mut self, name: &str, failure: &Failure) {
-        let error = &failure.error;
-        let cause = if error.raw_cause.is_empty() { String::new() } else { format!(": {}", error.raw_cause) };
-        self.warn(name, format!("{}{cause}", error.message), error.workaround.to_string());
+        self.warn(name, failure.message_with_cause(), failure.error.workaround.to_string());
     }
 
     /// A rule decides something at this source. Others may share it, and have nothing for it.
@@ -88,7 +91,7 @@ impl Items {
     pub fn fail(&mut self, name: &str, failure: &Failure) {
         self.list.push(CheckItem {
             name: name.to_owned(),
-            state: "failure".to_owned(),
+            state: CheckState::Failure.into(),
             message: failure.error.message.clone(),
             instruction: failure.error.workaround.to_string(),
             error: Some((&failure.error).into()),
@@ -98,8 +101,10 @@ impl Items {
 
     /// Makes a warning of the failures of this name.
     pub fn only_warn(&mut self, name: &str, unless: &str) {
-        for item in self.list.iter_mut().filter(|item| item.name == name && item.state == "failure") {
-            item.state = "warning".to_owned();
+        for item in
+            self.list.iter_mut().filter(|item| item.name == name && item.state() == CheckState::Failure)
+        {
+            item.state = CheckState::Warning.into();
             item.message = format!("{}: {unless}", item.message);
             item.error = None;
         }

@@ -1,5 +1,4 @@
 //! Which tables a source has now, and where a task writes them. Nothing is changed.
-use dm_dial::Query as _;
 use dm_proto::{
     config::SourceConfig,
     error::{Code, Scope},
@@ -9,14 +8,11 @@ use dm_schema::TableName;
 
 use super::{items::DEADLINE, subtask};
 use crate::{
+    catalog,
     failure::{Failure, from_mysql},
-    guards::SOURCE_TABLES,
     rules::Rules,
     source,
 };
-
-const SCHEMAS: &str = "SELECT SCHEMA_NAME FROM information_schema.SCHEMATA WHERE SCHEMA_NAME NOT IN ('mysql', \
-     'information_schema', 'performance_schema', 'sys') ORDER BY 1";
 
 /// What is wrong is in the answer.
 pub async fn run(request: &TablesRequest) -> TablesResponse {
@@ -40,13 +36,13 @@ async fn list(request: &TablesRequest) -> Result<TablesResponse, Failure> {
     };
     let mut conn = source::connect(&source).await?;
     let unlisted = |e| from_mysql(&e, Scope::Upstream, "fail to list the source's tables");
-    let schemas: Vec<String> = conn.query(SCHEMAS).await.map_err(unlisted)?;
-    let mut names: Vec<(String, String)> = conn.query(SOURCE_TABLES).await.map_err(unlisted)?;
+    let schemas: Vec<String> = catalog::list_user_databases(&mut conn).await.map_err(unlisted)?;
+    let mut names = catalog::list_user_tables(&mut conn).await.map_err(unlisted)?;
     // Everything is read; a connection that does not close in order closes all the same.
     let _ = conn.disconnect().await;
     names.sort();
     let mut tables = Vec::new();
-    for (schema, table) in names {
+    for TableName { schema, table } in names {
         let target = match &rules {
             None => Some(TableName::new("", "")),
             Some(rules) => rules.target_of(&TableName::new(&schema, &table))?,

@@ -9,7 +9,7 @@ use mysql_async::Conn;
 
 use super::Items;
 use crate::{
-    catalog::Ask as _,
+    catalog,
     failure::{Failure, from_mysql},
     guards::name_list,
     privileges::Grants,
@@ -18,8 +18,6 @@ use crate::{
 };
 
 const ITEM: &str = "dump_privilege";
-const OTHER_ENGINES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES \
-     WHERE TABLE_TYPE = 'BASE TABLE' AND ENGINE <> 'InnoDB' ORDER BY 1, 2";
 
 pub async fn check(
     subtask: &SubtaskConfig,
@@ -43,13 +41,13 @@ pub async fn check(
     if grants.global(&["LOCK TABLES"]) {
         return Ok(());
     }
-    let rows = source.rows::<(String, String, String)>(OTHER_ENGINES.to_owned()).await;
+    let rows = catalog::list_non_innodb_tables(source).await;
     let rows =
         rows.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to list the source's storage engines"))?;
     let tables: Vec<TableName> = rows
         .into_iter()
         .filter(|(.., engine)| becomes_innodb(engine))
-        .map(|(schema, table, _)| TableName::new(schema, table))
+        .map(|(table, _)| table)
         .filter(|table| rules.copies(table) && !grants.on_schema(&table.schema, &["LOCK TABLES"]))
         .collect();
     if let Some(first) = tables.first() {

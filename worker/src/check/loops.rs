@@ -17,9 +17,10 @@ use futures::{StreamExt as _, stream};
 use mysql_async::{Conn, Row};
 use tracing::warn;
 
-use super::{Items, tables::SOURCE_TABLES};
+use super::Items;
 use crate::{
-    catalog::{self, typed},
+    catalog,
+    connection::{self, typed},
     failure::{Failure, from_mysql},
     guards::loops::{Origin, maps_to_itself},
     rules::Rules,
@@ -53,7 +54,6 @@ impl Link {
 pub async fn check(
     request: &CheckRequest,
     subtask: &SubtaskConfig,
-    _resumes: bool,
     source: &mut Conn,
     target: &mut Conn,
     items: &mut Items,
@@ -99,9 +99,7 @@ async fn tables(
     rules: &Rules,
     source: &mut Conn,
 ) -> mysql_async::Result<Vec<TableName>> {
-    let names: Vec<(String, String)> = typed(source.query(SOURCE_TABLES).await?)?;
-    let mut tables: Vec<TableName> =
-        names.into_iter().map(|(schema, table)| TableName::new(schema, table)).collect();
+    let mut tables = catalog::list_user_tables(source).await?;
     tables.retain(|table| rules.migrates(table));
     if tables.is_empty() {
         let list = &subtask.block_allow;
@@ -192,7 +190,7 @@ async fn identify<'a>(servers: impl Iterator<Item = &'a Endpoint>) -> HashMap<St
     let distinct: HashMap<String, Endpoint> =
         servers.map(|server| (address(server), server.clone())).collect();
     let identified = stream::iter(distinct).map(|(address, server)| async move {
-        let reading = async { Variables::read(&mut catalog::open(&server).await?).await };
+        let reading = async { Variables::read(&mut connection::open(&server).await?).await };
         let reason = match tokio::time::timeout(OTHER_SERVER_TIMEOUT, Box::pin(reading)).await {
             Ok(Ok(variables)) => return Some((address, variables.identity())),
             Ok(Err(error)) => error.to_string(),

@@ -35,9 +35,10 @@ use items::DEADLINE;
 pub use items::Items;
 
 use crate::{
+    checkpoint::check_stored_format,
     context::{CheckedTarget, lanes},
     failure::Failure,
-    unit::{added::ADDED_TABLES, check_stored_format},
+    unit::added::ADDED_TABLES,
 };
 
 /// Checks a source, and the task on it when one is given.
@@ -131,10 +132,10 @@ async fn check(request: &CheckRequest, found: &CheckedTarget, items: &mut Items)
             }
         };
         let profile = profile.unwrap_or_default();
-        loops::check(request, &subtask, goes_on, &mut conn, &mut target, items).await;
+        loops::check(request, &subtask, &mut conn, &mut target, items).await;
         tables::check(&subtask, &profile, goes_on, &mut conn, &mut target, items).await;
         hazards::check(&subtask, goes_on, &mut conn, Some(&mut target), items).await;
-        definitions::check(&source, &subtask, &profile, goes_on, &mut conn, &mut target, items).await;
+        definitions::check(&subtask, &profile, goes_on, &mut conn, &mut target, items).await;
         start_point::check(request, &source, &subtask, goes_on, &mut conn, items).await;
         if let Some(failure) = readable.err().filter(|_| !request.begins_anew) {
             items.fail(ADDED_TABLES, &failure);

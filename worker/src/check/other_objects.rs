@@ -5,7 +5,7 @@ use mysql_async::Conn;
 
 use super::Items;
 use crate::{
-    catalog::Ask as _,
+    catalog::{self, StoredObjectKind},
     failure::{Failure, from_mysql},
     guards::{MigratedTables, name_list, visibility::cannot_see},
     privileges::Grants,
@@ -14,15 +14,11 @@ use crate::{
 
 pub const ITEM: &str = "other_objects";
 
-/// Each query returns the database, the object, and the table whose filter decides whether the object matters.
-const KINDS: [(&str, &str); 4] = [
-    (
-        "views",
-        "SELECT TABLE_SCHEMA, TABLE_NAME, TABLE_NAME FROM information_schema.TABLES WHERE TABLE_TYPE = 'VIEW'",
-    ),
-    ("triggers", "SELECT TRIGGER_SCHEMA, TRIGGER_NAME, EVENT_OBJECT_TABLE FROM information_schema.TRIGGERS"),
-    ("stored routines", "SELECT ROUTINE_SCHEMA, ROUTINE_NAME, '' FROM information_schema.ROUTINES"),
-    ("events", "SELECT EVENT_SCHEMA, EVENT_NAME, '' FROM information_schema.EVENTS"),
+const KINDS: [(&str, StoredObjectKind); 4] = [
+    ("views", StoredObjectKind::View),
+    ("triggers", StoredObjectKind::Trigger),
+    ("stored routines", StoredObjectKind::Routine),
+    ("events", StoredObjectKind::Event),
 ];
 
 /// `schemas` are the databases that the account can see.
@@ -39,14 +35,14 @@ pub async fn check(
         schemas.iter().map(String::as_str).filter(|name| rules.migrates(&TableName::schema_only(*name))),
     );
     let (mut lists, mut findings): (Vec<String>, Vec<Failure>) = Default::default();
-    for (kind, sql) in KINDS {
-        let rows: Vec<(String, String, String)> = match source.rows(sql.to_owned()).await {
+    for (label, kind) in KINDS {
+        let rows = match catalog::list_stored_objects(source, kind).await {
             Ok(rows) => rows,
             Err(error) => {
                 findings.push(from_mysql(
                     &error,
                     Scope::Upstream,
-                    format!("fail to list the {kind} of the source"),
+                    format!("fail to list the {label} of the source"),
                 ));
                 continue;
             }
@@ -61,7 +57,7 @@ pub async fn check(
             .collect();
         names.sort();
         if !names.is_empty() {
-            lists.push(format!("{kind} {}", name_list(&names)));
+            lists.push(format!("{label} {}", name_list(&names)));
         }
     }
     let hidden: Vec<TableName> = wanted

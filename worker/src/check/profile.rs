@@ -15,7 +15,7 @@ use crate::{
     context::target_address,
     failure::{Failure, Next, from_mysql},
     source::SourceIdentity,
-    unit::classify,
+    target::errors::classify,
 };
 
 const ITEM: &str = "target_profile";
@@ -29,7 +29,11 @@ pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Profile
             return Some(profile);
         }
         Err(failure) if failure.next == Next::Unreachable => {
-            items.warn(ITEM, failure.to_string(), "Nothing needs to be done: the task waits for the target.");
+            items.warn(
+                ITEM,
+                failure.message_with_cause(),
+                "No action is needed. The task waits for the target.",
+            );
         }
         Err(failure) => items.fail(ITEM, &failure),
     }

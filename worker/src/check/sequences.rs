@@ -1,20 +1,17 @@
 //! Pre-check of MariaDB's sequences, which no other target has.
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
-use dm_schema::TableName;
 use dm_target::Profile;
 use mysql_async::Conn;
 
 use super::Items;
 use crate::{
+    catalog,
     failure::{Failure, from_mysql},
     rules::Rules,
-    unit::load::SEQUENCES,
 };
 
 const NAME: &str = "sequences";
-const DEFAULTS: &str = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME FROM information_schema.COLUMNS WHERE COLUMN_DEFAULT LIKE 'nextval(%' \
-     OR COLUMN_DEFAULT LIKE 'lastval(%'";
 
 /// Sequences, and tables that take values from them, go to a MariaDB target only.
 pub async fn check(
@@ -63,19 +60,16 @@ async fn left(
         return Ok((Vec::new(), Vec::new()));
     }
     let mut sequences = Vec::new();
-    for (schema, name) in source.query::<(String, String), _>(SEQUENCES).await.map_err(up)? {
-        let name = TableName::new(schema, name);
+    for name in catalog::list_sequences(source).await.map_err(up)? {
         if rules.target_of(&name)?.is_some() {
             sequences.push(name.to_string());
         }
     }
-    let there: Vec<(String, String)> =
-        target.query("SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES").await.map_err(down)?;
+    let there = catalog::list_all_tables(target).await.map_err(down)?;
     let mut tables = Vec::new();
-    for (schema, name) in source.query::<(String, String), _>(DEFAULTS).await.map_err(up)? {
-        let name = TableName::new(schema, name);
+    for name in catalog::list_tables_using_sequences(source).await.map_err(up)? {
         let to = rules.target_of(&name)?;
-        if to.is_some_and(|to| !there.contains(&(to.schema, to.table))) {
+        if to.is_some_and(|to| !there.contains(&to)) {
             tables.push(name.to_string());
         }
     }

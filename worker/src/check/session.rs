@@ -10,7 +10,7 @@ use dm_target::session_statements;
 
 use super::Items;
 use crate::{
-    catalog,
+    connection,
     context::{foreign_key_checks, target_address},
     failure::{Failure, from_mysql},
     source::SourceIdentity,
@@ -34,9 +34,9 @@ async fn set(
     source: Option<&SourceIdentity>,
     items: &mut Items,
 ) -> Result<Vec<Failure>, Failure> {
-    let failed = |error, doing: &str| from_mysql(&error, Scope::Downstream, format!("fail to {doing}"));
+    let failed = |error, doing: &str| from_mysql(&error, Scope::Downstream, format!("cannot {doing}"));
     // The deadline of the pre-check bounds these waits.
-    let session = catalog::open_session(&subtask.target).await;
+    let session = connection::open_session(&subtask.target).await;
     let dm_dial::Session { mut conn, unpinned, .. } =
         session.map_err(|e| failed(e, "connect to the target"))?;
     if !unpinned.is_empty() {

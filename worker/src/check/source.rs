@@ -8,7 +8,7 @@ use dm_proto::{
 use dm_schema::quote_string;
 use mysql_async::Conn;
 
-use super::{Items, dump_lock};
+use super::{Items, dump_lock, items::SOURCE_CONNECTION};
 use crate::{
     failure::{Failure, from_mysql},
     privileges::Grants,
@@ -24,11 +24,11 @@ pub async fn check(
     let mut conn = match source::connect(source).await {
         Ok(conn) => conn,
         Err(failure) => {
-            items.fail("source_connection", &failure);
+            items.fail(SOURCE_CONNECTION, &failure);
             return None;
         }
     };
-    items.pass("source_connection");
+    items.pass(SOURCE_CONNECTION);
     let identity = match SourceIdentity::read(&mut conn).await {
         Ok(identity) => identity,
         Err(failure) => {

@@ -1,5 +1,4 @@
 //! Pre-checks of the tables: engines and columns at the target.
-use dm_dial::Query as _;
 use dm_proto::{
     config::{SubtaskConfig, TaskMode},
     error::{Code, Scope},
@@ -10,15 +9,10 @@ use mysql_async::Conn;
 
 use super::{Items, binlog_db, collations, columns, expressions, sequences, table_map};
 use crate::{
+    catalog,
     failure::{Failure, from_mysql},
     rules::{Online, Rules},
 };
-
-pub(super) use crate::guards::SOURCE_TABLES;
-
-const OTHER_ENGINES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME, ENGINE FROM information_schema.TABLES WHERE \
-     TABLE_TYPE = 'BASE TABLE' AND ENGINE <> 'InnoDB' AND TABLE_SCHEMA NOT IN ('mysql', 'information_schema', \
-     'performance_schema', 'sys')";
 
 /// Tables that exist at the target must be transactional; at least one table must be there to replicate.
 pub async fn check(
@@ -33,18 +27,17 @@ pub async fn check(
         Ok(rules) => rules,
         Err(failure) => return items.fail("table_schema", &failure),
     };
-    let tables: Vec<(String, String)> = match source.query(SOURCE_TABLES).await {
+    let tables = match catalog::list_user_tables(source).await {
         Ok(rows) => rows,
         Err(error) => {
             let failure = from_mysql(&error, Scope::Upstream, "fail to list the source's tables");
             return items.fail("table_schema", &failure);
         }
     };
-    let names: Vec<TableName> = tables.iter().map(|(schema, table)| TableName::new(schema, table)).collect();
-    table_map::check(subtask, &rules, &names, items);
-    let pairs: Result<Vec<(TableName, TableName)>, Failure> = names
-        .into_iter()
-        .filter_map(|name| rules.target_of(&name).transpose().map(|to| to.map(|to| (name, to))))
+    table_map::check(subtask, &rules, &tables, items);
+    let pairs: Result<Vec<(TableName, TableName)>, Failure> = tables
+        .iter()
+        .filter_map(|name| rules.target_of(name).transpose().map(|to| to.map(|to| (name.clone(), to))))
         .collect();
     let pairs = match pairs {
         Ok(pairs) => pairs,
@@ -64,8 +57,8 @@ pub async fn check(
             items.fail("table_schema", &failure);
         }
     }
-    left_out(&tables, &rules, items);
-    let others: Vec<(String, String, String)> = match target.query(OTHER_ENGINES).await {
+    warn_of_online_ddl_tables(&tables, &rules, items);
+    let others = match catalog::list_non_innodb_user_tables(target).await {
         Ok(rows) => rows,
         Err(error) => {
             let failure = from_mysql(&error, Scope::Downstream, "fail to list the target's tables");
@@ -74,11 +67,8 @@ pub async fn check(
     };
     let bad: Vec<String> = others
         .into_iter()
-        .filter(|(schema, table, _)| {
-            let name = TableName::new(schema, table);
-            pairs.iter().any(|(_, to)| *to == name)
-        })
-        .map(|(schema, table, engine)| format!("`{schema}`.`{table}` ({engine})"))
+        .filter(|(name, _)| pairs.iter().any(|(_, to)| to == name))
+        .map(|(name, engine)| format!("{} ({engine})", name.quoted()))
         .collect();
     items.expect("target_table_engine", bad.is_empty(), || {
         Failure::new(
@@ -99,13 +89,9 @@ pub async fn check(
 }
 
 /// Tables that are taken for those of an online schema change, which nobody may have meant.
-fn left_out(tables: &[(String, String)], rules: &Rules, items: &mut Items) {
-    let names: Vec<String> = tables
-        .iter()
-        .map(|(schema, table)| TableName::new(schema, table))
-        .filter(|name| rules.online(name) != Online::No)
-        .map(|name| name.to_string())
-        .collect();
+fn warn_of_online_ddl_tables(tables: &[TableName], rules: &Rules, items: &mut Items) {
+    let names: Vec<String> =
+        tables.iter().filter(|name| rules.online(name) != Online::No).map(|name| name.to_string()).collect();
     if names.is_empty() {
         return items.pass("online_ddl");
     }

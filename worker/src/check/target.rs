@@ -6,7 +6,7 @@ use dm_proto::{
 };
 use mysql_async::Conn;
 
-use super::Items;
+use super::{Items, items::TARGET_CONNECTION};
 use crate::{
     failure::{Failure, from_mysql},
     privileges::Grants,
@@ -18,11 +18,11 @@ pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Conn> {
     let mut conn = match target::connect(subtask).await {
         Ok(conn) => conn,
         Err(failure) => {
-            items.fail("target_connection", &failure);
+            items.fail(TARGET_CONNECTION, &failure);
             return None;
         }
     };
-    items.pass("target_connection");
+    items.pass(TARGET_CONNECTION);
     if let Err(error) = server(&mut conn, subtask, items).await {
         items.fail(
             "target_server",

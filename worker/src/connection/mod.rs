@@ -5,7 +5,10 @@ mod timeout;
 
 use std::time::Duration;
 
-use dm_proto::config::{DatabaseTls, Endpoint};
+use dm_proto::{
+    config::{DatabaseTls, Endpoint},
+    error::{Code, Scope},
+};
 use mysql_async::{Conn, OptsBuilder};
 
 pub use self::{
@@ -13,6 +16,9 @@ pub use self::{
     shared::Reading,
     timeout::QueryTimeout,
 };
+use crate::failure::Failure;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What a reading session needs in addition to the variables that [`dm_dial::open`] pins.
 const SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = ''";
@@ -20,6 +26,16 @@ const SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = ''";
 /// Opens one connection without a default schema. Deadlines are the caller's.
 pub async fn open(server: &Endpoint) -> mysql_async::Result<Conn> {
     Ok(open_session(server).await?.conn)
+}
+
+/// Opens a connection with a timeout. `scope` says whether the server is a source or the target, and `description`
+/// names it in the error message.
+pub async fn connect(server: &Endpoint, scope: Scope, description: &str) -> Result<Conn, Failure> {
+    let message = format!("cannot connect to {description} at {}:{}", server.host, server.port);
+    QueryTimeout::new(scope, CONNECT_TIMEOUT)
+        .with_code(Code::DatabaseOpen)
+        .query(&message, open(server))
+        .await
 }
 
 /// Does the same as [`open`], and also returns the variables that the account may not set.

@@ -2,13 +2,14 @@
 use std::collections::HashSet;
 
 use dm_proto::{config::SubtaskConfig, error::Scope};
-use dm_schema::{SqlMode, TableName, is_system_schema, lex::tokenize, quote_string};
+use dm_schema::{SqlMode, TableName, is_system_schema, lex::tokenize};
 use dm_target::GUARDED_TASK_COMMENT;
 use mysql_async::{Error, prelude::FromRow};
 
 use super::migrated::MigratedTables;
 use crate::{
-    catalog::{Ask, Found, typed},
+    catalog,
+    connection::{Ask, Found, typed},
     failure::{Failure, from_mysql},
     rules::Rules,
 };
@@ -80,11 +81,8 @@ pub struct Offenders {
 impl Automation {
     /// Takes one round trip.
     pub async fn read(target: &mut impl Ask, subtask: &SubtaskConfig) -> Result<Self, Failure> {
-        let comment = format!(
-            "SELECT TABLE_COMMENT FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND TABLE_NAME = {}",
-            quote_string(&subtask.meta_schema),
-            quote_string(&format!("{}_lane", subtask.task)),
-        );
+        let lane_table = TableName::new(&subtask.meta_schema, format!("{}_lane", subtask.task));
+        let comment = catalog::table_comment_sql(&lane_table);
         let statements = [COUNTERS, &comment, FOLDS_NAMES, TRIGGERS, EVENTS].map(str::to_owned);
         let results = match target.each(&statements).await {
             Err(Error::Server(e)) if e.code == EVENTS_DISABLED => {

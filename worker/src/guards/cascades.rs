@@ -13,14 +13,14 @@ use mysql_async::Conn;
 
 use crate::{
     catalog::{
-        Ask,
+        self,
         foreign_keys::{ForeignKeyRules, ReferentialAction, key_rules, listed_key_rules},
     },
+    connection::Ask,
     failure::{Failure, from_mysql},
     rules::Rules,
 };
 
-const TARGET_TABLES: &str = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES";
 const PARENT_EXCLUDED: &str = "the parent table is excluded";
 
 /// The change of a parent row that starts a cascade.
@@ -161,13 +161,12 @@ pub struct TargetKeys {
 impl TargetKeys {
     pub async fn read(target: &mut impl Ask, lists_parent_schemas: bool) -> Result<Self, Failure> {
         let failed = |e| from_mysql(&e, Scope::Downstream, "fail to read the foreign keys of the target");
-        let tables: Vec<(String, String)> = target.rows(TARGET_TABLES.to_owned()).await.map_err(failed)?;
+        let tables = catalog::list_all_tables(target).await.map_err(failed)?;
         let mut keys: HashMap<TableName, Vec<ForeignKeyRules>> = HashMap::new();
         for key in listed_key_rules(target).await.map_err(failed)? {
             keys.entry(lower(&key.child)).or_default().push(key);
         }
-        let tables =
-            tables.into_iter().map(|(schema, table)| lower(&TableName::new(schema, table))).collect();
+        let tables = tables.iter().map(lower).collect();
         Ok(Self { tables, keys, lists_parent_schemas })
     }
 

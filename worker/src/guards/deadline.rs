@@ -1,9 +1,9 @@
 //! The deadline of catalog queries.
 use std::time::Duration;
 
-use dm_proto::error::{Code, Scope};
+use dm_proto::error::Scope;
 
-use crate::failure::{Failure, Next};
+use crate::{connection::QueryTimeout, failure::Failure};
 
 /// MariaDB and MySQL 5.7 open every table to list triggers or foreign keys.
 const TIMEOUT: Duration = Duration::from_secs(120);
@@ -23,8 +23,6 @@ pub(super) async fn within_limit<T, E: From<Failure>>(
     action: &str,
     queries: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
-    tokio::time::timeout(limit, Box::pin(queries)).await.unwrap_or_else(|_| {
-        let failure = Failure::new(Code::DatabaseQuery, action).scope(scope);
-        Err(failure.cause(format!("no response within {limit:?}")).next(Next::Unreachable).into())
-    })
+    let result = tokio::time::timeout(limit, Box::pin(queries)).await;
+    result.unwrap_or_else(|_| Err(QueryTimeout::new(scope, limit).expired(action).into()))
 }

@@ -14,5 +14,5 @@ mod watch;
 
 pub use deadline::within;
 pub use hazard::{Hazard, is_ignored, name_list};
-pub use migrated::{MigratedTables, SOURCE_TABLES, SourceTable};
+pub use migrated::{MigratedTables, SourceTable};
 pub use watch::Watch;

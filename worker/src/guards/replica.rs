@@ -4,7 +4,7 @@ use dm_proto::error::Scope;
 use mysql_async::Row;
 
 use crate::{
-    catalog::Ask,
+    connection::Ask,
     failure::{Failure, from_mysql},
     source::SourceIdentity,
 };

@@ -9,8 +9,9 @@ use dm_schema::{TableName, quote_identifier};
 
 use super::{hazard::name_list, migrated::MigratedTables};
 use crate::{
-    catalog::Ask,
-    failure::{Failure, from_mysql},
+    catalog,
+    connection::Ask,
+    failure::{Failure, from_mysql, server_role},
     privileges::Grants,
     rules::Rules,
 };
@@ -21,12 +22,14 @@ pub const ITEM: &str = "catalog_visibility";
 const ANY_NAME: &str = "\u{1}";
 
 pub async fn read_grants(conn: &mut impl Ask, scope: Scope) -> Result<Grants, Failure> {
-    Grants::read(conn).await.map_err(|e| from_mysql(&e, scope, "fail to read the grants"))
+    Grants::read(conn).await.map_err(|e| {
+        from_mysql(&e, scope, format!("cannot read the grants of the account on the {}", server_role(scope)))
+    })
 }
 
 /// Returns the databases of the source that the account can see.
 pub async fn read_schemas(source: &mut impl Ask) -> Result<Vec<String>, Failure> {
-    let schemas = source.rows("SELECT SCHEMA_NAME FROM information_schema.SCHEMATA".to_owned()).await;
+    let schemas = catalog::list_visible_databases(source).await;
     schemas.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to list the source's databases"))
 }
 
@@ -38,7 +41,7 @@ pub fn cannot_see(
     privileges: &str,
     objects: &[TableName],
 ) -> Option<Failure> {
-    let server = if scope == Scope::Upstream { "source" } else { "target" };
+    let server = server_role(scope);
     let first = objects.first()?;
     let first =
         if first.is_schema() { format!("{}.*", quote_identifier(&first.schema)) } else { first.quoted() };

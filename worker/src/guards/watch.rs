@@ -20,7 +20,7 @@ use super::{
     visibility,
 };
 use crate::{
-    catalog::Reading,
+    connection::Reading,
     context::SubtaskContext,
     failure::{Failure, Next},
     rules::Rules,

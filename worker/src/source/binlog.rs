@@ -55,9 +55,13 @@ pub async fn hold_binlog(
 /// Whether the source lets our account in where it asks for the binlog: that connection is not the driver's, which has its own ways
 /// to log in.
 pub async fn can_log_in(source: &SourceConfig, identity: &SourceIdentity) -> Result<(), Failure> {
-    let doing = "log in for the binlog";
+    let login_failure = |error| {
+        let mut failure = binlog_failure(&error);
+        failure.error.message = "cannot log in to the source as a replication client".to_owned();
+        failure
+    };
     let opened = Connection::open(&config(source, identity, StartAt::file(""))).await;
-    opened.map_err(|e| binlog_failure(&e).context(doing))?.close().await;
+    opened.map_err(login_failure)?.close().await;
     Ok(())
 }
 

@@ -41,3 +41,9 @@ pub async fn binlog_end(conn: &mut Conn) -> Result<Option<BinlogEnd>, Failure> {
     let at = BinlogLocation { position: BinlogPosition { file, pos }, gtids: text(4) };
     Ok(Some(BinlogEnd { at, do_db: text(2), ignore_db: text(3) }))
 }
+
+/// Lists the server's binlog files with their sizes in bytes, oldest first.
+pub async fn list_binlog_files(conn: &mut Conn) -> mysql_async::Result<Vec<(String, u64)>> {
+    let rows: Vec<Row> = conn.query("SHOW BINARY LOGS").await?;
+    Ok(rows.iter().filter_map(|row| Some((row.get_opt(0)?.ok()?, row.get_opt(1)?.ok()?))).collect())
+}

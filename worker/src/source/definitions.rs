@@ -3,23 +3,24 @@ use std::{collections::BTreeMap, time::Duration};
 
 use dm_binlog::BinlogLocation;
 use dm_dial::Query as _;
-use dm_proto::{
-    config::SourceConfig,
-    error::{Code, Scope},
-};
+use dm_proto::{config::SourceConfig, error::Scope};
 use dm_schema::{TableName, quote_string};
 use dm_target::without_counter;
-use mysql_async::{Conn, Row};
+use futures::future::BoxFuture;
+use mysql_async::Conn;
 
-use super::{binlog_end, connect, exact_definition::exact_definition, identity::SourceIdentity};
+use super::{
+    binlog_end, connect, exact_definition::exact_definition, identity::SourceIdentity, list_binlog_files,
+};
 use crate::{
     catalog,
-    failure::{Failure, Next, from_mysql},
+    connection::QueryTimeout,
+    failure::{Failure, from_mysql},
 };
 
 /// More changes than this during one reading: somebody alters the table in a loop.
 const ATTEMPTS: usize = 10;
-const DEADLINE: Duration = Duration::from_secs(20);
+const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(20));
 
 /// `SHOW CREATE TABLE` text, and where the binlog ended when it held.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,20 +53,40 @@ impl Definitions {
         connect(&self.source).await
     }
 
+    /// Runs `query` with a timeout, and reports its error with `message`. The connection is kept only after a success.
+    async fn run_query<T>(
+        &mut self,
+        message: &str,
+        query: impl for<'c> FnOnce(&'c mut Conn) -> BoxFuture<'c, mysql_async::Result<T>>,
+    ) -> Result<T, Failure> {
+        let work = async {
+            let mut conn = self.connection().await?;
+            let result = query(&mut conn).await.map_err(|e| from_mysql(&e, Scope::Upstream, message))?;
+            self.conn = Some(conn);
+            Ok(result)
+        };
+        QUERY_TIMEOUT.run(message, work).await
+    }
+
     /// The definition that holds now; `None` when the table does not exist.
     ///
     /// The same text before and after the end of the binlog was read proves that it held there.
     pub async fn read(&mut self, name: &TableName) -> Result<Option<Definition>, Failure> {
         let doing = format!("fail to read the definition of {name}");
-        within(&doing, self.try_read(name)).await
+        QUERY_TIMEOUT.run(&doing, self.read_stable_definition(name, &doing)).await
     }
 
-    async fn try_read(&mut self, name: &TableName) -> Result<Option<Definition>, Failure> {
+    async fn read_stable_definition(
+        &mut self,
+        name: &TableName,
+        error_message: &str,
+    ) -> Result<Option<Definition>, Failure> {
+        let failed = |e| from_mysql(&e, Scope::Upstream, error_message);
         let mut conn = self.connection().await?;
-        let mut before = show_create(&mut conn, name).await?;
+        let mut before = catalog::table_definition(&mut conn, name).await.map_err(failed)?;
         for _ in 0..ATTEMPTS {
             let at = end_of(&mut conn).await?;
-            let after = show_create(&mut conn, name).await?;
+            let after = catalog::table_definition(&mut conn, name).await.map_err(failed)?;
             if before.as_deref().map(without_counter) == after.as_deref().map(without_counter) {
                 if let Some(create) = &mut before {
                     // Members that stay unreadable are replicated by their numbers.
@@ -89,20 +110,15 @@ impl Definitions {
             self.conn = Some(conn);
             Ok(end)
         };
-        within("fail to read the end of the binlog", work).await
+        QUERY_TIMEOUT.run("cannot read the current binlog position of the source", work).await
     }
 
     /// All that the source knows, by their numbers.
     pub async fn collations(&mut self) -> Result<BTreeMap<u16, String>, Failure> {
-        let doing = "fail to list the source's collations";
-        let work = async {
-            let mut conn = self.connection().await?;
-            let listed = catalog::list_collations(&mut conn).await;
-            let listed = listed.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?;
-            self.conn = Some(conn);
-            Ok(listed.into_iter().collect())
-        };
-        within(doing, work).await
+        let message = "cannot list the collations of the source";
+        self.run_query(message, |conn| Box::pin(catalog::list_collations(conn)))
+            .await
+            .map(BTreeMap::from_iter)
     }
 
     /// Bytes of one binlog file; `None` when it is not listed.
@@ -113,15 +129,8 @@ impl Definitions {
 
     /// The binlog files that the source still has, the oldest first, with their bytes.
     pub async fn binlogs(&mut self) -> Result<Vec<(String, u64)>, Failure> {
-        let doing = "fail to list the source's binlogs";
-        let work = async {
-            let mut conn = self.connection().await?;
-            let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Upstream, doing);
-            let files: Vec<mysql_async::Row> = conn.query("SHOW BINARY LOGS").await.map_err(failed)?;
-            self.conn = Some(conn);
-            Ok(files.iter().filter_map(|row| Some((row.get_opt(0)?.ok()?, row.get_opt(1)?.ok()?))).collect())
-        };
-        within(doing, work).await
+        let message = "cannot list the binlog files of the source";
+        self.run_query(message, |conn| Box::pin(list_binlog_files(conn))).await
     }
 
     /// What a time zone is ahead of UTC at a time, in seconds; `None`: the server's own.
@@ -160,93 +169,34 @@ impl Definitions {
             let sign = if minutes < 0 { '-' } else { '+' };
             Ok(format!("{sign}{:02}:{:02}", minutes.abs() / 60, minutes.abs() % 60))
         };
-        within(doing, work).await
+        QUERY_TIMEOUT.run(doing, work).await
     }
 
     /// Every base table that the account may see.
     pub async fn tables(&mut self) -> Result<Vec<TableName>, Failure> {
-        let doing = "fail to list the tables of the source";
-        let sql = "SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLES \
-             WHERE TABLE_TYPE IN ('BASE TABLE', 'SYSTEM VERSIONED')";
-        let work = async {
-            let mut conn = self.connection().await?;
-            let rows: Vec<(String, String)> =
-                conn.query(sql).await.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?;
-            self.conn = Some(conn);
-            Ok(rows.iter().map(|(schema, table)| TableName::new(schema, table)).collect())
-        };
-        within(doing, work).await
+        let message = "cannot list the tables of the source";
+        self.run_query(message, |conn| Box::pin(catalog::list_base_tables(conn))).await
     }
 
     /// Whether a change of the table changes others too, by what the source has now.
     pub async fn trigger_or_view(&mut self, name: &TableName) -> Result<Option<String>, Failure> {
-        let (schema, table) = (quote_string(&name.schema), quote_string(&name.table));
-        self.object(format!(
-            "SELECT CONCAT('trigger ', TRIGGER_SCHEMA, '.', TRIGGER_NAME) FROM information_schema.TRIGGERS \
-             WHERE EVENT_OBJECT_SCHEMA = {schema} AND EVENT_OBJECT_TABLE = {table} \
-             UNION ALL SELECT CONCAT('view ', TABLE_SCHEMA, '.', TABLE_NAME) FROM information_schema.VIEWS \
-             WHERE TABLE_SCHEMA = {schema} AND TABLE_NAME = {table} LIMIT 1"
-        ))
-        .await
+        self.object(catalog::trigger_or_view_sql(name)).await
     }
 
     /// A stored function of this name, in any schema.
     pub async fn stored_function(&mut self, name: &str) -> Result<Option<String>, Failure> {
-        self.object(format!(
-            "SELECT CONCAT('function ', ROUTINE_SCHEMA, '.', ROUTINE_NAME) FROM information_schema.ROUTINES \
-             WHERE ROUTINE_TYPE = 'FUNCTION' AND ROUTINE_NAME = {} AND ROUTINE_SCHEMA <> 'sys' LIMIT 1",
-            quote_string(name)
-        ))
-        .await
+        self.object(catalog::stored_function_sql(name)).await
     }
 
     async fn object(&mut self, sql: String) -> Result<Option<String>, Failure> {
-        let doing = "fail to look for triggers, views and functions of the source";
-        let work = async {
-            let mut conn = self.connection().await?;
-            let found = conn.query_first(sql).await.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?;
-            self.conn = Some(conn);
-            Ok(found)
-        };
-        within(doing, work).await
+        let message = "cannot list the triggers, views and stored functions of the source";
+        self.run_query(message, |conn| Box::pin(conn.query_first(sql))).await
     }
 
     /// Schemas with the character set that their new tables get.
     pub async fn schema_charsets(&mut self) -> Result<Vec<(String, String)>, Failure> {
-        let doing = "fail to read the character sets of the source's databases";
-        let sql = "SELECT SCHEMA_NAME, DEFAULT_CHARACTER_SET_NAME FROM information_schema.SCHEMATA";
-        let work = async {
-            let mut conn = self.connection().await?;
-            let found = conn.query(sql).await.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?;
-            self.conn = Some(conn);
-            Ok(found)
-        };
-        within(doing, work).await
-    }
-}
-
-/// A source that hangs, or holds a lock on the table, must not be waited for in silence. The connection is given up.
-async fn within<T>(doing: &str, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    match tokio::time::timeout(DEADLINE, work).await {
-        Ok(done) => done,
-        Err(_) => Err(Failure::new(Code::DatabaseQuery, doing)
-            .scope(Scope::Upstream)
-            .cause(format!("no answer within {DEADLINE:?}"))
-            .next(Next::Unreachable)),
-    }
-}
-
-async fn show_create(conn: &mut Conn, name: &TableName) -> Result<Option<String>, Failure> {
-    let sql = format!("SHOW CREATE TABLE {}", name.quoted());
-    match conn.query_first::<Row, _>(sql).await {
-        Ok(Some(row)) => {
-            let create = row.get_opt::<Vec<u8>, _>(1).and_then(Result::ok);
-            Ok(create.map(|create| dm_schema::shown(&create).into_owned()))
-        }
-        Ok(None) => Ok(None),
-        // No such table or schema.
-        Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049) => Ok(None),
-        Err(e) => Err(from_mysql(&e, Scope::Upstream, format!("fail to read the definition of {name}"))),
+        let message = "cannot read the character sets of the source's databases";
+        self.run_query(message, |conn| Box::pin(catalog::list_database_charsets(conn))).await
     }
 }
 

@@ -4,16 +4,15 @@ use std::time::Duration;
 use dm_binlog::{BinlogPosition, Decoder, Event, Flavor, GtidSet, LAST_32_BIT_POSITION};
 use dm_proto::{config::SourceConfig, error::Code};
 use dm_replication::StartAt;
-use tokio::time::timeout;
 
 use super::{
     SourceIdentity,
     binlog::{connect_binlog, damaged, next_event},
 };
-use crate::failure::{Failure, Next};
+use crate::{connection::QueryTimeout, failure::Failure};
 
 /// The server may have to skip a whole file first.
-const DEADLINE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(60)).with_code(Code::BinlogRead);
 /// Statements that begin or end a transaction of rows.
 const FRAMES: [&str; 5] = ["BEGIN", "COMMIT", "ROLLBACK", "SAVEPOINT", "XA "];
 
@@ -73,11 +72,6 @@ pub async fn logged(
         client.close().await;
         Ok(found)
     };
-    match timeout(DEADLINE, reading).await {
-        Ok(read) => read,
-        Err(_) => {
-            let message = format!("the source did not show its binlog up to {} in time", end.text());
-            Err(Failure::new(Code::BinlogRead, message).next(Next::Unreachable))
-        }
-    }
+    let message = format!("cannot read the binlog of the source up to position {}", end.text());
+    READ_TIMEOUT.run(&message, reading).await
 }

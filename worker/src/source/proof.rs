@@ -12,11 +12,12 @@ use super::{
     SourceIdentity,
     binlog::{binlog_failure, damaged, open_binlog},
 };
-use crate::failure::{Failure, Next};
+use crate::{connection::QueryTimeout, failure::Failure};
 
-const DEADLINE: Duration = Duration::from_secs(10);
+const OPEN_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(10)).with_code(Code::BinlogRead);
 /// The same by GTID: a server may read a whole file until it finds the place, and says nothing before.
-const SEARCH: Duration = Duration::from_secs(60);
+const GTID_SEARCH_TIMEOUT: QueryTimeout =
+    QueryTimeout::source(Duration::from_secs(60)).with_code(Code::BinlogRead);
 /// What comes before the first event of the file that was asked for: rotation, format, lists of GTIDs.
 const EVENTS: usize = 8;
 const CHECKSUM: usize = 4;
@@ -138,14 +139,8 @@ pub async fn read_start(
     start: StartAt,
     event: bool,
 ) -> Result<Result<BinlogStart, ReplicationError>, Failure> {
-    let deadline = if matches!(start, StartAt::Gtid(_)) { SEARCH } else { DEADLINE };
-    match tokio::time::timeout(deadline, ask(source, identity, start, event)).await {
-        Ok(answer) => answer,
-        Err(_) => {
-            Err(Failure::new(Code::BinlogRead, "the source did not send the beginning of its binlog in time")
-                .next(Next::Unreachable))
-        }
-    }
+    let timeout = if matches!(start, StartAt::Gtid(_)) { GTID_SEARCH_TIMEOUT } else { OPEN_TIMEOUT };
+    timeout.run("cannot open a binlog stream on the source", ask(source, identity, start, event)).await
 }
 
 async fn ask(

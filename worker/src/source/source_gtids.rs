@@ -10,9 +10,12 @@ use dm_proto::{
 use dm_target::ExecutedSet;
 
 use super::{SourceIdentity, connect};
-use crate::failure::{Failure, Next, from_mysql};
+use crate::{
+    connection::QueryTimeout,
+    failure::{Failure, from_mysql},
+};
 
-const DEADLINE: Duration = Duration::from_secs(10);
+const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(10));
 const DOING: &str = "fail to read the GTIDs of the source";
 
 /// GTIDs of the source at one moment.
@@ -34,13 +37,7 @@ pub enum SourceGtids {
 
 impl SourceGtids {
     pub async fn read(source: &SourceConfig, identity: &SourceIdentity) -> Result<Self, Failure> {
-        match tokio::time::timeout(DEADLINE, Self::ask(source, identity)).await {
-            Ok(read) => read,
-            Err(_) => Err(Failure::new(Code::DatabaseQuery, DOING)
-                .scope(Scope::Upstream)
-                .cause(format!("no answer within {DEADLINE:?}"))
-                .next(Next::Unreachable)),
-        }
+        QUERY_TIMEOUT.run(DOING, Self::ask(source, identity)).await
     }
 
     async fn ask(source: &SourceConfig, identity: &SourceIdentity) -> Result<Self, Failure> {

@@ -1,6 +1,7 @@
 //! `start-task --start-time`: the first transaction at or after a moment.
 use std::time::Duration;
 
+use chrono::{DateTime, SecondsFormat};
 use dm_binlog::{BinlogPosition, Decoder, Event};
 use dm_dial::Query as _;
 use dm_proto::{
@@ -9,8 +10,6 @@ use dm_proto::{
 };
 use dm_replication::StartAt;
 use dm_schema::quote_string;
-use mysql_async::Row;
-use time::OffsetDateTime;
 use tracing::info;
 
 use super::{
@@ -18,9 +17,12 @@ use super::{
     binlog::{connect_binlog, damaged, next_event},
     connect,
 };
-use crate::failure::{Failure, Next, from_mysql};
+use crate::{
+    connection::QueryTimeout,
+    failure::{Failure, from_mysql},
+};
 
-const ANSWER: Duration = Duration::from_secs(30);
+const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(30));
 
 /// What the source says of a start time and of its binlogs.
 struct StartTime {
@@ -70,7 +72,7 @@ pub async fn in_range(
     text: &str,
 ) -> Result<(u64, Vec<String>), Failure> {
     let StartTime { moment, now, files } =
-        within("ask the source for its binlogs", ask(source, text)).await?;
+        QUERY_TIMEOUT.run("cannot look up the start time on the source", ask(source, text)).await?;
     if moment > now {
         return Err(Failure::new(Code::StartTimeTooLate, format!("`--start-time {text}` is in the future")));
     }
@@ -92,17 +94,17 @@ pub async fn in_range(
 
 /// As it can be given again.
 fn shown(seconds: u64) -> String {
-    let at = i64::try_from(seconds).ok().and_then(|s| OffsetDateTime::from_unix_timestamp(s).ok());
-    let at = at.unwrap_or(OffsetDateTime::UNIX_EPOCH);
-    let (hour, minute, second) = at.to_hms();
-    format!("{}T{hour:02}:{minute:02}:{second:02}Z", at.date())
+    let time = i64::try_from(seconds).ok().and_then(|seconds| DateTime::from_timestamp(seconds, 0));
+    time.unwrap_or_default().to_rfc3339_opts(SecondsFormat::Secs, true)
 }
 
 async fn ask(source: &SourceConfig, text: &str) -> Result<StartTime, Failure> {
     let bad = || Failure::new(Code::StartTimeInvalid, format!("`--start-time {text}` is not a time"));
     let (local, offset) = split(text).ok_or_else(bad)?;
     let mut conn = connect(source).await?;
-    let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Upstream, "ask the source for its binlogs");
+    let failed = |e: mysql_async::Error| {
+        from_mysql(&e, Scope::Upstream, "cannot look up the start time on the source")
+    };
     if offset.is_none() {
         // Without a zone it is the source's own time, as in DM.
         conn.query_drop("SET time_zone = @@GLOBAL.time_zone").await.map_err(failed)?;
@@ -113,10 +115,10 @@ async fn ask(source: &SourceConfig, text: &str) -> Result<StartTime, Failure> {
         .map_err(failed)?;
     let (seconds, now) = times.ok_or_else(bad)?;
     let seconds = seconds.filter(|s| *s > 0.0).ok_or_else(bad)?;
-    let rows: Vec<Row> = conn.query("SHOW BINARY LOGS").await.map_err(failed)?;
+    let files = super::list_binlog_files(&mut conn).await.map_err(failed)?;
     // A reading connection: how it ends changes nothing.
     let _ = conn.disconnect().await;
-    let files = rows.iter().filter_map(|r| r.get_opt::<String, _>(0)?.ok()).collect();
+    let files = files.into_iter().map(|(name, _)| name).collect();
     let moment = seconds as i64 - offset.unwrap_or(0);
     Ok(StartTime { moment: u64::try_from(moment).map_err(|_| bad())?, now, files })
 }
@@ -135,17 +137,9 @@ pub async fn created(source: &SourceConfig, identity: &SourceIdentity, file: &st
             }
         }
     };
-    within("read the beginning of a binlog", reading).await
-}
-
-async fn within<T>(doing: &str, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    match tokio::time::timeout(ANSWER, work).await {
-        Ok(done) => done,
-        Err(_) => Err(Failure::new(Code::DatabaseQuery, doing)
-            .scope(Scope::Upstream)
-            .cause(format!("no answer within {ANSWER:?}"))
-            .next(Next::Unreachable)),
-    }
+    QUERY_TIMEOUT
+        .run(&format!("cannot read the creation time of binlog file {file} on the source"), reading)
+        .await
 }
 
 /// The first transaction at or after the moment, from the beginning of a file on; the end of the binlog where there is none yet.

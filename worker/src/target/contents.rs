@@ -1,14 +1,10 @@
 //! What a database of the target holds.
 use dm_dial::Query as _;
-use dm_proto::error::Scope;
 use dm_schema::{quote_identifier, quote_string};
 use mysql_async::Conn;
 
 use super::TargetDefinitions;
-use crate::{
-    catalog,
-    failure::{Failure, from_mysql},
-};
+use crate::{connection, failure::Failure};
 
 /// A database of the target.
 #[derive(Debug, Default)]
@@ -44,23 +40,21 @@ impl TargetDefinitions {
     pub async fn contents(&self, schema: &str) -> Result<Option<Contents>, Failure> {
         let doing = format!("fail to look what {} holds at the target", quote_identifier(schema));
         let work = async {
-            let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, doing.clone());
             // A connection of its own, for `USE`.
-            let mut conn = catalog::open(self.reading.server()).await.map_err(failed)?;
-            let found = read(&mut conn, schema).await.map_err(failed)?;
+            let mut conn = connection::open(self.reading.server()).await?;
+            let found = read(&mut conn, schema).await?;
             // Read-only: how it is closed changes nothing.
             let _ = conn.disconnect().await;
             Ok(found)
         };
-        super::definitions::within(&doing, work).await
+        super::definitions::QUERY_TIMEOUT.query(&doing, work).await
     }
 }
 
 async fn read(conn: &mut Conn, schema: &str) -> mysql_async::Result<Option<Contents>> {
-    const NO_DATABASE: u16 = 1049;
     let show = format!("SHOW CREATE DATABASE {}", quote_identifier(schema));
     let create = match conn.query_first::<(String, String), _>(show).await {
-        Err(mysql_async::Error::Server(e)) if e.code == NO_DATABASE => return Ok(None),
+        Err(mysql_async::Error::Server(e)) if e.code == connection::UNKNOWN_DATABASE => return Ok(None),
         shown => shown?.map(|(_, create)| create).unwrap_or_default(),
     };
     conn.query_drop(format!("USE {}", quote_identifier(schema))).await?;

@@ -6,19 +6,20 @@ use std::{
 };
 
 use dm_proto::error::{Code, Scope};
-use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, normalise_charset, quote_string, shown};
+use dm_schema::{SqlMode, TableDefaults, TableModel, TableName, normalise_charset, quote_string};
 use dm_target::{DdlTracking, Feature, Profile};
 use mysql_async::prelude::FromRow;
 
 use crate::{
-    catalog::{self, Ask as _, Found, Reading, typed},
+    catalog::{self, definition_from_result, show_create_table_sql},
+    connection::{Ask as _, Found, QueryTimeout, Reading, typed},
     context::SubtaskContext,
-    failure::{Failure, Next, from_mysql},
+    failure::Failure,
 };
 
-const DEADLINE: Duration = Duration::from_secs(10);
+pub(super) const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(10));
 /// MariaDB opens every table that it has to list foreign keys.
-const LISTING: Duration = Duration::from_secs(120);
+const LIST_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120));
 /// So long a definition counts that was read ahead.
 const FRESH: Duration = Duration::from_secs(10);
 
@@ -70,10 +71,12 @@ impl TargetDefinitions {
         }
         names.sort_unstable();
         names.dedup();
-        let questions: Vec<String> = names.iter().map(|name| show_create(name)).collect();
-        let found = self.ask("fail to read definitions of the target's tables", LISTING, &questions).await?;
-        let named =
-            |(name, found): (&TableName, Found)| Some((name.clone(), (Instant::now(), created(found)?)));
+        let questions: Vec<String> = names.iter().map(|name| show_create_table_sql(name)).collect();
+        let message = "cannot read the table definitions of the target";
+        let found = LIST_TIMEOUT.query(message, self.reading.each(&questions)).await?;
+        let named = |(name, found): (&TableName, Found)| {
+            Some((name.clone(), (Instant::now(), definition_from_result(found)?)))
+        };
         self.ahead.retain(|_, (at, _)| at.elapsed() < FRESH);
         self.ahead.extend(names.into_iter().zip(found).filter_map(named));
         Ok(())
@@ -90,34 +93,23 @@ impl TargetDefinitions {
     /// As a session shows it that has its time zone by this statement: defaults of TIMESTAMP columns depend on that.
     pub async fn read_in(&mut self, name: &TableName, zone: Option<&str>) -> Result<Option<String>, Failure> {
         let statements = match zone {
-            None => vec![show_create(name)],
-            Some(zone) => vec![zone.to_owned(), show_create(name), "SET time_zone = '+00:00'".to_owned()],
+            None => vec![show_create_table_sql(name)],
+            Some(zone) => {
+                vec![zone.to_owned(), show_create_table_sql(name), "SET time_zone = '+00:00'".to_owned()]
+            }
         };
-        let found =
-            self.ask(&format!("fail to read the definition of {name}"), DEADLINE, &statements).await?;
-        Ok(found.into_iter().nth(usize::from(zone.is_some())).and_then(created))
-    }
-
-    async fn ask(
-        &mut self,
-        doing: &str,
-        limit: Duration,
-        statements: &[String],
-    ) -> Result<Vec<Found>, Failure> {
-        let asking = async {
-            self.reading.each(statements).await.map_err(|e| from_mysql(&e, Scope::Downstream, doing))
-        };
-        within_time(limit, doing, asking).await
+        let message = format!("cannot read the definition of table {name} on the target");
+        let found = QUERY_TIMEOUT.query(&message, self.reading.each(&statements)).await?;
+        Ok(found.into_iter().nth(usize::from(zone.is_some())).and_then(definition_from_result))
     }
 
     /// Returns the rows of all these queries.
     pub async fn evaluate<T: FromRow>(&self, doing: &str, queries: &[String]) -> Result<Vec<T>, Failure> {
         let work = async {
-            let found = self.reading.clone().each(queries).await;
-            let rows = found.and_then(|found| typed(found.into_iter().flatten().flatten().collect()));
-            rows.map_err(|e| from_mysql(&e, Scope::Downstream, doing))
+            let results = self.reading.clone().each(queries).await?;
+            typed(results.into_iter().flatten().flatten().collect())
         };
-        within(doing, work).await
+        QUERY_TIMEOUT.query(doing, work).await
     }
 
     /// The definition parsed, under the name that was asked for.
@@ -143,10 +135,8 @@ impl TargetDefinitions {
     /// Every foreign key of the target: child, parent, whether a rule of it changes rows of the child.
     pub async fn foreign_keys(&mut self) -> Result<Vec<(TableName, TableName, bool)>, Failure> {
         let doing = "fail to read the foreign keys of the target";
-        let listing = self.reading.rows(catalog::FOREIGN_KEYS.to_owned());
-        let listing = async { listing.await.map_err(|e| from_mysql(&e, Scope::Downstream, doing)) };
-        let listed: Vec<_> =
-            within_time(LISTING, doing, listing).await?.into_iter().map(catalog::foreign_key).collect();
+        let listed =
+            LIST_TIMEOUT.query(doing, catalog::list_referential_constraints(&mut self.reading)).await?;
         if !self.profile.lacks.contains(&Feature::ListedParents) {
             return Ok(listed);
         }
@@ -200,37 +190,5 @@ impl TargetDefinitions {
         };
         let questions: Vec<String> = keys.iter().map(question).collect();
         self.evaluate(doing, &questions).await
-    }
-}
-
-pub fn show_create(name: &TableName) -> String {
-    format!("SHOW CREATE TABLE {}", name.quoted())
-}
-
-/// The definition in the answer to that.
-pub fn created(found: Found) -> Option<String> {
-    let create: Vec<u8> = found?.first()?.get_opt(1)?.ok()?;
-    Some(shown(&create).into_owned())
-}
-
-/// A target that hangs must not be waited for in silence.
-pub(super) async fn within<T>(
-    doing: &str,
-    work: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
-    within_time(DEADLINE, doing, work).await
-}
-
-async fn within_time<T>(
-    limit: Duration,
-    doing: &str,
-    work: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
-    match tokio::time::timeout(limit, work).await {
-        Ok(done) => done,
-        Err(_) => Err(Failure::new(Code::DatabaseQuery, doing)
-            .scope(Scope::Downstream)
-            .cause(format!("no answer within {limit:?}"))
-            .next(Next::Unreachable)),
     }
 }

@@ -1,13 +1,22 @@
 //! Errors of the target protocol as failures of a subtask.
 use dm_proto::error::{Code, Scope};
 use dm_schema::{quote_identifier, quote_string};
-use dm_target::{TargetError, Verdict};
+use dm_target::{DdlJobState, TargetError, Verdict};
 use tracing::warn;
 
 use crate::{
+    connection::NO_SUCH_TABLE,
     context::Process,
     failure::{Failure, NO_CLEAR_TEXT, Next},
 };
+
+const DISK_FULL: u16 = 1021;
+const TABLE_FULL: u16 = 1114;
+const PACKET_TOO_LARGE: u16 = 1153;
+/// MySQL's error for a row that violates a CHECK constraint.
+const CHECK_VIOLATED: u16 = 3819;
+/// TiDB's error for a row that exceeds its size limit.
+const ROW_TOO_LARGE: u16 = 8025;
 
 /// Classifies, and counts and logs every refusal of a packet by the target's fence.
 pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &TargetError) -> Failure {
@@ -18,10 +27,25 @@ pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &Ta
     classify(error)
 }
 
-/// Code, verdict and remedy.
+/// Converts an error of the target protocol into a failure with a code, a retry policy and a workaround.
 pub fn classify(error: &TargetError) -> Failure {
-    let next = match error {
+    let mut failure = Failure::new(error_code(error), error_message(error))
+        .scope(Scope::Downstream)
+        .cause(error.user_cause())
+        .next(retry_policy(error));
+    if let TargetError::Foreign { found, .. } = error {
+        failure.owner = Some(found.clone());
+    }
+    match specific_workaround(error) {
+        Some(text) => failure.workaround(text),
+        None => failure,
+    }
+}
+
+fn retry_policy(error: &TargetError) -> Next {
+    match error {
         TargetError::Fenced { epoch_found, .. } => Next::Fenced(*epoch_found),
+        // `Unanswered` is not in this list: the statement may be equally slow every time, so its retries are limited.
         TargetError::Lost { .. }
         | TargetError::Timeout { .. }
         | TargetError::DdlStillRunning { .. }
@@ -31,96 +55,101 @@ pub fn classify(error: &TargetError) -> Failure {
             Verdict::Retryable => Next::Retry,
             Verdict::NeedsPerson | Verdict::Superseded => Next::Person,
         },
-    };
-    let (code, message) = match error {
-        TargetError::Fenced { .. } => (Code::Fenced, "another owner has taken over the target"),
-        TargetError::Foreign { .. } => {
-            (Code::ForeignCluster, "another cluster has taken this task over at the target")
-        }
-        TargetError::MetaMissing { .. } => {
-            (Code::MetaMissingAtTarget, "the target's progress tables are not whole")
-        }
-        TargetError::Refused1242 { .. } => (Code::PacketRefused, "the target refused a packet"),
-        TargetError::RowsMissed { .. } => (Code::RowMissed, "a change did not match exactly one row"),
-        TargetError::Warned { .. } => (Code::ValueTruncated, "a change does not fit into its row or columns"),
-        TargetError::CheckFailed { .. } => (Code::ValueNotRepresentable, "a row cannot be written unchanged"),
-        TargetError::FenceNotHeld { .. }
-        | TargetError::NotOneServer { .. }
-        | TargetError::Unsupported { .. } => (Code::FenceUnsupported, "the target can't be fenced"),
-        TargetError::Lost { .. } | TargetError::Timeout { .. } | TargetError::Closed => {
-            (Code::DatabaseInvalidConnection, "the connections to the target were lost")
-        }
-        // The same statement may be as slow every time: unlike a lost connection it is not tried for ever.
-        TargetError::Unanswered { .. } => {
-            (Code::DatabaseExecute, "a statement takes too long at the target (does its table lack a key?)")
-        }
-        TargetError::DdlStillRunning { .. } | TargetError::DdlJob { .. } => {
-            (Code::DatabaseInvalidConnection, "a DDL of the former owner still runs at the target")
-        }
-        TargetError::NoTls { .. } | TargetError::Sql { code: 1044 | 1045 | NO_CLEAR_TEXT, .. } => {
-            (Code::DatabaseOpen, "fail to open a connection to the target")
-        }
-        TargetError::Sql { code: 1146, .. } => (Code::TargetTableMissing, "a table is missing at the target"),
-        // Disk full, table full, a packet above `max_allowed_packet`.
-        TargetError::Sql { code: 1021 | 1114 | 1153, .. } => {
-            (Code::TargetFull, "the target has no room for a change")
-        }
-        TargetError::Sql { code: ROW_TOO_LARGE, .. } => {
-            (Code::TargetFull, "a row is larger than the target takes")
-        }
-        error if error.is_too_large() => (Code::TargetFull, "a transaction is larger than the target takes"),
-        error if error.passes() => (Code::DatabaseExecute, "the target takes no changes for now"),
-        TargetError::Sql { .. } => (Code::DatabaseExecute, "execute statement failed"),
-        TargetError::Later { .. } => {
-            (Code::LaterFormat, "the task's checkpoint was written by a later version: run that one")
-        }
-        TargetError::Corrupt { .. } => (Code::CheckpointBroken, "the target's progress rows can't be read"),
-        TargetError::Misuse { .. } => (Code::Internal, "the target protocol was misused"),
-    };
-    let cause = match error {
-        TargetError::Sql { code, state, message, context } => {
-            format!("Error {code} ({state}): {message}; {context}")
-        }
-        other => other.to_string(),
-    };
-    let mut failure = Failure::new(code, message).scope(Scope::Downstream).cause(cause).next(next);
-    if let TargetError::Foreign { found, .. } = error {
-        failure.owner = Some(found.clone());
-    }
-    match error {
-        // MariaDB, where MySQL changes one side after the other.
-        TargetError::Sql { code: 1832 | 1833, .. } => failure.workaround(
-            "Please drop the foreign key that is named here at the target (ALTER TABLE .. DROP FOREIGN KEY ..) and resume the task; add it \
-             again once both of its tables are changed.",
-        ),
-        TargetError::Sql { code: CHECK_VIOLATED, message, .. } => failure.workaround(unenforced(message)),
-        TargetError::Unsupported { remedy, .. } | TargetError::CheckFailed { remedy, .. } => failure.workaround(remedy.clone()),
-        TargetError::DdlJob { id, state } if state == "paused" => failure.workaround(format!(
-            "Please execute `ADMIN RESUME DDL JOBS {id}` at the target: the task goes on when the job has ended."
-        )),
-        TargetError::DdlJob { .. } => failure.workaround("Nothing needs to be done: the task goes on when the job has ended."),
-        TargetError::Sql { code: ROW_TOO_LARGE, .. } => failure.workaround(
-            "Please raise `txn-entry-size-limit` of the TiDB servers and `raft-entry-max-size` of TiKV above the row's size, then execute `resume-task`.",
-        ),
-        error if error.is_too_large() => failure.workaround(
-            "Please raise `tidb_mem_quota_query` or `txn-total-size-limit` at the target, then execute `resume-task`.",
-        ),
-        _ => failure,
     }
 }
 
-/// TiDB's error for a row above its limit.
-const ROW_TOO_LARGE: u16 = 8025;
-/// MySQL's error for a row that breaks a CHECK.
-const CHECK_VIOLATED: u16 = 3819;
+fn error_code(error: &TargetError) -> Code {
+    match error {
+        TargetError::Fenced { .. } => Code::Fenced,
+        TargetError::Foreign { .. } => Code::ForeignCluster,
+        TargetError::MetaMissing { .. } => Code::MetaMissingAtTarget,
+        TargetError::Refused1242 { .. } => Code::PacketRefused,
+        TargetError::RowsMissed { .. } => Code::RowMissed,
+        TargetError::Warned { .. } => Code::ValueTruncated,
+        TargetError::CheckFailed { .. } => Code::ValueNotRepresentable,
+        TargetError::FenceNotHeld { .. }
+        | TargetError::NotOneServer { .. }
+        | TargetError::Unsupported { .. } => Code::FenceUnsupported,
+        TargetError::Lost { .. }
+        | TargetError::Timeout { .. }
+        | TargetError::Closed
+        | TargetError::DdlStillRunning { .. }
+        | TargetError::DdlJob { .. } => Code::DatabaseInvalidConnection,
+        TargetError::NoTls { .. } | TargetError::Sql { code: 1044 | 1045 | NO_CLEAR_TEXT, .. } => {
+            Code::DatabaseOpen
+        }
+        TargetError::Sql { code: NO_SUCH_TABLE, .. } => Code::TargetTableMissing,
+        TargetError::Sql { code: DISK_FULL | TABLE_FULL | PACKET_TOO_LARGE | ROW_TOO_LARGE, .. } => {
+            Code::TargetFull
+        }
+        error if error.is_too_large() => Code::TargetFull,
+        TargetError::Sql { .. } | TargetError::Unanswered { .. } => Code::DatabaseExecute,
+        TargetError::Later { .. } => Code::LaterFormat,
+        TargetError::Corrupt { .. } => Code::CheckpointBroken,
+        TargetError::Misuse { .. } => Code::Internal,
+    }
+}
 
-/// A MariaDB source lets its sessions pass over constraints; MySQL looks at each that is enforced.
-fn unenforced(message: &str) -> String {
-    let name = message.split('\'').nth(1).unwrap_or_default();
+/// Describes what failed on which object, followed by a diagnosis if the server's error number allows one.
+fn error_message(error: &TargetError) -> String {
+    let message = error.user_message();
+    let TargetError::Sql { code, .. } = error else { return message };
+    let diagnosis = match *code {
+        1044 | 1045 | NO_CLEAR_TEXT => "access is denied",
+        NO_SUCH_TABLE => "a table does not exist",
+        DISK_FULL | TABLE_FULL => "the disk or the table is full",
+        PACKET_TOO_LARGE => "the request exceeds max_allowed_packet",
+        ROW_TOO_LARGE => "a row exceeds the target's size limit",
+        _ if error.is_too_large() => "the transaction exceeds the target's size limit",
+        _ if error.passes() => "the target is temporarily rejecting writes",
+        // Scripts that were written for DM search for this prefix.
+        _ => return format!("execute statement failed: {message}"),
+    };
+    format!("{message}: {diagnosis}")
+}
+
+/// Returns a workaround that fits `error` better than the default of its error code, if there is one.
+fn specific_workaround(error: &TargetError) -> Option<String> {
+    let text = match error {
+        // MySQL can alter the columns of a foreign key one table at a time, but MariaDB cannot.
+        TargetError::Sql { code: 1832 | 1833, .. } => {
+            "On the target, drop the foreign key that the error names (ALTER TABLE .. DROP FOREIGN KEY ..), \
+             then run `resume-task`. Add the key again after both of its tables have been altered."
+        }
+        TargetError::Sql { code: CHECK_VIOLATED, message, .. } => {
+            return Some(check_constraint_workaround(message));
+        }
+        TargetError::Unsupported { remedy, .. } | TargetError::CheckFailed { remedy, .. } => remedy.as_str(),
+        TargetError::DdlJob { id, state: DdlJobState::Paused } => {
+            return Some(format!(
+                "Run `ADMIN RESUME DDL JOBS {id}` on the target. The task resumes when the job has finished."
+            ));
+        }
+        TargetError::DdlJob { .. } => "No action is needed. The task resumes when the job has finished.",
+        TargetError::Unanswered { .. } => {
+            "Check that the table on the target has a primary key or another index that identifies its rows. \
+             If the task has paused, run `resume-task`."
+        }
+        TargetError::Sql { code: ROW_TOO_LARGE, .. } => {
+            "Raise `txn-entry-size-limit` on the TiDB servers and `raft-entry-max-size` on TiKV above the \
+             size of the row, then run `resume-task`."
+        }
+        error if error.is_too_large() => {
+            "Raise `tidb_mem_quota_query` or `txn-total-size-limit` on the target, then run `resume-task`."
+        }
+        _ => return None,
+    };
+    Some(text.to_owned())
+}
+
+/// Explains how to disable the CHECK constraint that `server_message` names. A session on a MariaDB source can skip
+/// CHECK constraints, whereas MySQL evaluates every enforced constraint.
+fn check_constraint_workaround(server_message: &str) -> String {
+    let name = server_message.split('\'').nth(1).unwrap_or_default();
     format!(
-        "The source has taken the row in a session that does not look at CHECK constraints. Please see which table has this one, by \
-         `SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLE_CONSTRAINTS WHERE CONSTRAINT_NAME = {}` at the target, give that \
-         table an `ALTER CHECK {} NOT ENFORCED` there, then execute `resume-task`.",
+        "The source accepted the row in a session that skips CHECK constraints. On the target, find the table with \
+         `SELECT TABLE_SCHEMA, TABLE_NAME FROM information_schema.TABLE_CONSTRAINTS WHERE CONSTRAINT_NAME = {}`, \
+         and alter that table with `ALTER CHECK {} NOT ENFORCED`. Then run `resume-task`.",
         quote_string(name),
         quote_identifier(name)
     )

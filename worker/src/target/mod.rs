@@ -5,33 +5,16 @@ pub mod errors;
 mod time_zone;
 
 pub use contents::Contents;
-pub use definitions::{TargetDefinitions, created, show_create};
+pub use definitions::TargetDefinitions;
 
-use std::time::Duration;
+pub use crate::catalog::{definition_from_result as created, show_create_table_sql as show_create}; // SHIM
 
-use dm_proto::{
-    config::SubtaskConfig,
-    error::{Code, Scope},
-};
+use dm_proto::{config::SubtaskConfig, error::Scope};
 use mysql_async::Conn;
 
-use crate::{
-    catalog,
-    failure::{Failure, Next, from_mysql},
-};
-
-const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
+use crate::{connection, failure::Failure};
 
 /// Opens one reading connection, within a deadline.
 pub async fn connect(subtask: &SubtaskConfig) -> Result<Conn, Failure> {
-    let target = &subtask.target;
-    let doing = format!("fail to open a connection to the target at {}:{}", target.host, target.port);
-    match tokio::time::timeout(CONNECT_DEADLINE, catalog::open(target)).await {
-        Ok(Ok(conn)) => Ok(conn),
-        Ok(Err(error)) => Err(from_mysql(&error, Scope::Downstream, doing)),
-        Err(_) => Err(Failure::new(Code::DatabaseOpen, doing)
-            .scope(Scope::Downstream)
-            .cause(format!("no answer within {CONNECT_DEADLINE:?}"))
-            .next(Next::Unreachable)),
-    }
+    connection::connect(&subtask.target, Scope::Downstream, "the target").await
 }

@@ -4,7 +4,7 @@ use dm_schema::quote_string;
 
 use super::TargetDefinitions;
 use crate::{
-    catalog::Ask as _,
+    connection::Ask as _,
     failure::{Failure, from_mysql},
 };
 
@@ -27,7 +27,7 @@ impl TargetDefinitions {
             let known: Option<bool> = reading.rows(sql).await.map_err(failed)?.pop();
             if known == Some(true) { Ok(zone) } else { Err(unknown(&zone)) }
         };
-        super::definitions::within(doing, work).await
+        super::definitions::QUERY_TIMEOUT.run(doing, work).await
     }
 }
 

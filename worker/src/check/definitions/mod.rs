@@ -11,7 +11,7 @@ use std::{
 };
 
 use dm_proto::{
-    config::{SourceConfig, SubtaskConfig, TaskMode},
+    config::{SubtaskConfig, TaskMode},
     error::{Code, Scope},
 };
 use dm_schema::{
@@ -27,14 +27,15 @@ use self::{
     shapes::{Group, Groups, Route},
     trial::Candidate,
 };
-use super::{Items, items::DEADLINE, tables::SOURCE_TABLES};
+use super::{Items, items::DEADLINE};
 use crate::{
-    catalog::Ask as _,
+    catalog::{self, definition_from_result, show_create_table_sql},
+    connection::Ask as _,
     failure::{Failure, from_mysql},
     rules::Rules,
     source::SourceIdentity,
-    target::{created, show_create},
-    unit::load::{dialect, unfit},
+    target::created,
+    translation::{self, unfit},
 };
 
 const ITEM: &str = "target_definitions";
@@ -66,7 +67,6 @@ struct Report {
 
 /// `goes_on`: the task has a checkpoint, and a missing table may still be created by a statement in its binlog.
 pub async fn check(
-    _: &SourceConfig,
     subtask: &SubtaskConfig,
     profile: &Profile,
     goes_on: bool,
@@ -110,7 +110,7 @@ async fn run(
     if missing.is_empty() {
         return Ok(());
     }
-    let dialect = dialect::between(SourceIdentity::read(source).await?.flavor, profile);
+    let dialect = translation::between(SourceIdentity::read(source).await?.flavor, profile);
     // A third of the time is kept for the target.
     let read_end = Instant::now() + end.saturating_duration_since(Instant::now()) * 2 / 3;
     let groups = read_definitions(missing, &dialect, source, read_end, report).await?;
@@ -157,12 +157,12 @@ async fn missing_tables(
     source: &mut Conn,
     target: &mut Conn,
 ) -> Result<Vec<Route>, Failure> {
-    let listed = source.rows::<(String, String)>(SOURCE_TABLES.to_owned()).await;
+    let listed = catalog::list_user_tables(source).await;
     let mut listed =
         listed.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to list the source's tables"))?;
     listed.sort();
     let (mut routes, mut seen) = (Vec::new(), HashSet::new());
-    for name in listed.into_iter().map(|(schema, table)| TableName::new(schema, table)) {
+    for name in listed {
         // The user creates the tables to which a route adds columns.
         if let Some(to) = rules.target_of(&name)?
             && rules.extracted(&name)?.is_empty()
@@ -172,7 +172,7 @@ async fn missing_tables(
         }
     }
     let names: Vec<&TableName> = routes.iter().map(|(_, to)| to).collect();
-    let existing = dialect::existing_tables(target, profile, &names).await;
+    let existing = catalog::existing_tables(target, &names, profile.folds_names).await;
     let existing =
         existing.map_err(|e| from_mysql(&e, Scope::Downstream, "fail to list the target's tables"))?;
     routes.retain(|(_, to)| !existing.contains(to));
@@ -192,12 +192,12 @@ async fn read_definitions(
         if Instant::now() >= end {
             break;
         }
-        let queries: Vec<String> = batch.iter().map(|(name, _)| show_create(name)).collect();
+        let queries: Vec<String> = batch.iter().map(|(name, _)| show_create_table_sql(name)).collect();
         let answers = source.each(&queries).await;
         let answers =
             answers.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to read the source's definitions"))?;
         for (route @ (_, to), answer) in batch.iter().zip(answers) {
-            let Some(create) = created(answer) else {
+            let Some(create) = definition_from_result(answer) else {
                 // The table was dropped after it was listed.
                 report.decided += 1;
                 continue;
@@ -236,7 +236,7 @@ impl Report {
         else {
             return Ok(None);
         };
-        let sql = dialect::preview(&group.create, (name, to), rules, dialect, |what| {
+        let sql = translation::preview(&group.create, (name, to), rules, dialect, |what| {
             self.omitted
                 .entry(what.to_owned())
                 .or_default()
@@ -267,7 +267,10 @@ impl Report {
             );
         }
         if let Some(obstacle) = &self.obstacle {
-            let message = format!("the definitions could not be tried on the target: {obstacle}");
+            let message = format!(
+                "the table definitions were not tested on the target: {}",
+                obstacle.message_with_cause()
+            );
             items.warn(ITEM, message, "The load stops at a table that the target rejects, and names it.");
         } else if self.decided < self.missing {
             items.warn(

@@ -2,11 +2,8 @@
 use std::time::Duration;
 
 use dm_dial::{Outcome, outcome, until_refused};
-use dm_proto::{
-    config::SubtaskConfig,
-    error::{Code, Scope},
-};
-use dm_schema::{SqlMode, TableName, ddl, lex::tokenize, quote_identifier, quote_string};
+use dm_proto::{config::SubtaskConfig, error::Scope};
+use dm_schema::{SqlMode, TableName, ddl, lex::tokenize, quote_identifier};
 use dm_target::{DdlTracking, Profile, session_statements};
 use mysql_async::{Conn, Error, ServerError};
 use tokio::{sync::mpsc, time::Instant};
@@ -14,18 +11,19 @@ use tracing::{Instrument as _, warn};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
+    catalog,
+    connection::{QueryTimeout, UNKNOWN_DATABASE},
     context::target_address,
     failure::{Failure, from_mysql},
     target,
-    unit::load::dialect::SESSION,
+    translation::SESSION,
 };
 
 /// Definitions in one request, and their size.
 const BATCH: usize = 8;
 const BATCH_BYTES: usize = 128 << 10;
 /// After this time a trial closes its connection to a target that hangs.
-const ABANDON_AFTER: Duration = Duration::from_secs(120);
-const UNKNOWN_DATABASE: u16 = 1049;
+const TRIAL_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120));
 const GUARD_FAILED: u16 = 1242;
 /// Errors that say nothing about a definition: no access to the meta schema, or a concurrent check of the same subtask.
 const UNRELATED_ERRORS: [u16; 4] = [1044, UNKNOWN_DATABASE, 1050, 1142];
@@ -59,10 +57,8 @@ pub fn start(
     ];
     // Each DDL job of TiDB takes about a second.
     let batch = if profile.ddl == DdlTracking::Jobs { 1 } else { BATCH };
-    let other_tables = format!(
-        "(SELECT COUNT(*) FROM information_schema.TABLES WHERE TABLE_SCHEMA = {} AND (LEFT(TABLE_NAME, 6) <> 'trial_' OR CHAR_LENGTH(TABLE_NAME) <> 22))",
-        quote_string(&subtask.meta_schema)
-    );
+    let is_not_scratch = "LEFT(TABLE_NAME, 6) <> 'trial_' OR CHAR_LENGTH(TABLE_NAME) <> 22";
+    let other_tables = format!("({})", catalog::count_tables_sql(&subtask.meta_schema, is_not_scratch));
     let drop_schema = [
         profile.guard.text(&[(&other_tables, 0)]),
         format!("DROP DATABASE IF EXISTS {}", quote_identifier(&subtask.meta_schema)),
@@ -71,11 +67,8 @@ pub fn start(
         Trial { scratch: scratch_table(subtask), session: session.concat(), drop_schema, batch, verdicts };
     let subtask = subtask.clone();
     let work = async move {
-        let failure = match tokio::time::timeout(ABANDON_AFTER, trial.run(&subtask, &candidates)).await {
-            Ok(Ok(())) => return,
-            Ok(Err(failure)) => failure,
-            Err(_) => Failure::new(Code::DatabaseQuery, "the target does not answer"),
-        };
+        let message = "cannot create scratch tables on the target";
+        let Err(failure) = TRIAL_TIMEOUT.run(message, trial.run(&subtask, &candidates)).await else { return };
         warn!(%failure, table = %trial.scratch, "the trial of the definitions has ended early");
         // The check may have ended already.
         let _ = trial.verdicts.send(Err(failure)).await;

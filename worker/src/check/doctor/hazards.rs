@@ -4,7 +4,7 @@ use dm_proto::{
     pb::{Finding, Severity},
 };
 
-use super::findings::Findings;
+use super::findings::{Findings, finding_kind};
 use crate::{
     check::{Items, hazards, other_objects},
     failure::Failure,
@@ -27,7 +27,7 @@ pub async fn examine(
         let Finding { task, source, kind, .. } = finding;
         task.clone_from(&subtask.task);
         source.clone_from(&subtask.source_id);
-        if kind.replace('-', "_") == other_objects::ITEM {
+        if *kind == finding_kind(other_objects::ITEM) {
             finding.set_severity(Severity::Notice);
         }
     }

@@ -1,11 +1,9 @@
 //! How long the source keeps the binlog that a task still needs.
-use dm_dial::Query as _;
 use dm_proto::{
     config::{SourceConfig, StartPosition, SubtaskConfig, TaskMode},
     error::{Code, Scope},
     pb::{Finding, Severity},
 };
-use mysql_async::Row;
 
 use super::{findings::Findings, server::Server};
 use crate::{
@@ -62,10 +60,9 @@ pub async fn examine(
         return Ok(());
     }
     let server = Server::read(&mut conn, Scope::Upstream).await?;
-    let rows = conn.query("SHOW BINARY LOGS").await;
-    let rows: Vec<Row> =
-        rows.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to list the binlog files"))?;
-    let files: Vec<String> = rows.iter().filter_map(|row| row.get_opt(0)?.ok()).collect();
+    let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the binlog files of the source");
+    let files = source::list_binlog_files(&mut conn).await.map_err(failed)?;
+    let files: Vec<String> = files.into_iter().map(|(name, _)| name).collect();
     // Everything is read; a connection that does not close in order closes all the same.
     let _ = conn.disconnect().await;
     for (task, position) in behind {

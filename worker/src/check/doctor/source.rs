@@ -14,7 +14,7 @@ use super::{
     tables,
 };
 use crate::{
-    check::{Items, OTHER_CONNECTIONS, at_source, source},
+    check::{Items, OTHER_CONNECTIONS, at_source, dump_lock, source},
     failure::Failure,
     source::SourceIdentity,
 };
@@ -30,7 +30,7 @@ pub async fn examine(
         let (mut items, subtask) = (Items::default(), task.map(|(_, subtask)| subtask));
         conn = source::check(config, subtask, &mut items).await.map(|(conn, _)| conn);
         // The snapshot is taken, or none will be.
-        items.list_mut().retain(|item| item.name != "dump_lock");
+        items.list_mut().retain(|item| item.name != dump_lock::ITEM);
         found.add_items(items, subtask);
         if conn.is_none() {
             break;

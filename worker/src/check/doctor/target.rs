@@ -11,6 +11,7 @@ use mysql_async::Conn;
 use super::{findings::Findings, server::Server};
 use crate::{
     check::{Items, at_target, target},
+    connection::is_missing_object,
     failure::{Failure, from_mysql},
 };
 
@@ -56,8 +57,9 @@ async fn stored_position(subtask: &SubtaskConfig, conn: &mut Conn) -> Result<Opt
             pos: pos.unwrap_or(4),
             gtid: given(gtid),
         })),
-        // No such table or schema; or no privilege, which is a finding of its own.
-        Err(mysql_async::Error::Server(e)) if matches!(e.code, 1146 | 1049 | 1142 | 1044) => Ok(None),
+        Err(e) if is_missing_object(&e) => Ok(None),
+        // A missing privilege is reported as a separate finding.
+        Err(mysql_async::Error::Server(e)) if matches!(e.code, 1142 | 1044) => Ok(None),
         Err(e) => Err(from_mysql(&e, Scope::Downstream, "fail to read the checkpoint")),
     }
 }
