@@ -1,4 +1,4 @@
-//! What the leader wants of one subtask.
+//! The desired state of a subtask, as the leader assigns it.
 use std::sync::Arc;
 
 use dm_proto::{
@@ -16,20 +16,21 @@ pub struct Desired {
     pub stage: Stage,
     pub meta: MetaStage,
     pub adopt_meta: bool,
-    /// The cluster whose rows become ours; empty = none.
+    /// The id of the cluster whose meta rows this cluster adopts, or empty.
     pub adopts: String,
     pub resume_serial: u64,
-    /// The meta tables of an earlier life are dropped first.
+    /// Whether to drop the meta tables of a previous task with this name before starting.
     pub remove_meta: bool,
-    /// Overrides every other start point; empty = none.
+    /// The value of `--start-time`, or empty. It overrides every other start position.
     pub start_time: String,
-    /// Pending error operators; an attempt looks at them as they come and go.
+    /// The pending binlog operators. Changes take effect in a running attempt.
     pub operators: Arc<[ErrorOperator]>,
-    /// How fast a full load may write, where a person has said it; an attempt looks at it all the time.
+    /// The rate limit of the full load, if the operator has set one. Changes take effect in a running
+    /// attempt.
     pub load_limit: Option<LoadLimit>,
-    /// What the masters know and say of merged tables; an attempt that stands at a DDL waits for it.
+    /// The masters' decisions about merged tables. An attempt that is blocked at a shard DDL waits for them.
     pub shards: Option<Arc<ShardOrder>>,
-    /// In place of what the task's file says of its validation; an attempt looks at it all the time.
+    /// Overrides the validation settings of the task file. Changes take effect in a running attempt.
     pub validation: Option<Validation>,
 }
 
@@ -54,12 +55,14 @@ impl Desired {
         }
     }
 
-    /// Whether the task resumes by itself after an error that stays: `check-enable` of the source's `checker`.
+    /// Returns whether the task resumes automatically after a persistent error (`check-enable` in the
+    /// source's `checker` section).
     pub fn resumes(&self) -> bool {
         SourceConfig::parse(&self.source_config).map_or(true, |source| source.checker.enable)
     }
 
-    /// An attempt goes on as long as all this stays the same; the rest is observed by it while it runs.
+    /// Returns whether a running attempt can continue when the desired state changes to `other`. A new epoch
+    /// or configuration needs a new attempt.
     pub fn same_run(&self, other: &Self) -> bool {
         self.epoch == other.epoch
             && self.task_revision == other.task_revision

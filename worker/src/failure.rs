@@ -1,4 +1,4 @@
-//! Why a unit stopped: DM's error plus what the runtime does about it.
+//! The worker's error type: an error in DM's form, together with a retry policy.
 use std::fmt;
 
 use dm_dial::{Outcome, outcome};
@@ -7,30 +7,35 @@ use dm_proto::{
     worker::StopPoint,
 };
 
-/// What happens next, decided where the error is understood.
+/// How the worker reacts to a failure. The code that creates the failure chooses the policy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
-    /// A new attempt after a pause; N identical ones in a row stop the trying.
+    /// Retry after a delay, and give up after several consecutive identical failures.
     Retry,
-    /// The other side isn't there: new attempts for ever, at a growing pause, shown as paused after a while.
+    /// A server is unavailable. Retry without limit and with backoff. After a while the task is shown as
+    /// paused.
     Unreachable,
-    /// Someone has to change something and resume.
+    /// The operator must fix the cause and resume the task.
     Person,
-    /// The target knows a higher epoch: only a new binding may go on.
+    /// The target has recorded this higher epoch. Only a new assignment of the source can resume the subtask.
     Fenced(u64),
-    /// The source ended our stream since another client came with our identity: go on only once a leader has
-    /// confirmed the binding, else two workers end each other's streams for ever.
+    /// The source closed the binlog stream because another client connected with the same server id. Resume
+    /// only after a leader has confirmed the assignment. Otherwise two workers would disconnect each other
+    /// forever.
     Kicked,
 }
 
-/// One classified error.
+/// An error together with its retry policy.
+///
+/// The message says what failed on which object, the cause is the server's own error, and the workaround says
+/// what to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     pub error: Error,
     pub next: Next,
-    /// The transaction that it is about, where there is one.
+    /// The binlog position of the transaction that caused the failure, if there is one.
     pub at: Option<StopPoint>,
-    /// The cluster that the target belongs to, where it is another one.
+    /// The id of the other cluster, if that cluster owns the task on the target.
     pub owner: Option<String>,
     /// Whether the workaround tells the operator to empty the target tables and copy them again.
     pub advises_reload: bool,
@@ -47,17 +52,19 @@ const RELOAD_CODES: [Code; 6] = [
 ];
 
 impl Failure {
-    /// The table's view of `code` decides what happens next.
+    /// Creates a failure with the default scope, workaround and retry policy of `code`.
     pub fn new(code: Code, message: impl Into<String>) -> Self {
         Error::new(code, message).into()
     }
 
+    /// Sets the underlying error, which is usually the server's own text.
     #[must_use]
     pub fn cause(mut self, cause: impl fmt::Display) -> Self {
         self.error = self.error.with_cause(cause);
         self
     }
 
+    /// Sets where the failure occurred: on the source, on the target or internally.
     #[must_use]
     pub fn scope(mut self, scope: Scope) -> Self {
         self.error = self.error.with_scope(scope);
@@ -86,42 +93,43 @@ impl Failure {
         self
     }
 
-    /// Names the transaction that it is about.
+    /// Sets the binlog position of the transaction that caused the failure.
     #[must_use]
     pub fn at(mut self, at: StopPoint) -> Self {
         self.at = Some(at);
         self
     }
 
-    /// Something in this program that must never be.
+    /// Creates a failure for a violated invariant, which is a bug in this program.
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(Code::Internal, message)
     }
 
-    /// Overrides the table's verdict.
+    /// Overrides the default retry policy of the error code.
     #[must_use]
-    pub fn next(mut self, next: Next) -> Self {
-        self.next = next;
-        self.error = self.error.with_verdict(match next {
+    pub fn next(mut self, policy: Next) -> Self {
+        self.next = policy;
+        self.error = self.error.with_verdict(match policy {
             Next::Person => Verdict::NeedsPerson,
             Next::Retry | Next::Unreachable | Next::Fenced(_) | Next::Kicked => Verdict::Retryable,
         });
         self
     }
 
-    /// Says that nobody has to resume: it is tried again and again.
+    /// Appends to the workaround that the task retries automatically and need not be resumed.
     #[must_use]
     pub fn waits(mut self) -> Self {
         let advice = self.error.workaround.trim_end();
-        let blank = if advice.is_empty() { "" } else { " " };
+        let separator = if advice.is_empty() { "" } else { " " };
         let text = format!(
-            "{advice}{blank}The task tries again every few seconds, and goes on by itself once this has passed."
+            "{advice}{separator}The task retries every few seconds, and resumes automatically when the \
+             problem is resolved."
         );
         self.error = self.error.with_workaround(text);
         self
     }
 
-    /// Puts what was being done before the message.
+    /// Prefixes the message with `context` and a colon.
     #[must_use]
     pub fn context(mut self, context: impl fmt::Display) -> Self {
         self.error = self.error.annotate(context);
@@ -136,7 +144,8 @@ impl Failure {
         }
     }
 
-    /// Two failures that are the same for the count of identical ones in a row.
+    /// Returns whether two failures have the same code, message and cause. Retries stop after several such
+    /// failures in a row.
     pub fn same_as(&self, other: &Self) -> bool {
         self.error.code == other.error.code
             && self.error.message == other.error.message
@@ -165,7 +174,7 @@ impl fmt::Display for Failure {
 
 impl std::error::Error for Failure {}
 
-/// The text of a database error as DM shows it: `Error 1049 (42000): Unknown database 'x'`.
+/// Formats a database error as DM does: `Error 1049 (42000): Unknown database 'x'`.
 pub fn mysql_text(error: &mysql_async::Error) -> String {
     match error {
         mysql_async::Error::Server(e) => format!("Error {} ({}): {}", e.code, e.state, e.message),
@@ -173,29 +182,31 @@ pub fn mysql_text(error: &mysql_async::Error) -> String {
     }
 }
 
-/// What may help an account that is refused: by the server's error alone a missing certificate looks like a wrong password.
+/// Returns the workaround if the MySQL error number means a rejected login. The server reports a missing
+/// client certificate with the same error as a wrong password.
 fn login_workaround(code: u16) -> Option<&'static str> {
     match code {
         1045 => Some(
-            "Please check user and password. A server that takes no connections in clear, or an account with REQUIRE SSL, wants a \
-             `security` block; one with REQUIRE X509, ISSUER or SUBJECT also `ssl-cert` and `ssl-key` in it.",
+            "Check the user name and the password. If the server requires TLS or the account has REQUIRE \
+             SSL, add a `security` block. If the account has REQUIRE X509, ISSUER or SUBJECT, also set \
+             `ssl-cert` and `ssl-key` in that block.",
         ),
-        NO_CLEAR_TEXT => {
-            Some("Please add a `security` block with `ssl-ca`: the server takes no connections in clear.")
-        }
+        NO_CLEAR_TEXT => Some("The server requires TLS. Add a `security` block with `ssl-ca`."),
         _ => None,
     }
 }
 
-/// MySQL's answer with `require_secure_transport`; MariaDB has 1045 for it.
+/// MySQL's error for a plaintext connection under `require_secure_transport`. MariaDB returns 1045 instead.
 pub const NO_CLEAR_TEXT: u16 = 3159;
 
-/// Classifies an error of an ordinary SQL connection; `doing` says what was tried.
-pub fn from_mysql(error: &mysql_async::Error, scope: Scope, doing: impl Into<String>) -> Failure {
+/// Converts a driver error into a failure, and chooses the error code and the retry policy. `message` says
+/// what failed, and `scope` on which server.
+pub fn from_mysql(error: &mysql_async::Error, scope: Scope, message: impl Into<String>) -> Failure {
     let (code, next) = match error {
         mysql_async::Error::Server(e) => match e.code {
             1044 | 1045 | NO_CLEAR_TEXT => (Code::DatabaseOpen, Next::Person),
-            // Unknown database or table, syntax, privilege, variable: the same again will fail the same way.
+            // A retry cannot fix a missing database or table, a syntax error, a missing privilege or an
+            // invalid variable.
             1049 | 1064 | 1142 | 1146 | 1193 | 1227 | 1231 => (Code::DatabaseQuery, Next::Person),
             code if outcome(code, &error.to_string()) != Outcome::Final => {
                 (Code::DatabaseQuery, Next::Unreachable)
@@ -205,7 +216,7 @@ pub fn from_mysql(error: &mysql_async::Error, scope: Scope, doing: impl Into<Str
         mysql_async::Error::Io(_) | mysql_async::Error::Driver(_) => (Code::DatabaseOpen, Next::Unreachable),
         _ => (Code::DatabaseOpen, Next::Person),
     };
-    let failure = Failure::new(code, doing).scope(scope).cause(mysql_text(error)).next(next);
+    let failure = Failure::new(code, message).scope(scope).cause(mysql_text(error)).next(next);
     match error {
         mysql_async::Error::Server(e) => match login_workaround(e.code) {
             Some(text) => failure.workaround(text),

@@ -1,4 +1,4 @@
-//! `dm-worker`: parses, loads the configuration, starts logging, runs.
+//! The entry point of `dm-worker`.
 use std::process::ExitCode;
 
 use anyhow::Context;
@@ -16,13 +16,15 @@ fn main() -> ExitCode {
     match start(&args) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(error = %format!("{error:#}"), "dm-worker ends");
+            tracing::error!(error = %format!("{error:#}"), "dm-worker is exiting with an error");
             eprintln!("dm-worker: {error:#}");
             ExitCode::FAILURE
         }
     }
 }
 
+/// Loads the configuration, starts logging and runs the worker until it shuts down. Returns early for flags
+/// that only print or check something.
 fn start(args: &Args) -> anyhow::Result<()> {
     if let Some(manual) = &args.manual {
         return Ok(manual.write(Args::command())?);
@@ -34,7 +36,7 @@ fn start(args: &Args) -> anyhow::Result<()> {
     let settings = args.settings()?;
     if args.check_config {
         Security::of_node(settings.tls.as_ref())?.with_join_token(settings.join_token.as_ref())?;
-        println!("the configuration of dm-worker {} can be used", settings.name);
+        println!("the configuration of dm-worker {} is valid", settings.name);
         return Ok(());
     }
     if args.print_config {
@@ -44,16 +46,16 @@ fn start(args: &Args) -> anyhow::Result<()> {
     let bounded = bound_driver_memory();
     let quiet = "h2=warn,hyper=warn,tower=warn,mysql_async=warn";
     dm_process::start_log(&settings.log, &format!("{},{quiet}", settings.log.level))
-        .context("the log can't be written")?;
+        .context("cannot open the log")?;
     if !settings.without_effect.is_empty() {
-        let text = "these settings of DM change nothing here: `lease-ttl` of the masters decides";
+        let text = "these DM settings have no effect; set `lease-ttl` on the masters instead";
         tracing::warn!(settings = ?settings.without_effect, "{text}");
     }
     if settings.data_dir_is_empty {
         dm_process::warn_of_empty_data_dir(&settings.data_dir);
     }
     if let Err(error) = bounded {
-        tracing::warn!(%error, "this program can't be started again with MYSQL_ASYNC_BUFFER_SIZE_CAP set: it may take more memory");
+        tracing::warn!(%error, "cannot re-execute dm-worker with MYSQL_ASYNC_BUFFER_SIZE_CAP set; memory usage may be higher");
     }
     dm_process::raise_open_files_limit();
     #[cfg(feature = "test-switches")]
@@ -61,7 +63,8 @@ fn start(args: &Args) -> anyhow::Result<()> {
     let stop = dm_process::stop_on_signal(LAST_RESORT, || std::process::exit(1))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let result = runtime.block_on(run(settings, stop));
-    // A thread that hangs, on a disk or on a name server, must not keep the process: what has to be waited for has been.
+    // The graceful shutdown is complete. A thread that is blocked on a disk or on DNS must not prevent the
+    // exit.
     runtime.shutdown_background();
     result
 }

@@ -25,9 +25,9 @@ pub struct Grants {
     account: String,
     version: String,
     global: Privileges,
-    /// By database name pattern.
+    /// The database-level privileges, by database name pattern.
     databases: Vec<(String, Privileges)>,
-    /// Column grants are not included.
+    /// The table-level privileges. Column grants are not included.
     tables: Vec<(TableName, Privileges)>,
     /// Partial revokes of global privileges, by database name.
     revoked: Vec<(String, Privileges)>,
@@ -38,6 +38,7 @@ pub struct Grants {
 }
 
 impl Grants {
+    /// Queries the privileges of the connected account.
     pub async fn read(conn: &mut impl Ask) -> mysql_async::Result<Self> {
         // A line may contain a password hash, which is not always valid UTF-8.
         let lines: Vec<Vec<u8>> = conn.rows("SHOW GRANTS".to_owned()).await?;
@@ -55,6 +56,7 @@ impl Grants {
         Ok(grants)
     }
 
+    /// Parses the output lines of `SHOW GRANTS`.
     pub fn parse<'a>(lines: impl Iterator<Item = &'a str>) -> Self {
         let mut grants = Self::default();
         // A line that does not parse grants nothing, which errs on the side of "cannot see".
@@ -64,6 +66,7 @@ impl Grants {
         grants
     }
 
+    /// Records the privileges of one GRANT or REVOKE line.
     fn add(&mut self, tokens: &[Token<'_>]) {
         let Some((verb, rest)) = tokens.split_first() else { return };
         let Some(on) = rest.iter().position(|token| token.is_word("ON")) else {
@@ -97,24 +100,24 @@ impl Grants {
         }
     }
 
-    /// The account as a GRANT statement names it.
+    /// Returns the account as a GRANT statement names it: `'user'@'host'`.
     pub fn account(&self) -> &str {
         &self.account
     }
 
-    /// Whether one of these privileges is granted on `*.*`.
+    /// Returns whether one of these privileges is granted on `*.*`.
     pub fn global(&self, names: &[&str]) -> bool {
         includes(&self.global, names)
     }
 
-    /// Whether one of these privileges is granted globally, or on any database or table.
+    /// Returns whether one of these privileges is granted globally, or on any database or table.
     pub fn somewhere(&self, names: &[&str]) -> bool {
         self.global(names)
             || self.databases.iter().any(|(_, privileges)| includes(privileges, names))
             || self.tables.iter().any(|(_, privileges)| includes(privileges, names))
     }
 
-    /// Whether one of these privileges applies to everything in a database.
+    /// Returns whether one of these privileges applies to everything in a database.
     pub fn on_schema(&self, schema: &str, names: &[&str]) -> bool {
         let is_revoked = |name: &str| {
             self.revoked
@@ -137,7 +140,7 @@ impl Grants {
         })
     }
 
-    /// Whether one of these privileges applies to all columns of a table.
+    /// Returns whether one of these privileges applies to all columns of a table.
     pub fn on_table(&self, table: &TableName, names: &[&str]) -> bool {
         self.on_schema(&table.schema, names)
             || self.tables.iter().any(|(name, privileges)| {
@@ -147,7 +150,7 @@ impl Grants {
             })
     }
 
-    /// Whether the account can read all columns of a table that a filter names.
+    /// Returns whether the account can read all columns of a table that a filter names.
     pub fn can_select(&self, table: &TableName, case_sensitive: bool) -> bool {
         let lower = |name: &TableName| name.quoted().to_lowercase();
         let spellings = self
@@ -158,7 +161,7 @@ impl Grants {
         spellings.chain([table]).any(|name| self.on_table(name, &["SELECT"]))
     }
 
-    /// Whether `information_schema.TRIGGERS` lists the triggers of a table, or of every table of a database.
+    /// Returns whether `information_schema.TRIGGERS` lists the triggers of a table, or of every table of a database.
     pub fn sees_triggers(&self, object: &TableName) -> bool {
         let names: &[&str] = match self.version.contains("MariaDB") {
             true => &["TRIGGER", "INSERT", "UPDATE", "DELETE"],
@@ -167,33 +170,34 @@ impl Grants {
         self.is_tidb() || self.on_table(object, names)
     }
 
-    /// Whether `information_schema.EVENTS` lists the events of a database.
+    /// Returns whether `information_schema.EVENTS` lists the events of a database.
     pub fn sees_events(&self, schema: &str) -> bool {
         self.is_tidb() || self.on_schema(schema, &["EVENT"])
     }
 
-    /// Whether `information_schema.ROUTINES` lists the stored routines of a database.
+    /// Returns whether `information_schema.ROUTINES` lists the stored routines of a database.
     pub fn sees_routines(&self, schema: &str) -> bool {
         self.is_tidb()
             || self.global(&["SELECT", "SHOW_ROUTINE"])
             || self.on_schema(schema, &["EXECUTE", "ALTER ROUTINE", "CREATE ROUTINE"])
     }
 
-    /// TiDB has no triggers, events or stored routines.
+    /// Returns whether the server is TiDB, which has no triggers, events or stored routines.
     pub fn is_tidb(&self) -> bool {
         self.version.contains("TiDB")
     }
 
-    /// The databases from which a global privilege is revoked.
+    /// Returns the databases on which a global privilege is partially revoked.
     pub fn revoked_schemas(&self) -> impl Iterator<Item = &str> {
         self.revoked.iter().map(|(schema, _)| schema.as_str())
     }
 
-    /// Whether the account has roles.
+    /// Returns whether the account has roles.
     pub fn roles(&self) -> bool {
         self.roles
     }
 
+    /// Compares two database or table names with the server's case sensitivity.
     fn same(&self, a: &str, b: &str) -> bool {
         a == b || (self.folds_names && a.to_lowercase() == b.to_lowercase())
     }
@@ -254,7 +258,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_servers_forms_are_understood() {
+    fn parses_mysql_and_mariadb_grants() {
         let grants = Grants::parse(
             [
                 "GRANT REPLICATION SLAVE, BINLOG MONITOR ON *.* TO `u`@`%` IDENTIFIED BY PASSWORD '*X'",

@@ -1,27 +1,28 @@
-//! A simulation's place for the two things that only a real database can do: to say who the source is, and to stream
-//! its binlog. Everything around them (sessions, assignments, subtasks, the target protocol) is the product's own.
+//! Hooks through which the simulation replaces the two things that need a real source: reading its identity,
+//! and streaming its binlog. Sessions, assignments, subtasks and the target protocol run the production code.
 use std::sync::{OnceLock, atomic::Ordering};
 
 use crate::{context::OBEY_STALE_LEADERS, source::SourceIdentity, unit::Unit};
 
-/// What a simulation provides.
+/// The simulation's replacements for a real source.
 #[derive(Clone, Copy)]
 pub struct Upstream {
-    /// Variables of the server behind the source with this id.
+    /// Returns the identity of the source with the given id.
     pub identity: fn(&str) -> SourceIdentity,
-    /// What stands for the sync unit.
+    /// Creates the unit that replaces the sync unit.
     pub unit: fn() -> Box<dyn Unit>,
 }
 
 static UPSTREAM: OnceLock<Upstream> = OnceLock::new();
 
-/// From now on the sources of this process are simulated.
+/// Replaces all sources of this process with simulated sources.
 pub fn install(upstream: Upstream) {
-    // A process simulates one world: the first stays.
+    // A process runs one simulation, so later calls are ignored.
     let _ = UPSTREAM.set(upstream);
 }
 
-/// Breaks a promise, to prove that the simulation notices: a leader of an earlier term is obeyed.
+/// Makes workers accept orders from a leader of an earlier term. This negative control shows that the
+/// simulation detects the fault.
 pub fn obey_stale_leaders() {
     OBEY_STALE_LEADERS.store(true, Ordering::Relaxed);
 }

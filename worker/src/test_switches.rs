@@ -1,8 +1,8 @@
-//! Test-only switches of a worker built with the feature `test-switches`; no other build has this file.
+//! Switches for tests. Only builds with the feature `test-switches` contain this module.
 //!
-//! `RAFT_DM_BROKEN=no_epoch,no_kill,...` breaks promises of the target protocol ([`dm_target::Broken`]), to prove that
-//! the checkers notice. `RAFT_DM_HOLD_DIR=DIR` holds the process at failpoints that the files `DIR/WORKER/PLACE` arm, see
-//! [`dm_failpoints::hold_in`].
+//! `RAFT_DM_BROKEN=no_epoch,no_kill,...` disables guarantees of the target protocol ([`dm_target::Broken`]),
+//! to show that the checkers detect the faults. `RAFT_DM_HOLD_DIR=DIR` blocks the process at the failpoints
+//! that the files `DIR/WORKER/FAILPOINT` enable; see [`dm_failpoints::hold_in`].
 use std::{
     path::PathBuf,
     sync::{
@@ -20,7 +20,8 @@ static TOKENS: OnceLock<BrokenTokens> = OnceLock::new();
 static RESET_UNSEEN: AtomicBool = AtomicBool::new(false);
 static PARTIAL_REPLAYED: AtomicBool = AtomicBool::new(false);
 
-/// Reads the environment; an unknown switch is an error, or a test would prove nothing.
+/// Enables the test switches that the environment names. An unknown switch is an error, because a misspelt
+/// switch would make a test meaningless.
 pub fn install(worker: &str) -> anyhow::Result<()> {
     let broken = parse(&std::env::var("RAFT_DM_BROKEN").unwrap_or_default())?;
     let dir = std::env::var_os("RAFT_DM_HOLD_DIR").map(|dir| PathBuf::from(dir).join(worker));
@@ -30,17 +31,18 @@ pub fn install(worker: &str) -> anyhow::Result<()> {
     dm_failpoints::hold_in(&dir).map_err(|error| anyhow!(error))
 }
 
-/// The promises that are broken.
+/// Returns the guarantees of the target protocol that `RAFT_DM_BROKEN` disables.
 pub fn broken() -> Broken {
     BROKEN.get().copied().unwrap_or_default()
 }
 
-/// A source that was reset or restored is followed as if nothing had happened.
+/// Returns whether a test switch disables the detection of a source that was reset or restored.
 pub fn reset_unseen() -> bool {
     RESET_UNSEEN.load(Ordering::Relaxed)
 }
 
-/// Equal keys of a table may get different tokens; images that leave columns out may be written again.
+/// Injects the enabled faults into a row writer: different conflict tokens for equal keys, and replay of
+/// partial row images.
 pub fn break_writer(writer: &mut RowWriter) {
     if let Some(broken) = TOKENS.get() {
         writer.break_tokens(*broken);
@@ -50,6 +52,8 @@ pub fn break_writer(writer: &mut RowWriter) {
     }
 }
 
+/// Parses a comma-separated list of switches. Returns the switches of the target protocol, and enables the
+/// others directly.
 fn parse(names: &str) -> anyhow::Result<Broken> {
     let mut broken = Broken::default();
     for name in names.split(',').map(str::trim).filter(|n| !n.is_empty()) {

@@ -7,7 +7,7 @@ use mysql_async::Conn;
 use super::{definition_from_result, show_create_table_sql};
 use crate::connection::{Ask, NO_SUCH_TABLE};
 
-const FOREIGN_KEYS: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
+const FOREIGN_KEYS_SQL: &str = "SELECT CONSTRAINT_SCHEMA, TABLE_NAME, UNIQUE_CONSTRAINT_SCHEMA, REFERENCED_TABLE_NAME, \
      NOT (DELETE_RULE IN ('RESTRICT', 'NO ACTION') AND UPDATE_RULE IN ('RESTRICT', 'NO ACTION')) \
      FROM information_schema.REFERENTIAL_CONSTRAINTS";
 
@@ -23,7 +23,7 @@ const REFERENCES: &str = "SELECT DISTINCT TABLE_SCHEMA, TABLE_NAME, REFERENCED_T
 pub async fn list_referential_constraints(
     server: &mut impl Ask,
 ) -> mysql_async::Result<Vec<(TableName, TableName, bool)>> {
-    let rows: Vec<(String, String, String, String, bool)> = server.rows(FOREIGN_KEYS.to_owned()).await?;
+    let rows: Vec<(String, String, String, String, bool)> = server.rows(FOREIGN_KEYS_SQL.to_owned()).await?;
     let keys = rows.into_iter().map(|(schema, table, parent_schema, parent_table, cascades)| {
         (TableName::new(schema, table), TableName::new(parent_schema, parent_table), cascades)
     });
@@ -42,7 +42,8 @@ pub enum ReferentialAction {
 }
 
 impl ReferentialAction {
-    /// InnoDB treats SET DEFAULT as RESTRICT.
+    /// Parses an `UPDATE_RULE` or `DELETE_RULE` of `information_schema`. InnoDB treats SET DEFAULT as
+    /// RESTRICT.
     fn of(rule: &str) -> Self {
         match rule {
             "CASCADE" => Self::Cascade,
@@ -73,13 +74,14 @@ pub struct ForeignKeyRules {
 }
 
 impl ForeignKeyRules {
-    /// Whether an action changes the child's rows.
+    /// Returns whether an update or a delete of the parent row changes child rows.
     pub fn cascades(&self) -> bool {
         self.on_update != ReferentialAction::Restrict || self.on_delete != ReferentialAction::Restrict
     }
 }
 
-/// Returns the foreign keys of every table that the account can read.
+/// Lists the foreign keys of every table that the account can read, as (child, parent, whether a referential
+/// action changes the child's rows).
 pub async fn foreign_keys(conn: &mut Conn) -> mysql_async::Result<Vec<(TableName, TableName, bool)>> {
     let keys = key_rules(conn).await?;
     Ok(keys.iter().map(|key| (key.child.clone(), key.parent.clone(), key.cascades())).collect())
@@ -140,7 +142,8 @@ pub async fn key_rules(conn: &mut Conn) -> mysql_async::Result<Vec<ForeignKeyRul
     Ok(keys)
 }
 
-/// Returns `None` for a table that was dropped, that the account may read only in part, or whose text does not parse.
+/// Reads and parses the definition of each table. An entry is `None` if the table was dropped, if the account
+/// may read only some of its columns, or if its definition does not parse.
 async fn read_definitions(
     conn: &mut Conn,
     names: &[&TableName],

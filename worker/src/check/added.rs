@@ -1,4 +1,4 @@
-//! Pre-check of the tables that a task takes in which has run by other rules.
+//! Pre-check of the tables that changed rules add to a task that has already run.
 use std::time::Duration;
 
 use dm_dial::Query as _;
@@ -12,18 +12,18 @@ use mysql_async::Conn;
 
 use super::Items;
 use crate::{
-    checkpoint::followed::Former,
     connection::is_missing_object,
     failure::{Failure, from_mysql},
     rules::stored::rules_text,
-    unit::added::{ADDED_TABLES, GoesOn, Verdict},
+    unit::added::{ADDED_TABLES, Former, GoesOn, Verdict},
 };
 
-/// The binlog that the task has still to read is looked through for so long; a slow link must not use up the deadline of the
-/// whole check.
+/// Limits the scan of the binlog that the task has not applied yet, so that a slow link does not use up the
+/// timeout of the entire pre-check.
 const LONGEST: Duration = Duration::from_secs(8);
 
-/// Says nothing of a task that has not begun to follow the binlog.
+/// Reports whether the task can resume with the tables that its changed rules add. Reports nothing if the
+/// task has no checkpoint.
 pub async fn check(
     source: &SourceConfig,
     subtask: &SubtaskConfig,
@@ -42,19 +42,26 @@ pub async fn check(
         Ok(Ok(Verdict::GoOn)) => items.pass(ADDED_TABLES),
         Ok(Ok(Verdict::Load(tables))) => items.warn(
             ADDED_TABLES,
-            format!("the task loads the tables that its rules add, and changes of its other tables wait meanwhile: {tables}"),
-            "Please give them a task of their own if the other tables must not fall behind for so long.",
+            format!(
+                "the task will load the tables that its new rules add, and replication of its other tables \
+             waits until then: {tables}"
+            ),
+            "If the other tables must not lag for that long, migrate the added tables with a separate task.",
         ),
         Ok(Ok(Verdict::Refuse(failure)) | Err(failure)) => items.fail(ADDED_TABLES, &failure),
         Err(_) => items.warn(
             ADDED_TABLES,
-            format!("the task's rules add tables, and the source's binlog could not be looked through within {LONGEST:?}: the task will say whether they come whole"),
-            "Please look at `query-status` after the start.",
+            format!(
+                "cannot tell whether the tables that the new rules add will be complete: the scan of the \
+             source's binlog timed out after {LONGEST:?}"
+            ),
+            "The task repeats this check when it starts. Run `query-status` to see the result.",
         ),
     }
 }
 
-/// What is applied, and by which rules it was chosen.
+/// Reads the executed set and the rules of the task's previous run from the target. Returns `None` if there
+/// is no checkpoint.
 async fn read(subtask: &SubtaskConfig, target: &mut Conn) -> Result<Option<(ExecutedSet, Former)>, Failure> {
     let id = quote_string(&subtask.source_id);
     let table = |suffix: &str| {
@@ -82,20 +89,25 @@ async fn read(subtask: &SubtaskConfig, target: &mut Conn) -> Result<Option<(Exec
         dm_target::RULES_ROW
     );
     let rules: Vec<u8> = first(target, rules).await?.unwrap_or_default();
-    let note = format!("SELECT bounds FROM {} WHERE source_id = {id} AND chunk < 0", table("load"));
-    let note: Vec<u8> = first(target, note).await?.unwrap_or_default();
-    let former = Former::read(&rules_text(subtask), &rules, &note, &schemas, &executed)?;
-    let executed = ExecutedSet::parse(&executed)
-        .map_err(|e| Failure::new(Code::CheckpointBroken, "the checkpoint can't be read").cause(e))?;
+    let manifest = format!("SELECT bounds FROM {} WHERE source_id = {id} AND chunk < 0", table("load"));
+    let manifest: Vec<u8> = first(target, manifest).await?.unwrap_or_default();
+    let former = Former::read(&rules_text(subtask), &rules, &manifest, &schemas, &executed)?;
+    let executed = ExecutedSet::parse(&executed).map_err(|e| {
+        Failure::new(Code::CheckpointBroken, "cannot parse the executed set in the task's checkpoint")
+            .cause(e)
+    })?;
     Ok(Some((executed, former)))
 }
 
+/// Returns the first row of a query on a meta table, or `None` if the row or the table does not exist.
 async fn first<T>(target: &mut Conn, sql: String) -> Result<Option<T>, Failure>
 where
     T: mysql_async::prelude::FromRow + Send + 'static,
 {
     match target.query_first(sql).await {
         Err(e) if is_missing_object(&e) => Ok(None),
-        other => other.map_err(|e| from_mysql(&e, Scope::Downstream, "fail to read the task's checkpoint")),
+        other => other.map_err(|e| {
+            from_mysql(&e, Scope::Downstream, "cannot read the task's checkpoint on the target")
+        }),
     }
 }

@@ -12,11 +12,11 @@ use crate::{
 
 const ITEM: &str = "binlog_db";
 
-/// Every migrated schema has to be in the binlog.
+/// Checks that `binlog-do-db` and `binlog-ignore-db` on the source exclude none of the migrated databases.
 pub async fn check(source: &mut Conn, schemas: BTreeSet<&str>, items: &mut Items) {
     let end = match binlog_end(source).await {
         Ok(Some(end)) => end,
-        // That is an item of its own.
+        // A separate item reports a disabled binlog.
         Ok(None) => return,
         Err(failure) => return items.fail(ITEM, &failure),
     };
@@ -25,19 +25,26 @@ pub async fn check(source: &mut Conn, schemas: BTreeSet<&str>, items: &mut Items
         let schemas = missing.join("`, `");
         Failure::new(
             Code::CheckFailed,
-            format!("the source writes no changes of `{schemas}` into its binlog (binlog-do-db, binlog-ignore-db)"),
+            format!(
+                "the source does not write changes of `{schemas}` to its binlog because of binlog-do-db or \
+             binlog-ignore-db"
+            ),
         )
         .scope(Scope::Upstream)
-        .workaround("Please take these settings out of the source's configuration and restart it, or exclude the schemas with block-allow-list.")
+        .workaround(
+            "Remove these options from the configuration of the source server and restart it, or exclude the \
+         databases with block-allow-list.",
+        )
     });
 }
 
-/// As the server decides: the list of the wanted comes first, and then the other one does not count.
-fn logged(end: &BinlogEnd, schema: &str) -> bool {
-    let holds = |list: &str| list.split(',').any(|name| name == schema);
-    match end.do_db.is_empty() {
-        true => !holds(&end.ignore_db),
-        false => holds(&end.do_db),
+/// Returns whether the source logs changes of a database. As on the server, `binlog-ignore-db` has no effect
+/// if `binlog-do-db` is set.
+fn logged(status: &BinlogEnd, schema: &str) -> bool {
+    let is_listed = |list: &str| list.split(',').any(|name| name == schema);
+    match status.do_db.is_empty() {
+        true => !is_listed(&status.ignore_db),
+        false => is_listed(&status.do_db),
     }
 }
 
@@ -46,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_wanted_come_first() {
+    fn do_db_overrides_ignore_db() {
         let end = |do_db: &str, ignore_db: &str| BinlogEnd {
             do_db: do_db.into(),
             ignore_db: ignore_db.into(),

@@ -1,4 +1,4 @@
-//! Whether a task goes on from where it stopped.
+//! Detects whether a task will resume from a checkpoint.
 use dm_dial::Query as _;
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::{TableName, quote_string};
@@ -9,7 +9,7 @@ use crate::{
     failure::{Failure, from_mysql},
 };
 
-/// Whether the target has a checkpoint of this source, ours or one of DM's.
+/// Returns whether the target has a checkpoint for this subtask, written by raft-dm or by DM.
 pub async fn exists(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, Failure> {
     let id = quote_string(&subtask.source_id);
     let conditions = [
@@ -23,7 +23,13 @@ pub async fn exists(subtask: &SubtaskConfig, target: &mut Conn) -> Result<bool, 
             Ok(Some(_)) => return Ok(true),
             Ok(None) => {}
             Err(e) if is_missing_object(&e) => {}
-            Err(e) => return Err(from_mysql(&e, Scope::Downstream, "fail to look for a checkpoint")),
+            Err(e) => {
+                return Err(from_mysql(
+                    &e,
+                    Scope::Downstream,
+                    "cannot read the task's checkpoint on the target",
+                ));
+            }
         }
     }
     Ok(false)

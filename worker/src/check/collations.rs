@@ -1,4 +1,4 @@
-//! Pre-check of the collations that the target does not know: what they become there is said before anything is made.
+//! Pre-check of the source's collations that the target does not support.
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_binlog::Flavor;
@@ -15,10 +15,11 @@ use crate::{
 };
 
 const ITEM: &str = "collations";
-/// With more tables a server takes too long to list all columns, and the defaults have to do.
+/// With more tables, listing all columns takes too long, so only the default collations are checked.
 const MOST_TABLES: usize = 1000;
 
-/// Of these tables of the source, and their databases.
+/// Warns if the load will replace a collation of these source tables, or of their databases, because the
+/// target lacks it.
 pub async fn check(tables: &[&TableName], source: &mut Conn, target: &Profile, items: &mut Items) {
     match replaced(tables, source, target).await {
         Ok(replaced) if replaced.is_empty() => items.pass(ITEM),
@@ -27,14 +28,17 @@ pub async fn check(tables: &[&TableName], source: &mut Conn, target: &Profile, i
                 replaced.iter().map(|(from, to)| format!("{from} becomes {to}")).collect();
             items.warn(
                 ITEM,
-                format!("the target does not know all collations of the source: {}", list.join(", ")),
-                "Other values may be equal, or in another order, there. If that matters, please make the tables at the target by hand before the start, or use a newer server.",
+                format!("the target does not support some collations of the source: {}", list.join(", ")),
+                "Values may compare and sort differently on the target. If that matters, create the \
+                 tables on the target before you start the task, or use a newer target server.",
             );
         }
         Err(failure) => items.fail(ITEM, &failure),
     }
 }
 
+/// Maps each collation that these tables use and the target lacks to its replacement. Omits replacements with
+/// the same comparison rules.
 async fn replaced(
     tables: &[&TableName],
     source: &mut Conn,
@@ -56,7 +60,7 @@ async fn replaced(
         .filter(|(schema, table, _)| concerned(schema, table))
         .map(|(_, _, name)| name)
         .collect();
-    // Which family the source is of does not matter to collations.
+    // The flavour of the source does not affect the translation of collations.
     let dialect = translation::between(Flavor::MySql, target);
     let mut replaced = BTreeMap::new();
     for name in used {

@@ -1,4 +1,4 @@
-//! Pre-checks of the columns: whether the target's can hold what the source's may.
+//! Pre-check that the target's columns can store the values of the source's columns.
 use std::time::Duration;
 
 use dm_binlog::Flavor;
@@ -24,69 +24,76 @@ use crate::{
 };
 
 const ITEM: &str = "target_columns";
-/// Tables that are compared at most; the others are compared at their first row.
+/// The limit of tables to compare. The task compares the remaining tables when their first row arrives.
 const MOST_TABLES: usize = 1000;
-/// After so long no further table is compared: a slow link must not use up the deadline of the whole check.
+/// No further table is compared after this time, so that a slow link does not use up the timeout of the
+/// entire pre-check.
 const LONGEST: Duration = Duration::from_secs(10);
-/// Lines of one message.
 const MOST_LINES: usize = 20;
 
-/// What is at one end.
+/// The flavour and the major and minor version of a server.
 struct Server {
     flavor: Flavor,
     version: Vec<u32>,
 }
 
-/// Compares each table with the one at the target; for one that is not there, says what could not be created. A task
-/// that goes on from its checkpoint may still have to read the statement that made the difference.
+/// Compares the columns of each (source, target) pair of tables. For a target table that does not exist,
+/// reports what the target could not create.
+///
+/// If the task `resumes` from a checkpoint, a mismatch is only a warning, because the unread binlog may
+/// contain the DDL that resolves it.
 pub async fn check(
     subtask: &SubtaskConfig,
-    goes_on: bool,
+    resumes: bool,
     rules: &Rules,
     pairs: &[(TableName, TableName)],
     source: &mut Conn,
     target: (&mut Conn, &Profile),
     items: &mut Items,
 ) {
-    if let Err(failure) = compare(subtask, goes_on, rules, pairs, source, target, items).await {
+    if let Err(failure) = compare(subtask, resumes, rules, pairs, source, target, items).await {
         items.fail(ITEM, &failure);
     }
 }
 
+/// Adds the items for incompatible columns, missing keys and storage engines. Fails if a definition cannot be
+/// read.
 async fn compare(
     subtask: &SubtaskConfig,
-    goes_on: bool,
+    resumes: bool,
     rules: &Rules,
     pairs: &[(TableName, TableName)],
     source: &mut Conn,
     (target, profile): (&mut Conn, &Profile),
     items: &mut Items,
 ) -> Result<(), Failure> {
-    let at = match profile.version.as_str() {
+    let target_version = match profile.version.as_str() {
         "" => Server::look(target, Scope::Downstream).await?,
         version => Server::of(version),
     };
-    let from = Server::look(source, Scope::Upstream).await?.flavor;
+    let source_flavor = Server::look(source, Scope::Upstream).await?.flavor;
     let mut unchecked = Vec::new();
-    let (mut bad, mut lost, mut keyless) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut errors, mut warnings, mut keyless) = (Vec::new(), Vec::new(), Vec::new());
     let mut narrow = Vec::new();
-    let (mut plain, mut counted, mut joined) = (Vec::new(), Vec::new(), Vec::new());
-    let (begun, mut compared) = (Instant::now(), 0);
+    let (mut non_transactional, mut grouped_counters, mut text_foreign_keys) =
+        (Vec::new(), Vec::new(), Vec::new());
+    let (started, mut compared) = (Instant::now(), 0);
     let targets: Vec<&TableName> = pairs.iter().take(MOST_TABLES).map(|(_, to)| to).collect();
-    let there = catalog::query_each_table(target, &targets, show_create_table_sql).await;
-    let there = there.map_err(|e| {
-        from_mysql(&e, Scope::Downstream, "fail to read the definitions of the target's tables")
+    let on_target = catalog::query_each_table(target, &targets, show_create_table_sql).await;
+    let on_target = on_target.map_err(|e| {
+        from_mysql(&e, Scope::Downstream, "cannot read the definitions of the target's tables")
     })?;
-    for ((name, to), there) in pairs.iter().zip(there) {
-        if begun.elapsed() > LONGEST {
+    for ((name, to), on_target) in pairs.iter().zip(on_target) {
+        if started.elapsed() > LONGEST {
             break;
         }
         compared += 1;
         let extracted = rules.extracted(name)?;
         let Some((model, create)) = with_text(source, name, Scope::Upstream).await? else { continue };
-        if let Some(why) = unfit(&model) {
-            let refused = if subtask.task_mode == TaskMode::Incremental { &mut lost } else { &mut bad };
-            refused.push(format!("{name} can't be replicated: {why}"));
+        if let Some(reason) = unfit(&model) {
+            let rejected =
+                if subtask.task_mode == TaskMode::Incremental { &mut warnings } else { &mut errors };
+            rejected.push(format!("table {name} cannot be replicated: {reason}"));
             continue;
         }
         if model.identity_key().is_none() {
@@ -96,32 +103,36 @@ async fn compare(
             unchecked.push(name.to_string());
         }
         if let Some(engine) = model.engine.as_deref().filter(|engine| becomes_innodb(engine)) {
-            plain.push(format!("{name} ({engine})"));
+            non_transactional.push(format!("{name} ({engine})"));
         }
-        if (from, at.flavor) == (Flavor::MySql, Flavor::MariaDb) && refers_by_text(&model) {
-            joined.push(name.to_string());
+        if (source_flavor, target_version.flavor) == (Flavor::MySql, Flavor::MariaDb)
+            && refers_by_text(&model)
+        {
+            text_foreign_keys.push(name.to_string());
         }
-        counted.extend(model.counted_in_groups().map(|column| format!("{column} of {name}")));
-        match definition_from_result(there)
+        grouped_counters.extend(model.counted_in_groups().map(|column| format!("{column} of {name}")));
+        match definition_from_result(on_target)
             .map(|create| parsed(&create, to, Scope::Downstream))
             .transpose()?
         {
             Some(other) => {
                 let other = other.renamed(to.clone());
-                bad.extend(misfits(&model, &other).iter().map(ToString::to_string));
+                errors.extend(misfits(&model, &other).iter().map(ToString::to_string));
                 narrow.extend(narrower(&model, &other).iter().map(ToString::to_string));
-                bad.extend(extract_misfits(&model, &other, &extracted).iter().map(ToString::to_string));
+                errors.extend(extract_misfits(&model, &other, &extracted).iter().map(ToString::to_string));
             }
             None if !extracted.is_empty() => {
-                bad.push(no_extract_target(name, to, &extracted).error.message.clone());
+                errors.push(no_extract_target(name, to, &extracted).error.message.clone());
             }
             None => {
-                // Without a load the table comes from the person, or with a DDL of the binlog.
-                let missing = if subtask.task_mode == TaskMode::Incremental { &mut lost } else { &mut bad };
-                let (refused, ignored) = super::profile::lacking(profile, &model, &create);
-                missing.extend(at.lacks(&model, from, profile).into_iter().chain(refused));
-                lost.extend(ignored);
-                lost.extend(at.shows(&model));
+                // Without a load, either the operator or a DDL statement in the binlog creates the table.
+                let missing =
+                    if subtask.task_mode == TaskMode::Incremental { &mut warnings } else { &mut errors };
+                let (rejected, ignored) = super::profile::lacking(profile, &model, &create);
+                missing
+                    .extend(target_version.lacks(&model, source_flavor, profile).into_iter().chain(rejected));
+                warnings.extend(ignored);
+                warnings.extend(target_version.shows(&model));
             }
         }
     }
@@ -129,15 +140,17 @@ async fn compare(
         items.warn(
             ITEM,
             format!("only {compared} of {} tables were compared", pairs.len()),
-            "Nothing needs to be done: the others are compared at their first row, where the task stops if one does not fit.",
+            "No action is needed. The task compares each remaining table when its first row arrives, and \
+             stops if the table is incompatible.",
         );
     }
     if !keyless.is_empty() {
         let tables = lines(&keyless);
         items.warn(
             "table_keys",
-            format!("tables without a primary key, or a unique one of NOT NULL columns: {tables}"),
-            "Nothing is lost or comes twice, but changes of such a table are applied one after another: please give large ones a key.",
+            format!("tables without a primary key or a unique index on NOT NULL columns: {tables}"),
+            "No rows are lost or duplicated, but changes to these tables are applied serially. Add a \
+             primary key to large tables.",
         );
     }
     if !unchecked.is_empty() {
@@ -148,66 +161,80 @@ async fn compare(
                  worker cannot compare the values with the source's: {}",
                 lines(&unchecked)
             ),
-            "Please add a primary key on the source, or create the tables on the target with ordinary columns in their place.",
+            "Add a primary key on the source, or create the tables on the target with ordinary columns in their place.",
         );
     }
-    if !plain.is_empty() {
+    if !non_transactional.is_empty() {
         items.warn(
             "table_engine",
-            format!("tables without transactions become InnoDB at the target: {}", lines(&plain)),
-            "Nothing needs to be done. While they are copied the source goes on writing to those with a key; to the others it can't \
-             write until their rows are read.",
+            format!(
+                "non-transactional tables become InnoDB tables on the target: {}",
+                lines(&non_transactional)
+            ),
+            "No action is needed. Tables with a key stay writable on the source during the load. Writes \
+             to the other tables block until their rows have been read.",
         );
     }
-    if !joined.is_empty() {
-        items.tell("foreign_keys", format!(
-            "foreign keys on text: {}. MariaDB does not change the character set or collation of their columns, which MySQL does with \
-             foreign_key_checks=0: such a statement stops the task, and says which key to drop at the target",
-            lines(&joined)
-        ));
+    if !text_foreign_keys.is_empty() {
+        items.tell(
+            "foreign_keys",
+            format!(
+                "tables with foreign keys on text columns: {}. MySQL can change the character set or \
+             collation of such columns with foreign_key_checks=0, but MariaDB cannot. Such a statement \
+             stops the task, and the error names the key to drop on the target",
+                lines(&text_foreign_keys)
+            ),
+        );
     }
-    if !counted.is_empty() {
+    if !grouped_counters.is_empty() {
         items.warn(
             "table_engine",
-            format!("AUTO_INCREMENT columns count in groups, which InnoDB does not: {}", lines(&counted)),
-            "All rows keep their values, and the column gets a key of its own at the target. An application that writes there gets other \
-             numbers: please have it set the column itself.",
+            format!(
+                "these AUTO_INCREMENT columns are numbered per group of a composite key, which InnoDB does \
+             not support: {}",
+                lines(&grouped_counters)
+            ),
+            "All rows keep their values, and the column gets its own index on the target. New rows on the \
+             target are numbered differently, so have the application set the column explicitly.",
         );
     }
-    if !lost.is_empty() {
-        items.warn(ITEM, lines(&lost), "Please create the tables at the target by hand where that matters.");
+    if !warnings.is_empty() {
+        items.warn(ITEM, lines(&warnings), "If this matters, create the tables on the target manually.");
     }
-    if bad.is_empty() && !narrow.is_empty() {
+    if errors.is_empty() && !narrow.is_empty() {
         items.warn(
             ITEM,
             lines(&narrow),
-            "Nothing needs to be done while all values fit: the task stops at the first one that does not, and names it. Nothing is cut.",
+            "No action is needed as long as all values fit. Values are never truncated: the task stops at \
+             the first value that does not fit, and reports it.",
         );
         return Ok(());
     }
-    if goes_on && !bad.is_empty() {
+    if resumes && !errors.is_empty() {
         items.warn(
             ITEM,
-            lines(&bad),
-            "Nothing needs to be done where the source was altered while the task stood still: the stream brings the same \
-             change to the target. Otherwise the task stops at the table's first row.",
+            lines(&errors),
+            "No action is needed if the source table was altered while the task was stopped, because the \
+             task will apply the same change. Otherwise the task stops at the first row of the table.",
         );
         return Ok(());
     }
-    items.expect(ITEM, bad.is_empty(), || {
-        Failure::new(Code::CheckFailed, lines(&bad)).scope(Scope::Downstream).workaround(
-            "Please give the columns at the target the types that they have at the source, or wider ones (ALTER TABLE ... MODIFY), or exclude the tables with block-allow-list.",
+    items.expect(ITEM, errors.is_empty(), || {
+        Failure::new(Code::CheckFailed, lines(&errors)).scope(Scope::Downstream).workaround(
+            "Change the columns on the target to the source's types or to wider types (ALTER TABLE ... \
+             MODIFY), or exclude the tables with block-allow-list.",
         )
     });
     Ok(())
 }
 
-/// A column of a foreign key has a character set.
+/// Returns whether a foreign key of the table includes a column with a character set.
 fn refers_by_text(model: &TableModel) -> bool {
     let columns = model.foreign_keys.iter().flat_map(|key| &key.columns);
     columns.filter_map(|name| model.column(name)).any(|column| column.ty.kind.has_charset())
 }
 
+/// Joins entries with semicolons for a message, and replaces the entries beyond the limit with their count.
 fn lines(all: &[String]) -> String {
     let mut text = all.iter().take(MOST_LINES).cloned().collect::<Vec<_>>().join("; ");
     if all.len() > MOST_LINES {
@@ -232,7 +259,8 @@ impl Server {
         }
     }
 
-    /// What of a definition of the other end it can't create.
+    /// Describes the column types and indexes of a source table that this target server cannot create. `from`
+    /// is the flavour of the source.
     fn lacks(&self, model: &TableModel, from: Flavor, profile: &Profile) -> Vec<String> {
         let server = match self.flavor {
             Flavor::MySql => "MySQL",
@@ -249,22 +277,25 @@ impl Server {
         let columns = model.columns.iter().filter(|c| unknown(c.ty.kind)).map(|c| {
             let kind = format!("{:?}", c.ty.kind).to_uppercase();
             format!(
-                "{server} {version} at the target has no type {kind}: column {} of {}",
+                "the target ({server} {version}) does not support type {kind}: column {} of {}",
                 c.name, model.name
             )
         });
-        // A part that is no column is an expression in MySQL, and a period WITHOUT OVERLAPS in MariaDB.
+        // A key part without a column is an expression on MySQL, and a WITHOUT OVERLAPS period on MariaDB.
         let other = |k: &&dm_schema::Key| self.flavor != from && k.parts.iter().any(|p| p.column.is_none());
-        let what = if from == Flavor::MySql { "of expressions" } else { "WITHOUT OVERLAPS" };
+        let what = if from == Flavor::MySql { "on expressions" } else { "WITHOUT OVERLAPS" };
         let keys = model.keys.iter().filter(other).map(|k| {
-            format!("{server} {version} at the target has no keys {what}: key {} of {}", k.name, model.name)
+            format!(
+                "the target ({server} {version}) does not support indexes {what}: index {} of {}",
+                k.name, model.name
+            )
         });
         columns.chain(keys).collect()
     }
 
-    /// What comes out differently, with the same values.
+    /// Describes the invisible columns of a source table that may become visible on this target server.
     fn shows(&self, model: &TableModel) -> Vec<String> {
-        // MySQL writes the word into a comment that MariaDB skips.
+        // MySQL prints INVISIBLE inside a version comment, which MariaDB skips.
         let visible =
             |c: &&dm_schema::Column| self.flavor == Flavor::MariaDb && c.invisible && !c.is_generated();
         model
@@ -278,7 +309,7 @@ impl Server {
     }
 }
 
-/// The definition of a table; `None` when it is not there.
+/// Reads and parses the definition of a table. Returns `None` if the table does not exist.
 pub(super) async fn definition(
     conn: &mut Conn,
     name: &TableName,
@@ -287,6 +318,8 @@ pub(super) async fn definition(
     Ok(with_text(conn, name, scope).await?.map(|(model, _)| model))
 }
 
+/// Returns the parsed definition of a table and its `CREATE TABLE` statement, or `None` if the table does not
+/// exist.
 async fn with_text(
     conn: &mut Conn,
     name: &TableName,
@@ -312,7 +345,10 @@ fn parsed(create: &str, name: &TableName, scope: Scope) -> Result<TableModel, Fa
             )
             .scope(scope)
             .cause(e)
-            .workaround("Please exclude the table with block-allow-list, or report its SHOW CREATE TABLE.")
+            .workaround(
+                "Exclude the table with block-allow-list, or report a bug and include the output of \
+                     SHOW CREATE TABLE.",
+            )
         },
     )
 }

@@ -1,4 +1,4 @@
-//! Pre-check of the connections that a server has left.
+//! Pre-check that a server has enough free connections.
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use mysql_async::Conn;
@@ -8,26 +8,28 @@ use crate::failure::{Failure, from_mysql, server_role};
 
 const ITEM: &str = "conn_number";
 
-/// Warns when fewer than `needed` are free now, fails when the server never has as many.
+/// Fails the item if `max_connections` is below `needed`, and warns if fewer than `needed` connections are
+/// currently free.
 pub async fn check(conn: &mut Conn, needed: u64, scope: Scope, items: &mut Items) {
     let server = server_role(scope);
-    let (most, used) = match read(conn).await {
+    let (max, used) = match read(conn).await {
         Ok(found) => found,
         Err(error) => {
             return items
-                .fail(ITEM, &from_mysql(&error, scope, format!("fail to count the {server}'s connections")));
+                .fail(ITEM, &from_mysql(&error, scope, format!("cannot count the {server}'s connections")));
         }
     };
     let remedy = format!(
-        "Please raise max_connections of the {server}, or let the task use fewer (threads, pool-size, worker-count)."
+        "Raise max_connections on the {server}, or lower the task's concurrency (threads, pool-size, \
+         worker-count)."
     );
-    if most < needed {
-        let message = format!("max_connections of the {server} is {most}, and the task needs {needed}");
+    if max < needed {
+        let message = format!("max_connections of the {server} is {max}, and the task needs {needed}");
         items.fail(ITEM, &Failure::new(Code::CheckFailed, message).scope(scope).workaround(remedy));
-    } else if most.saturating_sub(used) < needed {
+    } else if max.saturating_sub(used) < needed {
         items.warn(
             ITEM,
-            format!("the {server} has {used} of {most} connections in use, and the task needs {needed}"),
+            format!("the {server} has {used} of {max} connections in use, and the task needs {needed}"),
             remedy,
         );
     } else {
@@ -35,16 +37,16 @@ pub async fn check(conn: &mut Conn, needed: u64, scope: Scope, items: &mut Items
     }
 }
 
-/// The most that there can be, and those in use.
+/// Returns the server's connection limit and the number of connections in use.
 pub async fn read(conn: &mut Conn) -> mysql_async::Result<(u64, u64)> {
-    let most: Option<u64> = conn.query_first("SELECT @@GLOBAL.max_connections").await?;
+    let max: Option<u64> = conn.query_first("SELECT @@GLOBAL.max_connections").await?;
     let used: Option<(String, u64)> = conn.query_first("SHOW GLOBAL STATUS LIKE 'Threads_connected'").await?;
-    Ok((limit(most), used.map_or(0, |(_, used)| used)))
+    Ok((limit(max), used.map_or(0, |(_, used)| used)))
 }
 
-/// TiDB says 0 where there is none.
+/// Returns the connection limit for a value of `max_connections`. TiDB reports 0 for no limit.
 fn limit(max_connections: Option<u64>) -> u64 {
-    max_connections.filter(|most| *most > 0).unwrap_or(u64::MAX)
+    max_connections.filter(|max| *max > 0).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -52,7 +54,7 @@ mod tests {
     use super::limit;
 
     #[test]
-    fn tidb_without_a_limit_has_enough() {
+    fn zero_max_connections_on_tidb_is_unlimited() {
         assert_eq!((limit(Some(0)), limit(Some(151))), (u64::MAX, 151));
     }
 }

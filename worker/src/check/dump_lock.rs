@@ -1,4 +1,4 @@
-//! Pre-check of how a full load will get its snapshot of a MySQL source.
+//! Pre-check of the lock under which a full load opens its snapshot of a MySQL source.
 use dm_proto::{
     config::{Consistency, SubtaskConfig, TaskMode},
     error::{Code, Scope},
@@ -11,7 +11,11 @@ pub const ITEM: &str = "dump_lock";
 const EVERYTHING: &[&str] = &["RELOAD", "FLUSH_TABLES"];
 const TABLES: &[&str] = &["LOCK TABLES"];
 
-/// The order is that of the load. A managed server may refuse the first lock in spite of a grant: the next way is taken then.
+/// Reports how the load will get a consistent snapshot: with a global read lock, with table locks, or without
+/// a lock by GTID. Fails the item if no method is available.
+///
+/// The load tries the methods in the same order. If a managed server rejects a lock despite the grant, the
+/// load uses the next method.
 pub fn check(
     identity: &SourceIdentity,
     subtask: &SubtaskConfig,
@@ -24,28 +28,29 @@ pub fn check(
         return;
     }
     let kind = subtask.mydumper.consistency;
-    let by = |lock: Consistency, names: &[&str]| {
+    let can_use = |lock: Consistency, names: &[&str]| {
         (kind == Consistency::Auto || kind == lock) && grants.somewhere(names)
     };
-    if by(Consistency::Flush, EVERYTHING) {
+    if can_use(Consistency::Flush, EVERYTHING) {
         return items.pass(ITEM);
     }
-    let lacks = format!("account {user} lacks RELOAD at the source");
-    if by(Consistency::Lock, TABLES) {
-        let why = if kind == Consistency::Auto { format!("{lacks}: ") } else { String::new() };
+    let lacks = format!("source account {user} lacks RELOAD");
+    if can_use(Consistency::Lock, TABLES) {
+        let prefix = if kind == Consistency::Auto { format!("{lacks}: ") } else { String::new() };
         return items.tell(
             ITEM,
-            format!("{why}the snapshot is opened under LOCK TABLES ... READ of the tables that are copied"),
+            format!("{prefix}the snapshot is opened under LOCK TABLES ... READ on the copied tables"),
         );
     }
     let privilege = if kind == Consistency::Flush { "RELOAD" } else { "LOCK TABLES" };
-    let remedy = format!("Please execute 'GRANT {privilege} ON *.* TO {user};' at the source.");
-    let without = matches!(kind, Consistency::Auto | Consistency::None);
-    if without && identity.has_gtids() {
-        let why =
+    let remedy = format!("Run 'GRANT {privilege} ON *.* TO {user};' on the source.");
+    let allows_no_lock = matches!(kind, Consistency::Auto | Consistency::None);
+    if allows_no_lock && identity.has_gtids() {
+        let prefix =
             if kind == Consistency::Auto { format!("{lacks} and LOCK TABLES: ") } else { String::new() };
         let message = format!(
-            "{why}the snapshot is opened without a lock; while the source writes all the time, tables without a key can't be copied"
+            "{prefix}the snapshot is opened without a lock, so tables without a key cannot be copied while \
+             the source is written to continuously"
         );
         return match kind {
             Consistency::None => items.tell(ITEM, message),
@@ -54,7 +59,7 @@ pub fn check(
     }
     let message = match kind {
         Consistency::Auto => format!(
-            "{lacks} and LOCK TABLES, and gtid_mode is {}: there is no way to an exact snapshot",
+            "cannot open a consistent snapshot: {lacks} and LOCK TABLES, and gtid_mode is {}",
             identity.variable("gtid_mode")
         ),
         Consistency::None => format!(
@@ -63,11 +68,14 @@ pub fn check(
         ),
         Consistency::Flush => format!("{lacks}, which `--consistency flush` needs"),
         Consistency::Lock => {
-            format!("account {user} lacks LOCK TABLES at the source, which `--consistency lock` needs")
+            format!("account {user} lacks LOCK TABLES on the source, which `--consistency lock` needs")
         }
     };
     let remedy = match kind {
-        Consistency::None => "Please remove the argument from `extra-args`, or execute 'SET GLOBAL gtid_mode=ON;' at the source.".to_owned(),
+        Consistency::None => {
+            "Remove the argument from `extra-args`, or run 'SET GLOBAL gtid_mode=ON;' on the source."
+                .to_owned()
+        }
         _ => remedy,
     };
     if grants.roles() {
@@ -85,12 +93,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_says_which_way_it_will_go() {
+    fn reports_the_snapshot_method() {
         let identity = |gtids: &str| {
             let variables = [("version", "8.0.36"), ("gtid_mode", gtids)];
             SourceIdentity::of(variables.map(|(name, value)| (name.to_owned(), value.to_owned())))
         };
-        let look = |gtids: &str, grant: &str, arguments: &str| {
+        let run_check = |gtids: &str, grant: &str, arguments: &str| {
             let file = format!(
                 "{{name: t, task-mode: all, target-database: {{host: h, port: 1, user: u}}, \
                  mysql-instances: [{{source-id: s, mydumper: {{extra-args: \"{arguments}\"}}}}]}}"
@@ -103,7 +111,7 @@ mod tests {
             let item = items.into_list().remove(0);
             (item.state, item.message, item.instruction)
         };
-        for (gtids, grant, arguments, state, says) in [
+        for (gtids, grant, arguments, state, expected) in [
             ("ON", ", RELOAD", "", "success", ""),
             ("OFF", ", LOCK TABLES", "", "success", "LOCK TABLES"),
             ("ON", "", "", "warning", "without a lock"),
@@ -113,9 +121,9 @@ mod tests {
             ("ON", ", RELOAD", "--consistency none", "success", "without a lock"),
             ("OFF", ", RELOAD", "--consistency none", "failure", "needs GTIDs"),
         ] {
-            let (found, message, remedy) = look(gtids, grant, arguments);
+            let (found, message, remedy) = run_check(gtids, grant, arguments);
             assert_eq!(found, state, "{gtids} {grant} {arguments}: {message}");
-            assert!(message.contains(says), "{message}");
+            assert!(message.contains(expected), "{message}");
             assert_eq!(state == "success", remedy.is_empty(), "{remedy}");
         }
     }

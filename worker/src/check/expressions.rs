@@ -1,4 +1,4 @@
-//! Pre-checks of the expression filters: whether they can be evaluated for the source's tables as they are now.
+//! Pre-check that the expression filters can be evaluated on the source's current tables.
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use dm_schema::TableName;
 use mysql_async::Conn;
@@ -8,11 +8,14 @@ use crate::{failure::Failure, rules::Rules};
 
 const RULES: &str = "rules";
 
-/// Fails for an expression that does not go with its table's columns, warns of one that names no replicated table. A task that
-/// `goes_on` from where it stopped may have to read rows from before the table was altered: it is only warned.
+/// Fails the item for an expression filter that does not fit its table's columns, and warns about a filter
+/// that names no replicated table.
+///
+/// A task that `resumes` from a checkpoint only gets a warning, because it may still read rows from before
+/// the table was altered.
 pub async fn check(
     subtask: &SubtaskConfig,
-    goes_on: bool,
+    resumes: bool,
     rules: &Rules,
     pairs: &[(TableName, TableName)],
     source: &mut Conn,
@@ -26,21 +29,23 @@ pub async fn check(
             items.warn(
                 RULES,
                 format!(
-                    "source {}: {rule}: {}.{} is no replicated table of the source",
+                    "source {}: {rule}: {}.{} is not a replicated table of the source",
                     subtask.source_id, filter.schema, filter.table
                 ),
-                "Please check its schema and table; it counts for a table that is created later.",
+                "Check the filter's schema and table. The filter also applies to a table that is created \
+                 later.",
             );
             items.of_rule(rule);
         }
     }
     for (name, _) in pairs.iter().filter(|(name, _)| rules.expressions.about(name).next().is_some()) {
         if let Err(failure) = bind(rules, name, source).await {
-            match goes_on {
+            match resumes {
                 true => items.warn(
                     RULES,
                     failure.error.message.clone(),
-                    "The task reads on with the columns of before; it stops at the table's first row after the change.",
+                    "The task resumes with the previous columns, and stops at the table's first row after \
+                     the schema change.",
                 ),
                 false => items.fail(RULES, &failure),
             }
@@ -48,6 +53,7 @@ pub async fn check(
     }
 }
 
+/// Checks that the expression filters of a table can be bound to its current columns.
 async fn bind(rules: &Rules, name: &TableName, source: &mut Conn) -> Result<(), Failure> {
     let Some(model) = definition(source, name, Scope::Upstream).await? else { return Ok(()) };
     rules.expressions.bind(&model.renamed(name.clone())).map(drop)

@@ -27,6 +27,7 @@ struct Report<'a> {
 }
 
 impl Report<'_> {
+    /// Passes the item if `failure` is `None`. Otherwise fails the item, or only warns in lenient mode.
     fn fail(&mut self, item: &str, failure: Option<Failure>) {
         match failure {
             None => self.items.pass(item),
@@ -35,6 +36,7 @@ impl Report<'_> {
         }
     }
 
+    /// Records the item of a hazard, which passes if there are no offending `objects`.
     fn hazard(&mut self, hazard: Hazard, objects: &[String]) {
         self.fail(hazard.item(), hazard.failure(objects));
     }
@@ -45,7 +47,10 @@ impl Report<'_> {
     }
 }
 
-/// `resumes`: the task has a checkpoint. A dump has no target.
+/// Checks for conditions outside the binlog that would leave wrong data on the target: triggers, events,
+/// foreign key cascades, unlogged replication and hidden objects.
+///
+/// `resumes` is true if the task has a checkpoint. `target` is `None` for a dump.
 pub async fn check(
     subtask: &SubtaskConfig,
     resumes: bool,
@@ -60,7 +65,7 @@ pub async fn check(
     }
 }
 
-/// Checks the target of a task that only loads files.
+/// Checks the target for triggers and events, for a task that only loads dump files.
 pub async fn check_load_from_files(subtask: &SubtaskConfig, target: &mut Conn, items: &mut Items) {
     let Ok(rules) = Rules::new(subtask) else { return };
     match Automation::read(target, subtask).await {
@@ -69,6 +74,7 @@ pub async fn check_load_from_files(subtask: &SubtaskConfig, target: &mut Conn, i
     }
 }
 
+/// Adds an item for each hazard that applies to the task's mode. Fails if a query fails.
 async fn run(
     subtask: &SubtaskConfig,
     rules: &Rules,
@@ -126,6 +132,7 @@ async fn run(
     Ok(())
 }
 
+/// Checks whether the source is a replica that does not log its updates. A stopped replica is only a warning.
 async fn check_replica(identity: &SourceIdentity, source: &mut Conn, report: &mut Report<'_>) {
     let hazard = Hazard::UnloggedReplica;
     let finding = match ReplicaState::read(source, identity).await {

@@ -1,4 +1,4 @@
-//! `ignore-checking-items`: what a person has looked at does not stop the start.
+//! Applies `ignore-checking-items` to the results of the pre-check.
 use std::collections::BTreeSet;
 
 use dm_proto::CheckState;
@@ -9,7 +9,7 @@ use super::{
     start_point::START_TIME,
 };
 
-/// Items that no setting leaves out: without them there is nothing to check or nothing to write to.
+/// The items that cannot be ignored, because the task cannot be checked or run without them.
 const NEVER: [&str; 9] = [
     SOURCE_CONNECTION,
     TARGET_CONNECTION,
@@ -21,7 +21,7 @@ const NEVER: [&str; 9] = [
     "replication_loop",
     START_TIME,
 ];
-/// Items of ours that belong to one of the names that `ignore-checking-items` may hold.
+/// Pairs of a name in `ignore-checking-items` and an additional item that the name covers.
 const PARTS: [(&str, &str); 6] = [
     ("table_schema", "table_keys"),
     ("primary_key", "table_keys"),
@@ -31,8 +31,8 @@ const PARTS: [(&str, &str); 6] = [
     ("dump_privilege", "dump_lock"),
 ];
 
-/// A warning about an ignored item is left out. A failure becomes a warning: what would stop the task later is said, and
-/// only not waited for.
+/// Removes the warnings of ignored items, and downgrades their failures to warnings. The operator thus still
+/// sees what may stop the task later.
 pub fn apply(ignored: &BTreeSet<String>, items: &mut Items) {
     let all = ignored.contains("all");
     let covers = |item: &str| {
@@ -44,7 +44,7 @@ pub fn apply(ignored: &BTreeSet<String>, items: &mut Items) {
     for item in list.iter_mut().filter(|item| item.state() == CheckState::Failure) {
         if covers(&item.name) {
             item.state = CheckState::Warning.into();
-            item.message = format!("left out by `ignore-checking-items`: {}", item.message);
+            item.message = format!("ignored through `ignore-checking-items`: {}", item.message);
             item.error = None;
         }
     }
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ignored_failure_is_a_warning_and_an_ignored_warning_is_nothing() {
+    fn ignoring_downgrades_failures_and_removes_warnings() {
         let state = |ignored: &[&str], name: &str| {
             states(ignored).into_iter().find(|(n, _)| n == name).map(|(_, s)| s)
         };

@@ -1,4 +1,4 @@
-//! The list of results.
+//! Collects the results of a pre-check.
 use std::time::{Duration, Instant};
 
 use dm_proto::{CheckState, worker::CheckItem};
@@ -13,7 +13,8 @@ pub const SOURCE_CONNECTION: &str = "source_connection";
 /// The item that reports whether the target accepts connections.
 pub const TARGET_CONNECTION: &str = "target_connection";
 
-/// Results in the order of checking; names are those of `ignore-checking-items`.
+/// The results of a pre-check, in the order of checking. Items have the names that `ignore-checking-items`
+/// uses.
 #[derive(Debug)]
 pub struct Items {
     begun: Instant,
@@ -27,11 +28,12 @@ impl Default for Items {
 }
 
 impl Items {
-    /// The time since the check began.
+    /// Returns the time since the pre-check started.
     pub fn elapsed(&self) -> Duration {
         self.begun.elapsed()
     }
 
+    /// Records that the item `name` has passed.
     pub fn pass(&mut self, name: &str) {
         self.list.push(CheckItem {
             name: name.to_owned(),
@@ -40,7 +42,7 @@ impl Items {
         });
     }
 
-    /// Passed, with something to read.
+    /// Records that the item `name` has passed, with an informational message.
     pub fn tell(&mut self, name: &str, message: String) {
         self.list.push(CheckItem {
             name: name.to_owned(),
@@ -50,16 +52,17 @@ impl Items {
         });
     }
 
-    /// Adds those that were found beside these.
+    /// Appends the results of checks that ran concurrently.
     pub fn append(&mut self, other: Items) {
         self.list.extend(other.list);
     }
 
-    /// All so far.
+    /// Returns the results so far, for modification.
     pub fn list_mut(&mut self) -> &mut Vec<CheckItem> {
         &mut self.list
     }
 
+    /// Records a warning for the item `name`. `instruction` tells the operator what to do.
     pub fn warn(&mut self, name: &str, message: impl Into<String>, instruction: impl Into<String>) {
         self.list.push(CheckItem {
             name: name.to_owned(),
@@ -75,19 +78,21 @@ impl Items {
         self.warn(name, failure.message_with_cause(), failure.error.workaround.to_string());
     }
 
-    /// A rule decides something at this source. Others may share it, and have nothing for it.
+    /// Records that a rule of the task matches something on this source. The master needs this because other
+    /// sources may share the rule without matching it.
     pub fn used(&mut self, name: &str, rule: String) {
         self.pass(name);
         self.of_rule(rule);
     }
 
-    /// The last result is about this rule.
+    /// Attributes the most recent result to a rule of the task.
     pub fn of_rule(&mut self, rule: String) {
         if let Some(item) = self.list.last_mut() {
             item.rule = rule;
         }
     }
 
+    /// Records that the item `name` has failed.
     pub fn fail(&mut self, name: &str, failure: &Failure) {
         self.list.push(CheckItem {
             name: name.to_owned(),
@@ -99,20 +104,20 @@ impl Items {
         });
     }
 
-    /// Makes a warning of the failures of this name.
-    pub fn only_warn(&mut self, name: &str, unless: &str) {
+    /// Downgrades the failures of the item `name` to warnings, and appends `explanation` to their messages.
+    pub fn only_warn(&mut self, name: &str, explanation: &str) {
         for item in
             self.list.iter_mut().filter(|item| item.name == name && item.state() == CheckState::Failure)
         {
             item.state = CheckState::Warning.into();
-            item.message = format!("{}: {unless}", item.message);
+            item.message = format!("{}: {explanation}", item.message);
             item.error = None;
         }
     }
 
-    /// Passed, or failed with this error.
-    pub fn expect(&mut self, name: &str, holds: bool, failure: impl FnOnce() -> Failure) {
-        if holds { self.pass(name) } else { self.fail(name, &failure()) }
+    /// Passes the item `name` if `condition` is true, and otherwise fails it with the result of `failure`.
+    pub fn expect(&mut self, name: &str, condition: bool, failure: impl FnOnce() -> Failure) {
+        if condition { self.pass(name) } else { self.fail(name, &failure()) }
     }
 
     pub fn into_list(self) -> Vec<CheckItem> {

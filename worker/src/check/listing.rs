@@ -1,4 +1,4 @@
-//! Which tables a source has now, and where a task writes them. Nothing is changed.
+//! Lists the tables of a source, and the target tables to which a task routes them.
 use dm_proto::{
     config::SourceConfig,
     error::{Code, Scope},
@@ -14,13 +14,15 @@ use crate::{
     source,
 };
 
-/// What is wrong is in the answer.
+/// Handles a request to list a source's tables, with a timeout. An error is returned inside the response.
 pub async fn run(request: &TablesRequest) -> TablesResponse {
     let listed = match tokio::time::timeout(DEADLINE, list(request)).await {
         Ok(listed) => listed,
         Err(_) => {
-            let message =
-                format!("source {} gave no list of its tables within {DEADLINE:?}", request.source_id);
+            let message = format!(
+                "cannot list the tables of source {}: timed out after {DEADLINE:?}",
+                request.source_id
+            );
             Err(Failure::new(Code::CheckOpenDatabase, message))
         }
     };
@@ -28,6 +30,8 @@ pub async fn run(request: &TablesRequest) -> TablesResponse {
         .unwrap_or_else(|failure| TablesResponse { error: Some(failure.error.into()), ..Default::default() })
 }
 
+/// Lists the source's databases and tables. If the request has a task, returns only the migrated tables, with
+/// their target names.
 async fn list(request: &TablesRequest) -> Result<TablesResponse, Failure> {
     let source = SourceConfig::parse(&request.source_config)?;
     let rules = match request.task_config.as_str() {
@@ -35,10 +39,10 @@ async fn list(request: &TablesRequest) -> Result<TablesResponse, Failure> {
         task => Some(Rules::new(&subtask(task, &request.source_id)?.0.with_source(&source))?),
     };
     let mut conn = source::connect(&source).await?;
-    let unlisted = |e| from_mysql(&e, Scope::Upstream, "fail to list the source's tables");
-    let schemas: Vec<String> = catalog::list_user_databases(&mut conn).await.map_err(unlisted)?;
-    let mut names = catalog::list_user_tables(&mut conn).await.map_err(unlisted)?;
-    // Everything is read; a connection that does not close in order closes all the same.
+    let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the source's tables");
+    let schemas: Vec<String> = catalog::list_user_databases(&mut conn).await.map_err(failed)?;
+    let mut names = catalog::list_user_tables(&mut conn).await.map_err(failed)?;
+    // Nothing was written, so an error while disconnecting does not matter.
     let _ = conn.disconnect().await;
     names.sort();
     let mut tables = Vec::new();

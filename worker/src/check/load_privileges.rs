@@ -19,6 +19,8 @@ use crate::{
 
 const ITEM: &str = "dump_privilege";
 
+/// Checks that the source account has PROCESS if `max-history-length` needs it, and LOCK TABLES for
+/// non-transactional tables.
 pub async fn check(
     subtask: &SubtaskConfig,
     rules: &Rules,
@@ -35,7 +37,7 @@ pub async fn check(
     {
         let message =
             format!("account {account} lacks PROCESS on the source, which `max-history-length` needs");
-        let remedy = format!("Please execute \"GRANT PROCESS ON *.* TO {account};\" on the source.");
+        let remedy = format!("Run \"GRANT PROCESS ON *.* TO {account};\" on the source.");
         items.fail(ITEM, &Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(remedy));
     }
     if grants.global(&["LOCK TABLES"]) {
@@ -43,7 +45,7 @@ pub async fn check(
     }
     let rows = catalog::list_non_innodb_tables(source).await;
     let rows =
-        rows.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to list the source's storage engines"))?;
+        rows.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's storage engines"))?;
     let tables: Vec<TableName> = rows
         .into_iter()
         .filter(|(.., engine)| becomes_innodb(engine))
@@ -61,7 +63,7 @@ pub async fn check(
                 name_list(&names)
             ),
             format!(
-                "Please execute \"GRANT LOCK TABLES ON {}.* TO {account};\" on the source, for each of their databases.",
+                "Run \"GRANT LOCK TABLES ON {}.* TO {account};\" on the source, for each of their databases.",
                 quote_identifier(&first.schema)
             ),
         );

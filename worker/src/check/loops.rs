@@ -33,7 +33,7 @@ const CONCURRENT_SERVERS: usize = 32;
 /// Stands for the future tables of a task that has no table yet.
 const ANY_NAME: &str = "*";
 
-/// Something that copies changes from one server to another.
+/// A task or a native replication channel that copies changes from one server to another.
 struct Link {
     from: ServerIdentity,
     to: ServerIdentity,
@@ -42,6 +42,8 @@ struct Link {
 }
 
 impl Link {
+    /// Returns the table to which this link writes the changes of `table`, or `None` if it does not replicate
+    /// the table.
     fn target_of(&self, table: &TableName) -> Option<TableName> {
         match &self.task {
             // A task stops at a table with an ambiguous route.
@@ -51,6 +53,7 @@ impl Link {
     }
 }
 
+/// Fails the item if the task's writes would return to the source tables that it reads.
 pub async fn check(
     request: &CheckRequest,
     subtask: &SubtaskConfig,
@@ -66,6 +69,8 @@ pub async fn check(
     }
 }
 
+/// Follows each migrated table through this task, the other running tasks and native replication. Fails if a
+/// path returns to the table.
 async fn find_loop(
     request: &CheckRequest,
     subtask: &SubtaskConfig,
@@ -73,15 +78,19 @@ async fn find_loop(
     source: &mut Conn,
     target: &mut Conn,
 ) -> Result<(), Failure> {
-    let at_source = |error| from_mysql(&error, Scope::Upstream, "fail to identify the source");
-    let at_target = |error| from_mysql(&error, Scope::Downstream, "fail to identify the target");
-    let (of_source, of_target) = tokio::join!(Variables::read(source), Variables::read(target));
-    let (of_source, of_target) = (of_source.map_err(at_source)?, of_target.map_err(at_target)?);
-    let (from, to) = (of_source.identity(), of_target.identity());
+    let source_failure =
+        |error| from_mysql(&error, Scope::Upstream, "cannot query the source for the replication loop check");
+    let target_failure = |error| {
+        from_mysql(&error, Scope::Downstream, "cannot query the target for the replication loop check")
+    };
+    let (source_variables, target_variables) = tokio::join!(Variables::read(source), Variables::read(target));
+    let (source_variables, target_variables) =
+        (source_variables.map_err(source_failure)?, target_variables.map_err(target_failure)?);
+    let (from, to) = (source_variables.identity(), target_variables.identity());
 
-    let tables = tables(subtask, &rules, source).await.map_err(at_source)?;
+    let tables = tables(subtask, &rules, source).await.map_err(source_failure)?;
     let mut links = links_into(&from, &tables, &request.running).await;
-    if is_replica_of(source, &of_target).await.map_err(at_source)? {
+    if is_replica_of(source, &target_variables).await.map_err(source_failure)? {
         links.push(Link { from: to.clone(), to: from.clone(), task: None });
     }
     let own = Link { from, to, task: Some((subtask.task.clone(), rules)) };
@@ -131,6 +140,7 @@ fn way_back<'a>(table: &TableName, own: &'a Link, others: &'a [Link]) -> Option<
     None
 }
 
+/// Builds the failure for changes of `table` that would return to the source over the links in `path`.
 fn loop_error(table: &TableName, path: &[&Link]) -> Failure {
     let Some(last) = path.last() else { return maps_to_itself(table) };
     let name = |link: &&Link| match &link.task {
@@ -141,12 +151,9 @@ fn loop_error(table: &TableName, path: &[&Link]) -> Failure {
     let message = format!("changes of {table} would return from the target to the source through {through}");
     Failure::new(Code::ReplicationLoop, message).workaround(match &last.task {
         Some((task, _)) => {
-            format!(
-                "Please wait until that task is synced, then execute `dmctl stop-task {}`.",
-                shell_word(task)
-            )
+            format!("Wait until that task is synced, then run `dmctl stop-task {}`.", shell_word(task))
         }
-        None => "Please choose another target, or stop the replication on the source first.".to_owned(),
+        None => "Choose another target, or stop the replication on the source first.".to_owned(),
     })
 }
 
@@ -233,6 +240,7 @@ async fn is_replica_of(source: &mut Conn, target: &Variables) -> mysql_async::Re
     Ok(false)
 }
 
+/// Returns whether a row of `SHOW REPLICA STATUS` describes a running, unfiltered channel from the target.
 fn replicates_from(channel: &Row, target: &Variables) -> bool {
     let field = |name: &str| {
         let names = [name.to_owned(), name.replace("Master", "Source").replace("Slave", "Replica")];

@@ -41,25 +41,27 @@ use crate::{
     unit::added::ADDED_TABLES,
 };
 
-/// Checks a source, and the task on it when one is given.
-pub async fn run(request: &CheckRequest, found: &CheckedTarget) -> CheckResponse {
+/// Runs the pre-check of a source, and of a task on that source if the request has one, with a timeout.
+/// Stores the target's profile in `checked_target`.
+pub async fn run(request: &CheckRequest, checked_target: &CheckedTarget) -> CheckResponse {
     let mut items = Items::default();
-    if tokio::time::timeout(DEADLINE, check(request, found, &mut items)).await.is_err() {
+    if tokio::time::timeout(DEADLINE, check(request, checked_target, &mut items)).await.is_err() {
         items.fail(
             "deadline",
-            &Failure::new(Code::CheckOpenDatabase, format!("the pre-check did not end within {DEADLINE:?}")),
+            &Failure::new(Code::CheckOpenDatabase, format!("the pre-check timed out after {DEADLINE:?}")),
         );
     }
     CheckResponse { items: items.into_list() }
 }
 
-async fn check(request: &CheckRequest, found: &CheckedTarget, items: &mut Items) {
+/// Runs every check that applies to the request, and adds the results to `items`.
+async fn check(request: &CheckRequest, checked_target: &CheckedTarget, items: &mut Items) {
     let source = match SourceConfig::parse(&request.source_config) {
         Ok(source) => source,
         Err(error) => return items.fail("source_config", &error.into()),
     };
     let subtask = if request.task_config.is_empty() {
-        // No task would start with such a source.
+        // No task can start on a source with invalid filters.
         if let Err(failure) = crate::rules::events(&source.filters, source.case_sensitive) {
             items.fail("source_config", &failure);
         }
@@ -71,32 +73,32 @@ async fn check(request: &CheckRequest, found: &CheckedTarget, items: &mut Items)
         }
     };
     let (subtask, others) = subtask.unzip();
-    let (mut checked, identity) = source::check(&source, subtask.as_ref(), items).await.unzip();
+    let (mut source_conn, identity) = source::check(&source, subtask.as_ref(), items).await.unzip();
     let Some(subtask) = subtask else {
         if !source.relay.enable {
             items.only_warn(
                 "replication_privilege",
-                "only tasks that copy tables, and don't follow the binlog, can run",
+                "only tasks that copy tables without replicating the binlog can run",
             );
         }
-        if let Some(conn) = &mut checked {
+        if let Some(conn) = &mut source_conn {
             start_point::of_relay_log(&source, conn, items).await;
         }
         return;
     };
-    if let Some(conn) = &mut checked {
+    if let Some(conn) = &mut source_conn {
         connections::check(conn, at_source(&subtask), Scope::Upstream, items).await;
     }
     if subtask.task_mode == TaskMode::Dump {
-        // Nothing is written to the target, which may not be there.
-        if let Some(conn) = &mut checked {
+        // A dump writes nothing to the target, which need not exist.
+        if let Some(conn) = &mut source_conn {
             hazards::check(&subtask, false, conn, None, items).await;
         }
         return ignored::apply(&subtask.ignore_checks, items);
     }
-    // On connections of their own, and so side by side.
-    let (mut of_session, mut of_profile) = (Items::default(), Items::default());
-    let of_server = async {
+    // These checks use separate connections, so they run concurrently.
+    let (mut session_items, mut profile_items) = (Items::default(), Items::default());
+    let server_checks = async {
         let mut conn = target::check(&subtask, items).await?;
         connections::check(&mut conn, at_target(&subtask), Scope::Downstream, items).await;
         let has_checkpoint = checkpoint::exists(&subtask, &mut conn).await;
@@ -104,27 +106,27 @@ async fn check(request: &CheckRequest, found: &CheckedTarget, items: &mut Items)
         Some((conn, has_checkpoint, readable))
     };
     let (session, profile) = (
-        session::check(&subtask, identity.as_ref(), &mut of_session),
-        profile::check(&subtask, &mut of_profile),
+        session::check(&subtask, identity.as_ref(), &mut session_items),
+        profile::check(&subtask, &mut profile_items),
     );
-    let reached = async { of_server.await.ok_or(()) };
-    let beside = async { Ok(tokio::join!(session, Box::pin(profile)).1) };
-    // A target that can't be reached is told once, and at once.
-    let (mut target, profile) = tokio::try_join!(Box::pin(reached), beside).ok().unzip();
+    let reached = async { server_checks.await.ok_or(()) };
+    let concurrent_checks = async { Ok(tokio::join!(session, Box::pin(profile)).1) };
+    // Report an unreachable target immediately, and only once.
+    let (mut target, profile) = tokio::try_join!(Box::pin(reached), concurrent_checks).ok().unzip();
     let profile = profile.flatten();
-    found.set(&subtask, profile.clone());
+    checked_target.set(&subtask, profile.clone());
     if target.is_some() {
-        items.append(of_session);
-        items.append(of_profile);
+        items.append(session_items);
+        items.append(profile_items);
     }
     if let (Some((target, ..)), TaskMode::Load) = (&mut target, subtask.task_mode) {
         hazards::check_load_from_files(&subtask, target, items).await;
     }
-    // The source need not have what is in the files.
+    // The tables in dump files need not exist on the source.
     if let (Some(mut conn), Some((mut target, has_checkpoint, readable)), false) =
-        (checked, target, subtask.task_mode == TaskMode::Load)
+        (source_conn, target, subtask.task_mode == TaskMode::Load)
     {
-        let goes_on = match has_checkpoint {
+        let resumes = match has_checkpoint {
             Ok(exists) => exists && !request.begins_anew,
             Err(failure) => {
                 items.fail("target_columns", &failure);
@@ -133,22 +135,23 @@ async fn check(request: &CheckRequest, found: &CheckedTarget, items: &mut Items)
         };
         let profile = profile.unwrap_or_default();
         loops::check(request, &subtask, &mut conn, &mut target, items).await;
-        tables::check(&subtask, &profile, goes_on, &mut conn, &mut target, items).await;
-        hazards::check(&subtask, goes_on, &mut conn, Some(&mut target), items).await;
-        definitions::check(&subtask, &profile, goes_on, &mut conn, &mut target, items).await;
-        start_point::check(request, &source, &subtask, goes_on, &mut conn, items).await;
+        tables::check(&subtask, &profile, resumes, &mut conn, &mut target, items).await;
+        hazards::check(&subtask, resumes, &mut conn, Some(&mut target), items).await;
+        definitions::check(&subtask, &profile, resumes, &mut conn, &mut target, items).await;
+        start_point::check(request, &source, &subtask, resumes, &mut conn, items).await;
         if let Some(failure) = readable.err().filter(|_| !request.begins_anew) {
             items.fail(ADDED_TABLES, &failure);
-        } else if goes_on {
+        } else if resumes {
             added::check(&source, &subtask, &others.unwrap_or_default(), &mut conn, &mut target, items).await;
         }
     }
     ignored::apply(&subtask.ignore_checks, items);
 }
 
-/// Beside those that read or write rows: for questions, definitions, locks.
+/// The connections for catalog queries, DDL and locks, in addition to those that read or write rows.
 const OTHER_CONNECTIONS: u64 = 3;
 
+/// Returns how many connections the subtask opens to the source at most.
 fn at_source(subtask: &SubtaskConfig) -> u64 {
     let readers = match subtask.task_mode {
         TaskMode::Full | TaskMode::All | TaskMode::Dump => subtask.mydumper.threads,
@@ -157,16 +160,20 @@ fn at_source(subtask: &SubtaskConfig) -> u64 {
     u64::from(readers) + OTHER_CONNECTIONS
 }
 
-/// The load's are closed before the stream begins.
+/// Returns how many connections the subtask opens to the target at most. The load closes its connections
+/// before the sync starts.
 fn at_target(subtask: &SubtaskConfig) -> u64 {
     u64::from(lanes(subtask.loader.pool_size.max(subtask.syncer.worker_count))) + OTHER_CONNECTIONS
 }
 
-/// This source's part of the task, and those of the others.
+/// Parses a task file, and returns the subtask of `source_id` and the subtasks of the other sources.
 fn subtask(task_config: &str, source_id: &str) -> Result<(SubtaskConfig, Vec<SubtaskConfig>), Failure> {
     let task = TaskConfig::parse(task_config)?;
     let own = task.subtask(source_id).ok_or_else(|| {
-        Failure::new(Code::SubtaskNotFound, format!("the task does not name source {source_id}"))
+        Failure::new(
+            Code::SubtaskNotFound,
+            format!("source {source_id} is not listed in the task's `mysql-instances`"),
+        )
     })?;
     Ok((own, task.subtasks.into_iter().filter(|other| other.source_id != source_id).collect()))
 }
@@ -176,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_more_connections_are_needed_than_are_opened() {
+    fn needed_connections_are_capped_by_the_lane_limit() {
         let task = |count: u32| {
             let target = "target-database: {host: h, port: 1, user: u}";
             let instances = format!("mysql-instances: [{{source-id: s, syncer-thread: {count}}}]");

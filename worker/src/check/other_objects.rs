@@ -21,7 +21,8 @@ const KINDS: [(&str, StoredObjectKind); 4] = [
     ("events", StoredObjectKind::Event),
 ];
 
-/// `schemas` are the databases that the account can see.
+/// Warns about the views, triggers, stored routines and events in the migrated databases, because the task
+/// does not migrate them. `schemas` are the databases that the account can see.
 pub async fn check(
     rules: &Rules,
     grants: &Grants,
@@ -42,7 +43,7 @@ pub async fn check(
                 findings.push(from_mysql(
                     &error,
                     Scope::Upstream,
-                    format!("fail to list the {label} of the source"),
+                    format!("cannot list the {label} of the source"),
                 ));
                 continue;
             }
@@ -73,7 +74,7 @@ pub async fn check(
         items.warn(
             ITEM,
             format!("these objects are not migrated: {}", lists.join("; ")),
-            "Please create views and stored routines on the target yourself. Create triggers and enable events there \
+            "Create views and stored routines on the target yourself. Create triggers and enable events there \
              only after the migration.",
         );
     } else if findings.is_empty() {

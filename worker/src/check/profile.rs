@@ -1,4 +1,4 @@
-//! Pre-check of what the target can do, and of what tables lose there.
+//! Pre-check of the target's capabilities, and of the table features that the target lacks.
 use std::collections::BTreeMap;
 
 use dm_proto::{
@@ -20,7 +20,7 @@ use crate::{
 
 const ITEM: &str = "target_profile";
 
-/// Shows the profile; `None` where it can't be found.
+/// Probes the capabilities of the target, and reports them as an item. Returns `None` if the probe fails.
 pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Profile> {
     match probe(&target_address(subtask), &subtask.meta_schema, &subtask.task).await.map_err(|e| classify(&e))
     {
@@ -40,7 +40,8 @@ pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Profile
     None
 }
 
-/// Two tables must not become one because of their letter case alone.
+/// Reports a failure if a case-insensitive target would merge two tables whose target names differ only in
+/// letter case.
 pub fn names(profile: &Profile, pairs: &[(TableName, TableName)], items: &mut Items) {
     let mut seen = BTreeMap::new();
     for (name, to) in pairs.iter().filter(|_| profile.folds_names) {
@@ -48,9 +49,10 @@ pub fn names(profile: &Profile, pairs: &[(TableName, TableName)], items: &mut It
             seen.insert(to.quoted().to_lowercase(), (name, to)).filter(|(_, same)| *same != to)
         {
             let message = format!(
-                "{other} and {name} would be one table at the target: letter case does not count there"
+                "tables {other} and {name} would become one table, because table names on the target are \
+                 case-insensitive"
             );
-            let remedy = "Please set `case-sensitive: true`, and give one of them a route to another name.";
+            let remedy = "Set `case-sensitive: true`, and route one of the tables to a different name.";
             items.fail(
                 "table_schema",
                 &Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(remedy),
@@ -59,7 +61,8 @@ pub fn names(profile: &Profile, pairs: &[(TableName, TableName)], items: &mut It
     }
 }
 
-/// Rows that a foreign key deletes or changes at the source would stay as they are, where neither end tells the other.
+/// Fails if a migrated table has a cascading foreign key, the source does not log cascades, and the target
+/// does not enforce foreign keys. The child rows on the target would stay unchanged.
 pub async fn cascades(
     profile: &Profile,
     pairs: &[(TableName, TableName)],
@@ -70,71 +73,74 @@ pub async fn cascades(
     }
     let keys = catalog::foreign_keys(source).await;
     let keys =
-        keys.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to read the foreign keys of the source"))?;
+        keys.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the foreign keys of the source"))?;
     let migrated = |child: &TableName| pairs.iter().any(|(name, _)| name == child);
     let Some((child, ..)) = keys.iter().find(|(child, _, cascades)| *cascades && migrated(child)) else {
         return Ok(());
     };
     let message = format!(
-        "a foreign key of {child} cascades: the source does not log what it changes, and the target does not execute it"
+        "table {child} has a cascading foreign key, but the source does not log cascaded changes and the \
+         target does not perform them"
     );
-    let remedy = "Please use a target with foreign keys (TiDB from 6.6 on, with `tidb_enable_foreign_key`), or exclude the table with block-allow-list.";
+    let remedy = "Use a target that enforces foreign keys (TiDB 6.6 or later with `tidb_enable_foreign_key`), or \
+     exclude the table with block-allow-list.";
     Err(Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(remedy))
 }
 
-/// What of a definition the target would refuse, and what it would take without its effect.
+/// Describes the features of a table definition that the target lacks. Returns first the features that the
+/// target rejects, then the features that it ignores or supports only in part.
 pub fn lacking(profile: &Profile, model: &TableModel, create: &str) -> (Vec<String>, Vec<String>) {
     let tokens = tokenize(create, SqlMode::default()).unwrap_or_default();
-    let says = |word: &str| tokens.iter().any(|token| token.is_word(word));
-    let (mut refused, mut ignored) = (Vec::new(), Vec::new());
+    let has_keyword = |word: &str| tokens.iter().any(|token| token.is_word(word));
+    let (mut rejected, mut ignored) = (Vec::new(), Vec::new());
     for feature in &profile.lacks {
-        let (used, what) = match feature {
-            Feature::FulltextKeys => (says("FULLTEXT"), "FULLTEXT keys"),
-            Feature::DescendingKeys => (says("DESC"), "the descending order of keys"),
-            Feature::Checks => (says("CHECK"), "CHECK constraints"),
+        let (used, label) = match feature {
+            Feature::FulltextKeys => (has_keyword("FULLTEXT"), "FULLTEXT indexes"),
+            Feature::DescendingKeys => (has_keyword("DESC"), "the descending order of indexes"),
+            Feature::Checks => (has_keyword("CHECK"), "CHECK constraints"),
             Feature::ForeignKeys => (!model.foreign_keys.is_empty(), "foreign keys"),
             Feature::NumberFormats => {
                 let rounds = tokens
                     .windows(2)
                     .any(|t| (t[0].is_word("FLOAT") || t[0].is_word("DOUBLE")) && t[1].is_punct('('));
-                (rounds || says("ZEROFILL"), "ZEROFILL and the digits of FLOAT(m,d)")
+                (rounds || has_keyword("ZEROFILL"), "ZEROFILL and the digits of FLOAT(m,d)")
             }
             Feature::SpatialTypes => {
                 (model.columns.iter().any(|c| c.ty.kind == TypeKind::Geometry), "spatial types")
             }
-            Feature::Subpartitions => (says("SUBPARTITION"), "subpartitions"),
+            Feature::Subpartitions => (has_keyword("SUBPARTITION"), "subpartitions"),
             Feature::InvisibleColumns => {
-                (model.columns.iter().any(|c| c.invisible), "that columns are invisible")
+                (model.columns.iter().any(|c| c.invisible), "the INVISIBLE attribute of columns")
             }
             Feature::ExpressionKeys => (
                 model.keys.iter().flat_map(|key| &key.parts).any(|part| part.column.is_none()),
-                "keys of expressions",
+                "functional indexes",
             ),
             Feature::AlterAlgorithms | Feature::ListedParents => continue,
         };
         match feature {
             _ if !used => {}
             Feature::ExpressionKeys => {
-                ignored.push(format!("the target refuses most {what}: {}", model.name))
+                ignored.push(format!("the target rejects most {label}: {}", model.name))
             }
             Feature::SpatialTypes | Feature::Subpartitions => {
-                refused.push(format!("the target has no {what}: {}", model.name))
+                rejected.push(format!("the target does not support {label}: {}", model.name))
             }
-            _ => ignored.push(format!("the target ignores {what}: {}", model.name)),
+            _ => ignored.push(format!("the target ignores {label}: {}", model.name)),
         }
     }
     for column in model.columns.iter().filter(|c| !profile.converts_text && c.ty.kind.is_text()) {
         let Some(charset) = column.charset.as_deref().filter(|charset| *charset != "ascii") else { continue };
-        let stops = match (Transcoder::of(charset), column.ty.kind) {
+        let problem = match (Transcoder::of(charset), column.ty.kind) {
             (Transcoder::AsciiOnly | Transcoder::Unknown, _) => {
-                "can't be converted exactly, and a value beyond ASCII"
+                "cannot be converted exactly, so a non-ASCII value"
             }
             (Transcoder::Table(_) | Transcoder::Gb18030, TypeKind::TinyText | TypeKind::Text) => {
-                "has more bytes as UTF-8, and a value that outgrows its TEXT type"
+                "needs more bytes as UTF-8, so a value that exceeds its TEXT type"
             }
             _ => continue,
         };
-        ignored.push(format!("{charset} {stops} stops the task: column {} of {}", column.name, model.name));
+        ignored.push(format!("{charset} {problem} stops the task: column {} of {}", column.name, model.name));
     }
-    (refused, ignored)
+    (rejected, ignored)
 }

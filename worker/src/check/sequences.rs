@@ -1,4 +1,4 @@
-//! Pre-check of MariaDB's sequences, which no other target has.
+//! Pre-check of MariaDB sequences, which can be migrated only to MariaDB.
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
 use dm_target::Profile;
@@ -13,7 +13,8 @@ use crate::{
 
 const NAME: &str = "sequences";
 
-/// Sequences, and tables that take values from them, go to a MariaDB target only.
+/// Fails the item if the target is not MariaDB and the task migrates sequences, or tables whose defaults use
+/// sequences.
 pub async fn check(
     rules: &Rules,
     source: &mut Conn,
@@ -26,50 +27,57 @@ pub async fn check(
     match left(rules, source, target).await {
         Ok((sequences, tables)) if sequences.is_empty() && tables.is_empty() => items.pass(NAME),
         Ok((sequences, tables)) => {
-            let mut what = Vec::new();
+            let mut problems = Vec::new();
             if !sequences.is_empty() {
-                what.push(format!("it has no sequences, and the source has {}", sequences.join(", ")));
+                problems.push(format!("the task includes the sequences {}", sequences.join(", ")));
             }
             if !tables.is_empty() {
-                what.push(format!("columns of {} take their values from sequences", tables.join(", ")));
+                problems.push(format!("columns of {} take their values from sequences", tables.join(", ")));
             }
-            let failure = Failure::new(Code::CheckFailed, format!("the target is no MariaDB: {}", what.join("; ")))
-                .scope(Scope::Downstream)
-                .workaround(
-                    "Please name the sequences under `ignore-tables` of the task's block-allow-list, and create such tables at the \
-                     target without these defaults: rows bring their values.",
-                );
+            let failure = Failure::new(
+                Code::CheckFailed,
+                format!("sequences can be migrated only to a MariaDB target: {}", problems.join("; ")),
+            )
+            .scope(Scope::Downstream)
+            .workaround(
+                "List the sequences under `ignore-tables` in the task's block-allow-list. Create the \
+                     tables that use them on the target without these defaults; replicated rows already \
+                     contain the values.",
+            );
             items.fail(NAME, &failure);
         }
         Err(failure) => items.fail(NAME, &failure),
     }
 }
 
-/// Sequences and tables that pass the rules and that the target can't have.
+/// Returns the migrated sequences, and the migrated tables that use sequences and do not exist on the target
+/// yet. Both lists are empty unless only the source is MariaDB.
 async fn left(
     rules: &Rules,
     source: &mut Conn,
     target: &mut Conn,
 ) -> Result<(Vec<String>, Vec<String>), Failure> {
-    let up = |e: mysql_async::Error| from_mysql(&e, Scope::Upstream, "fail to list the source's sequences");
-    let down = |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, "fail to read the target's tables");
+    let source_failure =
+        |e: mysql_async::Error| from_mysql(&e, Scope::Upstream, "cannot list the source's sequences");
+    let target_failure =
+        |e: mysql_async::Error| from_mysql(&e, Scope::Downstream, "cannot read the target's tables");
     let mariadb = |version: Option<String>| version.is_some_and(|v| v.to_lowercase().contains("mariadb"));
-    if !mariadb(source.query_first("SELECT VERSION()").await.map_err(up)?)
-        || mariadb(target.query_first("SELECT VERSION()").await.map_err(down)?)
+    if !mariadb(source.query_first("SELECT VERSION()").await.map_err(source_failure)?)
+        || mariadb(target.query_first("SELECT VERSION()").await.map_err(target_failure)?)
     {
         return Ok((Vec::new(), Vec::new()));
     }
     let mut sequences = Vec::new();
-    for name in catalog::list_sequences(source).await.map_err(up)? {
+    for name in catalog::list_sequences(source).await.map_err(source_failure)? {
         if rules.target_of(&name)?.is_some() {
             sequences.push(name.to_string());
         }
     }
-    let there = catalog::list_all_tables(target).await.map_err(down)?;
+    let target_tables = catalog::list_all_tables(target).await.map_err(target_failure)?;
     let mut tables = Vec::new();
-    for name in catalog::list_tables_using_sequences(source).await.map_err(up)? {
+    for name in catalog::list_tables_using_sequences(source).await.map_err(source_failure)? {
         let to = rules.target_of(&name)?;
-        if to.is_some_and(|to| !there.contains(&to)) {
+        if to.is_some_and(|to| !target_tables.contains(&to)) {
             tables.push(name.to_string());
         }
     }

@@ -20,28 +20,32 @@ const ITEM: &str = "target_session";
 /// The variables that generated columns depend on and that no session can set for itself alone, see [`dm_dial::open`].
 const EXPRESSION_VARIABLES: [&str; 3] = ["default_week_format", "div_precision_increment", "lc_time_names"];
 
-/// Uses a connection of its own, so that the settings do not affect other checks.
+/// Checks that the target accepts the session variables of the task. Uses a separate connection, so that the
+/// settings do not affect other checks.
 pub async fn check(subtask: &SubtaskConfig, source: Option<&SourceIdentity>, items: &mut Items) {
     match set(subtask, source, items).await {
-        Ok(refused) if refused.is_empty() => items.pass(ITEM),
-        Ok(refused) => refused.iter().for_each(|failure| items.fail(ITEM, failure)),
+        Ok(rejected) if rejected.is_empty() => items.pass(ITEM),
+        Ok(rejected) => rejected.iter().for_each(|failure| items.fail(ITEM, failure)),
         Err(failure) => items.fail(ITEM, &failure),
     }
 }
 
+/// Sets the task's session variables on a new connection, and returns a failure for each rejected statement.
+/// Also warns about global variables that can change results.
 async fn set(
     subtask: &SubtaskConfig,
     source: Option<&SourceIdentity>,
     items: &mut Items,
 ) -> Result<Vec<Failure>, Failure> {
-    let failed = |error, doing: &str| from_mysql(&error, Scope::Downstream, format!("cannot {doing}"));
+    let failed = |error, action: &str| from_mysql(&error, Scope::Downstream, format!("cannot {action}"));
     // The deadline of the pre-check bounds these waits.
     let session = connection::open_session(&subtask.target).await;
     let dm_dial::Session { mut conn, unpinned, .. } =
         session.map_err(|e| failed(e, "connect to the target"))?;
     if !unpinned.is_empty() {
         let account = conn.query_first::<Vec<u8>, _>("SELECT CURRENT_USER()").await;
-        let account = account.map_err(|e| failed(e, "read the account's name"))?.unwrap_or_default();
+        let account =
+            account.map_err(|e| failed(e, "read the name of the account on the target"))?.unwrap_or_default();
         for variable in &unpinned {
             warn_of(variable, &String::from_utf8_lossy(&account), items);
         }
@@ -52,25 +56,26 @@ async fn set(
     for (variable, value) in globals.await.map_err(|e| failed(e, "read the target's variables"))? {
         warn_of_difference(&variable, source.map_or("", |source| source.variable(&variable)), &value, items);
     }
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for statement in session_statements(&target_address(subtask), foreign_key_checks(subtask)) {
         match conn.query_drop(&statement).await {
             Ok(()) => {}
-            Err(mysql_async::Error::Server(error)) => refused.push(
+            Err(mysql_async::Error::Server(error)) => rejected.push(
                 Failure::new(
                     Code::SessionVariable,
-                    format!("the target refuses `{statement}` (`session` of the task file): {error}"),
+                    format!("the target rejects `{statement}` from `session` in the task file: {error}"),
                 )
                 .scope(Scope::Downstream),
             ),
-            Err(error) => return Err(failed(error, &format!("execute {statement}"))),
+            Err(error) => return Err(failed(error, &format!("execute `{statement}` on the target"))),
         }
     }
     // The settings end with the connection, however it closes.
     let _ = conn.disconnect().await;
-    Ok(refused)
+    Ok(rejected)
 }
 
+/// Warns if a variable that affects generated columns and defaults differs between the source and the target.
 fn warn_of_difference(variable: &str, on_source: &str, on_target: &str, items: &mut Items) {
     if on_source.is_empty() || on_source == on_target {
         return;
@@ -83,14 +88,15 @@ fn warn_of_difference(variable: &str, on_source: &str, on_target: &str, items: &
             "{variable} is {on_source} on the source and {on_target} on the target, so generated columns and defaults that \
              depend on the variable get different values"
         ),
-        format!("Please execute `SET GLOBAL {variable} = {literal};` on the target."),
+        format!("Run `SET GLOBAL {variable} = {literal};` on the target."),
     );
 }
 
-/// The variables that need a privilege only affect DDL, and a task whose tables they do not affect runs correctly.
+/// Warns about a variable that the target account may not set for its sessions. Such variables affect only
+/// DDL, so a task whose tables do not depend on them runs correctly.
 fn warn_of(unpinned: &Unpinned, account: &str, items: &mut Items) {
     let Unpinned { variable, value, wanted, error } = unpinned;
-    let mut advice = format!("Please execute `SET GLOBAL {variable} = {wanted};` on the target");
+    let mut advice = format!("Run `SET GLOBAL {variable} = {wanted};` on the target");
     if error.message.contains("SESSION_VARIABLES_ADMIN") {
         let (user, host) = account.rsplit_once('@').unwrap_or((account, "%"));
         let [user, host] = [user, host].map(quote_string);

@@ -15,7 +15,8 @@ use crate::{
     source::{self, SourceIdentity, can_log_in},
 };
 
-/// Gives the connection for further checks when the source could be reached.
+/// Checks the version, the binlog settings and the privileges of the source. Returns the connection and the
+/// source's identity for further checks, or `None` if they are unavailable.
 pub async fn check(
     source: &SourceConfig,
     subtask: Option<&SubtaskConfig>,
@@ -38,7 +39,7 @@ pub async fn check(
     };
     version(&identity, items);
     if subtask.is_none() {
-        // The masters keep it with the source.
+        // The masters store the flavour with the source.
         let flavor = if identity.flavor == Flavor::MariaDb { "mariadb" } else { "mysql" };
         items.tell("flavor", flavor.to_owned());
     }
@@ -47,7 +48,7 @@ pub async fn check(
         binlog(&identity, subtask, items);
         gtids(source, &identity, items);
     }
-    // Said now, and not after a load.
+    // Without this check, a rejected login would only show after the load.
     if syncs && let Err(failure) = can_log_in(source, &identity).await {
         items.fail("replication_privilege", &failure);
     }
@@ -61,14 +62,14 @@ pub async fn check(
         Err(error) => {
             items.fail(
                 "replication_privilege",
-                &from_mysql(&error, Scope::Upstream, "fail to read the grants"),
+                &from_mysql(&error, Scope::Upstream, "cannot read the grants of the account on the source"),
             );
         }
     }
     Some((conn, identity))
 }
 
-/// As a GRANT names it.
+/// Returns the connected account as `'user'@'host'`, or the configured user name if the query fails.
 async fn account(conn: &mut Conn, source: &SourceConfig) -> String {
     let found: Result<Option<String>, _> = conn.query_first("SELECT CURRENT_USER()").await;
     match found.ok().flatten().as_deref().and_then(|account| account.rsplit_once('@')) {
@@ -81,6 +82,7 @@ fn failed(message: String, remedy: &str) -> Failure {
     Failure::new(Code::CheckFailed, message).scope(Scope::Upstream).workaround(remedy)
 }
 
+/// Warns about an untested source version, and reports a failure if `server_id` is 0.
 fn version(identity: &SourceIdentity, items: &mut Items) {
     let number: Vec<u32> =
         identity.version.split(['.', '-']).map_while(|part| part.parse().ok()).take(2).collect();
@@ -91,46 +93,49 @@ fn version(identity: &SourceIdentity, items: &mut Items) {
     if number.as_slice() < oldest {
         items.warn(
             "version",
-            format!("version {} of the source is older than those that are tested", identity.version),
-            "Please use MySQL 5.7 or later, or MariaDB 10.2 or later.",
+            format!("source version {} is older than the oldest tested version", identity.version),
+            "Use MySQL 5.7 or later, or MariaDB 10.2 or later.",
         );
     } else {
         items.pass("version");
     }
     items.expect("server_id", identity.server_id != 0, || {
-        failed("server_id of the source is 0".to_owned(), "Please set server_id to a unique number.")
+        failed("server_id of the source is 0".to_owned(), "Set server_id to a unique number.")
     });
 }
 
+/// Checks that the source writes binlog files in row format, with a usable row image.
 fn binlog(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mut Items) {
     let on = identity.is_on("log_bin");
     items.expect("binlog_enable", on, || {
         failed(
             format!("log_bin is {}, and should be ON", identity.variable("log_bin")),
-            "Please switch the binlog on (log-bin in the server's configuration) and restart the source.",
+            "Enable binary logging (log-bin in the server's option file) and restart the source.",
         )
     });
     if !on {
         return;
     }
-    // MariaDB since 12.3; older servers have no such variable, and an empty one means files.
-    let kept_in = identity.variable("binlog_storage_engine");
-    if !kept_in.is_empty() {
+    // MariaDB 12.3 added this variable. If it is absent or empty, the binlog is in ordinary files.
+    let storage_engine = identity.variable("binlog_storage_engine");
+    if !storage_engine.is_empty() {
         let message = format!(
-            "binlog_storage_engine is {kept_in}: such a binlog has no positions, by which a task finds its place"
+            "binlog_storage_engine is {storage_engine} on the source: such a binlog has no file positions, which \
+             a task needs"
         );
-        let remedy = "Please remove binlog_storage_engine from the source's configuration and restart it: the binlog is in files again then.";
+        let remedy = "Remove binlog_storage_engine from the source's option file and restart the server, so that it \
+         writes ordinary binlog files.";
         items.fail("binlog_enable", &failed(message, remedy));
         return;
     }
     let format = identity.variable("binlog_format");
-    // A server without the variable knows ROW only.
+    // A server without this variable supports only ROW.
     let in_rows = format.is_empty() || format.eq_ignore_ascii_case("ROW");
     let message = format!("binlog_format is {format}, and should be ROW");
-    let remedy =
-        "Please execute 'SET GLOBAL binlog_format=ROW;' and let all sessions of the source reconnect.";
+    let remedy = "Run 'SET GLOBAL binlog_format=ROW;' on the source, and have all its clients reconnect.";
     if !in_rows && subtask.is_none() {
-        // A task that only copies needs no rows in the binlog; any other one is checked for it.
+        // A task that only copies tables needs no row events. The pre-check of any other task repeats this
+        // check.
         items.warn("binlog_format", message, remedy);
     } else {
         items.expect("binlog_format", in_rows, || failed(message, remedy));
@@ -138,18 +143,19 @@ fn binlog(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mu
     row_image(identity, subtask, items);
 }
 
-/// Whole images are needed where only the whole row says which one is meant: tables may merge.
+/// Checks `binlog_row_image`. Partial row images are a warning, or a failure if the task has routes: routes
+/// can merge tables, and then only the full row image identifies a row.
 fn row_image(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: &mut Items) {
     const ITEM: &str = "binlog_row_image";
     const REMEDY: &str =
-        "Please execute 'SET GLOBAL binlog_row_image=FULL;' and let all sessions of the source reconnect.";
+        "Run 'SET GLOBAL binlog_row_image=FULL;' on the source, and have all its clients reconnect.";
     let image = identity.variable(ITEM);
     let is = |name: &str| image.eq_ignore_ascii_case(name);
     let partial = is("MINIMAL") || is("NOBLOB");
     if is("FULL") {
         items.pass(ITEM);
     } else if partial && subtask.is_none_or(|s| s.routes.is_empty()) {
-        let lost = match identity.flavor {
+        let mariadb_caveat = match identity.flavor {
             Flavor::MariaDb => {
                 "; a column that a REPLACE resets to its default keeps its old value on the target if the REPLACE runs in a trigger or through a view, or without binlog_annotate_row_events"
             }
@@ -158,17 +164,20 @@ fn row_image(identity: &SourceIdentity, subtask: Option<&SubtaskConfig>, items: 
         items.warn(
             ITEM,
             format!(
-                "binlog_row_image is {image}: changes of tables with several unique keys are applied one after the other, and a table that several sources feed, or one with a default that is no plain literal, stops the task{lost}"
+                "binlog_row_image is {image}: changes to tables with several unique indexes are applied \
+                 serially, and the task stops at a table that several sources write to or that has a \
+                 non-literal default{mariadb_caveat}"
             ),
             REMEDY,
         );
     } else {
-        let why =
-            if partial { ", and tables with another name at the target are found by whole rows" } else { "" };
-        items.fail(ITEM, &failed(format!("binlog_row_image is {image}, and should be FULL{why}"), REMEDY));
+        let reason =
+            if partial { ", because routed tables need full row images to identify rows" } else { "" };
+        items.fail(ITEM, &failed(format!("binlog_row_image is {image}, and should be FULL{reason}"), REMEDY));
     }
 }
 
+/// Checks that the source's GTID settings support `enable-gtid`, if that option is set.
 fn gtids(source: &SourceConfig, identity: &SourceIdentity, items: &mut Items) {
     const ITEM: &str = "gtid_mode";
     if !source.enable_gtid || identity.has_gtids() {
@@ -177,16 +186,17 @@ fn gtids(source: &SourceConfig, identity: &SourceIdentity, items: &mut Items) {
     if identity.flavor == Flavor::MariaDb {
         return items.tell(
             ITEM,
-            "gtid_strict_mode of the source is OFF: should it log a lower sequence number after a higher one of the same domain, the \
-             task stops there"
+            "gtid_strict_mode is OFF on the source: the task stops if the source logs sequence numbers \
+             out of order within a domain"
                 .to_owned(),
         );
     }
     let mode = identity.variable(ITEM);
-    let message = format!("enable-gtid is set and gtid_mode of the source is {mode}");
+    let message = format!("enable-gtid is set, but gtid_mode of the source is {mode}");
     items.fail(ITEM, &Failure::new(Code::CheckGtidMode, message));
 }
 
+/// Checks that the source account has SELECT, and the replication privileges if the task `syncs`.
 fn privileges(
     source: &SourceConfig,
     subtask: Option<&SubtaskConfig>,
@@ -209,12 +219,14 @@ fn privileges(
     report(items, name, user, missing, "the migrated schemas", grants.roles());
 }
 
+/// Passes the item `name` if no privilege is missing. Otherwise fails the item, or only warns if the account
+/// has `roles` that may grant the privileges.
 fn report(items: &mut Items, name: &str, user: &str, missing: &[&str], object: &str, roles: bool) {
     if missing.is_empty() {
         return items.pass(name);
     }
     let message = format!("account {user} lacks {} on {object}", missing.join(", "));
-    let remedy = format!("Please execute 'GRANT {} ON ... TO {user};' at the source.", missing.join(", "));
+    let remedy = format!("Run 'GRANT {} ON ... TO {user};' on the source.", missing.join(", "));
     if roles {
         items.warn(name, format!("{message}, unless a role grants it"), remedy);
     } else {
@@ -226,14 +238,14 @@ fn report(items: &mut Items, name: &str, user: &str, missing: &[&str], object: &
 mod tests {
     use super::*;
 
-    /// Servers that can be tested with have no such binlog yet.
+    /// None of the test servers supports `binlog_storage_engine`.
     #[test]
-    fn a_binlog_without_positions_is_refused() {
-        for (kept_in, states) in [("", vec!["success"; 3]), ("innodb", vec!["success", "failure"])] {
+    fn a_binlog_without_positions_is_rejected() {
+        for (storage_engine, states) in [("", vec!["success"; 3]), ("innodb", vec!["success", "failure"])] {
             let variables = [
                 ("version", "12.3.1-MariaDB"),
                 ("log_bin", "ON"),
-                ("binlog_storage_engine", kept_in),
+                ("binlog_storage_engine", storage_engine),
                 ("binlog_format", "ROW"),
                 ("binlog_row_image", "FULL"),
             ];

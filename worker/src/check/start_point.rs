@@ -1,4 +1,4 @@
-//! Pre-check of the place where the stream begins.
+//! Pre-check of the position at which replication starts.
 use dm_proto::{
     config::{SourceConfig, StartPosition, SubtaskConfig, TaskMode},
     worker::CheckRequest,
@@ -12,43 +12,44 @@ use crate::{
 };
 
 const ITEM: &str = "meta_position";
-/// Not left out by `ignore-checking-items`: a start time that leads nowhere would be met again by every later start.
+/// This item cannot be ignored, because every later start would fail on the same invalid start time.
 pub const START_TIME: &str = "start_time";
 
-/// The source must still have its binlog from the start time or position on. Nothing to check where the task
-/// begins with a load, or goes on from its checkpoint.
+/// Checks that the source still has its binlog from the task's start time or start position. The position is
+/// not checked if the task begins with a load or resumes from a checkpoint.
 pub async fn check(
     request: &CheckRequest,
     source: &SourceConfig,
     subtask: &SubtaskConfig,
-    goes_on: bool,
+    resumes: bool,
     conn: &mut Conn,
     items: &mut Items,
 ) {
-    let follows = subtask.task_mode == TaskMode::Incremental;
+    let is_incremental = subtask.task_mode == TaskMode::Incremental;
     let checked = match &subtask.start {
         _ if !request.start_time.is_empty() => match SourceIdentity::read(conn).await {
             Ok(identity) if !identity.is_on("log_bin") => return,
             Ok(identity) => match takes_start_time(subtask.task_mode, &request.start_time) {
                 Ok(()) => in_range(source, &identity, &request.start_time).await.map(drop),
-                refused => refused,
+                rejected => rejected,
             },
             Err(failure) => Err(failure),
         },
-        Some(start) if follows && !goes_on && start.given(&subtask.source_id).is_err() => {
+        Some(start) if is_incremental && !resumes && start.given(&subtask.source_id).is_err() => {
             start.given(&subtask.source_id).map_err(Failure::from)
         }
-        Some(start) if follows && !goes_on => match SourceIdentity::read(conn).await {
-            // That is an item of its own.
+        Some(start) if is_incremental && !resumes => match SourceIdentity::read(conn).await {
+            // A separate item reports a disabled binlog.
             Ok(identity) if !identity.is_on("log_bin") => return,
             Ok(identity) => has_binlog_from(source, &identity, start).await,
             Err(failure) => Err(failure),
         },
-        None if follows && !goes_on => {
+        None if is_incremental && !resumes => {
             return items.warn(
                 ITEM,
-                "the task has no `meta`: it begins where the source's binlog ends when it starts",
-                "Please give `meta` or `--start-time` where the target's tables are older than that: what was written meanwhile would be missing.",
+                "the task has no `meta`, so it starts at the current end of the source's binlog",
+                "If the data on the target is older than that, specify `meta` or `--start-time`. \
+                 Otherwise the changes in between will be missing.",
             );
         }
         _ => return,
@@ -60,12 +61,13 @@ pub async fn check(
     }
 }
 
-/// Where the source's file says that its relay log begins, the source must still have its binlog from there on.
+/// Checks that the source still has its binlog from the configured start position of the relay log, if there
+/// is one.
 pub async fn of_relay_log(source: &SourceConfig, conn: &mut Conn, items: &mut Items) {
     let relay = &source.relay;
     let gtid = relay.gtids.clone().filter(|set| !set.is_empty() || relay.file.is_none());
     let start = StartPosition { file: relay.file.clone(), pos: 4, gtid };
-    // With an empty set it begins where the binlog does.
+    // With an empty GTID set, the relay log starts at the beginning of the binlog.
     let anywhere = start.file.is_none() && start.gtid.as_deref().is_none_or(str::is_empty);
     if !relay.enable || anywhere {
         return;
@@ -76,6 +78,9 @@ pub async fn of_relay_log(source: &SourceConfig, conn: &mut Conn, items: &mut It
     };
     match checked {
         Ok(()) => items.pass("relay_position"),
-        Err(failure) => items.fail("relay_position", &failure.context("begin the relay log")),
+        Err(failure) => items.fail(
+            "relay_position",
+            &failure.context("cannot start the relay log at the configured position"),
+        ),
     }
 }

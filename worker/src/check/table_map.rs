@@ -1,4 +1,4 @@
-//! Which table of the source goes where, which rule says so, and which rules say nothing.
+//! Reports the target of each source table, the rule that decides it, and the rules that match nothing.
 use std::collections::{BTreeMap, BTreeSet};
 
 use dm_proto::{
@@ -12,13 +12,14 @@ use crate::{failure::Failure, rules::Rules};
 
 const MAP: &str = "table_map";
 const RULES: &str = "rules";
-/// Lines of one source; the rest is counted.
+/// The limit for one source. Further lines are only counted.
 const MOST_LINES: usize = 100;
 
-/// Tells the map and warns of rules that match nothing; fails for names that the rules can't keep apart.
+/// Reports where each source table is routed or why it is skipped. Warns about rules that match nothing, and
+/// reports a failure for names that differ only in letter case.
 pub fn check(subtask: &SubtaskConfig, rules: &Rules, tables: &[TableName], items: &mut Items) {
     let (mut lines, mut replicated) = (Vec::new(), 0);
-    let mut idle = idle_entries(subtask, rules, tables, items);
+    let mut warnings = idle_entries(subtask, rules, tables, items);
     let (mut routes, mut filters) = (BTreeSet::new(), BTreeSet::new());
     let mut targets: BTreeMap<TableName, BTreeSet<TableName>> = BTreeMap::new();
     let mut names: BTreeMap<(String, String), BTreeSet<TableName>> = BTreeMap::new();
@@ -30,10 +31,10 @@ pub fn check(subtask: &SubtaskConfig, rules: &Rules, tables: &[TableName], items
                 .entry((name.schema.to_lowercase(), name.table.to_lowercase()))
                 .or_default()
                 .insert(name.clone());
-            // Ambiguous routes are an error of their own.
+            // A separate item reports ambiguous routes.
             let Ok(target) = rules.router.route_name(name) else { continue };
             let route = rules.router.decides(&name.schema, &name.table).ok().flatten();
-            let by = match route.and_then(|index| subtask.routes.get(index)) {
+            let route_label = match route.and_then(|index| subtask.routes.get(index)) {
                 Some(route) => format!("route `{}`", route.name),
                 None => "no route".to_owned(),
             };
@@ -41,23 +42,24 @@ pub fn check(subtask: &SubtaskConfig, rules: &Rules, tables: &[TableName], items
             let extracted = rules.extracted(name).unwrap_or_default();
             for column in extracted.iter().filter(|e| e.missed) {
                 let line = format!(
-                    "{by}: nothing is found in the name of {name} for column {}, which is empty then",
+                    "{route_label}: the pattern for column {} does not match the name of {name}, so the column \
+                     will be empty",
                     column.column
                 );
-                idle.push(Idle { rule: String::new(), line });
+                warnings.push(Idle { rule: String::new(), line });
             }
-            let adds =
+            let added_columns =
                 extracted.iter().map(|e| format!(", {} = '{}'", e.column, e.value)).collect::<String>();
-            let mut of_table: Vec<&str> = rules.events.about(&name.schema, &name.table).collect();
-            filters.extend(of_table.iter().map(ToString::to_string));
-            of_table.extend(rules.expressions.about(name));
-            let filtered = match of_table.as_slice() {
+            let mut table_filters: Vec<&str> = rules.events.about(&name.schema, &name.table).collect();
+            filters.extend(table_filters.iter().map(ToString::to_string));
+            table_filters.extend(rules.expressions.about(name));
+            let filtered = match table_filters.as_slice() {
                 [] => String::new(),
                 names => format!(", filters `{}`", names.join("`, `")),
             };
             let folded = TableName::new(target.schema.to_lowercase(), target.table.to_lowercase());
             targets.entry(folded).or_default().insert(target.clone());
-            format!("{name} -> {target} ({by}{adds}{filtered})")
+            format!("{name} -> {target} ({route_label}{added_columns}{filtered})")
         } else {
             format!("{name} skipped ({})", why(subtask, reason))
         };
@@ -70,39 +72,41 @@ pub fn check(subtask: &SubtaskConfig, rules: &Rules, tables: &[TableName], items
         filters.extend(rules.events.about(schema, "").map(str::to_owned));
     }
     items.tell(MAP, text(subtask, tables.len(), replicated, &lines));
-    warn_of_useless(subtask, &routes, &filters, idle, items);
+    warn_of_useless(subtask, &routes, &filters, warnings, items);
     collisions(subtask, &names, &targets, items);
 }
 
-fn text(subtask: &SubtaskConfig, all: usize, replicated: usize, lines: &[String]) -> String {
-    let skipped = all - replicated;
+/// Formats the table map of one source: a header with the table counts, followed by `lines`.
+fn text(subtask: &SubtaskConfig, total: usize, replicated: usize, lines: &[String]) -> String {
+    let skipped = total - replicated;
     let mut text = format!(
-        "source {}: {all} tables, {replicated} replicated, {skipped} skipped\n  {}",
+        "source {}: {total} tables, {replicated} replicated, {skipped} skipped\n  {}",
         subtask.source_id,
         lines.join("\n  ")
     );
-    if all > lines.len() {
-        text.push_str(&format!("\n  and {} more", all - lines.len()));
+    if total > lines.len() {
+        text.push_str(&format!("\n  and {} more", total - lines.len()));
     }
     text
 }
 
-/// What a rule does not do at this source.
+/// A warning about a rule that has no effect on this source.
 struct Idle {
-    /// Empty: it is about one table.
+    /// The name of the rule, or empty if the warning is about a single table.
     rule: String,
     line: String,
 }
 
-/// An entry as one name.
+/// Formats the pattern at `index` as `schema.table`.
 fn pair(tables: &[TablePattern], index: usize) -> String {
     tables.get(index).map(|t| format!("{}.{}", t.schema, t.table)).unwrap_or_default()
 }
 
+/// Names the part of the block-allow-list that excludes a table. The result is empty for an allowed table.
 fn why(subtask: &SubtaskConfig, reason: AllowReason) -> String {
     let list = &subtask.block_allow;
     match reason {
-        AllowReason::System => "a schema of the server".to_owned(),
+        AllowReason::System => "system schema".to_owned(),
         AllowReason::NotInDoDbs => "block-allow-list: not in do-dbs".to_owned(),
         AllowReason::IgnoreDb(index) => {
             format!(
@@ -118,11 +122,13 @@ fn why(subtask: &SubtaskConfig, reason: AllowReason) -> String {
     }
 }
 
+/// Reports `warnings`, and adds a warning for each route and filter of the task that is not in the used sets
+/// `routes` and `filters`.
 fn warn_of_useless(
     subtask: &SubtaskConfig,
     routes: &BTreeSet<usize>,
     filters: &BTreeSet<String>,
-    mut idle: Vec<Idle>,
+    mut warnings: Vec<Idle>,
     items: &mut Items,
 ) {
     for (index, route) in subtask.routes.iter().enumerate() {
@@ -130,7 +136,7 @@ fn warn_of_useless(
         if routes.contains(&index) {
             items.used(RULES, rule);
         } else {
-            idle.push(Idle { line: format!("{rule} names no replicated table of the source"), rule });
+            warnings.push(Idle { line: format!("{rule} matches no replicated table of the source"), rule });
         }
     }
     for filter in &subtask.filters {
@@ -139,35 +145,37 @@ fn warn_of_useless(
             items.used(RULES, rule.clone());
         } else {
             let line = format!("{rule} matches no replicated table of the source");
-            idle.push(Idle { rule: rule.clone(), line });
+            warnings.push(Idle { rule: rule.clone(), line });
         }
         for event in filter.events.iter().filter(|e| NEVER_EVENTS.contains(&e.as_str())) {
-            let line = format!("{rule}: no event of this version is `{event}`");
-            idle.push(Idle { rule: line.clone(), line });
+            let line = format!("{rule}: event type `{event}` never matches in this version");
+            warnings.push(Idle { rule: line.clone(), line });
         }
     }
-    // Those about rules are as many as there are rules, and the master needs them all: other sources may share them.
-    let mut of_tables = 0;
-    idle.retain(|idle| {
-        of_tables += usize::from(idle.rule.is_empty());
-        !idle.rule.is_empty() || of_tables <= MOST_LINES
+    // Limit only the warnings about tables. The master needs every warning about a rule, because other
+    // sources may share the rule.
+    let mut table_warnings = 0;
+    warnings.retain(|warning| {
+        table_warnings += usize::from(warning.rule.is_empty());
+        !warning.rule.is_empty() || table_warnings <= MOST_LINES
     });
-    let left = of_tables.saturating_sub(MOST_LINES);
-    if left > 0 {
-        idle.push(Idle { rule: String::new(), line: format!("and {left} more") });
+    let omitted = table_warnings.saturating_sub(MOST_LINES);
+    if omitted > 0 {
+        warnings.push(Idle { rule: String::new(), line: format!("and {omitted} more") });
     }
-    // One by one: whoever asks for ten warnings gets ten.
-    for Idle { rule, line } in idle {
+    // Each warning is a separate item, so that a limit on the number of warnings counts them correctly.
+    for Idle { rule, line } in warnings {
         items.warn(
             RULES,
             format!("source {}: {line}", subtask.source_id),
-            "Please check the pattern; it counts for tables that are created later.",
+            "Check the pattern. It also applies to tables that are created later.",
         );
         items.of_rule(rule);
     }
 }
 
-/// Entries of the block-allow-list that decide nothing; the others are told as used.
+/// Returns a warning for each entry of the block-allow-list that has no effect, and marks the other entries
+/// as used.
 fn idle_entries(
     subtask: &SubtaskConfig,
     rules: &Rules,
@@ -183,27 +191,29 @@ fn idle_entries(
         ("ignore-tables", pairs(&list.ignore_tables)),
     ];
     let found: Vec<IdleEntry> = rules.allow.idle(tables);
-    let mut idle = Vec::new();
+    let mut warnings = Vec::new();
     for (kind, texts) in entries {
         for (index, text) in texts.iter().enumerate() {
             let entry = format!("{kind} `{text}`");
             let rule = format!("block-allow-list `{}`: {entry}", list.name);
-            let why = match found.iter().find(|e| e.list == kind && e.index == index) {
+            let reason = match found.iter().find(|e| e.list == kind && e.index == index) {
                 None => {
                     items.used(RULES, rule);
                     continue;
                 }
                 Some(IdleEntry { overruled_by: Some(by), .. }) => {
-                    format!("never counts, for {by} decides before it")
+                    format!("has no effect, because {by} takes precedence")
                 }
                 Some(_) => "matches no table of the source".to_owned(),
             };
-            idle.push(Idle { rule, line: format!("block-allow-list: {entry} {why}") });
+            warnings.push(Idle { rule, line: format!("block-allow-list: {entry} {reason}") });
         }
     }
-    idle
+    warnings
 }
 
+/// Reports a failure for source tables or target tables whose names differ only in letter case. Both maps
+/// group the tables by lower-case name.
 fn collisions(
     subtask: &SubtaskConfig,
     names: &BTreeMap<(String, String), BTreeSet<TableName>>,
@@ -212,23 +222,23 @@ fn collisions(
 ) {
     let list =
         |set: &BTreeSet<TableName>| set.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
-    let mut bad: Vec<String> = Vec::new();
+    let mut conflicts: Vec<String> = Vec::new();
     if !subtask.case_sensitive {
-        let twins = names.values().filter(|set| set.len() > 1);
-        bad.extend(twins.map(|set| format!("{} of the source", list(set))));
+        let groups = names.values().filter(|set| set.len() > 1);
+        conflicts.extend(groups.map(|set| format!("{} of the source", list(set))));
     }
-    let twins = targets.values().filter(|set| set.len() > 1);
-    bad.extend(twins.map(|set| format!("{} at the target", list(set))));
-    if bad.is_empty() {
+    let groups = targets.values().filter(|set| set.len() > 1);
+    conflicts.extend(groups.map(|set| format!("{} on the target", list(set))));
+    if conflicts.is_empty() {
         return;
     }
-    bad.dedup();
-    bad.truncate(MOST_LINES);
+    conflicts.dedup();
+    conflicts.truncate(MOST_LINES);
     let failure = Failure::new(
         Code::TargetsDifferByCase,
-        format!("source {}: tables differ only in letter case: {}", subtask.source_id, bad.join("; ")),
+        format!("source {}: tables differ only in letter case: {}", subtask.source_id, conflicts.join("; ")),
     )
     .scope(Scope::Upstream)
-    .workaround("Please exclude one of them with block-allow-list, or set `case-sensitive: true` and give them different names with routes.");
+    .workaround("Exclude one of them with block-allow-list, or set `case-sensitive: true` and give them different names with routes.");
     items.fail(RULES, &failure);
 }

@@ -1,4 +1,4 @@
-//! Pre-checks of the tables: engines and columns at the target.
+//! Runs the pre-checks that need the list of migrated tables.
 use dm_proto::{
     config::{SubtaskConfig, TaskMode},
     error::{Code, Scope},
@@ -14,11 +14,12 @@ use crate::{
     rules::{Online, Rules},
 };
 
-/// Tables that exist at the target must be transactional; at least one table must be there to replicate.
+/// Checks the migrated tables: their rules, storage engines on the target, sequences, collations and columns.
+/// Warns if the task selects no table.
 pub async fn check(
     subtask: &SubtaskConfig,
     profile: &Profile,
-    goes_on: bool,
+    resumes: bool,
     source: &mut Conn,
     target: &mut Conn,
     items: &mut Items,
@@ -30,7 +31,7 @@ pub async fn check(
     let tables = match catalog::list_user_tables(source).await {
         Ok(rows) => rows,
         Err(error) => {
-            let failure = from_mysql(&error, Scope::Upstream, "fail to list the source's tables");
+            let failure = from_mysql(&error, Scope::Upstream, "cannot list the source's tables");
             return items.fail("table_schema", &failure);
         }
     };
@@ -47,7 +48,7 @@ pub async fn check(
         items.warn(
             "table_schema",
             "no table of the source passes the block-allow-list",
-            "Please check the patterns; tables that are created later are replicated if they match.",
+            "Check the patterns; tables that are created later are replicated if they match.",
         );
     }
     if !matches!(subtask.task_mode, TaskMode::Full) {
@@ -58,37 +59,38 @@ pub async fn check(
         }
     }
     warn_of_online_ddl_tables(&tables, &rules, items);
-    let others = match catalog::list_non_innodb_user_tables(target).await {
+    let engines = match catalog::list_non_innodb_user_tables(target).await {
         Ok(rows) => rows,
         Err(error) => {
-            let failure = from_mysql(&error, Scope::Downstream, "fail to list the target's tables");
+            let failure = from_mysql(&error, Scope::Downstream, "cannot list the target's tables");
             return items.fail("target_table_engine", &failure);
         }
     };
-    let bad: Vec<String> = others
+    let non_transactional: Vec<String> = engines
         .into_iter()
         .filter(|(name, _)| pairs.iter().any(|(_, to)| to == name))
         .map(|(name, engine)| format!("{} ({engine})", name.quoted()))
         .collect();
-    items.expect("target_table_engine", bad.is_empty(), || {
+    items.expect("target_table_engine", non_transactional.is_empty(), || {
         Failure::new(
             Code::CheckFailed,
-            format!("tables of the target are not transactional: {}", bad.join(", ")),
+            format!("tables of the target are not transactional: {}", non_transactional.join(", ")),
         )
         .scope(Scope::Downstream)
-        .workaround("Please convert them with 'ALTER TABLE ... ENGINE=InnoDB;'.")
+        .workaround("Convert them with 'ALTER TABLE ... ENGINE=InnoDB;'.")
     });
     sequences::check(&rules, source, (target, profile), items).await;
-    if !goes_on {
-        let own: Vec<&TableName> = pairs.iter().map(|(name, _)| name).collect();
-        collations::check(&own, source, profile, items).await;
+    if !resumes {
+        let source_tables: Vec<&TableName> = pairs.iter().map(|(name, _)| name).collect();
+        collations::check(&source_tables, source, profile, items).await;
         super::profile::names(profile, &pairs, items);
     }
-    expressions::check(subtask, goes_on, &rules, &pairs, source, items).await;
-    columns::check(subtask, goes_on, &rules, &pairs, source, (target, profile), items).await;
+    expressions::check(subtask, resumes, &rules, &pairs, source, items).await;
+    columns::check(subtask, resumes, &rules, &pairs, source, (target, profile), items).await;
 }
 
-/// Tables that are taken for those of an online schema change, which nobody may have meant.
+/// Warns about tables that are skipped because they are named like the temporary tables of gh-ost or
+/// pt-online-schema-change. They may be ordinary tables.
 fn warn_of_online_ddl_tables(tables: &[TableName], rules: &Rules, items: &mut Items) {
     let names: Vec<String> =
         tables.iter().filter(|name| rules.online(name) != Online::No).map(|name| name.to_string()).collect();
@@ -98,11 +100,12 @@ fn warn_of_online_ddl_tables(tables: &[TableName], rules: &Rules, items: &mut It
     items.warn(
         "online_ddl",
         format!(
-            "tables are left out, for their names are those of online schema changes (`shadow-table-rules`, \
-             `trash-table-rules`): {}",
+            "these tables are skipped because their names match the temporary tables of online schema \
+             changes (`shadow-table-rules`, `trash-table-rules`): {}",
             names.join(", ")
         ),
-        "If a schema change is running, please wait until it is done: how its table was altered before the task began is \
-         not known. If these are tables like any other, please set `online-ddl: false` or give narrower rules.",
+        "If an online schema change is running, wait until it has finished, because the task cannot see \
+         an ALTER TABLE from before its start. If these are ordinary tables, set `online-ddl: false` or \
+         narrow the rules.",
     );
 }

@@ -13,7 +13,8 @@ use crate::{
     target,
 };
 
-/// Gives the connection for further checks when the target could be reached.
+/// Checks the settings and the privileges on the target. Returns the connection for further checks, or `None`
+/// if the target is unreachable.
 pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Conn> {
     let mut conn = match target::connect(subtask).await {
         Ok(conn) => conn,
@@ -26,34 +27,36 @@ pub async fn check(subtask: &SubtaskConfig, items: &mut Items) -> Option<Conn> {
     if let Err(error) = server(&mut conn, subtask, items).await {
         items.fail(
             "target_server",
-            &from_mysql(&error, Scope::Downstream, "fail to read the target's settings"),
+            &from_mysql(&error, Scope::Downstream, "cannot read the target's settings"),
         );
     }
     Some(conn)
 }
 
-/// Without these not one packet can be sent: each writes rows and its own record.
+/// No write is possible without these privileges, because each write also updates the meta tables.
 const ALWAYS: [&str; 5] = ["CREATE", "SELECT", "INSERT", "UPDATE", "DELETE"];
-/// Needed by the source's DDL only.
+/// These privileges are needed only to replicate DDL.
 const FOR_DDL: [&str; 3] = ["ALTER", "DROP", "INDEX"];
 /// MySQL and TiDB require this privilege on the parent table of a foreign key. MariaDB never checks it.
 const FOR_FOREIGN_KEYS: [&str; 1] = ["REFERENCES"];
 
+/// Reports a failure if the target account cannot write rows, and a warning if it only lacks privileges for
+/// DDL.
 fn privileges(grants: &Grants, user: &str, is_mariadb: bool, items: &mut Items) {
     let lacks = |names: &[&'static str]| {
         names.iter().copied().filter(|p| !grants.somewhere(&[*p])).collect::<Vec<_>>()
     };
-    let (always, for_ddl) = (lacks(&ALWAYS), lacks(&FOR_DDL));
+    let (required, for_ddl) = (lacks(&ALWAYS), lacks(&FOR_DDL));
     let for_foreign_keys = if is_mariadb { Vec::new() } else { lacks(&FOR_FOREIGN_KEYS) };
-    let all = [always.clone(), for_ddl, for_foreign_keys].concat().join(", ");
-    if all.is_empty() {
+    let missing = [required.clone(), for_ddl, for_foreign_keys].concat().join(", ");
+    if missing.is_empty() {
         items.pass("target_privilege");
         return;
     }
-    let message = format!("account {user} lacks {all} at the target");
-    let remedy = format!("Please execute 'GRANT {all} ON *.* TO {user};' at the target.");
-    // What a role gives is not seen here.
-    if always.is_empty() || grants.roles() {
+    let message = format!("account {user} lacks {missing} on the target");
+    let remedy = format!("Run 'GRANT {missing} ON *.* TO {user};' on the target.");
+    // A role may grant privileges that are not visible here.
+    if required.is_empty() || grants.roles() {
         items.warn("target_privilege", message, remedy);
     } else {
         let failure = Failure::new(Code::CheckFailed, message).scope(Scope::Downstream).workaround(remedy);
@@ -61,6 +64,7 @@ fn privileges(grants: &Grants, user: &str, is_mariadb: bool, items: &mut Items) 
     }
 }
 
+/// Checks InnoDB support, `binlog_format`, `read_only` and the account's privileges on the target.
 async fn server(
     conn: &mut Conn,
     subtask: &SubtaskConfig,
@@ -72,7 +76,10 @@ async fn server(
     let innodb: Option<String> =
         conn.query_first("SELECT SUPPORT FROM information_schema.ENGINES WHERE ENGINE = 'InnoDB'").await?;
     items.expect("target_engine", matches!(innodb.as_deref(), Some("YES" | "DEFAULT")), || {
-        failed("the target has no InnoDB".to_owned(), "Please switch InnoDB on at the target.")
+        failed(
+            "the InnoDB storage engine is not available on the target".to_owned(),
+            "Enable InnoDB on the target.",
+        )
     });
     let variables: Vec<(String, String)> = conn
         .query("SHOW GLOBAL VARIABLES WHERE Variable_name IN ('log_bin', 'binlog_format', 'read_only', 'version')")
@@ -84,15 +91,15 @@ async fn server(
         && value("binlog_format").eq_ignore_ascii_case("STATEMENT");
     items.expect("target_binlog_format", !logs_statements, || {
         failed(
-            "binlog_format of the target is STATEMENT: its replicas could differ from it".to_owned(),
-            "Please execute 'SET GLOBAL binlog_format=ROW;' at the target.",
+            "binlog_format of the target is STATEMENT, so its replicas could diverge from it".to_owned(),
+            "Run 'SET GLOBAL binlog_format=ROW;' on the target.",
         )
     });
     if matches!(value("read_only").to_ascii_uppercase().as_str(), "ON" | "1") {
         items.warn(
             "target_read_only",
-            "the target is read_only; only an account that may ignore it can write",
-            "Please check that this is the right server.",
+            "the target has read_only enabled, so only a privileged account can write to it",
+            "Check that this is the right server.",
         );
     }
     let grants = Grants::read(conn).await?;

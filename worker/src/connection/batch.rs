@@ -1,21 +1,22 @@
-//! Many questions in few round trips. For targets, which take several statements in a packet.
+//! Runs many queries in few round trips, as multi-statement requests.
 use dm_schema::TableName;
 use mysql_async::{Conn, Error, Result, Row, prelude::FromRow};
 
 use super::is_missing_object_code;
 
-/// Questions of one packet. Each that names a missing table makes the rest go again.
+/// The limit for one request. The server stops at a statement that names a missing table, and the remaining
+/// statements must then be sent again.
 const AT_ONCE: usize = 200;
 
-/// The rows of one statement; `None`: it names a table or a database that is not there.
+/// The rows of one statement, or `None` if the statement names a table or a database that does not exist.
 pub type Found = Option<Vec<Row>>;
 
-/// What answers questions.
+/// A connection that runs batches of queries, and does not treat a missing table as an error.
 pub trait Ask: Send {
-    /// An answer to each statement.
+    /// Runs the statements in order, and returns one result for each statement.
     fn each(&mut self, statements: &[String]) -> impl Future<Output = Result<Vec<Found>>> + Send;
 
-    /// The rows of one statement; none where its table is not there.
+    /// Runs one query and returns its rows. The result is empty if the table does not exist.
     fn rows<T: FromRow>(&mut self, sql: String) -> impl Future<Output = Result<Vec<T>>> + Send {
         async { typed(self.each(&[sql]).await?.pop().flatten().unwrap_or_default()) }
     }
@@ -35,20 +36,20 @@ pub trait Ask: Send {
 
 impl Ask for Conn {
     async fn each(&mut self, statements: &[String]) -> Result<Vec<Found>> {
-        let mut all = Vec::with_capacity(statements.len());
-        while let Some(next) = statements[all.len()..].chunks(AT_ONCE).next() {
-            for reply in dm_dial::until_refused(self, next).await? {
-                all.push(match reply {
-                    Err(refusal) if is_missing_object_code(refusal.code) => None,
+        let mut results = Vec::with_capacity(statements.len());
+        while let Some(batch) = statements[results.len()..].chunks(AT_ONCE).next() {
+            for reply in dm_dial::until_refused(self, batch).await? {
+                results.push(match reply {
+                    Err(error) if is_missing_object_code(error.code) => None,
                     reply => Some(reply?),
                 });
             }
         }
-        Ok(all)
+        Ok(results)
     }
 }
 
-/// Rows as values.
+/// Converts each row to `T`. Fails if a row has other columns or types than `T` expects.
 pub fn typed<T: FromRow>(rows: Vec<Row>) -> Result<Vec<T>> {
     rows.into_iter().map(|row| T::from_row_opt(row).map_err(|e| Error::Other(Box::new(e)))).collect()
 }

@@ -20,10 +20,10 @@ use crate::failure::Failure;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a reading session needs in addition to the variables that [`dm_dial::open`] pins.
+/// The settings that these connections need in addition to the variables that [`dm_dial::open`] pins.
 const SETTINGS: &str = "SET SESSION time_zone = '+00:00', sql_mode = ''";
 
-/// Opens one connection without a default schema. Deadlines are the caller's.
+/// Opens a connection without a default database. The caller must apply a timeout.
 pub async fn open(server: &Endpoint) -> mysql_async::Result<Conn> {
     Ok(open_session(server).await?.conn)
 }
@@ -38,7 +38,7 @@ pub async fn connect(server: &Endpoint, scope: Scope, description: &str) -> Resu
         .await
 }
 
-/// Does the same as [`open`], and also returns the variables that the account may not set.
+/// Opens a connection like [`open`], and also returns the session variables that the account may not set.
 pub async fn open_session(server: &Endpoint) -> mysql_async::Result<dm_dial::Session> {
     let opts = OptsBuilder::default()
         .ip_or_hostname(server.host.clone())
@@ -74,7 +74,7 @@ pub fn none_if_missing<T>(result: mysql_async::Result<T>) -> mysql_async::Result
     }
 }
 
-/// A test's server as a source, read with the documented privileges.
+/// Returns a source configuration for a test server. Its account has only the documented privileges.
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 pub fn source_of(server: &dm_tests::Database) -> dm_proto::config::SourceConfig {

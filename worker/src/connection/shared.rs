@@ -1,4 +1,4 @@
-//! A reading connection that the steps of an attempt hand on to each other: opening one takes three round trips.
+//! A connection that the steps of an attempt reuse, because opening a connection takes three round trips.
 use std::sync::Arc;
 
 use dm_proto::config::Endpoint;
@@ -7,7 +7,8 @@ use parking_lot::Mutex;
 
 use super::{Ask, Found, open};
 
-/// Clones share the connection; whoever finds it in use opens another. Questions have to leave the session as it was.
+/// A lazily opened connection that all clones share. A clone that finds the connection busy opens a second
+/// one. Queries must leave the session state unchanged.
 #[derive(Clone)]
 pub struct Reading {
     server: Endpoint,
@@ -15,7 +16,7 @@ pub struct Reading {
 }
 
 impl Reading {
-    /// It is opened when it is first needed.
+    /// Creates the handle without connecting. The first query opens the connection.
     pub fn new(server: Endpoint) -> Self {
         Self { server, idle: Arc::default() }
     }
@@ -24,7 +25,7 @@ impl Reading {
         &self.server
     }
 
-    /// Opens it for questions that are soon to come; they tell what is wrong, if it can't be opened.
+    /// Opens the connection ahead of the first query. An error is ignored, because that query will report it.
     pub async fn prepare(&self) {
         if let Ok(conn) = open(&self.server).await {
             self.swap(Some(conn));
@@ -35,22 +36,23 @@ impl Reading {
         std::mem::replace(&mut self.idle.lock(), conn)
     }
 
-    /// A connection that has failed is not kept.
+    /// Runs the statements on `conn`, and keeps the connection for reuse unless they fail.
     async fn on(&self, mut conn: Conn, statements: &[String]) -> Result<Vec<Found>> {
-        let found = conn.each(statements).await?;
+        let results = conn.each(statements).await?;
         self.swap(Some(conn));
-        Ok(found)
+        Ok(results)
     }
 }
 
 impl Ask for Reading {
-    /// Deadlines are the caller's.
+    /// Runs the statements, and reconnects once if the reused connection fails. The caller must apply a
+    /// timeout.
     async fn each(&mut self, statements: &[String]) -> Result<Vec<Found>> {
-        // The server may have closed an idle one meanwhile: only the error of a new one counts.
+        // The server may have closed the idle connection, so only an error on a new connection is reported.
         if let Some(conn) = self.swap(None)
-            && let Ok(found) = self.on(conn, statements).await
+            && let Ok(results) = self.on(conn, statements).await
         {
-            return Ok(found);
+            return Ok(results);
         }
         self.on(open(&self.server).await?, statements).await
     }

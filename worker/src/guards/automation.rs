@@ -14,7 +14,7 @@ use crate::{
     rules::Rules,
 };
 
-/// Needs no privilege, and takes the same time for any number of tables.
+/// This query needs no privilege, and takes the same time for any number of tables.
 const COUNTERS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN ('Com_create_trigger', 'Com_drop_trigger', \
      'Com_create_event', 'Com_alter_event', 'Com_alter_table')";
 const FOLDS_NAMES: &str = "SHOW VARIABLES WHERE Variable_name = 'lower_case_table_names'";
@@ -24,7 +24,7 @@ const EVENTS: &str = "SELECT EVENT_SCHEMA, EVENT_NAME, EVENT_DEFINITION, LAST_EX
      FROM information_schema.EVENTS WHERE STATUS = 'ENABLED'";
 /// The server was started with the event scheduler disabled, so no event can run.
 const EVENTS_DISABLED: u16 = 1577;
-const ACTION: &str = "fail to list the triggers and events of the target";
+const ACTION: &str = "cannot list the triggers and events of the target";
 
 /// How many statements of each kind the target has executed. TiDB has no such counters and reports zeros.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -36,6 +36,7 @@ pub struct StatementCounts {
 }
 
 impl StatementCounts {
+    /// Reads the statement counters from the target's global status.
     pub async fn read(target: &mut impl Ask) -> Result<Self, Failure> {
         Ok(Self::of(&target.rows(COUNTERS.to_owned()).await.map_err(|e| failed(&e))?))
     }
@@ -59,7 +60,7 @@ struct Event {
 
 /// Every trigger and enabled event that the target account can see.
 pub struct Automation {
-    /// Read before the objects.
+    /// The statement counters, which are read before the objects.
     pub counts: StatementCounts,
     /// The task was first started by a release that did not have these checks.
     pub legacy_task: bool,
@@ -79,7 +80,7 @@ pub struct Offenders {
 }
 
 impl Automation {
-    /// Takes one round trip.
+    /// Lists the triggers and enabled events of the target in one round trip.
     pub async fn read(target: &mut impl Ask, subtask: &SubtaskConfig) -> Result<Self, Failure> {
         let lane_table = TableName::new(&subtask.meta_schema, format!("{}_lane", subtask.task));
         let comment = catalog::table_comment_sql(&lane_table);
@@ -120,7 +121,7 @@ impl Automation {
         self.triggers.is_empty() && self.events.is_empty()
     }
 
-    /// Selects the objects that concern the tables of the source.
+    /// Returns the triggers and events that affect the target tables of `migrated`.
     pub fn on_tables(&self, migrated: &MigratedTables) -> Offenders {
         let fold = |name: &TableName| match self.folds_names {
             true => TableName::new(name.schema.to_lowercase(), name.table.to_lowercase()),
@@ -132,12 +133,14 @@ impl Automation {
         self.select(|name| written.contains(&fold(name)))
     }
 
-    /// Selects the objects that may concern the task, for a load from files whose tables the source need not have.
+    /// Returns the triggers and events that may affect any table to which `rules` route. A load from files
+    /// needs this, because its tables need not exist on the source.
     pub fn by_rules(&self, rules: &Rules) -> Offenders {
         self.select(|name| rules.may_feed(name))
     }
 
-    /// `is_written` receives table names and database names.
+    /// Returns the triggers and events that affect an object for which `is_written` is true. The predicate
+    /// receives table names and database names.
     fn select(&self, is_written: impl Fn(&TableName) -> bool) -> Offenders {
         let mut offenders = Offenders::default();
         for (table, name) in self.triggers.iter().filter(|(table, _)| is_written(table)) {
@@ -162,6 +165,7 @@ impl Automation {
     }
 }
 
+/// Converts the rows of one statement in a batch. An absent result counts as empty.
 fn rows<T: FromRow>(result: Option<Found>) -> Result<Vec<T>, Failure> {
     typed(result.flatten().unwrap_or_default()).map_err(|e| failed(&e))
 }

@@ -38,6 +38,7 @@ impl ParentChange {
         }
     }
 
+    /// Returns whether a binlog event filter skips this kind of change on `table`.
     fn is_filtered(self, rules: &Rules, table: &TableName) -> bool {
         let [_, update, delete] = rules.rows_of(table);
         matches!(if self == Self::Update { update } else { delete }, Verdict::Skip(_))
@@ -54,7 +55,9 @@ pub struct LostCascade {
 }
 
 impl LostCascade {
-    /// For a key that only the target still shows, so its actions on the source are unknown.
+    /// Returns a lost ON UPDATE and a lost ON DELETE cascade for a foreign key whose parent table is
+    /// excluded. Both are assumed because only the target still has the key, so its actions on the source are
+    /// unknown.
     pub fn of_excluded_parent(child: &TableName, parent: &TableName) -> [Self; 2] {
         [ParentChange::Update, ParentChange::Delete].map(|change| Self {
             child: child.clone(),
@@ -70,7 +73,7 @@ impl LostCascade {
     }
 }
 
-/// Returns sorted descriptions without duplicates.
+/// Describes each lost cascade for a message. The result is sorted and has no duplicates.
 pub fn describe(lost: &[LostCascade]) -> Vec<String> {
     let mut descriptions: Vec<String> = lost.iter().map(LostCascade::describe).collect();
     descriptions.sort();
@@ -82,11 +85,13 @@ pub fn describe(lost: &[LostCascade]) -> Vec<String> {
 pub async fn source_keys(source: &mut Conn) -> Result<Vec<ForeignKeyRules>, Failure> {
     let keys = key_rules(source).await;
     let mut keys =
-        keys.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to read the foreign keys of the source"))?;
+        keys.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the foreign keys of the source"))?;
     keys.retain(ForeignKeyRules::cascades);
     Ok(keys)
 }
 
+/// Returns the referential actions of `key` that change child rows, each with the parent change that starts
+/// it.
 fn actions(key: &ForeignKeyRules) -> impl Iterator<Item = (ParentChange, ReferentialAction)> {
     [(ParentChange::Update, key.on_update), (ParentChange::Delete, key.on_delete)]
         .into_iter()
@@ -120,6 +125,8 @@ pub fn lost_to_filters(keys: &[ForeignKeyRules], subtask: &SubtaskConfig, rules:
     lost
 }
 
+/// Explains how the task's filters keep the parent rows of `key`, or this change of them, from the target.
+/// Returns `None` if they do not.
 fn filter_reason(
     key: &ForeignKeyRules,
     change: ParentChange,
@@ -159,8 +166,9 @@ pub struct TargetKeys {
 }
 
 impl TargetKeys {
+    /// Lists the tables and the foreign keys of the target.
     pub async fn read(target: &mut impl Ask, lists_parent_schemas: bool) -> Result<Self, Failure> {
-        let failed = |e| from_mysql(&e, Scope::Downstream, "fail to read the foreign keys of the target");
+        let failed = |e| from_mysql(&e, Scope::Downstream, "cannot read the foreign keys of the target");
         let tables = catalog::list_all_tables(target).await.map_err(failed)?;
         let mut keys: HashMap<TableName, Vec<ForeignKeyRules>> = HashMap::new();
         for key in listed_key_rules(target).await.map_err(failed)? {
@@ -170,7 +178,7 @@ impl TargetKeys {
         Ok(Self { tables, keys, lists_parent_schemas })
     }
 
-    /// Forgets the keys of a target that accepts foreign keys and ignores them.
+    /// Discards the keys. This models a target that accepts foreign keys but does not enforce them.
     pub fn forget_keys(&mut self) {
         self.keys.clear();
     }
@@ -211,6 +219,8 @@ impl TargetKeys {
 pub struct RiskyChanges(HashMap<(TableName, ParentChange), String>);
 
 impl RiskyChanges {
+    /// Collects the parent changes of the `lost` cascades, and the changes that cause them through cascades
+    /// into tables that are not migrated.
     pub fn new(lost: &[LostCascade], source_keys: &[ForeignKeyRules], rules: &Rules) -> Self {
         let mut risky = HashMap::new();
         let mut open: Vec<_> =

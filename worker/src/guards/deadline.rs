@@ -1,4 +1,4 @@
-//! The deadline of catalog queries.
+//! Timeouts for the queries of the guards.
 use std::time::Duration;
 
 use dm_proto::error::Scope;
@@ -8,21 +8,24 @@ use crate::{connection::QueryTimeout, failure::Failure};
 /// MariaDB and MySQL 5.7 open every table to list triggers or foreign keys.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Fails with `action` as the message if the queries take too long.
+/// Awaits `queries` with a timeout that is long enough to list all triggers or foreign keys. An expired
+/// timeout is a failure with `message`.
 pub async fn within<T, E: From<Failure>>(
     scope: Scope,
-    action: &str,
+    message: &str,
     queries: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
-    within_limit(TIMEOUT, scope, action, queries).await
+    within_limit(TIMEOUT, scope, message, queries).await
 }
 
+/// Awaits `queries` for at most `limit`. Unlike [`QueryTimeout::run`], accepts any error type that can hold a
+/// failure.
 pub(super) async fn within_limit<T, E: From<Failure>>(
     limit: Duration,
     scope: Scope,
-    action: &str,
+    message: &str,
     queries: impl Future<Output = Result<T, E>>,
 ) -> Result<T, E> {
     let result = tokio::time::timeout(limit, Box::pin(queries)).await;
-    result.unwrap_or_else(|_| Err(QueryTimeout::new(scope, limit).expired(action).into()))
+    result.unwrap_or_else(|_| Err(QueryTimeout::new(scope, limit).expired(message).into()))
 }

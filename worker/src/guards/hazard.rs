@@ -16,7 +16,7 @@ pub enum Hazard {
 }
 
 impl Hazard {
-    /// The name in `ignore-checking-items`.
+    /// Returns the name of the hazard's pre-check item, as used in `ignore-checking-items`.
     pub fn item(self) -> &'static str {
         match self {
             Self::Triggers => "target_triggers",
@@ -32,23 +32,23 @@ impl Hazard {
             Self::Triggers => (
                 Code::TargetAutomation,
                 "triggers on the target fire on migrated rows, which already include the effects of the source's triggers",
-                "Please drop these triggers on the target, and create them after the migration.",
+                "Drop these triggers on the target, and create them after the migration.",
             ),
             Self::Events => (
                 Code::TargetAutomation,
                 "enabled events on the target may repeat changes that also arrive from the source",
-                "Please disable these events on the target with ALTER EVENT, and enable them after the migration.",
+                "Disable these events on the target with ALTER EVENT, and enable them after the migration.",
             ),
             Self::Cascades => (
                 Code::CascadeNotReplicated,
                 "foreign key cascades are not in the source's binlog, and the target would not perform them",
-                "Please migrate all rows and changes of the parent table, and give the child table on the target the \
+                "Migrate all rows and changes of the parent table, and give the child table on the target the \
                  same foreign key as on the source. Alternatively, exclude the child table.",
             ),
             Self::UnloggedReplica => (
                 Code::ReplicaUpdatesNotLogged,
                 "log_slave_updates is OFF on the source, so replicated changes are missing from its binlog",
-                "Please restart the source with log_slave_updates=ON, or use its primary as the source.",
+                "Restart the source with log_slave_updates=ON, or use its primary as the source.",
             ),
         };
         (!objects.is_empty()).then(|| {
@@ -60,7 +60,7 @@ impl Hazard {
     }
 }
 
-/// Whether `ignore-checking-items` covers an item. An ignored item is not enforced at run time either.
+/// Returns whether `ignore-checking-items` covers an item. An ignored item is not enforced at run time either.
 pub fn is_ignored(subtask: &SubtaskConfig, item: &str) -> bool {
     subtask.ignore_checks.contains(item) || subtask.ignore_checks.contains("all")
 }

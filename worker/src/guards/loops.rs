@@ -25,7 +25,8 @@ const COLUMN: usize = 6;
 pub struct Origin(u64);
 
 impl Origin {
-    /// Other versions of raft-dm read these hashes from the binlog, so the computation must not change.
+    /// Hashes a table's name together with its server. Other versions of raft-dm read these hashes from the
+    /// binlog, so the computation must not change.
     pub fn of(server: &ServerIdentity, table: &TableName) -> Self {
         let hash = |seed, name: &String| match server.folds_names {
             true => xxh3_64_with_seed(name.to_lowercase().as_bytes(), seed),
@@ -72,6 +73,7 @@ impl Marker {
         }
     }
 
+    /// Parses the stored text of a marker. Returns `None` if the text is not a marker.
     fn decode(text: &[u8]) -> Option<Self> {
         serde_json::from_slice(text.strip_prefix(HEADER)?.split(|byte| *byte == b'\n').next()?).ok()
     }
@@ -112,7 +114,7 @@ impl<'a> LoopGuard<'a> {
              applying it to {target} would repeat it"
         );
         Err(Failure::new(Code::ReplicationLoop, message).workaround(format!(
-            "Only one direction can run at a time. If the opposite direction is to continue, execute \
+            "Only one direction can run at a time. If the opposite direction is to continue, run \
              `dmctl stop-task {task}`. To switch to this direction, wait until the opposite task is synced and stop it; then \
              stop this task, and start it with `--start-time` set to a time after that and before the first new write to \
              this source."
@@ -120,11 +122,11 @@ impl<'a> LoopGuard<'a> {
     }
 }
 
-/// The error for a table whose target is the same table on the same server.
+/// Returns the failure for a table whose target is the same table on the same server.
 pub fn maps_to_itself(table: &TableName) -> Failure {
     let message = format!("the target is the source server, and the task would write {table} into itself");
     Failure::new(Code::ReplicationLoop, message).workaround(
-        "Please choose another target. To copy within one server, add a route to another database, and limit the task to \
+        "Choose another target. To copy within one server, add a route to another database, and limit the task to \
          the original database with `block-allow-list`.",
     )
 }

@@ -23,9 +23,10 @@ pub struct MigratedTables {
 }
 
 impl MigratedTables {
+    /// Lists the tables of the source that `rules` select, each with its name on the target.
     pub async fn read(source: &mut impl Ask, rules: &Rules) -> Result<Self, Failure> {
         let rows = catalog::list_user_tables(source).await;
-        let rows = rows.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to list the source's tables"))?;
+        let rows = rows.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's tables"))?;
         let mut tables = Vec::new();
         for source in rows {
             // Ambiguous routes are reported by another check, and by the task when it meets the table.

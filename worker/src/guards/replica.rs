@@ -29,8 +29,9 @@ pub enum ReplicaState {
 }
 
 impl ReplicaState {
+    /// Queries whether the source applies replicated changes without logging them.
     pub async fn read(source: &mut impl Ask, identity: &SourceIdentity) -> Result<Self, Failure> {
-        let failed = |e| from_mysql(&e, Scope::Upstream, "fail to read whether the source is a replica");
+        let failed = |e| from_mysql(&e, Scope::Upstream, "cannot read the replication status of the source");
         let variables: Vec<(String, String)> = source.rows(VARIABLES.to_owned()).await.map_err(failed)?;
         if !variables.iter().any(|(name, value)| name.starts_with("log_") && value == "OFF") {
             return Ok(Self::LogsUpdates);

@@ -21,6 +21,7 @@ pub const ITEM: &str = "catalog_visibility";
 /// Stands for any name that neither a filter nor a grant mentions.
 const ANY_NAME: &str = "\u{1}";
 
+/// Reads the privileges of the connected account. `scope` names the server in an error.
 pub async fn read_grants(conn: &mut impl Ask, scope: Scope) -> Result<Grants, Failure> {
     Grants::read(conn).await.map_err(|e| {
         from_mysql(&e, scope, format!("cannot read the grants of the account on the {}", server_role(scope)))
@@ -30,10 +31,11 @@ pub async fn read_grants(conn: &mut impl Ask, scope: Scope) -> Result<Grants, Fa
 /// Returns the databases of the source that the account can see.
 pub async fn read_schemas(source: &mut impl Ask) -> Result<Vec<String>, Failure> {
     let schemas = catalog::list_visible_databases(source).await;
-    schemas.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to list the source's databases"))
+    schemas.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's databases"))
 }
 
-/// Builds the finding that an account cannot see `what` in some databases or tables.
+/// Builds the finding that an account cannot see `what` in `objects`, with advice to grant `privileges`.
+/// Returns `None` if `objects` is empty.
 pub fn cannot_see(
     grants: &Grants,
     scope: Scope,
@@ -49,8 +51,7 @@ pub fn cannot_see(
     let account = grants.account();
     let others = if objects.len() > 1 { ", and likewise for the other names" } else { "" };
     let message = format!("account {account} cannot see {what} of {} on the {server}", name_list(&names));
-    let remedy =
-        format!("Please execute \"GRANT {privileges} ON {first} TO {account};\" on the {server}{others}.");
+    let remedy = format!("Run \"GRANT {privileges} ON {first} TO {account};\" on the {server}{others}.");
     Some(Failure::new(Code::CatalogNotVisible, message).scope(scope).workaround(remedy))
 }
 
@@ -140,11 +141,12 @@ pub fn hidden_databases(grants: &Grants, subtask: &SubtaskConfig) -> Option<Fail
          hidden databases"
     );
     let remedy = format!(
-        "Please name the databases in `do-dbs`, or execute \"GRANT SELECT ON *.* TO {account};\" on the source."
+        "Name the databases in `do-dbs`, or run \"GRANT SELECT ON *.* TO {account};\" on the source."
     );
     Some(Failure::new(Code::CatalogNotVisible, message).scope(Scope::Upstream).workaround(remedy))
 }
 
+/// Returns whether a filter pattern is a plain name, without wildcards or a regular expression.
 fn is_literal(pattern: &str) -> bool {
     !pattern.starts_with('~') && !pattern.contains(['*', '?', '['])
 }

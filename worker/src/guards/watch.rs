@@ -39,7 +39,7 @@ const SURVEY_BACKOFF: u32 = 5;
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
 const CATCH_UP_STEP: Duration = Duration::from_millis(20);
 
-const ACTION: &str = "fail to check for triggers, events and cascades";
+const ACTION: &str = "cannot check the source and the target for triggers, events and foreign key cascades";
 
 /// Names under which the watch reports findings, in addition to the items of the hazards.
 const SCAN_FAILED: &str = "target_scan";
@@ -48,7 +48,7 @@ const REPLICA_FAILED: &str = "replica_state";
 const FILTERED_CASCADES: &str = "filtered_cascades";
 const UNSEEN_TRIGGER: &str = "unseen_trigger";
 
-/// Why a step of the watch did not find everything in order.
+/// The reason why a step of the watch failed.
 enum Interruption {
     /// The task must stop.
     Hazard(Failure),
@@ -98,6 +98,7 @@ pub struct Watch<'a> {
 }
 
 impl<'a> Watch<'a> {
+    /// Creates the guards for one unit. `streams` is true if the unit applies the binlog.
     pub fn new(context: &'a SubtaskContext, streams: bool) -> Result<Self, Failure> {
         let watches_replica = streams && !is_ignored(&context.subtask, Hazard::UnloggedReplica.item());
         Ok(Self {
@@ -130,7 +131,7 @@ impl<'a> Watch<'a> {
         Ok(())
     }
 
-    /// Returns the first hazard that stops the task.
+    /// Runs the guards periodically and on request, until one finds a hazard that must stop the task.
     pub async fn until_hazard(&mut self) -> Failure {
         let guards = &self.context.status.guards;
         loop {
@@ -153,7 +154,7 @@ impl<'a> Watch<'a> {
         Ok(())
     }
 
-    /// Returns whether every guard could be evaluated.
+    /// Runs the guards once, and returns whether all of them could be evaluated. Fails on a hazard.
     async fn check(&mut self) -> Result<bool, Failure> {
         let (status, began) = (&self.context.status, Instant::now());
         let (reached_end, idle_at_rows) = (status.sync.reached_end(), status.sync.rows_read_if_idle());
@@ -172,8 +173,10 @@ impl<'a> Watch<'a> {
         Ok(complete)
     }
 
-    /// Returns whether a step counts as done. A query that the server keeps refusing becomes a finding, because it
-    /// must neither stop the task nor withhold `synced` forever.
+    /// Records the outcome of a guard, and returns whether the guard counts as evaluated. Fails on a hazard.
+    ///
+    /// A query that the server keeps rejecting becomes a finding, because it must neither stop the task nor
+    /// withhold `synced` forever.
     fn settle(&self, step: &'static str, outcome: Result<(), Interruption>) -> Result<bool, Failure> {
         let finding = match outcome {
             Ok(()) => None,
@@ -188,6 +191,8 @@ impl<'a> Watch<'a> {
         Ok(true)
     }
 
+    /// Reads the target's statement counters, and lists its triggers and events again if the last list may be
+    /// stale.
     async fn poll_target(&mut self) -> Result<(), Interruption> {
         let reading = StatementCounts::read(&mut self.target);
         let counts = within_limit(POLL_TIMEOUT, Scope::Downstream, ACTION, reading).await?;
@@ -201,6 +206,8 @@ impl<'a> Watch<'a> {
         within(Scope::Downstream, ACTION, self.scan_target()).await
     }
 
+    /// Stores the target's statement counters. Schedules a rescan if a trigger or an event was created, and
+    /// reports a trigger that a scan may miss.
     fn note_counts(&mut self, counts: StatementCounts) {
         let previous = std::mem::replace(&mut self.counts, counts);
         if self.scan.is_none() {
@@ -217,13 +224,14 @@ impl<'a> Watch<'a> {
                 "CREATE TRIGGER ran on the target server, and the trigger may be hidden from the account or already dropped",
             )
             .workaround(
-                "If the trigger was on a migrated table, please drop it and compare that table with the source. To clear \
-                 this finding, execute `pause-task` and `resume-task`.",
+                "If the trigger was on a migrated table, drop it and compare that table with the source. To clear \
+                 this finding, run `pause-task` and `resume-task`.",
             );
             self.context.status.set_findings(UNSEEN_TRIGGER, &[finding]);
         }
     }
 
+    /// Lists the target's triggers and events, and fails if any of them affects the task.
     async fn scan_target(&mut self) -> Result<(), Interruption> {
         let context = self.context;
         let ddl = context.status.guards.ddl_counts();
@@ -238,7 +246,7 @@ impl<'a> Watch<'a> {
             let mut source = Reading::new(context.source.from.clone());
             automation.on_tables(&MigratedTables::read(&mut source, &self.rules).await?)
         };
-        // Both are judged first, so that the findings of each are current when the task stops.
+        // Evaluate both hazards before failing, so that the findings of each are current when the task stops.
         let triggers = self.judge(Hazard::Triggers, &offenders.triggers, self.wrote_rows()).await;
         let events =
             self.judge(Hazard::Events, &offenders.events, offenders.event_has_run && self.started).await;
@@ -247,6 +255,7 @@ impl<'a> Watch<'a> {
         Ok(())
     }
 
+    /// Fails if the source is applying replicated changes without writing them to its binlog.
     async fn poll_replica(&mut self) -> Result<(), Interruption> {
         let Some(source) = &mut self.replica_source else { return Ok(()) };
         let state = ReplicaState::read(source, &self.context.identity).await?;
@@ -256,7 +265,8 @@ impl<'a> Watch<'a> {
         self.judge(Hazard::UnloggedReplica, &state.offenders(), true).await
     }
 
-    /// Returns whether the survey is up to date.
+    /// Compares the foreign keys and checks the privileges again if the last result is stale and the backoff
+    /// has passed. Returns whether the result is up to date.
     async fn survey_if_due(&mut self) -> Result<bool, Failure> {
         let guards = &self.context.status.guards;
         let (ddl, target_alters) = (guards.ddl_counts(), self.counts.alter_table);
@@ -284,7 +294,11 @@ impl<'a> Watch<'a> {
         Ok(done)
     }
 
-    /// Returns whether migrated tables have cascading keys, or `None` if the stream is too far behind for a comparison.
+    /// Checks that the target has the source's cascading foreign keys, and reports the objects that the
+    /// accounts cannot see.
+    ///
+    /// Returns whether migrated tables have cascading keys, or `None` if the stream is too far behind for a
+    /// comparison.
     async fn run_survey(&mut self) -> Result<Option<bool>, Interruption> {
         let SubtaskContext { subtask, status, profile, identity, .. } = self.context;
         let mut source = source::connect(&self.context.source).await?;
@@ -328,6 +342,7 @@ impl<'a> Watch<'a> {
         Ok(Some(!keys.is_empty()))
     }
 
+    /// Reports as findings the source tables, target triggers and target events that the accounts cannot see.
     async fn report_visibility(&mut self, source: &mut mysql_async::Conn) -> Result<(), Failure> {
         let subtask = &self.context.subtask;
         if is_ignored(subtask, visibility::ITEM) {
@@ -345,12 +360,14 @@ impl<'a> Watch<'a> {
         Ok(())
     }
 
-    /// Whether the unit may have written rows since the last check that found nothing.
+    /// Returns whether the unit may have written rows since the last check that found nothing.
     fn wrote_rows(&self) -> bool {
         self.started && self.clean_at_rows != Some(self.context.status.sync.rows_read())
     }
 
-    /// Reports the objects that a legacy task already had as a finding, and stops the task for all others.
+    /// Stops the task because of `objects`, unless the hazard is ignored. Objects that a task from a release
+    /// without these checks already had are only a finding. With `may_have_harmed`, also records that rows
+    /// may be wrong.
     async fn judge(
         &self,
         hazard: Hazard,

@@ -1,4 +1,4 @@
-//! Connections that receive a source's binlog, as a replica's do.
+//! Replication connections, which receive the binlog of a source.
 use std::{fmt::Display, time::Duration};
 
 use bytes::Bytes;
@@ -16,10 +16,10 @@ use super::SourceIdentity;
 use crate::failure::{Failure, Next};
 
 const HEARTBEAT: Duration = Duration::from_secs(1);
-/// Several heartbeats without a byte: the connection is half open.
+/// A connection that is silent for this many heartbeat intervals is considered half-open.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Ids of replicas made by this program; the upper part of the range, where people seldom put servers.
+/// The start of the range for our replica server ids. Real servers rarely have such high ids.
 const FIRST_SERVER_ID: u32 = 1_000_000_000;
 const SERVER_IDS: u32 = 3_000_000_000;
 
@@ -32,7 +32,8 @@ pub async fn connect_binlog(
     open_binlog(source, identity, start).await.map_err(|e| binlog_failure(&e))
 }
 
-/// The same for whoever decides by the source's own answer.
+/// Opens a binlog stream like [`connect_binlog`], but returns the unclassified error for the caller to
+/// inspect.
 pub async fn open_binlog(
     source: &SourceConfig,
     identity: &SourceIdentity,
@@ -41,8 +42,8 @@ pub async fn open_binlog(
     BinlogClient::connect(&config(source, identity, start)).await
 }
 
-/// Opens a stream from the beginning of a file and reads nothing of it: while the source sends a file, it purges neither that
-/// file nor a later one.
+/// Keeps the source from purging `file` and all later binlog files while the returned client exists. The
+/// client opens a stream at the start of the file and never reads from it.
 pub async fn hold_binlog(
     source: &SourceConfig,
     identity: &SourceIdentity,
@@ -52,8 +53,8 @@ pub async fn hold_binlog(
     BinlogClient::park(&config).await.map_err(|e| binlog_failure(&e))
 }
 
-/// Whether the source lets our account in where it asks for the binlog: that connection is not the driver's, which has its own ways
-/// to log in.
+/// Checks that the replication client can log in to the source. A working SQL connection does not show this,
+/// because the SQL driver has its own authentication code.
 pub async fn can_log_in(source: &SourceConfig, identity: &SourceIdentity) -> Result<(), Failure> {
     let login_failure = |error| {
         let mut failure = binlog_failure(&error);
@@ -65,6 +66,7 @@ pub async fn can_log_in(source: &SourceConfig, identity: &SourceIdentity) -> Res
     Ok(())
 }
 
+/// Waits for the next binlog event, and returns its raw bytes.
 pub async fn next_event(client: &mut BinlogClient) -> Result<Bytes, Failure> {
     client.next().await.map_err(|e| binlog_failure(&e))
 }
@@ -86,22 +88,25 @@ fn config(source: &SourceConfig, identity: &SourceIdentity, start: StartAt) -> R
     }
 }
 
-/// Another number for every connection. With the same one the source would end the former connection first, and MariaDB
-/// lets the new one wait until that is done: `net_write_timeout`, a minute, where the former owner is frozen with a full
-/// socket. Nothing depends on the former connection's end: the target refuses what comes of it.
-fn server_id(source: u32) -> u32 {
+/// Returns a random replica server id that differs from the source's id.
+///
+/// If an id were reused, the source would first close the previous connection, and MariaDB blocks the new
+/// connection until then. That takes `net_write_timeout` (one minute) if the previous worker is frozen with a
+/// full socket. The previous connection may safely stay open, because the fence rejects that worker's writes.
+fn server_id(source_server_id: u32) -> u32 {
     let id = FIRST_SERVER_ID + rand::random_range(0..SERVER_IDS);
-    if id == source { id + 1 } else { id }
+    if id == source_server_id { id + 1 } else { id }
 }
 
-/// An event that can't be read must not be skipped.
-pub fn damaged(place: impl Display, error: DecodeError) -> Failure {
-    Failure::new(Code::BinlogCorrupt, format!("a binlog event can't be decoded, {place}")).cause(error)
+/// Returns the failure for a binlog event that cannot be decoded. Such an event must never be skipped.
+pub fn damaged(position: impl Display, error: DecodeError) -> Failure {
+    Failure::new(Code::BinlogCorrupt, format!("cannot decode a binlog event ({position})")).cause(error)
 }
 
 /// Classifies an error of the replication connection.
 pub fn binlog_failure(error: &ReplicationError) -> Failure {
-    // MySQL's rule for every replica. Both modes let a position task go on until no such transaction is left.
+    // With gtid_mode=ON, MySQL does not send anonymous transactions to any replica. A permissive mode lets a
+    // position-based task continue until none are left.
     let anonymous = error.code == Some(1236) && error.message.contains("anonymous transaction");
     let (code, next) = match error.kind {
         ReplicationErrorKind::DuplicateServerId => (Code::BinlogRead, Next::Kicked),
@@ -109,20 +114,26 @@ pub fn binlog_failure(error: &ReplicationError) -> Failure {
         ReplicationErrorKind::Diverged | ReplicationErrorKind::Purged => {
             (Code::SourceLacksTransactions, Next::Person)
         }
-        // The server can't read its own file. Where it was reset under the stream, the next connect sees that.
+        // The server cannot read its binlog file. If the binlog was reset during the stream, the retry
+        // detects that.
         ReplicationErrorKind::Server if error.code == Some(1236) && !anonymous => {
             (Code::BinlogRead, Next::Retry)
         }
         _ => (Code::BinlogRead, Next::Person),
     };
-    let failure = Failure::new(code, "get binlog event").scope(Scope::Upstream).cause(error).next(next);
+    let failure = Failure::new(code, "cannot get binlog events from the source")
+        .scope(Scope::Upstream)
+        .cause(error)
+        .next(next);
     if anonymous {
         failure.workaround(
-            "Please set gtid_mode=ON_PERMISSIVE at the source until the task has caught up, then execute `resume-task`.",
+            "Set gtid_mode=ON_PERMISSIVE on the source and run `resume-task`. Keep that mode until the \
+             task has caught up.",
         )
     } else if error.kind == ReplicationErrorKind::Auth {
         failure.workaround(
-            "Please check user, password and `SHOW CREATE USER` at the source: the binlog is read by accounts of caching_sha2_password, \
+            "Check the user name, the password and the output of `SHOW CREATE USER` on the source. The \
+             replication client supports the authentication plugins caching_sha2_password, \
              mysql_native_password, ed25519 and parsec.",
         )
     } else {

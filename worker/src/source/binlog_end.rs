@@ -1,4 +1,4 @@
-//! Where a server's binlog ends, and what it leaves out of it.
+//! Queries for a server's current binlog position, binlog filters and binlog files.
 use dm_binlog::{BinlogLocation, BinlogPosition};
 use dm_dial::Query as _;
 use dm_proto::error::{Code, Scope};
@@ -6,37 +6,38 @@ use mysql_async::{Conn, Row};
 
 use crate::failure::{Failure, from_mysql};
 
-/// What the server says of its binlog.
+/// The result of `SHOW MASTER STATUS`.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct BinlogEnd {
-    /// MariaDB does not say its GTIDs here.
+    /// The current end of the binlog. The GTID set is empty on MariaDB.
     pub at: BinlogLocation,
-    /// Schemas of `binlog-do-db`, separated by commas.
+    /// The databases of `binlog-do-db`, separated by commas.
     pub do_db: String,
-    /// Schemas of `binlog-ignore-db`.
+    /// The databases of `binlog-ignore-db`, separated by commas.
     pub ignore_db: String,
 }
 
-/// Asks for the present end; `None` when the binlog is off.
+/// Returns the server's current binlog position and binlog filters, or `None` if binary logging is disabled.
 pub async fn binlog_end(conn: &mut Conn) -> Result<Option<BinlogEnd>, Failure> {
     // MySQL 8.2 renamed the statement, and 8.4 removed the old name.
     let renamed = conn.server_version() >= (8, 2, 0) && conn.server_version() < (10, 0, 0);
     let names = ["SHOW BINARY LOG STATUS", "SHOW MASTER STATUS"];
-    // A proxy may name another version than its server's: the other name is a syntax error.
+    // A proxy may report a different version than its server, so try the other statement after a syntax
+    // error.
     let row: Option<Row> = match conn.query_first(names[usize::from(!renamed)]).await {
         Err(mysql_async::Error::Server(e)) if e.code == 1064 => {
             conn.query_first(names[usize::from(renamed)]).await
         }
         other => other,
     }
-    .map_err(|e| from_mysql(&e, Scope::Upstream, "fail to read the end of the binlog"))?;
+    .map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the current binlog position of the source"))?;
     let Some(row) = row else { return Ok(None) };
     let position = (row.get_opt::<String, _>(0), row.get_opt::<u64, _>(1));
     let (Some(Ok(file)), Some(Ok(pos))) = position else {
-        let message = "the server's answer does not say where its binlog ends";
+        let message = "the source's response to SHOW MASTER STATUS contains no binlog position";
         return Err(Failure::new(Code::MasterStatusEmpty, message));
     };
-    // Some proxies leave these out.
+    // Some proxies omit these columns.
     let text = |n: usize| row.get_opt::<String, _>(n).and_then(Result::ok).unwrap_or_default();
     let at = BinlogLocation { position: BinlogPosition { file, pos }, gtids: text(4) };
     Ok(Some(BinlogEnd { at, do_db: text(2), ignore_db: text(3) }))

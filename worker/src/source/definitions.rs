@@ -1,4 +1,4 @@
-//! Table definitions, read at the source.
+//! Reads table definitions and other metadata from the source.
 use std::{collections::BTreeMap, time::Duration};
 
 use dm_binlog::BinlogLocation;
@@ -18,23 +18,26 @@ use crate::{
     failure::{Failure, from_mysql},
 };
 
-/// More changes than this during one reading: somebody alters the table in a loop.
+/// How often a definition may change while it is being read. More changes mean that the table is altered in a
+/// loop.
 const ATTEMPTS: usize = 10;
 const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(20));
 
-/// `SHOW CREATE TABLE` text, and where the binlog ended when it held.
+/// The output of `SHOW CREATE TABLE`, with a binlog position at which it was valid.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Definition {
     pub create: String,
-    /// End of the binlog then.
+    /// The end of the binlog when the definition was read.
     pub at: BinlogLocation,
 }
 
-/// Reads definitions on a connection that is opened when it is first needed and again after an error.
+/// Runs catalog queries on the source, with timeouts. The connection is opened on first use, and again after
+/// an error.
 pub struct Definitions {
     source: std::sync::Arc<SourceConfig>,
     conn: Option<Conn>,
-    /// What local time was ahead of UTC last, by a part of an hour.
+    /// The last result of `utc_offset_seconds`, with the number of the quarter of an hour for which it is
+    /// valid.
     ahead: Option<(u32, i64)>,
 }
 
@@ -43,7 +46,7 @@ impl Definitions {
         Self { source, conn: None, ahead: None }
     }
 
-    /// The kept one, unless the server has closed it while it was idle.
+    /// Takes the idle connection if it still responds, and otherwise opens a new connection.
     async fn connection(&mut self) -> Result<Conn, Failure> {
         if let Some(mut conn) = self.conn.take()
             && conn.ping().await.is_ok()
@@ -68,12 +71,14 @@ impl Definitions {
         QUERY_TIMEOUT.run(message, work).await
     }
 
-    /// The definition that holds now; `None` when the table does not exist.
+    /// Returns the current definition of a table with the current binlog position, or `None` if the table
+    /// does not exist.
     ///
-    /// The same text before and after the end of the binlog was read proves that it held there.
+    /// The definition is read before and after the position. Equal results show that it was valid at that
+    /// position.
     pub async fn read(&mut self, name: &TableName) -> Result<Option<Definition>, Failure> {
-        let doing = format!("fail to read the definition of {name}");
-        QUERY_TIMEOUT.run(&doing, self.read_stable_definition(name, &doing)).await
+        let message = format!("cannot read the definition of table {name} from the source");
+        QUERY_TIMEOUT.run(&message, self.read_stable_definition(name, &message)).await
     }
 
     async fn read_stable_definition(
@@ -89,20 +94,24 @@ impl Definitions {
             let after = catalog::table_definition(&mut conn, name).await.map_err(failed)?;
             if before.as_deref().map(without_counter) == after.as_deref().map(without_counter) {
                 if let Some(create) = &mut before {
-                    // Members that stay unreadable are replicated by their numbers.
-                    let doing = format!("fail to read the members and defaults of {name}");
+                    // ENUM and SET members that remain unreadable are replicated by their index.
+                    let message = format!(
+                        "cannot read the ENUM and SET members and the defaults of table {name} from the source"
+                    );
                     let exact = exact_definition(&mut conn, name, create).await;
-                    *create = exact.map_err(|e| from_mysql(&e, Scope::Upstream, doing))?.create;
+                    *create = exact.map_err(|e| from_mysql(&e, Scope::Upstream, message))?.create;
                 }
                 self.conn = Some(conn);
                 return Ok(before.map(|create| Definition { create, at }));
             }
             before = after;
         }
-        Err(Failure::internal(format!("the definition of {name} changes all the time at the source")))
+        Err(Failure::internal(format!(
+            "cannot read the definition of table {name}: the table is being altered continuously on the source"
+        )))
     }
 
-    /// Where the source's binlog ends now.
+    /// Returns the source's current binlog position and executed GTID set.
     pub async fn end(&mut self) -> Result<BinlogLocation, Failure> {
         let work = async {
             let mut conn = self.connection().await?;
@@ -113,7 +122,7 @@ impl Definitions {
         QUERY_TIMEOUT.run("cannot read the current binlog position of the source", work).await
     }
 
-    /// All that the source knows, by their numbers.
+    /// Returns the names of the collations that the source supports, by collation id.
     pub async fn collations(&mut self) -> Result<BTreeMap<u16, String>, Failure> {
         let message = "cannot list the collations of the source";
         self.run_query(message, |conn| Box::pin(catalog::list_collations(conn)))
@@ -121,44 +130,46 @@ impl Definitions {
             .map(BTreeMap::from_iter)
     }
 
-    /// Bytes of one binlog file; `None` when it is not listed.
+    /// Returns the size of a binlog file in bytes, or `None` if the source does not have the file.
     pub async fn file_bytes(&mut self, file: &str) -> Result<Option<u64>, Failure> {
         let files = self.binlogs().await?;
         Ok(files.into_iter().find(|(name, _)| name == file).map(|(_, bytes)| bytes))
     }
 
-    /// The binlog files that the source still has, the oldest first, with their bytes.
+    /// Lists the source's binlog files with their sizes in bytes, oldest first.
     pub async fn binlogs(&mut self) -> Result<Vec<(String, u64)>, Failure> {
         let message = "cannot list the binlog files of the source";
         self.run_query(message, |conn| Box::pin(list_binlog_files(conn))).await
     }
 
-    /// What a time zone is ahead of UTC at a time, in seconds; `None`: the server's own.
+    /// Returns the offset of a time zone from UTC at the Unix time `timestamp`. `None` selects the source's
+    /// global time zone.
     pub async fn ahead_of_utc(&mut self, zone: Option<&str>, timestamp: u32) -> Result<i64, Failure> {
-        /// No zone changes within such a part of an hour.
+        /// Time zone offsets change only at multiples of a quarter of an hour.
         const STEP: u32 = 900;
         let step = timestamp / STEP;
-        if let Some((_, ahead)) = self.ahead.filter(|(known, _)| *known == step) {
-            return Ok(ahead);
+        if let Some((_, offset)) = self.ahead.filter(|(known, _)| *known == step) {
+            return Ok(offset);
         }
         let text = self.zone_offset(zone.unwrap_or_default(), step * STEP).await?;
         let (sign, rest) = text.split_at(text.len().min(1));
         let (hours, minutes) = rest.split_once(':').unwrap_or((rest, "0"));
         let seconds = hours.parse::<i64>().unwrap_or(0) * 3600 + minutes.parse::<i64>().unwrap_or(0) * 60;
-        let ahead = if sign == "-" { -seconds } else { seconds };
-        self.ahead = Some((step, ahead));
-        Ok(ahead)
+        let offset = if sign == "-" { -seconds } else { seconds };
+        self.ahead = Some((step, offset));
+        Ok(offset)
     }
 
-    /// Offset of a time zone that the server knows by name (`SYSTEM` is its machine's, an empty name that of its sessions) at a time: `+02:00`.
+    /// Returns the offset of a time zone at the Unix time `timestamp`, in the form `+02:00`. The source
+    /// resolves the name: `SYSTEM` is the zone of its host, and an empty name selects its global `time_zone`.
     pub async fn zone_offset(&mut self, zone: &str, timestamp: u32) -> Result<String, Failure> {
-        let doing = "fail to ask the source for the offset of a time zone";
+        let message = "cannot read the UTC offset of a time zone from the source";
         let zone = if zone.is_empty() { "@@GLOBAL.time_zone".to_owned() } else { quote_string(zone) };
-        let named = format!("SET time_zone = {zone}");
+        let set_zone = format!("SET time_zone = {zone}");
         let work = async {
             let mut conn = self.connection().await?;
-            let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Upstream, doing);
-            conn.query_drop(named).await.map_err(failed)?;
+            let failed = |e: mysql_async::Error| from_mysql(&e, Scope::Upstream, message);
+            conn.query_drop(set_zone).await.map_err(failed)?;
             let sql = format!(
                 "SELECT TIMESTAMPDIFF(MINUTE, '1970-01-01' + INTERVAL {timestamp} SECOND, FROM_UNIXTIME({timestamp}))"
             );
@@ -169,38 +180,40 @@ impl Definitions {
             let sign = if minutes < 0 { '-' } else { '+' };
             Ok(format!("{sign}{:02}:{:02}", minutes.abs() / 60, minutes.abs() % 60))
         };
-        QUERY_TIMEOUT.run(doing, work).await
+        QUERY_TIMEOUT.run(message, work).await
     }
 
-    /// Every base table that the account may see.
+    /// Lists the base tables that the source account can see.
     pub async fn tables(&mut self) -> Result<Vec<TableName>, Failure> {
         let message = "cannot list the tables of the source";
         self.run_query(message, |conn| Box::pin(catalog::list_base_tables(conn))).await
     }
 
-    /// Whether a change of the table changes others too, by what the source has now.
+    /// Describes a trigger on table `name`, or the view of that name, if the source currently has either. A
+    /// write to `name` can then change other tables.
     pub async fn trigger_or_view(&mut self, name: &TableName) -> Result<Option<String>, Failure> {
         self.object(catalog::trigger_or_view_sql(name)).await
     }
 
-    /// A stored function of this name, in any schema.
+    /// Describes a stored function with this name in any database of the source, if there is one.
     pub async fn stored_function(&mut self, name: &str) -> Result<Option<String>, Failure> {
         self.object(catalog::stored_function_sql(name)).await
     }
 
+    /// Runs a query that describes at most one stored object, and returns the description.
     async fn object(&mut self, sql: String) -> Result<Option<String>, Failure> {
         let message = "cannot list the triggers, views and stored functions of the source";
         self.run_query(message, |conn| Box::pin(conn.query_first(sql))).await
     }
 
-    /// Schemas with the character set that their new tables get.
+    /// Lists the source's databases, each with its default character set.
     pub async fn schema_charsets(&mut self) -> Result<Vec<(String, String)>, Failure> {
         let message = "cannot read the character sets of the source's databases";
         self.run_query(message, |conn| Box::pin(catalog::list_database_charsets(conn))).await
     }
 }
 
-/// With the GTIDs that the source has executed.
+/// Returns the server's current binlog position and executed GTID set.
 async fn end_of(conn: &mut Conn) -> Result<BinlogLocation, Failure> {
     let identity = SourceIdentity::read(conn).await?;
     let end = binlog_end(conn).await?.unwrap_or_default();

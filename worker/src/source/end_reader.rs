@@ -1,4 +1,4 @@
-//! Asks one source again and again where its binlog ends.
+//! Polls a source for the end of its binlog.
 use std::{sync::Arc, time::Instant};
 
 use dm_binlog::{BinlogPosition, Flavor, GtidSet};
@@ -12,18 +12,19 @@ use mysql_async::Conn;
 use super::{SourceIdentity, binlog_end, connect};
 use crate::failure::{Failure, from_mysql};
 
-/// What a source has said of the end of its binlog.
+/// The end of a source's binlog at one moment.
 #[derive(Debug, Clone)]
 pub struct SourceEnd {
-    /// Identity of the server that names places so.
+    /// The identity of the server to which `position` refers.
     pub server: String,
     pub position: BinlogPosition,
-    /// Everything that it has executed.
+    /// The GTIDs that the server has executed.
     pub gtids: GtidSet,
     pub read_at: Instant,
 }
 
-/// Keeps its connection: an answer then takes no longer than the way to the source and back.
+/// Reads the end of a source's binlog repeatedly. The connection stays open, so that a poll costs no
+/// handshake.
 pub struct EndReader {
     source: Arc<SourceConfig>,
     conn: Option<(Conn, SourceIdentity)>,
@@ -34,7 +35,8 @@ impl EndReader {
         Self { source, conn: None }
     }
 
-    /// The present end. The deadline is the caller's: dropped in the middle, it leaves no connection behind.
+    /// Returns the current end of the source's binlog. The caller must apply a timeout. Cancelling the call
+    /// closes the connection.
     pub async fn read(&mut self) -> Result<SourceEnd, Failure> {
         if let Some((mut conn, identity)) = self.conn.take()
             && let Ok(end) = end_of(&mut conn, &identity).await
@@ -42,7 +44,8 @@ impl EndReader {
             self.conn = Some((conn, identity));
             return Ok(end);
         }
-        // The server closes what was idle for long, and another one may be behind the address now.
+        // The server closes idle connections. Read the identity again, because the address may lead to a
+        // different server.
         let mut conn = connect(&self.source).await?;
         let identity = SourceIdentity::read(&mut conn).await?;
         let end = end_of(&mut conn, &identity).await?;
@@ -51,22 +54,31 @@ impl EndReader {
     }
 }
 
+/// Queries the current binlog position and the executed GTID set.
 async fn end_of(conn: &mut Conn, identity: &SourceIdentity) -> Result<SourceEnd, Failure> {
     let end = binlog_end(conn).await?;
-    let end = end.ok_or_else(|| Failure::new(Code::MasterStatusEmpty, "the source writes no binlog"))?;
+    let end = end.ok_or_else(|| {
+        Failure::new(
+            Code::MasterStatusEmpty,
+            "cannot read the binlog position: binary logging is disabled on the source",
+        )
+    })?;
     let gtids = match identity.flavor {
         Flavor::MySql => end.at.gtids,
         Flavor::MariaDb => {
-            let gtids: Option<String> = conn
-                .query_first("SELECT @@GLOBAL.gtid_binlog_pos")
-                .await
-                .map_err(|e| from_mysql(&e, Scope::Upstream, "fail to read the last GTIDs of the binlog"))?;
+            let gtids: Option<String> =
+                conn.query_first("SELECT @@GLOBAL.gtid_binlog_pos").await.map_err(|e| {
+                    from_mysql(&e, Scope::Upstream, "cannot read gtid_binlog_pos from the source")
+                })?;
             gtids.unwrap_or_default()
         }
     };
     let gtids = GtidSet::parse(identity.flavor, &gtids.replace(['\n', ' '], "")).map_err(|e| {
-        Failure::new(Code::GtidUnparseable, format!("the source says that it has executed `{gtids}`"))
-            .cause(e)
+        Failure::new(
+            Code::GtidUnparseable,
+            format!("cannot parse the executed GTID set `{gtids}` of the source"),
+        )
+        .cause(e)
     })?;
     Ok(SourceEnd { server: identity.text(), position: end.at.position, gtids, read_at: Instant::now() })
 }

@@ -35,10 +35,11 @@ struct Suspect {
     member: Option<u32>,
 }
 
-/// Repairs the `printed` definition of `table`. Only members and defaults with `?`, and FLOAT defaults, cost a query.
+/// Restores the ENUM and SET members and the defaults that `SHOW CREATE TABLE` has printed inexactly in
+/// `printed`. Only literals that contain `?`, and FLOAT defaults, cost a query.
 pub async fn exact_definition(conn: &mut Conn, table: &TableName, printed: &str) -> Result<ExactDefinition> {
     let mut exact = ExactDefinition { create: printed.to_owned(), unreadable: Vec::new() };
-    // From the end, so that the positions of the other literals stay valid.
+    // Replace from the end, so that the positions of the other literals stay valid.
     for (column, suspects) in suspects(table, printed).into_iter().rev() {
         match true_literals(conn, table, &column, &suspects).await? {
             Some(literals) => {
@@ -52,7 +53,8 @@ pub async fn exact_definition(conn: &mut Conn, table: &TableName, printed: &str)
     Ok(exact)
 }
 
-/// Returns nothing for a definition that does not parse: its caller parses it too, and reports the error.
+/// Finds the literals that the server may have printed inexactly, grouped by column. The result is empty if
+/// the definition does not parse; the caller parses it too and reports the error.
 fn suspects(table: &TableName, create: &str) -> Vec<(Column, Vec<Suspect>)> {
     if !create.contains('?') && !create.contains("` float") {
         return Vec::new();
@@ -81,11 +83,13 @@ fn suspects(table: &TableName, create: &str) -> Vec<(Column, Vec<Suspect>)> {
         .collect()
 }
 
-/// FLOAT(M,D) is printed with all its digits.
+/// Returns whether a column is a FLOAT whose default the server rounds for printing. FLOAT(M,D) is printed
+/// exactly.
 fn is_float(column: &Column) -> bool {
     column.ty.kind == TypeKind::Float && column.ty.decimals.is_none()
 }
 
+/// Finds the members and the default that may be inexact in `item`, the tokens of one column definition.
 fn suspects_of(column: &Column, item: &[Token<'_>]) -> Vec<Suspect> {
     // The item begins with the name, the type and a parenthesis. Commas separate the members.
     let members = item.iter().skip(3).step_by(2).take(column.ty.labels.len()).zip((1..).map(Some));
@@ -107,7 +111,8 @@ fn suspects_of(column: &Column, item: &[Token<'_>]) -> Vec<Suspect> {
     members.chain(default).filter_map(suspect).collect()
 }
 
-/// Returns a literal for each suspect, or `None` if one of them cannot be read.
+/// Queries the exact value of each suspect literal, and returns the values as SQL literals. Returns `None` if
+/// any value cannot be read.
 async fn true_literals(
     conn: &mut Conn,
     table: &TableName,
@@ -157,7 +162,9 @@ impl Suspect {
         (value.to_bits() != printed.to_bits()).then(|| format!("{value:e}"))
     }
 
-    /// Guards against a server version on which a query of [`ColumnReader`] returns something else, such as the number.
+    /// Returns whether `value` agrees with the printed literal in all ASCII characters other than `?`. This
+    /// guards against a server version on which a query of [`ColumnReader`] returns something else, such as
+    /// the member's number.
     fn may_be(&self, value: &[u8]) -> bool {
         let is_kept = |byte: &&u8| byte.is_ascii() && **byte != b'?';
         !value.is_empty() && value.iter().filter(is_kept).eq(self.printed.as_bytes().iter().filter(is_kept))
@@ -190,8 +197,10 @@ impl ColumnReader {
         }
     }
 
-    /// The column of a recursive CTE takes its type from the nonrecursive part, so the server converts the numbers of the
-    /// recursive part to members. MySQL keeps the ENUM type only if a NULL comes first. Returns nothing on MySQL 5.7.
+    /// Returns the ENUM or SET members with the given numbers. The result is empty on MySQL 5.7.
+    ///
+    /// The column of a recursive CTE takes its type from the nonrecursive part, so the server converts the
+    /// numbers of the recursive part to members. MySQL keeps the ENUM type only if a NULL comes first.
     async fn members_by_number(&self, conn: &mut Conn, numbers: &[u32]) -> Result<BTreeMap<u32, Vec<u8>>> {
         let Self { table, column, value, .. } = self;
         let numbers = numbers.iter().map(|n| format!("SELECT {n} n")).collect::<Vec<_>>().join(" UNION ALL ");
@@ -226,7 +235,10 @@ impl ColumnReader {
         Ok(members)
     }
 
-    /// `DEFAULT()` needs a row. The outer join provides one for an empty table, and LIMIT has it materialized.
+    /// Returns the exact default value of the column.
+    ///
+    /// `DEFAULT()` needs a row. The outer join provides one for an empty table, and LIMIT forces its
+    /// materialisation.
     async fn default(&self, conn: &mut Conn) -> Result<Option<Vec<u8>>> {
         let Self { table, column, value, .. } = self;
         let sql = format!(

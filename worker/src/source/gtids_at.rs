@@ -1,4 +1,4 @@
-//! The transactions before a position of the source's binlog.
+//! Converts a binlog position into a GTID set.
 use dm_binlog::{BinlogPosition, Decoder, Event, Flavor, GtidSet};
 use dm_dial::Query as _;
 use dm_proto::{
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::failure::{Failure, from_mysql};
 
-/// The GTID set before a position, in the source's own text form.
+/// Returns the GTID set of all transactions before `position`, in the source's text form.
 pub async fn gtids_at(
     source: &SourceConfig,
     identity: &SourceIdentity,
@@ -26,11 +26,17 @@ pub async fn gtids_at(
             let file = dm_schema::quote_string(&position.file);
             let sql = format!("SELECT BINLOG_GTID_POS({file}, {})", position.pos);
             let set: Option<Option<String>> = conn.query_first(sql).await.map_err(|e| {
-                from_mysql(&e, Scope::Upstream, "fail to ask for the GTIDs of the start position")
+                from_mysql(
+                    &e,
+                    Scope::Upstream,
+                    "cannot read the GTID set of the start position from the source",
+                )
             })?;
-            // Nothing comes back for a file that does not exist; the empty text is the very beginning.
+            // The result is NULL for a file that does not exist, and empty at the very beginning of the
+            // binlog.
             set.flatten().ok_or_else(|| {
-                let message = format!("the source has no position {}", position.text());
+                let message =
+                    format!("position {} does not exist in the binlog of the source", position.text());
                 Failure::new(Code::PositionBeyondEnd, message)
             })
         }
@@ -38,7 +44,8 @@ pub async fn gtids_at(
     }
 }
 
-/// MySQL: every GTID before the position stands in the file's head and its events.
+/// Computes the GTID set before `position` on MySQL, from the file's Previous_gtids event and the GTID events
+/// that follow.
 async fn scan(
     source: &SourceConfig,
     identity: &SourceIdentity,
@@ -66,7 +73,8 @@ async fn scan(
     client.close().await;
     if at != *position {
         let message = format!(
-            "{} is not the end of an event of the source's binlog; the next one is at {}",
+            "position {} is not an event boundary in the binlog of the source; the next boundary is at \
+             offset {}",
             position.text(),
             at.pos
         );

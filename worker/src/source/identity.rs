@@ -1,4 +1,4 @@
-//! Which server is behind the source's address, and how it names transactions.
+//! The identity, the version and the replication settings of a source server.
 use std::collections::BTreeMap;
 
 use dm_binlog::Flavor;
@@ -15,7 +15,7 @@ const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version'
      'lower_case_table_names', 'innodb_native_foreign_keys', 'old_mode', 'hostname', 'port', 'default_week_format', \
      'div_precision_increment', 'lc_time_names')";
 
-/// Variables of the server that decide how it is read.
+/// The global variables that identify a source and determine how its binlog is read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceIdentity {
     pub flavor: Flavor,
@@ -25,15 +25,16 @@ pub struct SourceIdentity {
 }
 
 impl SourceIdentity {
+    /// Queries the global variables of the connected server.
     pub async fn read(conn: &mut Conn) -> Result<Self, Failure> {
         let rows: Vec<(String, String)> = conn
             .query(VARIABLES)
             .await
-            .map_err(|e| from_mysql(&e, Scope::Upstream, "fail to read the variables of the source"))?;
+            .map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the global variables of the source"))?;
         Ok(Self::of(rows))
     }
 
-    /// From variables and their values.
+    /// Builds the identity from pairs of variable name and value.
     pub fn of(variables: impl IntoIterator<Item = (String, String)>) -> Self {
         let variables: BTreeMap<String, String> =
             variables.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
@@ -43,30 +44,32 @@ impl SourceIdentity {
         Self { flavor, version, server_id, variables }
     }
 
-    /// Value of a variable, empty when the server has no such variable.
+    /// Returns the value of a variable, or an empty string if the server does not have the variable.
     pub fn variable(&self, name: &str) -> &str {
         self.variables.get(name).map_or("", String::as_str)
     }
 
+    /// Returns whether a variable is `ON`, `1` or `ON_PERMISSIVE`.
     pub fn is_on(&self, name: &str) -> bool {
         matches!(self.variable(name).to_ascii_uppercase().as_str(), "ON" | "1" | "ON_PERMISSIVE")
     }
 
-    /// Name of the server itself, the same for its whole life and no other server's.
+    /// Returns a string that identifies the server uniquely and does not change during its lifetime.
     pub fn text(&self) -> String {
         match self.flavor {
             Flavor::MySql => format!("mysql:{}", self.variable("server_uuid")),
-            // The uid came with later releases; the id alone is the best an older server tells.
+            // Older releases have no `server_uid`, which leaves only `server_id`.
             Flavor::MariaDb => format!("mariadb:{}:{}", self.server_id, self.variable("server_uid")),
         }
     }
 
-    /// The identity by which a task recognises this server as its target.
+    /// Returns the identity by which a task recognises this server as its target.
     pub fn server(&self) -> ServerIdentity {
         ServerIdentity::of(|name| self.variable(name))
     }
 
-    /// True when every transaction of this server's binlog has a GTID, and those of a domain only grow.
+    /// Returns whether the server guarantees that every transaction has a GTID, and that sequence numbers
+    /// increase within a domain.
     pub fn has_gtids(&self) -> bool {
         match self.flavor {
             Flavor::MySql => self.variable("gtid_mode").eq_ignore_ascii_case("ON"),
@@ -74,19 +77,19 @@ impl SourceIdentity {
         }
     }
 
-    /// True when its transactions are named by GTID: also where only the source's file wants it, and nothing keeps the server from
-    /// logging sequence numbers out of order.
+    /// Returns whether transactions of this source are identified by GTID. On MariaDB, `enable-gtid` in the
+    /// source configuration is sufficient, although the server may then log sequence numbers out of order.
     pub fn names_by_gtid(&self, source: &SourceConfig) -> bool {
         self.has_gtids() || (self.flavor == Flavor::MariaDb && source.enable_gtid)
     }
 
-    /// True when changes of foreign keys' rules (ON DELETE CASCADE and such) are in the binlog: the engine carries them
-    /// out unseen before MySQL 9.6, and on MariaDB.
+    /// Returns whether the binlog contains the row changes of referential actions such as ON DELETE CASCADE.
+    /// On MariaDB and before MySQL 9.6, the storage engine performs them without logging.
     pub fn logs_cascades(&self) -> bool {
         self.flavor == Flavor::MySql && self.is_since([9, 6]) && !self.is_on("innodb_native_foreign_keys")
     }
 
-    /// True when `REFERENCES` in a column's definition makes a foreign key.
+    /// Returns whether `REFERENCES` in a column definition creates a foreign key.
     pub fn obeys_references(&self) -> bool {
         self.is_since(match self.flavor {
             Flavor::MySql => [9, 0],
@@ -94,7 +97,7 @@ impl SourceIdentity {
         })
     }
 
-    /// True when the event of each definition that has changed anything says so.
+    /// Returns whether the binlog event of a DDL statement shows whether the statement changed anything.
     pub fn logs_effects(&self) -> bool {
         self.is_since(match self.flavor {
             Flavor::MySql => [8, 0],
@@ -102,17 +105,19 @@ impl SourceIdentity {
         })
     }
 
-    /// `explicit_defaults_for_timestamp` of a statement's session; `said`: what the statement's event says of it.
-    pub fn explicit_timestamps(&self, said: Option<bool>) -> bool {
-        // MariaDB since 10.10 says it of every session that has it on.
-        let silence_is_off = self.flavor == Flavor::MariaDb && self.is_since([10, 10]);
-        said.unwrap_or_else(|| !silence_is_off && self.is_on("explicit_defaults_for_timestamp"))
+    /// Returns `explicit_defaults_for_timestamp` for the session that ran a statement. `logged` is the value
+    /// in the statement's binlog event, if there is one.
+    pub fn explicit_timestamps(&self, logged: Option<bool>) -> bool {
+        // Since 10.10, MariaDB logs the value for every session that has it enabled.
+        let absent_means_off = self.flavor == Flavor::MariaDb && self.is_since([10, 10]);
+        logged.unwrap_or_else(|| !absent_means_off && self.is_on("explicit_defaults_for_timestamp"))
     }
 
-    /// What its sessions understand by the character set `utf8`, where they do not say otherwise; `None` where all of them agree.
+    /// Returns whether the character set name `utf8` means `utf8mb4` by default, or `None` if the meaning is
+    /// not configurable on this server.
     pub fn utf8_is_utf8mb4(&self) -> Option<bool> {
-        let can_say = self.flavor == Flavor::MariaDb && self.is_since([10, 6]);
-        can_say.then(|| !self.variable("old_mode").contains("UTF8_IS_UTF8MB3"))
+        let is_configurable = self.flavor == Flavor::MariaDb && self.is_since([10, 6]);
+        is_configurable.then(|| !self.variable("old_mode").contains("UTF8_IS_UTF8MB3"))
     }
 
     fn is_since(&self, version: [u32; 2]) -> bool {
@@ -120,7 +125,8 @@ impl SourceIdentity {
         number.as_slice() >= version.as_slice()
     }
 
-    /// Everything in its binlog so far, as the server writes it.
+    /// Returns the GTID set that the server had executed when this identity was read, in the server's text
+    /// form.
     pub fn executed_gtids(&self) -> String {
         let name = match self.flavor {
             Flavor::MySql => "gtid_executed",
@@ -129,7 +135,8 @@ impl SourceIdentity {
         self.variable(name).replace(['\n', ' '], "")
     }
 
-    /// Databases and tables have their names in lower case, however statements write them.
+    /// Returns whether the server stores database and table names in lower case, however statements spell
+    /// them.
     pub fn keeps_lower_case(&self) -> bool {
         self.variable("lower_case_table_names") == "1"
     }

@@ -2,10 +2,11 @@
 use dm_binlog::BinlogLocation;
 use serde::{Deserialize, Serialize};
 
-/// Positions mean nothing without the server that wrote them. The field names are part of stored formats.
+/// A binlog location together with its server, because a position is valid only on the server that wrote it.
+/// The field names are part of stored formats.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerLocation {
-    /// See [`super::SourceIdentity::text`].
+    /// The result of [`super::SourceIdentity::unique_id`].
     pub server: String,
     #[serde(flatten)]
     pub at: BinlogLocation,

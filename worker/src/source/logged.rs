@@ -1,4 +1,4 @@
-//! What a MySQL source has logged between two points.
+//! Summarises a range of a MySQL source's binlog.
 use std::time::Duration;
 
 use dm_binlog::{BinlogPosition, Decoder, Event, Flavor, GtidSet, LAST_32_BIT_POSITION};
@@ -11,32 +11,34 @@ use super::{
 };
 use crate::{connection::QueryTimeout, failure::Failure};
 
-/// The server may have to skip a whole file first.
+/// The server may have to skip an entire binlog file before it sends the first event.
 const READ_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(60)).with_code(Code::BinlogRead);
-/// Statements that begin or end a transaction of rows.
+/// The prefixes of transaction control statements. Any other statement may be DDL.
 const FRAMES: [&str; 5] = ["BEGIN", "COMMIT", "ROLLBACK", "SAVEPOINT", "XA "];
 
-/// Between a GTID set and a position of the binlog.
+/// A summary of the binlog between a GTID set and a position.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Logged {
-    /// The set, and what came since.
+    /// The initial set plus the GTIDs in the range.
     pub gtids: GtidSet,
     pub transactions: usize,
-    /// Definitions may have changed; also said where the position can't be told from others.
+    /// Whether table definitions may have changed. Also true for an end position beyond 4 GiB, which is
+    /// ambiguous.
     pub definitions: bool,
 }
 
-/// Reads on from the set to the position.
+/// Reads the binlog from the GTID set `after` up to `end`. Returns the transactions in that range, and
+/// whether they may include DDL.
 pub async fn logged(
     source: &SourceConfig,
     identity: &SourceIdentity,
     after: GtidSet,
     end: &BinlogPosition,
 ) -> Result<Logged, Failure> {
-    let mut found =
+    let mut summary =
         Logged { gtids: after.clone(), transactions: 0, definitions: end.pos > LAST_32_BIT_POSITION };
-    if found.definitions {
-        return Ok(found);
+    if summary.definitions {
+        return Ok(summary);
     }
     let reading = async {
         let mut client = connect_binlog(source, identity, StartAt::Gtid(after)).await?;
@@ -53,24 +55,24 @@ pub async fn logged(
                         pos: rotate.position,
                     };
                 }
-                // It has passed over what is in the set.
+                // The server has skipped transactions that are in the initial set.
                 Event::Heartbeat(file) => {
                     let pos = u64::from(header.log_pos);
                     position = BinlogPosition { file: String::from_utf8_lossy(file).into_owned(), pos };
                 }
                 Event::Gtid(event) => {
-                    event.gtid.iter().for_each(|gtid| found.gtids.add(gtid));
-                    found.transactions += 1;
+                    event.gtid.iter().for_each(|gtid| summary.gtids.add(gtid));
+                    summary.transactions += 1;
                 }
                 Event::Query(query) => {
                     let text = String::from_utf8_lossy(&query.query).to_ascii_uppercase();
-                    found.definitions |= !FRAMES.iter().any(|frame| text.starts_with(frame));
+                    summary.definitions |= !FRAMES.iter().any(|prefix| text.starts_with(prefix));
                 }
                 _ => {}
             }
         }
         client.close().await;
-        Ok(found)
+        Ok(summary)
     };
     let message = format!("cannot read the binlog of the source up to position {}", end.text());
     READ_TIMEOUT.run(&message, reading).await

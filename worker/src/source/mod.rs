@@ -1,4 +1,5 @@
-//! The source database: SQL connections, binlog connections, and what both tell. Whoever needs something of a source asks here.
+//! Access to the source database: SQL connections, replication connections, and queries about its identity
+//! and its binlog.
 mod binlog;
 mod binlog_end;
 mod connect;

@@ -1,4 +1,4 @@
-//! Proof that a source still has the binlog that was read before.
+//! The source fingerprint, which detects that a source no longer has the binlog that the task has read.
 use std::time::Duration;
 
 use dm_binlog::{ChecksumAlgorithm, Decoder, Event, EventHeader, HEADER_LEN, type_code};
@@ -15,67 +15,71 @@ use super::{
 use crate::{connection::QueryTimeout, failure::Failure};
 
 const OPEN_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(10)).with_code(Code::BinlogRead);
-/// The same by GTID: a server may read a whole file until it finds the place, and says nothing before.
+/// A server may search an entire binlog file for a GTID position before it sends anything.
 const GTID_SEARCH_TIMEOUT: QueryTimeout =
     QueryTimeout::source(Duration::from_secs(60)).with_code(Code::BinlogRead);
-/// What comes before the first event of the file that was asked for: rotation, format, lists of GTIDs.
+/// Limits the events that are read at the start of a stream. Rotate, format description and GTID list events
+/// come first.
 const EVENTS: usize = 8;
 const CHECKSUM: usize = 4;
 
-/// What a server's binlog held when we read it. Its field names are part of the checkpoint's format.
+/// Facts about a server's binlog that change if the binlog is reset or replaced. The field names are part of
+/// the checkpoint format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct SourceProof {
-    /// Identity of that server; empty in proofs of the first version.
+    /// The identity of the server. It is empty in the first version of the format.
     #[serde(default)]
     pub server: String,
     pub file: String,
-    /// When the server made the file: one of the same name after RESET has another time.
+    /// The creation time of the file. After RESET MASTER, a file with the same name has a different time.
     pub created: u32,
-    /// A transaction that is applied at the target.
+    /// A transaction that has been applied on the target.
     #[serde(default)]
     pub applied: Option<AppliedEvent>,
-    /// A later file, to which an idle source has gone on: it counts once the one above is purged.
+    /// A later file to which an idle source has rotated. It is checked after `file` has been purged.
     #[serde(default)]
     pub reached: Option<ReachedFile>,
 }
 
-/// A binlog file that the stream has come to.
+/// A binlog file that the stream has reached.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReachedFile {
     pub file: String,
-    /// When the server made it.
+    /// The creation time of the file.
     pub created: u32,
 }
 
 /// The event that ended an applied transaction.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 pub struct AppliedEvent {
-    /// Name of the transaction; empty where the source gave it none.
+    /// The GTID of the transaction, or empty if it has none.
     pub gtid: String,
-    /// MariaDB: the transaction before it in its domain; empty for the first.
+    /// On MariaDB, the previous GTID in the same domain. It is empty for the first transaction.
     #[serde(default)]
     pub before: String,
     pub begin: u64,
     pub end: u64,
-    /// Of its bytes, see [`fingerprint`].
+    /// The result of [`hash_event`].
     pub hash: u64,
-    /// When the transaction was committed on its first server, which every replica passes on: microseconds on MySQL,
-    /// seconds on MariaDB; 0 when unknown.
+    /// The commit time on the originating server, which replicas preserve. The unit is microseconds on MySQL
+    /// and seconds on MariaDB, and 0 means unknown.
     pub committed: u64,
-    /// Everything that this server's binlog has before the end of this event is applied, too.
+    /// Whether all earlier transactions in this server's binlog have been applied too.
     #[serde(default)]
     pub settled: bool,
 }
 
-/// What a stream shows first.
+/// The beginning of a binlog stream.
 #[derive(Debug)]
 pub struct BinlogStart {
+    /// The creation time of the binlog file.
     pub created: u32,
-    /// End and fingerprint of the event at the position asked for.
+    /// The end position and the hash of the event at the requested position.
     pub event: Option<(u64, u64)>,
 }
 
-/// The same for the same event of the same file, whether it is sent with its checksum or without.
+/// Hashes a binlog event. The result does not depend on the event's position, or on whether it is sent with a
+/// checksum.
 pub fn fingerprint(header: &EventHeader, bytes: &[u8], checksum: Option<ChecksumAlgorithm>) -> u64 {
     let end = match checksum {
         Some(ChecksumAlgorithm::Crc32) => bytes.len().saturating_sub(CHECKSUM),
@@ -89,13 +93,14 @@ pub fn fingerprint(header: &EventHeader, bytes: &[u8], checksum: Option<Checksum
 }
 
 impl SourceProof {
-    /// Asks the source for the beginning of the file.
+    /// Builds a fingerprint from the server's identity and the creation time of binlog file `file`.
     pub async fn read(source: &SourceConfig, identity: &SourceIdentity, file: &str) -> Result<Self, Failure> {
         let found = read_start(source, identity, StartAt::file(file), false).await?;
         let found = found.map_err(|e| binlog_failure(&e))?;
         Ok(Self { server: identity.text(), file: file.to_owned(), created: found.created, ..Self::default() })
     }
 
+    /// Serialises the fingerprint as JSON for the checkpoint.
     pub fn to_text(&self) -> String {
         let applied = self.applied.as_ref().map(|a| {
             json!({
@@ -111,12 +116,13 @@ impl SourceProof {
         text.to_string()
     }
 
-    /// `None` for the empty text. The first version wrote `FILE CREATED`.
+    /// Parses a stored fingerprint, either JSON or the first format, `FILE CREATED`. Returns `None` for an
+    /// empty string.
     pub fn parse(text: &str) -> Result<Option<Self>, Failure> {
         let broken = || {
             Failure::new(
                 Code::CheckpointBroken,
-                format!("the checkpoint's record of the source's binlog can't be read: {text:?}"),
+                format!("cannot parse the source fingerprint in the checkpoint: {text:?}"),
             )
         };
         if text.is_empty() {
@@ -131,23 +137,30 @@ impl SourceProof {
     }
 }
 
-/// Opens a stream and reads its format, and with `event` the first event after it. The inner error is what the source
-/// answered to the position asked for.
+/// Opens a binlog stream at `start`, and returns the creation time of its file. With `hash_first_event`, also
+/// hashes the first event at that position.
+///
+/// The inner error comes from the replication connection, for example if the source rejects the position. The
+/// outer error is a timeout or a corrupt stream.
 pub async fn read_start(
     source: &SourceConfig,
     identity: &SourceIdentity,
     start: StartAt,
-    event: bool,
+    hash_first_event: bool,
 ) -> Result<Result<BinlogStart, ReplicationError>, Failure> {
     let timeout = if matches!(start, StartAt::Gtid(_)) { GTID_SEARCH_TIMEOUT } else { OPEN_TIMEOUT };
-    timeout.run("cannot open a binlog stream on the source", ask(source, identity, start, event)).await
+    timeout
+        .run("cannot open a binlog stream on the source", ask(source, identity, start, hash_first_event))
+        .await
 }
 
+/// Reads the format description event at `start`, and optionally hashes the next event. The caller must apply
+/// a timeout.
 async fn ask(
     source: &SourceConfig,
     identity: &SourceIdentity,
     start: StartAt,
-    wanted: bool,
+    hash_first_event: bool,
 ) -> Result<Result<BinlogStart, ReplicationError>, Failure> {
     let mut client = match open_binlog(source, identity, start).await {
         Ok(client) => client,
@@ -163,13 +176,13 @@ async fn ask(
         let header = EventHeader::parse(&bytes)
             .map_err(|e| damaged("at the position of the last applied transaction", e))?;
         if matches!(header.type_code, type_code::HEARTBEAT | type_code::HEARTBEAT_V2) {
-            // The server has nothing more to send: there is no event at this place.
+            // The server has nothing more to send, so there is no event at this position.
             break;
         }
         if found.is_some()
             && let Some(end) = header.next_position()
         {
-            // Not decoded: rows of it would lack their table.
+            // Do not decode the event: a rows event would lack its table map.
             let hash = fingerprint(&header, &bytes, decoder.checksum());
             found = found.map(|f: BinlogStart| BinlogStart { event: Some((u64::from(end), hash)), ..f });
             break;
@@ -179,7 +192,7 @@ async fn ask(
             .map_err(|e| damaged("at the position of the last applied transaction", e))?;
         if matches!(event, Event::Format(_)) {
             found = Some(BinlogStart { created: header.timestamp, event: None });
-            if !wanted {
+            if !hash_first_event {
                 break;
             }
         }
@@ -187,7 +200,10 @@ async fn ask(
     client.close().await;
     match found {
         Some(found) => Ok(Ok(found)),
-        None => Err(Failure::new(Code::BinlogCorrupt, "the source's stream has no format description")),
+        None => Err(Failure::new(
+            Code::BinlogCorrupt,
+            "the binlog stream of the source does not begin with a format description event",
+        )),
     }
 }
 
@@ -195,9 +211,9 @@ async fn ask(
 mod tests {
     use super::*;
 
-    /// What is stored in targets must be read for ever.
+    /// Every format that a release has stored on a target must stay readable.
     #[test]
-    fn stored_forms_are_read() {
+    fn parses_every_stored_format() {
         assert_eq!(SourceProof::parse("").unwrap(), None);
         let first = SourceProof::parse("my binlog.000001 1700000000").unwrap().unwrap();
         assert_eq!((first.file.as_str(), first.created), ("my binlog.000001", 1_700_000_000));
@@ -220,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fingerprint_sees_every_byte_but_position_and_checksum() {
+    fn event_hash_ignores_only_position_and_checksum() {
         let event = |log_pos: u8, body: u8, tail: &[u8]| {
             let mut bytes = vec![7, 0, 0, 0, 16, 1, 0, 0, 0, 0, 0, 0, 0, log_pos, 0, 0, 0, 0, 0, body, 2, 3];
             bytes.extend_from_slice(tail);

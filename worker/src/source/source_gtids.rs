@@ -1,4 +1,4 @@
-//! Which transactions the source has, as it says itself.
+//! The GTID state that a source reports.
 use std::time::Duration;
 
 use dm_binlog::{Flavor, Gtid, GtidSet, MariaDbGtidPos};
@@ -16,7 +16,7 @@ use crate::{
 };
 
 const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(10));
-const DOING: &str = "fail to read the GTIDs of the source";
+const DOING: &str = "cannot read the GTID state of the source";
 
 /// GTIDs of the source at one moment.
 #[derive(Debug)]
@@ -26,20 +26,23 @@ pub enum SourceGtids {
         purged: GtidSet,
     },
     MariaDb {
-        /// End of its binlog.
+        /// `gtid_binlog_pos`: the end of the binlog.
         end: MariaDbGtidPos,
-        /// The last one of each server in each domain of its binlog.
+        /// `gtid_binlog_state`: the last GTID of each server in each domain.
         state: Vec<Gtid>,
-        /// What it has applied as a replica; a new one's binlog begins after it.
+        /// `gtid_slave_pos`: what the server has applied as a replica. The binlog of a new replica begins
+        /// after this position.
         replicated: MariaDbGtidPos,
     },
 }
 
 impl SourceGtids {
+    /// Reads the GTID state of the source on a new connection, with a timeout.
     pub async fn read(source: &SourceConfig, identity: &SourceIdentity) -> Result<Self, Failure> {
         QUERY_TIMEOUT.run(DOING, Self::ask(source, identity)).await
     }
 
+    /// Connects to the source and parses its GTID variables. The caller must apply a timeout.
     async fn ask(source: &SourceConfig, identity: &SourceIdentity) -> Result<Self, Failure> {
         let sql = match identity.flavor {
             Flavor::MySql => "SELECT @@GLOBAL.gtid_executed, @@GLOBAL.gtid_purged, ''",
@@ -50,11 +53,14 @@ impl SourceGtids {
         let mut conn = connect(source).await?;
         let row: Option<(String, String, String)> =
             conn.query_first(sql).await.map_err(|e| from_mysql(&e, Scope::Upstream, DOING))?;
-        // Nothing was changed on it.
+        // Nothing was written, so an error while disconnecting does not matter.
         let _ = conn.disconnect().await;
-        let (first, second, third) = row.ok_or_else(|| Failure::internal("the source gave no row"))?;
-        let unreadable =
-            |e: dm_binlog::GtidParseError| Failure::new(Code::GtidUnparseable, "the source's GTIDs").cause(e);
+        let (first, second, third) = row.ok_or_else(|| {
+            Failure::internal("the source returned no row for the query of its GTID variables")
+        })?;
+        let unreadable = |e: dm_binlog::GtidParseError| {
+            Failure::new(Code::GtidUnparseable, "cannot parse the GTID state of the source").cause(e)
+        };
         Ok(match identity.flavor {
             Flavor::MySql => Self::MySql {
                 executed: GtidSet::parse(Flavor::MySql, &first).map_err(unreadable)?,
@@ -73,7 +79,8 @@ impl SourceGtids {
         })
     }
 
-    /// What is applied and not there, in the server's own form; empty when nothing is.
+    /// Returns the GTIDs that the task has applied but the source does not have, in the server's text form.
+    /// The result is empty if there are none.
     pub fn missing(&self, applied: &ExecutedSet) -> String {
         match (self, applied) {
             (Self::MySql { executed, .. }, ExecutedSet::MySql(applied)) => {
@@ -91,6 +98,7 @@ impl SourceGtids {
         }
     }
 
+    /// Returns whether the source has executed the transaction `gtid`.
     pub fn has(&self, gtid: &Gtid) -> bool {
         match (self, gtid) {
             (Self::MySql { executed, .. }, gtid) => executed.contains(gtid),
@@ -104,13 +112,15 @@ impl SourceGtids {
         }
     }
 
-    /// What tells the server that it has these transactions, which it lacks; `None` where a statement can't.
+    /// Returns the SQL statement that marks the `missing` GTIDs as executed on the source, or `None` if no
+    /// statement can do exactly that.
     pub fn accepts(&self, missing: &str) -> Option<String> {
         match self {
             Self::MySql { .. } => Some(format!("SET GLOBAL gtid_purged = '+{missing}';")),
             Self::MariaDb { end, replicated, .. } => {
                 let mut all = MariaDbGtidPos::parse(missing).ok()?;
-                // A position in a domain that it knows would say more than that.
+                // In a domain that the server already has, a position would cover more than the missing
+                // transactions.
                 let known = |gtid: &Gtid| {
                     matches!(gtid, Gtid::MariaDb { domain, .. }
                         if end.last_of(*domain).or(replicated.last_of(*domain)).is_some())
@@ -124,12 +134,13 @@ impl SourceGtids {
         }
     }
 
-    /// MySQL: the transaction has been in a binlog that is purged, or in the backup that the server was made of.
+    /// Returns whether `gtid` is in MySQL's `gtid_purged`: its binlog file was purged, or it came with the
+    /// backup from which the server was restored.
     pub fn purged(&self, gtid: &Gtid) -> bool {
         matches!(self, Self::MySql { purged, .. } if purged.contains(gtid))
     }
 
-    /// MySQL: its binlog no longer has all that is not applied.
+    /// Returns whether a MySQL source has purged transactions that are not in `applied`.
     pub fn has_purged_beyond(&self, applied: &ExecutedSet) -> bool {
         match (self, applied) {
             (Self::MySql { purged, .. }, ExecutedSet::MySql(applied)) => {
@@ -141,7 +152,8 @@ impl SourceGtids {
         }
     }
 
-    /// Asked for the stream after this set, the source sends this transaction and, at most, what has come since.
+    /// Returns the source's GTID set without `gtid`. A stream that starts from this set contains that
+    /// transaction and at most newer ones. On MariaDB, `before` is the previous GTID in the same domain.
     pub fn all_but(&self, gtid: &Gtid, before: Option<&Gtid>) -> GtidSet {
         match self {
             Self::MySql { executed, .. } => {
@@ -165,7 +177,7 @@ impl SourceGtids {
     }
 }
 
-/// Domain of a MariaDB GTID.
+/// Returns the replication domain of a MariaDB GTID, or `None` for a MySQL GTID.
 pub fn domain_of(gtid: &Gtid) -> Option<u32> {
     match gtid {
         Gtid::MariaDb { domain, .. } => Some(*domain),
@@ -178,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_mariadb_source_lacks_is_named_by_domain_and_server() {
+    fn missing_mariadb_gtids_are_matched_by_domain_and_server() {
         let parse = |text: &str| MariaDbGtidPos::parse(text).unwrap();
         let gtid = |text: &str| Gtid::parse(Flavor::MariaDb, text).unwrap();
         let source = SourceGtids::MariaDb {
@@ -189,11 +201,15 @@ mod tests {
         let missing = |text: &str| source.missing(&ExecutedSet::from_gtid_set(GtidSet::MariaDb(parse(text))));
         assert_eq!(missing("0-1-60,1-2-9,2-5-30"), "");
         assert_eq!(missing("0-3-50,1-2-3"), "");
-        assert_eq!(missing("0-3-51,1-2-9"), "0-3-51", "of another server with that number");
+        assert_eq!(
+            missing("0-3-51,1-2-9"),
+            "0-3-51",
+            "the source has this sequence number from another server"
+        );
         assert_eq!(missing("0-1-5,1-2-10,7-1-1"), "1-2-10,7-1-1");
         let mut applied = ExecutedSet::from_gtid_set(GtidSet::MariaDb(parse("0-1-60")));
         applied.insert(&dm_target::TxnId::Gtid(gtid("0-1-62"))).unwrap();
-        assert_eq!(source.missing(&applied), "0-1-62", "above a hole");
+        assert_eq!(source.missing(&applied), "0-1-62", "applied after a gap");
         assert_eq!(source.all_but(&gtid("0-1-60"), Some(&gtid("0-3-59"))).to_string(), "0-3-59,1-2-9");
         assert_eq!(source.all_but(&gtid("1-2-1"), None).to_string(), "0-1-60");
     }

@@ -1,4 +1,4 @@
-//! Which half of a start position counts, and whether the source still has its binlog from there on.
+//! Resolves and checks a configured start position.
 use dm_binlog::{BinlogPosition, Decoder, Event, Flavor, GtidSet};
 use dm_proto::{
     config::{SourceConfig, StartPosition},
@@ -12,7 +12,10 @@ use super::{
 };
 use crate::failure::Failure;
 
-/// As in DM, the GTID set where the source's `enable-gtid` is set, else file and offset. One that is given alone counts as it is.
+/// Reduces a start position to either its GTID set or its file and offset.
+///
+/// If both are given, the GTID set is used when the source has `enable-gtid`, as in DM. Fails if only a GTID
+/// set is given and the source does not use GTIDs.
 pub fn effective_start(
     start: &StartPosition,
     source: &SourceConfig,
@@ -31,15 +34,15 @@ pub fn effective_start(
                 Flavor::MariaDb => (Code::GtidStrictModeOff, "gtid_strict_mode"),
             };
             let message =
-                format!("the start position is only a GTID set, and {setting} of the source is not ON");
+                format!("the start position has only a GTID set, but {setting} is not ON on the source");
             Err(Failure::new(code, message).workaround(format!(
-                "Please set {setting}=ON at the source, or give `binlog-name` and `binlog-pos` in `meta`."
+                "Set {setting}=ON on the source, or specify `binlog-name` and `binlog-pos` in `meta`."
             )))
         }
     }
 }
 
-/// Whether the source can send its binlog from there on.
+/// Checks that the source can still stream its binlog from `start`.
 pub async fn has_binlog_from(
     source: &SourceConfig,
     identity: &SourceIdentity,
@@ -48,7 +51,10 @@ pub async fn has_binlog_from(
     let start = effective_start(start, source, identity)?;
     let at = match &start.gtid {
         Some(set) => StartAt::Gtid(GtidSet::parse(identity.flavor, set).map_err(|e| {
-            let message = format!("`{set}` is not a GTID set of a {} source", identity.flavor);
+            let message = format!(
+                "the start position `{set}` is not a valid GTID set for a {} source",
+                identity.flavor
+            );
             Failure::new(Code::GtidUnparseable, message).cause(e)
         })?),
         None => StartAt::at_or_before(BinlogPosition::new(start.file.unwrap_or_default(), start.pos.max(4))),
@@ -58,7 +64,8 @@ pub async fn has_binlog_from(
     loop {
         let bytes = next_event(&mut client).await?;
         let (_, event) = decoder.decode(&bytes).map_err(|e| damaged("at the start position", e))?;
-        // These come before the server has looked for the place; the last one of an encrypted binlog.
+        // The server sends these events before it has checked the position. The ignorable event belongs to an
+        // encrypted binlog.
         if !matches!(event, Event::Rotate(_) | Event::Format(_) | Event::Unknown { ignorable: true, .. }) {
             break;
         }

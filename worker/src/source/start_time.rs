@@ -1,4 +1,4 @@
-//! `start-task --start-time`: the first transaction at or after a moment.
+//! Finds the binlog position for `start-task --start-time`.
 use std::time::Duration;
 
 use chrono::{DateTime, SecondsFormat};
@@ -24,32 +24,33 @@ use crate::{
 
 const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::source(Duration::from_secs(30));
 
-/// What the source says of a start time and of its binlogs.
+/// A start time as the source interprets it, with the source's clock and binlog files.
 struct StartTime {
-    /// In seconds since 1970, as all times here.
+    /// The start time. All times in this module are Unix times in seconds.
     moment: u64,
     now: u64,
     files: Vec<String>,
 }
 
-/// Refuses a start time for a task that begins with a copy.
-pub fn takes_start_time(mode: TaskMode, text: &str) -> Result<(), Failure> {
-    if text.is_empty() || mode == TaskMode::Incremental {
+/// Fails if a start time is given for a task that is not incremental.
+pub fn takes_start_time(mode: TaskMode, start_time: &str) -> Result<(), Failure> {
+    if start_time.is_empty() || mode == TaskMode::Incremental {
         return Ok(());
     }
-    let message = "`--start-time` is a start in the binlog, and this task copies the tables first";
+    let message = "`--start-time` cannot be used with a task that copies the tables first";
     Err(Failure::new(Code::StartTimeInvalid, message)
-        .workaround("Please set `task-mode: incremental`, or start without `--start-time`."))
+        .workaround("Set `task-mode: incremental`, or start the task without `--start-time`."))
 }
 
-/// Where the stream has to begin.
+/// Returns the binlog position of the first transaction at or after the time in `text`.
 pub async fn find_start_time(
     source: &SourceConfig,
     identity: &SourceIdentity,
     text: &str,
 ) -> Result<BinlogPosition, Failure> {
     let (moment, files) = in_range(source, identity, text).await?;
-    // The last file that was made before the moment, which the first one was: `files[..low]` were, `files[high..]` were not.
+    // Search for the last file that was created before the start time. `files[..low]` are older than that
+    // time, which is known for the first file, and `files[high..]` are not.
     let (mut low, mut high) = (1, files.len());
     while low < high {
         let middle = low + (high - low) / 2;
@@ -58,14 +59,18 @@ pub async fn find_start_time(
             _ => high = middle,
         }
     }
-    let file = files.get(low - 1).ok_or_else(|| Failure::internal("a file that was listed is none"))?;
+    let file = files.get(low - 1).ok_or_else(|| {
+        Failure::internal("the search for the start time ended outside the list of binlog files")
+    })?;
     let position = scan(source, identity, file, moment).await?;
-    info!(start_time = text, place = %position.text(), "the start time is found");
+    info!(start_time = text, place = %position.text(), "found the binlog position for the start time");
     Ok(position)
 }
 
-/// Gives the moment and the binlog files, the first of which was made before it. What was written earlier is gone: a stream that began
-/// with the first file would leave it out unseen.
+/// Returns the start time in `text` as a Unix time, together with the source's binlog files.
+///
+/// Fails if the time is in the future or precedes the oldest file. Starting at that file would silently skip
+/// the purged transactions.
 pub async fn in_range(
     source: &SourceConfig,
     identity: &SourceIdentity,
@@ -77,7 +82,10 @@ pub async fn in_range(
         return Err(Failure::new(Code::StartTimeTooLate, format!("`--start-time {text}` is in the future")));
     }
     let Some(first) = files.first() else {
-        return Err(Failure::new(Code::StartTimeTooLate, "the source has no binlogs"));
+        return Err(Failure::new(
+            Code::StartTimeTooLate,
+            "cannot look up the start time: the source has no binlog files",
+        ));
     };
     let begins = created(source, identity, first).await?;
     if begins < moment {
@@ -85,45 +93,50 @@ pub async fn in_range(
     }
     let oldest = shown(begins + 1);
     let message = format!(
-        "`--start-time {text}` lies before the source's binlogs, the oldest of which, {first}, begins at {oldest}"
+        "`--start-time {text}` is earlier than the oldest binlog file of the source, {first}, which \
+         begins at {oldest}"
     );
     Err(Failure::new(Code::SourceLacksTransactions, message).workaround(format!(
-        "Please give `--start-time {oldest}` if the target has everything from before; else load anew, with `task-mode: all` and `start-task --remove-meta`."
+        "If the target already has all earlier changes, use `--start-time {oldest}`. Otherwise copy the \
+         tables again: set `task-mode: all` and run `start-task --remove-meta`."
     )))
 }
 
-/// As it can be given again.
+/// Formats a Unix time in a form that `--start-time` accepts.
 fn shown(seconds: u64) -> String {
     let time = i64::try_from(seconds).ok().and_then(|seconds| DateTime::from_timestamp(seconds, 0));
     time.unwrap_or_default().to_rfc3339_opts(SecondsFormat::Secs, true)
 }
 
+/// Converts `text` to a Unix time on the source, and reads the source's clock and its list of binlog files.
 async fn ask(source: &SourceConfig, text: &str) -> Result<StartTime, Failure> {
-    let bad = || Failure::new(Code::StartTimeInvalid, format!("`--start-time {text}` is not a time"));
-    let (local, offset) = split(text).ok_or_else(bad)?;
+    let invalid = || {
+        Failure::new(Code::StartTimeInvalid, format!("`--start-time {text}` is not a valid date and time"))
+    };
+    let (local, offset) = split(text).ok_or_else(invalid)?;
     let mut conn = connect(source).await?;
     let failed = |e: mysql_async::Error| {
         from_mysql(&e, Scope::Upstream, "cannot look up the start time on the source")
     };
     if offset.is_none() {
-        // Without a zone it is the source's own time, as in DM.
+        // As in DM, a time without an offset is in the source's time zone.
         conn.query_drop("SET time_zone = @@GLOBAL.time_zone").await.map_err(failed)?;
     }
     let times: Option<(Option<f64>, u64)> = conn
         .query_first(format!("SELECT UNIX_TIMESTAMP({}) + 0e0, UNIX_TIMESTAMP()", quote_string(&local)))
         .await
         .map_err(failed)?;
-    let (seconds, now) = times.ok_or_else(bad)?;
-    let seconds = seconds.filter(|s| *s > 0.0).ok_or_else(bad)?;
+    let (seconds, now) = times.ok_or_else(invalid)?;
+    let seconds = seconds.filter(|s| *s > 0.0).ok_or_else(invalid)?;
     let files = super::list_binlog_files(&mut conn).await.map_err(failed)?;
-    // A reading connection: how it ends changes nothing.
+    // Nothing was written, so an error while disconnecting does not matter.
     let _ = conn.disconnect().await;
     let files = files.into_iter().map(|(name, _)| name).collect();
     let moment = seconds as i64 - offset.unwrap_or(0);
-    Ok(StartTime { moment: u64::try_from(moment).map_err(|_| bad())?, now, files })
+    Ok(StartTime { moment: u64::try_from(moment).map_err(|_| invalid())?, now, files })
 }
 
-/// When the server made a binlog file.
+/// Returns the Unix time at which the source created a binlog file.
 pub async fn created(source: &SourceConfig, identity: &SourceIdentity, file: &str) -> Result<u64, Failure> {
     let reading = async {
         let mut client = connect_binlog(source, identity, StartAt::file(file)).await?;
@@ -142,7 +155,8 @@ pub async fn created(source: &SourceConfig, identity: &SourceIdentity, file: &st
         .await
 }
 
-/// The first transaction at or after the moment, from the beginning of a file on; the end of the binlog where there is none yet.
+/// Scans the binlog from the start of `file`, and returns the position of the first transaction at or after
+/// the Unix time `moment`. Returns the end of the binlog if there is no such transaction yet.
 async fn scan(
     source: &SourceConfig,
     identity: &SourceIdentity,
@@ -178,7 +192,8 @@ async fn scan(
     Ok(at)
 }
 
-/// `YYYY-MM-DD hh:mm:ss`, with a blank or `T`, and the offset of a zone in seconds: `Z`, `+hh:mm`, `+hhmm`.
+/// Splits a time into its local part, `YYYY-MM-DD hh:mm:ss`, and its optional UTC offset in seconds. Accepts
+/// `T` as the separator, and the offsets `Z`, `+hh:mm` and `+hhmm`. Returns `None` for any other form.
 fn split(text: &str) -> Option<(String, Option<i64>)> {
     let text = text.trim();
     let (local, zone) = (text.get(..19)?, text.get(19..)?);
@@ -217,13 +232,13 @@ mod tests {
     use super::{shown, split};
 
     #[test]
-    fn a_time_that_is_shown_can_be_given() {
+    fn a_formatted_start_time_parses() {
         assert_eq!(shown(1_764_089_100), "2025-11-25T16:45:00Z");
         assert!(split(&shown(1_764_089_100)).is_some());
     }
 
     #[test]
-    fn forms_of_a_start_time() {
+    fn parses_each_start_time_format() {
         let at = "2026-11-25 16:45:00";
         for (text, offset) in [
             ("2026-11-25 16:45:00", None),

@@ -1,4 +1,4 @@
-//! What a database of the target holds.
+//! Lists the objects in a database on the target.
 use dm_dial::Query as _;
 use dm_schema::{quote_identifier, quote_string};
 use mysql_async::Conn;
@@ -6,21 +6,22 @@ use mysql_async::Conn;
 use super::TargetDefinitions;
 use crate::{connection, failure::Failure};
 
-/// A database of the target.
+/// The definition and the objects of a database on the target.
 #[derive(Debug, Default)]
 pub struct Contents {
-    /// `SHOW CREATE DATABASE`.
+    /// The output of `SHOW CREATE DATABASE`.
     pub create: String,
-    /// Of tables that are made without one.
+    /// The default character set.
     pub charset: String,
     pub collation: String,
-    /// Names of its tables.
+    /// The names of the tables, without views.
     pub tables: Vec<String>,
     /// Views, routines and events, each with its kind.
     pub others: Vec<String>,
-    /// The account lacks the privileges to see routines or events, so `others` may be incomplete.
+    /// Whether the account lacks the privileges to see routines or events, so that `other_objects` may be
+    /// incomplete.
     pub hides_objects: bool,
-    /// The server takes names without regard to letter case.
+    /// Whether the server compares table names case-insensitively.
     pub folds: bool,
 }
 
@@ -29,49 +30,52 @@ impl Contents {
         self.tables.is_empty() && self.others.is_empty()
     }
 
-    /// A table's name as it is compared here.
+    /// Returns a table name in the form in which the target compares it: in lower case if the target ignores
+    /// case.
     pub fn folded(&self, table: &str) -> String {
         if self.folds { table.to_lowercase() } else { table.to_owned() }
     }
 }
 
 impl TargetDefinitions {
-    /// `None` without such a database.
+    /// Lists the objects in a database on the target. Returns `None` if the database does not exist.
     pub async fn contents(&self, schema: &str) -> Result<Option<Contents>, Failure> {
-        let doing = format!("fail to look what {} holds at the target", quote_identifier(schema));
+        let message =
+            format!("cannot list the objects of database {} on the target", quote_identifier(schema));
         let work = async {
-            // A connection of its own, for `USE`.
+            // Use a separate connection, because `USE` changes the session.
             let mut conn = connection::open(self.reading.server()).await?;
-            let found = read(&mut conn, schema).await?;
-            // Read-only: how it is closed changes nothing.
+            let contents = read(&mut conn, schema).await?;
+            // Nothing was written, so an error while disconnecting does not matter.
             let _ = conn.disconnect().await;
-            Ok(found)
+            Ok(contents)
         };
-        super::definitions::QUERY_TIMEOUT.query(&doing, work).await
+        super::definitions::QUERY_TIMEOUT.query(&message, work).await
     }
 }
 
+/// Selects a database with `USE` and lists its objects. Returns `None` if the database does not exist.
 async fn read(conn: &mut Conn, schema: &str) -> mysql_async::Result<Option<Contents>> {
     let show = format!("SHOW CREATE DATABASE {}", quote_identifier(schema));
     let create = match conn.query_first::<(String, String), _>(show).await {
         Err(mysql_async::Error::Server(e)) if e.code == connection::UNKNOWN_DATABASE => return Ok(None),
-        shown => shown?.map(|(_, create)| create).unwrap_or_default(),
+        result => result?.map(|(_, create)| create).unwrap_or_default(),
     };
     conn.query_drop(format!("USE {}", quote_identifier(schema))).await?;
     let session: Option<(String, String, bool)> = conn
         .query_first("SELECT @@character_set_database, @@collation_database, @@lower_case_table_names > 0")
         .await?;
     let (charset, collation, folds) = session.unwrap_or_default();
-    let mut found = Contents { create, charset, collation, folds, ..Contents::default() };
+    let mut contents = Contents { create, charset, collation, folds, ..Contents::default() };
     let tables: Vec<(String, String)> = conn.query("SHOW FULL TABLES").await?;
     for (name, kind) in tables {
         if kind.ends_with("VIEW") {
-            found.others.push(format!("view {}", quote_identifier(&name)));
+            contents.others.push(format!("view {}", quote_identifier(&name)));
         } else {
-            found.tables.push(name);
+            contents.tables.push(name);
         }
     }
-    found.hides_objects = !sees_routines_and_events(conn).await?;
+    contents.hides_objects = !sees_routines_and_events(conn).await?;
     let schema = quote_string(schema);
     let others = [
         format!(
@@ -81,13 +85,15 @@ async fn read(conn: &mut Conn, schema: &str) -> mysql_async::Result<Option<Conte
     ];
     for sql in others {
         let named: Vec<(String, String)> = conn.query(sql).await?;
-        found.others.extend(named.iter().map(|(kind, name)| format!("{kind} {}", quote_identifier(name))));
+        contents.others.extend(named.iter().map(|(kind, name)| format!("{kind} {}", quote_identifier(name))));
     }
-    Ok(Some(found))
+    Ok(Some(contents))
 }
 
-/// Whether the account sees all routines and events of the default database. The server is asked, because grants can
-/// come from roles and wildcards: it checks the privilege before it looks for the routine, and no routine has this name.
+/// Returns whether the account can see all routines and events of the default database.
+///
+/// Grants can come from roles and wildcards, so the function probes with a routine that does not exist. The
+/// server checks the privilege before it looks for the routine.
 async fn sees_routines_and_events(conn: &mut Conn) -> mysql_async::Result<bool> {
     const NO_SUCH_ROUTINE: u16 = 1305;
     const ROUTINE: &str = "`raft-dm privilege probe 5f0c9a7e41d3`";
@@ -96,7 +102,7 @@ async fn sees_routines_and_events(conn: &mut Conn) -> mysql_async::Result<bool> 
             || error_code(conn, format!("CALL {ROUTINE}()")).await? == Some(NO_SUCH_ROUTINE)))
 }
 
-/// Runs a statement and returns the code with which the server refuses it.
+/// Runs a statement, and returns the server's error number, or `None` on success.
 async fn error_code(conn: &mut Conn, sql: String) -> mysql_async::Result<Option<u16>> {
     match conn.query_drop(sql).await {
         Ok(()) => Ok(None),

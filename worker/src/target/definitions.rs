@@ -1,4 +1,4 @@
-//! Table definitions, read at the target.
+//! Reads table definitions and foreign keys from the target.
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,
@@ -18,18 +18,19 @@ use crate::{
 };
 
 pub(super) const QUERY_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(10));
-/// MariaDB opens every table that it has to list foreign keys.
+/// MariaDB opens every table to list foreign keys.
 const LIST_TIMEOUT: QueryTimeout = QueryTimeout::target(Duration::from_secs(120));
-/// So long a definition counts that was read ahead.
+/// How long a prefetched definition stays valid.
 const FRESH: Duration = Duration::from_secs(10);
 
-/// Reads on the attempt's reading connection.
+/// Runs catalog queries on the target, with timeouts, over the attempt's shared connection.
 pub struct TargetDefinitions {
     pub(super) reading: Reading,
     profile: Arc<Profile>,
-    /// Read ahead, and when; each is given once.
+    /// The prefetched definitions, each with the time of reading. An entry is used only once.
     ahead: HashMap<TableName, (Instant, String)>,
-    /// Child and parent of each foreign key with a referential action, as [`Self::foreign_keys`] has last read them from a TiDB.
+    /// The child and the parent of each foreign key with a referential action, as [`Self::foreign_keys`] last
+    /// read them from TiDB.
     cascading: Vec<(TableName, TableName)>,
 }
 
@@ -43,7 +44,8 @@ impl TargetDefinitions {
         }
     }
 
-    /// Adds to a definition what its text leaves to the server.
+    /// Completes a table model with the target's behaviour that the definition does not show: its character
+    /// set support and its effective collations.
     pub fn on_server(&self, mut model: TableModel) -> TableModel {
         model.utf8_only = !self.profile.converts_text;
         model.lacks_gb18030 = self.profile.mariadb;
@@ -63,7 +65,8 @@ impl TargetDefinitions {
         model
     }
 
-    /// Before the first of these tables is read: unless that has been done, reads all of them together.
+    /// Reads the definitions of these tables in one batch for later calls. Does nothing if the first table is
+    /// already prefetched.
     pub async fn read_ahead(&mut self, mut names: Vec<&TableName>) -> Result<(), Failure> {
         let is_fresh = |name: &&TableName| self.ahead.get(name).is_some_and(|(at, _)| at.elapsed() < FRESH);
         if names.first().is_none_or(is_fresh) {
@@ -71,18 +74,18 @@ impl TargetDefinitions {
         }
         names.sort_unstable();
         names.dedup();
-        let questions: Vec<String> = names.iter().map(|name| show_create_table_sql(name)).collect();
+        let queries: Vec<String> = names.iter().map(|name| show_create_table_sql(name)).collect();
         let message = "cannot read the table definitions of the target";
-        let found = LIST_TIMEOUT.query(message, self.reading.each(&questions)).await?;
-        let named = |(name, found): (&TableName, Found)| {
-            Some((name.clone(), (Instant::now(), definition_from_result(found)?)))
+        let results = LIST_TIMEOUT.query(message, self.reading.each(&queries)).await?;
+        let named = |(name, results): (&TableName, Found)| {
+            Some((name.clone(), (Instant::now(), definition_from_result(results)?)))
         };
         self.ahead.retain(|_, (at, _)| at.elapsed() < FRESH);
-        self.ahead.extend(names.into_iter().zip(found).filter_map(named));
+        self.ahead.extend(names.into_iter().zip(results).filter_map(named));
         Ok(())
     }
 
-    /// `SHOW CREATE TABLE` text; `None` when the table does not exist.
+    /// Returns the `CREATE TABLE` statement of a table on the target, or `None` if the table does not exist.
     pub async fn read(&mut self, name: &TableName) -> Result<Option<String>, Failure> {
         match self.ahead.remove(name) {
             Some((at, create)) if at.elapsed() < FRESH => Ok(Some(create)),
@@ -90,53 +93,68 @@ impl TargetDefinitions {
         }
     }
 
-    /// As a session shows it that has its time zone by this statement: defaults of TIMESTAMP columns depend on that.
-    pub async fn read_in(&mut self, name: &TableName, zone: Option<&str>) -> Result<Option<String>, Failure> {
-        let statements = match zone {
+    /// Returns the `CREATE TABLE` statement of a table, or `None` if the table does not exist.
+    /// `set_time_zone` is a statement to run first, because TIMESTAMP defaults are printed in the session's
+    /// time zone.
+    pub async fn read_in(
+        &mut self,
+        name: &TableName,
+        set_time_zone: Option<&str>,
+    ) -> Result<Option<String>, Failure> {
+        let statements = match set_time_zone {
             None => vec![show_create_table_sql(name)],
-            Some(zone) => {
-                vec![zone.to_owned(), show_create_table_sql(name), "SET time_zone = '+00:00'".to_owned()]
-            }
+            Some(set_time_zone) => vec![
+                set_time_zone.to_owned(),
+                show_create_table_sql(name),
+                "SET time_zone = '+00:00'".to_owned(),
+            ],
         };
         let message = format!("cannot read the definition of table {name} on the target");
-        let found = QUERY_TIMEOUT.query(&message, self.reading.each(&statements)).await?;
-        Ok(found.into_iter().nth(usize::from(zone.is_some())).and_then(definition_from_result))
+        let results = QUERY_TIMEOUT.query(&message, self.reading.each(&statements)).await?;
+        Ok(results.into_iter().nth(usize::from(set_time_zone.is_some())).and_then(definition_from_result))
     }
 
-    /// Returns the rows of all these queries.
-    pub async fn evaluate<T: FromRow>(&self, doing: &str, queries: &[String]) -> Result<Vec<T>, Failure> {
+    /// Runs the queries on the target and returns all their rows in one list. A failure gets `message` as its
+    /// text.
+    pub async fn evaluate<T: FromRow>(&self, message: &str, queries: &[String]) -> Result<Vec<T>, Failure> {
         let work = async {
             let results = self.reading.clone().each(queries).await?;
             typed(results.into_iter().flatten().flatten().collect())
         };
-        QUERY_TIMEOUT.query(doing, work).await
+        QUERY_TIMEOUT.query(message, work).await
     }
 
-    /// The definition parsed, under the name that was asked for.
+    /// Reads and parses the definition of a table on the target, or returns `None` if the table does not
+    /// exist. The model keeps the spelling of `name`.
     pub async fn model(&mut self, name: &TableName) -> Result<Option<TableModel>, Failure> {
         let Some(create) = self.read(name).await? else { return Ok(None) };
         let model =
             TableModel::parse_create(&create, SqlMode::default(), &name.schema, &TableDefaults::default())
                 .map_err(|e| {
-                    Failure::new(Code::DdlUnparseable, format!("the definition of {name} at the target"))
-                        .scope(Scope::Downstream)
-                        .cause(e)
+                    Failure::new(
+                        Code::DdlUnparseable,
+                        format!("cannot parse the definition of table {name} on the target"),
+                    )
+                    .scope(Scope::Downstream)
+                    .cause(e)
                 })?;
         Ok(Some(self.on_server(model.renamed(name.clone()))))
     }
 
-    /// The same of a table that has to be there.
+    /// Reads and parses the definition of a table on the target. Fails if the table does not exist.
     pub async fn existing(&mut self, name: &TableName) -> Result<TableModel, Failure> {
         self.model(name).await?.ok_or_else(|| {
-            Failure::new(Code::LoadFailed, format!("{name} is gone at the target")).scope(Scope::Downstream)
+            Failure::new(Code::LoadFailed, format!("table {name} no longer exists on the target"))
+                .scope(Scope::Downstream)
         })
     }
 
-    /// Every foreign key of the target: child, parent, whether a rule of it changes rows of the child.
+    /// Lists the target's foreign keys as (child, parent, whether a referential action changes the child's
+    /// rows).
     pub async fn foreign_keys(&mut self) -> Result<Vec<(TableName, TableName, bool)>, Failure> {
-        let doing = "fail to read the foreign keys of the target";
+        let message = "cannot read the foreign keys of the target";
         let listed =
-            LIST_TIMEOUT.query(doing, catalog::list_referential_constraints(&mut self.reading)).await?;
+            LIST_TIMEOUT.query(message, catalog::list_referential_constraints(&mut self.reading)).await?;
         if !self.profile.lacks.contains(&Feature::ListedParents) {
             return Ok(listed);
         }
@@ -158,26 +176,26 @@ impl TargetDefinitions {
         if self.profile.ddl != DdlTracking::Jobs {
             return Ok(Vec::new());
         }
-        let (mut found, mut parents) = (BTreeSet::new(), vec![table]);
+        let (mut results, mut parents) = (BTreeSet::new(), vec![table]);
         while let Some(parent) = parents.pop() {
             let parent = parent.quoted().to_lowercase();
             let children = self.cascading.iter().filter(|(_, other)| other.quoted().to_lowercase() == parent);
             parents.extend(
-                children.map(|(child, _)| child).filter(|child| found.insert(TableName::clone(child))),
+                children.map(|(child, _)| child).filter(|child| results.insert(TableName::clone(child))),
             );
         }
         let mut models = Vec::new();
-        for name in found {
+        for name in results {
             models.extend(self.model(&name).await?);
         }
         Ok(models)
     }
 
-    /// Columns to which these foreign keys refer, given by child and parent.
+    /// Returns the parent columns that the foreign keys between these (child, parent) tables reference.
     pub async fn referenced_columns(&self, keys: &[(TableName, TableName)]) -> Result<Vec<String>, Failure> {
-        let doing = "fail to read to which columns foreign keys of the target refer";
-        let question = |(child, parent): &(TableName, TableName)| {
-            // By the child's name, or the server would open every table that it has.
+        let message = "cannot read the referenced columns of foreign keys on the target";
+        let build_sql = |(child, parent): &(TableName, TableName)| {
+            // Filter by the child table, because the server would otherwise open every table.
             let [schema, table, parent_schema, parent_table] =
                 [&child.schema, &child.table, &parent.schema, &parent.table].map(|name| quote_string(name));
             let listed_as =
@@ -188,7 +206,7 @@ impl TargetDefinitions {
                  AND REFERENCED_TABLE_SCHEMA IN ({parent_schema}, {listed_as}) AND REFERENCED_TABLE_NAME = {parent_table}"
             )
         };
-        let questions: Vec<String> = keys.iter().map(question).collect();
-        self.evaluate(doing, &questions).await
+        let queries: Vec<String> = keys.iter().map(build_sql).collect();
+        self.evaluate(message, &queries).await
     }
 }

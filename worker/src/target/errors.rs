@@ -1,4 +1,4 @@
-//! Errors of the target protocol as failures of a subtask.
+//! Converts errors of the target protocol into failures of a subtask.
 use dm_proto::error::{Code, Scope};
 use dm_schema::{quote_identifier, quote_string};
 use dm_target::{DdlJobState, TargetError, Verdict};
@@ -18,11 +18,12 @@ const CHECK_VIOLATED: u16 = 3819;
 /// TiDB's error for a row that exceeds its size limit.
 const ROW_TOO_LARGE: u16 = 8025;
 
-/// Classifies, and counts and logs every refusal of a packet by the target's fence.
+/// Converts an error of the target protocol into a failure. If the fence rejected a write, also counts and
+/// logs the rejection.
 pub fn target_failure(process: &Process, task: &str, source_id: &str, error: &TargetError) -> Failure {
     if error.is_refusal() {
         process.metrics.packet_refused(task, source_id);
-        warn!(error = %error, "the target refused a packet of this worker: another owner has taken over");
+        warn!(error = %error, "the target rejected a write of this worker: another worker has taken over");
     }
     classify(error)
 }

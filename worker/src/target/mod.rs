@@ -1,4 +1,4 @@
-//! The target database for reading: definitions and settings. Everything that writes goes through `dm-target`.
+//! Reads definitions and settings from the target database. All writes go through `dm-target`.
 mod contents;
 mod definitions;
 pub mod errors;
@@ -14,7 +14,7 @@ use mysql_async::Conn;
 
 use crate::{connection, failure::Failure};
 
-/// Opens one reading connection, within a deadline.
+/// Opens an SQL connection to the target, with a timeout.
 pub async fn connect(subtask: &SubtaskConfig) -> Result<Conn, Failure> {
     connection::connect(&subtask.target, Scope::Downstream, "the target").await
 }

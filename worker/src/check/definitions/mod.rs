@@ -34,14 +34,13 @@ use crate::{
     failure::{Failure, from_mysql},
     rules::Rules,
     source::SourceIdentity,
-    target::created,
     translation::{self, unfit},
 };
 
 const ITEM: &str = "target_definitions";
-/// The part of the pre-check's deadline that is left for the last request and for the later checks.
+/// The part of the pre-check's timeout that is reserved for the last request and for the later checks.
 const RESERVE: Duration = Duration::from_secs(4);
-/// The same for a task with a checkpoint, whose later checks read the binlog.
+/// The reserve for a task with a checkpoint, whose later checks read the binlog.
 const RESERVE_WITH_CHECKPOINT: Duration = Duration::from_secs(12);
 /// How long the check waits for the request that was sent last.
 const LAST_REQUEST: Duration = Duration::from_secs(2);
@@ -57,51 +56,63 @@ const MAX_NAMES: usize = 20;
 #[derive(Debug, Default)]
 struct Report {
     rejected: Vec<String>,
-    /// What the translation leaves out, and of which tables.
+    /// The clauses that the translation omits, each with the affected tables.
     omitted: BTreeMap<String, Vec<TableName>>,
+    /// The number of tables that the load will create.
     missing: usize,
+    /// The number of those tables for which the check has a result.
     decided: usize,
-    /// What has ended the trial early, other than its time limit.
+    /// The error that ended the trial early, if any.
     obstacle: Option<Failure>,
 }
 
-/// `goes_on`: the task has a checkpoint, and a missing table may still be created by a statement in its binlog.
+/// Checks that the target accepts the definitions of the tables that the load will create.
+///
+/// If the task `resumes` from a checkpoint, a rejection is only a warning, because a statement in the unread
+/// binlog may still create the table.
 pub async fn check(
     subtask: &SubtaskConfig,
     profile: &Profile,
-    goes_on: bool,
+    resumes: bool,
     source: &mut Conn,
     target: &mut Conn,
     items: &mut Items,
 ) {
     let is_ignored = [ITEM, "all"].iter().any(|name| subtask.ignore_checks.contains(*name));
-    // The other modes take their definitions from the binlog or from files. Without a profile, another item has said why.
+    // The other modes take their definitions from the binlog or from files. Another item reports a missing
+    // profile.
     if is_ignored
         || !matches!(subtask.task_mode, TaskMode::All | TaskMode::Full)
         || profile.version.is_empty()
     {
         return;
     }
-    let reserve = if goes_on { RESERVE_WITH_CHECKPOINT } else { RESERVE };
+    let reserve = if resumes { RESERVE_WITH_CHECKPOINT } else { RESERVE };
     let time = DEADLINE.saturating_sub(items.elapsed() + reserve);
     if time.is_zero() {
         // Even listing the tables could exceed the deadline, which fails the pre-check.
-        let advice = "Nothing needs to be done: the load stops at a table that the target rejects.";
-        return items.warn(ITEM, "there was no time to try the definitions on the target", advice);
+        let advice = "No action is needed. The load stops at a table that the target rejects.";
+        return items.warn(
+            ITEM,
+            "the table definitions were not tested on the target because the pre-check ran out of time",
+            advice,
+        );
     }
-    let end = Instant::now() + time;
+    let deadline = Instant::now() + time;
     let mut report = Report::default();
-    if let Err(failure) = Box::pin(run(subtask, profile, (source, target), end, &mut report)).await {
+    if let Err(failure) = Box::pin(run(subtask, profile, (source, target), deadline, &mut report)).await {
         report.obstacle = Some(failure);
     }
-    report.add_to(items, goes_on);
+    report.add_to(items, resumes);
 }
 
+/// Creates each distinct definition as a scratch table on the target until `deadline`, and records the
+/// results in `report`.
 async fn run(
     subtask: &SubtaskConfig,
     profile: &Profile,
     (source, target): (&mut Conn, &mut Conn),
-    end: Instant,
+    deadline: Instant,
     report: &mut Report,
 ) -> Result<(), Failure> {
     let rules = Rules::new(subtask)?;
@@ -112,10 +123,10 @@ async fn run(
     }
     let dialect = translation::between(SourceIdentity::read(source).await?.flavor, profile);
     // A third of the time is kept for the target.
-    let read_end = Instant::now() + end.saturating_duration_since(Instant::now()) * 2 / 3;
+    let read_end = Instant::now() + deadline.saturating_duration_since(Instant::now()) * 2 / 3;
     let groups = read_definitions(missing, &dialect, source, read_end, report).await?;
     let (mut tried, mut candidates) = (Vec::new(), Vec::new());
-    let translate_end = Instant::now() + end.saturating_duration_since(Instant::now()) / 3;
+    let translate_end = Instant::now() + deadline.saturating_duration_since(Instant::now()) / 3;
     for group in groups.iter().take_while(|_| Instant::now() < translate_end) {
         match report.translate(group, &rules, &dialect)? {
             Some(sql) => {
@@ -128,14 +139,15 @@ async fn run(
     if candidates.is_empty() {
         return Ok(());
     }
-    let combinations_end = end.min(Instant::now() + COMBINATIONS);
-    let candidates = candidates
-        .into_iter()
-        .map(|(sql, is_new_kind)| Candidate { sql, until: if is_new_kind { end } else { combinations_end } });
+    let combinations_end = deadline.min(Instant::now() + COMBINATIONS);
+    let candidates = candidates.into_iter().map(|(sql, is_new_kind)| Candidate {
+        sql,
+        until: if is_new_kind { deadline } else { combinations_end },
+    });
     let mut verdicts = trial::start(subtask, profile, candidates.collect());
     let scratch = trial::scratch_table(subtask);
     for group in tried {
-        let Ok(Some(verdict)) = timeout_at(end + LAST_REQUEST, verdicts.recv()).await else { break };
+        let Ok(Some(verdict)) = timeout_at(deadline + LAST_REQUEST, verdicts.recv()).await else { break };
         if let (Some(error), Some((_, first))) = (verdict?, group.tables.first()) {
             let message =
                 error.message.replace(&scratch.schema, &first.schema).replace(&scratch.table, &first.table);
@@ -144,13 +156,13 @@ async fn run(
         report.decided += group.tables.len();
     }
     // The trial closes the channel after it has removed a meta schema that it created. The task must not start before.
-    if let Ok(Some(Err(failure))) = timeout_at(end + LAST_REQUEST, verdicts.recv()).await {
+    if let Ok(Some(Err(failure))) = timeout_at(deadline + LAST_REQUEST, verdicts.recv()).await {
         return Err(failure);
     }
     Ok(())
 }
 
-/// Lists the tables that the load would create. Of merged shards, the first one gives the definition.
+/// Lists the tables that the load would create. For merged shards, the first shard supplies the definition.
 async fn missing_tables(
     rules: &Rules,
     profile: &Profile,
@@ -159,7 +171,7 @@ async fn missing_tables(
 ) -> Result<Vec<Route>, Failure> {
     let listed = catalog::list_user_tables(source).await;
     let mut listed =
-        listed.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to list the source's tables"))?;
+        listed.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot list the source's tables"))?;
     listed.sort();
     let (mut routes, mut seen) = (Vec::new(), HashSet::new());
     for name in listed {
@@ -174,30 +186,31 @@ async fn missing_tables(
     let names: Vec<&TableName> = routes.iter().map(|(_, to)| to).collect();
     let existing = catalog::existing_tables(target, &names, profile.folds_names).await;
     let existing =
-        existing.map_err(|e| from_mysql(&e, Scope::Downstream, "fail to list the target's tables"))?;
+        existing.map_err(|e| from_mysql(&e, Scope::Downstream, "cannot list the target's tables"))?;
     routes.retain(|(_, to)| !existing.contains(to));
     Ok(routes)
 }
 
-/// Reads and groups definitions until `end`. It also finds conflicts between tables, which one scratch table cannot show.
+/// Reads the source's definitions until `deadline`, and groups equivalent ones. Also reports constraint names
+/// that conflict between tables, which a single scratch table cannot reveal.
 async fn read_definitions(
     routes: Vec<Route>,
     dialect: &Dialect,
     source: &mut Conn,
-    end: Instant,
+    deadline: Instant,
     report: &mut Report,
 ) -> Result<Vec<Group>, Failure> {
     let (mut groups, mut constraints) = (Groups::default(), HashMap::new());
     for batch in routes.chunks(READ_BATCH) {
-        if Instant::now() >= end {
+        if Instant::now() >= deadline {
             break;
         }
         let queries: Vec<String> = batch.iter().map(|(name, _)| show_create_table_sql(name)).collect();
-        let answers = source.each(&queries).await;
-        let answers =
-            answers.map_err(|e| from_mysql(&e, Scope::Upstream, "fail to read the source's definitions"))?;
-        for (route @ (_, to), answer) in batch.iter().zip(answers) {
-            let Some(create) = definition_from_result(answer) else {
+        let results = source.each(&queries).await;
+        let results =
+            results.map_err(|e| from_mysql(&e, Scope::Upstream, "cannot read the source's definitions"))?;
+        for (route @ (_, to), result) in batch.iter().zip(results) {
+            let Some(create) = definition_from_result(result) else {
                 // The table was dropped after it was listed.
                 report.decided += 1;
                 continue;
@@ -216,7 +229,8 @@ async fn read_definitions(
     Ok(groups.in_trial_order())
 }
 
-/// Whether another item reports this table, or it depends on a sequence that the load has yet to create.
+/// Returns whether the trial skips a table, because another item reports it or because it depends on a
+/// sequence that the load has yet to create.
 fn is_exempt(create: &str, name: &TableName) -> bool {
     let model = TableModel::parse_create(create, SqlMode::default(), &name.schema, &TableDefaults::default());
     let parsed = ddl::parse(create, SqlMode::default(), &name.schema);
@@ -242,17 +256,20 @@ impl Report {
                 .or_default()
                 .extend(group.tables.iter().map(|(_, to)| to.clone()));
         })?;
-        let Some(why) = dialect.refusal(&sql) else { return Ok(Some(sql)) };
-        self.reject(group, &why);
+        let Some(reason) = dialect.refusal(&sql) else { return Ok(Some(sql)) };
+        self.reject(group, &reason);
         Ok(None)
     }
 
-    fn reject(&mut self, group: &Group, why: &str) {
+    /// Records that the tables of `group` cannot be created on the target.
+    fn reject(&mut self, group: &Group, reason: &str) {
         let names: Vec<&TableName> = group.tables.iter().map(|(_, to)| to).collect();
-        self.rejected.push(format!("{}: {why}", list(&names, ", ", MAX_NAMES)));
+        self.rejected.push(format!("{}: {reason}", list(&names, ", ", MAX_NAMES)));
     }
 
-    fn add_to(self, items: &mut Items, goes_on: bool) {
+    /// Converts the report into pre-check items. If the task `resumes`, rejected definitions are only a
+    /// warning.
+    fn add_to(self, items: &mut Items, resumes: bool) {
         if !self.omitted.is_empty() {
             let entries: Vec<String> = self
                 .omitted
@@ -262,8 +279,8 @@ impl Report {
             items.warn(
                 ITEM,
                 format!("the target's tables are created without {}", list(&entries, "; ", MAX_ENTRIES)),
-                "The rows are the same. Where the definition matters, please create the tablespace or the table on the \
-                 target before the start.",
+                "The rows are not affected. If the definition matters, create the tablespace or the table \
+                 on the target before you start the task.",
             );
         }
         if let Some(obstacle) = &self.obstacle {
@@ -275,8 +292,8 @@ impl Report {
         } else if self.decided < self.missing {
             items.warn(
                 ITEM,
-                format!("there was time to try the definitions of only {} of {} tables", self.decided, self.missing),
-                "Nothing needs to be done: unusual definitions were tried first, and the load stops at a table that the \
+                format!("the pre-check ran out of time after testing the definitions of {} of {} tables", self.decided, self.missing),
+                "No action is needed. Unusual definitions were tried first, and the load stops at a table that the \
                  target rejects.",
             );
         }
@@ -285,9 +302,9 @@ impl Report {
         }
         let message =
             format!("tables cannot be created on the target: {}", list(&self.rejected, "; ", MAX_ENTRIES));
-        let advice = "Please create these tables on the target with definitions that it supports (the load keeps a table that \
+        let advice = "Create these tables on the target with definitions that it supports (the load keeps a table that \
                       exists), or exclude them with block-allow-list.";
-        if goes_on {
+        if resumes {
             items.warn(ITEM, message, advice);
         } else {
             items.fail(
@@ -298,6 +315,7 @@ impl Report {
     }
 }
 
+/// Joins the first `max` entries, and appends the number of remaining entries.
 fn list(entries: &[impl ToString], separator: &str, max: usize) -> String {
     let mut shown: Vec<String> = entries.iter().take(max).map(ToString::to_string).collect();
     if entries.len() > max {

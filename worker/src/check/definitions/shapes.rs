@@ -33,7 +33,8 @@ pub struct Groups {
 }
 
 impl Groups {
-    /// Adds the output of SHOW CREATE TABLE.
+    /// Adds a table to the group of tables with an equivalent definition. `create` is the output of SHOW
+    /// CREATE TABLE.
     pub fn add(&mut self, route: Route, create: String) {
         let tokens = tokenize(&create, SqlMode::default()).unwrap_or_default();
         let index = *self.by_shape.entry(shape(&tokens)).or_insert(self.groups.len());
@@ -47,14 +48,14 @@ impl Groups {
         self.groups.push(Group { create, tables: vec![route], is_new_kind });
     }
 
-    /// Returns the groups, those with something new first.
+    /// Returns the groups. Groups that introduce a new kind of column, index or option come first.
     pub fn in_trial_order(mut self) -> Vec<Group> {
         self.groups.sort_by_key(|group| !group.is_new_kind);
         self.groups
     }
 }
 
-/// Hashes a definition with each name replaced by its number.
+/// Hashes a definition so that names, short comments and the AUTO_INCREMENT counter do not affect the result.
 fn shape(tokens: &[Token<'_>]) -> u64 {
     let (mut hash, mut names) = (Xxh3::new(), HashMap::new());
     for (at, token) in tokens.iter().enumerate() {
@@ -86,7 +87,7 @@ fn line_kind(tokens: &[Token<'_>]) -> u64 {
     hash.digest()
 }
 
-/// Whether a quoted name is an option of MariaDB, a tablespace or a full-text parser, which a target may lack.
+/// Returns whether a quoted name is an option of MariaDB, a tablespace or a full-text parser, which a target may lack.
 fn is_setting(tokens: &[Token<'_>], at: usize) -> bool {
     let previous = tokens[..at].iter().rfind(|token| !token.is_punct('='));
     tokens.get(at + 1).is_some_and(|next| next.is_punct('=') && next.start == tokens[at].end)

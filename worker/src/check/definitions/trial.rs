@@ -19,7 +19,7 @@ use crate::{
     translation::SESSION,
 };
 
-/// Definitions in one request, and their size.
+/// The limits for one request.
 const BATCH: usize = 8;
 const BATCH_BYTES: usize = 128 << 10;
 /// After this time a trial closes its connection to a target that hangs.
@@ -37,13 +37,15 @@ pub struct Candidate {
 /// The result for the next candidate: the target's error if it rejects the definition. A failure ends the trial.
 pub type Verdict = Result<Option<ServerError>, Failure>;
 
-/// The name is the same in each check of a subtask, so a check removes a table that an interrupted one has left.
+/// Returns the name of the table in which definitions are tested. The name is the same in each check of a
+/// subtask, so a check drops the table that an interrupted check has left.
 pub fn scratch_table(subtask: &SubtaskConfig) -> TableName {
     let id = xxh3_64(format!("{}\0{}", subtask.task, subtask.source_id).as_bytes());
     TableName::new(subtask.meta_schema.as_str(), format!("trial_{id:016x}"))
 }
 
-/// Starts the trial. It runs as a task of its own, so that it drops its table even if the check is cancelled.
+/// Starts to test the candidate definitions on the target, and returns a channel with their results in order.
+/// The trial is a spawned task, so that it drops its scratch table even if the check is cancelled.
 pub fn start(
     subtask: &SubtaskConfig,
     profile: &Profile,
@@ -69,7 +71,7 @@ pub fn start(
     let work = async move {
         let message = "cannot create scratch tables on the target";
         let Err(failure) = TRIAL_TIMEOUT.run(message, trial.run(&subtask, &candidates)).await else { return };
-        warn!(%failure, table = %trial.scratch, "the trial of the definitions has ended early");
+        warn!(%failure, table = %trial.scratch, "the test of table definitions on the target ended early");
         // The check may have ended already.
         let _ = trial.verdicts.send(Err(failure)).await;
     };
@@ -87,22 +89,26 @@ struct Trial {
 }
 
 impl Trial {
+    /// Connects to the target, tests the candidate definitions and disconnects.
     async fn run(&self, subtask: &SubtaskConfig, candidates: &[Candidate]) -> Result<(), Failure> {
         let mut conn = target::connect(subtask).await?;
         let tried = self.try_all(&mut conn, candidates).await;
         // Every request has ended with its DROP TABLE, so it does not matter how the connection closes.
         let _ = conn.disconnect().await;
         tried.map_err(|e| {
-            from_mysql(&e, Scope::Downstream, format!("fail to use the scratch table {}", self.scratch))
+            from_mysql(&e, Scope::Downstream, format!("cannot use the scratch table {}", self.scratch))
         })
     }
 
-    async fn try_all(&self, conn: &mut Conn, mut left: &[Candidate]) -> Result<(), Error> {
+    /// Creates and drops the scratch table for each candidate whose deadline has not passed, and sends each
+    /// result. Drops the meta schema afterwards if the trial created it.
+    async fn try_all(&self, conn: &mut Conn, mut remaining: &[Candidate]) -> Result<(), Error> {
         let drop_table = format!("DROP TABLE IF EXISTS {}", self.scratch.quoted());
         let mut created_schema = self.prepare(conn, &drop_table).await?;
-        while left.first().is_some_and(|next| Instant::now() < next.until) && !self.verdicts.is_closed() {
+        while remaining.first().is_some_and(|next| Instant::now() < next.until) && !self.verdicts.is_closed()
+        {
             let (mut statements, mut bytes) = (Vec::new(), 0);
-            for candidate in left.iter().take(self.batch) {
+            for candidate in remaining.iter().take(self.batch) {
                 bytes += candidate.sql.len();
                 if bytes > BATCH_BYTES && !statements.is_empty() {
                     break;
@@ -110,7 +116,7 @@ impl Trial {
                 statements.extend([as_scratch(&candidate.sql, &self.scratch)?, drop_table.clone()]);
             }
             for replies in until_refused(conn, &statements).await?.chunks(2) {
-                let verdict = match replies {
+                let rejection = match replies {
                     [Err(error)] if is_rejection(error) => Some(error.clone()),
                     // The check of another source has ended, and has dropped the schema that it had created.
                     [.., Err(error)] if error.code == UNKNOWN_DATABASE => {
@@ -120,9 +126,9 @@ impl Trial {
                     [.., Err(error)] => return Err(Error::Server(error.clone())),
                     _ => None,
                 };
-                left = &left[1..];
+                remaining = &remaining[1..];
                 // If the check has ended, the loop ends too.
-                let _ = self.verdicts.send(Ok(verdict)).await;
+                let _ = self.verdicts.send(Ok(rejection)).await;
             }
         }
         // Once the check has ended, the task may be creating its tables in the schema.
@@ -141,7 +147,8 @@ impl Trial {
         let statements =
             [self.session.as_slice(), &[format!("USE {schema}"), drop_table.to_owned()]].concat();
         let mut replies = until_refused(conn, &statements).await?;
-        // Not unconditionally: even with IF NOT EXISTS, MySQL waits for the open transactions in the database.
+        // Create the database only if it is missing: even with IF NOT EXISTS, MySQL waits for the open
+        // transactions in it.
         let is_missing = matches!(replies.last(), Some(Err(error)) if error.code == UNKNOWN_DATABASE);
         if is_missing {
             replies = until_refused(conn, &[format!("CREATE DATABASE IF NOT EXISTS {schema}")]).await?;
@@ -150,6 +157,8 @@ impl Trial {
     }
 }
 
+/// Returns whether the definition itself caused the error, as opposed to a missing privilege or a transient
+/// condition.
 fn is_rejection(error: &ServerError) -> bool {
     !UNRELATED_ERRORS.contains(&error.code) && outcome(error.code, &error.message) == Outcome::Final
 }
@@ -159,7 +168,7 @@ fn is_rejection(error: &ServerError) -> bool {
 fn as_scratch(sql: &str, scratch: &TableName) -> Result<String, Error> {
     let parsed = ddl::parse(sql, SqlMode::default(), "").map_err(|e| Error::Other(Box::new(e)))?;
     let [create] = parsed.as_slice() else {
-        return Err(Error::Other("a definition is not one statement".into()));
+        return Err(Error::Other("the table definition is not a single statement".into()));
     };
     let parent = TableName::new(&scratch.schema, format!("{}_parent", scratch.table));
     let renamed =

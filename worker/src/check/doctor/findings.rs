@@ -1,4 +1,4 @@
-//! What is found at one server.
+//! Collects the findings of `dmctl doctor` about one server or task.
 use std::time::Duration;
 
 use dm_proto::{
@@ -21,12 +21,12 @@ pub fn finding_kind(item: &str) -> String {
     item.replace('_', "-")
 }
 
-/// Findings about one object. They outlive an examination that is given up at its deadline.
+/// The findings about one object. They are kept even if the checks time out.
 pub struct Findings {
-    /// As sentences name it, such as `source s1`.
+    /// The name of the object in messages, such as `source s1`.
     pub object: String,
     pub list: Vec<Finding>,
-    /// What the server is, once it has said so.
+    /// A one-line description of the server, which is set once the server has responded.
     pub described: Option<String>,
 }
 
@@ -35,12 +35,13 @@ impl Findings {
         Self { object, list: Vec::new(), described: None }
     }
 
-    /// `predicate` follows the object's name.
+    /// Adds a finding whose summary is the object's name followed by `predicate`.
     pub fn add(&mut self, severity: Severity, kind: &str, predicate: &str, advice: impl Into<String>) {
         self.list.push(Finding::advising(severity, kind, format!("{} {predicate}", self.object), advice));
     }
 
-    /// Results of pre-checks: what would refuse the start stops a task that has started, at its next connection at the latest.
+    /// Converts the warnings and failures of pre-checks into findings. A failure is critical for a task:
+    /// whatever prevents a start also stops a running task, at the latest when it reconnects.
     pub fn add_items(&mut self, mut items: Items, subtask: Option<&SubtaskConfig>) {
         if let Some(subtask) = subtask {
             ignored::apply(&subtask.ignore_checks, &mut items);
@@ -53,31 +54,31 @@ impl Findings {
             };
             let CheckItem { name, message, instruction, error, .. } = item;
             let summary = match matches!(name.as_str(), SOURCE_CONNECTION | TARGET_CONNECTION) {
-                true => format!("{} takes no connection", self.object),
+                true => format!("cannot connect to {}", self.object),
                 false => format!("{}: {message}", self.object),
             };
-            let found = Finding::advising(severity, finding_kind(&name), summary, instruction);
+            let finding = Finding::advising(severity, finding_kind(&name), summary, instruction);
             let error = error.unwrap_or_default();
-            self.list.push(Finding { cause: error.raw_cause, code: error.code, ..found });
+            self.list.push(Finding { cause: error.raw_cause, code: error.code, ..finding });
         }
     }
 
-    /// Whether the server responded to every query.
+    /// Returns whether the server responded to every query.
     pub fn is_complete(&self) -> bool {
         self.described.is_some()
             && self.list.iter().all(|finding| finding.kind() != Some(FindingKind::NotExamined))
     }
 
-    /// Says so where an examination has not come to its end; `None`: its time was over.
-    pub fn ended(&mut self, outcome: Option<Result<(), Failure>>, deadline: Duration) {
+    /// Adds a warning if the checks of this object did not complete. An `outcome` of `None` means that
+    /// `timeout` expired.
+    pub fn ended(&mut self, outcome: Option<Result<(), Failure>>, timeout: Duration) {
         let cause = match outcome {
             Some(Ok(())) => return,
             Some(Err(failure)) => failure.message_with_cause(),
-            None => format!("no answer within {} s", deadline.as_secs()),
+            None => format!("timed out after {} s", timeout.as_secs()),
         };
-        let summary = format!("{} was not examined to the end", self.object);
-        let advice =
-            "Please look at the server's load and locks (SHOW PROCESSLIST), then run `dmctl doctor` again.";
+        let summary = format!("the checks of {} did not complete", self.object);
+        let advice = "Check the server's load and locks (SHOW PROCESSLIST), then run `dmctl doctor` again.";
         self.list.push(Finding {
             cause,
             ..Finding::advising(Severity::Warning, FindingKind::NotExamined, summary, advice)

@@ -11,10 +11,12 @@ use crate::{
     source, target,
 };
 
+/// Adds findings about a task's triggers, events, foreign key cascades, unlogged replication and hidden
+/// objects.
 pub async fn examine(
     config: &SourceConfig,
     subtask: &SubtaskConfig,
-    found: &mut Findings,
+    findings: &mut Findings,
 ) -> Result<(), Failure> {
     if matches!(subtask.task_mode, TaskMode::Dump | TaskMode::Load) {
         return Ok(());
@@ -22,8 +24,8 @@ pub async fn examine(
     let (mut source, mut target) = tokio::try_join!(source::connect(config), target::connect(subtask))?;
     let mut items = Items::default();
     hazards::check(subtask, true, &mut source, Some(&mut target), &mut items).await;
-    found.add_items(items, Some(subtask));
-    for finding in &mut found.list {
+    findings.add_items(items, Some(subtask));
+    for finding in &mut findings.list {
         let Finding { task, source, kind, .. } = finding;
         task.clone_from(&subtask.task);
         source.clone_from(&subtask.source_id);

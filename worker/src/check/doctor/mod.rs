@@ -1,4 +1,4 @@
-//! `dmctl doctor` at the databases: what will hurt tasks that have started. Nothing is changed anywhere.
+//! The database checks of `dmctl doctor`, which find risks to running tasks. All checks are read-only.
 mod findings;
 mod hazards;
 mod retention;

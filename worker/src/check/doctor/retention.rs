@@ -12,19 +12,19 @@ use crate::{
 };
 
 const HOUR: u64 = 3600;
-/// With less time left a person has to act now.
+/// With less retention left, the operator must act immediately.
 const URGENT: u64 = HOUR;
-/// Less does not last through a weekend.
+/// A shorter retention does not cover a weekend.
 const SHORT: u64 = 72 * HOUR;
 
-const KEEP_LONGER: &str = "raise binlog_expire_logs_seconds (older servers: expire_logs_days) at the source";
+const KEEP_LONGER: &str = "raise binlog_expire_logs_seconds (older servers: expire_logs_days) on the source";
 
-/// Whether the task reads the binlog, now or after its load.
+/// Returns whether the task reads the binlog, now or after its load.
 pub fn follows(subtask: &SubtaskConfig) -> bool {
     matches!(subtask.task_mode, TaskMode::All | TaskMode::Incremental | TaskMode::LoadSync)
 }
 
-/// Rounded down.
+/// Formats a duration in whole minutes, hours or days, rounded down.
 pub fn time(seconds: u64) -> String {
     match seconds {
         ..HOUR => format!("{} min", seconds / 60),
@@ -33,11 +33,13 @@ pub fn time(seconds: u64) -> String {
     }
 }
 
-/// Whatever its tasks do now.
-pub fn of_server(server: &Server, found: &mut Findings) {
+/// Warns if the source's binlog expiry is short, regardless of the state of its tasks.
+pub fn of_server(server: &Server, findings: &mut Findings) {
     if let Some(expiry) = server.binlog_expiry().filter(|expiry| *expiry < SHORT) {
-        let advice = format!("A task that stands for longer needs a new load. Please {KEEP_LONGER}.");
-        found.add(
+        let advice = format!(
+            "A task that is paused for longer must copy its tables again. To allow more time, {KEEP_LONGER}."
+        );
+        findings.add(
             Severity::Warning,
             "binlog-expiry",
             &format!("keeps its binlog for only {}", time(expiry)),
@@ -46,79 +48,87 @@ pub fn of_server(server: &Server, found: &mut Findings) {
     }
 }
 
-/// `behind`: tasks that stand or lag, each with its position. `relay`: the worker keeps a relay log.
+/// Reports how long the source will keep the binlog that each task in `behind` needs, or that it is already
+/// purged.
+///
+/// `behind` lists the paused or lagging tasks with their positions. If the worker keeps a `relay` log, no
+/// finding is critical.
 pub async fn examine(
     source: &SourceConfig,
     behind: &[(&str, StartPosition)],
     relay: bool,
-    found: &mut Findings,
+    findings: &mut Findings,
 ) -> Result<(), Failure> {
     let mut conn = source::connect(source).await?;
     let identity = SourceIdentity::read(&mut conn).await?;
     if !identity.is_on("log_bin") {
-        // That is a finding of its own.
+        // A separate finding reports a disabled binlog.
         return Ok(());
     }
     let server = Server::read(&mut conn, Scope::Upstream).await?;
     let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the binlog files of the source");
     let files = source::list_binlog_files(&mut conn).await.map_err(failed)?;
     let files: Vec<String> = files.into_iter().map(|(name, _)| name).collect();
-    // Everything is read; a connection that does not close in order closes all the same.
+    // Nothing was written, so an error while disconnecting does not matter.
     let _ = conn.disconnect().await;
     for (task, position) in behind {
-        let it = format!("task {task} on {}", found.object);
+        let subject = format!("task {task} on {}", findings.object);
         let at = files.iter().position(|file| Some(file) == position.file.as_ref());
         let mut finding = match (at, server.binlog_expiry()) {
             (Some(_), None) => continue,
             (Some(at), Some(expiry)) => {
-                // A file was written last when the next one was made.
+                // The last write to a file happened when the next file was created.
                 let closed = match files.get(at + 1) {
                     Some(next) => created(source, &identity, next).await?,
                     None => server.now,
                 };
-                expiring(&it, (closed + expiry).saturating_sub(server.now))
+                expiring(&subject, (closed + expiry).saturating_sub(server.now))
             }
-            (None, _) => match purged(source, &identity, position, &it).await? {
+            (None, _) => match purged(source, &identity, position, &subject).await? {
                 Some(finding) => finding,
                 None => continue,
             },
         };
         if relay {
             finding.set_severity(finding.severity().min(Severity::Warning));
-            finding
-                .advice
-                .insert_str(0, "The relay log may serve the task, but only on its present worker. ");
+            finding.advice.insert_str(
+                0,
+                "The task may be able to read from the relay log, but only on its current worker. ",
+            );
         }
         let place = position.file.as_ref().map(|file| format!("{file}:{}", position.pos)).unwrap_or_default();
-        found.list.push(Finding { task: (*task).to_owned(), place, ..finding });
+        findings.list.push(Finding { task: (*task).to_owned(), place, ..finding });
     }
     Ok(())
 }
 
-fn expiring(it: &str, left: u64) -> Finding {
-    let severity = match left {
+/// Builds the finding that the binlog which a task needs expires in `seconds_left`. The severity rises as the
+/// time runs out.
+fn expiring(subject: &str, seconds_left: u64) -> Finding {
+    let severity = match seconds_left {
         ..URGENT => Severity::Critical,
         URGENT..SHORT => Severity::Warning,
         _ => Severity::Notice,
     };
     let advice = format!(
-        "After that the source may purge what the task has not applied, and only a new load helps. Please let the task catch up \
-         before, or {KEEP_LONGER}."
+        "After that time the source may purge changes that the task has not applied, and the tables must \
+         be copied again. Let the task catch up before then, or {KEEP_LONGER}."
     );
     Finding::advising(
         severity,
         "binlog-retention",
-        format!("{it}: binlog retention left: {}", time(left)),
+        format!("{subject}: binlog retention left: {}", time(seconds_left)),
         advice,
     )
 }
 
-/// The file is gone, or was another server's. With GTIDs that need not matter: the source itself is asked.
+/// Returns a critical finding if the source can no longer stream from `position`. A missing file does not
+/// decide this, because a GTID position can also be served from other files or by another server.
 async fn purged(
     source: &SourceConfig,
     identity: &SourceIdentity,
     position: &StartPosition,
-    it: &str,
+    subject: &str,
 ) -> Result<Option<Finding>, Failure> {
     let by_gtid = position.gtid.is_some() && identity.names_by_gtid(source);
     let file = position.file.clone().filter(|_| !by_gtid);
@@ -128,9 +138,10 @@ async fn purged(
     match has_binlog_from(source, identity, &StartPosition { file, ..position.clone() }).await {
         Ok(()) => Ok(None),
         Err(failure) if failure.error.is(Code::SourceLacksTransactions) => {
-            let summary = format!("{it}: the source no longer has the binlog that the task needs");
-            let advice = "Please point the source's file to a replica that still has it, or load anew: stop the task, empty its tables at \
-                 the target, and start it with `task-mode: all` and `--remove-meta`.";
+            let summary = format!("{subject}: the source no longer has the binlog that the task needs");
+            let advice = "Point the source configuration to a replica that still has this binlog. Otherwise copy the \
+             tables again: stop the task, empty its tables on the target, and start it with `task-mode: \
+             all` and `--remove-meta`.";
             let finding = Finding::advising(Severity::Critical, "binlog-purged", summary, advice);
             Ok(Some(Finding { cause: failure.error.raw_cause.clone(), ..finding }))
         }

@@ -1,4 +1,4 @@
-//! What is asked of sources and targets alike: settings, clock, free connections, TLS.
+//! The checks that sources and targets share: settings, clock, free connections and TLS.
 use std::{collections::BTreeMap, time::SystemTime};
 
 use dm_dial::Query as _;
@@ -13,21 +13,21 @@ use crate::{
 
 const VARIABLES: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('version', 'sync_binlog', \
      'innodb_flush_log_at_trx_commit', 'binlog_expire_logs_seconds', 'expire_logs_days', 'binlog_expire_logs_auto_purge')";
-/// Clocks may differ by so many seconds.
 const CLOCK_TOLERANCE: u64 = 5;
 
-/// Variables of a server, and its time.
+/// The global variables and the clock of a server.
 pub struct Server {
     variables: BTreeMap<String, String>,
-    /// Seconds since 1970 by its clock.
+    /// The Unix time on the server.
     pub now: u64,
-    /// By how many seconds its clock differs from this worker's, at least.
+    /// A lower bound, in seconds, for the difference between the server's clock and this worker's clock.
     skew: u64,
 }
 
 impl Server {
+    /// Reads the server's variables, and measures its clock skew.
     pub async fn read(conn: &mut Conn, scope: Scope) -> Result<Self, Failure> {
-        let failed = |e| from_mysql(&e, scope, "fail to read the server's settings");
+        let failed = |e| from_mysql(&e, scope, "cannot read the server's settings");
         let own_time = || SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let variables: Vec<(String, String)> = conn.query(VARIABLES).await.map_err(failed)?;
         let before = own_time();
@@ -36,23 +36,26 @@ impl Server {
         Ok(Self { variables: variables.into_iter().collect(), now, skew })
     }
 
-    /// Empty where the server has no such variable.
+    /// Returns the value of a variable, or an empty string if the server does not have the variable.
     pub fn variable(&self, name: &str) -> &str {
         self.variables.get(name).map_or("", String::as_str)
     }
 
-    /// With the product's name, which only MySQL leaves out.
+    /// Returns the version including the product name. MariaDB and TiDB have their name in the `version`
+    /// variable.
     pub fn version(&self) -> String {
         let version = self.variable("version");
         if version.contains("DB") { version.to_owned() } else { format!("MySQL {version}") }
     }
 
-    /// The variable's value, where the server has it and it is not 1.
+    /// Returns the value of a durability variable such as `sync_binlog`, unless the variable is absent or has
+    /// the safe value 1.
     pub fn unless_one(&self, name: &str) -> Option<&str> {
         Some(self.variable(name)).filter(|value| !matches!(*value, "" | "1"))
     }
 
-    /// Seconds after its last write when a binlog file is purged; `None`: not by its age.
+    /// Returns how many seconds after its last write a binlog file is purged, or `None` if files do not
+    /// expire.
     pub fn binlog_expiry(&self) -> Option<u64> {
         let number = |name| self.variable(name).parse::<f64>().ok().filter(|number| *number > 0.0);
         let seconds =
@@ -60,36 +63,41 @@ impl Server {
         seconds.filter(|_| self.variable("binlog_expire_logs_auto_purge") != "OFF").map(|s| s as u64)
     }
 
-    /// `needed`: connections that a worker opens when it takes the source over.
+    /// Adds findings for clock skew, a connection without TLS and too few free connections. `needed` is the
+    /// number of connections that a worker opens in a takeover.
     pub async fn examine(
         &self,
         conn: &mut Conn,
         (endpoint, scope): (&Endpoint, Scope),
         needed: u64,
-        found: &mut Findings,
+        findings: &mut Findings,
     ) -> Result<(), Failure> {
         if self.skew > CLOCK_TOLERANCE {
-            found.add(
+            findings.add(
                 Severity::Warning,
                 "clock",
-                &format!("has a clock that differs from its worker's by {} s", self.skew),
-                "Please run NTP on both hosts. No row depends on it, but times in logs and start times of tasks mislead.",
+                &format!("has a clock that differs from the worker's clock by {} s", self.skew),
+                "Run NTP on both hosts. The data is not affected, but log timestamps and task start times \
+                 can be misleading.",
             );
         }
         if endpoint.tls.is_none() && !is_loopback(&endpoint.host) {
-            let advice = "Rows cross the network in clear. Please add `security` beside its host and port, unless the network is trusted.";
-            found.add(Severity::Notice, "database-without-tls", "is reached without TLS", advice);
+            let advice = "Rows cross the network in plaintext. Unless the network is trusted, add a `security` block \
+             next to the server's host and port in the configuration.";
+            findings.add(Severity::Notice, "database-without-tls", "is accessed without TLS", advice);
         }
-        let counted = connections::read(conn).await;
-        let (most, used) = counted.map_err(|e| from_mysql(&e, scope, "fail to count the connections"))?;
-        if most.saturating_sub(used) < needed {
-            found.add(
+        let usage = connections::read(conn).await;
+        let (max, used) = usage
+            .map_err(|e| from_mysql(&e, scope, "cannot read the number of connections of the server"))?;
+        if max.saturating_sub(used) < needed {
+            findings.add(
                 Severity::Warning,
                 "connections",
-                &format!("has few connections left: max_connections is {most}"),
+                &format!("has few connections left: max_connections is {max}"),
                 format!(
-                    "Please raise max_connections. {used} are in use, and a worker that takes over opens up to {needed} while those of \
-                     a lost one may still be open."
+                    "Raise max_connections. {used} connections are in use. In a takeover, the new worker \
+                     opens up to {needed} more while the connections of the failed worker may still be \
+                     open."
                 ),
             );
         }
@@ -102,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_expiry_of_binlogs_in_each_version() {
+    fn binlog_expiry_is_read_from_the_variables_of_each_version() {
         let expiry = |variables: &[(&str, &str)]| {
             let variables = variables.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
             Server { variables, now: 0, skew: 0 }.binlog_expiry()

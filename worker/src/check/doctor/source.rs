@@ -1,4 +1,4 @@
-//! The source: what the pre-check asks, asked again, and what it would not survive.
+//! The `doctor` checks of a source.
 use dm_binlog::Flavor;
 use dm_proto::{
     config::{SourceConfig, SubtaskConfig},
@@ -19,19 +19,21 @@ use crate::{
     source::SourceIdentity,
 };
 
+/// Repeats the pre-checks of the source for each task, and adds findings about its binlog settings, its
+/// durability and its tables.
 pub async fn examine(
     config: &SourceConfig,
     tasks: &[(&ExaminedTask, SubtaskConfig)],
-    found: &mut Findings,
+    findings: &mut Findings,
 ) -> Result<(), Failure> {
     let mut conn = None;
-    // What it must be like depends on each task's mode and rules.
+    // The requirements for the source depend on each task's mode and rules.
     for task in tasks.iter().map(Some).chain(tasks.is_empty().then_some(None)) {
         let (mut items, subtask) = (Items::default(), task.map(|(_, subtask)| subtask));
         conn = source::check(config, subtask, &mut items).await.map(|(conn, _)| conn);
-        // The snapshot is taken, or none will be.
+        // A started task either has its snapshot already or needs none.
         items.list_mut().retain(|item| item.name != dump_lock::ITEM);
-        found.add_items(items, subtask);
+        findings.add_items(items, subtask);
         if conn.is_none() {
             break;
         }
@@ -43,53 +45,57 @@ pub async fn examine(
         .binlog_expiry()
         .map_or("has no expiry".to_owned(), |s| format!("is kept for {}", retention::time(s)));
     let (host, port) = (&config.from.host, config.from.port);
-    found.described =
-        Some(format!("{} at {host}:{port}: {}, its binlog {kept}", found.object, server.version()));
+    findings.described =
+        Some(format!("{} at {host}:{port}: {}, its binlog {kept}", findings.object, server.version()));
     let needs = |(task, subtask): &(&ExaminedTask, SubtaskConfig)| {
         if task.copies { at_source(subtask) } else { OTHER_CONNECTIONS }
     };
-    server.examine(&mut conn, (&config.from, Scope::Upstream), tasks.iter().map(needs).sum(), found).await?;
+    server
+        .examine(&mut conn, (&config.from, Scope::Upstream), tasks.iter().map(needs).sum(), findings)
+        .await?;
     let following: Vec<&SubtaskConfig> =
         tasks.iter().map(|(_, subtask)| subtask).filter(|s| follows(s)).collect();
     if identity.is_on("log_bin") && (tasks.is_empty() || !following.is_empty()) {
-        binlog(config, &identity, &server, found);
-        retention::of_server(&server, found);
+        binlog(config, &identity, &server, findings);
+        retention::of_server(&server, findings);
     }
-    tables::examine(&mut conn, &following, found).await?;
-    // Everything is read; a connection that does not close in order closes all the same.
+    tables::examine(&mut conn, &following, findings).await?;
+    // Nothing was written, so an error while disconnecting does not matter.
     let _ = conn.disconnect().await;
     Ok(())
 }
 
-fn binlog(config: &SourceConfig, identity: &SourceIdentity, server: &Server, found: &mut Findings) {
+/// Warns about settings that make a failover or a crash of the source unsafe: no GTIDs, `sync_binlog` and
+/// `innodb_flush_log_at_trx_commit`.
+fn binlog(config: &SourceConfig, identity: &SourceIdentity, server: &Server, findings: &mut Findings) {
     if !identity.names_by_gtid(config) && !config.enable_gtid {
         let setting = if identity.flavor == Flavor::MariaDb { "gtid_strict_mode" } else { "gtid_mode" };
-        found.add(
+        findings.add(
             Severity::Warning,
             "gtid-off",
-            &format!("is followed by file and position: {setting} is not ON"),
+            &format!("is replicated by file and position: {setting} is not ON"),
             format!(
-                "When a replica takes this server's place, its tasks can't go on there. Please set {setting}=ON; a task that has \
-                 begun with positions keeps them until it is started anew."
+                "Tasks cannot resume after a failover to a replica. Set {setting}=ON. A task that started \
+                 with positions keeps using them until it is started from scratch."
             ),
         );
     }
     if let Some(value) = server.unless_one("sync_binlog") {
-        found.add(
+        findings.add(
             Severity::Warning,
             "sync-binlog",
-            &format!("may lose the end of its binlog in a power cut: sync_binlog is {value}"),
-            "The target would then have transactions that the binlog lacks, and the tasks stop. Please execute \
-             'SET GLOBAL sync_binlog=1;' at the source, and put it into its configuration.",
+            &format!("may lose the end of its binlog in a power failure: sync_binlog is {value}"),
+            "The target would then have transactions that the binlog lacks, and the tasks would stop. Run \
+             'SET GLOBAL sync_binlog=1;' on the source, and add the setting to its option file.",
         );
     }
     if let Some(value) = server.unless_one("innodb_flush_log_at_trx_commit") {
-        found.add(
+        findings.add(
             Severity::Warning,
             "source-durability",
             &format!("may lose commits in a crash: innodb_flush_log_at_trx_commit is {value}"),
-            "The target would keep rows that the source has lost. Please execute 'SET GLOBAL innodb_flush_log_at_trx_commit=1;' at \
-             the source, and put it into its configuration.",
+            "The target would keep rows that the source has lost. Run 'SET GLOBAL \
+             innodb_flush_log_at_trx_commit=1;' on the source, and add the setting to its option file.",
         );
     }
 }

@@ -1,4 +1,4 @@
-//! The source's tables that tasks replicate now: are they in the binlog, and do they have keys?
+//! The `doctor` checks of the replicated source tables.
 use std::collections::BTreeSet;
 
 use dm_proto::{config::SubtaskConfig, error::Scope, pb::Finding};
@@ -12,18 +12,18 @@ use crate::{
     rules::Rules,
 };
 
-/// Tables that one finding names.
 const NAMED: usize = 10;
 
+/// Adds findings for each task's tables that the source's binlog filters exclude, or that have no key.
 pub async fn examine(
     conn: &mut Conn,
     subtasks: &[&SubtaskConfig],
-    found: &mut Findings,
+    findings: &mut Findings,
 ) -> Result<(), Failure> {
     if subtasks.is_empty() {
         return Ok(());
     }
-    let failed = |e| from_mysql(&e, Scope::Upstream, "fail to list the source's tables");
+    let failed = |e| from_mysql(&e, Scope::Upstream, "cannot list the source's tables");
     let names = BTreeSet::from_iter(catalog::list_user_tables(conn).await.map_err(failed)?);
     let keyed = catalog::list_tables_with_key(conn).await.map_err(failed)?;
     for subtask in subtasks {
@@ -46,13 +46,15 @@ pub async fn examine(
             items.warn(
                 "table_keys",
                 format!("tables without a key: {}{more}", keyless[..keyless.len().min(NAMED)].join(", ")),
-                "Their changes are applied one after another, and each UPDATE or DELETE may read the whole table at the target. \
-                 Please give large ones a primary key.",
+                "Changes to these tables are applied serially, and each UPDATE or DELETE may need a full \
+                 table scan on the target. Add a primary key to large tables.",
             );
         }
-        let mut of_task = Findings::about(format!("task {} on {}", subtask.task, found.object));
-        of_task.add_items(items, Some(subtask));
-        found.list.extend(of_task.list.into_iter().map(|one| Finding { task: subtask.task.clone(), ..one }));
+        let mut task_findings = Findings::about(format!("task {} on {}", subtask.task, findings.object));
+        task_findings.add_items(items, Some(subtask));
+        findings.list.extend(
+            task_findings.list.into_iter().map(|finding| Finding { task: subtask.task.clone(), ..finding }),
+        );
     }
     Ok(())
 }
