@@ -7,8 +7,6 @@ mod time_zone;
 pub use contents::Contents;
 pub use definitions::TargetDefinitions;
 
-pub use crate::catalog::{definition_from_result as created, show_create_table_sql as show_create}; // SHIM
-
 use dm_proto::{config::SubtaskConfig, error::Scope};
 use mysql_async::Conn;
 
